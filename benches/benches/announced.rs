@@ -48,7 +48,8 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 fn main() {
     let root =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("cannot create a temporary directory under target/");
-    let (clock, load) = (ScaledClock::new(1), Load::new(env_number("SKEIN_USERS", MILLION) / 2, Texts::of_bytes(8)));
+    let (clock, load) =
+        (ScaledClock::new(1), Load::new(env_number("SKEIN_USERS", MILLION) / 2, Texts::single_of_size(8)));
     let mut shards = open_shards(root.path(), &clock);
     create_conversations_and_messages(&shards, &load, clock.now());
     if is_state_only_on_disk() {

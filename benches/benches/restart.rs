@@ -71,7 +71,7 @@ fn data_dir_from_env() -> PathBuf {
 }
 
 fn message_generator(body: usize) -> Load {
-    Load::new(env_number("SKEIN_CONVERSATIONS", 100_000), Texts::of_bytes(body))
+    Load::new(env_number("SKEIN_CONVERSATIONS", 100_000), Texts::single_of_size(body))
 }
 
 fn message_count() -> u64 {

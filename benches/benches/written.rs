@@ -26,7 +26,7 @@ fn main() {
     let root =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("cannot create a temporary directory under target/");
     let raw_bytes = env_number("SKEIN_RAW_MB", 1024) * MB;
-    let load = Load::new(env_number("SKEIN_CONVERSATIONS", 20_000), Texts::of_chat());
+    let load = Load::new(env_number("SKEIN_CONVERSATIONS", 20_000), Texts::load_chat_sample());
     let merge_inputs = env_number("SKEIN_MERGE_INPUTS", 16) as usize;
     let options = ShardsOptions { shards: 4, file_bytes: 4 << 20, seal_bytes: 4 << 20, merge_inputs };
     measure_write_amplification(root.path(), &options, &load, raw_bytes);
@@ -47,7 +47,7 @@ fn measure_write_amplification(root: &Path, options: &ShardsOptions, load: &Load
         shards.wait_for_background_work();
     }
     shards.seal();
-    shards.pass_window();
+    shards.advance_past_dedup_window();
     shards.settle();
     let after = Part::ALL.map(|part| shards.written.bytes(part));
     print_results(load, sent, raw, &before, &after);

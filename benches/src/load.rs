@@ -16,7 +16,7 @@ pub struct Texts(Vec<(Bytes, logstore::id::BodyHash)>);
 
 impl Texts {
     /// Loads the texts of the file named by `SKEIN_CHAT`, or of the sample in this repository.
-    pub fn of_chat() -> Texts {
+    pub fn load_chat_sample() -> Texts {
         let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/sample/sample.jsonl");
         let named = std::env::var_os("SKEIN_CHAT").map(std::path::PathBuf::from);
         let path = named.as_deref().unwrap_or(&sample);
@@ -33,7 +33,7 @@ impl Texts {
     }
 
     /// Creates a set of benchmark message texts that holds a single text, `bytes` bytes long.
-    pub fn of_bytes(bytes: usize) -> Texts {
+    pub fn single_of_size(bytes: usize) -> Texts {
         Texts::from(vec![Bytes::from(vec![b'x'; bytes])])
     }
 

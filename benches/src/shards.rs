@@ -190,7 +190,7 @@ impl Shards {
     /// Advances the clock past the dedup window and writes the journal's entries to segments, so that the segments that
     /// were in the window can be compacted. The write is needed because message ids leave the window only when a `Seal`
     /// command is applied.
-    pub fn pass_window(&self) {
+    pub fn advance_past_dedup_window(&self) {
         for _ in 0..2 {
             self.clock.skip(DEDUP_WINDOW);
             for shard in self.sequencer.shards() {

@@ -10,7 +10,7 @@ use crate::tail::{Device, DeviceClass};
 
 /// Whether the device limits can ever disconnect a device. They can only if one of them is lower than a gateway's limit
 /// on connections per user. Otherwise there is no need to query the other nodes on every connect.
-pub fn are_enforced(limits: &Limits) -> bool {
+pub fn device_limits_apply(limits: &Limits) -> bool {
     let classes = [DeviceClass::Other, DeviceClass::Phone, DeviceClass::Tablet, DeviceClass::Desktop, DeviceClass::Web];
     let least = classes.iter().map(|class| class_limit(*class, limits)).fold(limits.user_devices, u64::min);
     least < limits.user_connections
@@ -18,7 +18,7 @@ pub fn are_enforced(limits: &Limits) -> bool {
 
 /// Returns the connections to close, each with the limit it exceeds. Several connections with the same device name
 /// count as one device.
-pub fn excess(newest_first: &[Device], limits: &Limits) -> Vec<(ConnectionId, u64)> {
+pub fn connections_over_limit(newest_first: &[Device], limits: &Limits) -> Vec<(ConnectionId, u64)> {
     let (mut kept, mut closing) = (Vec::<&Device>::new(), Vec::new());
     for device in newest_first {
         let alike: Vec<&Device> = kept.iter().copied().filter(|other| other.class == device.class).collect();
@@ -71,8 +71,8 @@ mod tests {
         let devices = devices.map(|(connection, class, name)| Device { class, ..device(connection, name) });
         let mut limits = Limits::default();
         change(&mut limits);
-        assert_eq!(are_enforced(&limits), limits != Limits::default());
-        excess(&devices, &limits)
+        assert_eq!(device_limits_apply(&limits), limits != Limits::default());
+        connections_over_limit(&devices, &limits)
     }
 
     #[test]
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn unnamed_devices_count_separately() {
         let limits = Limits { class_devices: 1, ..Limits::default() };
-        assert_eq!(excess(&[device(2, ""), device(1, "")], &limits), [(ConnectionId(1), 1)]);
+        assert_eq!(connections_over_limit(&[device(2, ""), device(1, "")], &limits), [(ConnectionId(1), 1)]);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! the log of every shard that this node leads, and notifies each message's recipients at least once.
 
 pub use crate::outbound::http::client::{Bounds, Caller, Http};
-pub use crate::outbound::http::outcome::{Attempt, Pushed};
+pub use crate::outbound::http::outcome::{AttemptResult, Pushed};
 pub use crate::outbound::http::signed as webhook;
 /// The former name of [`Notification`].
 pub use crate::outbound::push::Notification as Notice;

@@ -71,7 +71,7 @@ pub enum TailStep {
 }
 
 /// An in-memory buffer of a shard's most recently applied log entries.
-pub(crate) struct Tail {
+pub(crate) struct AppliedLogTail {
     kept: Arc<SharedRecentBatchRing>,
 }
 
@@ -102,9 +102,9 @@ struct BufferedBatch {
     applied_at: Instant,
 }
 
-impl Tail {
+impl AppliedLogTail {
     /// Creates an empty tail (the buffer of recently applied entries) that keeps at most `bytes_max` bytes.
-    pub(crate) fn new(bytes_max: usize) -> Tail {
+    pub(crate) fn new(bytes_max: usize) -> AppliedLogTail {
         let ring = RecentBatchRing {
             batches: VecDeque::new(),
             bytes: 0,
@@ -114,10 +114,10 @@ impl Tail {
             floor: LogIndex(0),
             stopped: false,
         };
-        Tail { kept: Arc::new(SharedRecentBatchRing { ring: Mutex::new(ring), grown: Notify::new() }) }
+        AppliedLogTail { kept: Arc::new(SharedRecentBatchRing { ring: Mutex::new(ring), grown: Notify::new() }) }
     }
 
-    /// Adds the next entry. Readers are woken by [`Tail::wake`].
+    /// Adds the next entry. Readers are woken by [`AppliedLogTail::wake`].
     pub(crate) fn push(&self, batch: Arc<TailBatch>) {
         self.kept.ring.lock().push(batch);
     }
@@ -362,7 +362,7 @@ mod tests {
 
     #[test]
     fn evicted_entries_are_read_from_the_log_and_later_ones_from_the_tail() {
-        let tail = Tail::new(1 << 20);
+        let tail = AppliedLogTail::new(1 << 20);
         (1..=5).for_each(|index| tail.push(batch(index, 10)));
         tail.forget_upto(LogIndex(3));
         let step = |after| tail.kept.ring.lock().read_after(LogIndex(after));
@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn a_reader_gets_each_entry_once_in_order() {
-        let tail = Tail::new(1 << 20);
+        let tail = AppliedLogTail::new(1 << 20);
         let mut reader = tail.reader(LogIndex(0));
         (1..=3).for_each(|i| tail.push(batch(i, 10)));
         assert_eq!(log_indexes_of(reader.try_next()), [1, 2, 3]);
@@ -388,7 +388,7 @@ mod tests {
 
     #[test]
     fn a_lagging_reader_is_told_where_to_resume() {
-        let tail = Tail::new(3_000);
+        let tail = AppliedLogTail::new(3_000);
         let mut reader = tail.reader(LogIndex(0));
         (1..=10).for_each(|i| tail.push(batch(i, 800)));
         let Some(TailStep::Reset { floor }) = reader.try_next() else { panic!("expected a reset") };
@@ -398,7 +398,7 @@ mod tests {
 
     #[test]
     fn the_memory_budget_evicts_only_entries_that_the_priority_reader_has_read() {
-        let tail = Tail::new(1 << 20);
+        let tail = AppliedLogTail::new(1 << 20);
         tail.limit(3_000, 1 << 20);
         let mut reader = tail.reader(LogIndex(0)).with_priority();
         (1..=10).for_each(|i| tail.push(batch(i, 800)));
@@ -415,7 +415,7 @@ mod tests {
 
     #[test]
     fn an_entry_larger_than_the_tail_is_still_kept() {
-        let tail = Tail::new(100);
+        let tail = AppliedLogTail::new(100);
         tail.push(batch(1, 10));
         tail.push(batch(2, 5_000));
         assert_eq!(log_indexes_of(tail.reader(LogIndex(1)).try_next()), [2]);
@@ -423,7 +423,7 @@ mod tests {
 
     #[test]
     fn outcomes_and_generated_bodies_count_towards_the_size() {
-        let tail = Tail::new(100_000);
+        let tail = AppliedLogTail::new(100_000);
         let mut reader = tail.reader(LogIndex(0));
         let users: Vec<UserId> = (0..10_000).map(UserId).collect();
         let mut created = Arc::unwrap_or_clone(batch(1, 10));
@@ -442,7 +442,7 @@ mod tests {
 
     #[test]
     fn a_reader_ahead_of_the_tail_waits() {
-        let tail = Tail::new(10_000);
+        let tail = AppliedLogTail::new(10_000);
         let mut reader = tail.reader(LogIndex(2));
         tail.push(batch(1, 1));
         tail.push(batch(2, 1));
@@ -453,7 +453,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_waiting_reader_is_woken_and_ends_when_the_shard_stops() {
-        let tail = Tail::new(10_000);
+        let tail = AppliedLogTail::new(10_000);
         let mut reader = tail.reader(LogIndex(0));
         let waiting = tokio::spawn(async move {
             let first = log_indexes_of(reader.next().await);

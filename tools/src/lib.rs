@@ -35,7 +35,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[command(name = "skein", version, propagate_version = true)]
 struct Cli {
     #[command(flatten)]
-    globals: output::Globals,
+    globals: output::GlobalOptions,
     #[command(subcommand)]
     command: Command,
 }
@@ -105,7 +105,7 @@ pub fn run(version: &'static str) -> std::process::ExitCode {
     // Install the crypto provider before any use of TLS. `ring` is the only provider in this build.
     let _ = rustls::crypto::ring::default_provider().install_default();
     open_files::raise_limit();
-    let matches = variables::without_unusable(command().version(version)).get_matches();
+    let matches = variables::with_unusable_env_ignored(command().version(version)).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let globals = cli.globals;
     let is_local = matches!(

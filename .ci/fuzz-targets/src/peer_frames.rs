@@ -3,7 +3,7 @@
 //! An input is one message, and is given to the decoder of every kind.
 
 use bytes::Bytes;
-use sequencer::peer_fuzz::{CODECS, samples};
+use sequencer::peer_fuzz::{CODECS, fuzz_seed_messages};
 
 /// Checks that whatever is decoded encodes to a message that survives a round trip.
 pub fn check(input: &[u8]) {
@@ -17,7 +17,7 @@ pub fn check(input: &[u8]) {
 
 /// Valid messages.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let samples = samples();
+    let samples = fuzz_seed_messages();
     assert!(samples.iter().all(|sample| CODECS.iter().any(|recode| recode(sample).is_some())));
     samples.into_iter().map(Vec::from).collect()
 }

@@ -28,7 +28,7 @@ pub struct Lines<R> {
 
 impl<R: BufRead> Lines<R> {
     /// Reads lines as they were typed, including empty ones. A line ends with LF or CRLF.
-    pub fn typed(input: R, line_bytes_max: usize) -> Lines<R> {
+    pub fn keeping_empty_lines(input: R, line_bytes_max: usize) -> Lines<R> {
         Lines {
             input,
             line_bytes_max,
@@ -44,7 +44,7 @@ impl<R: BufRead> Lines<R> {
 
     /// Reads the lines of a data file. Blank lines are skipped, and a line may also end with CR alone.
     pub fn data(input: R, line_bytes_max: usize) -> Lines<R> {
-        Lines { is_data: true, ..Lines::typed(input, line_bytes_max) }
+        Lines { is_data: true, ..Lines::keeping_empty_lines(input, line_bytes_max) }
     }
 
     /// Moves to the next line. Returns `false` at the end of the input.
@@ -155,7 +155,10 @@ mod tests {
     fn interactive_lines_are_returned_unchanged_except_for_the_line_ending() {
         for buffer_bytes in [1, 100] {
             let input = BufReader::with_capacity(buffer_bytes, "one\r\n\n a\rb \n\u{feff}last".as_bytes());
-            assert_eq!(describe_lines(Lines::typed(input, 10)), ["1@0 one", "2@5 ", "3@6  a\rb ", "4@12 last"]);
+            assert_eq!(
+                describe_lines(Lines::keeping_empty_lines(input, 10)),
+                ["1@0 one", "2@5 ", "3@6  a\rb ", "4@12 last"]
+            );
         }
     }
 
@@ -169,7 +172,7 @@ mod tests {
 
     #[test]
     fn the_line_limit_does_not_count_the_line_ending() {
-        let mut lines = Lines::typed("abc\r\nabcd\n".as_bytes(), 3);
+        let mut lines = Lines::keeping_empty_lines("abc\r\nabcd\n".as_bytes(), 3);
         assert!(lines.advance().unwrap());
         assert_eq!(lines.advance().unwrap_err().to_string(), "longer than 3 bytes");
         assert_eq!(lines.number(), 2);

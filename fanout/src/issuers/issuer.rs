@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 use super::keys::{self, Key};
 use super::{Identity, IssuerOptions, invalid_token_error, purpose};
 use crate::outbound::http::client::{Bounds, Caller, Http};
-use crate::outbound::settings::read_url;
+use crate::outbound::settings::parse_secure_url;
 use crate::{Code, Limits, RequestError};
 
 /// Maximum size of a JSON Web Key Set fetched from a URL. Sets with full certificate chains are about 20 KiB.
@@ -130,7 +130,7 @@ impl Issuer {
     fn verify(&self, token: &str, header: &Header) -> Option<Result<Claims, RequestError>> {
         let keys = self.keys.read().clone()?;
         let key = select_key(header, &keys)?;
-        match decode::<Claims>(token, &key.key, &self.validation(key.algorithm)) {
+        match decode::<Claims>(token, &key.key, &self.jwt_validation_rules(key.algorithm)) {
             Ok(data) => Some(Ok(data.claims)),
             Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => None,
             Err(_) => Some(Err(invalid_token_error())),
@@ -165,7 +165,7 @@ impl Issuer {
 
     /// Configures the JWT library to check signature, issuer and audience. This module checks the validity period
     /// itself, because it uses an injected clock.
-    fn validation(&self, algorithm: Algorithm) -> Validation {
+    fn jwt_validation_rules(&self, algorithm: Algorithm) -> Validation {
         let mut validation = Validation::new(algorithm);
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         validation.set_issuer(&[&self.options.issuer]);
@@ -220,7 +220,7 @@ impl KeySource {
             (true, true) => Err(("jwks_url", "is required unless jwks_file is set".into())),
             (false, false) => Err(("jwks_url", "cannot be set together with jwks_file".into())),
             (false, true) => {
-                let url = read_url(&options.jwks_url).map_err(|why| ("jwks_url", why))?;
+                let url = parse_secure_url(&options.jwks_url).map_err(|why| ("jwks_url", why))?;
                 let bounds = Bounds { requests: 1, answer_bytes: FETCHED_KEY_SET_BYTES_MAX, ..Bounds::from(limits) };
                 let caller = Caller::open(&format!("issuer {name}"), &options.ca_file, Http::Any, bounds, clock);
                 Ok((KeySource::Server(url, Box::new(caller.map_err(|why| ("ca_file", why))?)), Vec::new()))

@@ -46,47 +46,47 @@ impl fmt::Debug for Secret {
 
 /// Reads and validates the settings under one configuration key: `push.providers.NAME`, or a table nested in it.
 #[derive(Clone, Debug)]
-pub(super) struct Settings {
+pub(super) struct SettingsReader {
     path: String,
 }
 
-impl Settings {
-    pub fn of(provider: &str) -> Settings {
-        Settings { path: format!("push.providers.{provider}") }
+impl SettingsReader {
+    pub fn of(provider: &str) -> SettingsReader {
+        SettingsReader { path: format!("push.providers.{provider}") }
     }
 
     /// Returns the settings in the nested configuration table called `name`.
-    pub fn table(&self, name: &str) -> Settings {
-        Settings { path: format!("{}.{name}", self.path) }
+    pub fn table(&self, name: &str) -> SettingsReader {
+        SettingsReader { path: format!("{}.{name}", self.path) }
     }
 
-    pub fn wrong(&self, key: &str, why: impl fmt::Display) -> SetupError {
+    pub fn invalid_key_error(&self, key: &str, why: impl fmt::Display) -> SetupError {
         SetupError { key: format!("{}.{key}", self.path), why: why.to_string() }
     }
 
     /// Returns `text`, the value of the required setting `key`, without surrounding whitespace. Fails if it is blank.
     pub fn text<'a>(&self, key: &str, text: &'a str) -> Result<&'a str, SetupError> {
-        if text.trim().is_empty() { Err(self.wrong(key, "is required")) } else { Ok(text.trim()) }
+        if text.trim().is_empty() { Err(self.invalid_key_error(key, "is required")) } else { Ok(text.trim()) }
     }
 
     /// Reads a required secret file.
     pub fn secret(&self, key: &str, file: &Path) -> Result<Secret, SetupError> {
         if file.as_os_str().is_empty() {
-            return Err(self.wrong(key, "is required: the path of a file that contains the secret"));
+            return Err(self.invalid_key_error(key, "is required: the path of a file that contains the secret"));
         }
-        read_secret(file).map_err(|why| self.wrong(key, format_args!("{}: {why}", file.display())))
+        read_secret(file).map_err(|why| self.invalid_key_error(key, format_args!("{}: {why}", file.display())))
     }
 
     /// Reads and validates a required URL.
     pub fn url(&self, key: &str, text: &str) -> Result<Url, SetupError> {
-        read_url(self.text(key, text)?).map_err(|why| self.wrong(key, why))
+        parse_secure_url(self.text(key, text)?).map_err(|why| self.invalid_key_error(key, why))
     }
 }
 
 /// Reads a secret from a file that only its owner can read.
 pub fn read_secret(file: &Path) -> Result<Secret, String> {
     let opened = File::open(file).map_err(|error| error.to_string())?;
-    if let Some(mode) = logstore::io::volume::exposed_mode(&opened, file).map_err(|error| error.to_string())? {
+    if let Some(mode) = logstore::io::volume::insecure_permissions(&opened, file).map_err(|error| error.to_string())? {
         return Err(format!("is accessible to users other than its owner (mode {mode:o}): run chmod 600 on it"));
     }
     let text = skein_input::read_text(opened, SECRET_BYTES_MAX).map_err(|error| error.to_string())?;
@@ -98,7 +98,7 @@ pub fn read_secret(file: &Path) -> Result<Secret, String> {
 
 /// Parses the URL of a server that will receive secrets and messages. The URL must therefore use HTTPS or point to this
 /// machine.
-pub(crate) fn read_url(text: &str) -> Result<Url, String> {
+pub(crate) fn parse_secure_url(text: &str) -> Result<Url, String> {
     let url =
         Url::parse(text).map_err(|error| format!("{text:?} is not a URL such as \"https://host/path\": {error}"))?;
     if !url.username().is_empty() || url.password().is_some() {
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn a_secret_is_read_without_the_line_end_and_never_shown() {
         let file = file("hush\n", 0o600);
-        let secret = Settings::of("x").secret("secret_file", file.path()).unwrap();
+        let secret = SettingsReader::of("x").secret("secret_file", file.path()).unwrap();
         assert_eq!(secret.reveal(), "hush");
         assert!(!format!("{secret:?}").contains("hush"));
     }
@@ -157,7 +157,7 @@ mod tests {
         for (path, why) in
             [(open.path(), "mode 640"), (empty.path(), "is empty"), (none, "No such"), (Path::new(""), "is required")]
         {
-            let error = Settings::of("x").secret("secret_file", path).unwrap_err();
+            let error = SettingsReader::of("x").secret("secret_file", path).unwrap_err();
             assert_eq!(error.key, "push.providers.x.secret_file");
             assert!(error.why.contains(why) && !error.why.contains("hush"), "{error}");
         }
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn a_url_must_be_https_or_local_and_contain_no_password() {
         for good in ["https://api.push.apple.com", "http://127.0.0.1:8080/x", "http://localhost:1", "http://[::1]:2/"] {
-            assert!(read_url(good).is_ok(), "{good}");
+            assert!(parse_secure_url(good).is_ok(), "{good}");
         }
         for bad in [
             "http://example.com",
@@ -176,7 +176,7 @@ mod tests {
             "https://u@example.com",
             "",
         ] {
-            assert!(read_url(bad).is_err(), "{bad}");
+            assert!(parse_secure_url(bad).is_err(), "{bad}");
         }
     }
 }

@@ -17,28 +17,28 @@ use sequencer::{Sequencer, Shard};
 
 /// The users that one user has blocked. It shares the account's contact list instead of copying it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Blocks(Option<Arc<Person>>);
+pub(crate) struct BlockedUsers(Option<Arc<Person>>);
 
-impl Blocks {
+impl BlockedUsers {
     /// Whether the user has blocked `other`.
     pub fn has(&self, other: UserId) -> bool {
         self.0.as_ref().and_then(|person| person.contacts.get(&other)).is_some_and(|contact| contact.is_blocked)
     }
 
     /// Reads a user's block list from the state of the shard that holds their account.
-    pub fn of(state: &StateView<'_>, user: UserId) -> Blocks {
-        Blocks(state.user(user).and_then(|row| row.person.clone()))
+    pub fn of(state: &StateView<'_>, user: UserId) -> BlockedUsers {
+        BlockedUsers(state.user(user).and_then(|row| row.person.clone()))
     }
 
     /// Reads a user's block list without waiting for disk. `None` if their account is not in memory.
-    pub fn in_memory(sequencer: &Sequencer, user: UserId) -> Option<Blocks> {
-        account_shard(sequencer, user).look_in_memory(|state, _| Blocks::of(state, user))
+    pub fn in_memory(sequencer: &Sequencer, user: UserId) -> Option<BlockedUsers> {
+        account_shard(sequencer, user).look_in_memory(|state, _| BlockedUsers::of(state, user))
     }
 
     /// Reads a user's block list. `None` if their account cannot be read.
-    pub async fn load(sequencer: &Sequencer, user: UserId) -> Option<Blocks> {
+    pub async fn load(sequencer: &Sequencer, user: UserId) -> Option<BlockedUsers> {
         account_shard(sequencer, user)
-            .look(|state, _| Blocks::of(state, user))
+            .look(|state, _| BlockedUsers::of(state, user))
             .await
             .inspect_err(log_unreadable_account)
             .ok()
@@ -46,7 +46,7 @@ impl Blocks {
 
     /// Reads the block lists of several users, with one read per shard that holds any of their accounts. Omits users
     /// whose accounts cannot be read.
-    pub async fn load_all(sequencer: &Sequencer, users: &[UserId]) -> HashMap<UserId, Blocks> {
+    pub async fn load_all(sequencer: &Sequencer, users: &[UserId]) -> HashMap<UserId, BlockedUsers> {
         let mut homes: HashMap<ShardId, (&Shard, Vec<UserId>)> = HashMap::new();
         for &user in users {
             let home = account_shard(sequencer, user);
@@ -60,8 +60,9 @@ impl Blocks {
     }
 }
 
-async fn load_blocks_from_shard(home: &Shard, users: Vec<UserId>) -> Vec<(UserId, Blocks)> {
-    let found = home.look(|state, _| users.iter().map(|&user| (user, Blocks::of(state, user))).collect::<Vec<_>>());
+async fn load_blocks_from_shard(home: &Shard, users: Vec<UserId>) -> Vec<(UserId, BlockedUsers)> {
+    let found =
+        home.look(|state, _| users.iter().map(|&user| (user, BlockedUsers::of(state, user))).collect::<Vec<_>>());
     found.await.inspect_err(log_unreadable_account).unwrap_or_default()
 }
 

@@ -22,7 +22,7 @@ pub(crate) async fn exclude_expired(
         let Some(ends) = visible.within(lifetime.from, last).ends() else { continue };
         let since = TimeMs((source.now().0 + 1).saturating_sub(lifetime.ms));
         let left = find_first_record_since(source, conversation, ends, since).await?;
-        visible = visible.without_run(ends.0, left);
+        visible = visible.without_range(ends.0, left);
     }
     Ok(visible)
 }

@@ -13,8 +13,8 @@ use logstore::{RecordKind, Records};
 use sequencer::state::{ConversationRow, MemberRow};
 use sequencer::{Record, Result};
 
-use crate::read::pages::{ReadBudget, RecordSource, newest_first};
-use crate::read::visibility::{Span, VisibleRecords};
+use crate::read::pages::{ReadBudget, RecordSource, read_newest_records};
+use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
 
 /// Maximum number of edit, reaction and recall records to skip when searching for a record to show as the preview.
 const PREVIEW_SKIPPED_RECORDS_MAX: usize = 200;
@@ -55,7 +55,7 @@ impl SortTimeSearch {
     /// Finds the timestamp by which the conversation is sorted in the user's list. Returns `None` if the records cannot
     /// be read; the user gets that error when they read the history.
     pub async fn run(self, source: &impl RecordSource) -> Option<TimeMs> {
-        let span = Span { first: self.first, last: self.last };
+        let span = VisibleSeqRange { first: self.first, last: self.last };
         let head = find_newest_message_or_first_record(source, self.conversation, span).await.ok()??.head;
         Some(self.trimmed.filter(|_| !head.kind.is_countable()).unwrap_or(head.time))
     }
@@ -89,7 +89,7 @@ fn is_sorted_by_newest_message(id: ConversationId, is_member: bool) -> bool {
 async fn find_newest_message_or_first_record(
     source: &impl RecordSource,
     id: ConversationId,
-    span: Span,
+    span: VisibleSeqRange,
 ) -> Result<Option<Record>> {
     let Some(mut found) = record_at(source, id, span.last).await? else { return Ok(None) };
     let (mut low, mut high, mut step) = (span.first.0, span.last.0, 1_u64);
@@ -117,7 +117,8 @@ async fn find_newest_non_change_record(
 ) -> Result<Option<Record>> {
     let is_change = |kind| matches!(kind, RecordKind::EDIT | RecordKind::REACTED | RecordKind::RECALL);
     for records in [1, PREVIEW_SKIPPED_RECORDS_MAX] {
-        let newest = newest_first(source, id, visible, &mut ReadBudget { records, bytes: SKIPPED_BYTES_MAX }).await?;
+        let newest =
+            read_newest_records(source, id, visible, &mut ReadBudget { records, bytes: SKIPPED_BYTES_MAX }).await?;
         if let Some(shown) = newest.into_iter().find(|record| !is_change(record.head.kind)) {
             return Ok(Some(shown));
         }
@@ -149,7 +150,7 @@ mod tests {
             }
             let (first, last) = (start.index(records.len()) as u64 + 1, records.len() as u64);
             let expected = (first..=last).rfind(|seq| are_messages[*seq as usize - 1]).unwrap_or(first);
-            let span = Span { first: SeqId(first), last: SeqId(last) };
+            let span = VisibleSeqRange { first: SeqId(first), last: SeqId(last) };
             let found = block_on(find_newest_message_or_first_record(&ListSource { records, read_max: 1 }, id, span)).unwrap();
             prop_assert_eq!(found.map(|record| record.head.seq.0), Some(expected));
         }

@@ -8,7 +8,7 @@ use std::future::Future;
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::{Record, Result, Shard};
 
-use crate::read::visibility::{Span, VisibleRecords};
+use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
 
 /// A source of records: a shard, or a list in tests.
 pub(crate) trait RecordSource: Sync {
@@ -28,7 +28,7 @@ pub(crate) trait RecordSource: Sync {
     fn count_own_or_removed(
         &self,
         conversation: ConversationId,
-        span: Span,
+        span: VisibleSeqRange,
         reader: UserId,
     ) -> impl Future<Output = Result<u64>> + Send;
 
@@ -50,7 +50,12 @@ pub(crate) trait RecordSource: Sync {
 
     /// Returns true only if all of the following is known without reading the records in the range `span`: no record
     /// mentions `reader`, all messages are from other users, and no message has been removed.
-    fn is_all_unread_without_mentions(&self, _conversation: ConversationId, _span: Span, _reader: UserId) -> bool {
+    fn is_all_unread_without_mentions(
+        &self,
+        _conversation: ConversationId,
+        _span: VisibleSeqRange,
+        _reader: UserId,
+    ) -> bool {
         false
     }
 }
@@ -76,7 +81,12 @@ impl RecordSource for Shard {
         self.history(conversation, from, to, records_max, bytes_max).await
     }
 
-    async fn count_own_or_removed(&self, conversation: ConversationId, span: Span, reader: UserId) -> Result<u64> {
+    async fn count_own_or_removed(
+        &self,
+        conversation: ConversationId,
+        span: VisibleSeqRange,
+        reader: UserId,
+    ) -> Result<u64> {
         Shard::own_or_removed(self, conversation, (span.first, span.last), reader).await
     }
 
@@ -84,7 +94,12 @@ impl RecordSource for Shard {
         Shard::now(self)
     }
 
-    fn is_all_unread_without_mentions(&self, conversation: ConversationId, span: Span, reader: UserId) -> bool {
+    fn is_all_unread_without_mentions(
+        &self,
+        conversation: ConversationId,
+        span: VisibleSeqRange,
+        reader: UserId,
+    ) -> bool {
         self.read(|state, held| {
             state.erasures().list().is_empty() && held.are_plain(conversation, span.first, span.last, reader)
         })
@@ -139,7 +154,7 @@ pub(crate) async fn read_oldest_first(
             let read = source.records(conversation, span.first, span.last, wanted, budget.bytes).await?;
             let Some(last) = read.last().map(|r| r.head.seq) else { break };
             budget.fill_page(read.into_iter(), &mut page);
-            rest = (last < span.last).then(|| Span { first: last.next(), last: span.last });
+            rest = (last < span.last).then(|| VisibleSeqRange { first: last.next(), last: span.last });
         }
     }
     Ok(page)
@@ -170,7 +185,7 @@ pub(crate) async fn find_first_record_since(
 const CHUNK_RECORDS: u64 = 64;
 
 /// Reads the newest visible records, in descending order.
-pub(crate) async fn newest_first(
+pub(crate) async fn read_newest_records(
     source: &impl RecordSource,
     conversation: ConversationId,
     visible: &VisibleRecords,
@@ -228,7 +243,7 @@ pub(crate) mod tests {
     }
 
     impl RecordSource for ListSource {
-        async fn count_own_or_removed(&self, _: ConversationId, span: Span, reader: UserId) -> Result<u64> {
+        async fn count_own_or_removed(&self, _: ConversationId, span: VisibleSeqRange, reader: UserId) -> Result<u64> {
             let heads = self.records.iter().map(|r| r.head).filter(|head| (span.first..=span.last).contains(&head.seq));
             Ok(heads.filter(|head| head.kind.is_countable() && head.sender == reader).count() as u64)
         }
@@ -284,7 +299,7 @@ pub(crate) mod tests {
 
             let (mut down, mut rest) = (Vec::new(), visible);
             while rest.head() != SeqId(0) {
-                let page = block_on(newest_first(&source, id, &rest, &mut ReadBudget { records, bytes })).unwrap();
+                let page = block_on(read_newest_records(&source, id, &rest, &mut ReadBudget { records, bytes })).unwrap();
                 prop_assert!(!page.is_empty() && page.len() <= records);
                 down.extend(page.iter().map(|r| r.head.seq.0));
                 rest = rest.within(SeqId(0), SeqId(down.last().unwrap() - 1));

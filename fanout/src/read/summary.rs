@@ -91,7 +91,8 @@ pub(crate) fn build_summary(
     let head = newest_visible_record(conversation, member);
     let floor = conversation.floor();
     let visible = seen.from(floor.before);
-    let unread = UnreadSpan::of(member, &visible, head.ordinal).less(user, conversation.upkeep.as_deref());
+    let unread =
+        UnreadSpan::of(member, &visible, head.ordinal).without_removed_messages(user, conversation.upkeep.as_deref());
     let summary = ConversationSummary {
         conversation: id,
         head_seq: head.seq,

@@ -17,10 +17,10 @@ use sequencer::state::{EditBody, MemberRow, Upkeep};
 use sequencer::{Record, Sequencer};
 
 use crate::Extras;
-use crate::read::blocks::Blocks;
+use crate::read::blocks::BlockedUsers;
 use crate::read::expiry::exclude_expired;
 use crate::read::pages::{ReadBudget, RecordSource, read_oldest_first};
-use crate::read::visibility::{Span, VisibleRecords};
+use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
 
 /// Maximum number of records that are read one by one to count unread messages. Decoding this many takes about 100 µs.
 /// No records need to be read if all of them are already known to be messages from other users, without mentions.
@@ -56,14 +56,14 @@ pub(crate) struct UnreadSpan {
     /// message expires.
     lifetimes: Vec<Lifetime>,
     /// The users whom the member has blocked. Mentions by these users are not counted.
-    blocks: Blocks,
+    blocks: BlockedUsers,
 }
 
 impl UnreadSpan {
     /// Returns the records in `visible` that come after the member's read cursor. `head_ordinal` is the conversation's
     /// running message count at the last visible record.
     pub fn of(row: &MemberRow, visible: &VisibleRecords, head_ordinal: Ordinal) -> UnreadSpan {
-        let Some(span) = visible.spans().last() else { return UnreadSpan::nothing() };
+        let Some(span) = visible.spans().last() else { return UnreadSpan::nothing_unread() };
         let below = if row.read >= span.first { row.read_ordinal } else { row.join_ordinal };
         let range = visible.within(span.first.max(row.read.next()), span.last);
         let is_in = |seq: &&SeqId| range.spans().iter().any(|span| (span.first..=span.last).contains(seq));
@@ -74,12 +74,12 @@ impl UnreadSpan {
             ordinals: (below, head_ordinal),
             recalled: 0,
             lifetimes: Vec::new(),
-            blocks: Blocks::default(),
+            blocks: BlockedUsers::default(),
         }
     }
 
     /// Leaves mentions out of the mention count if the member has blocked their sender.
-    pub fn ignore_mentions_by(&mut self, blocks: &Blocks) {
+    pub fn ignore_mentions_by(&mut self, blocks: &BlockedUsers) {
         self.blocks = blocks.clone();
     }
 
@@ -87,13 +87,13 @@ impl UnreadSpan {
     /// of `user` cannot be read, all mentions count.
     pub async fn count_with_blocks(mut self, user: UserId, id: ConversationId, sequencer: &Sequencer) -> UnreadCounts {
         if self.countable > 0 {
-            self.blocks = Blocks::load(sequencer, user).await.unwrap_or_default();
+            self.blocks = BlockedUsers::load(sequencer, user).await.unwrap_or_default();
         }
         self.count(user, id, &**sequencer.shard_of(id)).await
     }
 
     /// Returns this range of unread messages, without the messages that have been removed from the conversation.
-    pub fn less(self, user: UserId, upkeep: Option<&Upkeep>) -> UnreadSpan {
+    pub fn without_removed_messages(self, user: UserId, upkeep: Option<&Upkeep>) -> UnreadSpan {
         let Some(upkeep) = upkeep.filter(|_| !self.range.spans().is_empty()) else { return self };
         let (below, head) = (self.ordinals.0.max(upkeep.floor.ordinal), self.ordinals.1);
         let holding =
@@ -108,7 +108,7 @@ impl UnreadSpan {
     }
 
     /// Returns an empty range of records, which means that there are no unread messages.
-    pub fn nothing() -> UnreadSpan {
+    pub fn nothing_unread() -> UnreadSpan {
         UnreadSpan {
             range: VisibleRecords::default(),
             countable: 0,
@@ -116,14 +116,14 @@ impl UnreadSpan {
             recalled: 0,
             hidden: Vec::new(),
             lifetimes: Vec::new(),
-            blocks: Blocks::default(),
+            blocks: BlockedUsers::default(),
         }
     }
 
     /// Counts the unread messages using `known`, the conversation's newest records in ascending order. Returns `None`
     /// if `known` does not reach back to the start of the unread range, or if the range contains hidden records, which
     /// `known` lacks.
-    pub fn count_in(&self, user: UserId, known: &[Record]) -> Option<UnreadCounts> {
+    pub fn count_from_known_records(&self, user: UserId, known: &[Record]) -> Option<UnreadCounts> {
         let Some(first) = self.range.spans().first().map(|s| s.first) else { return Some(UnreadCounts::default()) };
         let covered = self.hidden.is_empty() && known.first().is_some_and(|r| r.head.seq <= first);
         covered.then(|| self.count_records(user, known.iter().filter(|r| r.head.seq >= first)))
@@ -148,7 +148,7 @@ impl UnreadSpan {
             return None;
         }
         let left = exclude_expired(source, conversation, &self.lifetimes, self.range.clone()).await.ok()?;
-        let Some((first, _)) = left.ends() else { return Some(UnreadSpan::nothing()) };
+        let Some((first, _)) = left.ends() else { return Some(UnreadSpan::nothing_unread()) };
         let head = source.records(conversation, first, first, 1, usize::MAX).await.ok()?.pop()?.head;
         let below = self.ordinals.0.0.max(head.ordinal.0 - u64::from(head.kind.is_countable()));
         Some(UnreadSpan {
@@ -233,7 +233,7 @@ impl UnreadSpan {
         newest: &VisibleRecords,
         source: &impl RecordSource,
     ) -> bool {
-        let are_plain = |span: &Span| source.is_all_unread_without_mentions(conversation, *span, user);
+        let are_plain = |span: &VisibleSeqRange| source.is_all_unread_without_mentions(conversation, *span, user);
         let are_kept = self.recalled == 0 && self.hidden.is_empty() && self.lifetimes.is_empty();
         are_kept && newest.spans().iter().all(are_plain)
     }
@@ -347,11 +347,21 @@ mod tests {
             listed.records(conversation, from, to, records_max, bytes_max).await
         }
 
-        async fn count_own_or_removed(&self, _: ConversationId, _: Span, _: UserId) -> sequencer::Result<u64> {
+        async fn count_own_or_removed(
+            &self,
+            _: ConversationId,
+            _: VisibleSeqRange,
+            _: UserId,
+        ) -> sequencer::Result<u64> {
             unreachable!("these conversations are short")
         }
 
-        fn is_all_unread_without_mentions(&self, conversation: ConversationId, span: Span, reader: UserId) -> bool {
+        fn is_all_unread_without_mentions(
+            &self,
+            conversation: ConversationId,
+            span: VisibleSeqRange,
+            reader: UserId,
+        ) -> bool {
             self.unsealed.are_plain(conversation, span.first, span.last, reader)
         }
     }
@@ -393,7 +403,7 @@ mod tests {
             let held = IndexedSource { listed: Some(source), ..IndexedSource::new(&records, sealed) };
             prop_assert_eq!(block_on(span.count(ME, ConversationId::group(1), &held)), expected);
             let seen: Vec<Record> = records.into_iter().filter(|r| row.sees(r.head.seq)).collect();
-            prop_assert_eq!(span.count_in(ME, &seen), Some(expected));
+            prop_assert_eq!(span.count_from_known_records(ME, &seen), Some(expected));
         }
     }
 
@@ -414,7 +424,8 @@ mod tests {
         (row.read, row.read_ordinal) = (SeqId(1), Ordinal(1));
         let lifetimes = [(1, 1000), (2, 0)].map(|(from, ms)| Lifetime { from: SeqId(from), ms }).to_vec();
         let upkeep = Upkeep { lifetimes, ..Upkeep::default() };
-        let span = UnreadSpan::of(&row, &VisibleRecords::of(&row, SeqId(4)), Ordinal(3)).less(ME, Some(&upkeep));
+        let span = UnreadSpan::of(&row, &VisibleRecords::of(&row, SeqId(4)), Ordinal(3))
+            .without_removed_messages(ME, Some(&upkeep));
         let unread = block_on(span.count(ME, ConversationId::group(1), &IndexedSource::new(&records, 0)));
         assert_eq!(unread, UnreadCounts { messages: 2, mentions: 0 });
     }
@@ -436,7 +447,7 @@ mod tests {
         let personal = PersonalRow { hidden: vec![SeqId(1), SeqId(3)], ..PersonalRow::default() };
         row.personal = Some(personal.into());
         let span = UnreadSpan::of(&row, &VisibleRecords::of(&row, SeqId(3)), Ordinal(3));
-        assert_eq!(span.count_in(ME, &records[1..2]), None);
+        assert_eq!(span.count_from_known_records(ME, &records[1..2]), None);
         let source = ListSource { records, read_max: 1000 };
         let unread = UnreadCounts { messages: 1, mentions: 0 };
         assert_eq!(block_on(span.count(ME, ConversationId::group(1), &source)), unread);
@@ -447,7 +458,7 @@ mod tests {
         let records = build_records(&[(false, true), (false, true)]);
         let row = member(&[(1, None)], 0);
         let span = UnreadSpan::of(&row, &VisibleRecords::of(&row, SeqId(2)), Ordinal(2));
-        assert_eq!(span.count_in(ME, &records[1..]), None);
-        assert_eq!(span.count_in(ME, &records), Some(UnreadCounts { messages: 2, mentions: 1 }));
+        assert_eq!(span.count_from_known_records(ME, &records[1..]), None);
+        assert_eq!(span.count_from_known_records(ME, &records), Some(UnreadCounts { messages: 2, mentions: 1 }));
     }
 }

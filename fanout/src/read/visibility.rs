@@ -11,12 +11,12 @@ use smallvec::SmallVec;
 
 /// A contiguous range of visible records, inclusive at both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(crate) struct VisibleSeqRange {
     pub first: SeqId,
     pub last: SeqId,
 }
 
-impl Span {
+impl VisibleSeqRange {
     /// The number of records in this range of seq_ids.
     pub fn len(self) -> u64 {
         self.last.0 - self.first.0 + 1
@@ -26,7 +26,7 @@ impl Span {
 /// The set of one conversation's records that a reader is allowed to see.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VisibleRecords {
-    spans: SmallVec<[Span; 1]>,
+    spans: SmallVec<[VisibleSeqRange; 1]>,
 }
 
 impl VisibleRecords {
@@ -87,11 +87,11 @@ impl VisibleRecords {
     }
 
     /// Returns this set of visible records minus those from `first` (inclusive) to `end` (exclusive).
-    pub fn without_run(&self, first: SeqId, end: SeqId) -> VisibleRecords {
+    pub fn without_range(&self, first: SeqId, end: SeqId) -> VisibleRecords {
         if first >= end {
             return self.clone();
         }
-        let left = |span: &Span| {
+        let left = |span: &VisibleSeqRange| {
             let below = SeqId(first.0.saturating_sub(1));
             [(span.first, span.last.min(below)), (span.first.max(end), span.last)]
         };
@@ -106,21 +106,21 @@ impl VisibleRecords {
     /// The newest `count` visible records.
     pub fn newest(&self, count: u64) -> VisibleRecords {
         let mut wanted = count;
-        let mut spans: SmallVec<[Span; 1]> = SmallVec::new();
+        let mut spans: SmallVec<[VisibleSeqRange; 1]> = SmallVec::new();
         for span in self.spans.iter().rev() {
             if wanted == 0 {
                 break;
             }
             let first = SeqId(span.first.0.max((span.last.0 + 1).saturating_sub(wanted)));
             wanted -= span.last.0 - first.0 + 1;
-            spans.push(Span { first, last: span.last });
+            spans.push(VisibleSeqRange { first, last: span.last });
         }
         spans.reverse();
         VisibleRecords { spans }
     }
 
     /// The contiguous ranges of visible records, oldest first.
-    pub fn spans(&self) -> &[Span] {
+    pub fn spans(&self) -> &[VisibleSeqRange] {
         &self.spans
     }
 
@@ -135,8 +135,8 @@ impl VisibleRecords {
     }
 }
 
-fn non_empty_ranges(ends: impl Iterator<Item = (SeqId, SeqId)>) -> SmallVec<[Span; 1]> {
-    ends.filter(|(first, last)| first <= last).map(|(first, last)| Span { first, last }).collect()
+fn non_empty_ranges(ends: impl Iterator<Item = (SeqId, SeqId)>) -> SmallVec<[VisibleSeqRange; 1]> {
+    ends.filter(|(first, last)| first <= last).map(|(first, last)| VisibleSeqRange { first, last }).collect()
 }
 
 #[cfg(test)]
@@ -233,7 +233,7 @@ pub(crate) mod tests {
             let left: Vec<u64> = all.iter().copied().filter(|s| !hidden.contains(&SeqId(*s))).collect();
             prop_assert_eq!(visible_seq_ids(&visible.without(&hidden)), left);
             let run: Vec<u64> = all.iter().copied().filter(|s| !(from..to).contains(s)).collect();
-            prop_assert_eq!(visible_seq_ids(&visible.without_run(SeqId(from), SeqId(to))), run);
+            prop_assert_eq!(visible_seq_ids(&visible.without_range(SeqId(from), SeqId(to))), run);
             prop_assert_eq!(visible.ends().map(|(first, last)| (first.0, last.0)), all.first().copied().zip(all.last().copied()));
             let newest = all[all.len().saturating_sub(count as usize)..].to_vec();
             prop_assert_eq!(visible_seq_ids(&visible.newest(count)), newest);

@@ -15,7 +15,7 @@ use sequencer::state::{AuditLog, SignalBody};
 use sequencer::{BackendStep, Command, Level, Outcome, Record, Shard};
 use tokio::sync::Semaphore;
 
-use super::{Core, catch_up};
+use super::{ServiceContext, catch_up};
 use crate::RequestError;
 
 /// How long a request waits for its audit log entry to be stored.
@@ -27,7 +27,7 @@ const PENDING_MAX: usize = 4096;
 
 /// The audit log service.
 pub struct Audit {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
     pending: Arc<Semaphore>,
 }
 
@@ -44,7 +44,7 @@ pub struct StoredAuditEntry {
 }
 
 impl Audit {
-    pub(super) fn new(core: Arc<Core>) -> Audit {
+    pub(super) fn new(core: Arc<ServiceContext>) -> Audit {
         Audit { core, pending: Arc::new(Semaphore::new(PENDING_MAX)) }
     }
 
@@ -86,7 +86,7 @@ impl Audit {
             return Ok(Vec::new());
         }
         let records = shard.history(log, SeqId(first), SeqId(end - 1), count, usize::MAX).await?;
-        Ok(records.iter().rev().filter_map(entry_of).collect())
+        Ok(records.iter().rev().filter_map(decode_audit_entry).collect())
     }
 
     fn shard(&self) -> &Arc<Shard> {
@@ -120,7 +120,7 @@ async fn store(shard: &Arc<Shard>, command: Command) -> &'static str {
 
 /// Extracts the audit log entry from the record that stores it. Returns `None` if the record was trimmed while it was
 /// being read.
-fn entry_of(record: &Record) -> Option<StoredAuditEntry> {
+fn decode_audit_entry(record: &Record) -> Option<StoredAuditEntry> {
     let entry = SignalBody::decode(&record.body)?.content;
     Some(StoredAuditEntry { number: record.head.seq.0, stored: record.head.time, entry })
 }

@@ -16,7 +16,7 @@ use sequencer::{BotStep, Command};
 
 use super::account::secret_hash;
 use super::import::accounts;
-use super::{Core, Services, is_user_id, name, no_such_user};
+use super::{ServiceContext, Services, is_user_id, name, no_such_user};
 use crate::{Code, RequestError};
 
 /// The prefix of an API key, which makes a leaked key recognizable.
@@ -26,7 +26,7 @@ pub(super) const API_KEY_NAME_BYTES_MAX: usize = 64;
 
 /// The bot service.
 pub struct Bots {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
 }
 
 /// A bot, as its owner sees it.
@@ -90,7 +90,7 @@ pub fn is_api_key(text: &str) -> bool {
 }
 
 impl Bots {
-    pub(super) fn new(core: Arc<Core>) -> Bots {
+    pub(super) fn new(core: Arc<ServiceContext>) -> Bots {
         Bots { core }
     }
 
@@ -147,7 +147,7 @@ impl Bots {
             let key = row.person().bots.bot()?.keys.iter().find(|key| key.key == shown.key && key.hash == hash)?;
             Some(KeyGrant { user: shown.bot, name: row.name.clone(), key: key.key, scopes: key.scopes })
         };
-        home.look_fresh(|state, _| grant(state)).await?.ok_or_else(no_such_key)
+        home.read_linearizable(|state, _| grant(state)).await?.ok_or_else(no_such_key)
     }
 
     /// The bots that a user owns.
@@ -157,7 +157,7 @@ impl Bots {
         }
         let home = self.core.home_shard_of(owner);
         let owned = |state: &StateView<'_>| Some(state.user(owner)?.person().bots.owned().to_vec());
-        home.look_fresh(|state, _| owned(state)).await?.ok_or_else(no_such_user)
+        home.read_linearizable(|state, _| owned(state)).await?.ok_or_else(no_such_user)
     }
 
     async fn read_bot(&self, bot: UserId) -> Result<Option<BotView>, RequestError> {
@@ -169,7 +169,7 @@ impl Bots {
             let row = state.user(bot)?;
             Some(BotView { user: bot, name: row.name.clone(), bot: row.person().bots.bot()?.clone() })
         };
-        Ok(home.look_fresh(|state, _| view(state)).await?)
+        Ok(home.read_linearizable(|state, _| view(state)).await?)
     }
 
     /// Maximum number of bots per user.

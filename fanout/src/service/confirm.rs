@@ -23,7 +23,7 @@ use sequencer::Shard;
 use sequencer::state::StateView;
 use tokio::time::Instant;
 
-use super::Core;
+use super::ServiceContext;
 use crate::RequestError;
 
 /// Minimum time between two batches of rechecks on one node. A recheck repeats a failed validation against up-to-date
@@ -48,7 +48,7 @@ impl RecheckSchedule {
     }
 }
 
-impl Core {
+impl ServiceContext {
     /// Runs a validation check on the local replica of `shard`, which may be out of date. After a permanent error, it
     /// catches up with the leader (a linearizable read) and checks again. The error is returned only if that check
     /// fails too.

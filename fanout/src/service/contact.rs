@@ -12,16 +12,16 @@ use sequencer::state::{AccountStatus, Contact, Friendship, Profile, StateView, W
 use sequencer::{Command, ContactChange, FriendStep, Outcome, People};
 pub use skein_model::{ContactView, WantedContacts};
 
-use super::account::unexpected;
+use super::account::unexpected_outcome_error;
 use super::media::avatar;
 use super::tags::{TagFilter, normalize_tags};
-use super::{Core, check_request_id, is_user_id, name, no_such_user};
+use super::{ServiceContext, check_request_id, is_user_id, name, no_such_user};
 use crate::read::summary::peer_of;
 use crate::{Code, RequestError};
 
 /// The service for relationships between users.
 pub struct Relations {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
 }
 
 /// A user's public information, such as their id and account name.
@@ -62,7 +62,7 @@ const PERMISSION_UPDATES_PER_COMMAND: usize = 256;
 pub(super) const SIGNAL_NAME_BYTES: usize = 64;
 
 impl Relations {
-    pub(super) fn new(core: Arc<Core>) -> Relations {
+    pub(super) fn new(core: Arc<ServiceContext>) -> Relations {
         Relations { core }
     }
 
@@ -112,7 +112,7 @@ impl Relations {
 
     /// Returns a user's settings for who may message them and who may see their presence.
     pub async fn policy(&self, user: UserId) -> Result<(WhoMayWrite, WhoSees), RequestError> {
-        let policy = self.core.home_shard_of(user).look_fresh(|state, _| {
+        let policy = self.core.home_shard_of(user).read_linearizable(|state, _| {
             let person = state.user(user)?.person();
             Some((person.policy, person.seen_by))
         });
@@ -231,14 +231,15 @@ impl Relations {
         let limit = if limit == 0 { usize::MAX } else { limit };
         let home = self.core.home_shard_of(user);
         let now = home.now();
-        let found =
-            home.look_fresh(|state, _| build_contact_page(state, (user, now), (since, after), limit, wanted)).await?;
+        let found = home
+            .read_linearizable(|state, _| build_contact_page(state, (user, now), (since, after), limit, wanted))
+            .await?;
         found.ok_or_else(no_such_user)
     }
 
     async fn read_contact(&self, user: UserId, peer: UserId) -> Result<ContactView, RequestError> {
         let home = self.core.home_shard_of(user);
-        let seen = home.look_fresh(|state, _| {
+        let seen = home.read_linearizable(|state, _| {
             let contact = state.user(user)?.person().contacts.get(&peer).cloned().unwrap_or_default();
             Some(build_contact_view(peer, &contact, state.time()))
         });
@@ -270,7 +271,7 @@ impl Relations {
         let signal = Command::People(Box::new(People::Signal { to, from, request, name, content }));
         match self.core.execute(self.core.home_shard_of(to), signal).await? {
             Outcome::Sent(stored) => Ok(stored.seq),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -278,7 +279,7 @@ impl Relations {
     pub async fn first_unread(&self, user: UserId) -> Result<SeqId, RequestError> {
         let read =
             |state: &StateView<'_>| state.member(ConversationId::system(user), user).map(|member| member.read.next());
-        Ok(self.core.home_shard_of(user).look_fresh(|state, _| read(state)).await?.unwrap_or_default())
+        Ok(self.core.home_shard_of(user).read_linearizable(|state, _| read(state)).await?.unwrap_or_default())
     }
 
     /// Returns the number of unanswered friend requests a user has received.
@@ -289,7 +290,7 @@ impl Relations {
             let waits = |contact: &&Contact| !contact.is_blocked && contact.friendship_at(now) == Friendship::Invited;
             Some(row.person().contacts.values().filter(waits).count() as u32)
         };
-        Ok(self.core.home_shard_of(user).look_fresh(|state, _| open(state)).await?.unwrap_or_default())
+        Ok(self.core.home_shard_of(user).read_linearizable(|state, _| open(state)).await?.unwrap_or_default())
     }
 
     fn check_peer(&self, user: UserId, peer: UserId) -> Result<(), RequestError> {
@@ -336,7 +337,7 @@ impl Relations {
 /// This function first waits until all pending cross-shard messages are applied. Otherwise it could miss a 1:1
 /// conversation that is being opened: one that has received the old permissions but is not yet listed among the user's
 /// conversations. It waits twice, because opening a 1:1 takes two cross-shard hops.
-pub(super) async fn refresh_write_permissions(core: &Core, user: UserId) -> Result<(), RequestError> {
+pub(super) async fn refresh_write_permissions(core: &ServiceContext, user: UserId) -> Result<(), RequestError> {
     let shards = core.sequencer.shards();
     let all: Vec<ShardId> = shards.iter().map(|shard| shard.id()).collect();
     for shard in shards.iter().chain(shards) {
@@ -345,7 +346,7 @@ pub(super) async fn refresh_write_permissions(core: &Core, user: UserId) -> Resu
     let begun = core.home_shard_of(user).read(|state, _| state.unfinished().begun_at(ConversationId::system(user)));
     let mut peers = Vec::new();
     for shard in shards {
-        peers.extend(shard.look_fresh(|state, _| direct_conversation_peers(state, user)).await?);
+        peers.extend(shard.read_linearizable(|state, _| direct_conversation_peers(state, user)).await?);
     }
     for peers in peers.chunks(PERMISSION_UPDATES_PER_COMMAND) {
         core.propose_user_change(user, People::Grant { user, peers: peers.to_vec() }).await?;

@@ -51,7 +51,7 @@ pub use contact::{Card, ContactPage, ContactView, Relations, WantedContacts};
 pub use conversation::removal::{ErasureStatus, Removals, TrimDone};
 pub use conversation::retention::{RetentionPolicy, Swept};
 pub use conversation::{Conversations, Page};
-pub use explain::{ExplainedUsers, Explanation, Finding, MessageState, Recipient};
+pub use explain::{Explanation, ExplanationScope, Finding, MessageState, Recipient};
 pub use group::{ConfirmedPage, GroupInfo, Groups, MembersPage, NewLink, Unanswered};
 pub use import::check::CheckedAccount;
 pub use import::live::{Found, FoundConversation, Imports};
@@ -108,7 +108,7 @@ impl Services {
     pub fn with_clock(sequencer: Arc<Sequencer>, limits: Arc<Limits>, clock: Arc<dyn Clock>) -> Services {
         let (signals, additions) = (RateLimiter::new(limits.user_signals), RateLimiter::new(limits.user_group_adds));
         let confirmations = confirm::RecheckSchedule::default();
-        let core = Arc::new(Core { sequencer, limits, clock, signals, additions, confirmations });
+        let core = Arc::new(ServiceContext { sequencer, limits, clock, signals, additions, confirmations });
         tokio::spawn(recovery::resume_unfinished_operations_loop(Arc::downgrade(&core)));
         let opens = Arc::new(OpenDirectCache::new());
         let media = Arc::new(Media::new(Arc::clone(&core)));
@@ -151,7 +151,7 @@ impl Services {
 const CROSS_SHARD_EFFECTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State shared by all services.
-struct Core {
+struct ServiceContext {
     sequencer: Arc<Sequencer>,
     limits: Arc<Limits>,
     clock: Arc<dyn Clock>,
@@ -163,7 +163,7 @@ struct Core {
     confirmations: confirm::RecheckSchedule,
 }
 
-impl Core {
+impl ServiceContext {
     fn shard_of(&self, conversation: ConversationId) -> &Arc<Shard> {
         self.sequencer.shard_of(conversation)
     }
@@ -209,7 +209,7 @@ impl Core {
         for (shard, here) in self.group_by_shard(all, home) {
             let found =
                 |state: &StateView<'_>| here.iter().copied().filter(|one| is_so(state, *one)).collect::<Vec<_>>();
-            those.extend(shard.look_fresh(|state, _| found(state)).await?);
+            those.extend(shard.read_linearizable(|state, _| found(state)).await?);
         }
         Ok(those)
     }
@@ -345,7 +345,7 @@ fn no_such_conversation() -> RequestError {
     RequestError::new(Code::NoSuchConversation, "no such conversation")
 }
 
-fn not_member() -> RequestError {
+fn not_member_error() -> RequestError {
     RequestError::new(Code::NotMember, "not a member of this conversation")
 }
 

@@ -13,13 +13,13 @@ use crate::{Code, Limits, RequestError};
 
 /// Returns the stored form of a name, which is its Unicode NFKC form. An overlong name is cut to just over the length
 /// limit, so that it still fails validation.
-pub(super) fn normalize(name: &str, limits: &Limits) -> String {
+pub(super) fn normalize_name(name: &str, limits: &Limits) -> String {
     name.nfkc().take(limits.name_bytes as usize + 1).collect()
 }
 
 /// Normalizes and validates an account name.
 pub(super) fn normalize_account_name(name: &str, limits: &Limits) -> Result<String, RequestError> {
-    let name = normalize(name, limits);
+    let name = normalize_name(name, limits);
     check_account_name(&name, limits).map(|()| name)
 }
 

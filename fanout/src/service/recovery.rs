@@ -15,7 +15,7 @@ use logstore::id::{ConversationId, ConversationName};
 use sequencer::state::Begun;
 
 use super::contact::refresh_write_permissions;
-use super::{Core, group};
+use super::{ServiceContext, group};
 use crate::RequestError;
 
 /// The interval between scans for unfinished operations. If two consecutive scans find the same operation, it has
@@ -23,7 +23,7 @@ use crate::RequestError;
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Periodically finds and resumes unfinished operations, until the services are dropped.
-pub(super) async fn resume_unfinished_operations_loop(core: Weak<Core>) {
+pub(super) async fn resume_unfinished_operations_loop(core: Weak<ServiceContext>) {
     let mut tick = tokio::time::interval(SCAN_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut known = HashSet::new();
@@ -44,12 +44,12 @@ pub(super) async fn resume_unfinished_operations_loop(core: Weak<Core>) {
 }
 
 /// Returns the unfinished operations of all shards this node leads.
-fn unfinished_operations(core: &Core) -> HashSet<Begun> {
+fn unfinished_operations(core: &ServiceContext) -> HashSet<Begun> {
     let led = core.sequencer.shards().iter().filter(|shard| shard.leads());
     led.flat_map(|shard| shard.read(|state, _| state.unfinished().list().to_vec())).collect()
 }
 
-async fn finish_interrupted_operation(core: &Core, of: ConversationId) -> Result<(), RequestError> {
+async fn finish_interrupted_operation(core: &ServiceContext, of: ConversationId) -> Result<(), RequestError> {
     match of.name() {
         Some(ConversationName::Group(_)) => group::finish_dissolution(core.shard_of(of), of).await,
         Some(ConversationName::System(user)) => refresh_write_permissions(core, user).await,

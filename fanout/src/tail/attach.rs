@@ -18,10 +18,10 @@ use sequencer::{Record, Sequencer, Shard};
 use super::hub::{Generation, Hub};
 use super::{Attachment, Subscription};
 use crate::RequestError;
-use crate::read::blocks::Blocks;
+use crate::read::blocks::BlockedUsers;
 use crate::read::changes::strip_changes_to_hidden_messages;
 use crate::read::newest::SortTimeSearch;
-use crate::read::pages::{ReadBudget, RecordSource, newest_first};
+use crate::read::pages::{ReadBudget, RecordSource, read_newest_records};
 use crate::read::quotes::strip_stale_quotes;
 use crate::read::summary;
 use crate::read::summary::ConversationSummary;
@@ -118,9 +118,9 @@ impl SubscriptionSnapshot {
     }
 
     /// Excludes the mentions by blocked users from the unread counts, if the user's account can be read.
-    pub async fn apply_blocks(&mut self, sequencer: &Sequencer) {
+    pub async fn exclude_blocked_mentions(&mut self, sequencer: &Sequencer) {
         if self.rest.iter().any(|(_, unread, _)| unread.countable > 0)
-            && let Some(blocks) = Blocks::load(sequencer, self.announcement.user).await
+            && let Some(blocks) = BlockedUsers::load(sequencer, self.announcement.user).await
         {
             self.rest.iter_mut().for_each(|(_, unread, _)| unread.ignore_mentions_by(&blocks));
         }
@@ -150,7 +150,7 @@ impl SubscriptionSnapshot {
                 read => read?,
             };
             UnreadCounts { messages: summary.unread, mentions: summary.mentions } =
-                match unread.count_in(user, &records) {
+                match unread.count_from_known_records(user, &records) {
                     Some(unread) => unread,
                     None => unread.count(user, id, source).await,
                 };
@@ -295,7 +295,7 @@ async fn read_missed_records(
 ) -> sequencer::Result<Vec<Record>> {
     let Some(missed) = missed else { return Ok(Vec::new()) };
     let backlog = missed.visible_ranges(source, of, sealed, cursor).await?.newest(most);
-    let mut records = newest_first(source, of.0, &backlog, budget).await?;
+    let mut records = read_newest_records(source, of.0, &backlog, budget).await?;
     records.reverse();
     strip_changes_to_hidden_messages(&mut records, of.1);
     strip_stale_quotes(&mut records, missed.upkeep.as_deref(), || source.now());

@@ -15,7 +15,7 @@ use sequencer::TailBatch;
 use super::ShardTail;
 use super::attach::is_group;
 use crate::extras;
-use crate::read::blocks::Blocks;
+use crate::read::blocks::BlockedUsers;
 
 /// Maximum number of accounts read from disk to check who has blocked a message's sender. It is limited because the
 /// shard's deliveries wait for these reads. If a message mentions everyone in a group with more subscribers than this,
@@ -57,8 +57,8 @@ pub(super) async fn find_blocked_mentions(tail: &ShardTail, batch: &TailBatch) -
         let may_load = users.len() <= LOADED_ACCOUNTS_MAX;
         for user in users.into_iter().map(UserId) {
             let blocks = match may_load {
-                true => Blocks::load(&tail.sequencer, user).await,
-                false => Blocks::in_memory(&tail.sequencer, user),
+                true => BlockedUsers::load(&tail.sequencer, user).await,
+                false => BlockedUsers::in_memory(&tail.sequencer, user),
             };
             if blocks.is_some_and(|blocks| blocks.has(head.sender)) {
                 found.push((position, user));

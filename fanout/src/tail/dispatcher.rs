@@ -75,7 +75,7 @@ pub(super) async fn run_dispatcher(
         match next {
             Some(DispatcherWork::Step(TailStep::Batches(batches))) => {
                 for batch in batches.iter() {
-                    dispatch(&tail, batch, &sinks).await;
+                    dispatch_batch(&tail, batch, &sinks).await;
                     tail.set_last_dispatched(batch.applied.index);
                 }
                 let has_records = batches.iter().any(|batch| !batch.applied.records.is_empty());
@@ -98,7 +98,7 @@ pub(super) async fn run_dispatcher(
     }
 }
 
-async fn dispatch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &GatewayDeliverySinks) {
+async fn dispatch_batch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &GatewayDeliverySinks) {
     tail.idle.subscribe_parked(tail.id, &batch.applied.placed, &tail.hub);
     let is_heard = !tail.hub.lock().is_empty();
     // Skip reading the privacy restrictions if nobody is subscribed. A connection that subscribes after the check above

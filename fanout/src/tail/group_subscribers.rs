@@ -146,7 +146,7 @@ impl GroupSubscribers {
         // being dispatched changes an older message, or if their join records have not been dispatched yet.
         let later = self.subscribers.iter().filter(|subscriber| subscriber.join > upto);
         let later: Vec<Listener> = later.flat_map(|subscriber| &subscriber.listeners).copied().collect();
-        (later.len() <= self.subscribers.len() / 2).then(|| large.crowds.lists_without(&later))
+        (later.len() <= self.subscribers.len() / 2).then(|| large.crowds.subscribers_excluding(&later))
     }
 
     fn index_of(&self, user: UserId) -> Option<usize> {

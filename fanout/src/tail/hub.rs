@@ -14,7 +14,7 @@ use super::attach::is_group;
 use super::audience::{Listener, ShardSubscribers};
 use super::privacy::RecipientRestrictions;
 use super::{Delivery, GatewayId, LargeGroupSubscribers, Target};
-use crate::read::blocks::Blocks;
+use crate::read::blocks::BlockedUsers;
 
 /// The deliveries of one log entry: one for each gateway that has a recipient.
 pub type Deliveries = SmallVec<[(GatewayId, Delivery); 1]>;
@@ -102,7 +102,7 @@ impl Hub {
     /// Returns what to deliver to subscribers for the next log entry. `told_to_all` has one flag per receipt in the
     /// entry: whether the receipt is also sent to the conversation's other members.
     pub fn dispatch(&mut self, batch: &Arc<TailBatch>, told_to_all: &[bool]) -> Deliveries {
-        let receipts = told_to_all.iter().map(|is_told| is_told.then(Blocks::default)).collect();
+        let receipts = told_to_all.iter().map(|is_told| is_told.then(BlockedUsers::default)).collect();
         self.dispatch_with_privacy(batch, &RecipientRestrictions { receipts, ..RecipientRestrictions::default() })
     }
 
@@ -171,14 +171,14 @@ impl Hub {
     /// Groups receipts by their recipients' gateways, so that the receipts can be delivered before they are written to
     /// the log. Every receipt in `cursors` must be one that all other members may see.
     pub fn receipts(&mut self, cursors: &[CursorMoved]) -> SmallVec<[(GatewayId, ReceiptsOut); 1]> {
-        self.receipts_with_privacy(cursors, &vec![Some(Blocks::default()); cursors.len()])
+        self.receipts_with_privacy(cursors, &vec![Some(BlockedUsers::default()); cursors.len()])
     }
 
     /// Like `receipts`, with each receipt's recipients restricted as in [`RecipientRestrictions::receipts`].
     pub(super) fn receipts_with_privacy(
         &mut self,
         cursors: &[CursorMoved],
-        others: &[Option<Blocks>],
+        others: &[Option<BlockedUsers>],
     ) -> SmallVec<[(GatewayId, ReceiptsOut); 1]> {
         let mut out: SmallVec<[(GatewayId, ReceiptsOut); 1]> = SmallVec::new();
         for (cursor, others) in cursors.iter().zip(others) {
@@ -269,7 +269,7 @@ fn decode_membership_body(record: &CommittedRecord) -> Option<MembershipBody> {
 fn for_each_receipt_recipient(
     audience: &mut ShardSubscribers,
     cursor: &CursorMoved,
-    others: Option<&Blocks>,
+    others: Option<&BlockedUsers>,
     mut tell: impl FnMut(Listener),
 ) {
     match others.filter(|_| cursor.kept.is_none()) {

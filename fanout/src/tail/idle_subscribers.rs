@@ -61,7 +61,7 @@ impl IdleSubscribers {
     /// Returns the shards on which the user has no conversation, and registers the connection as an idle subscriber of
     /// them. The connection is subscribed to such a shard when the user gets a conversation there.
     pub fn park_connection(&self, listener: Listener, user: UserId) -> ShardMask {
-        let mut waiting = self.stripe(user).lock();
+        let mut waiting = self.lock_stripe_for(user).lock();
         waiting.prefetch(user);
         // The order of the two reads matters: first the set of shards with incomplete Bloom filters, then the filters.
         // A filter is marked complete only after its bits are set, so a filter that was complete at the first read has
@@ -84,7 +84,7 @@ impl IdleSubscribers {
             // long. One log entry can add thousands of users, and a subscription that waits for this lock blocks the
             // shard's state machine.
             let mut hub = hub.lock();
-            let waiting = self.stripe(user).lock();
+            let waiting = self.lock_stripe_for(user).lock();
             for (listener, _) in waiting.get(user).into_iter().flatten().filter(|(_, lanes)| lanes.has(shard)) {
                 hub.announce(*listener, user, std::iter::empty());
             }
@@ -95,7 +95,7 @@ impl IdleSubscribers {
     /// before removing the connection from the shards' subscriber sets (hubs), because a parked connection can still be
     /// added to them.
     pub fn detach(&self, listener: Listener, user: UserId) {
-        let mut waiting = self.stripe(user).lock();
+        let mut waiting = self.lock_stripe_for(user).lock();
         let Some(connections) = waiting.get_mut(user) else { return };
         connections.retain(|(known, _)| *known != listener);
         if connections.is_empty() {
@@ -114,7 +114,7 @@ impl IdleSubscribers {
         }
     }
 
-    fn stripe(&self, user: UserId) -> &Mutex<ParkedConnections> {
+    fn lock_stripe_for(&self, user: UserId) -> &Mutex<ParkedConnections> {
         &self.waiting[self.hasher.hash_one(user) as usize % LOCK_STRIPES]
     }
 }
@@ -163,7 +163,7 @@ mod tests {
         idle.forget(GatewayId(2)).await;
         assert_eq!(connections_subscribed_on_join(&idle), [2]);
         idle.detach(listener(1, 2), ANN);
-        assert!(idle.stripe(ANN).lock().is_empty());
+        assert!(idle.lock_stripe_for(ANN).lock().is_empty());
     }
 
     #[test]

@@ -144,7 +144,7 @@ impl SubscriberLists {
     }
 
     /// Returns each gateway's current subscriber list, leaving out the given connections.
-    pub fn lists_without(&mut self, some: &[Listener]) -> ListsByGateway {
+    pub fn subscribers_excluding(&mut self, some: &[Listener]) -> ListsByGateway {
         let mut lists = self.all();
         for (gateway, crowd) in &mut lists {
             let here = some.iter().filter(|listener| listener.gateway == *gateway);

@@ -331,7 +331,7 @@ impl Tails {
             )
         };
         let mut fence = fence.await?.ok_or_else(gone)?;
-        fence.apply_blocks(&tail.sequencer).await;
+        fence.exclude_blocked_mentions(&tail.sequencer).await;
         let generation = fence.generation;
         let attachment = fence.read(&*tail.shard).await?;
         if tail.hub.lock().is_current(generation) {

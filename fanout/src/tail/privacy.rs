@@ -12,7 +12,7 @@ use smallvec::{SmallVec, smallvec};
 use super::attach::is_group;
 use super::{ShardTail, blocked_mentions};
 use crate::read::activity::is_activity_pushed;
-use crate::read::blocks::Blocks;
+use crate::read::blocks::BlockedUsers;
 use crate::read::summary::peer_of;
 use crate::read::unwritten::is_shown_to;
 
@@ -21,7 +21,7 @@ use crate::read::unwritten::is_shown_to;
 pub(super) struct RecipientRestrictions {
     /// One item per receipt. `Some` holds a block list, and the receipt goes to all other members who are not on it.
     /// `None` means that the receipt goes only to the user who sent it.
-    pub receipts: SmallVec<[Option<Blocks>; 16]>,
+    pub receipts: SmallVec<[Option<BlockedUsers>; 16]>,
     /// The positions of the records that only their sender receives, in ascending order.
     pub sender_only: Vec<usize>,
     /// The recipients who have blocked the sender of a message that mentions them or replies to them. Each pair is (the
@@ -54,11 +54,14 @@ impl RecipientRestrictions {
 pub(super) fn forwarded_receipt_restrictions(
     sequencer: &Sequencer,
     cursors: &[CursorMoved],
-) -> SmallVec<[Option<Blocks>; 16]> {
-    cursors.iter().map(|moved| blocked_users_for_receipt(moved, |user| Blocks::in_memory(sequencer, user))).collect()
+) -> SmallVec<[Option<BlockedUsers>; 16]> {
+    cursors
+        .iter()
+        .map(|moved| blocked_users_for_receipt(moved, |user| BlockedUsers::in_memory(sequencer, user)))
+        .collect()
 }
 
-async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> SmallVec<[Option<Blocks>; 16]> {
+async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> SmallVec<[Option<BlockedUsers>; 16]> {
     if cursors.is_empty() {
         return SmallVec::new();
     }
@@ -76,7 +79,7 @@ async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> Smal
     });
     let in_groups = cursors.iter().zip(&are_pushed).filter(|(moved, pushed)| **pushed && is_group(moved.conversation));
     let readers: Vec<UserId> = in_groups.map(|(moved, _)| moved.user).collect();
-    let blocks = Blocks::load_all(&tail.sequencer, &readers).await;
+    let blocks = BlockedUsers::load_all(&tail.sequencer, &readers).await;
     let others = |(moved, is_pushed): (&CursorMoved, bool)| {
         if is_pushed { blocked_users_for_receipt(moved, |user| blocks.get(&user).cloned()) } else { None }
     };
@@ -85,8 +88,11 @@ async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> Smal
 
 /// Returns the blocked users to whom this receipt must not be sent. For a 1:1 conversation the list is empty, because
 /// the conversation's state was already used to decide whether the other user gets the receipt.
-fn blocked_users_for_receipt(moved: &CursorMoved, blocks_of: impl FnOnce(UserId) -> Option<Blocks>) -> Option<Blocks> {
-    if is_group(moved.conversation) { blocks_of(moved.user) } else { Some(Blocks::default()) }
+fn blocked_users_for_receipt(
+    moved: &CursorMoved,
+    blocks_of: impl FnOnce(UserId) -> Option<BlockedUsers>,
+) -> Option<BlockedUsers> {
+    if is_group(moved.conversation) { blocks_of(moved.user) } else { Some(BlockedUsers::default()) }
 }
 
 /// Finds the records that must go only to their sender, because they would reveal a 1:1 conversation to the peer before

@@ -8,7 +8,7 @@ use logstore::id::{ConversationId, ShardId, UserId};
 
 use super::attach::is_group;
 use super::{Hint, ShardTail, Tails};
-use crate::read::blocks::Blocks;
+use crate::read::blocks::BlockedUsers;
 
 impl Tails {
     /// Sends a typing indicator to the conversation's members, except those who have blocked the user or are blocked by
@@ -19,14 +19,14 @@ impl Tails {
         if !members.is_empty() {
             members.push(user);
         }
-        let blocks = Blocks::load_all(&tail.sequencer, &members).await;
+        let blocks = BlockedUsers::load_all(&tail.sequencer, &members).await;
         self.send_typing(tail, conversation, user, |member| blocks.get(&member).cloned());
     }
 
     /// Like [`Tails::relay_typing`], but does not wait. In a group, it skips users whose accounts are not in memory.
     pub fn typing(&self, shard: ShardId, conversation: ConversationId, user: UserId) {
         let Some(tail) = self.shard_tail(shard) else { return };
-        self.send_typing(tail, conversation, user, |member| Blocks::in_memory(&tail.sequencer, member));
+        self.send_typing(tail, conversation, user, |member| BlockedUsers::in_memory(&tail.sequencer, member));
     }
 
     /// Sends a typing indicator to the conversation's members, except those excluded by a user's block list.
@@ -36,7 +36,7 @@ impl Tails {
         tail: &ShardTail,
         conversation: ConversationId,
         user: UserId,
-        blocks_of: impl Fn(UserId) -> Option<Blocks>,
+        blocks_of: impl Fn(UserId) -> Option<BlockedUsers>,
     ) {
         let listeners = if is_group(conversation) {
             let Some(own) = blocks_of(user) else { return };

@@ -12,13 +12,13 @@ use icu_properties::props::{
 /// that could disguise it.
 pub(crate) fn is_safe_to_display(text: &str) -> bool {
     !text.chars().any(char::is_control)
-        && find_invisible_chars(text).all(|found| found.is_needed() || found.modifies_previous_char())
+        && find_invisible_chars(text).all(|found| found.is_needed_in_context() || found.modifies_previous_char())
 }
 
 /// Whether every invisible character in the text is needed for correct spelling. Account names must pass this check,
 /// which is stricter than the one for displayed names.
 pub(crate) fn has_only_needed_invisibles(text: &str) -> bool {
-    find_invisible_chars(text).all(|found| found.is_needed())
+    find_invisible_chars(text).all(|found| found.is_needed_in_context())
 }
 
 /// Whether text comparisons skip this character. Emoji tag characters are not skipped, because they distinguish one
@@ -60,7 +60,7 @@ fn find_invisible_chars(text: &str) -> impl Iterator<Item = InvisibleChar> {
 impl InvisibleChar {
     /// Whether this invisible character is legitimately needed here, by the writing system of the surrounding text or
     /// by an emoji sequence.
-    fn is_needed(&self) -> bool {
+    fn is_needed_in_context(&self) -> bool {
         let (base, next, script) = (self.base, self.next, Script::for_char(self.base));
         match self.character {
             '\u{200d}' if is_emoji(base) && is_emoji(next) => true,

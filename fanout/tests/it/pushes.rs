@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fanout::push::{self, Attempt, Notification, Provider, Providers, PushOptions, Pushed, WhoIsThere};
+use fanout::push::{self, AttemptResult, Notification, Provider, Providers, PushOptions, Pushed, WhoIsThere};
 use fanout::service::{HistoryQuery, Outgoing};
 use fanout::tail::{Device, DeviceClass, Presence, Tails};
 use fanout::{Code, Extras, Limits, extras};
@@ -26,7 +26,7 @@ const NO_STARTUP_DELAY: PushOptions = PushOptions { settles: Duration::ZERO };
 /// A mock provider that gives scripted responses first, then accepts every push.
 struct MockProvider {
     got: mpsc::UnboundedSender<Notification>,
-    says: Mutex<VecDeque<Attempt>>,
+    says: Mutex<VecDeque<AttemptResult>>,
     changes_badge: bool,
 }
 
@@ -35,7 +35,7 @@ impl Provider for MockProvider {
         self.attempt(notice).map(|attempt| attempt.outcome).boxed()
     }
 
-    fn attempt<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, Attempt> {
+    fn attempt<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, AttemptResult> {
         let said = self.says.lock().pop_front().unwrap_or(Pushed::Accepted.into());
         // Ignore a send error: a finished test has dropped the receiver.
         drop(self.got.send(notice.clone()));
@@ -96,10 +96,10 @@ impl World {
 
     /// Sets up a mock push provider that devices can register with.
     fn mock_provider(&self, says: Vec<Pushed>, changes_badge: bool) -> (Providers, Woken) {
-        self.mock_provider_with_attempts(says.into_iter().map(Attempt::from).collect(), changes_badge)
+        self.mock_provider_with_attempts(says.into_iter().map(AttemptResult::from).collect(), changes_badge)
     }
 
-    fn mock_provider_with_attempts(&self, says: Vec<Attempt>, changes_badge: bool) -> (Providers, Woken) {
+    fn mock_provider_with_attempts(&self, says: Vec<AttemptResult>, changes_badge: bool) -> (Providers, Woken) {
         let (got, woken) = mpsc::unbounded_channel();
         let phones: Arc<dyn Provider> = Arc::new(MockProvider { got, says: Mutex::new(says.into()), changes_badge });
         let providers: Providers = [("fake".to_owned(), phones)].into_iter().collect();
@@ -318,7 +318,7 @@ async fn a_token_is_dropped_only_if_it_was_found_invalid_after_its_registration(
     let world = World::new().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let gone_at = |at: u64| {
-        let mut attempt = Attempt::from(Pushed::Unregistered);
+        let mut attempt = AttemptResult::from(Pushed::Unregistered);
         attempt.unregistered_at = Some(TimeMs(at));
         attempt
     };
@@ -338,7 +338,7 @@ async fn a_token_is_dropped_only_if_it_was_found_invalid_after_its_registration(
 async fn throttled_devices_do_not_delay_other_devices() {
     let world = World::new().await;
     let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
-    let mut throttled = Attempt::from(Pushed::Later { after: Duration::from_secs(3600) });
+    let mut throttled = AttemptResult::from(Pushed::Later { after: Duration::from_secs(3600) });
     throttled.is_device_throttled = true;
     let (providers, mut woken) = world.mock_provider_with_attempts(vec![throttled; 9], false);
     world.start_pushes(providers, Limits::default(), NO_STARTUP_DELAY);

@@ -15,7 +15,7 @@ const HEART: &str = "\u{2764}";
 const EMOJI_HEART: &str = "\u{2764}\u{fe0f}";
 
 async fn upgrade_format_level(world: &World) {
-    world.sequencer.raise_shards(Level::THIRD).await.unwrap();
+    world.sequencer.upgrade_shard_formats(Level::THIRD).await.unwrap();
 }
 
 async fn start_upgraded_node() -> World {

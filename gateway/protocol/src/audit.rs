@@ -37,7 +37,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// Whether and how the audit log records an operation that an administrator or a service key requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Auditing {
+pub enum AuditPolicy {
     /// Every request for this operation is recorded in the audit log.
     Always,
     /// Only a sample of this operation's requests is recorded in the audit log, because a single task makes thousands
@@ -50,15 +50,15 @@ pub enum Auditing {
 
 impl Operation {
     /// How the audit log treats this operation.
-    pub fn auditing(self) -> Auditing {
+    pub fn auditing(self) -> AuditPolicy {
         use Operation as Op;
         match self {
-            Op::MintTokens | Op::MintUserTokens => Auditing::Always,
-            Op::History | Op::ListVersions | Op::GetMedia | Op::ExplainMessage => Auditing::Always,
-            Op::ReadEntries | Op::ImportSteps => Auditing::Sampled,
-            Op::ListExport | Op::ReadExport | Op::LookImport | Op::Probe => Auditing::Never,
-            _ if self.about().effect == Effect::Reads => Auditing::Never,
-            _ => Auditing::Always,
+            Op::MintTokens | Op::MintUserTokens => AuditPolicy::Always,
+            Op::History | Op::ListVersions | Op::GetMedia | Op::ExplainMessage => AuditPolicy::Always,
+            Op::ReadEntries | Op::ImportSteps => AuditPolicy::Sampled,
+            Op::ListExport | Op::ReadExport | Op::LookImport | Op::Probe => AuditPolicy::Never,
+            _ if self.about().effect == Effect::Reads => AuditPolicy::Never,
+            _ => AuditPolicy::Always,
         }
     }
 }
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn only_the_listed_name_fields_of_any_request_or_response_are_recorded_as_text() {
         let mut recorded = Vec::new();
-        for operation in Operation::requests().filter(|operation| operation.auditing() != Auditing::Never) {
+        for operation in Operation::requests().filter(|operation| operation.auditing() != AuditPolicy::Never) {
             let about = operation.about();
             let filled = |name| filled_with("secret", schema::message(name));
             let Some(mut details) = details_of(operation, &filled(about.request)) else { continue };
@@ -214,7 +214,7 @@ mod tests {
     fn every_admin_operation_that_can_change_something_is_audited() {
         let is_missed = |operation: &Operation| {
             let about = operation.about();
-            about.who == Who::Admin && about.effect != Effect::Reads && operation.auditing() == Auditing::Never
+            about.who == Who::Admin && about.effect != Effect::Reads && operation.auditing() == AuditPolicy::Never
         };
         let missed: Vec<&str> = Operation::requests().filter(is_missed).map(Operation::name).collect();
         // These three only read, as part of an export or an import whose start is audited.

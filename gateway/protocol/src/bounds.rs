@@ -28,7 +28,7 @@ mod tests {
     use skein_model::Limits;
 
     use super::*;
-    use crate::json::Form;
+    use crate::json::JsonRepresentation;
     use crate::operation::Operation;
     use crate::{limits, schema};
 
@@ -49,7 +49,7 @@ mod tests {
     fn is_unbounded(field: &FieldDescriptor) -> bool {
         match field.kind() {
             _ if field.is_list() => true,
-            Kind::Bytes => !matches!(Form::of(field), Form::Hex | Form::Uuid),
+            Kind::Bytes => !matches!(JsonRepresentation::of(field), JsonRepresentation::Hex | JsonRepresentation::Uuid),
             kind => matches!(kind, Kind::String),
         }
     }

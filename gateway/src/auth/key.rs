@@ -87,7 +87,9 @@ impl KeyFile {
             std::io::ErrorKind::NotFound => KeyError::Missing { path: path.into() },
             _ => key_io_error("open", path)(error),
         })?;
-        if let Some(mode) = logstore::io::volume::exposed_mode(&file, path).map_err(key_io_error("inspect", path))? {
+        if let Some(mode) =
+            logstore::io::volume::insecure_permissions(&file, path).map_err(key_io_error("inspect", path))?
+        {
             return Err(KeyError::Exposed { path: path.into(), mode });
         }
         let text = skein_input::read_text(file, FILE_BYTES_MAX).map_err(key_io_error("read", path))?;

@@ -53,7 +53,7 @@ impl Core for LocalCore {
 
     fn register_device(self: Arc<Self>, user: UserId, device: Arc<Device>) {
         self.tails.presences().come(user, device);
-        if device_limits::are_enforced(&self.limits) {
+        if device_limits::device_limits_apply(&self.limits) {
             tokio::spawn(handlers::enforce_device_limits(self, user));
         }
     }

@@ -15,9 +15,9 @@ pub use skein_client::*;
 ///
 /// This must remain the only implementation of that trait in the workspace. Callers of [`Connection::import`] and
 /// [`Connection::read_entries`] do not name the format, so the compiler must be able to infer it.
-pub enum ServerLog {}
+pub enum ServerLogFormat {}
 
-impl LogFormat<ServerLog> for Connection {
+impl LogFormat<ServerLogFormat> for Connection {
     type ImportStep = Import;
     type Entry = Entry;
 

@@ -35,45 +35,49 @@ impl Config {
 
     fn check_roles(&self) -> Result<(), InvalidKey> {
         let (gateway, core) = (self.has_role(RoleName::Gateway), self.has_role(RoleName::Core));
-        require(gateway || core, "roles", || "must be \"gateway\", \"core\" or both".into())?;
-        require(gateway || self.core.listen.is_some(), "core.listen", || {
+        require_valid_key(gateway || core, "roles", || "must be \"gateway\", \"core\" or both".into())?;
+        require_valid_key(gateway || self.core.listen.is_some(), "core.listen", || {
             "a core node without the gateway role needs an address for gateways to connect to".into()
         })?;
         let hosts = &self.gateway.core_hosts;
-        require(hosts.iter().all(|host| super::ipconf::is_host_and_port(host)), "gateway.core_hosts", || {
-            "expected HOST:PORT, such as \"node1.example.org:7403\"".into()
-        })?;
-        require(hosts.is_empty() || !core && self.has_cluster_tls(), "gateway.core_hosts", || {
+        require_valid_key(
+            hosts.iter().all(|host| super::ipconf::is_host_and_port(host)),
+            "gateway.core_hosts",
+            || "expected HOST:PORT, such as \"node1.example.org:7403\"".into(),
+        )?;
+        require_valid_key(hosts.is_empty() || !core && self.has_cluster_tls(), "gateway.core_hosts", || {
             "applies only to a standalone gateway with cluster.tls".into()
         })?;
-        require(core || !self.gateway.cores.is_empty() || !hosts.is_empty(), "gateway.cores", || {
+        require_valid_key(core || !self.gateway.cores.is_empty() || !hosts.is_empty(), "gateway.cores", || {
             "a standalone gateway needs the addresses of core nodes: --core ADDR,ADDR".into()
         })?;
-        require(!core || self.gateway.cores.is_empty(), "gateway.cores", || {
+        require_valid_key(!core || self.gateway.cores.is_empty(), "gateway.cores", || {
             "applies only to a process without the core role: remove it, or use --roles gateway".into()
         })?;
         let others = self.gateway.cores.iter().chain(&self.core.listen).find(|address| !is_loopback(**address));
         let others = others.filter(|_| !self.has_cluster_tls());
         let key = if core { "core.listen" } else { "gateway.cores" };
-        require(others.is_none(), key, || {
+        require_valid_key(others.is_none(), key, || {
             let address = others.map(SocketAddr::to_string).unwrap_or_default();
             format!(
                 "{address} is not a loopback address and there is no certificate: set cluster.tls.ca, \
                  cluster.tls.cert and cluster.tls.key (skein cluster ca creates them)"
             )
         })?;
-        require((1..=4096).contains(&self.shards), "shards", || "must be 1 to 4096: a shard's id has 12 bits".into())
+        require_valid_key((1..=4096).contains(&self.shards), "shards", || {
+            "must be 1 to 4096: a shard's id has 12 bits".into()
+        })
     }
 
     fn check_addresses(&self) -> Result<(), InvalidKey> {
         let public = !is_loopback(self.listen);
-        require(!(self.dev && public), "listen", || {
+        require_valid_key(!(self.dev && public), "listen", || {
             format!(
                 "{} is not a loopback address, and --dev listens on loopback only; use --config for others",
                 self.listen
             )
         })?;
-        require(!self.dev || is_loopback(self.http), "http", || {
+        require_valid_key(!self.dev || is_loopback(self.http), "http", || {
             format!(
                 "{} is not a loopback address, and --dev listens on loopback only; use --config for others",
                 self.http
@@ -81,9 +85,9 @@ impl Config {
         })?;
         self.check_cluster()?;
         let key = !self.tls.key.as_os_str().is_empty();
-        require(self.has_tls() == key, "tls.key", || "tls.cert and tls.key must be set together".into())?;
+        require_valid_key(self.has_tls() == key, "tls.key", || "tls.cert and tls.key must be set together".into())?;
         let plain = !self.has_tls() && !self.tls.allow_plain_tcp_on_public_addresses;
-        require(!(public && plain), "listen", || {
+        require_valid_key(!(public && plain), "listen", || {
             format!(
                 "{} is not a loopback address and there is no certificate: set tls.cert and tls.key, \
                  or tls.allow_plain_tcp_on_public_addresses = true",
@@ -96,9 +100,9 @@ impl Config {
     /// On a gateway, the HTTP listeners receive tokens, so plaintext on a non-loopback address must be allowed
     /// explicitly.
     fn check_http_encryption(&self) -> Result<(), InvalidKey> {
-        require(self.has_tls() || !self.tls.https, "tls.https", || "needs tls.cert and tls.key".into())?;
+        require_valid_key(self.has_tls() || !self.tls.https, "tls.https", || "needs tls.cert and tls.key".into())?;
         let allows_plain = self.tls.allow_plain_tcp_on_public_addresses || !self.has_role(RoleName::Gateway);
-        require(allows_plain || self.tls.https || is_loopback(self.http), "http", || {
+        require_valid_key(allows_plain || self.tls.https || is_loopback(self.http), "http", || {
             format!(
                 "{} is not a loopback address, and HTTP carries tokens and messages in plaintext: set tls.https = \
                  true, keep it on loopback behind a TLS proxy, or set tls.allow_plain_tcp_on_public_addresses = true",
@@ -106,10 +110,10 @@ impl Config {
             )
         })?;
         let Some(admin) = self.admin_listen.filter(|admin| !is_loopback(*admin)) else { return Ok(()) };
-        require(!self.dev, "admin_listen", || {
+        require_valid_key(!self.dev, "admin_listen", || {
             format!("{admin} is not a loopback address, and --dev listens on loopback only; use --config for others")
         })?;
-        require(allows_plain, "admin_listen", || {
+        require_valid_key(allows_plain, "admin_listen", || {
             format!(
                 "{admin} is not a loopback address, and the admin listener carries tokens in plaintext: keep it on \
                  loopback, or set tls.allow_plain_tcp_on_public_addresses = true"
@@ -120,16 +124,16 @@ impl Config {
     fn check_cluster(&self) -> Result<(), InvalidKey> {
         let (cluster, tls) = (&self.cluster, &self.cluster.tls);
         let given = [&tls.ca, &tls.cert, &tls.key].map(|path| !path.as_os_str().is_empty());
-        require(given == [given[0]; 3], "cluster.tls.ca", || {
+        require_valid_key(given == [given[0]; 3], "cluster.tls.ca", || {
             "cluster.tls.ca, cluster.tls.cert and cluster.tls.key must be set together".into()
         })?;
-        require(cluster.zone.len() <= ZONE_BYTES_MAX, "cluster.zone", || {
+        require_valid_key(cluster.zone.len() <= ZONE_BYTES_MAX, "cluster.zone", || {
             format!("must be at most {ZONE_BYTES_MAX} bytes")
         })?;
-        require(cluster.move_bytes_per_second.0 >= 64 << 10, "cluster.move_bytes_per_second", || {
+        require_valid_key(cluster.move_bytes_per_second.0 >= 64 << 10, "cluster.move_bytes_per_second", || {
             "must be at least 64KiB".into()
         })?;
-        require(is_loopback(cluster.listen) || self.has_cluster_tls(), "cluster.listen", || {
+        require_valid_key(is_loopback(cluster.listen) || self.has_cluster_tls(), "cluster.listen", || {
             format!(
                 "{} is not a loopback address and there is no certificate: set cluster.tls.ca, cluster.tls.cert and \
                  cluster.tls.key (skein cluster ca creates them)",
@@ -140,42 +144,44 @@ impl Config {
 
     fn check_abuse(&self) -> Result<(), InvalidKey> {
         let timeout = self.abuse.hello_timeout.0;
-        require(timeout <= super::abuse::PERIOD_MAX, "abuse.hello_timeout", || "must be at most 30 days".into())
+        require_valid_key(timeout <= super::abuse::PERIOD_MAX, "abuse.hello_timeout", || {
+            "must be at most 30 days".into()
+        })
     }
 
     fn check_retention(&self) -> Result<(), InvalidKey> {
         let retention = &self.retention;
-        require(retention.days <= 36_500, "retention.days", || "must be at most 36500".into())?;
-        require(retention.every.0.as_secs() >= 1, "retention.every", || "must be at least 1s".into())
+        require_valid_key(retention.days <= 36_500, "retention.days", || "must be at most 36500".into())?;
+        require_valid_key(retention.every.0.as_secs() >= 1, "retention.every", || "must be at least 1s".into())
     }
 
     fn check_media(&self) -> Result<(), InvalidKey> {
         let (media, s3) = (&self.media, &self.media.s3);
         let of_types =
             |taken: &String| taken.split_once('/').is_some_and(|(kind, sub)| !kind.is_empty() && !sub.is_empty());
-        require(media.types.iter().all(of_types), "media.types", || {
+        require_valid_key(media.types.iter().all(of_types), "media.types", || {
             "must list media types such as \"image/png\" or \"image/*\"".into()
         })?;
         let (url_lifetime, week) = (media.url_lifetime.0.as_secs(), 7 * 24 * 3600);
-        require((1..=week).contains(&url_lifetime), "media.url_lifetime", || "must be 1s to 7d".into())?;
-        require(media.unused_lifetime >= media.url_lifetime, "media.unused_lifetime", || {
+        require_valid_key((1..=week).contains(&url_lifetime), "media.url_lifetime", || "must be 1s to 7d".into())?;
+        require_valid_key(media.unused_lifetime >= media.url_lifetime, "media.unused_lifetime", || {
             format!("must be at least media.url_lifetime ({})", media.url_lifetime)
         })?;
-        require(media.sweep_every.0.as_secs() >= 1, "media.sweep_every", || "must be at least 1s".into())?;
+        require_valid_key(media.sweep_every.0.as_secs() >= 1, "media.sweep_every", || "must be at least 1s".into())?;
         let is_url = |url: &str| url.starts_with("http://") || url.starts_with("https://");
         let fits = media.url.is_empty() || is_url(&media.url) && media.url.len() <= URL_BYTES_MAX;
-        require(fits, "media.url", || {
+        require_valid_key(fits, "media.url", || {
             format!("must begin with https:// or http:// and have at most {URL_BYTES_MAX} bytes")
         })?;
         let uses_s3 = media.store == MediaStoreName::S3;
         let path = s3.endpoint.split_once("://").and_then(|(_, host)| host.trim_end_matches('/').split_once('/'));
-        require(!uses_s3 || is_url(&s3.endpoint) && path.is_none(), "media.s3.endpoint", || {
+        require_valid_key(!uses_s3 || is_url(&s3.endpoint) && path.is_none(), "media.s3.endpoint", || {
             "must be a URL such as \"https://s3.example.org\", without a path".into()
         })?;
         for (key, value) in [("media.s3.bucket", &s3.bucket), ("media.s3.key_id", &s3.key_id)] {
-            require(!uses_s3 || !value.is_empty(), key, || "is required for media.store = \"s3\"".into())?;
+            require_valid_key(!uses_s3 || !value.is_empty(), key, || "is required for media.store = \"s3\"".into())?;
         }
-        require(!uses_s3 || !s3.secret_key_file.as_os_str().is_empty(), "media.s3.secret_key_file", || {
+        require_valid_key(!uses_s3 || !s3.secret_key_file.as_os_str().is_empty(), "media.s3.secret_key_file", || {
             "is required for media.store = \"s3\"".into()
         })
     }
@@ -184,80 +190,98 @@ impl Config {
         let (journal, sequencer) = (&self.journal, &self.sequencer);
         let file_bytes = journal.file_bytes.0;
         let possible = (1 << 20..1 << 32).contains(&file_bytes) && file_bytes.is_multiple_of(4096);
-        require(possible, "journal.file_bytes", || "must be a multiple of 4KiB from 1MiB to below 4GiB".into())?;
-        require(journal.block_bytes_max.0 >= 128 << 10, "journal.block_bytes_max", || {
+        require_valid_key(possible, "journal.file_bytes", || {
+            "must be a multiple of 4KiB from 1MiB to below 4GiB".into()
+        })?;
+        require_valid_key(journal.block_bytes_max.0 >= 128 << 10, "journal.block_bytes_max", || {
             "must be at least 128KiB".into()
         })?;
-        require(journal.block_bytes_max.0 <= journal.file_bytes.0 / 4, "journal.block_bytes_max", || {
+        require_valid_key(journal.block_bytes_max.0 <= journal.file_bytes.0 / 4, "journal.block_bytes_max", || {
             format!("must be at most a quarter of journal.file_bytes ({})", journal.file_bytes)
         })?;
-        require(journal.reserve_files >= 2, "journal.reserve_files", || {
+        require_valid_key(journal.reserve_files >= 2, "journal.reserve_files", || {
             "must be at least 2: space is reserved before a message is accepted".into()
         })?;
-        require(journal.held_files_max >= 2, "journal.held_files_max", || "must be at least 2".into())?;
-        require(journal.queue_bytes_max >= journal.block_bytes_max, "journal.queue_bytes_max", || {
+        require_valid_key(journal.held_files_max >= 2, "journal.held_files_max", || "must be at least 2".into())?;
+        require_valid_key(journal.queue_bytes_max >= journal.block_bytes_max, "journal.queue_bytes_max", || {
             format!("must be at least journal.block_bytes_max ({})", journal.block_bytes_max)
         })?;
-        require(sequencer.entry_bytes_max.0 >= 64 << 10, "sequencer.entry_bytes_max", || {
+        require_valid_key(sequencer.entry_bytes_max.0 >= 64 << 10, "sequencer.entry_bytes_max", || {
             "must be at least 64KiB".into()
         })?;
-        require(sequencer.entry_bytes_max.0 <= journal.block_bytes_max.0 / 2, "sequencer.entry_bytes_max", || {
-            format!("must be at most half of journal.block_bytes_max ({})", journal.block_bytes_max)
-        })?;
-        require((1..=16).contains(&sequencer.entries_in_flight), "sequencer.entries_in_flight", || {
+        require_valid_key(
+            sequencer.entry_bytes_max.0 <= journal.block_bytes_max.0 / 2,
+            "sequencer.entry_bytes_max",
+            || format!("must be at most half of journal.block_bytes_max ({})", journal.block_bytes_max),
+        )?;
+        require_valid_key((1..=16).contains(&sequencer.entries_in_flight), "sequencer.entries_in_flight", || {
             "must be 1 to 16".into()
         })?;
-        require(sequencer.queue_commands_max >= 256, "sequencer.queue_commands_max", || "must be at least 256".into())?;
-        require(sequencer.queue_bytes_max >= sequencer.entry_bytes_max, "sequencer.queue_bytes_max", || {
+        require_valid_key(sequencer.queue_commands_max >= 256, "sequencer.queue_commands_max", || {
+            "must be at least 256".into()
+        })?;
+        require_valid_key(sequencer.queue_bytes_max >= sequencer.entry_bytes_max, "sequencer.queue_bytes_max", || {
             format!("must be at least sequencer.entry_bytes_max ({})", sequencer.entry_bytes_max)
         })?;
-        require(sequencer.tail_bytes.0 >= 1 << 20, "sequencer.tail_bytes", || "must be at least 1MiB".into())?;
-        require(sequencer.seal_bytes.0 >= 1 << 20, "sequencer.seal_bytes", || "must be at least 1MiB".into())?;
-        require(sequencer.seal_age.0.as_secs() >= 1, "sequencer.seal_age", || "must be at least 1s".into())?;
-        require(sequencer.unsealed_bytes_max.0 / 2 >= sequencer.seal_bytes.0, "sequencer.unsealed_bytes_max", || {
-            format!("must be at least twice sequencer.seal_bytes ({})", sequencer.seal_bytes)
+        require_valid_key(sequencer.tail_bytes.0 >= 1 << 20, "sequencer.tail_bytes", || {
+            "must be at least 1MiB".into()
         })?;
-        require(sequencer.scrub_bytes_per_second.0 >= 1 << 20, "sequencer.scrub_bytes_per_second", || {
+        require_valid_key(sequencer.seal_bytes.0 >= 1 << 20, "sequencer.seal_bytes", || {
+            "must be at least 1MiB".into()
+        })?;
+        require_valid_key(sequencer.seal_age.0.as_secs() >= 1, "sequencer.seal_age", || "must be at least 1s".into())?;
+        require_valid_key(
+            sequencer.unsealed_bytes_max.0 / 2 >= sequencer.seal_bytes.0,
+            "sequencer.unsealed_bytes_max",
+            || format!("must be at least twice sequencer.seal_bytes ({})", sequencer.seal_bytes),
+        )?;
+        require_valid_key(sequencer.scrub_bytes_per_second.0 >= 1 << 20, "sequencer.scrub_bytes_per_second", || {
             "must be at least 1MiB".into()
         })?;
         let scrub_interval = sequencer.scrub_interval.0;
-        require(scrub_interval.is_zero() || scrub_interval.as_secs() >= 1, "sequencer.scrub_interval", || {
-            "must be 0s (no automatic scrubs) or at least 1s".into()
-        })?;
-        require(sequencer.seal_bytes_per_second.0 >= 1 << 20, "sequencer.seal_bytes_per_second", || {
+        require_valid_key(
+            scrub_interval.is_zero() || scrub_interval.as_secs() >= 1,
+            "sequencer.scrub_interval",
+            || "must be 0s (no automatic scrubs) or at least 1s".into(),
+        )?;
+        require_valid_key(sequencer.seal_bytes_per_second.0 >= 1 << 20, "sequencer.seal_bytes_per_second", || {
             "must be at least 1MiB".into()
         })?;
-        require((2..=64).contains(&sequencer.merge_inputs), "sequencer.merge_inputs", || "must be 2 to 64".into())?;
-        require(sequencer.row_cache_bytes.0 >= 4 << 20, "sequencer.row_cache_bytes", || {
+        require_valid_key((2..=64).contains(&sequencer.merge_inputs), "sequencer.merge_inputs", || {
+            "must be 2 to 64".into()
+        })?;
+        require_valid_key(sequencer.row_cache_bytes.0 >= 4 << 20, "sequencer.row_cache_bytes", || {
             "must be at least 4MiB".into()
         })?;
-        require(sequencer.block_cache_bytes.0 >= 4 << 20, "sequencer.block_cache_bytes", || {
+        require_valid_key(sequencer.block_cache_bytes.0 >= 4 << 20, "sequencer.block_cache_bytes", || {
             "must be at least 4MiB".into()
         })
     }
 
     fn check_auth(&self) -> Result<(), InvalidKey> {
         let (access, refresh) = (self.auth.access_token_lifetime, self.auth.refresh_token_lifetime);
-        require(access.0.as_secs() >= 10, "auth.access_token_lifetime", || "must be at least 10s".into())?;
-        require(refresh >= access, "auth.refresh_token_lifetime", || {
+        require_valid_key(access.0.as_secs() >= 10, "auth.access_token_lifetime", || "must be at least 10s".into())?;
+        require_valid_key(refresh >= access, "auth.refresh_token_lifetime", || {
             format!("must be at least auth.access_token_lifetime ({access})")
         })?;
         // A stored session expires after 30 days without a refresh, so a longer-lived token would be misleading.
-        require(refresh.0.as_secs() <= 30 * 24 * 3600, "auth.refresh_token_lifetime", || "must be at most 30d".into())
+        require_valid_key(refresh.0.as_secs() <= 30 * 24 * 3600, "auth.refresh_token_lifetime", || {
+            "must be at most 30d".into()
+        })
     }
 
     fn check_before_send(&self) -> Result<(), InvalidKey> {
         let (asked, seconds_max) = (&self.before_send, 10);
         let may_wait = Duration::from_millis(1)..=Duration::from_secs(seconds_max);
-        require(may_wait.contains(&asked.deadline.0), "before_send.deadline", || {
+        require_valid_key(may_wait.contains(&asked.deadline.0), "before_send.deadline", || {
             format!("must be 1ms to {seconds_max}s, because messages wait for the hook")
         })?;
         let kinds = RecordKind::TEXT.0..=RecordKind::MERGED.0;
-        require(asked.kinds.iter().all(|kind| kinds.contains(kind)), "before_send.kinds", || {
+        require_valid_key(asked.kinds.iter().all(|kind| kinds.contains(kind)), "before_send.kinds", || {
             "must list message kinds, from 1 (text) to 10 (merged forward)".into()
         })?;
         let has_secret = !asked.secret_file.as_os_str().is_empty();
-        require(asked.url.is_empty() || has_secret, "before_send.secret_file", || {
+        require_valid_key(asked.url.is_empty() || has_secret, "before_send.secret_file", || {
             "is required with before_send.url, because requests are signed".into()
         })
     }
@@ -268,7 +292,7 @@ impl Config {
         const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
         let level_of = |directive: &str| directive.rsplit('=').next().unwrap_or_default().trim().to_ascii_lowercase();
         let bad = self.log.level.split(',').find(|directive| !LOG_LEVELS.contains(&level_of(directive).as_str()));
-        require(bad.is_none(), "log.level", || {
+        require_valid_key(bad.is_none(), "log.level", || {
             let bad = bad.unwrap_or_default();
             format!("{bad:?} is neither a level ({}) nor PART=LEVEL", LOG_LEVELS.join(", "))
         })
@@ -276,19 +300,19 @@ impl Config {
 
     fn check_limits(&self) -> Result<(), InvalidKey> {
         for row in fanout::Limits::TABLE.iter().filter(|row| !LIMITS_ALLOWING_ZERO.contains(&row.name)) {
-            require(self.limits.get(row.name) != Some(0), config_key_of_limit(row.name), || {
+            require_valid_key(self.limits.get(row.name) != Some(0), config_key_of_limit(row.name), || {
                 format!("limits.{} must be above 0", row.name)
             })?;
         }
         let limits = &self.limits;
         let frame_max = CLIENT_FRAME_BYTES_MAX as u64;
-        require((1024..=frame_max).contains(&limits.frame_bytes), "limits.frame_bytes", || {
+        require_valid_key((1024..=frame_max).contains(&limits.frame_bytes), "limits.frame_bytes", || {
             format!("must be 1024 to {frame_max}: the protocol's largest frame")
         })?;
-        require(limits.text_bytes + 512 <= limits.frame_bytes, "limits.text_bytes", || {
+        require_valid_key(limits.text_bytes + 512 <= limits.frame_bytes, "limits.text_bytes", || {
             "must be at least 512 bytes below limits.frame_bytes, to leave room for the rest of the frame".into()
         })?;
-        require(limits.password_bytes_min <= limits.password_bytes, "limits.password_bytes_min", || {
+        require_valid_key(limits.password_bytes_min <= limits.password_bytes, "limits.password_bytes_min", || {
             "must not be above limits.password_bytes".into()
         })
     }
@@ -310,6 +334,6 @@ fn is_loopback(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
 
-fn require(holds: bool, key: &'static str, why: impl FnOnce() -> String) -> Result<(), InvalidKey> {
+fn require_valid_key(holds: bool, key: &'static str, why: impl FnOnce() -> String) -> Result<(), InvalidKey> {
     if holds { Ok(()) } else { Err((key, why())) }
 }

@@ -35,7 +35,7 @@ const COMPLETED_DIR: &str = "kept";
 const REHASH_CHUNK_BYTES: usize = 256 << 10;
 
 /// The media directory.
-pub(crate) struct Directory {
+pub(crate) struct MediaDirectory {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     /// Number of bytes that uploads must leave free on the file system, so that the message log can still be written.
@@ -79,9 +79,9 @@ impl From<io::Error> for UploadError {
     }
 }
 
-impl Directory {
+impl MediaDirectory {
     /// Opens the directory, creating it if necessary.
-    pub(crate) fn open(root: &Path, keep_free: u64) -> io::Result<Directory> {
+    pub(crate) fn open(root: &Path, keep_free: u64) -> io::Result<MediaDirectory> {
         logstore::io::private::create_dir_all(root)?;
         let disk = logstore::io::real(root);
         disk.create_dir(INCOMING_DIR)?;
@@ -89,7 +89,7 @@ impl Directory {
         for name in disk.list(INCOMING_DIR)?.iter().filter(|name| name.contains('-')) {
             disk.remove(&format!("{INCOMING_DIR}/{name}"))?;
         }
-        Ok(Directory {
+        Ok(MediaDirectory {
             disk,
             root: root.to_owned(),
             keep_free,
@@ -335,7 +335,7 @@ mod tests {
         digest(&SHA256, bytes).as_ref().try_into().unwrap()
     }
 
-    fn begin_upload(directory: &Directory, size: u64, from: u64) -> Result<PartialUpload, UploadError> {
+    fn begin_upload(directory: &MediaDirectory, size: u64, from: u64) -> Result<PartialUpload, UploadError> {
         let guard = directory.locks.acquire(MEDIA).now_or_never().expect("nobody else is there");
         directory.begin_upload(guard, size, hash(b"a duck"), from)
     }
@@ -350,7 +350,7 @@ mod tests {
     #[test]
     fn only_an_upload_with_the_declared_size_and_hash_is_stored() {
         let root = tempfile::tempdir().unwrap();
-        let directory = Directory::open(root.path(), 0).unwrap();
+        let directory = MediaDirectory::open(root.path(), 0).unwrap();
         let begin = |size| begin_upload(&directory, size, 0).unwrap();
         let mut short = begin(6);
         short.append(b"a d").unwrap();
@@ -380,13 +380,13 @@ mod tests {
     #[test]
     fn an_interrupted_upload_resumes_from_any_received_byte() {
         let root = tempfile::tempdir().unwrap();
-        let directory = Directory::open(root.path(), 0).unwrap();
+        let directory = MediaDirectory::open(root.path(), 0).unwrap();
         let mut half = begin_upload(&directory, 6, 0).unwrap();
         half.append(b"a dog").unwrap();
         drop(half);
         assert_eq!((directory.received_bytes(MEDIA).unwrap(), count_files(root.path())), (5, 1));
         drop(directory);
-        let directory = Directory::open(root.path(), 0).unwrap();
+        let directory = MediaDirectory::open(root.path(), 0).unwrap();
         assert!(matches!(begin_upload(&directory, 6, 6), Err(UploadError::Gap { there: 5 })));
         let mut rest = begin_upload(&directory, 6, 3).unwrap();
         rest.append(b"uck").unwrap();
@@ -398,7 +398,7 @@ mod tests {
     #[test]
     fn a_partial_upload_is_deleted_once_it_is_invalid_or_abandoned() {
         let root = tempfile::tempdir().unwrap();
-        let directory = Directory::open(root.path(), 0).unwrap();
+        let directory = MediaDirectory::open(root.path(), 0).unwrap();
         let partial_path = || begin_upload(&directory, 6, 0).unwrap().append(b"a dog").unwrap();
         partial_path();
         let mut rest = begin_upload(&directory, 6, 5).unwrap();
@@ -413,22 +413,22 @@ mod tests {
     #[test]
     fn startup_removes_partial_uploads_left_by_a_crash() {
         let root = tempfile::tempdir().unwrap();
-        let directory = Directory::open(root.path(), 0).unwrap();
+        let directory = MediaDirectory::open(root.path(), 0).unwrap();
         let mut half = begin_upload(&directory, 6, 0).unwrap();
         half.append(b"a d").unwrap();
         std::mem::forget(half);
         assert_eq!(count_files(root.path()), 1);
-        drop(Directory::open(root.path(), 0).unwrap());
+        drop(MediaDirectory::open(root.path(), 0).unwrap());
         assert_eq!(count_files(root.path()), 0);
     }
 
     #[test]
     fn uploads_leave_disk_space_for_the_log() {
         let root = tempfile::tempdir().unwrap();
-        let directory = Directory::open(root.path(), u64::MAX).unwrap();
+        let directory = MediaDirectory::open(root.path(), u64::MAX).unwrap();
         assert!(matches!(begin_upload(&directory, 1, 0), Err(UploadError::NoRoom)));
         assert_eq!(count_files(root.path()), 0);
-        let directory = Directory::open(root.path(), 0).unwrap();
+        let directory = MediaDirectory::open(root.path(), 0).unwrap();
         let begun = begin_upload(&directory, 4 << 20, 0).unwrap();
         let taken = std::fs::metadata(root.path().join(&begun.path)).unwrap().blocks() * 512;
         assert!(taken >= 4 << 20, "what is on its way has its room already");

@@ -16,16 +16,16 @@ use fanout::{Code, RequestError};
 use logstore::id::{MediaId, NodeId, TimeMs};
 use sequencer::MediaAbout;
 
-use super::directory::Directory;
+use super::directory::MediaDirectory;
 use super::signed_url::UrlKey;
 
 /// A function that, given another node's id, returns the address from which clients download the files uploaded to that
 /// node.
-pub(crate) type NodeAddressLookup = Arc<dyn Fn(NodeId) -> Address + Send + Sync>;
+pub(crate) type NodeAddressLookup = Arc<dyn Fn(NodeId) -> HttpReachability + Send + Sync>;
 
 /// Whether clients can reach a node's HTTP port to transfer media files, and if so at which URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Address {
+pub(crate) enum HttpReachability {
     /// The node that stores the media is reachable at this base URL.
     At(String),
     /// No base URL is configured for reaching the node.
@@ -43,11 +43,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The media directory and the addresses at which it is served.
 pub(crate) struct LocalStore {
-    pub(crate) directory: Arc<Directory>,
+    pub(crate) directory: Arc<MediaDirectory>,
     pub(crate) key: UrlKey,
     node: NodeId,
     /// The base URL at which clients reach this node's HTTP port, if the node has such a URL.
-    here: Address,
+    here: HttpReachability,
     /// Looks up other nodes' addresses. `None` if the node is not part of a cluster.
     others: Option<NodeAddressLookup>,
 }
@@ -55,10 +55,10 @@ pub(crate) struct LocalStore {
 impl LocalStore {
     /// Creates a node's local store.
     pub(crate) fn new(
-        directory: Directory,
+        directory: MediaDirectory,
         node: NodeId,
         key: UrlKey,
-        here: Address,
+        here: HttpReachability,
         others: Option<NodeAddressLookup>,
     ) -> LocalStore {
         LocalStore { directory: Arc::new(directory), key, node, here, others }
@@ -68,20 +68,20 @@ impl LocalStore {
         let address = match &self.others {
             Some(others) if node != self.node => others(node),
             _ if self.holds(node) => self.here.clone(),
-            _ => Address::Away,
+            _ => HttpReachability::Away,
         };
         match address {
-            Address::Inherited => self.base_url_of(self.node),
-            Address::GivenUp => {
+            HttpReachability::Inherited => self.base_url_of(self.node),
+            HttpReachability::GivenUp => {
                 let why = format!("this file was stored on node {node}, which was removed together with its files");
                 Err(RequestError::new(Code::NoSuchMedia, why))
             }
-            Address::At(base) => Ok(base),
-            Address::Unadvertised => {
+            HttpReachability::At(base) => Ok(base),
+            HttpReachability::Unadvertised => {
                 let why = format!("node {node} cannot transfer files: its media.url is not set");
                 Err(RequestError::new(Code::NotAllowed, why))
             }
-            Address::Away => Err(RequestError::later(
+            HttpReachability::Away => Err(RequestError::later(
                 Code::Busy,
                 format!("node {node}, which stores this file, is unavailable"),
                 RETRY_AFTER,
@@ -100,7 +100,7 @@ impl MediaStore for LocalStore {
             _ if place == self.node => true,
             // Any node may garbage-collect a file whose loss the operator has accepted, since only the file's state row
             // is left to delete.
-            Some(others) => matches!(others(place), Address::Inherited | Address::GivenUp),
+            Some(others) => matches!(others(place), HttpReachability::Inherited | HttpReachability::GivenUp),
             // A file recorded with node id 0 is in an S3 bucket, so it is never in this store.
             None => place != NodeId(0),
         }

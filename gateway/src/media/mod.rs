@@ -27,11 +27,11 @@ use reqwest::Url;
 use sequencer::Clock;
 
 use self::bucket_url::BucketUrl;
-use self::directory::Directory;
+use self::directory::MediaDirectory;
 use crate::config::{Config, MediaConfig, MediaStoreName, RoleName};
 
 pub(crate) use directory::{PartialUpload, StoredFile, UploadError};
-pub(crate) use local_store::{Address, LocalStore, NodeAddressLookup, run_blocking};
+pub(crate) use local_store::{HttpReachability, LocalStore, NodeAddressLookup, run_blocking};
 pub(crate) use signed_url::{BadUrl, SignedUrlParams, UrlKey, content_disposition};
 
 /// A process's media store.
@@ -57,9 +57,9 @@ pub(crate) fn open(
             Ok(Some(MediaStorage { store: Arc::new(s3::S3Store::open(&config.media.s3, clock)?), local_store: None }))
         }
         MediaStoreName::Directory => {
-            let directory = Directory::open(&upload_directory_path(config), config.media.keep_free.0)?;
-            let here = base_url(config, http).map_or(Address::Unadvertised, Address::At);
-            if here == Address::Unadvertised {
+            let directory = MediaDirectory::open(&upload_directory_path(config), config.media.keep_free.0)?;
+            let here = base_url(config, http).map_or(HttpReachability::Unadvertised, HttpReachability::At);
+            if here == HttpReachability::Unadvertised {
                 tracing::warn!(
                     "uploads are disabled: set media.url to the URL at which clients reach {http}, or change \
                      media.store"

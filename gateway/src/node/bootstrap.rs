@@ -32,8 +32,8 @@ use super::error::StartError;
 use super::http_server::HttpServer;
 use super::join_request::{JOIN_RETRY_INTERVAL, JoinClient};
 use super::keys;
-use super::membership::Member;
-use super::port::Port;
+use super::membership::ClusterMemberSetup;
+use super::port::BoundPort;
 use super::status::StatusSource;
 use crate::config::{Config, MemoryPlan};
 use crate::edge::http::{Readiness, StatusPage};
@@ -68,7 +68,7 @@ pub fn found_cluster(config: &Config, wanted: u16, now: &str) -> Result<ClusterF
     if let Some(tls) = crate::edge::tls::peer_tls(&config.cluster.tls)? {
         tls.check_own(NodeId(1)).map_err(|error| super::error::from_sequencer(error, &config.data_dir))?;
     }
-    keys::fingerprint(config)?;
+    keys::shared_keys_fingerprint(config)?;
     let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, now))?;
     let path = config.data_dir.join(FOUNDING_FILE);
     require_unused_directory(&lock)?;
@@ -91,7 +91,7 @@ pub(super) async fn wait_for_cluster_of_data_dir(
     lock: &DataDir,
     certificates: &Certificates,
     now: &str,
-) -> Result<Option<Member>, StartError> {
+) -> Result<Option<ClusterMemberSetup>, StartError> {
     let peer_tls = certificates.peer_tls_config();
     let tls = peer_tls.as_ref();
     let (dir, file) = (lock.path(), ClusterFile::read(lock.path())?);
@@ -102,7 +102,7 @@ pub(super) async fn wait_for_cluster_of_data_dir(
         if file.is_none() {
             remove_bootstrap_files(dir)?;
         }
-        return Ok(file.map(Member::of));
+        return Ok(file.map(ClusterMemberSetup::of));
     }
     let (founding, is_joining) =
         (ClusterFile::read_bootstrap_file(&dir.join(FOUNDING_FILE))?, dir.join(JOINING_FILE).exists());
@@ -125,16 +125,16 @@ pub(super) async fn wait_for_cluster_of_data_dir(
                 "pass the address of one of that cluster's nodes again: --join ADDR",
             ));
         }
-        None => return Ok(file.map(Member::of)),
+        None => return Ok(file.map(ClusterMemberSetup::of)),
     };
     let (member, node, level) = match joined {
-        Joined::Running(admission) => (Member::admitted(dir, &admission)?, admission.node, admission.level),
+        Joined::Running(admission) => (ClusterMemberSetup::admitted(dir, &admission)?, admission.node, admission.level),
         Joined::Founding(register) => {
             let missing =
                 || StartError::new("the cluster's node list does not include this node", "report this as a bug");
             let node = register.node(key).ok_or_else(missing)?;
             let Register { cluster, shards, nodes, level, .. } = register;
-            (Member::of(ClusterFile { cluster, shards, nodes }), node, level)
+            (ClusterMemberSetup::of(ClusterFile { cluster, shards, nodes }), node, level)
         }
         _ => {
             return Err(StartError::new(
@@ -180,8 +180,9 @@ async fn admit_nodes(
         let plan = ClusterFile { cluster: register.cluster, shards: register.shards, nodes };
         write_synced(&path, plan.to_toml(Some(Bootstrap { wanted: register.wanted, level: register.level })).as_bytes())
     };
-    let listener = Port::bind(config.cluster.listen, "cluster.listen")?.listen()?;
-    let given = give_places(listener, register, first.node, keys::fingerprint(config)?, tls.cloned(), keep).await;
+    let listener = BoundPort::bind(config.cluster.listen, "cluster.listen")?.listen()?;
+    let given =
+        give_places(listener, register, first.node, keys::shared_keys_fingerprint(config)?, tls.cloned(), keep).await;
     let register = given.map_err(|error| super::error::from_sequencer(error, &config.data_dir))?;
     Ok((register, first.key))
 }
@@ -195,7 +196,7 @@ async fn join(
     readiness: Arc<Readiness>,
     patience: Duration,
 ) -> Result<(Joined, u128), StartError> {
-    let (address, common) = (own_address(config)?, keys::fingerprint(config)?);
+    let (address, common) = (own_address(config)?, keys::shared_keys_fingerprint(config)?);
     let (key, mut cluster) = load_or_create_join_key(dir)?;
     let (addresses, request) = (config.cluster.join.clone(), JoinRequest { key, address, common });
     let client = JoinClient { addresses, request, former_key: None, tls: tls.cloned(), readiness };

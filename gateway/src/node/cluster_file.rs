@@ -80,17 +80,24 @@ impl ClusterFile {
     /// Initializes a data directory for one of this cluster's nodes, at the newest format level. A directory that
     /// already belongs to that node is left unchanged.
     pub fn found(&self, dir: &Path, node: NodeId, dev: bool, now: &str) -> Result<(), DataDirError> {
-        self.found_at(dir, node, Level::NEWEST, dev, now)
+        self.init_node_at_level(dir, node, Level::NEWEST, dev, now)
     }
 
     /// Like [`ClusterFile::found`], but with the given data format version (`level`), so that an older release can also
     /// run the node.
-    pub fn found_at(&self, dir: &Path, node: NodeId, level: Level, dev: bool, now: &str) -> Result<(), DataDirError> {
+    pub fn init_node_at_level(
+        &self,
+        dir: &Path,
+        node: NodeId,
+        level: Level,
+        dev: bool,
+        now: &str,
+    ) -> Result<(), DataDirError> {
         let held = DataDir::lock(dir, &owner_of_this_process(([127, 0, 0, 1], 0).into(), now))?;
         self.init_locked_directory(&held, node, level, dev, now)
     }
 
-    /// Initializes a node's data directory like [`ClusterFile::found_at`], except that the caller has already locked
+    /// Initializes a node's data directory like [`ClusterFile::init_node_at_level`], except that the caller has already locked
     /// the directory.
     pub(crate) fn init_locked_directory(
         &self,

@@ -10,11 +10,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::certificates::Certificates;
 use super::error::StartError;
-use super::port::Port;
+use super::port::BoundPort;
 use crate::backend::ipconf::GatewayDirectory;
 use crate::config::Config;
 use crate::edge::http::{
-    self, AllowedOrigins, ApiState, HttpState, IpConfState, Readiness, StatusPage, StatusQuery, Transfers,
+    self, AllowedOrigins, ApiState, HttpState, IpConfState, MediaTransferState, Readiness, StatusPage, StatusQuery,
 };
 
 /// The HTTP port. It starts early, so that a node replaying its journal can be distinguished from a dead one.
@@ -25,7 +25,7 @@ pub(super) struct HttpServer {
     pub(super) readiness: Arc<Readiness>,
     pub(super) calls: Arc<ApiState>,
     pub(super) directory: Arc<GatewayDirectory>,
-    pub(super) transfers: Arc<Transfers>,
+    pub(super) transfers: Arc<MediaTransferState>,
     stop: CancellationToken,
     serving: JoinHandle<()>,
     upkeep: JoinHandle<()>,
@@ -40,14 +40,14 @@ impl HttpServer {
         certificates: &Certificates,
         status: Arc<dyn Fn(StatusQuery) -> StatusPage + Send + Sync>,
     ) -> Result<HttpServer, StartError> {
-        let port = Port::bind(config.http, "http")?;
-        let admin_port = config.admin_listen.map(|addr| Port::bind(addr, "admin_listen")).transpose()?;
+        let port = BoundPort::bind(config.http, "http")?;
+        let admin_port = config.admin_listen.map(|addr| BoundPort::bind(addr, "admin_listen")).transpose()?;
         let (addr, admin_addr) = (port.addr, admin_port.as_ref().map(|port| port.addr));
-        let (listener, admin_listener) = (port.listen()?, admin_port.map(Port::listen).transpose()?);
+        let (listener, admin_listener) = (port.listen()?, admin_port.map(BoundPort::listen).transpose()?);
         let tls = certificates.client_port_tls().filter(|_| config.tls.https);
         let (readiness, stop, metrics) =
             (Arc::new(Readiness::starting()), CancellationToken::new(), http::metrics::install_recorder());
-        let (calls, transfers) = (Arc::<ApiState>::default(), Arc::<Transfers>::default());
+        let (calls, transfers) = (Arc::<ApiState>::default(), Arc::<MediaTransferState>::default());
         let directory = Arc::<GatewayDirectory>::default();
         let trusted_proxies = config.abuse.forwarded_for_from.as_slice().into();
         let pages = HttpState {

@@ -37,7 +37,7 @@ impl NodeKeys {
 /// The result of [`inspect_files`]: missing key files, and warnings about the other configured files.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct FileReport {
+pub struct ConfiguredFilesReport {
     /// The key files that do not exist yet.
     pub missing: Vec<PathBuf>,
     /// Problems that do not keep a node from starting, such as a certificate that expires soon.
@@ -81,7 +81,7 @@ fn require_key_files_exist(config: &Config) -> Result<(), StartError> {
 
 /// Returns a fingerprint of the keys that all nodes of a cluster must share, so that one node's tokens are valid on
 /// every other.
-pub(super) fn fingerprint(config: &Config) -> Result<String, StartError> {
+pub(super) fn shared_keys_fingerprint(config: &Config) -> Result<String, StartError> {
     let ids = [config.token_key_file(), config.admin_key_file()].map(|path| KeyFile::load(&path).map(|key| key.id()));
     let [token, admin] = ids;
     Ok(format!("{}{}", token?, admin?))
@@ -108,11 +108,15 @@ pub fn check_files(config: &Config) -> Result<Vec<PathBuf>, StartError> {
 }
 
 /// Checks the same files as [`check_files`] does, and also returns warnings about them.
-pub fn inspect_files(config: &Config) -> Result<FileReport, StartError> {
+pub fn inspect_files(config: &Config) -> Result<ConfiguredFilesReport, StartError> {
     let certificates = Certificates::load(&config.tls, &config.cluster.tls)?;
     let mut warnings = certificates.warnings();
     warnings.extend(peer_address_mismatch(config));
-    Ok(FileReport { missing: check_keys_and_secrets(config)?, warnings, certificates: certificates.reports() })
+    Ok(ConfiguredFilesReport {
+        missing: check_keys_and_secrets(config)?,
+        warnings,
+        certificates: certificates.reports(),
+    })
 }
 
 fn check_keys_and_secrets(config: &Config) -> Result<Vec<PathBuf>, StartError> {

@@ -31,7 +31,7 @@ pub(super) async fn reconcile_format_levels(node: &NodeLevel, sequencer: &Sequen
     let logged = sequencer.shards().iter().map(|shard| shard.level()).max().unwrap_or_default();
     let raised = node.raise(logged).await;
     raised.map_err(|error| StartError::new(error.to_string(), "make the data directory writable"))?;
-    if let Err(error) = sequencer.raise_shards(node.get()).await {
+    if let Err(error) = sequencer.upgrade_shard_formats(node.get()).await {
         tracing::warn!(%error, "some shards are below format level {}: run `skein cluster upgrade`", node.get());
     }
     let level = sequencer.level();

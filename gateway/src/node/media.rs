@@ -10,8 +10,8 @@ use sequencer::{Clock, Sequencer};
 use super::error::StartError;
 use crate::backend::local::about::NodeMetadata;
 use crate::config::Config;
-use crate::edge::http::{LocalMedia, Transfers};
-use crate::media::{self, Address, LocalStore, NodeAddressLookup, UrlKey};
+use crate::edge::http::{LocalMedia, MediaTransferState};
+use crate::media::{self, HttpReachability, LocalStore, NodeAddressLookup, UrlKey};
 
 /// Opens the media store and starts serving it. Returns the store if it is a local directory.
 pub(super) fn start_media_store(
@@ -21,10 +21,12 @@ pub(super) fn start_media_store(
     http: SocketAddr,
     sequencer: &Arc<Sequencer>,
     services: &Services,
-    transfers: &Transfers,
+    transfers: &MediaTransferState,
 ) -> Result<Option<Arc<LocalStore>>, StartError> {
     let (clock, among): (Arc<dyn Clock>, _) = (sequencer.clock(), Arc::downgrade(sequencer));
-    let addresses = move |place| among.upgrade().map_or(Address::Away, |sequencer| locate(place, node, &sequencer));
+    let addresses = move |place| {
+        among.upgrade().map_or(HttpReachability::Away, |sequencer| media_holder_address(place, node, &sequencer))
+    };
     let addresses = (!sequencer.nodes().is_empty()).then(|| Arc::new(addresses) as NodeAddressLookup);
     let opened = media::open(config, node, key, http, clock.clone(), addresses);
     let opened = opened.map_err(|error| {
@@ -43,21 +45,21 @@ pub(super) fn start_media_store(
 
 /// Returns the address from which clients download the files that were uploaded to the node `place`. `here` is this
 /// node's id.
-fn locate(place: NodeId, here: NodeId, sequencer: &Sequencer) -> Address {
+fn media_holder_address(place: NodeId, here: NodeId, sequencer: &Sequencer) -> HttpReachability {
     match sequencer.cluster_map().map_or(Some(place), |map| map.media_holder(place)) {
-        None => Address::GivenUp,
-        Some(holder) if holder == here => Address::Inherited,
-        Some(holder) => address_of(holder, sequencer),
+        None => HttpReachability::GivenUp,
+        Some(holder) if holder == here => HttpReachability::Inherited,
+        Some(holder) => node_http_address(holder, sequencer),
     }
 }
 
 /// Returns the base URL at which clients reach another node's HTTP port, according to the metadata that the node
 /// published.
-fn address_of(node: NodeId, sequencer: &Sequencer) -> Address {
+fn node_http_address(node: NodeId, sequencer: &Sequencer) -> HttpReachability {
     match NodeMetadata::of(node, sequencer) {
         // The node's software version is empty if it has just started and has not published its metadata yet.
-        known if known.version.is_empty() || !sequencer.hears(node) => Address::Away,
-        known if known.media.is_empty() => Address::Unadvertised,
-        known => Address::At(known.media),
+        known if known.version.is_empty() || !sequencer.hears(node) => HttpReachability::Away,
+        known if known.media.is_empty() => HttpReachability::Unadvertised,
+        known => HttpReachability::At(known.media),
     }
 }

@@ -37,7 +37,7 @@ use self::credentials::Credentials;
 use self::data_dir::{DataDir, HeldDataDir, Identity, owner_of_this_process};
 use self::http_server::HttpServer;
 use self::keys::NodeKeys;
-use self::port::Port;
+use self::port::BoundPort;
 use self::providers::open_issuers;
 use self::reload::CoreReloadTargets;
 use self::status::StatusSource;
@@ -86,7 +86,7 @@ mod webhooks;
 
 pub use bootstrap::found_cluster;
 pub use error::StartError;
-pub use keys::{FileReport, check_files, create_dev_keys, create_keys, inspect_files};
+pub use keys::{ConfiguredFilesReport, check_files, create_dev_keys, create_keys, inspect_files};
 pub use lost_majority::Survivor;
 pub use membership::{convert_to_cluster, is_removed_directory};
 pub use peer_address::peer_address_mismatch;
@@ -106,7 +106,7 @@ pub struct Node {
     identity: Identity,
     client_addr: SocketAddr,
     http_addr: SocketAddr,
-    components: Arc<Components>,
+    components: Arc<StorageAndDelivery>,
     http_server: HttpServer,
     /// The accept loop, if the process has the gateway role.
     accepting: Option<JoinHandle<()>>,
@@ -132,9 +132,9 @@ struct PreparedNode {
     keys: NodeKeys,
     certificates: Arc<Certificates>,
     /// The port for client connections. `None` unless the process has the gateway role.
-    client_port: Option<Port>,
+    client_port: Option<BoundPort>,
     /// The port for standalone gateways, if enabled.
-    gateways_port: Option<Port>,
+    gateways_port: Option<BoundPort>,
     client_addr: SocketAddr,
     http_addr: SocketAddr,
     status: Arc<StatusSource>,
@@ -143,7 +143,7 @@ struct PreparedNode {
 }
 
 /// The parts of a node that store and deliver messages.
-struct Components {
+struct StorageAndDelivery {
     journal: Journal,
     /// Counters of the bytes that this node has written to its data files since it started.
     written: Arc<Written>,
@@ -315,8 +315,8 @@ impl PreparedNode {
         certificates: Arc<Certificates>,
     ) -> Result<PreparedNode, StartError> {
         let is_gateway = config.has_role(RoleName::Gateway);
-        let client_port = is_gateway.then(|| Port::bind(config.listen, "listen")).transpose()?;
-        let gateways_port = config.core.listen.map(|listen| Port::bind(listen, "core.listen")).transpose()?;
+        let client_port = is_gateway.then(|| BoundPort::bind(config.listen, "listen")).transpose()?;
+        let gateways_port = config.core.listen.map(|listen| BoundPort::bind(listen, "core.listen")).transpose()?;
         let client_addr = client_port.as_ref().or(gateways_port.as_ref()).map_or(config.listen, |port| port.addr);
         memory::log_and_export_memory_budget(plan);
         let status = Arc::new(StatusSource::new(&config, plan, &identity, client_addr));
@@ -350,7 +350,7 @@ impl PreparedNode {
         let journal = recover_journal(config, written.clone()).await?;
         let journal = journal.map_err(|error| error::from_logstore(error, &config.data_dir))?;
         let progress = startup.clone();
-        self.http_server.readiness.explain_by(move || progress.waiting_for());
+        self.http_server.readiness.set_wait_reason_source(move || progress.waiting_for());
         let (options, from) = (sequencer_options(config, &self.identity), self.identity.restored_from);
         let opened =
             Sequencer::open_restored_reporting(options, from, journal.clone(), self.clock.clone(), &startup).await;
@@ -394,15 +394,16 @@ impl PreparedNode {
             Some(port) => Some(LinkServer::serve(port.listen()?, certificates.peer_tls_config(), core, identity.node)),
             None => None,
         };
-        let components = Arc::new(Components { journal, written, sequencer, services, tails, gateway, gateways });
+        let components =
+            Arc::new(StorageAndDelivery { journal, written, sequencer, services, tails, gateway, gateways });
         status.running(&components);
         let shards = Arc::downgrade(&components.sequencer);
-        http_server.readiness.explain_by(move || shards.upgrade()?.waiting_for());
+        http_server.readiness.set_wait_reason_source(move || shards.upgrade()?.waiting_for());
         // Only one node of a cluster needs to create the demo accounts.
         if config.dev && !components.sequencer.is_read_only() && identity.node == NodeId(1) {
             seed::seed(&components.services).await.map_err(error::from_demo_data_error)?;
         }
-        let listener = client_port.map(Port::listen).transpose()?;
+        let listener = client_port.map(BoundPort::listen).transpose()?;
         let accepting = listener.map(|listener| tokio::spawn(components.gateway.clone().serve(listener, tls)));
         if accepting.is_some() {
             http_server.calls.set_gateway(&components.gateway);

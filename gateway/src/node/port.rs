@@ -12,28 +12,28 @@ use super::error::StartError;
 const BACKLOG: u32 = 4096;
 
 /// A bound port.
-pub(super) struct Port {
+pub(super) struct BoundPort {
     /// The bound address. If port 0 was requested, it has the port that the system chose.
     pub addr: SocketAddr,
     key: &'static str,
     socket: TcpSocket,
 }
 
-impl Port {
+impl BoundPort {
     /// Binds `addr`, which comes from the configuration key `key`.
-    pub fn bind(addr: SocketAddr, key: &'static str) -> Result<Port, StartError> {
+    pub fn bind(addr: SocketAddr, key: &'static str) -> Result<BoundPort, StartError> {
         let refused = |error| port_bind_error(&error, addr, key);
         let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(refused)?;
         // Lets a restarted node bind its port while the previous process's connections linger.
         socket.set_reuseaddr(true).map_err(refused)?;
         socket.bind(addr).map_err(refused)?;
         let addr = socket.local_addr().map_err(refused)?;
-        Ok(Port { addr, key, socket })
+        Ok(BoundPort { addr, key, socket })
     }
 
     /// Starts listening.
     pub fn listen(self) -> Result<TcpListener, StartError> {
-        let Port { addr, key, socket } = self;
+        let BoundPort { addr, key, socket } = self;
         socket.listen(BACKLOG).map_err(|error| port_bind_error(&error, addr, key))
     }
 }
@@ -68,19 +68,19 @@ mod tests {
     async fn a_port_in_use_is_reported_in_one_line_with_the_flag_to_change() {
         let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = taken.local_addr().unwrap();
-        let refused = Port::bind(addr, "listen").and_then(Port::listen).unwrap_err().to_string();
+        let refused = BoundPort::bind(addr, "listen").and_then(BoundPort::listen).unwrap_err().to_string();
         assert!(refused.contains(&addr.to_string()) && refused.contains("--listen"), "{refused}");
         assert!(!refused.contains('\n'));
     }
 
     #[tokio::test]
     async fn an_address_of_another_machine_is_reported() {
-        let refused = Port::bind("192.0.2.1:7400".parse().unwrap(), "http").err().unwrap().to_string();
+        let refused = BoundPort::bind("192.0.2.1:7400".parse().unwrap(), "http").err().unwrap().to_string();
         assert!(refused.contains("192.0.2.1:7400") && refused.contains("--http"), "{refused}");
     }
 
     #[tokio::test]
     async fn binding_port_0_picks_a_free_port() {
-        assert_ne!(Port::bind("127.0.0.1:0".parse().unwrap(), "listen").ok().unwrap().addr.port(), 0);
+        assert_ne!(BoundPort::bind("127.0.0.1:0".parse().unwrap(), "listen").ok().unwrap().addr.port(), 0);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use fanout::issuers::Issuers;
-use fanout::push::{Attempt, InLog, Notification, Provider, ProviderOptions, Providers, Pushed};
+use fanout::push::{AttemptResult, InLog, Notification, Provider, ProviderOptions, Providers, Pushed};
 use futures::future::BoxFuture;
 use sequencer::{Clock, SystemClock};
 
@@ -67,7 +67,7 @@ impl Provider for ReloadableProvider {
         Box::pin(async move { provider.push(notice).await })
     }
 
-    fn attempt<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, Attempt> {
+    fn attempt<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, AttemptResult> {
         let provider = self.0.load_full();
         Box::pin(async move { provider.attempt(notice).await })
     }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 
 use logstore::id::NodeId;
 
-use super::Components;
+use super::StorageAndDelivery;
 use super::certificates::Certificates;
 use super::credentials::Credentials;
 use super::keys::NodeKeys;
@@ -33,7 +33,7 @@ pub(super) struct CoreReloadTargets {
     pub credentials: Credentials,
     /// The node's id, if it belongs to a cluster.
     pub member: Option<NodeId>,
-    pub components: Weak<Components>,
+    pub components: Weak<StorageAndDelivery>,
 }
 
 impl Reloader {

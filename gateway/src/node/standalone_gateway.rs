@@ -16,7 +16,7 @@ use super::certificates::Certificates;
 use super::checks::check;
 use super::error::StartError;
 use super::http_server::HttpServer;
-use super::port::Port;
+use super::port::BoundPort;
 use super::reload::Reloader;
 use crate::backend::Core;
 use crate::backend::link::CoreAddress;
@@ -56,7 +56,7 @@ impl GatewayNode {
         let config = plan.effective();
         let certificates = Certificates::load(&config.tls, &config.cluster.tls)?.start_expiry_monitor();
         let (tls, peer_tls) = (certificates.client_port_tls(), certificates.peer_tls_config());
-        let client_port = Port::bind(config.listen, "listen")?;
+        let client_port = BoundPort::bind(config.listen, "listen")?;
         let client_addr = client_port.addr;
         super::memory::log_and_export_memory_budget(&plan);
         let running = Arc::new(std::sync::OnceLock::new());
@@ -72,7 +72,7 @@ impl GatewayNode {
         let seeds = config.gateway.cores.iter().copied().map(CoreAddress::Seed).chain(named).collect();
         let cores = RemoteCore::<Gateway>::find(seeds, peer_tls, client_addr, failed).await;
         let followed = Arc::downgrade(&cores);
-        http_server.readiness.explain_by(move || match followed.upgrade()?.followed() {
+        http_server.readiness.set_wait_reason_source(move || match followed.upgrade()?.followed() {
             UpstreamCoreNode::Core(..) => None,
             UpstreamCoreNode::Nobody(why) => Some(format!("{any_core}; {why}")),
         });

@@ -10,7 +10,7 @@ use std::time::Instant;
 use logstore::io::Part;
 use sequencer::{Shard, ShardStatus};
 
-use super::Components;
+use super::StorageAndDelivery;
 use super::data_dir::Identity;
 use crate::backend::link::LinkServer;
 use crate::config::{Config, MemoryPlan};
@@ -20,7 +20,7 @@ use crate::edge::http::{self, MemoryStatus, Status, StatusQuery};
 pub(super) struct StatusSource {
     words: Status,
     began: Instant,
-    components: OnceLock<Weak<Components>>,
+    components: OnceLock<Weak<StorageAndDelivery>>,
 }
 
 impl StatusSource {
@@ -55,7 +55,7 @@ impl StatusSource {
     }
 
     /// Connects the status page to the node's running components, so that it includes their metrics from now on.
-    pub fn running(&self, components: &Arc<Components>) {
+    pub fn running(&self, components: &Arc<StorageAndDelivery>) {
         let _ = self.components.set(Arc::downgrade(components));
     }
 

@@ -18,7 +18,7 @@ use tokio::task::unconstrained;
 use super::Node;
 use crate::config::{Config, Size};
 use crate::edge::connection::feed::{Bounds, Feed, FollowUp};
-use crate::edge::connection::{Connection, SignedIn, Urgency};
+use crate::edge::connection::{Connection, ConnectionIdentity, WakeUrgency};
 use crate::edge::session::{ConnectionGuard, Gateway};
 use crate::wire::frame;
 use crate::wire::operation::Operation;
@@ -47,7 +47,13 @@ async fn caught_up_connections(gateway: &Arc<Gateway>) -> Vec<ConnectionGuard> {
 fn start_attaching_connections(gateway: &Arc<Gateway>, count: usize, cursor: LogIndex) -> Vec<ConnectionGuard> {
     let connections: Vec<ConnectionGuard> = (0..count).map(|_| gateway.enter().unwrap()).collect();
     for connection in connections.iter().map(ConnectionGuard::connection) {
-        connection.sign_in(SignedIn { user: UserId(1), session: 0, sign_outs: 0, attached: true, bodies: true });
+        connection.sign_in(ConnectionIdentity {
+            user: UserId(1),
+            session: 0,
+            sign_outs: 0,
+            attached: true,
+            bodies: true,
+        });
         let feed = Feed::new(connection.id(), gateway.shards(), &[cursor], Bounds::new(gateway.limits()));
         connection.update(|shared| shared.feed = Some(Box::new(feed)));
         gateway.catch_up(connection);
@@ -89,12 +95,12 @@ fn assert_all_have_output_and_drain(connections: &[ConnectionGuard]) {
 /// Whether a connection's queued output is being delayed for batching, or `None` if nothing is queued. Finds out by
 /// queuing urgent output and checking whether that requires a wakeup.
 fn is_output_deferred(connection: &Connection) -> Option<bool> {
-    let queued = connection.queue(Urgency::InTurn, |shared| {
+    let queued = connection.queue(WakeUrgency::InTurn, |shared| {
         let is_first = shared.out.is_empty();
         shared.out.extend_from_slice(b".");
         is_first
     });
-    queued.filter(|(is_first, _)| !is_first).map(|(_, due)| due == Urgency::InTurn)
+    queued.filter(|(is_first, _)| !is_first).map(|(_, due)| due == WakeUrgency::InTurn)
 }
 
 /// Builds the delivery of one record, with seq_id `seq`, in a group that contains all of `members`.

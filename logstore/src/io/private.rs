@@ -44,12 +44,12 @@ pub fn create(path: &Path) -> io::Result<File> {
 /// Opens a file with `options` that may create it. A regular file that exists already is made private too.
 pub fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     let file = options.mode(FILE_MODE).open(path)?;
-    restrict(&file)?;
+    make_file_private(&file)?;
     Ok(file)
 }
 
 /// Makes a regular file private. Leaves devices and pipes alone.
-pub fn restrict(file: &File) -> io::Result<()> {
+pub fn make_file_private(file: &File) -> io::Result<()> {
     let metadata = file.metadata()?;
     if !metadata.is_file() || metadata.permissions().mode() & 0o777 == FILE_MODE {
         return Ok(());

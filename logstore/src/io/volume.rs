@@ -84,7 +84,7 @@ fn is_mount_point(dir: &Path) -> bool {
 /// Group access does not count as exposure if this process is in the file's group and the file looks like a secret
 /// mounted by a container platform. That means one of these holds: the file is read-only, another user owns it, or its
 /// directory has the set-group-ID bit (as with Kubernetes' `fsGroup`).
-pub fn exposed_mode(file: &File, path: &Path) -> io::Result<Option<u32>> {
+pub fn insecure_permissions(file: &File, path: &Path) -> io::Result<Option<u32>> {
     let about = file.metadata()?;
     let mode = about.mode() & 0o777;
     let is_private = mode & 0o077 == 0 || (mode & 0o007 == 0 && is_shared_by_platform(&about, path));
@@ -144,7 +144,11 @@ mod tests {
         ] {
             chmod(dir.path(), dir_mode);
             chmod(&path, mode);
-            assert_eq!(exposed_mode(&file, &path).unwrap(), is_exposed.then_some(mode), "{dir_mode:o} {mode:o}");
+            assert_eq!(
+                insecure_permissions(&file, &path).unwrap(),
+                is_exposed.then_some(mode),
+                "{dir_mode:o} {mode:o}"
+            );
         }
     }
 }

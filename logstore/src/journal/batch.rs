@@ -46,7 +46,7 @@ impl OperationKind {
     }
 
     /// Encodes the frame of an operation other than an append.
-    pub fn framed(&self, shard: ShardId) -> EncodedFrames {
+    pub fn encode_frame(&self, shard: ShardId) -> EncodedFrames {
         let mut framed = EncodedFrames::default();
         match self {
             OperationKind::Vote(vote) => framed.add(&FrameHeader::vote(shard, vote.0.len()), &vote.0),

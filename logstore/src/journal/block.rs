@@ -20,7 +20,7 @@
 use std::ops::Range;
 
 use super::frame::{self, FrameHeader, u32_at, u64_at};
-use super::position::{Position, align_up};
+use super::position::{JournalPosition, align_up};
 
 /// Size of the block header in bytes.
 pub(crate) const BLOCK_HEADER_BYTES: usize = 64;
@@ -45,8 +45,8 @@ pub(crate) struct BlockHeader {
     /// The size of the header and frames in bytes.
     pub len: u32,
     pub frames: u32,
-    pub position: Position,
-    pub durable_upto: Position,
+    pub position: JournalPosition,
+    pub durable_upto: JournalPosition,
     pub salt: u64,
     pub body_crc: u32,
 }
@@ -55,7 +55,7 @@ impl BlockHeader {
     /// Decodes the header of a block at `position`. `salt` identifies the current use of the recyclable file, and
     /// `room` is the number of bytes left in the file. Returns `None` if there is no valid header for that position and
     /// salt.
-    pub fn decode(bytes: &[u8], position: Position, salt: u64, room: u64) -> Option<BlockHeader> {
+    pub fn decode(bytes: &[u8], position: JournalPosition, salt: u64, room: u64) -> Option<BlockHeader> {
         let head = BlockHeader::decode_any(bytes)?;
         (head.salt == salt && head.position == position && u64::from(head.len) <= room).then_some(head)
     }
@@ -76,8 +76,8 @@ impl BlockHeader {
             kind,
             len: u32_at(head, 8),
             frames: u32_at(head, 12),
-            position: Position::unpack(u64_at(head, 16)),
-            durable_upto: Position::unpack(u64_at(head, 24)),
+            position: JournalPosition::unpack(u64_at(head, 16)),
+            durable_upto: JournalPosition::unpack(u64_at(head, 24)),
             salt: u64_at(head, 32),
             body_crc: u32_at(head, 48),
         };
@@ -85,7 +85,7 @@ impl BlockHeader {
     }
 
     /// Whether `body` (all bytes after the header, up to `len`) matches the header's length and checksum.
-    pub fn verifies(&self, body: &[u8]) -> bool {
+    pub fn matches_body(&self, body: &[u8]) -> bool {
         body.len() + BLOCK_HEADER_BYTES == self.len as usize && body_crc(self.salt, body) == self.body_crc
     }
 
@@ -182,7 +182,13 @@ impl BlockBuilder {
     }
 
     /// Writes the header and returns the whole block, including the zero padding.
-    pub fn finish(&mut self, kind: BlockKind, position: Position, durable_upto: Position, salt: u64) -> &[u8] {
+    pub fn finish(
+        &mut self,
+        kind: BlockKind,
+        position: JournalPosition,
+        durable_upto: JournalPosition,
+        salt: u64,
+    ) -> &[u8] {
         let head = BlockHeader {
             kind,
             len: self.bytes.len() as u32,
@@ -215,8 +221,8 @@ mod tests {
     use crate::id::{LogId, LogIndex, ShardId};
     use proptest::prelude::*;
 
-    const BLOCK_POSITION: Position = Position { file: 3, offset: 8192 };
-    const DURABLE_UPTO: Position = Position { file: 3, offset: 8192 };
+    const BLOCK_POSITION: JournalPosition = JournalPosition { file: 3, offset: 8192 };
+    const DURABLE_UPTO: JournalPosition = JournalPosition { file: 3, offset: 8192 };
 
     fn build_block(payloads: &[Vec<u8>], salt: u64) -> Vec<u8> {
         let mut builder = BlockBuilder::new(0);
@@ -230,7 +236,7 @@ mod tests {
     fn decode_payloads(bytes: &[u8], salt: u64) -> Option<Vec<Vec<u8>>> {
         let head = BlockHeader::decode(bytes, BLOCK_POSITION, salt, bytes.len() as u64)?;
         let body = &bytes[BLOCK_HEADER_BYTES..head.len as usize];
-        head.verifies(body).then(|| Frames::new(body).map(|frame| frame.unwrap().2.to_vec()).collect())
+        head.matches_body(body).then(|| Frames::new(body).map(|frame| frame.unwrap().2.to_vec()).collect())
     }
 
     proptest! {
@@ -249,7 +255,7 @@ mod tests {
             prop_assume!(salt != other);
             let bytes = build_block(&[b"entry".to_vec()], salt);
             prop_assert_eq!(decode_payloads(&bytes, other), None);
-            let elsewhere = Position { file: 4, ..BLOCK_POSITION };
+            let elsewhere = JournalPosition { file: 4, ..BLOCK_POSITION };
             prop_assert_eq!(BlockHeader::decode(&bytes, elsewhere, salt, 4096), None);
         }
 

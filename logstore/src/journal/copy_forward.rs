@@ -24,10 +24,10 @@ use crate::io::DataFile;
 use crate::{Error, Result};
 
 use super::frame::frame_len;
-use super::position::Position;
+use super::position::JournalPosition;
 use super::reader::{self, LocatedEntry};
 use super::reserve;
-use super::state::{ShardState, Shared, State};
+use super::state::{ShardState, SharedJournalState, State};
 use super::{Entry, JournalOptions};
 
 /// Limits how much old data is copied into each new journal block: at most the block's size divided by this number.
@@ -64,7 +64,7 @@ pub(crate) struct CopyForwardQueue {
 pub(crate) struct Copy {
     pub shard: ShardId,
     pub entry: Entry,
-    pub from: Position,
+    pub from: JournalPosition,
 }
 
 /// A cursor that walks the journal's entries shard by shard, to find the entries stored in one journal file.
@@ -192,7 +192,7 @@ impl State {
 /// Starts a job that reads the entries to be copied out of the oldest journal file. Does nothing if there are no such
 /// entries, or if enough have already been read ahead. The writer must call this between two blocks, when no write is
 /// in flight.
-pub(crate) fn read_ahead(shared: &Arc<Shared>) {
+pub(crate) fn read_ahead(shared: &Arc<SharedJournalState>) {
     let late = {
         let mut state = shared.state.lock();
         let Some(file) =
@@ -226,13 +226,13 @@ struct CopyReadPlan {
 struct CopyReadResult {
     copies: Vec<Copy>,
     /// Unreadable entries, each with its expected position and the error.
-    lost: Vec<(LogIndex, Position, Error)>,
+    lost: Vec<(LogIndex, JournalPosition, Error)>,
 }
 
 impl CopyReadPlan {
     /// Reads the planned entries together, or one by one if that fails. An entry that is unreadable on disk is taken
     /// from the in-memory cache of recent entries, if it is cached.
-    fn read(&self, shared: &Shared) -> CopyReadResult {
+    fn read(&self, shared: &SharedJournalState) -> CopyReadResult {
         if let Ok(copies) = self.read_entries_to_copy(&self.places) {
             return CopyReadResult { copies, lost: Vec::new() };
         }
@@ -257,7 +257,7 @@ impl CopyReadPlan {
         Ok(entries.into_iter().zip(from).map(|(entry, from)| Copy { shard: self.shard, entry, from }).collect())
     }
 
-    fn find_cached_entry(&self, shared: &Shared, (index, _, location): &LocatedEntry) -> Option<Entry> {
+    fn find_cached_entry(&self, shared: &SharedJournalState, (index, _, location): &LocatedEntry) -> Option<Entry> {
         let cached = shared.state.lock().cache.get(self.shard, *index..index.next(), usize::MAX)?;
         cached.into_iter().find(|entry| (entry.id.index, entry.id.term) == (*index, location.term))
     }
@@ -266,7 +266,7 @@ impl CopyReadPlan {
 /// A background job that reads the entries to be copied out of old journal files. It clears the `reading` flag whether
 /// it succeeds or fails.
 struct CopyReadJob {
-    shared: Arc<Shared>,
+    shared: Arc<SharedJournalState>,
 }
 
 impl CopyReadJob {

@@ -13,18 +13,18 @@ use parking_lot::Mutex;
 use crate::io::Context;
 use crate::{Error, Result};
 
-use super::state::Shared;
+use super::state::SharedJournalState;
 use super::writer::{Writer, WriterNext};
 
 /// Stops the writer when the last handle is dropped.
 pub(super) struct WriterGuard {
-    shared: Arc<Shared>,
+    shared: Arc<SharedJournalState>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl WriterGuard {
     /// Starts the writer on a new thread.
-    pub fn spawn_thread(writer: Writer, shared: Arc<Shared>) -> Result<WriterGuard> {
+    pub fn spawn_thread(writer: Writer, shared: Arc<SharedJournalState>) -> Result<WriterGuard> {
         let thread = std::thread::Builder::new().name("journal".to_owned());
         let thread = thread.spawn(move || run(writer)).context("start", "the journal's writer thread")?;
         Ok(WriterGuard { shared, thread: Mutex::new(Some(thread)) })
@@ -32,7 +32,7 @@ impl WriterGuard {
 
     /// Creates a guard without a thread, for a writer that the caller drives with `step`, or for a journal without a
     /// writer.
-    pub fn without_thread(shared: Arc<Shared>) -> WriterGuard {
+    pub fn without_thread(shared: Arc<SharedJournalState>) -> WriterGuard {
         WriterGuard { shared, thread: Mutex::new(None) }
     }
 

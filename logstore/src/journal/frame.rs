@@ -97,7 +97,7 @@ impl FrameHeader {
     }
 
     /// The log id that a marker frame (such as a commit or truncation marker) refers to, if any.
-    pub fn marked(&self) -> Option<LogId> {
+    pub fn marker_log_id(&self) -> Option<LogId> {
         (self.tag != 0).then_some(self.id)
     }
 

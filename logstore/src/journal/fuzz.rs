@@ -3,7 +3,7 @@
 use super::EntryKind;
 use super::block::{BLOCK_HEADER_BYTES, BlockBuilder, BlockHeader, BlockKind};
 use super::frame::{self, FrameHeader, FrameKind, Frames};
-use super::position::Position;
+use super::position::JournalPosition;
 use crate::id::{LogId, LogIndex, NodeId, ShardId, Term};
 
 /// Decodes a block and encodes its readable frames into a new block. Returns whether the original body passed
@@ -22,7 +22,7 @@ pub fn recode_block(block: &[u8]) -> Option<(bool, Vec<u8>)> {
         }
         builder.add(&frame, payload);
     }
-    Some((head.verifies(body), finish(builder, head)))
+    Some((head.matches_body(body), finish_unpadded_block(builder, head)))
 }
 
 /// A valid block with a frame of every kind.
@@ -35,14 +35,14 @@ pub fn sample_block() -> Vec<u8> {
     for kind in [FrameKind::Committed, FrameKind::Truncate, FrameKind::Purge, FrameKind::First] {
         frame::encode(&mut frames, &FrameHeader::mark(kind, shard, Some(id)), b"");
     }
-    let (mut builder, position) = (BlockBuilder::new(0), Position { file: 1, offset: 4096 });
+    let (mut builder, position) = (BlockBuilder::new(0), JournalPosition { file: 1, offset: 4096 });
     builder.add_frames(&frames, 7);
     let len = builder.len();
     builder.finish(BlockKind::Commit, position, position, 9)[..len].to_vec()
 }
 
 /// Finishes the block, and returns its bytes without the padding.
-fn finish(mut builder: BlockBuilder, head: BlockHeader) -> Vec<u8> {
+fn finish_unpadded_block(mut builder: BlockBuilder, head: BlockHeader) -> Vec<u8> {
     let len = builder.len();
     builder.finish(head.kind, head.position, head.durable_upto, head.salt)[..len].to_vec()
 }

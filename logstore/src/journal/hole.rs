@@ -50,7 +50,7 @@ impl EntriesBeforeOldestFile {
     }
 
     /// The first run of consecutive entries for which no copy was found.
-    pub fn missing(&self) -> Option<RangeInclusive<u64>> {
+    pub fn first_missing_range(&self) -> Option<RangeInclusive<u64>> {
         let mut next = self.range.start;
         for found in self.found.keys() {
             if *found > next {
@@ -87,13 +87,13 @@ mod tests {
     #[test]
     fn copies_purges_and_truncations_account_for_missing_entries() {
         let mut hole = EntriesBeforeOldestFile::new(5..20);
-        assert_eq!(hole.missing(), Some(5..=19));
+        assert_eq!(hole.first_missing_range(), Some(5..=19));
         record_copies(&mut hole, [5, 6, 10, 11]);
-        assert_eq!(hole.missing(), Some(7..=9));
+        assert_eq!(hole.first_missing_range(), Some(7..=9));
         hole.purge_upto(LogIndex(9));
-        assert_eq!(hole.missing(), Some(12..=19));
+        assert_eq!(hole.first_missing_range(), Some(12..=19));
         hole.truncate_from(LogIndex(12));
-        assert_eq!(hole.missing(), None);
+        assert_eq!(hole.first_missing_range(), None);
         let mut after = EntryIndex::default();
         after.push(LogIndex(12), Location::pending(Term(2), 1, 0));
         assert_eq!(hole.into_index(after).range(), LogIndex(10)..LogIndex(13));
@@ -105,7 +105,10 @@ mod tests {
         record_copies(&mut hole, 5..20);
         hole.purge_upto(LogIndex(30));
         hole.truncate_from(LogIndex(0));
-        assert_eq!((hole.missing(), EntriesBeforeOldestFile::default().missing()), (None, None));
+        assert_eq!(
+            (hole.first_missing_range(), EntriesBeforeOldestFile::default().first_missing_range()),
+            (None, None)
+        );
         assert!(!hole.contains(LogIndex(30)));
         assert!(hole.into_index(EntryIndex::default()).range().is_empty());
     }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use crate::id::{LogIndex, Term};
 
 use super::frame::frame_len;
-use super::position::Position;
+use super::position::JournalPosition;
 
 /// The location of one entry's frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,13 +41,13 @@ impl Location {
     }
 
     /// The location of an entry that is stored in the journal at `position`.
-    pub fn at(position: Position, term: Term, len: u32) -> Location {
+    pub fn at(position: JournalPosition, term: Term, len: u32) -> Location {
         Location { term, file: position.file, offset: position.offset, len, round: 0 }
     }
 
     /// The entry's position in the journal, or `None` until it is synced.
-    pub fn position(&self) -> Option<Position> {
-        (self.file != 0).then_some(Position { file: self.file, offset: self.offset })
+    pub fn position(&self) -> Option<JournalPosition> {
+        (self.file != 0).then_some(JournalPosition { file: self.file, offset: self.offset })
     }
 
     /// The size of the entry's frame in bytes.
@@ -55,7 +55,7 @@ impl Location {
         frame_len(self.len as usize)
     }
 
-    fn set_position(&mut self, position: Position) {
+    fn set_position(&mut self, position: JournalPosition) {
         (self.file, self.offset) = (position.file, position.offset);
     }
 }
@@ -107,7 +107,13 @@ impl EntryIndex {
     /// Records where pending entries were synced to disk. The entries start at log index `first`, and are stored
     /// contiguously from position `at`. `frames` gives their frame sizes. Entries that were removed in the meantime are
     /// skipped.
-    pub fn settle(&mut self, first: LogIndex, round: u32, mut at: Position, frames: impl Iterator<Item = usize>) {
+    pub fn settle(
+        &mut self,
+        first: LogIndex,
+        round: u32,
+        mut at: JournalPosition,
+        frames: impl Iterator<Item = usize>,
+    ) {
         let mut settled = 0;
         for (index, bytes) in (first.0..).zip(frames) {
             let place = self.offset_in_locations(LogIndex(index)).and_then(|place| self.locations.get_mut(place));
@@ -124,7 +130,7 @@ impl EntryIndex {
 
     /// Records that an entry was copied from the position `from` to the position `to`, and that the copy is synced.
     /// Does nothing if the entry at `from` was removed in the meantime.
-    pub fn relocate(&mut self, index: LogIndex, from: Position, to: Position) {
+    pub fn relocate(&mut self, index: LogIndex, from: JournalPosition, to: JournalPosition) {
         let Some(location) = self.offset_in_locations(index).and_then(|place| self.locations.get_mut(place)) else {
             return;
         };
@@ -179,10 +185,10 @@ impl EntryIndex {
 
     /// Marks an entry as unreadable, if it is still at position `from`. The entry then no longer keeps its file from
     /// being recycled.
-    pub fn lose(&mut self, index: LogIndex, from: Position) -> bool {
+    pub fn lose(&mut self, index: LogIndex, from: JournalPosition) -> bool {
         let is_there = self.get(index).is_some_and(|location| location.position() == Some(from));
         if is_there {
-            self.relocate(index, from, Position { file: UNREADABLE_FILE_NUMBER, ..from });
+            self.relocate(index, from, JournalPosition { file: UNREADABLE_FILE_NUMBER, ..from });
         }
         is_there
     }
@@ -262,15 +268,15 @@ mod tests {
         let mut index = index(1, 3);
         index.truncate_from(LogIndex(3));
         index.push(LogIndex(3), Location::pending(Term(1), 10, 1));
-        index.settle(LogIndex(3), 0, Position { file: 1, offset: 4096 }, [240].into_iter());
+        index.settle(LogIndex(3), 0, JournalPosition { file: 1, offset: 4096 }, [240].into_iter());
         assert_eq!(index.get(LogIndex(3)).unwrap().position(), None);
-        index.settle(LogIndex(3), 1, Position { file: 1, offset: 8192 }, [240].into_iter());
-        assert_eq!(index.get(LogIndex(3)).unwrap().position(), Some(Position { file: 1, offset: 8192 }));
+        index.settle(LogIndex(3), 1, JournalPosition { file: 1, offset: 8192 }, [240].into_iter());
+        assert_eq!(index.get(LogIndex(3)).unwrap().position(), Some(JournalPosition { file: 1, offset: 8192 }));
     }
 
     #[test]
     fn per_file_counts_are_kept_through_an_entrys_whole_life() {
-        let at = |file| Position { file, offset: 4096 };
+        let at = |file| JournalPosition { file, offset: 4096 };
         let mut index = index(1, 6);
         for (n, file) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
             index.settle(LogIndex(n), 0, at(file), [240].into_iter());
@@ -290,7 +296,7 @@ mod tests {
 
     #[test]
     fn last_before_file_skips_entries_that_were_copied_forward() {
-        let at = |file| Position { file, offset: 4096 };
+        let at = |file| JournalPosition { file, offset: 4096 };
         let mut index = index(1, 5);
         for (n, file) in [(1, 1), (2, 1), (3, 2), (4, 3)] {
             index.settle(LogIndex(n), 0, at(file), [240].into_iter());

@@ -17,8 +17,10 @@ use crate::{Error, Result};
 use super::block::{BLOCK_HEADER_BYTES, BlockHeader, BlockKind};
 use super::file::{self, DIRECTORY, FIRST_BLOCK_OFFSET, FileName};
 use super::frame::{FrameHeader, FrameKind, Frames};
-use super::recovery::{OpenedFile, SetAside, check_no_file_is_missing, corruption, open_journal_file, replay_all};
-use super::scan::{Scan, ScanResult};
+use super::recovery::{
+    OpenedFile, QuarantinedFile, check_no_file_is_missing, corruption, open_journal_file, replay_all,
+};
+use super::scan::{JournalScan, ScanResult};
 use super::{EntryKind, ShardLog};
 
 /// A journal opened for inspection.
@@ -26,7 +28,7 @@ pub struct JournalInspection {
     files: Vec<JournalFile>,
     /// The journal files that contain blocks, oldest first.
     used: Vec<OpenedFile>,
-    aside: Vec<SetAside>,
+    aside: Vec<QuarantinedFile>,
     damaged: Vec<Error>,
 }
 
@@ -143,7 +145,7 @@ impl JournalInspection {
     /// is the normal end, a partly written block or corruption.
     pub fn walk(&self, number: u32, visit: &mut dyn FnMut(JournalBlock<'_>)) -> Result<Option<u64>> {
         let Some(used) = self.used.iter().find(|used| used.ready.head.number == number) else { return Ok(None) };
-        let (mut scan, mut offset) = (Scan::new(used.ready.head, &*used.ready.file), FIRST_BLOCK_OFFSET);
+        let (mut scan, mut offset) = (JournalScan::new(used.ready.head, &*used.ready.file), FIRST_BLOCK_OFFSET);
         while let ScanResult::Block(head, body) = scan.at(offset)? {
             visit(JournalBlock { head, body });
             if head.kind == BlockKind::Proof {
@@ -182,7 +184,7 @@ impl JournalInspection {
             FileName::Preparing => found.role = JournalFileRole::Preparing,
             FileName::Aside(number) => {
                 (found.number, found.role) = (Some(number), JournalFileRole::SetAside);
-                self.aside.push(SetAside::locate_corruption(disk, number)?);
+                self.aside.push(QuarantinedFile::locate_corruption(disk, number)?);
             }
             FileName::File(number) => {
                 found.number = Some(number);
@@ -278,7 +280,7 @@ fn describe_frame<'a>(offset: u64, head: &FrameHeader, payload: &'a [u8]) -> Jou
         FrameKind::Purge => "purge",
         FrameKind::First => "first",
     };
-    let id = if is_entry { Some(head.id) } else { head.marked() };
+    let id = if is_entry { Some(head.id) } else { head.marker_log_id() };
     let entry = head.entry_kind().filter(|_| is_entry);
     JournalFrame { offset, kind, entry, shard: head.shard, id, payload }
 }

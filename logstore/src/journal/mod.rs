@@ -71,10 +71,10 @@ pub use writer::WriterNext;
 use batch::{EncodedFrames, OperationKind, QueuedOperation};
 use checkpoint::{Checkpoint, ShardCheckpoint};
 use driver::WriterGuard;
-use position::Position;
+use position::JournalPosition;
 use recovery::{RecoveredJournal, ResumePoint};
-use reserve::Files;
-use state::{Shared, State};
+use reserve::JournalFiles;
+use state::{SharedJournalState, State};
 use wakeup::Wakeup;
 use writer::Writer;
 
@@ -99,7 +99,7 @@ const UNREADABLE_ENTRIES_REPORTED_MAX: usize = 8;
 /// A handle to a node's journal. It is cheap to clone.
 #[derive(Clone)]
 pub struct Journal {
-    shared: Arc<Shared>,
+    shared: Arc<SharedJournalState>,
     writer: Arc<WriterGuard>,
 }
 
@@ -140,16 +140,16 @@ impl Journal {
         mut options: JournalOptions,
         on_fatal: Box<dyn Fn(&Error) + Send + Sync>,
         work: Wakeup,
-    ) -> Result<(Arc<Shared>, Writer)> {
+    ) -> Result<(Arc<SharedJournalState>, Writer)> {
         options.validate()?;
         disk.create_dir(file::DIRECTORY).context("create", file::DIRECTORY)?;
         let RecoveredJournal { shards, files, tail, journal } = recovery::recover(&*disk, options.file_bytes)?;
         let checkpoint = Checkpoint::new(shards.iter().map(|(id, shard)| (*id, ShardCheckpoint::of(shard))));
         let (zeroes, journal) = (options.zero_recycled, journal.unwrap_or(file::journal_id(options.salt_seed)));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedJournalState {
             disk,
             journal,
-            state: Mutex::new(State::new(shards, Files { zeroes, ..files }, options.block_bytes_max)),
+            state: Mutex::new(State::new(shards, JournalFiles { zeroes, ..files }, options.block_bytes_max)),
             options,
             work,
             syncs: Mutex::default(),
@@ -161,7 +161,7 @@ impl Journal {
             None => begin(&shared, &checkpoint)?,
         };
         let mut writer = Writer::new(shared.clone(), file, offset, checkpoint);
-        writer.prove_recovered(last_block)?;
+        writer.make_recovered_data_durable(last_block)?;
         writer.retire_recovered();
         reserve::start_preparing_spare_files(&shared);
         Ok((shared, writer))
@@ -335,7 +335,7 @@ impl Journal {
     }
 
     fn submit_urgent(&self, shard: ShardId, what: OperationKind, done: Completion, change: impl FnOnce(&mut State)) {
-        let framed = what.framed(shard);
+        let framed = what.encode_frame(shard);
         let mut state = self.shared.state.lock();
         if let Err(error) = state.running() {
             drop(state);
@@ -350,7 +350,7 @@ impl Journal {
 }
 
 /// Starts the first file of a journal that has no blocks yet.
-fn begin(shared: &Shared, checkpoint: &Checkpoint) -> Result<ResumePoint> {
+fn begin(shared: &SharedJournalState, checkpoint: &Checkpoint) -> Result<ResumePoint> {
     let ready = shared.state.lock().files.ready.pop_front();
     let ready = match ready {
         Some(ready) => ready,
@@ -359,7 +359,7 @@ fn begin(shared: &Shared, checkpoint: &Checkpoint) -> Result<ResumePoint> {
             reserve::prepare_file_blocking(shared, number)?
         }
     };
-    let offset = writer::write_initial_checkpoint_block(&ready, Position::default(), checkpoint)?;
+    let offset = writer::write_initial_checkpoint_block(&ready, JournalPosition::default(), checkpoint)?;
     shared.state.lock().files.begin(ready.clone());
     Ok(ResumePoint { file: ready, last_block: file::FIRST_BLOCK_OFFSET as u32, offset })
 }

@@ -157,7 +157,7 @@ mod tests {
 
     fn push_vote(queue: &mut Queue, shard: u16, n: u64) {
         let what = OperationKind::Vote(Vote(Bytes::copy_from_slice(&n.to_le_bytes())));
-        let framed = what.framed(ShardId(shard));
+        let framed = what.encode_frame(ShardId(shard));
         queue.push_urgent(queued_operation(shard, what), &framed.bytes, framed.count);
     }
 

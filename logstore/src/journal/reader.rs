@@ -14,9 +14,9 @@ use super::Entry;
 use super::file;
 use super::frame::{FRAME_HEADER_BYTES, FrameHeader, FrameKind, frame_len};
 use super::index::Location;
-use super::position::Position;
+use super::position::JournalPosition;
 use super::recovery::corruption;
-use super::state::{Shared, State};
+use super::state::{SharedJournalState, State};
 
 /// The maximum size of one read, including other shards' frames in between.
 const READ_BYTES_MAX: u32 = 1 << 20;
@@ -25,7 +25,12 @@ const READ_BYTES_MAX: u32 = 1 << 20;
 const COALESCED_READ_GAP_BYTES_MAX: u32 = 8 << 10;
 
 /// Reads a shard's entries from the start of `range`, up to about `bytes_max` bytes but at least one entry.
-pub(crate) fn read(shared: &Shared, shard: ShardId, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<Entry>> {
+pub(crate) fn read(
+    shared: &SharedJournalState,
+    shard: ShardId,
+    range: Range<LogIndex>,
+    bytes_max: usize,
+) -> Result<Vec<Entry>> {
     if range.is_empty() {
         return Ok(Vec::new());
     }
@@ -57,7 +62,7 @@ pub(crate) fn read_located_entries(
 /// The entries to read and the files that hold them. The plan is made under the journal's lock and executed without it.
 /// A file is not recycled while a plan refers to it.
 struct ReadPlan {
-    places: Vec<(LogIndex, Position, Location)>,
+    places: Vec<(LogIndex, JournalPosition, Location)>,
     files: Vec<(u32, Arc<dyn DataFile>)>,
     cached: Vec<Entry>,
 }
@@ -106,7 +111,7 @@ impl ReadPlan {
 
 /// An entry's log index, its position in the journal (file and offset), and its `Location`, which adds its term and
 /// length.
-pub(crate) type LocatedEntry = (LogIndex, Position, Location);
+pub(crate) type LocatedEntry = (LogIndex, JournalPosition, Location);
 
 /// Splits the locations of entries in one file into runs that can each be read with one call. An entry that was copied
 /// from an older file may be stored after the entries that follow it in the log.
@@ -167,7 +172,7 @@ fn decode_expected_entry(bytes: &Bytes, shard: ShardId, index: LogIndex, locatio
     Some(Entry { id: head.id, kind, payload: bytes.slice_ref(payload) })
 }
 
-fn corrupt_entry(shard: ShardId, index: LogIndex, at: Position) -> Error {
+fn corrupt_entry(shard: ShardId, index: LogIndex, at: JournalPosition) -> Error {
     let what = "a previously synced entry fails verification";
     corruption(at.file, u64::from(at.offset), what, &format!("shard {shard} entry {index}"))
 }

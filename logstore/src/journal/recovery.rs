@@ -17,10 +17,10 @@ use crate::{Error, Result};
 
 use super::block::{BLOCK_HEADER_BYTES, BlockHeader, BlockKind};
 use super::file::{self, DIRECTORY, FIRST_BLOCK_OFFSET, FileHeader, FileName};
-use super::position::{BLOCK_ALIGNMENT, Position};
+use super::position::{BLOCK_ALIGNMENT, JournalPosition};
 use super::replay::{BadBlockContext, Replay};
-use super::reserve::{Files, ReadyFile, remove_leftovers};
-use super::scan::{Scan, ScanResult};
+use super::reserve::{JournalFiles, ReadyFile, remove_leftovers};
+use super::scan::{JournalScan, ScanResult};
 use super::state::ShardState;
 
 pub(crate) const REPAIR_ADVICE: &str = "restore this node's data directory from a copy or a backup";
@@ -30,7 +30,7 @@ const CHECKPOINT_BYTES_MAX: u64 = 1 << 20;
 /// The state recovered from a journal's files.
 pub(crate) struct RecoveredJournal {
     pub shards: HashMap<ShardId, ShardState>,
-    pub files: Files,
+    pub files: JournalFiles,
     /// The position at which writing resumes, or `None` if no file has blocks.
     pub tail: Option<ResumePoint>,
     /// The journal id in the file headers, if any of them has one.
@@ -52,7 +52,7 @@ pub(super) struct OpenedFile {
     pub(super) ready: ReadyFile,
     /// The position at which the previous journal file ends, as recorded in this file's checkpoint block. `None` if
     /// this file has no blocks.
-    pub(super) before: Option<Position>,
+    pub(super) before: Option<JournalPosition>,
 }
 
 /// A callback for each replayed block.
@@ -78,7 +78,7 @@ pub(crate) fn recover(disk: &dyn Disk, file_bytes: u64) -> Result<RecoveredJourn
         let (path, offset) = (file::path(tail.file.head.number), tail.offset);
         tracing::warn!(path, offset, bytes, "truncated a torn write; it was never acknowledged");
     }
-    let mut files = Files { next_number, ..Files::default() };
+    let mut files = JournalFiles { next_number, ..JournalFiles::default() };
     files.used = used.into_iter().map(|used| (used.ready.head.number, used.ready)).collect();
     files.peak = files.used.len();
     let newest = files.used.last_key_value().map_or(0, |(number, _)| *number);
@@ -88,7 +88,7 @@ pub(crate) fn recover(disk: &dyn Disk, file_bytes: u64) -> Result<RecoveredJourn
     let shards = replay.finish(&aside)?;
     // Remove the corrupt files that were kept for repair. They are no longer needed, because the entries that only they
     // held have been purged.
-    remove_leftovers(disk, &aside.iter().map(SetAside::path).collect::<Vec<_>>())?;
+    remove_leftovers(disk, &aside.iter().map(QuarantinedFile::path).collect::<Vec<_>>())?;
     Ok(RecoveredJournal { shards, files, tail, journal })
 }
 
@@ -110,13 +110,13 @@ fn check_journal_id(candidates: &[OpenedFile]) -> Result<Option<u64>> {
 
 /// Lists the files that hold blocks, are ready for writing or were set aside as corrupt. Removes the leftovers of an
 /// interrupted file preparation.
-fn open_journal_files(disk: &dyn Disk) -> Result<(Vec<OpenedFile>, Vec<SetAside>)> {
+fn open_journal_files(disk: &dyn Disk) -> Result<(Vec<OpenedFile>, Vec<QuarantinedFile>)> {
     let (mut found, mut aside, mut leftovers) = (Vec::new(), Vec::new(), Vec::new());
     for name in disk.list(DIRECTORY).context("list", DIRECTORY)? {
         match file::parse_name(&name) {
             FileName::File(number) => found.push(open_journal_file(disk, number)?),
             FileName::Preparing => leftovers.push(format!("{DIRECTORY}/{name}")),
-            FileName::Aside(number) => aside.push(SetAside::locate_corruption(disk, number)?),
+            FileName::Aside(number) => aside.push(QuarantinedFile::locate_corruption(disk, number)?),
             FileName::Foreign => tracing::warn!(name, "ignoring an unknown file in the journal directory"),
         }
     }
@@ -129,7 +129,7 @@ fn open_journal_files(disk: &dyn Disk) -> Result<(Vec<OpenedFile>, Vec<SetAside>
 /// interrupted write. It means corruption, and an unknown amount of data may have been lost.
 pub(super) fn open_journal_file(disk: &dyn Disk, number: u32) -> Result<OpenedFile> {
     let ready = open_with_header(disk, number)?;
-    let before = read_previous_file_end(&mut Scan::new(ready.head, &*ready.file))?;
+    let before = read_previous_file_end(&mut JournalScan::new(ready.head, &*ready.file))?;
     Ok(OpenedFile { ready, before })
 }
 
@@ -137,8 +137,8 @@ pub(super) fn open_journal_file(disk: &dyn Disk, number: u32) -> Result<OpenedFi
 /// unknown predecessor.
 pub(super) fn open_file_for_salvage(disk: &dyn Disk, number: u32) -> Result<OpenedFile> {
     let ready = open_with_header(disk, number)?;
-    let before = match read_previous_file_end(&mut Scan::new(ready.head, &*ready.file)) {
-        Err(Error::Rot { .. }) => Some(Position::default()),
+    let before = match read_previous_file_end(&mut JournalScan::new(ready.head, &*ready.file)) {
+        Err(Error::Rot { .. }) => Some(JournalPosition::default()),
         before => before?,
     };
     Ok(OpenedFile { ready, before })
@@ -170,14 +170,14 @@ fn open_with_header_at(disk: &dyn Disk, number: u32, path: String) -> Result<Rea
 /// Returns the position at which the previous journal file ends. It is recorded in the scanned file's first block, the
 /// checkpoint. An invalid checkpoint is corruption if other blocks follow it. If none follow, the file has not been
 /// used yet, and the result is `None`.
-fn read_previous_file_end(scan: &mut Scan<'_>) -> Result<Option<Position>> {
+fn read_previous_file_end(scan: &mut JournalScan<'_>) -> Result<Option<JournalPosition>> {
     if let ScanResult::Block(head, _) = scan.at(FIRST_BLOCK_OFFSET)?
         && head.kind == BlockKind::Checkpoint
     {
         return Ok(Some(head.durable_upto));
     }
     let upto = FIRST_BLOCK_OFFSET + CHECKPOINT_BYTES_MAX + BLOCK_ALIGNMENT;
-    match scan.next_head(FIRST_BLOCK_OFFSET + BLOCK_ALIGNMENT, upto)? {
+    match scan.next_block_header(FIRST_BLOCK_OFFSET + BLOCK_ALIGNMENT, upto)? {
         None => Ok(None),
         Some(_) => {
             Err(corruption(scan.head.number, FIRST_BLOCK_OFFSET, "the checkpoint block is unreadable", "unknown"))
@@ -207,7 +207,7 @@ pub(super) fn replay_all(
     let (mut replay, mut tail, mut torn) = (Replay::default(), None, None);
     for (place, candidate) in used.iter().enumerate() {
         let end = used.get(place + 1).and_then(|next| next.before).map(|before| u64::from(before.offset));
-        let mut scan = Scan::new(candidate.ready.head, &*candidate.ready.file);
+        let mut scan = JournalScan::new(candidate.ready.head, &*candidate.ready.file);
         let found = replay_file(&mut scan, &mut replay, end, visit)?;
         let (last_block, offset) = (found.last_block as u32, found.offset as u32);
         tail = Some(ResumePoint { file: candidate.ready.clone(), last_block, offset });
@@ -218,7 +218,12 @@ pub(super) fn replay_all(
 
 /// Replays one file up to `end`. The newest file is replayed up to its last valid block, which may be followed by a
 /// torn write.
-fn replay_file(scan: &mut Scan<'_>, replay: &mut Replay, end: Option<u64>, visit: BlockVisitor<'_>) -> Result<FileEnd> {
+fn replay_file(
+    scan: &mut JournalScan<'_>,
+    replay: &mut Replay,
+    end: Option<u64>,
+    visit: BlockVisitor<'_>,
+) -> Result<FileEnd> {
     let (number, mut last_block, mut offset, mut proven) =
         (scan.head.number, FIRST_BLOCK_OFFSET, FIRST_BLOCK_OFFSET, 0);
     while end.is_none_or(|end| offset < end) {
@@ -228,7 +233,7 @@ fn replay_file(scan: &mut Scan<'_>, replay: &mut Replay, end: Option<u64>, visit
         if head.kind == BlockKind::Proof {
             break;
         }
-        let at = Position { file: number, offset: (offset + BLOCK_HEADER_BYTES as u64) as u32 };
+        let at = JournalPosition { file: number, offset: (offset + BLOCK_HEADER_BYTES as u64) as u32 };
         replay.block(head.kind, at, body).map_err(|bad| corruption(number, offset, &bad.what, &bad.affected))?;
         (last_block, offset) = (offset, offset + head.stride());
     }
@@ -242,9 +247,14 @@ fn replay_file(scan: &mut Scan<'_>, replay: &mut Replay, end: Option<u64>, visit
 
 /// Checks that whatever follows the last valid block of the newest file is only an unfinished write, and not durable
 /// data that became corrupt. Returns the length of the partly written block, if any.
-fn check_end_of_newest_file(scan: &mut Scan<'_>, replay: &Replay, offset: u64, proven: u64) -> Result<Option<u32>> {
+fn check_end_of_newest_file(
+    scan: &mut JournalScan<'_>,
+    replay: &Replay,
+    offset: u64,
+    proven: u64,
+) -> Result<Option<u32>> {
     let file_bytes = scan.head.file_bytes;
-    let later = scan.next_head(offset + BLOCK_ALIGNMENT, file_bytes)?;
+    let later = scan.next_block_header(offset + BLOCK_ALIGNMENT, file_bytes)?;
     let proven = proven.max(later.map_or(0, |head| u64::from(head.position.offset)));
     if offset < proven {
         return Err(corrupt_block_error(scan, replay, offset, file_bytes)?);
@@ -257,24 +267,29 @@ fn check_end_of_newest_file(scan: &mut Scan<'_>, replay: &Replay, offset: u64, p
 
 /// Builds the error for the bad block at `offset`. The affected entries are inferred from its intact frames and from
 /// the blocks after it.
-pub(super) fn corrupt_block_error(scan: &mut Scan<'_>, replay: &Replay, offset: u64, upto: u64) -> Result<Error> {
+pub(super) fn corrupt_block_error(
+    scan: &mut JournalScan<'_>,
+    replay: &Replay,
+    offset: u64,
+    upto: u64,
+) -> Result<Error> {
     let mut neighbours = BadBlockContext::default();
     if let ScanResult::BadBody(_, body) = scan.at(offset)? {
         neighbours.inside(body);
     }
-    let mut next = scan.next_head(offset + BLOCK_ALIGNMENT, upto)?;
+    let mut next = scan.next_block_header(offset + BLOCK_ALIGNMENT, upto)?;
     while let Some(head) = next {
         let at = u64::from(head.position.offset);
         if let ScanResult::Block(_, body) = scan.at(at)? {
             neighbours.after(body);
         }
-        next = scan.next_head(at + head.stride(), upto)?;
+        next = scan.next_block_header(at + head.stride(), upto)?;
     }
-    let affected = replay.affected(&neighbours);
+    let affected = replay.describe_affected_entries(&neighbours);
     Ok(corruption(scan.head.number, offset, "a previously synced block fails verification", &affected))
 }
 
-fn durable_offset_in_file(upto: Position, number: u32) -> u64 {
+fn durable_offset_in_file(upto: JournalPosition, number: u32) -> u64 {
     if upto.file == number { u64::from(upto.offset) } else { 0 }
 }
 
@@ -282,7 +297,7 @@ fn durable_offset_in_file(upto: Position, number: u32) -> u64 {
 /// used file.
 fn keep_or_remove_empty_file(
     disk: &dyn Disk,
-    files: &mut Files,
+    files: &mut JournalFiles,
     ready: ReadyFile,
     file_bytes: u64,
     newest: u32,
@@ -297,24 +312,24 @@ fn keep_or_remove_empty_file(
 }
 
 /// A journal file that was renamed and kept, instead of being recycled, because it has unreadable entries.
-pub(super) struct SetAside {
+pub(super) struct QuarantinedFile {
     number: u32,
     /// The offset of the first block that fails verification.
     offset: u64,
 }
 
-impl SetAside {
+impl QuarantinedFile {
     /// Finds the offset at which a quarantined journal file is corrupt. Unlike a regular journal file, it need not have
     /// a valid header.
-    pub(super) fn locate_corruption(disk: &dyn Disk, number: u32) -> Result<SetAside> {
+    pub(super) fn locate_corruption(disk: &dyn Disk, number: u32) -> Result<QuarantinedFile> {
         let Ok(ready) = open_with_header_at(disk, number, file::quarantined_file_path(number)) else {
-            return Ok(SetAside { number, offset: 0 });
+            return Ok(QuarantinedFile { number, offset: 0 });
         };
-        let (mut scan, mut offset) = (Scan::new(ready.head, &*ready.file), FIRST_BLOCK_OFFSET);
+        let (mut scan, mut offset) = (JournalScan::new(ready.head, &*ready.file), FIRST_BLOCK_OFFSET);
         while let ScanResult::Block(head, _) = scan.at(offset)? {
             offset += head.stride();
         }
-        Ok(SetAside { number, offset })
+        Ok(QuarantinedFile { number, offset })
     }
 
     pub(super) fn path(&self) -> String {

@@ -13,8 +13,8 @@ use super::checkpoint::ShardCheckpoint;
 use super::frame::{BadFrame, FrameHeader, FrameKind, Frames};
 use super::hole::EntriesBeforeOldestFile;
 use super::index::{EntryIndex, Location};
-use super::position::Position;
-use super::recovery::{SetAside, corruption};
+use super::position::JournalPosition;
+use super::recovery::{QuarantinedFile, corruption};
 use super::state::ShardState;
 use super::{EntryKind, Vote};
 
@@ -48,16 +48,21 @@ pub(crate) struct InconsistentBlock {
 
 impl Replay {
     /// Replays the frames of a block. `at` is the position of the first frame.
-    pub fn block(&mut self, kind: BlockKind, at: Position, body: &[u8]) -> std::result::Result<(), InconsistentBlock> {
+    pub fn block(
+        &mut self,
+        kind: BlockKind,
+        at: JournalPosition,
+        body: &[u8],
+    ) -> std::result::Result<(), InconsistentBlock> {
         let oldest = self.blocks == 0;
         self.blocks += 1;
         for frame in Frames::new(body) {
             let (offset, head, payload) = frame.map_err(bad_frame)?;
-            let at = Position { offset: at.offset + offset as u32, ..at };
+            let at = JournalPosition { offset: at.offset + offset as u32, ..at };
             let shard = self.shards.entry(head.shard).or_default();
             match (kind, head.kind) {
                 (BlockKind::Checkpoint, FrameKind::Truncate) if oldest => {
-                    shard.set_last_log_id_before_oldest_file(head.marked())
+                    shard.set_last_log_id_before_oldest_file(head.marker_log_id())
                 }
                 (BlockKind::Checkpoint, FrameKind::Truncate) => shard.check_last_entry(&head)?,
                 _ => shard.frame(&head, payload, at)?,
@@ -68,7 +73,7 @@ impl Replay {
 
     /// Describes which log entries of which shards a corrupt block may have held. For each shard, these are the entries
     /// after the last one replayed and before the first one found in a later block.
-    pub fn affected(&self, neighbours: &BadBlockContext) -> String {
+    pub fn describe_affected_entries(&self, neighbours: &BadBlockContext) -> String {
         let known = self.shards.keys().chain(neighbours.first_after.keys()).chain(&neighbours.inside);
         let shards: BTreeSet<ShardId> = known.copied().collect();
         let gaps: Vec<_> =
@@ -91,7 +96,7 @@ impl Replay {
             Some(after) if after.0 > next => Some(format!("shard {shard} entries {next} to {}", after.0 - 1)),
             Some(_) => None,
         };
-        let copies = known.and_then(|shard| shard.before_oldest.missing()).map(|missing| {
+        let copies = known.and_then(|shard| shard.before_oldest.first_missing_range()).map(|missing| {
             format!("possibly copies of shard {shard} entries {} to {}", missing.start(), missing.end())
         });
         let gaps: Vec<_> = newer.into_iter().chain(copies).collect();
@@ -100,10 +105,10 @@ impl Replay {
 
     /// Returns the state of each shard. Fails if entries that are still needed (not purged) were in an older journal
     /// file that no longer exists.
-    pub fn finish(self, aside: &[SetAside]) -> Result<HashMap<ShardId, ShardState>> {
+    pub fn finish(self, aside: &[QuarantinedFile]) -> Result<HashMap<ShardId, ShardState>> {
         let mut states = HashMap::with_capacity(self.shards.len());
         for (id, shard) in self.shards {
-            if let Some(gone) = shard.before_oldest.missing() {
+            if let Some(gone) = shard.before_oldest.first_missing_range() {
                 let affected = format!("shard {id} entries {} to {}", gone.start(), gone.end());
                 return Err(match aside.first() {
                     Some(aside) => aside.corruption(&affected),
@@ -121,21 +126,25 @@ impl ReplayedShard {
         &mut self,
         head: &FrameHeader,
         payload: &[u8],
-        at: Position,
+        at: JournalPosition,
     ) -> std::result::Result<(), InconsistentBlock> {
         match head.kind {
             FrameKind::Entry if head.copy => self.copy(head, at)?,
             FrameKind::Entry => self.entry(head, at)?,
             FrameKind::Vote => self.marks.vote = Some(Vote(Bytes::copy_from_slice(payload))),
-            FrameKind::Committed => self.marks.committed = head.marked(),
-            FrameKind::Truncate => self.truncate_after(head.marked()),
+            FrameKind::Committed => self.marks.committed = head.marker_log_id(),
+            FrameKind::Truncate => self.truncate_after(head.marker_log_id()),
             FrameKind::Purge => self.purge_upto(head.id),
-            FrameKind::First => self.marks.first = head.marked().map(|first| first.index),
+            FrameKind::First => self.marks.first = head.marker_log_id().map(|first| first.index),
         }
         Ok(())
     }
 
-    pub(super) fn entry(&mut self, head: &FrameHeader, at: Position) -> std::result::Result<(), InconsistentBlock> {
+    pub(super) fn entry(
+        &mut self,
+        head: &FrameHeader,
+        at: JournalPosition,
+    ) -> std::result::Result<(), InconsistentBlock> {
         if let Some(last) = self.marks.last.filter(|last| last.index.next() != head.id.index) {
             return Err(InconsistentBlock {
                 what: format!("entry {} follows entry {}", head.id.index, last.index),
@@ -151,7 +160,11 @@ impl ReplayedShard {
     /// Replays a log entry that was copied from an older journal file. Only entries that are still in the log are
     /// copied, so the copy comes after every frame that could have removed the entry. A copy therefore either replaces
     /// an identical entry, or supplies an entry whose original file no longer exists. It never replaces a later entry.
-    pub(super) fn copy(&mut self, head: &FrameHeader, at: Position) -> std::result::Result<(), InconsistentBlock> {
+    pub(super) fn copy(
+        &mut self,
+        head: &FrameHeader,
+        at: JournalPosition,
+    ) -> std::result::Result<(), InconsistentBlock> {
         let (index, copied) = (head.id.index, Location::at(at, head.id.term, head.len));
         match self.index.get(index) {
             Some(held) if (held.term, held.len) == (copied.term, copied.len) => self.index.replace(index, copied),
@@ -211,14 +224,14 @@ impl ReplayedShard {
 
     /// Checks a later file's checkpoint against the replay so far. Both must give the same last entry for the shard.
     fn check_last_entry(&self, stated: &FrameHeader) -> std::result::Result<(), InconsistentBlock> {
-        if stated.marked() == self.marks.last {
+        if stated.marker_log_id() == self.marks.last {
             return Ok(());
         }
         let index = |id: Option<LogId>| id.map_or("none".to_owned(), |id| id.index.to_string());
         Err(InconsistentBlock {
             what: format!(
                 "the checkpoint gives {} as the last entry, but the preceding files give {}",
-                index(stated.marked()),
+                index(stated.marker_log_id()),
                 index(self.marks.last)
             ),
             affected: format!("shard {}", stated.shard),

@@ -6,7 +6,7 @@
 //! - Files are used in order of their numbers, and are renamed or removed oldest first, even after failures. Removing a
 //!   newer file before an older one would leave a gap in the file numbers, and recovery rejects such a gap.
 //! - A file gets its final name only after its header, contents and directory entries are synced.
-//! - [`Files::has_room`] returns false while the reserve is short of a file that could not be created. Disk space is
+//! - [`JournalFiles::has_room`] returns false while the reserve is short of a file that could not be created. Disk space is
 //!   therefore allocated before any write is accepted, and the journal writer never encounters a full disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,9 +17,9 @@ use crate::io::{Context, DataFile, Disk, Part, Parts};
 use crate::{Error, Result};
 
 use super::file::{self, DIRECTORY, FIRST_BLOCK_OFFSET, FileHeader};
-use super::position::Position;
+use super::position::JournalPosition;
 use super::recovery;
-use super::state::Shared;
+use super::state::SharedJournalState;
 
 /// Zeros are written in chunks of this size, so that shutdown need not wait for a whole file.
 const ZERO_CHUNK_BYTES: usize = 256 << 10;
@@ -32,7 +32,7 @@ const NEW_FILES_PER_PEAK_DECREMENT: u32 = 32;
 
 /// The journal's files.
 #[derive(Default)]
-pub(crate) struct Files {
+pub(crate) struct JournalFiles {
     /// The journal files that contain written blocks, by file number.
     pub used: BTreeMap<u32, ReadyFile>,
     /// Files that are ready to be written, in order.
@@ -105,7 +105,7 @@ pub(crate) struct ReadyFile {
     pub file: Arc<dyn DataFile>,
 }
 
-impl Files {
+impl JournalFiles {
     /// Whether the journal has space for more appends. It does unless preparing a new file has failed and fewer than
     /// `reserve` prepared files are left.
     pub fn has_room(&self, reserve: usize) -> bool {
@@ -134,7 +134,7 @@ impl Files {
     }
 
     /// Builds the error for corruption at a position in the journal, using the affected file's current name.
-    pub fn corruption_at(&self, at: Position, what: &str, affected: &str) -> Error {
+    pub fn corruption_at(&self, at: JournalPosition, what: &str, affected: &str) -> Error {
         let is_aside = self.aside.iter().any(|aside| aside.number == at.file);
         let path = if is_aside { file::quarantined_file_path(at.file) } else { file::path(at.file) };
         recovery::corruption_in_file(path, u64::from(at.offset), what, affected)
@@ -244,7 +244,7 @@ impl Files {
 
 /// Starts a job that prepares spare journal files (the reserve). Does nothing if such a job is already running or no
 /// file needs preparing.
-pub(crate) fn start_preparing_spare_files(shared: &Arc<Shared>) {
+pub(crate) fn start_preparing_spare_files(shared: &Arc<SharedJournalState>) {
     {
         let mut state = shared.state.lock();
         let reserve = shared.options.reserve_files;
@@ -262,14 +262,14 @@ pub(crate) fn start_preparing_spare_files(shared: &Arc<Shared>) {
 }
 
 /// Prepares one journal file on the caller's thread. Used on first startup, and when no spare files are left.
-pub(crate) fn prepare_file_blocking(shared: &Shared, number: u32) -> Result<ReadyFile> {
-    create(shared, number, || Ok(()))
+pub(crate) fn prepare_file_blocking(shared: &SharedJournalState, number: u32) -> Result<ReadyFile> {
+    create_zeroed_file(shared, number, || Ok(()))
 }
 
 /// A job that prepares spare journal files. It clears the `preparing` flag however it ends, even if it is dropped
 /// without running, so that nobody waits for it forever.
 struct PrepareFilesJob {
-    shared: Arc<Shared>,
+    shared: Arc<SharedJournalState>,
     ended: bool,
 }
 
@@ -337,21 +337,23 @@ impl Drop for PrepareFilesJob {
     }
 }
 
-pub(crate) fn allocate_file_number(files: &mut Files) -> u32 {
+pub(crate) fn allocate_file_number(files: &mut JournalFiles) -> u32 {
     files.next_number += 1;
     files.next_number - 1
 }
 
 impl PrepareStep {
-    fn run(self, shared: &Shared) -> std::result::Result<Option<ReadyFile>, FailedStep> {
+    fn run(self, shared: &SharedJournalState) -> std::result::Result<Option<ReadyFile>, FailedStep> {
         match self {
-            PrepareStep::Create { number } => Ok(create(shared, number, || shared.state.lock().running()).map(Some)?),
+            PrepareStep::Create { number } => {
+                Ok(create_zeroed_file(shared, number, || shared.state.lock().running()).map(Some)?)
+            }
             PrepareStep::Recycle { number, old } => match old.file.len().context("measure", &old.path()) {
                 Ok(len) if len == shared.options.file_bytes => recycle(shared, number, old).map(Some),
-                Ok(_) => remove(shared, old).map(|()| None),
+                Ok(_) => remove_retired_file(shared, old).map(|()| None),
                 Err(error) => Err(FailedStep { kept: Some(old), ..error.into() }),
             },
-            PrepareStep::Remove { old } => remove(shared, old).map(|()| None),
+            PrepareStep::Remove { old } => remove_retired_file(shared, old).map(|()| None),
             PrepareStep::SetAside { old } => quarantine_corrupt_file(shared, old).map(|()| None),
             PrepareStep::SyncNames => {
                 sync_directory(shared)?;
@@ -362,14 +364,14 @@ impl PrepareStep {
     }
 }
 
-fn remove(shared: &Shared, old: RetiredFile) -> std::result::Result<(), FailedStep> {
+fn remove_retired_file(shared: &SharedJournalState, old: RetiredFile) -> std::result::Result<(), FailedStep> {
     rename_or_remove_retired_file(old, "remove", |path| shared.disk.remove(path))?;
     sync_directory(shared)
 }
 
 /// Renames a corrupt file so that it is kept for repair. The new name is recorded in memory before the directory is
 /// synced; after a crash, recovery finds the file under either name.
-fn quarantine_corrupt_file(shared: &Shared, old: RetiredFile) -> std::result::Result<(), FailedStep> {
+fn quarantine_corrupt_file(shared: &SharedJournalState, old: RetiredFile) -> std::result::Result<(), FailedStep> {
     let (number, oldest_life, to) = (old.number, old.oldest_life, file::quarantined_file_path(old.number));
     let file = rename_or_remove_retired_file(old, "rename", |path| shared.disk.rename(path, &to))?;
     tracing::error!(path = to, "set aside a journal file with unreadable entries");
@@ -379,7 +381,7 @@ fn quarantine_corrupt_file(shared: &Shared, old: RetiredFile) -> std::result::Re
 
 /// Recycles a file by renaming it for reuse. The rename is made durable before the file is overwritten. So a file that
 /// still has its old name after a crash also has its old contents.
-fn recycle(shared: &Shared, number: u32, old: RetiredFile) -> std::result::Result<ReadyFile, FailedStep> {
+fn recycle(shared: &SharedJournalState, number: u32, old: RetiredFile) -> std::result::Result<ReadyFile, FailedStep> {
     let to = file::in_preparation_file_path(number);
     let (oldest_life, zeroes) = (old.oldest_life, shared.state.lock().files.zeroes);
     let file = rename_or_remove_retired_file(old, "rename", |path| shared.disk.rename(path, &to))?;
@@ -409,25 +411,34 @@ fn rename_or_remove_retired_file(
     }
 }
 
-fn sync_directory(shared: &Shared) -> std::result::Result<(), FailedStep> {
+fn sync_directory(shared: &SharedJournalState) -> std::result::Result<(), FailedStep> {
     let synced = shared.disk.sync_dir(DIRECTORY).context("sync", DIRECTORY);
     synced.map_err(|error| FailedStep { unsynced_names: true, ..error.into() })
 }
 
 /// Removes an unfinished file, ignoring errors: the next startup removes it anyway.
-fn remove_partly_prepared_file(shared: &Shared, number: u32) {
+fn remove_partly_prepared_file(shared: &SharedJournalState, number: u32) {
     let _ = shared.disk.remove(&file::in_preparation_file_path(number));
 }
 
 /// Creates a zero-filled file. Stops early if `go_on` returns an error.
-fn create(shared: &Shared, number: u32, go_on: impl Fn() -> io::Result<()>) -> Result<ReadyFile> {
+fn create_zeroed_file(
+    shared: &SharedJournalState,
+    number: u32,
+    go_on: impl Fn() -> io::Result<()>,
+) -> Result<ReadyFile> {
     let path = file::in_preparation_file_path(number);
     let file = shared.disk.create(&path).context("create", &path)?;
     let made = write_zeros(shared, &*file, &path, go_on).and_then(|()| finalize_file(shared, number, file, 0));
     made.inspect_err(|_| remove_partly_prepared_file(shared, number))
 }
 
-fn write_zeros(shared: &Shared, file: &dyn DataFile, path: &str, go_on: impl Fn() -> io::Result<()>) -> Result<()> {
+fn write_zeros(
+    shared: &SharedJournalState,
+    file: &dyn DataFile,
+    path: &str,
+    go_on: impl Fn() -> io::Result<()>,
+) -> Result<()> {
     let file_bytes = shared.options.file_bytes;
     file.allocate(file_bytes).context("allocate space for", path)?;
     let zeros = vec![0; ZERO_CHUNK_BYTES];
@@ -447,7 +458,7 @@ fn write_zeros(shared: &Shared, file: &dyn DataFile, path: &str, go_on: impl Fn(
 }
 
 /// Finishes preparing a journal file: writes its header, syncs it, and renames it to its final name.
-fn finalize_file(shared: &Shared, number: u32, file: Arc<dyn DataFile>, remains: u32) -> Result<ReadyFile> {
+fn finalize_file(shared: &SharedJournalState, number: u32, file: Arc<dyn DataFile>, remains: u32) -> Result<ReadyFile> {
     let (from, to) = (file::in_preparation_file_path(number), file::path(number));
     let salt = file::salt(shared.options.salt_seed, number);
     let head = FileHeader { salt, number, remains, file_bytes: shared.options.file_bytes, journal: shared.journal };

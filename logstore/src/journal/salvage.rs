@@ -24,12 +24,12 @@ use super::block::{BLOCK_HEADER_BYTES, BlockHeader, BlockKind};
 use super::file::{self, DIRECTORY, FIRST_BLOCK_OFFSET, FileName};
 use super::frame::{FrameHeader, FrameKind, Frames};
 use super::index::EntryIndex;
-use super::position::{BLOCK_ALIGNMENT, Position};
-use super::recovery::{OpenedFile, SetAside, corrupt_block_error, corruption, open_file_for_salvage};
+use super::position::{BLOCK_ALIGNMENT, JournalPosition};
+use super::recovery::{OpenedFile, QuarantinedFile, corrupt_block_error, corruption, open_file_for_salvage};
 use super::replay::{Replay, ReplayedShard, bad_frame};
-use super::reserve::Files;
-use super::scan::{Scan, ScanResult};
-use super::state::{ShardState, Shared, State};
+use super::reserve::JournalFiles;
+use super::scan::{JournalScan, ScanResult};
+use super::state::{ShardState, SharedJournalState, State};
 use super::wakeup::Wakeup;
 use super::{Journal, JournalOptions, WriterGuard};
 
@@ -46,10 +46,10 @@ pub struct JournalDamage {
 /// Opens a journal read-only, however corrupt it is.
 pub(super) fn open(disk: Arc<dyn Disk>, mut options: JournalOptions) -> Result<(Journal, JournalDamage)> {
     options.validate()?;
-    let mut salvage = Salvage::default();
+    let mut salvage = SalvageState::default();
     let used = salvage.open_readable_files(&*disk)?;
     salvage.replay(&used);
-    let Salvage { found, replay, trust, aside, .. } = salvage;
+    let SalvageState { found, replay, trust, aside, .. } = salvage;
     let mut damage = JournalDamage { found, ends: BTreeMap::new() };
     let mut states = HashMap::with_capacity(replay.shards.len());
     let mut aside = aside.into_iter();
@@ -64,11 +64,13 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: JournalOptions) -> Result<(
         }
         states.insert(id, state);
     }
-    let files =
-        Files { used: used.into_iter().map(|used| (used.ready.head.number, used.ready)).collect(), ..Files::default() };
+    let files = JournalFiles {
+        used: used.into_iter().map(|used| (used.ready.head.number, used.ready)).collect(),
+        ..JournalFiles::default()
+    };
     let mut state = State::new(states, files, options.block_bytes_max);
     state.stopped = Some("the journal is read-only because parts of it are damaged".to_owned());
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(SharedJournalState {
         disk,
         options,
         journal: 0,
@@ -84,11 +86,11 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: JournalOptions) -> Result<(
 
 /// The state of a journal replay that continues past corrupt blocks, to recover what is intact.
 #[derive(Default)]
-struct Salvage {
+struct SalvageState {
     found: Vec<Error>,
     replay: Replay,
     trust: HashMap<ShardId, LogContinuity>,
-    aside: Vec<SetAside>,
+    aside: Vec<QuarantinedFile>,
     /// Whether the checkpoint block of the oldest journal file has been read. That block records the state of each
     /// shard's log at the start of the file.
     has_begun: bool,
@@ -111,7 +113,7 @@ struct SalvagedShard<'a> {
     trust: &'a mut LogContinuity,
 }
 
-impl Salvage {
+impl SalvageState {
     /// The files whose header can be read, oldest first.
     fn open_readable_files(&mut self, disk: &dyn Disk) -> Result<Vec<OpenedFile>> {
         let mut used = Vec::new();
@@ -119,7 +121,7 @@ impl Salvage {
             let number = match file::parse_name(&name) {
                 FileName::File(number) => number,
                 FileName::Aside(number) => {
-                    self.aside.push(SetAside::locate_corruption(disk, number)?);
+                    self.aside.push(QuarantinedFile::locate_corruption(disk, number)?);
                     continue;
                 }
                 FileName::Preparing | FileName::Foreign => continue,
@@ -164,7 +166,7 @@ impl Salvage {
             let end = next.filter(|next| next.file == candidate.ready.head.number).map(|next| u64::from(next.offset));
             let is_newest = place + 1 == used.len();
             if let Err(error) =
-                self.replay_file(&mut Scan::new(candidate.ready.head, &*candidate.ready.file), end, is_newest)
+                self.replay_file(&mut JournalScan::new(candidate.ready.head, &*candidate.ready.file), end, is_newest)
             {
                 self.record_corruption(error);
             }
@@ -180,7 +182,7 @@ impl Salvage {
             .for_each(|trust| *trust = LogContinuity::Doubted);
     }
 
-    fn replay_file(&mut self, scan: &mut Scan<'_>, end: Option<u64>, is_newest: bool) -> Result<()> {
+    fn replay_file(&mut self, scan: &mut JournalScan<'_>, end: Option<u64>, is_newest: bool) -> Result<()> {
         let (number, file_bytes) = (scan.head.number, scan.head.file_bytes);
         let (mut offset, mut proven) = (FIRST_BLOCK_OFFSET, 0);
         while end.is_none_or(|end| offset < end) {
@@ -196,7 +198,7 @@ impl Salvage {
                 continue;
             }
             let next = scan
-                .next_head(offset + BLOCK_ALIGNMENT, end.unwrap_or(file_bytes))?
+                .next_block_header(offset + BLOCK_ALIGNMENT, end.unwrap_or(file_bytes))?
                 .map(|head| u64::from(head.position.offset));
             if next.is_none() && end.is_none() && (offset >= proven || !is_newest) {
                 return Ok(());
@@ -220,14 +222,14 @@ impl Salvage {
                 Ok(frame) => frame,
                 Err(bad) => return self.record_corruption(corruption(number, offset, &bad_frame(bad).what, "unknown")),
             };
-            let at = Position { file: number, offset: (offset as usize + BLOCK_HEADER_BYTES + at) as u32 };
+            let at = JournalPosition { file: number, offset: (offset as usize + BLOCK_HEADER_BYTES + at) as u32 };
             let trust = self.trust.entry(frame.shard).or_insert_with(|| initial_continuity(is_behind_damage, &frame));
             let mut shard = SalvagedShard { replayed: self.replay.shards.entry(frame.shard).or_default(), trust };
             match (head.kind, frame.kind) {
                 (BlockKind::Checkpoint, FrameKind::Truncate) if begins => {
-                    shard.replayed.set_last_log_id_before_oldest_file(frame.marked())
+                    shard.replayed.set_last_log_id_before_oldest_file(frame.marker_log_id())
                 }
-                (BlockKind::Checkpoint, FrameKind::Truncate) => shard.compare_with_checkpoint(frame.marked()),
+                (BlockKind::Checkpoint, FrameKind::Truncate) => shard.compare_with_checkpoint(frame.marker_log_id()),
                 _ => shard.frame(&frame, payload, at),
             }
         }
@@ -252,7 +254,7 @@ impl SalvagedShard<'_> {
         };
     }
 
-    fn frame(&mut self, head: &FrameHeader, payload: &[u8], at: Position) {
+    fn frame(&mut self, head: &FrameHeader, payload: &[u8], at: JournalPosition) {
         let last = self.replayed.marks.last;
         match head.kind {
             FrameKind::Entry if head.copy => {
@@ -269,7 +271,7 @@ impl SalvagedShard<'_> {
                 }
             }
             FrameKind::Truncate => {
-                let is_ours = head.marked().is_some_and(|to| self.replayed.term_of(to.index) == Some(to.term));
+                let is_ours = head.marker_log_id().is_some_and(|to| self.replayed.term_of(to.index) == Some(to.term));
                 let _ = self.replayed.frame(head, payload, at);
                 if *self.trust == LogContinuity::Doubted && is_ours {
                     *self.trust = LogContinuity::Whole;
@@ -281,7 +283,7 @@ impl SalvagedShard<'_> {
         }
     }
 
-    fn entry(&mut self, head: &FrameHeader, last: Option<LogId>, at: Position) {
+    fn entry(&mut self, head: &FrameHeader, last: Option<LogId>, at: JournalPosition) {
         let follows = last.is_some_and(|last| last.index.next() == head.id.index && last.term == head.id.term);
         match *self.trust {
             LogContinuity::Cut => return,
@@ -300,7 +302,7 @@ impl SalvagedShard<'_> {
 /// Returns a shard's intact state, and whether the shard still has all the entries that it wrote before the oldest
 /// remaining journal file.
 fn finish_shard(mut replayed: ReplayedShard) -> (ShardState, bool) {
-    let gone = replayed.before_oldest.missing();
+    let gone = replayed.before_oldest.first_missing_range();
     if let Some(gone) = &gone {
         let last = gone.start().checked_sub(1).map(|last| LogId { index: LogIndex(last), ..LogId::default() });
         replayed.before_oldest.truncate_from(LogIndex(*gone.start()));

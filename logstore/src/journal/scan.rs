@@ -5,13 +5,13 @@ use crate::io::{Context, DataFile, read_full};
 
 use super::block::{BLOCK_HEADER_BYTES, BlockHeader};
 use super::file::{self, FileHeader};
-use super::position::{BLOCK_ALIGNMENT, Position};
+use super::position::{BLOCK_ALIGNMENT, JournalPosition};
 
 /// The size of one read. Blocks are normally smaller.
 const CHUNK_BYTES: usize = 4 << 20;
 
 /// A sequential reader of one journal file, with the chunk of the file that is buffered in memory.
-pub(crate) struct Scan<'a> {
+pub(crate) struct JournalScan<'a> {
     pub head: FileHeader,
     file: &'a dyn DataFile,
     path: String,
@@ -33,9 +33,9 @@ pub(crate) enum ScanResult<'a> {
     Nothing,
 }
 
-impl<'a> Scan<'a> {
-    pub fn new(head: FileHeader, file: &'a dyn DataFile) -> Scan<'a> {
-        Scan { head, file, path: file::path(head.number), window: Vec::new(), start: 0, filled: 0 }
+impl<'a> JournalScan<'a> {
+    pub fn new(head: FileHeader, file: &'a dyn DataFile) -> JournalScan<'a> {
+        JournalScan { head, file, path: file::path(head.number), window: Vec::new(), start: 0, filled: 0 }
     }
 
     /// Reads the block at `offset`.
@@ -43,11 +43,11 @@ impl<'a> Scan<'a> {
         let Some(head) = self.read_header_at(offset)? else { return Ok(ScanResult::Nothing) };
         let bytes = self.read_bytes_at(offset, head.len as usize)?;
         let body = &bytes[BLOCK_HEADER_BYTES..];
-        Ok(if head.verifies(body) { ScanResult::Block(head, body) } else { ScanResult::BadBody(head, body) })
+        Ok(if head.matches_body(body) { ScanResult::Block(head, body) } else { ScanResult::BadBody(head, body) })
     }
 
     /// Returns the first block header in the byte range `from..upto` that was written since the file was last recycled.
-    pub fn next_head(&mut self, from: u64, upto: u64) -> Result<Option<BlockHeader>> {
+    pub fn next_block_header(&mut self, from: u64, upto: u64) -> Result<Option<BlockHeader>> {
         let mut offset = from;
         while offset < upto.min(self.head.file_bytes) {
             if let Some(head) = self.read_header_at(offset)? {
@@ -61,7 +61,7 @@ impl<'a> Scan<'a> {
     fn read_header_at(&mut self, offset: u64) -> Result<Option<BlockHeader>> {
         let FileHeader { salt, number, file_bytes, .. } = self.head;
         let room = file_bytes.saturating_sub(offset);
-        let position = Position { file: number, offset: offset as u32 };
+        let position = JournalPosition { file: number, offset: offset as u32 };
         let bytes = self.read_bytes_at(offset, BLOCK_HEADER_BYTES)?;
         Ok(BlockHeader::decode(bytes, position, salt, room))
     }

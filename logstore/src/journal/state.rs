@@ -20,15 +20,15 @@ use crate::io::Disk;
 use super::copy_forward::CopyForwardQueue;
 use super::frame::frame_len;
 use super::index::{EntryIndex, Location};
-use super::position::Position;
+use super::position::JournalPosition;
 use super::queue::Queue;
-use super::reserve::Files;
+use super::reserve::JournalFiles;
 use super::tail_cache::TailCache;
 use super::wakeup::Wakeup;
 use super::{Entry, EntryKind, JournalOptions, ShardLog, Vote};
 
 /// The journal state that is shared by all handles, the writer and the jobs that prepare files.
-pub(crate) struct Shared {
+pub(crate) struct SharedJournalState {
     pub disk: Arc<dyn Disk>,
     pub options: JournalOptions,
     /// The journal id, stored in the header of each file.
@@ -47,7 +47,7 @@ pub(crate) struct State {
     pub shards: HashMap<ShardId, ShardState>,
     pub queue: Queue,
     pub cache: TailCache,
-    pub files: Files,
+    pub files: JournalFiles,
     pub copies: CopyForwardQueue,
     /// The shards whose latest committed log id has not been written to the journal yet.
     pub uncommitted: Vec<ShardId>,
@@ -73,14 +73,14 @@ pub(crate) struct ShardState {
     /// The indexes of the membership entries in the log.
     pub memberships: BTreeSet<LogIndex>,
     /// The journal entries that could not be read: each one's log index and its position in the journal.
-    pub lost: BTreeMap<LogIndex, Position>,
+    pub lost: BTreeMap<LogIndex, JournalPosition>,
     /// The number of truncations of the shard's log since startup.
     pub round: u32,
 }
 
 impl State {
     /// Creates the state from the recovered shards and files. A block holds at most `block_bytes_max` bytes of frames.
-    pub fn new(shards: HashMap<ShardId, ShardState>, files: Files, block_bytes_max: usize) -> State {
+    pub fn new(shards: HashMap<ShardId, ShardState>, files: JournalFiles, block_bytes_max: usize) -> State {
         State {
             shards,
             queue: Queue::new(block_bytes_max),
@@ -163,7 +163,7 @@ impl State {
     }
 
     /// Marks these entries as unreadable. Returns the read errors of the entries that are still in the log.
-    pub fn lose(&mut self, shard: ShardId, entries: Vec<(LogIndex, Position, Error)>) -> Vec<Error> {
+    pub fn lose(&mut self, shard: ShardId, entries: Vec<(LogIndex, JournalPosition, Error)>) -> Vec<Error> {
         let Some(state) = self.shards.get_mut(&shard) else { return Vec::new() };
         let mut lost = Vec::new();
         for (index, at, error) in entries {

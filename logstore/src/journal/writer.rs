@@ -29,17 +29,17 @@ use super::checkpoint::Checkpoint;
 use super::copy_forward::{self, Copy};
 use super::file::{self, FIRST_BLOCK_OFFSET, FileHeader};
 use super::frame::{self, FrameHeader, FrameKind};
-use super::position::{BLOCK_ALIGNMENT, Position};
+use super::position::{BLOCK_ALIGNMENT, JournalPosition};
 use super::reserve::{self, ReadyFile};
-use super::state::{Shared, State};
+use super::state::{SharedJournalState, State};
 
 /// Writes queued operations to the active file.
 pub(crate) struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedJournalState>,
     active: ReadyFile,
     /// The offset in the current journal file at which the next block will be written. Everything before it is synced.
     tail: u32,
-    proof: Proof,
+    proof: ProofBlockState,
     /// Each shard's log state, as of the last frame written to the journal.
     checkpoint: Checkpoint,
     /// The batch of queued operations that is being written to the journal file.
@@ -59,7 +59,7 @@ pub(crate) struct Writer {
 /// The position and size of an unsynced block.
 #[derive(Clone, Copy)]
 struct UnsyncedBlock {
-    at: Position,
+    at: JournalPosition,
     bytes: u32,
 }
 
@@ -80,7 +80,7 @@ pub enum WriterNext {
 /// The state of the proof block for the last acknowledged block. A proof block is an empty block that records that the
 /// block before it was synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Proof {
+enum ProofBlockState {
     Missing,
     Written,
     Synced,
@@ -88,7 +88,7 @@ enum Proof {
 
 /// The writer's next action.
 #[derive(Clone, Copy)]
-enum Step {
+enum WriterAction {
     Commit,
     WriteProof,
     SyncProof,
@@ -103,12 +103,12 @@ enum Step {
 impl Writer {
     /// Creates a writer that continues at offset `tail` of the file `active`. Everything before that offset is synced
     /// and recorded on disk as synced.
-    pub fn new(shared: Arc<Shared>, active: ReadyFile, tail: u32, checkpoint: Checkpoint) -> Writer {
+    pub fn new(shared: Arc<SharedJournalState>, active: ReadyFile, tail: u32, checkpoint: Checkpoint) -> Writer {
         Writer {
             shared,
             active,
             tail,
-            proof: Proof::Missing,
+            proof: ProofBlockState::Missing,
             checkpoint,
             batch: Batch::new(),
             committed: Vec::new(),
@@ -125,7 +125,7 @@ impl Writer {
     ///
     /// After a failed sync the kernel marks the unwritten pages as clean, so another sync would write nothing. The last
     /// block is therefore rewritten exactly as it was read. All earlier blocks were synced before it was written.
-    pub fn prove_recovered(&mut self, last_block: u32) -> Result<()> {
+    pub fn make_recovered_data_durable(&mut self, last_block: u32) -> Result<()> {
         self.rewrite_active_file_from(last_block)?;
         sync_and_record_stats(&self.shared, &self.active)?;
         self.write_durability_marker()?;
@@ -171,73 +171,73 @@ impl Writer {
     /// threads can add their appends to the same block: a sync costs as much for one frame as for many. It does not
     /// yield while most blocks have a single frame, because then no append is imminent and background work would occupy
     /// the CPU core for a whole time slice.
-    fn wait_for_step(&mut self, shared: &Shared, mut state: MutexGuard<'_, State>) -> Step {
+    fn wait_for_step(&mut self, shared: &SharedJournalState, mut state: MutexGuard<'_, State>) -> WriterAction {
         let mut is_idle = false;
         loop {
             let is_busy = self.had_company.count_ones() >= u8::BITS / 2;
-            if is_busy && (!state.queue.is_empty() || self.proof == Proof::Missing) {
+            if is_busy && (!state.queue.is_empty() || self.proof == ProofBlockState::Missing) {
                 MutexGuard::unlocked(&mut state, std::thread::yield_now);
             }
             match self.choose_next_step(&mut state, is_idle) {
-                Step::Wait(limit) => is_idle = shared.work.wait(&mut state, limit),
+                WriterAction::Wait(limit) => is_idle = shared.work.wait(&mut state, limit),
                 step => return step,
             }
         }
     }
 
-    fn execute_step(&mut self, step: Step) -> Result<WriterNext> {
+    fn execute_step(&mut self, step: WriterAction) -> Result<WriterNext> {
         match step {
-            Step::Commit => self.write_block(0)?,
-            Step::WriteProof => self.write_durability_marker()?,
-            Step::SyncProof => self.sync_durability_marker()?,
-            Step::Idle => self.run_idle_step()?,
-            Step::NextFile => self.rotate_file()?,
-            Step::Wait(limit) => return Ok(WriterNext::Wait(limit)),
-            Step::Close => return Ok(WriterNext::Ended),
+            WriterAction::Commit => self.write_block(0)?,
+            WriterAction::WriteProof => self.write_durability_marker()?,
+            WriterAction::SyncProof => self.sync_durability_marker()?,
+            WriterAction::Idle => self.run_idle_step()?,
+            WriterAction::NextFile => self.rotate_file()?,
+            WriterAction::Wait(limit) => return Ok(WriterNext::Wait(limit)),
+            WriterAction::Close => return Ok(WriterNext::Ended),
         }
         Ok(if self.unsynced.is_some() { WriterNext::Sync } else { WriterNext::Step })
     }
 
     /// Chooses the writer's next action. For a group commit, also moves the queued work into `batch` and `committed`.
-    fn choose_next_step(&mut self, state: &mut State, is_idle: bool) -> Step {
+    fn choose_next_step(&mut self, state: &mut State, is_idle: bool) -> WriterAction {
         let options = &self.shared.options;
         if state.next_file && !state.files.ready.is_empty() {
             state.next_file = false;
-            return Step::NextFile;
+            return WriterAction::NextFile;
         }
         if !state.queue.is_empty() {
             self.take(state);
-            return Step::Commit;
+            return WriterAction::Commit;
         }
         if state.closing {
             return self.choose_shutdown_step(state);
         }
-        if self.proof == Proof::Missing {
-            return Step::WriteProof;
+        if self.proof == ProofBlockState::Missing {
+            return WriterAction::WriteProof;
         }
         let wants_files = state.files.wants_retry(options.reserve_files);
         let copies = state.copies.next_bytes().is_some() || state.file_to_copy(options).is_some();
-        if self.proof == Proof::Synced && !wants_files && !copies && state.uncommitted.is_empty() {
-            return Step::Wait(None);
+        if self.proof == ProofBlockState::Synced && !wants_files && !copies && state.uncommitted.is_empty() {
+            return WriterAction::Wait(None);
         }
         if !is_idle {
-            return Step::Wait(Some(options.proof_after));
+            return WriterAction::Wait(Some(options.proof_after));
         }
         if state.uncommitted.is_empty() {
-            return Step::Idle;
+            return WriterAction::Idle;
         }
         self.take(state);
-        Step::Commit
+        WriterAction::Commit
     }
 
     /// Chooses the next step when the journal is closing and the queue is empty.
-    fn choose_shutdown_step(&mut self, state: &mut State) -> Step {
+    fn choose_shutdown_step(&mut self, state: &mut State) -> WriterAction {
         self.take(state);
         match self.proof {
-            _ if !self.committed.is_empty() => Step::Commit,
-            Proof::Missing => Step::WriteProof,
-            Proof::Written => Step::SyncProof,
-            Proof::Synced => Step::Close,
+            _ if !self.committed.is_empty() => WriterAction::Commit,
+            ProofBlockState::Missing => WriterAction::WriteProof,
+            ProofBlockState::Written => WriterAction::SyncProof,
+            ProofBlockState::Synced => WriterAction::Close,
         }
     }
 
@@ -261,7 +261,7 @@ impl Writer {
         }
         self.rotate_file_if_full()?;
         self.add_copied_entries(share.max(copy_forward::copy_budget(self.batch.block.len(), &self.shared.options)));
-        let at = Position { file: self.active.head.number, offset: self.tail };
+        let at = JournalPosition { file: self.active.head.number, offset: self.tail };
         let bytes = self.batch.block.finish(BlockKind::Commit, at, at, self.active.head.salt);
         let unsynced = UnsyncedBlock { at, bytes: bytes.len() as u32 };
         let copied = self.copies.iter().map(|copy| copy.frame_bytes() as u64).sum();
@@ -278,7 +278,7 @@ impl Writer {
         self.unsynced = None;
         metrics::counter!("skein_journal_bytes_total").increment(u64::from(bytes));
         self.tail += bytes;
-        self.proof = Proof::Missing;
+        self.proof = ProofBlockState::Missing;
         self.apply_batch_to_checkpoint();
         let (forgot, copies) = self.publish_synced_block(at);
         if forgot {
@@ -302,7 +302,7 @@ impl Writer {
         copy_forward::read_ahead(&self.shared);
         if self.make_room_for_copy_forward()? {
             self.write_block(copy_forward::idle_copy_budget(&self.shared.options))
-        } else if self.proof == Proof::Written {
+        } else if self.proof == ProofBlockState::Written {
             self.sync_durability_marker()
         } else {
             reserve::start_preparing_spare_files(&self.shared);
@@ -363,7 +363,7 @@ impl Writer {
 
     fn begin_next_file(&mut self) -> Result<()> {
         let next = self.take_next_preallocated_file()?;
-        let before = Position { file: self.active.head.number, offset: self.tail };
+        let before = JournalPosition { file: self.active.head.number, offset: self.tail };
         let tail = write_initial_checkpoint_block(&next, before, &self.checkpoint)?;
         self.shared.state.lock().files.begin(next.clone());
         (self.active, self.tail) = (next, tail);
@@ -405,19 +405,19 @@ impl Writer {
 
     /// Records the file positions of the synced entries, then notifies the waiting callers. Returns whether any journal
     /// files may now be unused, and whether any entries are waiting to be copied out of old files.
-    fn publish_synced_block(&mut self, block: Position) -> (bool, bool) {
+    fn publish_synced_block(&mut self, block: JournalPosition) -> (bool, bool) {
         let mut bytes = 0;
         let mut forgot = !self.copies.is_empty();
         let (wants_copies, evicted) = {
             let mut state = self.shared.state.lock();
             for work in &self.batch.works {
                 bytes += work.bytes();
-                settle(&mut state, work, self.batch.block.at(&work.frames), block);
+                index_synced_entries(&mut state, work, self.batch.block.at(&work.frames), block);
                 forgot |= matches!(work.what, OperationKind::Truncate(_) | OperationKind::Purge(_));
             }
             state.queue.written(bytes);
             for (copy, start) in self.copies.drain(..).zip(self.copy_starts.drain(..)) {
-                let to = Position { offset: block.offset + start, ..block };
+                let to = JournalPosition { offset: block.offset + start, ..block };
                 record_copied_entry_position(&mut state, &copy, to);
             }
             if forgot {
@@ -433,19 +433,19 @@ impl Writer {
     }
 
     fn write_durability_marker(&mut self) -> Result<()> {
-        let at = Position { file: self.active.head.number, offset: self.tail };
+        let at = JournalPosition { file: self.active.head.number, offset: self.tail };
         if u64::from(self.tail) < self.active.head.file_bytes {
             let mut proof = BlockBuilder::new(BLOCK_ALIGNMENT as usize);
             let bytes = proof.finish(BlockKind::Proof, at, at, self.active.head.salt);
             write_to_file(&self.active, bytes, self.tail, Parts::all(Part::JournalProofs))?;
         }
-        self.proof = Proof::Written;
+        self.proof = ProofBlockState::Written;
         Ok(())
     }
 
     fn sync_durability_marker(&mut self) -> Result<()> {
         sync_and_record_stats(&self.shared, &self.active)?;
-        self.proof = Proof::Synced;
+        self.proof = ProofBlockState::Synced;
         Ok(())
     }
 
@@ -469,12 +469,12 @@ impl Writer {
 /// the end of the previous file.
 pub(crate) fn write_initial_checkpoint_block(
     ready: &ReadyFile,
-    before: Position,
+    before: JournalPosition,
     checkpoint: &Checkpoint,
 ) -> Result<u32> {
     let FileHeader { salt, number, .. } = ready.head;
     let mut block = checkpoint.block();
-    let at = Position { file: number, offset: FIRST_BLOCK_OFFSET as u32 };
+    let at = JournalPosition { file: number, offset: FIRST_BLOCK_OFFSET as u32 };
     let bytes = block.finish(BlockKind::Checkpoint, at, before, salt);
     write_to_file(ready, bytes, at.offset, Parts::all(Part::JournalCheckpoints))?;
     sync_file(ready)?;
@@ -498,7 +498,7 @@ fn write_to_file(to: &ReadyFile, bytes: &[u8], offset: u32, parts: Parts) -> Res
 }
 
 /// Syncs a file, and updates the journal's statistics on the number and duration of syncs.
-fn sync_and_record_stats(shared: &Shared, to: &ReadyFile) -> Result<()> {
+fn sync_and_record_stats(shared: &SharedJournalState, to: &ReadyFile) -> Result<()> {
     shared.syncs.lock().started += 1;
     let took = sync_file(to)?;
     let mut syncs = shared.syncs.lock();
@@ -514,7 +514,7 @@ fn sync_file(to: &ReadyFile) -> Result<std::time::Duration> {
     Ok(took)
 }
 
-fn record_copied_entry_position(state: &mut State, copy: &Copy, to: Position) {
+fn record_copied_entry_position(state: &mut State, copy: &Copy, to: JournalPosition) {
     let bytes = copy.frame_bytes() as u64;
     state.copies.copied_bytes += bytes;
     metrics::counter!("skein_journal_copied_bytes_total").increment(bytes);
@@ -525,9 +525,9 @@ fn record_copied_entry_position(state: &mut State, copy: &Copy, to: Position) {
 
 /// After an append has been synced, stores the file position of each of its entries in the shard's index. `frames`
 /// holds the encoded entries.
-fn settle(state: &mut State, work: &QueuedOperation, frames: &[u8], block: Position) {
+fn index_synced_entries(state: &mut State, work: &QueuedOperation, frames: &[u8], block: JournalPosition) {
     let OperationKind::Append { first, round, .. } = work.what else { return };
     let Some(shard) = state.shards.get_mut(&work.shard) else { return };
-    let at = Position { offset: block.offset + work.frames.start, ..block };
+    let at = JournalPosition { offset: block.offset + work.frames.start, ..block };
     shard.index.settle(first, round, at, frame::frame_lengths(frames));
 }

@@ -18,4 +18,4 @@ mod run;
 pub(crate) use k_way::{KWayMerge, SortedRowSource};
 pub use plan::{MergePlan, MergePolicy};
 pub use rules::DropRules;
-pub use run::{MergeEdit, MergeRun, run, run_edited, run_while, run_with_rows};
+pub use run::{MergeEdit, MergeRun, run, run_merge_with_edits, run_while, run_with_rows};

@@ -63,17 +63,17 @@ pub fn run(plan: &MergePlan, with: MergeRun<'_>) -> Result<SegmentInfo> {
 /// Like [`run`], but fails with [`Error::Cancelled`] once the callback `goes_on` returns false. The callback is called
 /// for each conversation and each state row.
 pub fn run_while(plan: &MergePlan, with: MergeRun<'_>, goes_on: &dyn Fn() -> bool) -> Result<SegmentInfo> {
-    run_edited(plan, with, &[], &NoOpMergeEdit, goes_on)
+    run_merge_with_edits(plan, with, &[], &NoOpMergeEdit, goes_on)
 }
 
 /// Like [`run`], with additional state rows, sorted by key, that override those of the inputs.
 pub fn run_with_rows(plan: &MergePlan, with: MergeRun<'_>, rows: &[DeltaRow]) -> Result<SegmentInfo> {
-    run_edited(plan, with, rows, &NoOpMergeEdit, &|| true)
+    run_merge_with_edits(plan, with, rows, &NoOpMergeEdit, &|| true)
 }
 
 /// Runs a merge with every option: additional state rows as in [`run_with_rows`], cancellation as in [`run_while`], and
 /// the caller's changes to the data ([`MergeEdit`]).
-pub fn run_edited(
+pub fn run_merge_with_edits(
     plan: &MergePlan,
     with: MergeRun<'_>,
     rows: &[DeltaRow],

@@ -14,7 +14,7 @@ use super::format::{HEADER_BYTES, Section, Span, shard_dir, temp_segment_path};
 use super::heads_section::{CarriedHeads, HeadsSection};
 use super::identity::IdentityHasher;
 use super::input::{InputError, ItemOrderValidator};
-use super::output::{Output, Pace, Spool, section_crc};
+use super::output::{Pace, SequentialFileWriter, Spool, section_crc};
 use super::record::{Item, SealedBody, TrimmedRange};
 use super::record_section::RecordSection;
 use super::table::TableWriter;
@@ -54,7 +54,7 @@ pub struct SegmentBuilder<'a> {
     span: Span,
     log_time: TimeMs,
     previous: &'a Previous<'a>,
-    out: Output<'a>,
+    out: SequentialFileWriter<'a>,
     order: ItemOrderValidator,
     identity: IdentityHasher,
     counts: Counts,
@@ -78,7 +78,7 @@ impl<'a> SegmentBuilder<'a> {
         let path = temp_segment_path(&span);
         let spool = |section| Spool::new(disk, &path, section, span.seed(), options.spool_bytes);
         let table = || TableWriter::new(spool(Section::Heads), spool(Section::HeadsRestarts));
-        let mut out = Output::create(disk, &path, options.sync_bytes, pace)?;
+        let mut out = SequentialFileWriter::create(disk, &path, options.sync_bytes, pace)?;
         out.write(&span.header())?;
         Ok(SegmentBuilder {
             disk,

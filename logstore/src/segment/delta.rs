@@ -54,13 +54,13 @@ impl DeltaBlockWriter {
         } else {
             shared = row.key.iter().zip(&self.last_key).take_while(|(a, b)| a == b).count();
         }
-        varint::put(&mut self.raw, shared as u64);
-        varint::put(&mut self.raw, (row.key.len() - shared) as u64);
+        varint::put_varint(&mut self.raw, shared as u64);
+        varint::put_varint(&mut self.raw, (row.key.len() - shared) as u64);
         self.raw.extend_from_slice(&row.key[shared..]);
         match &row.value {
             None => self.raw.push(0),
             Some(value) => {
-                varint::put(&mut self.raw, value.len() as u64 + 1);
+                varint::put_varint(&mut self.raw, value.len() as u64 + 1);
                 self.raw.extend_from_slice(value);
             }
         }
@@ -115,12 +115,12 @@ impl DeltaRows {
     /// Reads a row's key into `self.key` and returns its value.
     fn decode_next_row(&mut self) -> Option<Option<Bytes>> {
         let mut cursor = Cursor::new(&self.bytes, self.at);
-        let shared = cursor.length().filter(|shared| *shared <= self.key.len())?;
-        let rest = cursor.length().filter(|rest| *rest <= KEY_BYTES_MAX)?;
+        let shared = cursor.read_length().filter(|shared| *shared <= self.key.len())?;
+        let rest = cursor.read_length().filter(|rest| *rest <= KEY_BYTES_MAX)?;
         let rest = cursor.take(rest)?;
         self.key.truncate(shared);
         self.key.extend_from_slice(rest);
-        let value = match cursor.length()?.checked_sub(1) {
+        let value = match cursor.read_length()?.checked_sub(1) {
             None => None,
             Some(len) => {
                 let start = cursor.at();

@@ -12,7 +12,7 @@ use super::footer::{Counts, SectionExtent};
 use super::format::{Section, Span};
 use super::index::{BlockLocation, StateBlockIndexEntry};
 use super::input;
-use super::output::{Output, Spool};
+use super::output::{SequentialFileWriter, Spool};
 use crate::Result;
 use crate::io::{Context, Disk};
 
@@ -45,7 +45,12 @@ impl DeltaSection {
     }
 
     /// Adds a state row. Its key must be greater than the key of the previous row.
-    pub(super) fn push(&mut self, row: &DeltaRow, out: &mut Output<'_>, counts: &mut Counts) -> Result<()> {
+    pub(super) fn push(
+        &mut self,
+        row: &DeltaRow,
+        out: &mut SequentialFileWriter<'_>,
+        counts: &mut Counts,
+    ) -> Result<()> {
         input::check_row(row, self.any.then(|| self.block.last_key()))?;
         let row_bytes = row.key.len() + row.value.as_ref().map_or(0, |value| value.len());
         if self.block.rows > 0 && self.block.raw.len() + row_bytes > self.block_bytes {
@@ -60,7 +65,7 @@ impl DeltaSection {
     }
 
     /// Writes the current block unless it is empty.
-    pub(super) fn flush(&mut self, out: &mut Output<'_>, counts: &mut Counts) -> Result<()> {
+    pub(super) fn flush(&mut self, out: &mut SequentialFileWriter<'_>, counts: &mut Counts) -> Result<()> {
         if self.block.rows == 0 {
             return Ok(());
         }
@@ -77,7 +82,7 @@ impl DeltaSection {
     }
 
     /// Writes the index of the state row blocks, the offsets of the index entries, and the Bloom filters.
-    pub(super) fn finish(self, out: &mut Output<'_>) -> Result<[SectionExtent; 3]> {
+    pub(super) fn finish(self, out: &mut SequentialFileWriter<'_>) -> Result<[SectionExtent; 3]> {
         Ok([self.index.finish(out)?, self.restarts.finish(out)?, self.filter.finish(out)?])
     }
 

@@ -67,17 +67,17 @@ pub struct HeadRow {
 
 impl DirectoryRow {
     pub(super) fn encode(&self, span: &Span, log_time: TimeMs, out: &mut Vec<u8>) {
-        varint::put(out, self.first.0);
-        varint::put(out, self.last.0 - self.first.0);
+        varint::put_varint(out, self.first.0);
+        varint::put_varint(out, self.last.0 - self.first.0);
         varint::put_signed_difference(out, self.first.0, self.ordinal_before.0);
-        varint::put(out, self.ordinal.0 - self.ordinal_before.0);
-        varint::put(out, self.last_index.0 - span.after.0);
+        varint::put_varint(out, self.ordinal.0 - self.ordinal_before.0);
+        varint::put_varint(out, self.last_index.0 - span.after.0);
         varint::put_signed_difference(out, log_time.0, self.first_time.0);
         varint::put_signed_difference(out, self.first_time.0, self.last_time.0);
-        varint::put(out, u64::from(self.block));
-        varint::put(out, u64::from(self.offset));
+        varint::put_varint(out, u64::from(self.block));
+        varint::put_varint(out, u64::from(self.offset));
         let back = if self.previous_segment.0 == 0 { 0 } else { span.first.0 - self.previous_segment.0 };
-        varint::put(out, back);
+        varint::put_varint(out, back);
     }
 
     pub(super) fn decode(
@@ -89,11 +89,11 @@ impl DirectoryRow {
         let mut cursor = Cursor::new(fields, 0);
         let first = cursor.varint()?;
         let last = first.checked_add(cursor.varint()?)?;
-        let ordinal_before = cursor.distance(first)?;
+        let ordinal_before = cursor.read_delta_from(first)?;
         let ordinal = ordinal_before.checked_add(cursor.varint()?)?;
         let last_index = span.after.0.checked_add(cursor.varint()?)?;
-        let first_time = cursor.distance(log_time.0)?;
-        let last_time = cursor.distance(first_time)?;
+        let first_time = cursor.read_delta_from(log_time.0)?;
+        let last_time = cursor.read_delta_from(first_time)?;
         let block = u32::try_from(cursor.varint()?).ok()?;
         let offset = u32::try_from(cursor.varint()?).ok()?;
         let back = cursor.varint()?;
@@ -128,11 +128,11 @@ impl DirectoryRow {
 
 impl HeadRow {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        varint::put(out, self.seq.0);
+        varint::put_varint(out, self.seq.0);
         varint::put_signed_difference(out, self.seq.0, self.ordinal.0);
-        varint::put(out, self.index.0);
-        varint::put(out, self.time.0);
-        varint::put(out, self.segment.0);
+        varint::put_varint(out, self.index.0);
+        varint::put_varint(out, self.time.0);
+        varint::put_varint(out, self.segment.0);
     }
 
     pub(super) fn decode(conversation: ConversationId, fields: &[u8]) -> Option<HeadRow> {
@@ -141,7 +141,7 @@ impl HeadRow {
         let row = HeadRow {
             conversation,
             seq: SeqId(seq),
-            ordinal: Ordinal(cursor.distance(seq)?),
+            ordinal: Ordinal(cursor.read_delta_from(seq)?),
             index: LogIndex(cursor.varint()?),
             time: TimeMs(cursor.varint()?),
             segment: SegmentOrdinal(cursor.varint()?),

@@ -9,7 +9,7 @@ use std::iter::Peekable;
 use super::directory::HeadRow;
 use super::footer::SectionExtent;
 use super::format::key;
-use super::output::Output;
+use super::output::SequentialFileWriter;
 use super::table::TableWriter;
 use crate::Result;
 
@@ -40,7 +40,7 @@ impl<'a> HeadsSection<'a> {
 
     /// Adds the remaining rows inherited from older segments, and writes the heads table (each conversation's newest
     /// record) to the file. Returns the table's location and its row count.
-    pub(super) fn finish(mut self, out: &mut Output<'_>) -> Result<([SectionExtent; 2], u64)> {
+    pub(super) fn finish(mut self, out: &mut SequentialFileWriter<'_>) -> Result<([SectionExtent; 2], u64)> {
         while let Some(older) = self.next_inherited_row(None)? {
             self.write_row(&older)?;
         }

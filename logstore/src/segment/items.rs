@@ -51,7 +51,7 @@ impl Segment {
     fn items_of_block(&self, number: u32) -> Result<VecDeque<Item>> {
         let block = self.scan_record_block(number)?;
         let mut items = VecDeque::new();
-        let mut at = Some(block.first_run());
+        let mut at = Some(block.first_run_offset());
         while let Some(start) = at {
             let corruption = |_: MalformedData| self.corrupt_record_block_error(number);
             let mut run = block.run(start, SeqId(0)).ok_or(MalformedData).map_err(corruption)?;

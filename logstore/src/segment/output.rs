@@ -62,7 +62,7 @@ impl Drop for TempFileGuard {
 }
 
 /// A file that is being written sequentially.
-pub(super) struct Output<'a> {
+pub(super) struct SequentialFileWriter<'a> {
     file: Arc<dyn DataFile>,
     name: TempFileGuard,
     buffer: Vec<u8>,
@@ -72,17 +72,17 @@ pub(super) struct Output<'a> {
     pace: &'a mut Pace<'a>,
 }
 
-impl<'a> Output<'a> {
+impl<'a> SequentialFileWriter<'a> {
     /// Creates a file at `path`, replacing any leftover of the same name. It is synced every `sync_bytes`.
     pub(super) fn create(
         disk: &Arc<dyn Disk>,
         path: &str,
         sync_bytes: u64,
         pace: &'a mut Pace<'a>,
-    ) -> Result<Output<'a>> {
+    ) -> Result<SequentialFileWriter<'a>> {
         let (file, name) = TempFileGuard::create(disk, path)?;
         let buffer = Vec::with_capacity(WRITE_CHUNK_BYTES);
-        Ok(Output { file, name, buffer, flushed: 0, synced: 0, sync_bytes, pace })
+        Ok(SequentialFileWriter { file, name, buffer, flushed: 0, synced: 0, sync_bytes, pace })
     }
 
     /// The file offset at which the next byte will be written.
@@ -181,7 +181,7 @@ impl Spool {
     }
 
     /// Appends this buffered section to the segment file, and returns its location.
-    pub(super) fn finish(self, out: &mut Output<'_>) -> Result<SectionExtent> {
+    pub(super) fn finish(self, out: &mut SequentialFileWriter<'_>) -> Result<SectionExtent> {
         let (offset, len) = (out.offset(), self.len());
         if let Some(spilled) = &self.spilled {
             spilled.copy_to(out)?;
@@ -192,7 +192,7 @@ impl Spool {
 }
 
 impl SpillFile {
-    fn copy_to(&self, out: &mut Output<'_>) -> Result<()> {
+    fn copy_to(&self, out: &mut SequentialFileWriter<'_>) -> Result<()> {
         let mut piece = vec![0; WRITE_CHUNK_BYTES];
         let mut at = 0;
         while at < self.bytes {

@@ -19,10 +19,10 @@ const COPIES_MAX: usize = 64;
 
 /// Records that a segment file is suspected of corruption, and holds copies of its unreadable parts.
 #[derive(Default)]
-pub struct Quarantine(Mutex<State>);
+pub struct Quarantine(Mutex<QuarantineState>);
 
 #[derive(Default)]
-struct State {
+struct QuarantineState {
     reason: Option<String>,
     wanted: Vec<Range<u64>>,
     /// Copies of unreadable byte ranges, fetched from other replicas' files, with their offsets.

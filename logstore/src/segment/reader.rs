@@ -26,7 +26,7 @@ use super::paged::{PagedSection, SegmentFile};
 use super::quarantine::Quarantine;
 use super::record::Item;
 use super::records::{ConversationRunReader, MalformedData, RecordBlock};
-use super::table::Table;
+use super::table::ConversationTable;
 use crate::id::{ConversationId, SeqId};
 use crate::io::{Context, DataFile, Disk, read_full};
 use crate::{Error, Result};
@@ -40,8 +40,8 @@ pub struct Segment {
     seed: u64,
     blocks: BlockIndex,
     delta: DeltaIndex,
-    directory: Table,
-    heads: Table,
+    directory: ConversationTable,
+    heads: ConversationTable,
     /// The file to delete when this segment is dropped, if any.
     obsolete_path: OnceLock<String>,
 }
@@ -74,8 +74,8 @@ impl Segment {
                 paged(Section::DeltaRestarts)?,
                 paged(Section::DeltaFilter)?,
             ),
-            directory: Table::new(paged(Section::Directory)?, paged(Section::DirectoryRestarts)?),
-            heads: Table::new(paged(Section::Heads)?, paged(Section::HeadsRestarts)?),
+            directory: ConversationTable::new(paged(Section::Directory)?, paged(Section::DirectoryRestarts)?),
+            heads: ConversationTable::new(paged(Section::Heads)?, paged(Section::HeadsRestarts)?),
             footer,
             origin,
             obsolete_path: OnceLock::new(),
@@ -224,7 +224,7 @@ impl Segment {
         block: &'a RecordBlock,
         from: SeqId,
     ) -> Result<ConversationRunReader<'a>> {
-        let at = if number == row.block { row.offset as usize } else { block.first_run() };
+        let at = if number == row.block { row.offset as usize } else { block.first_run_offset() };
         let run = block.run(at, from).filter(|run| run.conversation() == row.conversation);
         run.ok_or_else(|| self.corrupt_record_block_error(number))
     }

@@ -17,7 +17,7 @@ use super::footer::{Counts, SectionExtent};
 use super::format::{Section, Span, key};
 use super::index::{BlockEntry, BlockLocation};
 use super::input::InputError;
-use super::output::{Output, Spool};
+use super::output::{SequentialFileWriter, Spool};
 use super::record::Item;
 use super::records::RecordBlockWriter;
 use super::table::TableWriter;
@@ -89,7 +89,7 @@ impl RecordSection {
     }
 
     /// Adds the next record or trimmed range, in (bucket, conversation, seq) order.
-    pub(super) fn push(&mut self, item: &Item, out: &mut Output<'_>, counts: &mut Counts) -> Result<()> {
+    pub(super) fn push(&mut self, item: &Item, out: &mut SequentialFileWriter<'_>, counts: &mut Counts) -> Result<()> {
         self.flush_block_if_full(item, out, counts)?;
         if self.row.is_none() {
             self.begin_conversation(item);
@@ -108,7 +108,7 @@ impl RecordSection {
     }
 
     /// Writes the current block unless it is empty.
-    pub(super) fn flush(&mut self, out: &mut Output<'_>, counts: &mut Counts) -> Result<()> {
+    pub(super) fn flush(&mut self, out: &mut SequentialFileWriter<'_>, counts: &mut Counts) -> Result<()> {
         self.block.end_conversation_run();
         let Some(mut entry) = self.begins.take() else { return Ok(()) };
         let offset = out.offset();
@@ -127,7 +127,7 @@ impl RecordSection {
 
     /// Writes the block index and the Bloom filters, then the conversation directory and its sparse index (restart
     /// points).
-    pub(super) fn finish(self, out: &mut Output<'_>) -> Result<[SectionExtent; 4]> {
+    pub(super) fn finish(self, out: &mut SequentialFileWriter<'_>) -> Result<[SectionExtent; 4]> {
         Ok([
             self.index.finish(out)?,
             self.filter.finish(out)?,
@@ -136,7 +136,12 @@ impl RecordSection {
         ])
     }
 
-    fn flush_block_if_full(&mut self, item: &Item, out: &mut Output<'_>, counts: &mut Counts) -> Result<()> {
+    fn flush_block_if_full(
+        &mut self,
+        item: &Item,
+        out: &mut SequentialFileWriter<'_>,
+        counts: &mut Counts,
+    ) -> Result<()> {
         let (half, whole) = self.block_bytes;
         let is_full =
             self.block.estimated_len_with_item(item) > whole || (self.row.is_none() && self.block.len() >= half);

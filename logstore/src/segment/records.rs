@@ -161,13 +161,13 @@ impl RecordBlockWriter {
         debug_assert!(self.run.is_none());
         if self.raw.is_empty() {
             self.base = (first.time(), first.index());
-            varint::put(&mut self.raw, self.base.0.0);
-            varint::put(&mut self.raw, self.base.1.0);
+            varint::put_varint(&mut self.raw, self.base.0.0);
+            varint::put_varint(&mut self.raw, self.base.1.0);
         }
         let at = self.raw.len();
         self.raw.extend_from_slice(&first.conversation().to_bytes());
-        varint::put(&mut self.raw, (self.ids.len() / UNCOMPRESSED_ID_BYTES) as u64);
-        varint::put(&mut self.raw, first.first().0);
+        varint::put_varint(&mut self.raw, (self.ids.len() / UNCOMPRESSED_ID_BYTES) as u64);
+        varint::put_varint(&mut self.raw, first.first().0);
         varint::put_signed_difference(&mut self.raw, first.first().0, first.ordinal_before().0);
         self.run = Some(DeltaEncodingBase {
             next: first.first(),
@@ -223,7 +223,7 @@ impl RecordBlockWriter {
         }
         match sender {
             SENDER_FULL_ID => out.extend_from_slice(&record.sender.0.to_le_bytes()),
-            SENDER_LIST_INDEX => varint::put(out, listed as u64),
+            SENDER_LIST_INDEX => varint::put_varint(out, listed as u64),
             _ => {}
         }
         last.senders.remember_sender(sender, record.sender);
@@ -235,12 +235,12 @@ impl RecordBlockWriter {
         if !is_same {
             varint::put_signed_difference(out, server_time_of(record.time), server_time);
         }
-        varint::put(out, server_low ^ u64::from(self.shard.0) << 10);
+        varint::put_varint(out, server_low ^ u64::from(self.shard.0) << 10);
         if body != BODY_WITH_DERIVED_HASH {
             out.extend_from_slice(&record.body_hash.0.to_le_bytes());
         }
         if let SealedBody::Kept(bytes) = &record.body {
-            varint::put(out, bytes.len() as u64);
+            varint::put_varint(out, bytes.len() as u64);
             out.extend_from_slice(bytes);
         }
     }
@@ -250,8 +250,8 @@ impl RecordBlockWriter {
         out.push(FLAG_ITEM | TRIMMED_RANGE_CODE);
         varint::put_signed_difference(out, last.time.0, range.time.0);
         varint::put_signed_difference(out, last.index.0, range.index.0);
-        varint::put(out, range.last.0 - range.first.0);
-        varint::put(out, range.ordinal.0 - range.ordinal_before.0);
+        varint::put_varint(out, range.last.0 - range.first.0);
+        varint::put_varint(out, range.ordinal.0 - range.ordinal_before.0);
     }
 }
 
@@ -283,7 +283,7 @@ impl RecordBlock {
     }
 
     /// The offset in the block at which the first conversation's records begin.
-    pub(super) fn first_run(&self) -> usize {
+    pub(super) fn first_run_offset(&self) -> usize {
         self.first_run
     }
 
@@ -300,9 +300,9 @@ impl RecordBlock {
     pub(super) fn run(&self, at: usize, from: SeqId) -> Option<ConversationRunReader<'_>> {
         let mut cursor = Cursor::new(self.decompressed_bytes(), at);
         let conversation = ConversationId::from_bytes(cursor.array()?);
-        let record = cursor.length()?;
+        let record = cursor.read_length()?;
         let next = SeqId(cursor.varint()?);
-        let ordinal = Ordinal(cursor.distance(next.0)?);
+        let ordinal = Ordinal(cursor.read_delta_from(next.0)?);
         let senders = RecentSenders::new(conversation);
         let last = DeltaEncodingBase { next, ordinal, time: self.base.0, index: self.base.1, senders };
         Some(ConversationRunReader { block: self, cursor, conversation, record, last, from })
@@ -361,8 +361,8 @@ impl ConversationRunReader<'_> {
     }
 
     fn decode_trimmed_range(&mut self) -> Option<TrimmedRange> {
-        let time = TimeMs(self.cursor.distance(self.last.time.0)?);
-        let index = LogIndex(self.cursor.distance(self.last.index.0)?);
+        let time = TimeMs(self.cursor.read_delta_from(self.last.time.0)?);
+        let index = LogIndex(self.cursor.read_delta_from(self.last.index.0)?);
         let first = self.last.next;
         let last = SeqId(first.0.checked_add(self.cursor.varint()?)?);
         let ordinal_before = self.last.ordinal;
@@ -373,8 +373,8 @@ impl ConversationRunReader<'_> {
     fn decode_record(&mut self, flags: u8) -> Option<SealedRecord> {
         let kind = if flags & FLAG_IS_TEXT != 0 { RecordKind::TEXT } else { RecordKind(self.cursor.byte()?) };
         let sender = self.decode_sender(flags >> SENDER_CODE_BIT_SHIFT & 0b11)?;
-        let time = TimeMs(self.cursor.distance(self.last.time.0)?);
-        let index = LogIndex(self.cursor.distance(self.last.index.0)?);
+        let time = TimeMs(self.cursor.read_delta_from(self.last.time.0)?);
+        let index = LogIndex(self.cursor.read_delta_from(self.last.index.0)?);
         let client_msg_id = self.decode_client_msg_id(time)?;
         let server_msg_id = self.decode_server_msg_id(flags, time)?;
         let (body_hash, body) = self.decode_body(flags & BODY_CODE_MASK, kind)?;
@@ -398,7 +398,7 @@ impl ConversationRunReader<'_> {
         let sender = match code {
             SENDER_SAME_AS_PREVIOUS => senders.last,
             SENDER_CODE_SECOND_LAST => senders.before,
-            SENDER_LIST_INDEX => *senders.list.get(self.cursor.length()?)?,
+            SENDER_LIST_INDEX => *senders.list.get(self.cursor.read_length()?)?,
             _ => UserId(u64::from_le_bytes(self.cursor.array()?)),
         };
         self.last.senders.remember_sender(code, sender);
@@ -406,7 +406,7 @@ impl ConversationRunReader<'_> {
     }
 
     fn decode_client_msg_id(&mut self, time: TimeMs) -> Option<ClientMsgId> {
-        let high = self.cursor.distance(time.0)?;
+        let high = self.cursor.read_delta_from(time.0)?;
         let mut bytes = [0; 16];
         let low =
             self.block.message_id_bytes().get(self.record * UNCOMPRESSED_ID_BYTES..)?.get(..UNCOMPRESSED_ID_BYTES)?;
@@ -417,7 +417,7 @@ impl ConversationRunReader<'_> {
 
     fn decode_server_msg_id(&mut self, flags: u8, time: TimeMs) -> Option<ServerMsgId> {
         let same = server_time_of(time);
-        let high = if flags & FLAG_SERVER_ID_TIME_MATCHES != 0 { same } else { self.cursor.distance(same)? };
+        let high = if flags & FLAG_SERVER_ID_TIME_MATCHES != 0 { same } else { self.cursor.read_delta_from(same)? };
         let low = self.cursor.varint()? ^ u64::from(self.block.shard.0) << 10;
         let fits = high < 1 << (64 - SERVER_ID_NON_TIME_BITS) && low < 1 << SERVER_ID_NON_TIME_BITS;
         fits.then_some(ServerMsgId(high << SERVER_ID_NON_TIME_BITS | low))
@@ -442,7 +442,7 @@ impl ConversationRunReader<'_> {
 
     /// The offset and length of a body in the block.
     fn read_body_offset_and_len(&mut self) -> Option<(usize, usize)> {
-        let len = self.cursor.length().filter(|len| *len <= BODY_BYTES_MAX)?;
+        let len = self.cursor.read_length().filter(|len| *len <= BODY_BYTES_MAX)?;
         let start = self.block.block.plain + self.cursor.at();
         self.cursor.take(len)?;
         Some((start, len))

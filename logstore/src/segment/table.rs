@@ -78,14 +78,14 @@ impl TableWriter {
 }
 
 /// A per-conversation table in a segment file: its rows and their sparse index (restart points).
-pub(super) struct Table {
+pub(super) struct ConversationTable {
     rows: PagedSection,
     restarts: PagedSection,
 }
 
-impl Table {
-    pub(super) fn new(rows: PagedSection, restarts: PagedSection) -> Table {
-        Table { rows, restarts }
+impl ConversationTable {
+    pub(super) fn new(rows: PagedSection, restarts: PagedSection) -> ConversationTable {
+        ConversationTable { rows, restarts }
     }
 
     /// Finds a conversation's row and decodes its fields with `decode`. If `decode` returns `None`, the row is reported

@@ -5,7 +5,7 @@
 //! Invariant: reading never goes out of bounds, and fails only by returning `None`.
 
 /// Appends `value` as a varint.
-pub(super) fn put(out: &mut Vec<u8>, mut value: u64) {
+pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;
@@ -17,7 +17,7 @@ pub(super) fn put(out: &mut Vec<u8>, mut value: u64) {
 /// numbers.
 pub(super) fn put_signed_difference(out: &mut Vec<u8>, from: u64, to: u64) {
     let distance = to.wrapping_sub(from) as i64;
-    put(out, (distance << 1 ^ distance >> 63) as u64);
+    put_varint(out, (distance << 1 ^ distance >> 63) as u64);
 }
 
 /// A cursor that decodes values from the front of a byte slice.
@@ -76,12 +76,12 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads a varint that is a length or count, as a `usize`.
-    pub(super) fn length(&mut self) -> Option<usize> {
+    pub(super) fn read_length(&mut self) -> Option<usize> {
         usize::try_from(self.varint()?).ok()
     }
 
     /// Reads a difference written by [`put_signed_difference`], and returns `from` plus that difference.
-    pub(super) fn distance(&mut self, from: u64) -> Option<u64> {
+    pub(super) fn read_delta_from(&mut self, from: u64) -> Option<u64> {
         let value = self.varint()?;
         Some(from.wrapping_add((value >> 1) ^ (value & 1).wrapping_neg()))
     }
@@ -96,14 +96,14 @@ mod tests {
         #[test]
         fn numbers_and_distances_round_trip(values: Vec<u64>, pairs: Vec<(u64, u64)>) {
             let mut out = Vec::new();
-            values.iter().for_each(|value| put(&mut out, *value));
+            values.iter().for_each(|value| put_varint(&mut out, *value));
             pairs.iter().for_each(|(from, to)| put_signed_difference(&mut out, *from, *to));
             let mut cursor = Cursor::new(&out, 0);
             for value in values {
                 prop_assert_eq!(cursor.varint(), Some(value));
             }
             for (from, to) in pairs {
-                prop_assert_eq!(cursor.distance(from), Some(to));
+                prop_assert_eq!(cursor.read_delta_from(from), Some(to));
             }
             prop_assert!(cursor.is_at_end());
         }

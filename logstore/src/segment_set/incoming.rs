@@ -108,7 +108,7 @@ impl Arriving {
     }
 
     /// Removes all files that were received for a shard and not installed.
-    pub fn forget_all(disk: &dyn Disk, shard: ShardId) -> Result<()> {
+    pub fn remove_incoming_segments(disk: &dyn Disk, shard: ShardId) -> Result<()> {
         let dir = shard_dir(shard);
         let names = disk.list(&dir).context("list", &dir)?;
         let mut received = names.iter().filter(|name| is_incoming_segment_file(name));

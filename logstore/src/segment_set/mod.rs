@@ -23,7 +23,7 @@ use crate::segment::{
     BlockCache, DirectoryRow, HeadRow, Page, PageBuilder, PageEnd, PageRequest, SealedRecord, Segment, SegmentInfo,
     shard_dir,
 };
-use crate::segment_set::salvage::LeftOut;
+use crate::segment_set::salvage::UnreadableSegment;
 use crate::{Error, Result};
 
 pub use incoming::Arriving;
@@ -35,7 +35,7 @@ pub struct SegmentSet {
     manifest: Manifest,
     segments: Vec<Arc<Segment>>,
     /// Listed segments that cannot be read. Empty unless the set was opened with `open_around_damage`.
-    left_out: Vec<LeftOut>,
+    left_out: Vec<UnreadableSegment>,
 }
 
 /// A segment, with the row of its conversation directory that locates one conversation's records.

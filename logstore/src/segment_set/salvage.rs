@@ -15,7 +15,7 @@ use crate::{Error, Result};
 
 /// A segment that the manifest lists but that cannot be read.
 #[derive(Clone, Debug)]
-pub(super) struct LeftOut {
+pub(super) struct UnreadableSegment {
     pub(super) span: Span,
     why: String,
 }
@@ -41,7 +41,7 @@ impl SegmentSet {
             match open_listed(disk, info, cache) {
                 Ok(segment) => segments.push(Arc::new(segment)),
                 Err(error) => {
-                    left_out.push(LeftOut { span: info.span, why: error.to_string() });
+                    left_out.push(UnreadableSegment { span: info.span, why: error.to_string() });
                     found.push(error);
                 }
             }

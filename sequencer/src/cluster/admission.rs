@@ -12,8 +12,8 @@
 
 use logstore::id::NodeId;
 
-use super::plants::{Plant, is_planted};
-use super::{ClusterMap, Health, NODES_MAX, NodeRecord, NodeState, placement};
+use super::plants::{InjectedBug, is_planted};
+use super::{ClusterHealth, ClusterMap, NODES_MAX, NodeRecord, NodeState, placement};
 use crate::row::Successor;
 use crate::rpc::{JoinCall, JoinError};
 
@@ -26,12 +26,12 @@ const NODE_NUMBER_MAX: u64 = u32::MAX as u64;
 
 /// Returns the cluster map after the joining node is admitted. In that map, the node's record is the one that has the
 /// key from its join request. [`JoinError::Unreachable`] means that the same request may succeed later.
-pub(crate) fn admit(map: &ClusterMap, call: &JoinCall, health: &Health) -> Result<ClusterMap, JoinError> {
+pub(crate) fn admit(map: &ClusterMap, call: &JoinCall, health: &ClusterHealth) -> Result<ClusterMap, JoinError> {
     if call.request.address.len() > ADDRESS_BYTES_MAX {
-        return refuse(format!("the joining node's address is longer than {ADDRESS_BYTES_MAX} bytes"));
+        return refuse_join(format!("the joining node's address is longer than {ADDRESS_BYTES_MAX} bytes"));
     }
     if let Some(node) = call.certified.filter(|node| map.is_removed(*node)) {
-        return refuse(format!(
+        return refuse_join(format!(
             "node {node} has been removed from the cluster, and its number cannot be used again: issue a certificate \
              for a new number"
         ));
@@ -43,7 +43,9 @@ pub(crate) fn admit(map: &ClusterMap, call: &JoinCall, health: &Health) -> Resul
     if let Some(former_key) = call.former_key {
         return match with_key(former_key) {
             Some(record) => readmit_node_with_next_generation(map, record, call, health),
-            None => refuse("this data directory belongs to a removed or replaced node, or to another cluster".into()),
+            None => {
+                refuse_join("this data directory belongs to a removed or replaced node, or to another cluster".into())
+            }
         };
     }
     let claimed = match call.certified {
@@ -63,7 +65,7 @@ fn handle_repeated_join_request(
 ) -> Result<ClusterMap, JoinError> {
     check_identity(map, record.node, call)?;
     if record.state != NodeState::Joining {
-        return refuse(format!("this data directory has already joined the cluster, as node {}", record.node));
+        return refuse_join(format!("this data directory has already joined the cluster, as node {}", record.node));
     }
     Ok(map_with_node_record(map, joining_record(record.node, record.generation, call)))
 }
@@ -72,7 +74,7 @@ fn admit_new_disk(
     map: &ClusterMap,
     record: &NodeRecord,
     call: &JoinCall,
-    health: &Health,
+    health: &ClusterHealth,
 ) -> Result<ClusterMap, JoinError> {
     let node = record.node;
     let is_for_new_disk = |successor| successor == Successor::Awaited || successor == Successor::Node(node);
@@ -93,18 +95,18 @@ fn readmit_node_with_next_generation(
     map: &ClusterMap,
     record: &NodeRecord,
     call: &JoinCall,
-    health: &Health,
+    health: &ClusterHealth,
 ) -> Result<ClusterMap, JoinError> {
     let node = record.node;
     check_identity(map, node, call)?;
     if record.state == NodeState::Retiring {
-        return refuse(format!("node {node} is being removed from the cluster"));
+        return refuse_join(format!("node {node} is being removed from the cluster"));
     }
     if health.answering.contains(&node) {
         return retryable_join_error(format!("node {node} is still running at {}: stop it first", record.address));
     }
-    let Some(generation) = record.generation.checked_add(u32::from(!is_planted(Plant::ReuseReplicaId))) else {
-        return refuse(format!(
+    let Some(generation) = record.generation.checked_add(u32::from(!is_planted(InjectedBug::ReuseReplicaId))) else {
+        return refuse_join(format!(
             "node {node} has reached the limit on rejoining: remove it, and add a node with a new number"
         ));
     };
@@ -121,13 +123,13 @@ fn admit_new_node(map: &ClusterMap, call: &JoinCall) -> Result<ClusterMap, JoinE
     check_identity(map, node, call)?;
     let is_replacement = map.removal.is_some_and(|removal| removal.successor == Successor::Awaited);
     if map.nodes.len() >= NODES_MAX + usize::from(is_replacement) {
-        return refuse(format!("a cluster has at most {NODES_MAX} nodes: remove or replace one first"));
+        return refuse_join(format!("a cluster has at most {NODES_MAX} nodes: remove or replace one first"));
     }
     if !(1..=NODE_NUMBER_MAX).contains(&node.0) {
-        return refuse(format!("node number {node} is not between 1 and {NODE_NUMBER_MAX}"));
+        return refuse_join(format!("node number {node} is not between 1 and {NODE_NUMBER_MAX}"));
     }
     if map.removed.len() >= REMOVED_NODES_MAX {
-        return refuse(format!("this cluster has removed {REMOVED_NODES_MAX} nodes, and cannot list any more"));
+        return refuse_join(format!("this cluster has removed {REMOVED_NODES_MAX} nodes, and cannot list any more"));
     }
     let mut next = map.clone();
     if let Some(removal) = next.removal.as_mut().filter(|_| is_replacement) {
@@ -139,10 +141,12 @@ fn admit_new_node(map: &ClusterMap, call: &JoinCall) -> Result<ClusterMap, JoinE
 /// Checks that the caller may be `node`: its certificate is for that node, and no other node has its address.
 fn check_identity(map: &ClusterMap, node: NodeId, call: &JoinCall) -> Result<(), JoinError> {
     if let Some(certified) = call.certified.filter(|certified| *certified != node) {
-        return refuse(format!("the data directory belongs to node {node}, but the certificate to node {certified}"));
+        return refuse_join(format!(
+            "the data directory belongs to node {node}, but the certificate to node {certified}"
+        ));
     }
     match map.nodes.iter().find(|other| other.node != node && other.address == call.request.address) {
-        Some(other) => refuse(format!("node {} is already registered at {}", other.node, other.address)),
+        Some(other) => refuse_join(format!("node {} is already registered at {}", other.node, other.address)),
         None => Ok(()),
     }
 }
@@ -165,7 +169,7 @@ fn map_with_node_record(map: &ClusterMap, mut record: NodeRecord) -> ClusterMap 
     placement::recompute_replica_placement(next)
 }
 
-fn refuse<T>(why: String) -> Result<T, JoinError> {
+fn refuse_join<T>(why: String) -> Result<T, JoinError> {
     Err(JoinError::Refused(why))
 }
 

@@ -7,8 +7,8 @@ use std::fmt;
 
 use logstore::id::NodeId;
 
-use super::{ChangeRefused, ClusterMap, Health, MediaDisposition, NodeState, placement};
-use crate::row::{Removal, Successor};
+use super::{ChangeRefused, ClusterHealth, ClusterMap, MediaDisposition, NodeState, placement};
+use crate::row::{NodeRemoval, Successor};
 
 /// A change to the cluster's nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,13 +68,13 @@ impl ClusterMap {
     /// Returns the drain, removal or replacement of a node that is in progress, if any.
     pub fn change_in_progress(&self) -> Option<Change> {
         let draining = self.nodes.iter().find(|record| record.state == NodeState::Draining);
-        self.removal.map(Removal::as_change).or(draining.map(|record| Change::Drain { node: record.node }))
+        self.removal.map(NodeRemoval::as_change).or(draining.map(|record| Change::Drain { node: record.node }))
     }
 }
 
-impl Removal {
+impl NodeRemoval {
     fn as_change(self) -> Change {
-        let Removal { node, successor, media } = self;
+        let NodeRemoval { node, successor, media } = self;
         match successor {
             Successor::Nobody => Change::Remove { node, media },
             Successor::Awaited => Change::Replace { node, with: None, media },
@@ -84,7 +84,7 @@ impl Removal {
 }
 
 /// Validates the membership change `change`, and returns the cluster map that results from accepting it.
-pub(crate) fn decide(map: &ClusterMap, change: Change, health: &Health) -> Result<ClusterMap, ChangeRefused> {
+pub(crate) fn decide(map: &ClusterMap, change: Change, health: &ClusterHealth) -> Result<ClusterMap, ChangeRefused> {
     if let Change::Remove { node, media } | Change::Replace { node, media, .. } = change
         && let Some(removed) = map.removed.iter().find(|removed| removed.node == node)
     {
@@ -92,18 +92,25 @@ pub(crate) fn decide(map: &ClusterMap, change: Change, health: &Health) -> Resul
     }
     let state = state_of_member(map, change.node())?;
     let next = match change {
-        Change::Drain { node } => drain(map, node, state, health),
-        Change::Remove { node, media } => remove(map, Removal { node, successor: Successor::Nobody, media }, health),
+        Change::Drain { node } => drain_node(map, node, state, health),
+        Change::Remove { node, media } => {
+            apply_node_removal(map, NodeRemoval { node, successor: Successor::Nobody, media }, health)
+        }
         Change::Replace { node, with, media } => {
             let successor = with.filter(|with| *with != node).map_or(Successor::Awaited, Successor::Node);
-            remove(map, Removal { node, successor, media }, health)
+            apply_node_removal(map, NodeRemoval { node, successor, media }, health)
         }
-        Change::Cancel { node } => cancel(map, node, state),
+        Change::Cancel { node } => cancel_node_change(map, node, state),
     };
     next.map(|next| placement::replan_with_sole_voter(next, health.sole_voter))
 }
 
-fn drain(map: &ClusterMap, node: NodeId, state: NodeState, health: &Health) -> Result<ClusterMap, ChangeRefused> {
+fn drain_node(
+    map: &ClusterMap,
+    node: NodeId,
+    state: NodeState,
+    health: &ClusterHealth,
+) -> Result<ClusterMap, ChangeRefused> {
     let mut next = map.clone();
     if state.is_out_of_service() {
         return Ok(next);
@@ -119,14 +126,18 @@ fn drain(map: &ClusterMap, node: NodeId, state: NodeState, health: &Health) -> R
     Ok(next)
 }
 
-fn remove(map: &ClusterMap, removal: Removal, health: &Health) -> Result<ClusterMap, ChangeRefused> {
+fn apply_node_removal(
+    map: &ClusterMap,
+    removal: NodeRemoval,
+    health: &ClusterHealth,
+) -> Result<ClusterMap, ChangeRefused> {
     let node = removal.node;
     if let Some(running) = map.removal.filter(|running| is_same_removal_request(removal, *running)) {
         if !is_new_choice(removal.media, running.media) {
             return Ok(map.clone());
         }
-        check_media(map, removal, health)?;
-        return Ok(ClusterMap { removal: Some(Removal { media: removal.media, ..running }), ..map.clone() });
+        check_media_disposition(map, removal, health)?;
+        return Ok(ClusterMap { removal: Some(NodeRemoval { media: removal.media, ..running }), ..map.clone() });
     }
     if let Some(other) = map.change_in_progress().filter(|other| *other != Change::Drain { node }) {
         return Err(ChangeRefused::Conflict(other));
@@ -142,12 +153,12 @@ fn remove(map: &ClusterMap, removal: Removal, health: &Health) -> Result<Cluster
     } else {
         check_node_can_leave_safely(map, &placement::recompute_replica_placement(outcome), node, health)?;
     }
-    check_media(map, removal, health)?;
+    check_media_disposition(map, removal, health)?;
     Ok(next)
 }
 
 /// Whether `requested` asks for the removal that is already running.
-fn is_same_removal_request(requested: Removal, running: Removal) -> bool {
+fn is_same_removal_request(requested: NodeRemoval, running: NodeRemoval) -> bool {
     let has_got_successor = requested.successor == Successor::Awaited && running.successor != Successor::Nobody;
     requested.node == running.node && (requested.successor == running.successor || has_got_successor)
 }
@@ -158,7 +169,7 @@ fn is_new_choice(requested: MediaDisposition, recorded: MediaDisposition) -> boo
     matches!(requested, MediaDisposition::Heir(_) | MediaDisposition::GivenUp) && requested != recorded
 }
 
-fn cancel(map: &ClusterMap, node: NodeId, state: NodeState) -> Result<ClusterMap, ChangeRefused> {
+fn cancel_node_change(map: &ClusterMap, node: NodeId, state: NodeState) -> Result<ClusterMap, ChangeRefused> {
     if state == NodeState::Retiring {
         return Err(ChangeRefused::TooLateToCancel(node));
     }
@@ -175,7 +186,7 @@ fn check_node_can_leave_safely(
     before: &ClusterMap,
     after: &ClusterMap,
     leaver: NodeId,
-    health: &Health,
+    health: &ClusterHealth,
 ) -> Result<(), ChangeRefused> {
     if after.plan.voters.is_empty() {
         return Err(ChangeRefused::LastNode(leaver));
@@ -184,13 +195,17 @@ fn check_node_can_leave_safely(
     check_another_voter_can_lead(after, leaver, health)
 }
 
-fn check_another_voter_can_lead(map: &ClusterMap, node: NodeId, health: &Health) -> Result<(), ChangeRefused> {
+fn check_another_voter_can_lead(map: &ClusterMap, node: NodeId, health: &ClusterHealth) -> Result<(), ChangeRefused> {
     let can_lead = |voter: NodeId| voter != node && check_node_can_take_over(map, voter, health).is_ok();
     let has_leader = map.plan.voters.iter().any(|voter| can_lead(voter.node()));
     if has_leader { Ok(()) } else { Err(ChangeRefused::NoOtherLeader(node)) }
 }
 
-fn check_media(map: &ClusterMap, removal: Removal, health: &Health) -> Result<(), ChangeRefused> {
+fn check_media_disposition(
+    map: &ClusterMap,
+    removal: NodeRemoval,
+    health: &ClusterHealth,
+) -> Result<(), ChangeRefused> {
     match removal.media {
         MediaDisposition::Undecided => Err(ChangeRefused::MediaUndecided(removal.node)),
         MediaDisposition::Heir(heir) if heir == removal.node => Err(ChangeRefused::OwnHeir(heir)),
@@ -200,7 +215,7 @@ fn check_media(map: &ClusterMap, removal: Removal, health: &Health) -> Result<()
 }
 
 /// Checks that `node` can take over work or data from another node.
-fn check_node_can_take_over(map: &ClusterMap, node: NodeId, health: &Health) -> Result<(), ChangeRefused> {
+fn check_node_can_take_over(map: &ClusterMap, node: NodeId, health: &ClusterHealth) -> Result<(), ChangeRefused> {
     match state_of_member(map, node)? {
         state if state.is_out_of_service() => Err(ChangeRefused::TargetOutOfService { node, state }),
         _ if health.full.contains(&node) => Err(ChangeRefused::TargetFull(node)),

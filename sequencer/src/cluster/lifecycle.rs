@@ -14,9 +14,9 @@
 
 use logstore::id::{NodeId, ReplicaId};
 
-use super::plants::{Plant, is_planted};
+use super::plants::{InjectedBug, is_planted};
 use super::{ClusterMap, NodeState, RemovedNode, placement};
-use crate::row::{Removal, Successor};
+use crate::row::{NodeRemoval, Successor};
 
 /// Returns the cluster map after the next automatic change of node states. `is_down` tells whether a node has stopped
 /// answering, and so cannot report that it is drained.
@@ -61,11 +61,11 @@ pub(crate) fn change_address(map: &ClusterMap, replica: ReplicaId, address: &str
 /// Advances the removal of a node. Every write of the cluster map also stores the replica placement plan derived from
 /// it. So once a node is leaving, the current plan excludes it from the voters. Once it is retiring, the plan also
 /// excludes it from the replicas.
-fn advance_removal(map: &mut ClusterMap, removal: Removal) {
+fn advance_removal(map: &mut ClusterMap, removal: NodeRemoval) {
     let node = removal.node;
-    let is_leaving = placement::leaver(map) == Some(node);
+    let is_leaving = placement::node_ready_to_leave(map) == Some(node);
     let has_new_disk = removal.successor == Successor::Node(node);
-    let is_reached = map.plan.is_reached() || is_planted(Plant::DeleteBeforeRemovalCommits);
+    let is_reached = map.plan.is_applied_to_all_shards() || is_planted(InjectedBug::DeleteBeforeRemovalCommits);
     match map.state_of(node) {
         Some(NodeState::Joining) if is_leaving => map.set_state(node, NodeState::Retiring),
         Some(NodeState::Active) if is_leaving => map.set_state(node, NodeState::Draining),
@@ -76,7 +76,7 @@ fn advance_removal(map: &mut ClusterMap, removal: Removal) {
     }
 }
 
-fn finish_removal(map: &mut ClusterMap, Removal { node, media, .. }: Removal) {
+fn finish_removal(map: &mut ClusterMap, NodeRemoval { node, media, .. }: NodeRemoval) {
     map.nodes.retain(|record| record.node != node);
     map.removed.push(RemovedNode { node, media });
     map.removed.sort_by_key(|removed| removed.node);

@@ -50,7 +50,7 @@ pub const NODES_MAX: usize = 9;
 
 /// The health of the cluster's nodes at the time when a membership change is decided.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Health {
+pub(crate) struct ClusterHealth {
     /// The nodes that are currently responding.
     pub(crate) answering: BTreeSet<NodeId>,
     /// The nodes whose disk is full.
@@ -59,7 +59,7 @@ pub(crate) struct Health {
     pub(crate) sole_voter: Option<ReplicaId>,
 }
 
-impl Health {
+impl ClusterHealth {
     /// Fails unless a majority of `voters` are on nodes that respond.
     fn check_majority(&self, voters: &[ReplicaId]) -> Result<(), ChangeRefused> {
         let voters: Vec<NodeId> = voters.iter().map(|voter| voter.node()).collect();

@@ -13,7 +13,7 @@ use crate::row::Plan;
 
 /// The next step that a shard's leader takes in a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Move {
+pub(crate) enum MembershipStep {
     /// Make no move yet: wait until the previous Raft membership change has committed, or until the shard has a leader
     /// that is not leaving.
     Wait,
@@ -31,26 +31,26 @@ pub(crate) enum Move {
 
 /// Returns the next membership change that brings `shard` closer to the replica placement plan. `leader` is the shard's
 /// leader.
-pub(crate) fn next_move(plan: &Plan, shard: ShardId, view: &MembershipView, leader: ReplicaId) -> Move {
+pub(crate) fn next_move(plan: &Plan, shard: ShardId, view: &MembershipView, leader: ReplicaId) -> MembershipStep {
     if !view.is_committed {
-        return Move::Wait;
+        return MembershipStep::Wait;
     }
     if view.is_joint() {
-        return Move::FinishJointChange;
+        return MembershipStep::FinishJointChange;
     }
     let strays: BTreeSet<ReplicaId> = view.learners.iter().copied().filter(|id| !plan.replicas.contains(id)).collect();
     if !strays.is_empty() {
-        return if strays.contains(&leader) { Move::Wait } else { Move::RemoveLearners(strays) };
+        return if strays.contains(&leader) { MembershipStep::Wait } else { MembershipStep::RemoveLearners(strays) };
     }
     if let Some(missing) = plan.replicas.iter().find(|id| view.replica_on(id.node()).is_none()) {
-        return Move::AddLearner(*missing);
+        return MembershipStep::AddLearner(*missing);
     }
     let voters: BTreeSet<ReplicaId> = plan.voters_of(shard).iter().copied().collect();
     if view.voters() == voters {
-        return Move::Report;
+        return MembershipStep::Report;
     }
     // Leave out planned voters that are not members yet. A planned voter cannot be added while an older replica on the
     // same node still votes, so that older replica is demoted first.
     let members: BTreeSet<ReplicaId> = voters.into_iter().filter(|id| view.contains(*id)).collect();
-    if members.is_empty() { Move::Wait } else { Move::SetVoters(members) }
+    if members.is_empty() { MembershipStep::Wait } else { MembershipStep::SetVoters(members) }
 }

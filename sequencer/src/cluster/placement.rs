@@ -8,7 +8,7 @@
 
 use logstore::id::{NodeId, ReplicaId, ShardId};
 
-use super::plants::{Plant, is_planted};
+use super::plants::{InjectedBug, is_planted};
 use super::{ClusterMap, NodeRecord, NodeState};
 use crate::row::{Plan, Successor};
 use crate::rpc::ClusterNode;
@@ -52,7 +52,7 @@ pub(crate) fn recompute_replica_placement(map: ClusterMap) -> ClusterMap {
 /// `sole_voter` is that voter if the shards still have only one, although the plan may call for more.
 pub(super) fn replan_with_sole_voter(mut map: ClusterMap, sole_voter: Option<ReplicaId>) -> ClusterMap {
     let replicas = replicas_where(&map, |record| record.state != NodeState::Retiring);
-    let voters = voters(&map, sole_voter.as_ref().map_or(&map.plan.voters[..], std::slice::from_ref));
+    let voters = choose_voters(&map, sole_voter.as_ref().map_or(&map.plan.voters[..], std::slice::from_ref));
     let meta_voters = meta_voters(&voters, &map.plan.meta_voters);
     if (&replicas, &voters, &meta_voters) != (&map.plan.replicas, &map.plan.voters, &map.plan.meta_voters) {
         let pending = (0..map.shards).map(ShardId).chain([ShardId::META]).collect();
@@ -63,7 +63,7 @@ pub(super) fn replan_with_sole_voter(mut map: ClusterMap, sole_voter: Option<Rep
 
 /// Returns the node that is being removed from the cluster. If another node is replacing it, returns `None` until the
 /// replacement has caught up.
-pub(super) fn leaver(map: &ClusterMap) -> Option<NodeId> {
+pub(super) fn node_ready_to_leave(map: &ClusterMap) -> Option<NodeId> {
     let removal = map.removal?;
     let may_leave = match removal.successor {
         Successor::Nobody => true,
@@ -90,10 +90,10 @@ pub(crate) fn excluded_leaders(map: &ClusterMap) -> impl Iterator<Item = NodeId>
     map.nodes.iter().filter(|record| record.state.is_out_of_service()).map(|record| record.node)
 }
 
-fn voters(map: &ClusterMap, current: &[ReplicaId]) -> Vec<ReplicaId> {
-    let leaver = leaver(map);
+fn choose_voters(map: &ClusterMap, current: &[ReplicaId]) -> Vec<ReplicaId> {
+    let leaver = node_ready_to_leave(map);
     let has_caught_up =
-        |record: &NodeRecord| record.state != NodeState::Joining || is_planted(Plant::PromoteBeforeCatchUp);
+        |record: &NodeRecord| record.state != NodeState::Joining || is_planted(InjectedBug::PromoteBeforeCatchUp);
     let eligible = replicas_where(map, |record| has_caught_up(record) && Some(record.node) != leaver);
     match *current {
         [sole] if eligible.len() == 2 && eligible.contains(&sole) => vec![sole],
@@ -101,7 +101,7 @@ fn voters(map: &ClusterMap, current: &[ReplicaId]) -> Vec<ReplicaId> {
     }
 }
 
-/// Chooses the meta shard's voters from `voters`, keeping as many of the `current` ones as possible.
+/// Chooses the meta shard's voters from `choose_voters`, keeping as many of the `current` ones as possible.
 fn meta_voters(voters: &[ReplicaId], current: &[ReplicaId]) -> Vec<ReplicaId> {
     let mut chosen = voters.to_vec();
     chosen.sort_by_key(|voter| (!current.contains(voter), voter.node()));

@@ -4,7 +4,7 @@
 
 /// A deliberate bug that can be switched on, to check that tests detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Plant {
+pub(crate) enum InjectedBug {
     /// A deliberate bug for testing: a joining node becomes a voter without having caught up.
     PromoteBeforeCatchUp,
     /// A bug injected for testing: a node that rejoins with an empty disk keeps the ids of its lost replicas.
@@ -17,17 +17,17 @@ pub(crate) enum Plant {
 #[cfg(test)]
 thread_local! {
     /// The bug that is injected on this thread.
-    pub(crate) static PLANTED: std::cell::Cell<Option<Plant>> = const { std::cell::Cell::new(None) };
+    pub(crate) static PLANTED: std::cell::Cell<Option<InjectedBug>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether this deliberate bug is enabled in the current test.
 #[cfg(test)]
-pub(crate) fn is_planted(plant: Plant) -> bool {
+pub(crate) fn is_planted(plant: InjectedBug) -> bool {
     PLANTED.get() == Some(plant)
 }
 
 /// Whether this deliberate bug is enabled. Always false outside tests.
 #[cfg(not(test))]
-pub(crate) fn is_planted(_: Plant) -> bool {
+pub(crate) fn is_planted(_: InjectedBug) -> bool {
     false
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use logstore::id::NodeId;
 
 use super::{ClusterMap, NodeState, placement};
-use crate::row::{Removal, Successor};
+use crate::row::{NodeRemoval, Successor};
 
 /// The progress of one node's membership change, such as a drain, removal or replacement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl ClusterMap {
         match (self.removal.filter(|removal| removal.node == node), state) {
             (Some(removal), _) => self.stage_of_removal(removal, state),
             (None, NodeState::Joining) => ChangeStage::CatchingUp(node),
-            (None, NodeState::Active) if self.plan.is_reached() => ChangeStage::Active,
+            (None, NodeState::Active) if self.plan.is_applied_to_all_shards() => ChangeStage::Active,
             (None, NodeState::Active) => ChangeStage::ChangingMembers,
             (None, NodeState::Draining) => ChangeStage::Draining,
             (None, NodeState::Drained) => ChangeStage::Drained,
@@ -92,8 +92,8 @@ impl ClusterMap {
         }
     }
 
-    fn stage_of_removal(&self, removal: Removal, state: NodeState) -> ChangeStage {
-        let is_leaving = placement::leaver(self).is_some();
+    fn stage_of_removal(&self, removal: NodeRemoval, state: NodeState) -> ChangeStage {
+        let is_leaving = placement::node_ready_to_leave(self).is_some();
         match (removal.successor, state) {
             (_, NodeState::Active | NodeState::Draining) if is_leaving => ChangeStage::Draining,
             (_, NodeState::Joining | NodeState::Retiring) if is_leaving => ChangeStage::Retiring,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
 
-use super::moves::{Move, next_move};
-use super::{Change, ChangeRefused, ChangeStage, ClusterMap, Health, MediaDisposition, NodeState};
+use super::moves::{MembershipStep, next_move};
+use super::{Change, ChangeRefused, ChangeStage, ClusterHealth, ClusterMap, MediaDisposition, NodeState};
 use super::{admission, change, lifecycle, placement};
 use crate::raft::change::MembershipView;
 use crate::rpc::JoinCall;
@@ -23,8 +23,11 @@ fn replica(node: u64, generation: u32) -> ReplicaId {
     ReplicaId::new(NodeId(node), generation)
 }
 
-fn all_answer_but(silent: &[u64]) -> Health {
-    Health { answering: (1..20).filter(|n| !silent.contains(n)).map(NodeId).collect(), ..Health::default() }
+fn all_answer_but(silent: &[u64]) -> ClusterHealth {
+    ClusterHealth {
+        answering: (1..20).filter(|n| !silent.contains(n)).map(NodeId).collect(),
+        ..ClusterHealth::default()
+    }
 }
 
 fn reach_plan(mut map: ClusterMap) -> ClusterMap {
@@ -90,7 +93,7 @@ fn a_node_votes_once_it_has_caught_up_but_one_voter_never_becomes_two() {
 #[test]
 fn removing_a_dead_learner_that_blocks_a_promotion_leaves_one_voter() {
     let planned = settle(join(&settle(join(&cluster_of(1), 100)), 101));
-    let health = Health { sole_voter: Some(replica(1, 0)), ..all_answer_but(&[2]) };
+    let health = ClusterHealth { sole_voter: Some(replica(1, 0)), ..all_answer_but(&[2]) };
     let removed = settle(change::decide(&planned, remove(2, NO_FILES), &health).unwrap());
     assert_eq!((voters(&planned), voters(&removed), removed.nodes().len()), (vec![1, 2, 3], vec![1], 2));
 }
@@ -169,7 +172,7 @@ fn a_bad_change_is_refused_with_its_reason() {
     let (draining, removing) = (accept(&three, drain(3)), accept(&three, remove(3, NO_FILES)));
     let (drained, removed, joining) = (settle(draining.clone()), settle(removing.clone()), join(&one, 100));
     let (well, without_3) = (all_answer_but(&[]), all_answer_but(&[3]));
-    let full = Health { full: BTreeSet::from([NodeId(3)]), ..well.clone() };
+    let full = ClusterHealth { full: BTreeSet::from([NodeId(3)]), ..well.clone() };
     let heir = |node| MediaDisposition::Heir(NodeId(node));
     let cases = [
         (&three, drain(7), &well, "has no node 7"),
@@ -259,13 +262,13 @@ fn a_lost_replica_is_demoted_and_removed_before_its_successor_is_added_and_promo
         let view = MembershipView { index: LogIndex(1), term: 1, voter_sets, learners, is_committed, log_id: None };
         next_move(&plan, ShardId(0), &view, one)
     };
-    assert_eq!(step(&[&[one, old, three]], &[], true), Move::SetVoters([one, three].into()));
-    assert_eq!(step(&[&[one, old, three], &[one, three]], &[], true), Move::FinishJointChange);
-    assert_eq!(step(&[&[one, three]], &[old], true), Move::RemoveLearners([old].into()));
-    assert_eq!(step(&[&[one, three]], &[], true), Move::AddLearner(new));
-    assert_eq!(step(&[&[one, three]], &[new], true), Move::SetVoters([one, new, three].into()));
-    assert_eq!(step(&[&[one, new, three]], &[], false), Move::Wait);
-    assert_eq!(step(&[&[one, new, three]], &[], true), Move::Report);
+    assert_eq!(step(&[&[one, old, three]], &[], true), MembershipStep::SetVoters([one, three].into()));
+    assert_eq!(step(&[&[one, old, three], &[one, three]], &[], true), MembershipStep::FinishJointChange);
+    assert_eq!(step(&[&[one, three]], &[old], true), MembershipStep::RemoveLearners([old].into()));
+    assert_eq!(step(&[&[one, three]], &[], true), MembershipStep::AddLearner(new));
+    assert_eq!(step(&[&[one, three]], &[new], true), MembershipStep::SetVoters([one, new, three].into()));
+    assert_eq!(step(&[&[one, new, three]], &[], false), MembershipStep::Wait);
+    assert_eq!(step(&[&[one, new, three]], &[], true), MembershipStep::Report);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 /// The latest term in which a replica acknowledged anything, and the last entry that it acknowledged to that term's
 /// leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Acknowledged {
+pub(crate) struct ReplicaAck {
     pub(crate) term: Term,
     pub(crate) last: LogIndex,
 }
@@ -24,27 +24,27 @@ pub(crate) struct Acknowledged {
 pub(crate) struct AckReport {
     /// The log position that a restarting peer had acknowledged before its restart. The replica that recorded the
     /// position reports it back to that peer.
-    pub(crate) of_you: Acknowledged,
+    pub(crate) of_you: ReplicaAck,
     /// The latest Raft term known to the replica that sends this report.
     pub(crate) term: Term,
     /// The last log entry of the replica that sends this report, with that entry's term.
-    pub(crate) own: Acknowledged,
+    pub(crate) own: ReplicaAck,
 }
 
 /// The acknowledged position of each replica of one shard.
 #[derive(Default)]
-pub(crate) struct AckTracker(Mutex<BTreeMap<ReplicaId, Acknowledged>>);
+pub(crate) struct AckTracker(Mutex<BTreeMap<ReplicaId, ReplicaAck>>);
 
 impl AckTracker {
     /// Records an acknowledgement from a replica.
-    pub(crate) fn record_ack(&self, replica: ReplicaId, acknowledged: Acknowledged) {
+    pub(crate) fn record_ack(&self, replica: ReplicaId, acknowledged: ReplicaAck) {
         let mut known = self.0.lock();
         let newest = known.entry(replica).or_default();
         *newest = acknowledged.max(*newest);
     }
 
     /// The latest Raft log position that `replica` has acknowledged.
-    pub(crate) fn acknowledged_by(&self, replica: ReplicaId) -> Acknowledged {
+    pub(crate) fn acknowledged_by(&self, replica: ReplicaId) -> ReplicaAck {
         self.0.lock().get(&replica).copied().unwrap_or_default()
     }
 }
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_tracker_keeps_the_last_acknowledged_entry_of_the_latest_term() {
-        let acknowledged = |term, last| Acknowledged { term: Term(term), last: LogIndex(last) };
+        let acknowledged = |term, last| ReplicaAck { term: Term(term), last: LogIndex(last) };
         let (memory, node) = (AckTracker::default(), ReplicaId(2));
         assert_eq!(memory.acknowledged_by(node), acknowledged(0, 0));
         for (term, last) in [(3, 40), (3, 20), (2, 90)] {

@@ -79,7 +79,7 @@ impl MembershipView {
 /// The reason why a step of a membership change did not complete. The caller should read the membership again before
 /// choosing the next step, because a failed step may still have taken effect, wholly or in part.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ChangeFailed {
+pub(crate) enum MembershipChangeError {
     #[error("this node does not lead the shard")]
     NotLeading,
     #[error("the shard's membership or leader has changed in the meantime")]
@@ -108,9 +108,11 @@ impl Group {
     }
 
     /// Adds a learner, and returns without waiting for it to catch up.
-    pub(crate) async fn add_learner(&self, view: &MembershipView, id: ReplicaId) -> Result<(), ChangeFailed> {
+    pub(crate) async fn add_learner(&self, view: &MembershipView, id: ReplicaId) -> Result<(), MembershipChangeError> {
         if let Some(other) = view.replica_on(id.node()).filter(|other| *other != id) {
-            return Err(ChangeFailed::Invalid(format!("cannot add replica {id} while replica {other} is a member")));
+            return Err(MembershipChangeError::Invalid(format!(
+                "cannot add replica {id} while replica {other} is a member"
+            )));
         }
         self.change_membership_unless_joint(
             view,
@@ -124,12 +126,12 @@ impl Group {
         &self,
         view: &MembershipView,
         voters: BTreeSet<ReplicaId>,
-    ) -> Result<(), ChangeFailed> {
+    ) -> Result<(), MembershipChangeError> {
         self.change_membership_unless_joint(view, ChangeMembers::ReplaceAllVoters(raft_ids(&voters))).await
     }
 
     /// Ends a Raft joint configuration, so that only the new set of voters remains.
-    pub(crate) async fn finish_joint_change(&self, view: &MembershipView) -> Result<(), ChangeFailed> {
+    pub(crate) async fn finish_joint_change(&self, view: &MembershipView) -> Result<(), MembershipChangeError> {
         self.change(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }
 
@@ -139,16 +141,16 @@ impl Group {
         &self,
         view: &MembershipView,
         learners: BTreeSet<ReplicaId>,
-    ) -> Result<(), ChangeFailed> {
+    ) -> Result<(), MembershipChangeError> {
         if let Some(id) = learners.iter().find(|id| view.is_voter(**id) || **id == self.replica()) {
-            return Err(ChangeFailed::Invalid(format!("cannot remove replica {id} while it votes or leads")));
+            return Err(MembershipChangeError::Invalid(format!("cannot remove replica {id} while it votes or leads")));
         }
         self.change_membership_unless_joint(view, ChangeMembers::RemoveNodes(raft_ids(&learners))).await
     }
 
     /// Commits the current Raft membership again, unchanged. Afterwards, any membership change that is based on an
     /// earlier view of the membership fails.
-    pub(crate) async fn recommit_current_membership(&self, view: &MembershipView) -> Result<(), ChangeFailed> {
+    pub(crate) async fn recommit_current_membership(&self, view: &MembershipView) -> Result<(), MembershipChangeError> {
         self.change_membership_unless_joint(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }
 
@@ -158,13 +160,17 @@ impl Group {
         &self,
         view: &MembershipView,
         change: ChangeMembers<u64, BasicNode>,
-    ) -> Result<(), ChangeFailed> {
-        if view.is_joint() { Err(ChangeFailed::InProgress) } else { self.change(view, change).await }
+    ) -> Result<(), MembershipChangeError> {
+        if view.is_joint() { Err(MembershipChangeError::InProgress) } else { self.change(view, change).await }
     }
 
-    async fn change(&self, view: &MembershipView, change: ChangeMembers<u64, BasicNode>) -> Result<(), ChangeFailed> {
+    async fn change(
+        &self,
+        view: &MembershipView,
+        change: ChangeMembers<u64, BasicNode>,
+    ) -> Result<(), MembershipChangeError> {
         if !view.is_committed {
-            return Err(ChangeFailed::InProgress);
+            return Err(MembershipChangeError::InProgress);
         }
         let preconditions = [
             Precondition::CommittedLeaderId { committed_leader_id: leader_id_for_term(view.term) },
@@ -172,13 +178,13 @@ impl Group {
         ];
         let keep_demoted_voters = true;
         let changed = self.raft().change_membership_if(change, keep_demoted_voters, preconditions);
-        match runtime::within(CHANGE_TIMEOUT, changed).await.ok_or(ChangeFailed::TimedOut)? {
+        match runtime::within(CHANGE_TIMEOUT, changed).await.ok_or(MembershipChangeError::TimedOut)? {
             Ok(_) => Ok(()),
-            Err(RaftError::APIError(ClientWriteError::PreconditionFailed(_))) => Err(ChangeFailed::Outdated),
+            Err(RaftError::APIError(ClientWriteError::PreconditionFailed(_))) => Err(MembershipChangeError::Outdated),
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
-                Err(ChangeFailed::Invalid(error.to_string()))
+                Err(MembershipChangeError::Invalid(error.to_string()))
             }
-            Err(_) => Err(ChangeFailed::NotLeading),
+            Err(_) => Err(MembershipChangeError::NotLeading),
         }
     }
 }

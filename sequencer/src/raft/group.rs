@@ -16,7 +16,7 @@ use openraft::{BasicNode, Config, RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use crate::raft::acknowledged::{AckTracker, Acknowledged};
+use crate::raft::acknowledged::{AckTracker, ReplicaAck};
 use crate::raft::application::Application;
 use crate::raft::catch_up::{self, CatchUpProgress, SegmentReceiverHandle};
 use crate::raft::checkpoint::Checkpoint;
@@ -273,7 +273,7 @@ impl Group {
     }
 
     /// The latest log position that `replica` has acknowledged to this replica.
-    pub(crate) fn acknowledged_by(&self, replica: ReplicaId) -> Acknowledged {
+    pub(crate) fn acknowledged_by(&self, replica: ReplicaId) -> ReplicaAck {
         self.memory.acknowledged_by(replica)
     }
 

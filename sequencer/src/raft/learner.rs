@@ -25,7 +25,7 @@ impl Group {
     pub(crate) async fn has_caught_up(&self, id: ReplicaId) -> bool {
         let Some(target) = self.applied_index() else { return false };
         let reached = async {
-            while self.applied_by(id).await.is_none_or(|applied| applied < target) {
+            while self.query_applied_index(id).await.is_none_or(|applied| applied < target) {
                 runtime::sleep(POLL_INTERVAL).await;
             }
         };
@@ -34,7 +34,7 @@ impl Group {
 
     /// Asks the replica `id` for the last entry that it has applied. `None` if its node does not answer within a second,
     /// or does not run that replica.
-    pub(crate) async fn applied_by(&self, id: ReplicaId) -> Option<LogIndex> {
+    pub(crate) async fn query_applied_index(&self, id: ReplicaId) -> Option<LogIndex> {
         if id == self.replica() {
             return self.applied_index();
         }

@@ -29,12 +29,12 @@ use logstore::id::{NodeId, ShardId, Term};
 use logstore::{Journal, ShardLog, Vote};
 use parking_lot::Mutex;
 
-use crate::raft::acknowledged::{AckReport, Acknowledged};
+use crate::raft::acknowledged::{AckReport, ReplicaAck};
 use crate::raft::log_store::run_until_durable;
 use crate::raft::membership::StoredVote;
 use crate::raft::transport::{Replica, Transport};
 use crate::raft::types::RaftVote;
-use crate::raft::witness::{ReplicaReport, WitnessAnswers};
+use crate::raft::witness::{ReplicaReport, StartupPeerResponses};
 use crate::{Error, Result, runtime};
 
 /// Timeout for each round of queries that ask the peers which log entries this replica has acknowledged. A running node
@@ -47,7 +47,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(crate) struct LostEntries {
     journal: Journal,
     shard: ShardId,
-    until: Mutex<Option<Acknowledged>>,
+    until: Mutex<Option<ReplicaAck>>,
 }
 
 impl LostEntries {
@@ -59,7 +59,7 @@ impl LostEntries {
 
     /// The log position that this replica must reach again to recover the entries that it lost. Always `None` once its
     /// log has reached that position.
-    pub(crate) fn recovery_target_position(&self) -> Option<Acknowledged> {
+    pub(crate) fn recovery_target_position(&self) -> Option<ReplicaAck> {
         let mut until = self.until.lock();
         let owed = (*until)?;
         if last_log_position(&self.journal.shard_log(self.shard)) >= owed {
@@ -133,7 +133,7 @@ async fn query_peers_until_enough_respond(
     loop {
         let reports = query_peers(transport, us, founders).await;
         let acks: Vec<AckReport> = reports.values().map(|report| report.acks).collect();
-        let answers = WitnessAnswers { us: us.id(), own, founders, reports };
+        let answers = StartupPeerResponses { us: us.id(), own, founders, reports };
         if is_empty && us.shard != ShardId::META && answers.have_voters_changed() {
             return Err(Error::ReplicaLost { shard: us.shard });
         }
@@ -162,14 +162,14 @@ async fn query_peers(transport: &dyn Transport, us: Replica, founders: &[NodeId]
 /// that its peers report. A replica with no state at all is assumed to have lost data.
 fn has_lost_acknowledged_data(log: &ShardLog, vote: Option<RaftVote>, answers: &[AckReport]) -> bool {
     let Some(vote) = vote else { return true };
-    let held = Acknowledged { term: Term(vote.leader_id.term), last: last_log_position(log).last };
+    let held = ReplicaAck { term: Term(vote.leader_id.term), last: last_log_position(log).last };
     answers.iter().any(|answer| answer.of_you > held)
 }
 
 /// If this replica has lost data, returns two values: the latest term in which it may have voted, and the log position
 /// that it must reach again. That position covers everything that its peers have. Returns `None` if nothing was lost,
 /// or if the group never elected a leader.
-fn position_to_recover(log: &ShardLog, vote: Option<RaftVote>, answers: &[AckReport]) -> Option<(Term, Acknowledged)> {
+fn position_to_recover(log: &ShardLog, vote: Option<RaftVote>, answers: &[AckReport]) -> Option<(Term, ReplicaAck)> {
     if !has_lost_acknowledged_data(log, vote, answers) {
         return None;
     }
@@ -184,9 +184,9 @@ pub(crate) fn newest_term_in_log(log: &ShardLog) -> Term {
 }
 
 /// The index and term of a log's last entry.
-pub(crate) fn last_log_position(log: &ShardLog) -> Acknowledged {
+pub(crate) fn last_log_position(log: &ShardLog) -> ReplicaAck {
     let last = log.last.or(log.purged);
-    last.map_or(Acknowledged::default(), |last| Acknowledged { term: last.term, last: last.index })
+    last.map_or(ReplicaAck::default(), |last| ReplicaAck { term: last.term, last: last.index })
 }
 
 #[cfg(test)]
@@ -195,8 +195,8 @@ mod tests {
 
     use super::*;
 
-    fn acknowledged(term: u64, last: u64) -> Acknowledged {
-        Acknowledged { term: Term(term), last: LogIndex(last) }
+    fn acknowledged(term: u64, last: u64) -> ReplicaAck {
+        ReplicaAck { term: Term(term), last: LogIndex(last) }
     }
 
     fn shard_log_ending_at(term: u64, last: u64) -> ShardLog {

@@ -40,7 +40,7 @@ use logstore::ShardLog;
 use logstore::id::{LogIndex, NodeId, Term};
 use openraft::BasicNode;
 
-use crate::raft::acknowledged::Acknowledged;
+use crate::raft::acknowledged::ReplicaAck;
 use crate::raft::types::{RaftMembership, RaftVote};
 
 const ENCODING_VERSION: u8 = 1;
@@ -82,7 +82,7 @@ pub(crate) fn decode_vote(mut bytes: &[u8]) -> Option<RaftVote> {
 pub(crate) struct StoredVote {
     pub(crate) vote: RaftVote,
     /// Set if the replica has lost data: the log position that it must reach again before it may vote.
-    pub(crate) owed: Option<Acknowledged>,
+    pub(crate) owed: Option<ReplicaAck>,
     /// The generation number of the replica that this vote and log belong to. It distinguishes the replica from earlier
     /// ones on the same node.
     pub(crate) generation: u32,
@@ -97,7 +97,7 @@ impl StoredVote {
             out.put_u32_le(self.generation);
         }
         out.put_slice(&encode_vote(&self.vote));
-        if let Some(Acknowledged { term, last }) = self.owed {
+        if let Some(ReplicaAck { term, last }) = self.owed {
             out.put_u64_le(term.0);
             out.put_u64_le(last.0);
         }
@@ -116,7 +116,7 @@ impl StoredVote {
         let owed = match owed.len() {
             0 => None,
             RECOVERY_POSITION_BYTES => {
-                Some(Acknowledged { term: Term(owed.get_u64_le()), last: LogIndex(owed.get_u64_le()) })
+                Some(ReplicaAck { term: Term(owed.get_u64_le()), last: LogIndex(owed.get_u64_le()) })
             }
             _ => return None,
         };
@@ -217,7 +217,7 @@ mod tests {
     fn a_vote_round_trips() {
         for vote in [RaftVote::new(0, 0), RaftVote::new(3, 7), RaftVote::new_committed(u64::MAX, 1)] {
             assert_eq!(decode_vote(&encode_vote(&vote)), Some(vote));
-            for owed in [None, Some(Acknowledged { term: Term(4), last: LogIndex(900) })] {
+            for owed in [None, Some(ReplicaAck { term: Term(4), last: LogIndex(900) })] {
                 let kept = StoredVote { vote, owed, generation: 0 };
                 assert_eq!(kept.encode()[..VOTE_BYTES], encode_vote(&vote), "the layout of the first release");
                 let joined = StoredVote { generation: 7, ..kept };

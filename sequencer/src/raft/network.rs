@@ -27,7 +27,7 @@ use openraft::raft::{
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::oneshot;
 
-use crate::raft::acknowledged::{AckTracker, Acknowledged};
+use crate::raft::acknowledged::{AckTracker, ReplicaAck};
 use crate::raft::catch_up::{self, CatchUpProgress};
 use crate::raft::state_machine::SnapshotContents;
 use crate::raft::transport::{
@@ -135,7 +135,7 @@ impl Peer {
         let (to, behind, memory) = (self.to, self.behind.clone(), self.memory.clone());
         let checked = answers.flat_map(move |answer| {
             let last = if let Ok(Ok(Some(last))) = &answer { Some(log_index_from_raft(last.index)) } else { None };
-            last.into_iter().for_each(|last| memory.record_ack(to.id(), Acknowledged { term, last }));
+            last.into_iter().for_each(|last| memory.record_ack(to.id(), ReplicaAck { term, last }));
             let is_too_far = last.is_some_and(|last| behind.lacks_purged_entries(last));
             let too_slow =
                 is_too_far.then(|| Err(unreachable(to, "the replica is too far behind to catch up from the journal")));
@@ -222,7 +222,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let term = Term(request.vote.leader_id.term);
         let answer = self.call(option, |transport, to| transport.vote(to, request)).await?;
         if answer.vote_granted {
-            self.memory.record_ack(self.to.id(), Acknowledged { term, last: LogIndex(0) });
+            self.memory.record_ack(self.to.id(), ReplicaAck { term, last: LogIndex(0) });
         }
         Ok(answer)
     }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
 use logstore::{Journal, Manifest};
 
-use crate::raft::acknowledged::{AckReport, Acknowledged};
+use crate::raft::acknowledged::{AckReport, ReplicaAck};
 use crate::raft::change::voter_sets_of;
 use crate::raft::checkpoint::Checkpoint;
 use crate::raft::group::Group;
@@ -61,7 +61,7 @@ impl ReplicaReport {
     fn from_shard_log(journal: &Journal, shard: ShardId, voter_sets: VoterSets) -> ReplicaReport {
         let log = journal.shard_log(shard);
         let (term, own) = (newest_term_in_log(&log), last_log_position(&log));
-        let acks = AckReport { of_you: Acknowledged::default(), term, own };
+        let acks = AckReport { of_you: ReplicaAck::default(), term, own };
         ReplicaReport { acks, generation: stored_generation(&log), voter_sets, applied: None }
     }
 }
@@ -81,7 +81,7 @@ fn read_voter_sets(journal: &Journal, shard: ShardId) -> Result<VoterSets> {
 }
 
 /// The responses that a starting replica received from its peers in one round of queries.
-pub(super) struct WitnessAnswers<'a> {
+pub(super) struct StartupPeerResponses<'a> {
     /// The starting replica.
     pub(super) us: ReplicaId,
     /// The starting replica's report on itself.
@@ -91,7 +91,7 @@ pub(super) struct WitnessAnswers<'a> {
     pub(super) reports: BTreeMap<NodeId, ReplicaReport>,
 }
 
-impl WitnessAnswers<'_> {
+impl StartupPeerResponses<'_> {
     /// Whether enough witnesses have answered. Witnesses are the voters whose reports a starting replica needs before
     /// it can trust its own log.
     ///
@@ -151,7 +151,7 @@ mod tests {
     }
 
     fn report(node: u64, last: u64, voter_sets: &[&[u64]]) -> (NodeId, ReplicaReport) {
-        let acks = AckReport { own: Acknowledged { term: Term(1), last: LogIndex(last) }, ..AckReport::default() };
+        let acks = AckReport { own: ReplicaAck { term: Term(1), last: LogIndex(last) }, ..AckReport::default() };
         let voter_sets = voter_sets.iter().map(|voters| voters.iter().copied().map(id).collect()).collect();
         (NodeId(node), ReplicaReport { acks, generation: Some(id(node).generation()), voter_sets, applied: None })
     }
@@ -163,7 +163,7 @@ mod tests {
     /// Whether the answers suffice for node 1.
     fn suffice(own: &ReplicaReport, has_lost_data: bool, reports: &[(NodeId, ReplicaReport)]) -> bool {
         let reports = reports.iter().cloned().collect();
-        WitnessAnswers { us: id(1), own, founders: &FOUNDERS, reports }.suffice(has_lost_data)
+        StartupPeerResponses { us: id(1), own, founders: &FOUNDERS, reports }.suffice(has_lost_data)
     }
 
     #[test]
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn a_sole_founder_that_has_joined_again_needs_witnesses() {
         let (us, own) = (ReplicaId::new(NodeId(1), 1), &ReplicaReport::default());
-        assert!(!WitnessAnswers { us, own, founders: &[NodeId(1)], reports: BTreeMap::new() }.suffice(false));
+        assert!(!StartupPeerResponses { us, own, founders: &[NodeId(1)], reports: BTreeMap::new() }.suffice(false));
     }
 
     #[test]

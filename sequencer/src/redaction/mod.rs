@@ -36,7 +36,7 @@ pub type Erased = BTreeMap<UserId, ErasedRow>;
 
 /// Returns a record's body with all text copied from erased users removed: quotes, forwarded messages and texts of
 /// group edits. Returns `None` if there is no such text. Readers use this until the segments have been rewritten.
-pub fn without_copies(
+pub fn strip_erased_users_text(
     kind: RecordKind,
     sender: UserId,
     body: &[u8],

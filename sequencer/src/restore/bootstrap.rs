@@ -124,7 +124,7 @@ pub fn found<E: From<Error>>(
     let mut shards = Vec::with_capacity(own.len());
     for (own, [older, later]) in own.iter().zip(&mut paces) {
         let of = |seal, log_time, previous, pace| {
-            let span = span(own.shard, seal);
+            let span = initial_segment_span(own.shard, seal);
             SegmentBuilder::create(NewSegment { disk, span, log_time, options: &options, previous, heads: None, pace })
         };
         let older = of(PRE_DEDUP_WINDOW_SEGMENT, new.window_from, NO_PREVIOUS_SEGMENT, older as &mut Pace<'_>)
@@ -219,7 +219,7 @@ impl<'a> Content<'a> {
     }
 
     /// Adds the cluster metadata, which the first shard stores. Like any row, it must be added in key order.
-    pub fn cluster_metadata(&mut self, metadata: ClusterMetadata) -> Result<()> {
+    pub fn add_cluster_metadata(&mut self, metadata: ClusterMetadata) -> Result<()> {
         self.write_shard_rows()?;
         let row = DeltaRow { key: Key::Facts.encode(), value: Some(Row::Facts(metadata).encode()) };
         Ok(self.shards[0].later.push_delta(&row)?)
@@ -292,7 +292,7 @@ fn put_shard_row(builder: &mut SegmentBuilder<'_>, row: ShardRow) -> Result<()> 
 
 /// Describes the initial segment with the number `seal`, including its range of log entries. Each initial segment
 /// covers exactly one entry.
-fn span(shard: ShardId, seal: SegmentOrdinal) -> Span {
+fn initial_segment_span(shard: ShardId, seal: SegmentOrdinal) -> Span {
     Span { shard, first: seal, last: seal, level: Level(0), after: LogIndex(seal.0 - 1), upto: LogIndex(seal.0) }
 }
 

@@ -11,7 +11,7 @@ use crate::Result;
 use crate::restore::bootstrap::Planted;
 use crate::shard::ReplayedShard;
 
-pub use crate::store::causality::{Mismatch, check};
+pub use crate::store::causality::{OutboxInboxMismatch, check};
 
 /// Repairs the shards on `disk` whose inbox position disagrees with the sending shard's outbox. It resets those
 /// positions, so that the cross-shard messages are delivered again. Returns the new last log entry of each changed
@@ -19,7 +19,7 @@ pub use crate::store::causality::{Mismatch, check};
 ///
 /// Call this only during a restore, before the journal is created. Cross-shard operations that were half done when the
 /// snapshot was taken stay incomplete.
-pub fn repair(disk: &Arc<dyn Disk>, mismatches: &[Mismatch]) -> Result<Vec<Planted>> {
+pub fn repair(disk: &Arc<dyn Disk>, mismatches: &[OutboxInboxMismatch]) -> Result<Vec<Planted>> {
     let mut by_target = BTreeMap::<ShardId, Vec<_>>::new();
     for mismatch in mismatches {
         by_target.entry(mismatch.target).or_default().push((mismatch.source, mismatch.expected));

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use logstore::SegmentSet;
 use logstore::id::{LogIndex, TimeMs, UserId};
 use logstore::io::Disk;
-use logstore::merge::{DropRules, MergePlan, MergeRun, run_edited};
+use logstore::merge::{DropRules, MergePlan, MergeRun, run_merge_with_edits};
 use logstore::segment::{BuildOptions, DeltaRow, Item, Segment, SegmentInfo};
 
 use crate::redaction::{RedactionRules, search};
@@ -158,5 +158,11 @@ fn rewrite_segment(
         what: format!("no segment contains seal {first} (a numbered flush of the journal)"),
     })?;
     let options = BuildOptions::default();
-    Ok(run_edited(&plan, MergeRun { disk, set, options: &options, pace: &mut |_| {} }, rows, copies, &|| true)?)
+    Ok(run_merge_with_edits(
+        &plan,
+        MergeRun { disk, set, options: &options, pace: &mut |_| {} },
+        rows,
+        copies,
+        &|| true,
+    )?)
 }

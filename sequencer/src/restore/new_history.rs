@@ -21,7 +21,7 @@ use logstore::io::Disk;
 use logstore::segment::BlockCache;
 
 use super::bootstrap::{Planted, with_only_voter};
-use super::causality::{self, Mismatch};
+use super::causality::{self, OutboxInboxMismatch};
 use super::inspect::read_newest_shard_metadata;
 use crate::shard::ReplayedShard;
 use crate::state::{Key, OwnRow, StateSource};
@@ -45,7 +45,7 @@ pub struct NewHistory {
     /// The last log entry of each shard. The new journal starts after these entries.
     pub planted: Vec<Planted>,
     /// The inboxes of cross-shard messages that disagreed with the sending shard's outbox, and were repaired.
-    pub mismatches: Vec<Mismatch>,
+    pub mismatches: Vec<OutboxInboxMismatch>,
 }
 
 /// Assigns the new history id (data timeline) `history` to `shards`. `node` becomes their only voter, and the holder of
@@ -85,7 +85,7 @@ fn shard_metadata(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<OwnRow> {
     read_newest_shard_metadata(disk, shard).ok_or_else(unreadable)
 }
 
-fn repair_inboxes(disk: &Arc<dyn Disk>, shards: &[ShardId]) -> Result<Vec<Mismatch>> {
+fn repair_inboxes(disk: &Arc<dyn Disk>, shards: &[ShardId]) -> Result<Vec<OutboxInboxMismatch>> {
     let mismatches = causality::check(&open_all_segments(disk, shards)?)?;
     causality::repair(disk, &mismatches)?;
     Ok(mismatches)

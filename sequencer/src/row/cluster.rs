@@ -24,7 +24,7 @@ pub struct ClusterMap {
     pub(crate) nodes: Vec<NodeRecord>,
     pub(crate) removed: Vec<RemovedNode>,
     /// The removal or replacement in progress.
-    pub(crate) removal: Option<Removal>,
+    pub(crate) removal: Option<NodeRemoval>,
     pub(crate) plan: Plan,
 }
 
@@ -91,7 +91,7 @@ pub enum MediaDisposition {
 
 /// A removal or replacement of a node that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Removal {
+pub(crate) struct NodeRemoval {
     pub(crate) node: NodeId,
     pub(crate) successor: Successor,
     pub(crate) media: MediaDisposition,
@@ -127,7 +127,7 @@ pub(crate) struct Plan {
 layout!(ClusterMap { version, shards, nodes, removed, removal, plan });
 layout!(NodeRecord { node, address, has_moved, key, generation, state });
 layout!(RemovedNode { node, media });
-layout!(Removal { node, successor, media });
+layout!(NodeRemoval { node, successor, media });
 layout!(Plan { number, replicas, voters, meta_voters, pending });
 
 layouts! {
@@ -290,7 +290,7 @@ impl Plan {
     }
 
     /// Whether the Raft membership of every shard matches this plan.
-    pub(crate) fn is_reached(&self) -> bool {
+    pub(crate) fn is_applied_to_all_shards(&self) -> bool {
         self.pending.is_empty()
     }
 }

@@ -66,7 +66,7 @@ pub enum Key {
     Lifetimes(ConversationId),
     /// The key of a row that tells compaction to drop a copy of an erased user's text. The row exists only in segment
     /// files.
-    Redacted(Box<Redacted>),
+    Redacted(Box<RedactionTarget>),
     /// The cluster map. Only the meta shard has this row.
     ClusterMap,
 }
@@ -94,11 +94,11 @@ impl Key {
     }
 }
 
-/// The data that compaction must drop, as named in the key of a `Key::Redacted` row. That row's value is the index of
+/// The data that compaction must drop, as named in the key of a `Key::RedactionTarget` row. That row's value is the index of
 /// the log entry that created the row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
-pub enum Redacted {
+pub enum RedactionTarget {
     /// Drops a part of a record's body, such as a quote; see [`Redaction::Record`](crate::Redaction::Record).
     Record(ConversationId, SeqId, u64),
     /// Drops the versions of this row that were written to segments before the log entry that requested the redaction.

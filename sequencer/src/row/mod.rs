@@ -32,7 +32,7 @@ pub use conversation::{ConversationRow, DirectRow, GroupRow};
 pub use group::links::JoinLink;
 pub use group::pins::Pin;
 pub use group::{GroupSettings, MEMBERS_MAX, Pending, Silenced};
-pub use key::{Key, Redacted, name_home};
+pub use key::{Key, RedactionTarget, name_home};
 pub use media::{AvatarRef, MediaRow, MessageName, UploadTerms, UploadsRow};
 pub use member::in_group::InGroup;
 pub use member::settings::PersonalRow;
@@ -52,7 +52,7 @@ pub use shard::unfinished::{Begun, Unfinished};
 pub use shard::{EndedGeneration, Figures, ShardRow};
 
 pub(crate) use account::is_valid_user_id;
-pub(crate) use cluster::{Plan, Removal, Successor};
+pub(crate) use cluster::{NodeRemoval, Plan, Successor};
 pub(crate) use message::changes::user_reactions_row_key;
 pub(crate) use message::key::MessageKey;
 

@@ -176,7 +176,7 @@ impl PeerTls {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let handshakes = sockets.map(move |socket| handshake(self.current_settings().server.clone(), socket));
+        let handshakes = sockets.map(move |socket| accept_tls(self.current_settings().server.clone(), socket));
         handshakes.buffer_unordered(HANDSHAKES_MAX).filter_map(std::future::ready).boxed()
     }
 
@@ -213,7 +213,7 @@ pub(super) fn server_name(node: NodeId) -> ServerName<'static> {
     ServerName::try_from(PeerTls::name_of(node)).expect("a node name is a valid DNS name")
 }
 
-async fn handshake<S>(config: Arc<ServerConfig>, socket: io::Result<S>) -> Option<io::Result<TlsStream<S>>>
+async fn accept_tls<S>(config: Arc<ServerConfig>, socket: io::Result<S>) -> Option<io::Result<TlsStream<S>>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -132,7 +132,7 @@ impl<T> Drop for Sender<T> {
 
 impl<T: OptionalSend + openraft::OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
-        let mut place = Registration { shared: &*self.shared, number: None };
+        let mut place = WaiterRegistration { shared: &*self.shared, number: None };
         let seen = self.seen;
         self.seen = poll_fn(|context| place.poll(seen, context)).await?;
         Ok(())
@@ -163,12 +163,12 @@ impl<T> Drop for Receiver<T> {
 }
 
 /// A waiter's registration, removed on drop.
-struct Registration<'a, T> {
+struct WaiterRegistration<'a, T> {
     shared: &'a Shared<T>,
     number: Option<u64>,
 }
 
-impl<T> Registration<'_, T> {
+impl<T> WaiterRegistration<'_, T> {
     fn poll(&mut self, seen: u64, context: &mut Context<'_>) -> Poll<Result<u64, RecvError>> {
         // Check for changes while holding the lock on the waiters, so that a change made after the check is sure to see
         // this task's waker.
@@ -185,7 +185,7 @@ impl<T> Registration<'_, T> {
     }
 }
 
-impl<T> Drop for Registration<'_, T> {
+impl<T> Drop for WaiterRegistration<'_, T> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
             self.shared.waiters.lock().wakers.remove(&number);

@@ -23,12 +23,12 @@ use crate::runtime;
 use crate::shard::maintenance::repair::ReplicaRepairState;
 use crate::shard::prefetch::RowPrefetcher;
 use crate::shard::read::tally::SenderCountCache;
-use crate::shard::sealing::{PendingSeal, Sealing};
+use crate::shard::sealing::{PendingSeal, SealingTracker};
 use crate::state::ShardState;
 use crate::store::SealedRows;
 #[cfg(test)]
 use crate::store::StateSource;
-use crate::tail::{Tail, TailBatch};
+use crate::tail::{AppliedLogTail, TailBatch};
 use crate::{Applied, Level, Result};
 
 /// A shard's state, together with the components that process its applied log entries.
@@ -37,10 +37,10 @@ pub(crate) struct ShardCore {
     state: RwLock<(ShardState, Records)>,
     staging: RowPrefetcher,
     rows: Arc<SealedRows>,
-    tail: Tail,
+    tail: AppliedLogTail,
     tallies: SenderCountCache,
     applied: AtomicU64,
-    sealing: Sealing,
+    sealing: SealingTracker,
     repairs: Arc<ReplicaRepairState>,
     /// Bytes of entries applied since the last `Seal` command. These entries will form the next segment file.
     generation_bytes: AtomicU64,
@@ -112,7 +112,7 @@ impl ShardCore {
         state.keep_at_most(row_cache_bytes);
         let stored = metrics::counter!("skein_messages_stored_total");
         stored.increment(state.stored());
-        let tail = Tail::new(tail_bytes);
+        let tail = AppliedLogTail::new(tail_bytes);
         tail.clear_and_restart_after_index(applied);
         let unneeded = sealed.manifest().segments().last().map_or(LogIndex(0), |newest| newest.span.after);
         ShardCore {
@@ -123,7 +123,7 @@ impl ShardCore {
             tail,
             tallies: SenderCountCache::new(),
             applied: AtomicU64::new(applied.0),
-            sealing: Sealing::new(published, checkpoint, unneeded),
+            sealing: SealingTracker::new(published, checkpoint, unneeded),
             repairs: Arc::default(),
             generation_bytes: AtomicU64::new(0),
             ended_bytes: AtomicU64::new(0),
@@ -166,13 +166,13 @@ impl ShardCore {
     }
 
     /// The in-memory buffer of recently applied log entries.
-    pub(crate) fn tail(&self) -> &Tail {
+    pub(crate) fn tail(&self) -> &AppliedLogTail {
         &self.tail
     }
 
     /// The cache that is used to compute unread counts. For each page of records, it holds the number of messages from
     /// each sender.
-    pub(crate) fn tallies(&self) -> &SenderCountCache {
+    pub(crate) fn sender_count_cache(&self) -> &SenderCountCache {
         &self.tallies
     }
 
@@ -302,7 +302,7 @@ impl ShardCore {
 
     /// The journal generations (the entries between two `Seal` commands) that are waiting to be written to segment
     /// files.
-    pub(crate) fn sealing(&self) -> &Sealing {
+    pub(crate) fn sealing(&self) -> &SealingTracker {
         &self.sealing
     }
 

@@ -115,7 +115,7 @@ impl Shard {
     }
 
     /// Performs a linearizable read: waits for [`Shard::read_barrier`], then reads the state with the `look` method.
-    pub async fn look_fresh<T>(&self, look: impl FnMut(&StateView<'_>, &Records) -> T) -> Result<T> {
+    pub async fn read_linearizable<T>(&self, look: impl FnMut(&StateView<'_>, &Records) -> T) -> Result<T> {
         self.read_barrier().await?;
         self.look(look).await
     }

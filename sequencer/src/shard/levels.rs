@@ -41,7 +41,7 @@ impl Sequencer {
     /// some shards may have been upgraded, so call it again.
     ///
     /// The caller must first make sure that no older release can run on these shards any more.
-    pub async fn raise_shards(&self, level: Level) -> Result<()> {
+    pub async fn upgrade_shard_formats(&self, level: Level) -> Result<()> {
         if !level.is_known() {
             return Err(Error::UnknownLevel(level));
         }

@@ -76,7 +76,7 @@ impl Operator {
         loop {
             if let Some(node) = self.cluster.open.any()
                 && let Some(id) = node.membership.as_ref().map(|membership| membership.replica().node())
-                && let Some(Ok(())) = call_on(id, async move { node.raise_shards(Level::NEWEST).await }).await
+                && let Some(Ok(())) = call_on(id, async move { node.upgrade_shard_formats(Level::NEWEST).await }).await
             {
                 return self.wait_for_stage(NodeId(1), ChangeStage::Active).await;
             }

@@ -58,9 +58,9 @@ pub use crate::row::{
     Figures, Floor, Follower, Followers, Friendship, GroupRow, GroupSettings, Importing, InGroup, InboxRow, Interval,
     JoinLink, Key, Layout, MEMBERS_MAX, MediaRow, MemberRow, MembershipBody, MergedSpan, NameRow, News, OutboxHead,
     OwnRow, Peer, Pending, Person, PersonalRow, PhcMark, Pin, Profile, PushToken, PushTokensRow, Reacted, ReactedBody,
-    Reaction, Reactor, ReactorsRow, RecallBody, Recalled, Redacted, RelationRow, Role, SYSTEM_SIGNAL_NAME, SYSTEM_USER,
-    ServiceKey, SessionRow, ShardRow, SignalBody, Silenced, Trimmed, Unfinished, Upkeep, UploadsRow, UserRow,
-    WhoMayWrite, WhoSees, name_home,
+    Reaction, Reactor, ReactorsRow, RecallBody, Recalled, RedactionTarget, RelationRow, Role, SYSTEM_SIGNAL_NAME,
+    SYSTEM_USER, ServiceKey, SessionRow, ShardRow, SignalBody, Silenced, Trimmed, Unfinished, Upkeep, UploadsRow,
+    UserRow, WhoMayWrite, WhoSees, name_home,
 };
 use account::redaction::UnsealedRedactions;
 pub(crate) use account::redaction::{greeting_author, redacted_rows, text_hash};
@@ -363,7 +363,7 @@ impl ShardState {
     /// already accepted. If so, the caller must look the id up with [`ShardState::look_up_old`], and include
     /// [`ShardState::checked_upto`] in its proposal. Both calls must use the same view of the state.
     pub fn needs_look_up(&self, id: ClientMsgId) -> bool {
-        !self.dedup.is_inside(id)
+        !self.dedup.is_inside_window(id)
     }
 
     /// Returns the stored result of the send with this message id, if the id is still in memory. This includes ids that
@@ -374,7 +374,7 @@ impl ShardState {
         sender: UserId,
         id: ClientMsgId,
     ) -> Option<(Stored, BodyHash)> {
-        self.dedup.find_held(&MessageKey { conversation, sender, id })
+        self.dedup.find_in_memory(&MessageKey { conversation, sender, id })
     }
 
     /// The number of the last `Seal` command whose segment [`ShardState::look_up_old`] searches for message ids. The

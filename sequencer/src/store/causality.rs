@@ -30,7 +30,7 @@ const ROWS_PER_SCAN: usize = 4096;
 /// A source shard's outbox and a target shard's inbox that are inconsistent with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Mismatch {
+pub struct OutboxInboxMismatch {
     /// The shard that sends the cross-shard messages, from its outbox.
     pub source: ShardId,
     /// The shard that receives the cross-shard messages, in its inbox.
@@ -53,12 +53,12 @@ struct ShardEffectMailboxes {
 /// Checks that these shards form a causally consistent snapshot, by comparing each shard's outbox of cross-shard
 /// messages with the target shard's inbox. Returns the pairs that do not match. Reads files, so do not call it on an
 /// async worker.
-pub fn check(sets: &[Arc<SegmentSet>]) -> Result<Vec<Mismatch>> {
+pub fn check(sets: &[Arc<SegmentSet>]) -> Result<Vec<OutboxInboxMismatch>> {
     let shards = sets.iter().map(|set| Ok((set.manifest().shard(), ShardEffectMailboxes::read(set)?)));
     Ok(find_mismatches(&shards.collect::<Result<_>>()?))
 }
 
-fn find_mismatches(shards: &BTreeMap<ShardId, ShardEffectMailboxes>) -> Vec<Mismatch> {
+fn find_mismatches(shards: &BTreeMap<ShardId, ShardEffectMailboxes>) -> Vec<OutboxInboxMismatch> {
     let pairs = shards.iter().flat_map(|source| shards.iter().map(move |target| (source, target)));
     pairs.filter_map(|(source, target)| compare_outbox_with_inbox(source, target)).collect()
 }
@@ -66,7 +66,7 @@ fn find_mismatches(shards: &BTreeMap<ShardId, ShardEffectMailboxes>) -> Vec<Mism
 fn compare_outbox_with_inbox(
     (&source, from): (&ShardId, &ShardEffectMailboxes),
     (&target, to): (&ShardId, &ShardEffectMailboxes),
-) -> Option<Mismatch> {
+) -> Option<OutboxInboxMismatch> {
     let outbox = from.outboxes.get(&target).copied().unwrap_or_default();
     let acknowledged = outbox.first.saturating_sub(1);
     let inbox = to.inboxes.get(&source).copied().unwrap_or_default();
@@ -75,7 +75,7 @@ fn compare_outbox_with_inbox(
     let applied = if inbox.incarnation < from.incarnation { 0 } else { inbox.last };
     let last = applied.clamp(acknowledged, acknowledged.saturating_add(outbox.count));
     let expected = InboxRow { incarnation: from.incarnation, last };
-    (applied != last).then_some(Mismatch { source, target, applied, expected })
+    (applied != last).then_some(OutboxInboxMismatch { source, target, applied, expected })
 }
 
 impl ShardEffectMailboxes {
@@ -110,9 +110,9 @@ impl ShardEffectMailboxes {
     }
 }
 
-impl fmt::Display for Mismatch {
+impl fmt::Display for OutboxInboxMismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Mismatch { source, target, .. }, count) = (self, self.applied.abs_diff(self.expected.last));
+        let (OutboxInboxMismatch { source, target, .. }, count) = (self, self.applied.abs_diff(self.expected.last));
         if self.applied < self.expected.last {
             write!(f, "shard {target} lacks {count} updates that shard {source} has sent it")
         } else {

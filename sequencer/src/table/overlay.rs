@@ -125,12 +125,12 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.near(key).flatten()
+        self.get_in_memory(key).flatten()
     }
 
     /// Looks a key up in memory only. Returns `None` if the row is not in memory but may be on disk, and `Some(None)`
     /// if the row is known not to exist.
-    pub fn near<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<Option<&V>>
+    pub fn get_in_memory<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<Option<&V>>
     where
         K: Borrow<Q>,
     {
@@ -278,7 +278,7 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
 
     /// Caches a row that was read from disk, if there is room. Does nothing if the key is already in memory.
     pub(crate) fn cache_if_room(&mut self, key: K, row: V) {
-        if self.near(&key).is_none() {
+        if self.get_in_memory(&key).is_none() {
             self.cache(self.hash(&key), key, row);
         }
     }
@@ -318,7 +318,7 @@ fn lookup_in_older_layers<'a, K: Eq, V>(
     is_key: impl Fn(&K) -> bool + Copy,
 ) -> Option<Option<&'a V>> {
     let in_frozen = frozen.iter().rev().find_map(|layer| layer.get(hash, is_key));
-    match in_frozen.or_else(|| base.get(hash, is_key).map(CachedRow::used)) {
+    match in_frozen.or_else(|| base.get(hash, is_key).map(CachedRow::get_and_mark_used)) {
         Some(row) => Some(Some(row)),
         None => loaded.get(hash, is_key).map(Option::as_ref),
     }
@@ -482,12 +482,12 @@ mod tests {
         table.load(2, None);
         table.load(4, Some("read only"));
         assert_eq!((table.get(&1), table.get(&2)), (Some(&"below"), None));
-        assert!(table.near(&2).is_some() && table.near(&3).is_none());
+        assert!(table.get_in_memory(&2).is_some() && table.get_in_memory(&3).is_none());
         *table.get_mut(&1).unwrap() = "written";
         table.load(1, Some("stale"));
         [1, 2, 4].iter().for_each(|key| table.unload(key));
         assert_eq!((table.get(&1), table.get(&4)), (Some(&"written"), Some(&"read only")));
-        assert!(table.near(&2).is_none());
+        assert!(table.get_in_memory(&2).is_none());
     }
 
     /// Merges all frozen layers into the base layer.
@@ -507,10 +507,10 @@ mod tests {
         table.freeze();
         assert!(!table.has_evicted() && table.get(&50) == Some(&50));
         (0..64).for_each(|_| table.fold_step(0));
-        assert!(table.has_evicted() && table.near(&50).is_none());
+        assert!(table.has_evicted() && table.get_in_memory(&50).is_none());
         assert_eq!(table.get(&1), Some(&11), "as sealed now, not as it was loaded");
         table.unload(&1);
-        assert!(table.near(&1).is_none());
+        assert!(table.get_in_memory(&1).is_none());
     }
 
     #[test]

@@ -31,7 +31,7 @@ impl<V> CachedRow<V> {
     }
 
     /// Returns the cached row, and marks it as recently used so that it is less likely to be evicted.
-    pub fn used(&self) -> &V {
+    pub fn get_and_mark_used(&self) -> &V {
         // Write only if the value changes, because a write invalidates the cache line for readers on other cores.
         if self.merit.load(Ordering::Relaxed) != PRIORITY_MAX {
             self.merit.store(PRIORITY_MAX, Ordering::Relaxed);
@@ -74,7 +74,7 @@ impl ClockEvictor {
         }
         self.owed += new;
         for _ in 0..rows.parts() {
-            let share = self.bytes_max / rows.one_in(self.hand);
+            let share = self.bytes_max / rows.key_space_divisor(self.hand);
             let part = rows.part_at(self.hand);
             // The number of added rows after which an eviction pass over this hash table is due. With a very small
             // memory limit the number is 0, so the pass runs without waiting for new rows.

@@ -176,7 +176,7 @@ impl<K: Eq, V> Sharded<K, V> {
     }
 
     /// Returns n such that hash table number `part` covers 1/n of the key space.
-    pub fn one_in(&self, part: usize) -> usize {
+    pub fn key_space_divisor(&self, part: usize) -> usize {
         let half = self.round / 2;
         if part < half && part + half >= self.parts.len() { half } else { self.round }
     }
@@ -266,7 +266,7 @@ mod tests {
                 let mut keys: Vec<u32> = classes.copied().collect();
                 keys.sort_unstable();
                 assert!(keys.into_iter().eq(0..=key));
-                assert_eq!((0..map.parts()).map(|part| 64 / map.one_in(part)).sum::<usize>(), 64);
+                assert_eq!((0..map.parts()).map(|part| 64 / map.key_space_divisor(part)).sum::<usize>(), 64);
             }
         }
     }

@@ -7,7 +7,7 @@ use clap::{Args as ClapArgs, Subcommand};
 use gateway::config::{Config, MemoryPlan, Sources, keys_of, load};
 
 use crate::common::exit::Outcome;
-use crate::common::output::{Format, Globals, Printer};
+use crate::common::output::{Format, GlobalOptions, Printer};
 pub use crate::common::variables::environment;
 
 mod prepare;
@@ -123,7 +123,7 @@ fn parse_key_value(text: &str) -> Result<(String, String), String> {
 }
 
 /// Runs `skein config`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     match args.command {
         Command::Check(sources) => check_config(&sources, globals),
         Command::Print(args) => print_config(&args, globals),
@@ -132,7 +132,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     }
 }
 
-fn check_config(sources: &SourceArgs, globals: &Globals) -> Outcome {
+fn check_config(sources: &SourceArgs, globals: &GlobalOptions) -> Outcome {
     let config = sources.load()?;
     config.value_warnings.iter().for_each(|warning| eprintln!("skein: warning: {warning}"));
     let files = gateway::node::inspect_files(&config)?;
@@ -152,7 +152,7 @@ fn check_config(sources: &SourceArgs, globals: &Globals) -> Outcome {
     Ok(())
 }
 
-fn print_config(args: &PrintArgs, globals: &Globals) -> Outcome {
+fn print_config(args: &PrintArgs, globals: &GlobalOptions) -> Outcome {
     let config = if args.effective { args.sources.load()? } else { Config::default() };
     match globals.output {
         Format::Table if !args.effective => print!("{COMMENTED}"),
@@ -163,7 +163,7 @@ fn print_config(args: &PrintArgs, globals: &Globals) -> Outcome {
     Ok(())
 }
 
-fn init_keys(args: &InitKeysArgs, globals: &Globals) -> Outcome {
+fn init_keys(args: &InitKeysArgs, globals: &GlobalOptions) -> Outcome {
     let made = gateway::node::create_keys(&args.data_dir)?;
     match globals.output {
         Format::Json => println!("{}", serde_json::json!({ "made": made })),

@@ -9,7 +9,7 @@ use clap_mangen::Man;
 
 use super::help::visible_subcommands;
 use crate::common::exit::Outcome;
-use crate::common::output::{Globals, Printer};
+use crate::common::output::{GlobalOptions, Printer};
 
 /// Arguments of `skein completions`.
 #[derive(ClapArgs)]
@@ -33,7 +33,7 @@ pub struct ManArgs {
 }
 
 /// Runs `skein completions`.
-pub fn print_completions(args: &CompletionsArgs, mut root: Command, globals: &Globals) -> Outcome {
+pub fn print_completions(args: &CompletionsArgs, mut root: Command, globals: &GlobalOptions) -> Outcome {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut root, "skein", &mut script);
     let mut printer = Printer::new(globals);

@@ -4,14 +4,14 @@ use std::io::{IsTerminal, stderr};
 use std::time::Instant;
 
 use clap::{Args as ClapArgs, Subcommand};
-use fanout::push::{Notice, PushTarget, Pushed};
+use fanout::push::{Notice, PushTarget, PushedRecord};
 use logstore::id::{ConversationId, SeqId, UserId};
 use serde::Serialize;
 
 use crate::cli::config::SourceArgs;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::log_escape::EscapedFields;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::runtime::block_on;
 
 /// Arguments of `skein push`.
@@ -74,7 +74,7 @@ impl Row for OutcomeRow<'_> {
 }
 
 /// Runs `skein push`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     let Command::Test(args) = args.command;
     // Enable the push module's debug log, which explains connection failures.
     let lines = tracing_subscriber::fmt().with_env_filter("fanout::outbound=debug").with_writer(stderr);
@@ -83,7 +83,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
     block_on(send_test_notification(args, globals))
 }
 
-async fn send_test_notification(args: TestArgs, globals: &Globals) -> Outcome {
+async fn send_test_notification(args: TestArgs, globals: &GlobalOptions) -> Outcome {
     let config = args.sources.load()?;
     let providers = gateway::node::open_provider(&config, &args.provider)?;
     let provider = providers.as_ref().and_then(|providers| providers.get(&args.provider)).ok_or_else(|| {
@@ -96,12 +96,16 @@ async fn send_test_notification(args: TestArgs, globals: &Globals) -> Outcome {
     let pushed = provider.push(&notice).await;
     print_outcome(&args.provider, &pushed, began.elapsed().as_millis() as u64, globals)?;
     match pushed {
-        Pushed::Accepted => Ok(()),
-        Pushed::Unregistered => {
+        PushedRecord::Accepted => Ok(()),
+        PushedRecord::Unregistered => {
             Err(Failure::Refused(anyhow::anyhow!("the provider does not recognize this device token")))
         }
-        Pushed::Refused { .. } => Err(Failure::Refused(anyhow::anyhow!("the provider rejected the notification"))),
-        Pushed::Later { .. } => Err(Failure::Unreachable(anyhow::anyhow!("the provider is temporarily unavailable"))),
+        PushedRecord::Refused { .. } => {
+            Err(Failure::Refused(anyhow::anyhow!("the provider rejected the notification")))
+        }
+        PushedRecord::Later { .. } => {
+            Err(Failure::Unreachable(anyhow::anyhow!("the provider is temporarily unavailable")))
+        }
     }
 }
 
@@ -120,12 +124,12 @@ fn test_notification(args: &TestArgs) -> Notice {
     }
 }
 
-fn print_outcome(provider: &str, pushed: &Pushed, took_ms: u64, globals: &Globals) -> Outcome {
+fn print_outcome(provider: &str, pushed: &PushedRecord, took_ms: u64, globals: &GlobalOptions) -> Outcome {
     let (outcome, reason, after) = match pushed {
-        Pushed::Accepted => ("accepted", "", None),
-        Pushed::Unregistered => ("unregistered", "", None),
-        Pushed::Later { after } => ("later", "", Some(after)),
-        Pushed::Refused { reason } => ("refused", reason.as_str(), None),
+        PushedRecord::Accepted => ("accepted", "", None),
+        PushedRecord::Unregistered => ("unregistered", "", None),
+        PushedRecord::Later { after } => ("later", "", Some(after)),
+        PushedRecord::Refused { reason } => ("refused", reason.as_str(), None),
     };
     let after_ms = after.map(|after| after.as_millis() as u64);
     Printer::new(globals).one(&OutcomeRow { provider, outcome, reason, after_ms, took_ms })

@@ -8,7 +8,7 @@ use gateway::node::{DEMO_ACCOUNTS, DEMO_GROUP, GatewayNode, Node, StartError, pe
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use self::reload::Hangups;
+use self::reload::SighupListener;
 use self::web_client::WEB_FILES;
 use crate::cli::config::{SourceArgs, environment};
 use crate::common::exit::{Failure, Outcome};
@@ -89,7 +89,7 @@ pub fn run(mut args: Args) -> Outcome {
     let runtime = build_runtime(config.process.workers)?;
     crate::allocator::return_free_memory(runtime.handle().clone());
     runtime.block_on(async {
-        let hangups = Hangups::listen(args.sources, config.clone(), level)?;
+        let hangups = SighupListener::listen(args.sources, config.clone(), level)?;
         match config.has_role(RoleName::Core) {
             true => serve(config, args.read_around_damage, hangups).await,
             false => serve_standalone_gateway(config, hangups).await,
@@ -122,7 +122,7 @@ fn build_runtime(workers: u16) -> std::io::Result<Runtime> {
     builder.thread_keep_alive(crate::allocator::IDLE_THREADS_END_AFTER).enable_all().build()
 }
 
-async fn serve(config: Config, around_damage: bool, hangups: Hangups) -> Result<(), Failure> {
+async fn serve(config: Config, around_damage: bool, hangups: SighupListener) -> Result<(), Failure> {
     let mut signals = ShutdownSignals::new()?;
     let node = tokio::select! {
         node = start_node(config.clone(), around_damage) => node?,
@@ -152,7 +152,7 @@ async fn serve(config: Config, around_damage: bool, hangups: Hangups) -> Result<
 }
 
 /// Runs a standalone gateway.
-async fn serve_standalone_gateway(config: Config, hangups: Hangups) -> Result<(), Failure> {
+async fn serve_standalone_gateway(config: Config, hangups: SighupListener) -> Result<(), Failure> {
     let mut signals = ShutdownSignals::new()?;
     let cores = config.gateway.describe_cores();
     tracing::info!(cores, "starting a standalone gateway; it accepts clients once a core node answers");

@@ -11,7 +11,7 @@ use logstore::id::TimeMs;
 
 use super::connect::{connect_options, server_of};
 use super::exit::Failure;
-use super::output::Globals;
+use super::output::GlobalOptions;
 
 /// Location of the admin key.
 #[derive(Args, Clone, Debug, Default)]
@@ -44,14 +44,14 @@ impl AdminArgs {
 }
 
 /// Connects as the administrator. Also returns the server address.
-pub async fn connect(admin: &AdminArgs, globals: &Globals) -> Result<(Connection, String), Failure> {
+pub async fn connect(admin: &AdminArgs, globals: &GlobalOptions) -> Result<(Connection, String), Failure> {
     connect_with(admin, globals, connect_options(globals, None)?).await
 }
 
 /// Like `connect`, with custom options such as a longer timeout.
 pub async fn connect_with(
     admin: &AdminArgs,
-    globals: &Globals,
+    globals: &GlobalOptions,
     options: Options,
 ) -> Result<(Connection, String), Failure> {
     let key = AdminKey::load(&admin.key_file()?)?;

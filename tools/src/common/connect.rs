@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use skein_client::ipconf;
 
 use super::exit::Failure;
-use super::output::Globals;
+use super::output::GlobalOptions;
 use super::profile::{Profile, Profiles};
 
 /// Default server address.
@@ -17,7 +17,7 @@ pub const DEFAULT_SERVER: &str = "127.0.0.1:7400";
 
 /// Returns the server address: from the options, else the profile, else the default. For a URL, also loads the gateways
 /// that earlier commands found through it.
-pub fn server_of(globals: &Globals, profile: Option<&Profile>) -> String {
+pub fn server_of(globals: &GlobalOptions, profile: Option<&Profile>) -> String {
     let named = globals.server.clone().filter(|server| !server.is_empty());
     let server =
         named.or_else(|| profile.map(|profile| profile.server.clone())).unwrap_or_else(|| DEFAULT_SERVER.into());
@@ -32,13 +32,13 @@ pub fn server_of(globals: &Globals, profile: Option<&Profile>) -> String {
 }
 
 /// Returns the CA file to trust, if one is set.
-pub fn ca_of(globals: &Globals, profile: Option<&Profile>) -> Option<PathBuf> {
+pub fn trusted_ca_path(globals: &GlobalOptions, profile: Option<&Profile>) -> Option<PathBuf> {
     globals.ca.clone().or_else(|| profile.and_then(|profile| profile.ca.clone()))
 }
 
 /// Builds the connection options.
-pub fn connect_options(globals: &Globals, profile: Option<&Profile>) -> Result<Options, Failure> {
-    let ca = ca_of(globals, profile);
+pub fn connect_options(globals: &GlobalOptions, profile: Option<&Profile>) -> Result<Options, Failure> {
+    let ca = trusted_ca_path(globals, profile);
     let wants_tls = globals.tls || profile.is_some_and(|profile| profile.tls);
     let tls = match (ca, wants_tls) {
         (Some(file), _) => Some(with_roots_in(&file, Tls::with_pem_roots)),
@@ -66,7 +66,7 @@ pub fn with_roots_in<T>(file: &Path, trust: impl FnOnce(&[u8]) -> Result<T, Stri
 }
 
 /// Resolves a server name to an address.
-pub fn resolve(server: &str) -> Result<SocketAddr, Failure> {
+pub fn resolve_server_address(server: &str) -> Result<SocketAddr, Failure> {
     let unreachable = |error: anyhow::Error| Failure::Unreachable(error.context(format!("cannot resolve {server}")));
     let mut found = server.to_socket_addrs().map_err(|error| unreachable(error.into()))?;
     found.next().ok_or_else(|| unreachable(anyhow::anyhow!("the host name resolves to no address")))

@@ -14,13 +14,13 @@ pub fn parse_id(text: &str) -> Option<ConversationId> {
 }
 
 /// Parses a conversation id argument, or returns a usage error.
-pub fn conversation_id(text: &str) -> Result<ConversationId, Failure> {
+pub fn parse_conversation_id(text: &str) -> Result<ConversationId, Failure> {
     parse_id(text)
         .ok_or_else(|| Failure::Usage(format!("{text:?} is not a conversation id: expected 32 hexadecimal digits")))
 }
 
 /// Formats a client message id as a UUID.
-pub fn uuid(id: ClientMsgId) -> String {
+pub fn format_as_uuid(id: ClientMsgId) -> String {
     Uuid::from_u128(id.0).to_string()
 }
 

@@ -27,7 +27,7 @@ pub enum Format {
 
 /// Options that every command accepts.
 #[derive(Args, Clone, Debug, Default)]
-pub struct Globals {
+pub struct GlobalOptions {
     /// Output format
     #[arg(short = 'o', long = "output", global = true, value_enum, default_value = "table")]
     pub output: Format,
@@ -45,10 +45,10 @@ pub struct Globals {
     pub ca: Option<PathBuf>,
 }
 
-impl Globals {
+impl GlobalOptions {
     /// Returns a copy of the options that connects, without TLS, to a server that this process started.
-    pub fn with_local(&self, server: std::net::SocketAddr) -> Globals {
-        Globals { server: Some(server.to_string()), tls: false, ca: None, ..self.clone() }
+    pub fn with_local_server(&self, server: std::net::SocketAddr) -> GlobalOptions {
+        GlobalOptions { server: Some(server.to_string()), tls: false, ca: None, ..self.clone() }
     }
 }
 
@@ -68,7 +68,7 @@ pub struct Printer {
 
 impl Printer {
     /// Creates a printer for the selected format.
-    pub fn new(globals: &Globals) -> Printer {
+    pub fn new(globals: &GlobalOptions) -> Printer {
         Printer { format: globals.output, out: BufWriter::new(io::stdout()) }
     }
 

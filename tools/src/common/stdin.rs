@@ -16,7 +16,7 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 const READ_AHEAD_LINES_MAX: usize = 256;
 
 /// Reads all of standard input as text.
-pub fn read_all(bytes_max: u64) -> anyhow::Result<String> {
+pub fn read_stdin_text(bytes_max: u64) -> anyhow::Result<String> {
     skein_input::read_text(io::stdin().lock(), bytes_max).context("standard input")
 }
 
@@ -63,7 +63,7 @@ impl TypedLines {
 
 /// Sends each line of `input` to the channel, until the input ends or the receiver is dropped.
 fn forward_lines(input: impl Read, sender: &mpsc::Sender<anyhow::Result<Vec<u8>>>) -> anyhow::Result<()> {
-    let mut lines = Lines::typed(Text::new(input, u64::MAX)?, LINE_BYTES_MAX);
+    let mut lines = Lines::keeping_empty_lines(Text::new(input, u64::MAX)?, LINE_BYTES_MAX);
     while lines.advance().with_context(|| format!("line {}", lines.number()))? {
         // Stop after a line without a newline: it means that the input has ended, which a terminal reports only once.
         if sender.blocking_send(Ok(lines.line().to_vec())).is_err() || !lines.is_terminated() {

@@ -16,7 +16,7 @@ pub fn environment() -> (Vec<(String, String)>, Vec<String>) {
 }
 
 /// Makes the command's options ignore environment variables that are empty or conflict with a flag.
-pub fn without_unusable(command: Command) -> Command {
+pub fn with_unusable_env_ignored(command: Command) -> Command {
     let has_admin_key = std::env::args_os()
         .any(|word| word.to_str().is_some_and(|word| word == "--admin-key" || word.starts_with("--admin-key=")));
     ignore_unusable_env_vars(command, has_admin_key)

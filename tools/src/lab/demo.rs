@@ -12,7 +12,7 @@ use gateway::node::DEMO_ACCOUNTS;
 
 use crate::common::admin::AdminArgs;
 use crate::common::exit::Outcome;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::harness::local::LocalNode;
 use crate::lab::load::chat::Chat;
 use crate::lab::platform::require_linux;
@@ -42,7 +42,7 @@ pub struct Args {
 }
 
 /// Runs the command.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     require_linux("demo", "epoll")?;
     let chat = match &args.file {
         Some(file) => Chat::open(file).with_context(|| file.display().to_string())?,
@@ -64,7 +64,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
         chat.users.len()
     );
     let admin = AdminArgs { data_dir: Some(node.data_dir.clone()), admin_key: None };
-    let report = replay::replay(chat, &admin, &globals.with_local(node.listen), None, None)?;
+    let report = replay::replay(chat, &admin, &globals.with_local_server(node.listen), None, None)?;
     replay::print(&report, globals.output)?;
     replay::verdict(&report)?;
     if args.exit {

@@ -30,7 +30,7 @@ use crate::{Code, RequestError};
 
 use queue::HookQueue;
 pub use queue::REQUESTS_MAX;
-use quota::{QuotaShare, Quotas};
+use quota::{QuotaShare, SenderQuotas};
 
 /// The retry delay given to a sender when the pre-send hook did not decide on their message.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -111,7 +111,7 @@ pub struct BeforeSendOptions {
 pub struct BeforeSend {
     options: BeforeSendOptions,
     queue: Arc<HookQueue>,
-    quotas: Arc<Quotas>,
+    quotas: Arc<SenderQuotas>,
 }
 
 impl BeforeSend {

@@ -40,7 +40,7 @@ struct HookBatch {
 }
 
 #[derive(Default)]
-struct Queue {
+struct HookRequestQueue {
     waiting: VecDeque<QueuedRequest>,
     /// Total number of messages in `waiting`.
     messages: usize,
@@ -51,7 +51,7 @@ struct Queue {
 /// The queue of messages that are waiting to be checked by one pre-send hook.
 pub(super) struct HookQueue {
     judge: Arc<dyn Judge>,
-    queue: Mutex<Queue>,
+    queue: Mutex<HookRequestQueue>,
 }
 
 impl HookQueue {

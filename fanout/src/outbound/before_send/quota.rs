@@ -17,16 +17,16 @@ pub(super) const PENDING_MESSAGES_PER_SENDER_MAX: usize = 512;
 
 /// Number of messages awaiting verdicts, per sender.
 #[derive(Default)]
-pub(super) struct Quotas(Mutex<HashMap<UserId, usize>>);
+pub(super) struct SenderQuotas(Mutex<HashMap<UserId, usize>>);
 
 /// The part of a sender's quota in the pre-send hook's queue that one request occupies.
 pub(super) struct QuotaShare {
-    quotas: Arc<Quotas>,
+    quotas: Arc<SenderQuotas>,
     sender: UserId,
     messages: usize,
 }
 
-impl Quotas {
+impl SenderQuotas {
     /// Reserves quota for `messages` messages of this sender. Returns `None` if the sender's quota is used up.
     pub fn take(self: &Arc<Self>, sender: UserId, messages: usize) -> Option<QuotaShare> {
         let mut all = self.0.lock();

@@ -74,7 +74,7 @@ impl LogReader {
 
     /// Restricts the reader to what `member` needs: when it reads missed records, it may skip conversations that this
     /// user was never in.
-    pub fn needs_only(&mut self, member: UserId) {
+    pub fn restrict_to_member(&mut self, member: UserId) {
         self.needed.member = Some(member);
     }
 
@@ -145,7 +145,7 @@ impl LogReader {
 
     /// The number of log entries by which this log consumer lags. 0 if it has processed every entry that contains
     /// records.
-    pub fn behind(&self) -> u64 {
+    pub fn lag_entries(&self) -> u64 {
         let is_behind = self.noted.upto < self.newest;
         if is_behind { self.shard.applied().0.saturating_sub(self.noted.upto.0) } else { 0 }
     }

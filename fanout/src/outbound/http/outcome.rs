@@ -26,7 +26,7 @@ pub enum Pushed {
 /// The outcome of one request, with the details of the response that determine how the caller proceeds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Attempt {
+pub struct AttemptResult {
     /// The outcome.
     pub outcome: Pushed,
     /// The HTTP status, if it is known.
@@ -39,8 +39,8 @@ pub struct Attempt {
     pub unregistered_at: Option<TimeMs>,
 }
 
-impl From<Pushed> for Attempt {
-    fn from(outcome: Pushed) -> Attempt {
-        Attempt { outcome, status: None, is_device_throttled: false, unregistered_at: None }
+impl From<Pushed> for AttemptResult {
+    fn from(outcome: Pushed) -> AttemptResult {
+        AttemptResult { outcome, status: None, is_device_throttled: false, unregistered_at: None }
     }
 }

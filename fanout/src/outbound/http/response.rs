@@ -43,7 +43,7 @@ impl HttpResponse {
 
     /// The outcome of the push request, judging only by the HTTP status code: accepted, to be retried later, or
     /// refused.
-    pub fn by_status(&self) -> Pushed {
+    pub fn outcome_from_status(&self) -> Pushed {
         match self.status.as_u16() {
             200..300 => Pushed::Accepted,
             408 | 425 | 429 | 500.. => self.later(),

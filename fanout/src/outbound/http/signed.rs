@@ -20,11 +20,11 @@ use reqwest::{Method, Request, StatusCode, Url};
 use ring::hmac;
 
 use super::client::Caller;
-use super::outcome::{Attempt, Pushed};
+use super::outcome::{AttemptResult, Pushed};
 use super::public_address;
 use super::redaction::redact;
 use super::response::HttpResponse;
-use crate::outbound::settings::read_url;
+use crate::outbound::settings::parse_secure_url;
 
 /// The optional prefix of a signing secret, as Standard Webhooks libraries print it.
 const SECRET_PREFIX: &str = "whsec_";
@@ -104,7 +104,7 @@ impl Webhook {
     /// Creates a webhook client for `url`. The HTTP client `caller` should not be used for any other server: see
     /// [`Caller::another`].
     pub fn new(url: &str, secrets: &str, caller: Caller) -> Result<Webhook, String> {
-        Ok(Webhook { url: read_url(url)?, secrets: Secrets::read(secrets)?, caller })
+        Ok(Webhook { url: parse_secure_url(url)?, secrets: Secrets::read(secrets)?, caller })
     }
 
     pub(in crate::outbound) fn from_parts(url: Url, secrets: Secrets, caller: Caller) -> Webhook {
@@ -125,16 +125,16 @@ impl Webhook {
     }
 
     /// Posts a JSON body once, and returns the outcome together with the HTTP status.
-    pub(in crate::outbound) async fn attempt(&self, body: Bytes) -> Attempt {
+    pub(in crate::outbound) async fn attempt(&self, body: Bytes) -> AttemptResult {
         let answer = match self.send_signed_request(&body).await {
             Ok(answer) => answer,
             Err(pushed) => return pushed.into(),
         };
         let outcome = match answer.status {
             StatusCode::GONE => Pushed::Unregistered,
-            _ => redact(&[&String::from_utf8_lossy(&body)], answer.by_status()),
+            _ => redact(&[&String::from_utf8_lossy(&body)], answer.outcome_from_status()),
         };
-        Attempt { status: Some(answer.status.as_u16()), ..Attempt::from(outcome) }
+        AttemptResult { status: Some(answer.status.as_u16()), ..AttemptResult::from(outcome) }
     }
 
     /// Posts a JSON request once, and returns the response body if the status is a success.
@@ -143,7 +143,7 @@ impl Webhook {
         if answer.status.is_success() {
             return Ok(answer.body);
         }
-        Err(redact(&[&String::from_utf8_lossy(&body)], answer.by_status()))
+        Err(redact(&[&String::from_utf8_lossy(&body)], answer.outcome_from_status()))
     }
 
     async fn send_signed_request(&self, body: &Bytes) -> Result<HttpResponse, Pushed> {

@@ -27,9 +27,9 @@ use super::payload::{app_data, has_visible_text, truncate_to_fit};
 use super::provider::redact_notification;
 use super::{Notification, Provider, Pushed};
 use crate::outbound::http::client::{Bounds, Caller, Http};
-use crate::outbound::http::outcome::Attempt;
+use crate::outbound::http::outcome::AttemptResult;
 use crate::outbound::http::response::HttpResponse;
-use crate::outbound::settings::{Settings, SetupError};
+use crate::outbound::settings::{SettingsReader, SetupError};
 
 const TOKEN_LIFETIME_MS: u64 = 40 * 60 * 1000;
 /// Minimum interval between provider token renewals. Apple rejects more frequent ones.
@@ -48,11 +48,11 @@ pub(super) struct Apns {
 
 impl Apns {
     pub fn open(name: &str, options: &ApnsOptions, bounds: Bounds, clock: Arc<dyn Clock>) -> Result<Apns, SetupError> {
-        let at = Settings::of(name);
-        let topic =
-            HeaderValue::from_str(at.text("topic", &options.topic)?).map_err(|error| at.wrong("topic", error))?;
+        let at = SettingsReader::of(name);
+        let topic = HeaderValue::from_str(at.text("topic", &options.topic)?)
+            .map_err(|error| at.invalid_key_error("topic", error))?;
         let caller = Caller::open(name, &options.ca_file, Http::Two, bounds, clock);
-        let caller = caller.map_err(|why| at.wrong("ca_file", why))?;
+        let caller = caller.map_err(|why| at.invalid_key_error("ca_file", why))?;
         Ok(Apns {
             endpoint: at.url("endpoint", &options.endpoint)?,
             topic,
@@ -62,7 +62,7 @@ impl Apns {
         })
     }
 
-    async fn send(&self, notice: &Notification) -> Attempt {
+    async fn send(&self, notice: &Notification) -> AttemptResult {
         // The device token becomes part of the URL, so reject it unless it is hexadecimal, as all of Apple's tokens
         // are.
         let token = &notice.target.token;
@@ -116,7 +116,7 @@ impl Provider for Apns {
         Box::pin(async { self.send(notice).await.outcome })
     }
 
-    fn attempt<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, Attempt> {
+    fn attempt<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, AttemptResult> {
         Box::pin(self.send(notice))
     }
 
@@ -129,9 +129,9 @@ fn error_reason(answer: &HttpResponse) -> String {
     answer.json().and_then(|said| Some(said.get("reason")?.as_str()?.to_owned())).unwrap_or_default()
 }
 
-fn classify(notice: &Notification, answer: &HttpResponse) -> Attempt {
+fn classify(notice: &Notification, answer: &HttpResponse) -> AttemptResult {
     let (status, reason) = (answer.status.as_u16(), error_reason(answer));
-    let by_status = || redact_notification(notice, answer.by_status());
+    let by_status = || redact_notification(notice, answer.outcome_from_status());
     let outcome = match (status, reason.as_str()) {
         (410, _) => Pushed::Unregistered,
         (400, "IdleTimeout") => Pushed::Later { after: RETRY_DELAY_AFTER_IDLE_CLOSE },
@@ -143,7 +143,7 @@ fn classify(notice: &Notification, answer: &HttpResponse) -> Attempt {
         (400, "DeviceTokenNotForTopic") => append_suggested_fix(by_status(), "check that topic is the app's bundle id"),
         _ => by_status(),
     };
-    Attempt {
+    AttemptResult {
         outcome,
         status: Some(status),
         is_device_throttled: status == 429 && reason != "TooManyProviderTokenUpdates",
@@ -179,10 +179,11 @@ struct Claims<'a> {
 }
 
 impl ProviderTokenSigner {
-    fn open(at: &Settings, options: &ApnsOptions, now: TimeMs) -> Result<ProviderTokenSigner, SetupError> {
+    fn open(at: &SettingsReader, options: &ApnsOptions, now: TimeMs) -> Result<ProviderTokenSigner, SetupError> {
         let pem = skein_input::pem::blocks(at.secret("key_file", &options.key_file)?.reveal()).concat();
-        let no_key =
-            |_| at.wrong("key_file", "does not contain an ES256 private key in PKCS#8 PEM, as issued by Apple");
+        let no_key = |_| {
+            at.invalid_key_error("key_file", "does not contain an ES256 private key in PKCS#8 PEM, as issued by Apple")
+        };
         let key = EncodingKey::from_ec_pem(pem.as_bytes()).map_err(no_key)?;
         let mut header = Header::new(Algorithm::ES256);
         header.kid = Some(at.text("key_id", &options.key_id)?.to_owned());

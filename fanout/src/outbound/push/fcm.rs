@@ -20,7 +20,7 @@ use super::token_cache::{GrantedToken, TokenCache};
 use super::{Notification, Provider, Pushed};
 use crate::outbound::http::client::{Bounds, Caller, Http};
 use crate::outbound::http::response::HttpResponse;
-use crate::outbound::settings::{Secret, Settings, SetupError, read_url};
+use crate::outbound::settings::{Secret, SettingsReader, SetupError, parse_secure_url};
 
 /// The only OAuth scope of the access token.
 const SCOPE: &str = "https://www.googleapis.com/auth/firebase.messaging";
@@ -40,9 +40,9 @@ pub(super) struct Fcm {
 
 impl Fcm {
     pub fn open(name: &str, options: &FcmOptions, bounds: Bounds, clock: Arc<dyn Clock>) -> Result<Fcm, SetupError> {
-        let at = Settings::of(name);
+        let at = SettingsReader::of(name);
         let caller = Caller::open(name, &options.ca_file, Http::Any, bounds, clock);
-        let caller = caller.map_err(|why| at.wrong("ca_file", why))?;
+        let caller = caller.map_err(|why| at.invalid_key_error("ca_file", why))?;
         let account = ServiceAccount::open(&at, options)?;
         let mut url = at.url("endpoint", &options.endpoint)?;
         url.set_path(&format!("/v1/projects/{}/messages:send", account.project));
@@ -132,7 +132,7 @@ fn classify(answer: &HttpResponse) -> Pushed {
         "UNREGISTERED" => Pushed::Unregistered,
         // FCM uses this code for any invalid request. Unregister the device only if the error blames the device token.
         "INVALID_ARGUMENT" if is_invalid_device_token_error(&error) => Pushed::Unregistered,
-        _ => answer.by_status(),
+        _ => answer.outcome_from_status(),
     }
 }
 
@@ -192,11 +192,11 @@ struct AccessTokenResponse {
 }
 
 impl ServiceAccount {
-    fn open(at: &Settings, options: &FcmOptions) -> Result<ServiceAccount, SetupError> {
+    fn open(at: &SettingsReader, options: &FcmOptions) -> Result<ServiceAccount, SetupError> {
         let text = at.secret("account_file", &options.account_file)?;
         // Report only the parse error's line and column, because the file contains a private key.
         let no_account = |error: serde_json::Error| {
-            at.wrong(
+            at.invalid_key_error(
                 "account_file",
                 format_args!("is not a service account file: line {}, column {}", error.line(), error.column()),
             )
@@ -204,16 +204,16 @@ impl ServiceAccount {
         let file: ServiceAccountFile = serde_json::from_str(text.reveal()).map_err(no_account)?;
         let is_word = |letter: char| letter.is_ascii_alphanumeric() || "-_.:".contains(letter);
         if file.project_id.is_empty() || !file.project_id.chars().all(is_word) {
-            return Err(at.wrong("account_file", "project_id is missing or invalid"));
+            return Err(at.invalid_key_error("account_file", "project_id is missing or invalid"));
         }
         let token_url = match options.token_endpoint.as_str() {
-            "" => read_url(&file.token_uri)
-                .map_err(|why| at.wrong("account_file", format_args!("invalid token_uri: {why}"))),
+            "" => parse_secure_url(&file.token_uri)
+                .map_err(|why| at.invalid_key_error("account_file", format_args!("invalid token_uri: {why}"))),
             said => at.url("token_endpoint", said),
         }?;
         let mut header = Header::new(Algorithm::RS256);
         header.kid = file.private_key_id;
-        let no_key = |_| at.wrong("account_file", "private_key is not an RSA key in PEM");
+        let no_key = |_| at.invalid_key_error("account_file", "private_key is not an RSA key in PEM");
         let key = EncodingKey::from_rsa_pem(file.private_key.as_bytes()).map_err(no_key)?;
         let (project, email, audience) = (file.project_id, file.client_email, file.token_uri);
         let account = ServiceAccount { project, email, key, header, audience, token_url };
@@ -241,7 +241,7 @@ impl ServiceAccount {
         request.headers_mut().insert(CONTENT_TYPE, form);
         *request.body_mut() = Some(format!("grant_type={JWT_BEARER_GRANT_TYPE}&assertion={assertion}").into());
         let answer = caller.ask(request).await?;
-        match (answer.by_status(), serde_json::from_slice::<AccessTokenResponse>(&answer.body)) {
+        match (answer.outcome_from_status(), serde_json::from_slice::<AccessTokenResponse>(&answer.body)) {
             (Pushed::Accepted, Ok(grant)) => {
                 let lasts = Duration::from_secs(grant.expires_in);
                 Ok(GrantedToken { token: Secret::new(&grant.access_token), lasts })

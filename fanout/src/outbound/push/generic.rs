@@ -12,24 +12,24 @@ use serde_json::Value;
 use super::options::{Digest, HttpOptions, LoginOptions};
 use super::provider::redact_notification;
 use super::request_template::{RawRequestTemplate, RequestTemplate};
-use super::response_rules::{Rules, json_field_at_path};
+use super::response_rules::{ResponseRules, json_field_at_path};
 use super::template::{Escaping, PlaceholderValues, Template};
 use super::token_cache::{GrantedToken, TokenCache};
 use super::{Notification, Provider, Pushed};
 use crate::outbound::http::client::{Bounds, Caller, Http};
 use crate::outbound::http::redaction::redact;
 use crate::outbound::http::response::HttpResponse;
-use crate::outbound::settings::{Secret, Settings, SetupError};
+use crate::outbound::settings::{Secret, SettingsReader, SetupError};
 
 /// A push provider whose HTTP requests are defined in the configuration instead of in code.
 pub(super) struct GenericProvider {
     draft: RequestTemplate,
     secret: Secret,
-    accepted: Rules,
-    unregistered: Rules,
-    later: Rules,
+    accepted: ResponseRules,
+    unregistered: ResponseRules,
+    later: ResponseRules,
     keep_secs_min: u32,
-    login: Option<Login>,
+    login: Option<AccessTokenRequest>,
     caller: Caller,
 }
 
@@ -40,13 +40,13 @@ impl GenericProvider {
         bounds: Bounds,
         clock: Arc<dyn Clock>,
     ) -> Result<GenericProvider, SetupError> {
-        let at = Settings::of(name);
+        let at = SettingsReader::of(name);
         let HttpOptions { method, url, headers, body, form, .. } = options;
         let secret = match options.secret_file.as_os_str().is_empty() {
             true => Secret::new(""),
             false => at.secret("secret_file", &options.secret_file)?,
         };
-        let rules = |key, texts: &[String]| Rules::read(texts).map_err(|why| at.wrong(key, why));
+        let rules = |key, texts: &[String]| ResponseRules::read(texts).map_err(|why| at.invalid_key_error(key, why));
         let caller = Caller::open(name, &options.ca_file, Http::Any, bounds, clock);
         Ok(GenericProvider {
             draft: RequestTemplate::read(&at, &RawRequestTemplate { method, url, headers, body, form })?,
@@ -55,8 +55,8 @@ impl GenericProvider {
             unregistered: rules("unregistered", &options.unregistered)?,
             later: rules("later", &options.later)?,
             keep_secs_min: options.keep_seconds_min,
-            login: Login::open(&at.table("login"), &options.login)?,
-            caller: caller.map_err(|why| at.wrong("ca_file", why))?,
+            login: AccessTokenRequest::open(&at.table("login"), &options.login)?,
+            caller: caller.map_err(|why| at.invalid_key_error("ca_file", why))?,
         })
     }
 
@@ -111,9 +111,9 @@ impl GenericProvider {
     }
 
     fn classify(&self, answer: &HttpResponse, json: Option<Value>) -> Pushed {
-        let is_garbled = json.is_none() && self.accepted.need_json();
+        let is_garbled = json.is_none() && self.accepted.needs_json_body();
         let json = json.unwrap_or_default();
-        match answer.by_status() {
+        match answer.outcome_from_status() {
             _ if self.unregistered.any_matches(answer, &json) => Pushed::Unregistered,
             _ if self.later.any_matches(answer, &json) => answer.later(),
             _ if self.accepted.any_matches(answer, &json) => Pushed::Accepted,
@@ -133,32 +133,32 @@ impl Provider for GenericProvider {
 }
 
 /// The request that obtains an access token.
-struct Login {
+struct AccessTokenRequest {
     draft: RequestTemplate,
     sign: Template,
     sign_with: Digest,
     token: String,
     lasts: Duration,
-    again: Rules,
+    again: ResponseRules,
     pass: TokenCache,
 }
 
-impl Login {
-    fn open(at: &Settings, options: &LoginOptions) -> Result<Option<Login>, SetupError> {
+impl AccessTokenRequest {
+    fn open(at: &SettingsReader, options: &LoginOptions) -> Result<Option<AccessTokenRequest>, SetupError> {
         if options.url.trim().is_empty() {
             return Ok(None);
         }
         let LoginOptions { url, headers, body, form, .. } = options;
         if options.lasts_seconds == 0 {
-            return Err(at.wrong("lasts_seconds", "must be above 0"));
+            return Err(at.invalid_key_error("lasts_seconds", "must be above 0"));
         }
-        Ok(Some(Login {
+        Ok(Some(AccessTokenRequest {
             draft: RequestTemplate::read(at, &RawRequestTemplate { method: "POST", url, headers, body, form })?,
-            sign: Template::read(&options.sign).map_err(|why| at.wrong("sign", why))?,
+            sign: Template::read(&options.sign).map_err(|why| at.invalid_key_error("sign", why))?,
             sign_with: options.sign_with,
             token: at.text("token", &options.token)?.to_owned(),
             lasts: Duration::from_secs(options.lasts_seconds),
-            again: Rules::read(&options.again).map_err(|why| at.wrong("again", why))?,
+            again: ResponseRules::read(&options.again).map_err(|why| at.invalid_key_error("again", why))?,
             pass: TokenCache::default(),
         }))
     }
@@ -169,7 +169,7 @@ impl Login {
         let sign = digest(self.sign_with, &self.sign.fill(&values, Escaping::Digest));
         let request = self.draft.fill(&PlaceholderValues { sign: &sign, ..values }).map_err(refused)?;
         let answer = caller.ask(request).await?;
-        match answer.by_status() {
+        match answer.outcome_from_status() {
             Pushed::Accepted => {}
             Pushed::Refused { reason } => return Err(refused(reason)),
             other => return Err(other),

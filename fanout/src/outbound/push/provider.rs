@@ -4,7 +4,7 @@
 use futures::future::BoxFuture;
 use logstore::id::{ConversationId, SeqId, UserId};
 
-use crate::outbound::http::outcome::{Attempt, Pushed};
+use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::http::redaction::redact;
 
 /// A device's push address: a configured provider, and that provider's token for the device.
@@ -50,8 +50,8 @@ pub trait Provider: Send + Sync {
 
     /// Like `push`, but also returns the details of the response. Override it if the provider's responses have such
     /// details.
-    fn attempt<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, Attempt> {
-        Box::pin(async move { Attempt::from(self.push(notice).await) })
+    fn attempt<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, AttemptResult> {
+        Box::pin(async move { AttemptResult::from(self.push(notice).await) })
     }
 
     /// Whether a notification without title and body silently updates the app's badge. If `false`, no badge-only

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::template::{Escaping, PlaceholderValues, Template, percent_encode};
 use super::{Notification, PushTarget};
-use crate::outbound::settings::{Settings, SetupError, read_url};
+use crate::outbound::settings::{SettingsReader, SetupError, parse_secure_url};
 
 /// A request template as written in the configuration.
 pub(super) struct RawRequestTemplate<'a> {
@@ -33,22 +33,22 @@ pub(super) struct RequestTemplate {
 impl RequestTemplate {
     /// Parses a request template. Also checks that it yields a valid request when its placeholders are filled with
     /// values that need escaping.
-    pub fn read(at: &Settings, written: &RawRequestTemplate<'_>) -> Result<RequestTemplate, SetupError> {
+    pub fn read(at: &SettingsReader, written: &RawRequestTemplate<'_>) -> Result<RequestTemplate, SetupError> {
         let method = match written.method {
             "GET" => Method::GET,
             "POST" => Method::POST,
             "PUT" => Method::PUT,
-            other => return Err(at.wrong("method", format_args!("{other:?} is not one of GET, POST, PUT"))),
+            other => return Err(at.invalid_key_error("method", format_args!("{other:?} is not one of GET, POST, PUT"))),
         };
         let headers = written.headers.iter().map(|line| parse_header_template(line));
         let form = written.form.iter().map(|line| parse_form_field_template(line));
         let json = Some(written.body).filter(|body| !body.trim().is_empty());
         let draft = RequestTemplate {
             method,
-            url: parse_url_template(at.text("url", written.url)?).map_err(|why| at.wrong("url", why))?,
-            headers: headers.collect::<Result<_, _>>().map_err(|why| at.wrong("headers", why))?,
-            json: json.map(Template::read).transpose().map_err(|why| at.wrong("body", why))?,
-            form: form.collect::<Result<_, _>>().map_err(|why| at.wrong("form", why))?,
+            url: parse_url_template(at.text("url", written.url)?).map_err(|why| at.invalid_key_error("url", why))?,
+            headers: headers.collect::<Result<_, _>>().map_err(|why| at.invalid_key_error("headers", why))?,
+            json: json.map(Template::read).transpose().map_err(|why| at.invalid_key_error("body", why))?,
+            form: form.collect::<Result<_, _>>().map_err(|why| at.invalid_key_error("form", why))?,
         };
         draft.validate(at)?;
         Ok(draft)
@@ -98,7 +98,7 @@ impl RequestTemplate {
         fields.collect::<Vec<_>>().join("&")
     }
 
-    fn validate(&self, at: &Settings) -> Result<(), SetupError> {
+    fn validate(&self, at: &SettingsReader) -> Result<(), SetupError> {
         let awkward = "\"\\\n{$}é";
         let notice = Notification {
             target: PushTarget { provider: String::new(), token: awkward.into() },
@@ -116,23 +116,23 @@ impl RequestTemplate {
         let values = PlaceholderValues { notice: Some(&notice), now: TimeMs(1), secret, access_token, sign, json: "" };
         if let Some(json) = &self.json {
             serde_json::from_str::<Value>(&json.fill(&values, Escaping::Json)).map_err(|error| {
-                at.wrong(
+                at.invalid_key_error(
                     "body",
                     format_args!("is not JSON (put text placeholders in quotes, as in \"${{title}}\"): {error}"),
                 )
             })?;
         }
-        self.fill(&values).map(drop).map_err(|why| at.wrong("url", why))
+        self.fill(&values).map(drop).map_err(|why| at.invalid_key_error("url", why))
     }
 }
 
 /// Parses a URL template. The host must precede any placeholder, so that only the configuration chooses the server.
 fn parse_url_template(text: &str) -> Result<Template, String> {
     let url = Template::read(text)?;
-    let beginning = url.beginning();
+    let beginning = url.literal_prefix();
     let is_whole = beginning.len() == text.len();
     match beginning.split_once("://") {
-        Some((_, rest)) if is_whole || rest.contains('/') => read_url(beginning).map(|_| url),
+        Some((_, rest)) if is_whole || rest.contains('/') => parse_secure_url(beginning).map(|_| url),
         _ => Err(format!("{text:?}: placeholders are allowed only after the \"/\" that follows the host")),
     }
 }
@@ -156,7 +156,7 @@ mod tests {
         RawRequestTemplate { method: "POST", url: "https://host/a", headers: &[], body: "", form: &[] };
 
     fn read(written: &RawRequestTemplate<'_>) -> Result<RequestTemplate, SetupError> {
-        RequestTemplate::read(&Settings::of("x"), written)
+        RequestTemplate::read(&SettingsReader::of("x"), written)
     }
 
     #[test]

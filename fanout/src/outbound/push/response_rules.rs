@@ -12,7 +12,7 @@ const WILDCARD: &str = "*";
 
 /// A condition that a push provider's HTTP response can match.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Rule {
+pub(super) enum ResponseCondition {
     /// The push provider's response has this HTTP status code.
     Status(u16),
     /// Matches a response in which the field at a path (the first string) has a given value (the second string). The
@@ -22,11 +22,11 @@ pub(super) enum Rule {
 
 /// The rules that map a provider's responses to one outcome, such as "accepted" or "unregistered".
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Rules(Vec<Rule>);
+pub(super) struct ResponseRules(Vec<ResponseCondition>);
 
-impl Rules {
-    pub fn read(texts: &[String]) -> Result<Rules, String> {
-        texts.iter().map(|text| parse_rule(text)).collect::<Result<_, _>>().map(Rules)
+impl ResponseRules {
+    pub fn read(texts: &[String]) -> Result<ResponseRules, String> {
+        texts.iter().map(|text| parse_rule(text)).collect::<Result<_, _>>().map(ResponseRules)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -34,26 +34,28 @@ impl Rules {
     }
 
     /// Whether any rule inspects the JSON body of the response.
-    pub fn need_json(&self) -> bool {
-        self.0.iter().any(|rule| matches!(rule, Rule::Field(..)))
+    pub fn needs_json_body(&self) -> bool {
+        self.0.iter().any(|rule| matches!(rule, ResponseCondition::Field(..)))
     }
 
     /// Whether any of the rules matches the push provider's HTTP response.
     pub fn any_matches(&self, answer: &HttpResponse, json: &Value) -> bool {
         self.0.iter().any(|rule| match rule {
-            Rule::Status(status) => answer.status.as_u16() == *status,
-            Rule::Field(path, is) => {
+            ResponseCondition::Status(status) => answer.status.as_u16() == *status,
+            ResponseCondition::Field(path, is) => {
                 json_field_at_path(json, path).is_some_and(|found| is == WILDCARD || json_value_as_text(found) == *is)
             }
         })
     }
 }
 
-fn parse_rule(text: &str) -> Result<Rule, String> {
+fn parse_rule(text: &str) -> Result<ResponseCondition, String> {
     let status = text.trim().parse().ok().filter(|status: &u16| (100..1000).contains(status));
     match (status, text.split_once('=')) {
-        (Some(status), _) => Ok(Rule::Status(status)),
-        (None, Some((path, is))) if !path.trim().is_empty() => Ok(Rule::Field(path.trim().into(), is.trim().into())),
+        (Some(status), _) => Ok(ResponseCondition::Status(status)),
+        (None, Some((path, is))) if !path.trim().is_empty() => {
+            Ok(ResponseCondition::Field(path.trim().into(), is.trim().into()))
+        }
         _ => Err(format!("{text:?} is neither a status such as \"404\" nor a field such as \"code=0\"")),
     }
 }
@@ -96,11 +98,11 @@ mod tests {
             ("done=true", true),
             ("none=", false),
         ] {
-            let rules = Rules::read(&[rule.into()]).unwrap();
+            let rules = ResponseRules::read(&[rule.into()]).unwrap();
             assert_eq!(rules.any_matches(&answer, &json), holds, "{rule}");
         }
         for wrong in ["", "ok", "99", "1000", "=5", "-200"] {
-            assert!(Rules::read(&[wrong.into()]).unwrap_err().contains("neither"), "{wrong}");
+            assert!(ResponseRules::read(&[wrong.into()]).unwrap_err().contains("neither"), "{wrong}");
         }
     }
 }

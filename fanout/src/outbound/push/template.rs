@@ -106,7 +106,7 @@ impl Template {
     }
 
     /// The literal text before the first placeholder.
-    pub fn beginning(&self) -> &str {
+    pub fn literal_prefix(&self) -> &str {
         match self.0.first() {
             Some(TemplatePart::Text(text)) => text,
             _ => "",

@@ -10,7 +10,7 @@ use super::options::WebhookOptions;
 use super::{Notification, Provider, Pushed};
 use crate::outbound::http::client::{Bounds, Caller, Http};
 use crate::outbound::http::signed::{Secrets, Webhook};
-use crate::outbound::settings::{Settings, SetupError};
+use crate::outbound::settings::{SettingsReader, SetupError};
 
 pub(crate) fn open(
     name: &str,
@@ -18,12 +18,12 @@ pub(crate) fn open(
     bounds: Bounds,
     clock: Arc<dyn Clock>,
 ) -> Result<Webhook, SetupError> {
-    let at = Settings::of(name);
+    let at = SettingsReader::of(name);
     let url = at.url("url", &options.url)?;
     let secrets = at.secret("secret_file", &options.secret_file)?;
-    let secrets = Secrets::read(secrets.reveal()).map_err(|why| at.wrong("secret_file", why))?;
+    let secrets = Secrets::read(secrets.reveal()).map_err(|why| at.invalid_key_error("secret_file", why))?;
     let caller = Caller::open(name, &options.ca_file, Http::Any, bounds, clock);
-    Ok(Webhook::from_parts(url, secrets, caller.map_err(|why| at.wrong("ca_file", why))?))
+    Ok(Webhook::from_parts(url, secrets, caller.map_err(|why| at.invalid_key_error("ca_file", why))?))
 }
 
 impl Provider for Webhook {

@@ -38,7 +38,7 @@ pub use self::WebhookEvent as Told;
 pub use position::Position;
 
 use crate::outbound::follower;
-use crate::outbound::http::outcome::{Attempt, Pushed};
+use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::http::signed::Webhook;
 use crate::outbound::settings::{NAME_BYTES_MAX, is_valid_name};
 use crate::tail::Presence;
@@ -73,8 +73,8 @@ pub trait Post: Send + Sync {
     fn post(&self, body: Bytes) -> BoxFuture<'_, Pushed>;
 
     /// Like `post`, but also returns the details of the response, such as the HTTP status.
-    fn attempt(&self, body: Bytes) -> BoxFuture<'_, Attempt> {
-        Box::pin(async move { Attempt::from(self.post(body).await) })
+    fn attempt(&self, body: Bytes) -> BoxFuture<'_, AttemptResult> {
+        Box::pin(async move { AttemptResult::from(self.post(body).await) })
     }
 }
 
@@ -83,7 +83,7 @@ impl Post for Webhook {
         Box::pin(Webhook::post(self, body))
     }
 
-    fn attempt(&self, body: Bytes) -> BoxFuture<'_, Attempt> {
+    fn attempt(&self, body: Bytes) -> BoxFuture<'_, AttemptResult> {
         Box::pin(Webhook::attempt(self, body))
     }
 }

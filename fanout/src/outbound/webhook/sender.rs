@@ -24,7 +24,7 @@ use super::presence_changes::PresenceChanges;
 use super::{Hook, Outside, Position, Post, Wanted, WebhookEvent, follower};
 use crate::RequestError;
 use crate::outbound::follower::{LogBatch, LogReader};
-use crate::outbound::http::outcome::{Attempt, Pushed};
+use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::http::retry;
 use crate::read::quotes::strip_stale_quotes_in_shard;
 
@@ -108,7 +108,7 @@ impl HookSender {
         let Some(mut reader) = LogReader::open(shard, &follower(&self.name), TimeMs(0)) else { return Ok(()) };
         let mut event_filter = match &self.listener {
             Some(listener) => {
-                reader.needs_only(listener.bot);
+                reader.restrict_to_member(listener.bot);
                 Some(listener.filter_for(shard).await?)
             }
             None => None,
@@ -125,7 +125,7 @@ impl HookSender {
                         return Ok(());
                     }
                     reader.reached(upto).await?;
-                    self.report_lag(shard, reader.behind());
+                    self.report_lag(shard, reader.lag_entries());
                 }
                 stretch = reader.next() => {
                     let Some(LogBatch { mut records, upto: read }) = stretch? else { return Ok(()) };
@@ -194,7 +194,7 @@ impl HookSender {
                     let Err(rest) = self.post(body, Some(&position), &mut failures).await else { break };
                     rest
                 };
-                self.report_lag(shard, reader.behind());
+                self.report_lag(shard, reader.lag_entries());
                 if !wait_unless_interrupted(rest, shard, reader).await {
                     return Ok(false);
                 }
@@ -207,7 +207,7 @@ impl HookSender {
     /// Posts a batch of events whose last event has the log position `position`. If the receiver does not accept the
     /// batch, returns the retry delay.
     async fn post(&self, body: Bytes, position: Option<&str>, failures: &mut FailedAttempts) -> Result<(), Duration> {
-        let Attempt { outcome: pushed, status, .. } = self.receiver.attempt(body).await;
+        let AttemptResult { outcome: pushed, status, .. } = self.receiver.attempt(body).await;
         let (outcome, reason, after) = match &pushed {
             Pushed::Accepted => ("accepted", "", Duration::ZERO),
             Pushed::Later { after } => ("later", "the receiver is unavailable", *after),
@@ -229,7 +229,7 @@ impl HookSender {
         if failures.last != outcome {
             tracing::warn!(hook, position, status, reason, "a webhook request failed; will retry");
         }
-        let delay = retry::delay(RETRY_DELAY_MIN, failures.count, after, rand::random());
+        let delay = retry::retry_delay(RETRY_DELAY_MIN, failures.count, after, rand::random());
         *failures = FailedAttempts { count: failures.count.saturating_add(1), last: outcome };
         Err(delay)
     }

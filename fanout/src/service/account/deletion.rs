@@ -24,7 +24,7 @@ use sequencer::{People, Shard};
 use crate::service::contact::refresh_write_permissions;
 use crate::service::conversation::removal;
 use crate::service::group::Groups;
-use crate::service::{Core, Services};
+use crate::service::{ServiceContext, Services};
 use crate::{Code, RequestError};
 
 /// Time after which a deleted account has no connections left: its requests have ended, and its connections have
@@ -56,7 +56,7 @@ impl Services {
     }
 }
 
-async fn leave_groups_and_erase(core: &Arc<Core>, user: UserId, erase: bool) -> Result<(), RequestError> {
+async fn leave_groups_and_erase(core: &Arc<ServiceContext>, user: UserId, erase: bool) -> Result<(), RequestError> {
     Groups::new(Arc::clone(core)).leave_all_groups(user).await?;
     if erase {
         removal::erase(core, user).await?;
@@ -68,7 +68,7 @@ async fn leave_groups_and_erase(core: &Arc<Core>, user: UserId, erase: bool) -> 
 /// shard's segment files. The accounts to check are found through that list, because each account has its own system
 /// log (a conversation of notifications).
 pub(in crate::service) async fn finish_pending_deletions(
-    core: &Arc<Core>,
+    core: &Arc<ServiceContext>,
     home: &Shard,
     rows: &[DirectoryRow],
     now: TimeMs,
@@ -100,7 +100,7 @@ fn suspended_bot_and_owner_of_log(state: &StateView<'_>, log: ConversationId) ->
 }
 
 /// Starts deleting a bot that was created while its owner was being deleted.
-async fn delete_orphaned_bot(core: &Core, bot: UserId, owner: UserId) -> Result<(), RequestError> {
+async fn delete_orphaned_bot(core: &ServiceContext, bot: UserId, owner: UserId) -> Result<(), RequestError> {
     let standing =
         match core.home_shard_of(owner).look(|state, _| state.user(owner).map(|row| row.person().standing)).await? {
             Some(leaving @ AccountStatus::Leaving { .. }) => leaving,
@@ -120,7 +120,7 @@ fn account_due_for_deletion(state: &StateView<'_>, log: ConversationId, now: Tim
     (since.0.saturating_add(DELETION_GRACE_MS) < now.0).then_some((user, erase))
 }
 
-async fn complete_deletion(core: &Arc<Core>, user: UserId, erase: bool) -> Result<(), RequestError> {
+async fn complete_deletion(core: &Arc<ServiceContext>, user: UserId, erase: bool) -> Result<(), RequestError> {
     refresh_write_permissions(core, user).await?;
     leave_groups_and_erase(core, user, erase).await?;
     core.propose_user_change(user, People::SetStanding { user, standing: AccountStatus::Deleted }).await

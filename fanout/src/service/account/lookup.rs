@@ -8,7 +8,7 @@ use logstore::id::UserId;
 use sequencer::state::{StateView, name_home};
 
 use super::skeleton::{NameMatch, name_keys};
-use crate::service::{Core, name};
+use crate::service::{ServiceContext, name};
 use crate::{Limits, RequestError};
 
 /// Number of state rows requested from a shard in one read.
@@ -17,7 +17,7 @@ const ROWS_PER_READ: usize = 256;
 /// Returns the keys to try when looking up an account name in the table of names. They are the keys of the normalized
 /// name, and the name exactly as given. The oldest accounts were stored under their exact names.
 pub(in crate::service) fn name_lookup_keys(name: &str, limits: &Limits) -> Vec<String> {
-    let mut claims = name_keys(&name::normalize(name, limits));
+    let mut claims = name_keys(&name::normalize_name(name, limits));
     if !claims.iter().any(|claim| claim == name) {
         claims.push(name.to_owned());
     }
@@ -26,7 +26,7 @@ pub(in crate::service) fn name_lookup_keys(name: &str, limits: &Limits) -> Vec<S
 
 /// For each list of name table keys, returns the accounts that own any of them.
 pub(in crate::service) async fn find_accounts_by_name_keys(
-    core: &Core,
+    core: &ServiceContext,
     claims: &[Vec<String>],
 ) -> Result<Vec<Vec<UserId>>, RequestError> {
     let mut holders = vec![Vec::new(); claims.len()];
@@ -50,7 +50,7 @@ pub(in crate::service) fn owner_of_name_key(state: &StateView<'_>, claim: &str) 
 
 /// Returns the account that has this name, searching only the candidate accounts in `holders`.
 pub(in crate::service) async fn find_by_name(
-    core: &Core,
+    core: &ServiceContext,
     name: &str,
     holders: &[UserId],
 ) -> Result<Option<UserId>, RequestError> {

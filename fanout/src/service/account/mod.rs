@@ -9,7 +9,7 @@ use sequencer::state::{PhcMark, StateView, claimed, name_home};
 use sequencer::{AccountSeed, Command, Level, Outcome, People, Refusal, Sessions, Shard};
 
 use super::import::accounts;
-use super::{CROSS_SHARD_EFFECTS_TIMEOUT, Core, is_user_id, name, timeout};
+use super::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, is_user_id, name, timeout};
 use crate::text::normalize_password;
 use crate::{Code, RequestError};
 use lookup::{find_accounts_by_name_keys, find_by_name, name_lookup_keys};
@@ -54,12 +54,12 @@ const SESSION_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The account service.
 pub struct Accounts {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
     passwords: PasswordHashPool,
 }
 
 impl Accounts {
-    pub(super) fn new(core: Arc<Core>) -> Accounts {
+    pub(super) fn new(core: Arc<ServiceContext>) -> Accounts {
         let passwords = PasswordHashPool::new(&core.limits);
         Accounts { core, passwords }
     }
@@ -123,7 +123,7 @@ impl Accounts {
         let claim = Command::ClaimName { name: name.to_owned(), looks, seed, request };
         let user = match self.core.execute(self.shard_owning_name(&claimed), claim).await? {
             Outcome::Claimed { user, .. } => user,
-            other => return Err(unexpected(&other)),
+            other => return Err(unexpected_outcome_error(&other)),
         };
         self.wait_until_name_confirmed(&claimed, user).await?;
         Ok(user)
@@ -328,7 +328,7 @@ impl Accounts {
             let shard = self.shard_owning_name(&claim);
             // A name has several lookup keys. The command that reserves the name enforces uniqueness only for the first
             // key, so the other keys must be checked here.
-            match shard.look_fresh(|state, _| state.name(&claim).cloned()).await? {
+            match shard.read_linearizable(|state, _| state.name(&claim).cloned()).await? {
                 // This is a retry. Reuse the name lookup key that the first attempt reserved, since the rules for
                 // deriving keys from names may have changed meanwhile.
                 Some(row) if row.request == request => return Ok(if claim == name { Vec::new() } else { vec![claim] }),
@@ -409,7 +409,7 @@ impl Accounts {
     /// one does not.
     async fn read_password_hash(&self, user: UserId) -> Result<Option<String>, RequestError> {
         let home = self.core.home_shard_of(user);
-        Ok(home.look_fresh(|state, _| state.user(user).map(|row| row.password_phc.clone())).await?)
+        Ok(home.read_linearizable(|state, _| state.user(user).map(|row| row.password_phc.clone())).await?)
     }
 }
 
@@ -443,7 +443,7 @@ fn account_disabled_error() -> RequestError {
 }
 
 /// Builds the error to return when a command yields a kind of outcome that it should never produce.
-pub(super) fn unexpected(outcome: &Outcome) -> RequestError {
+pub(super) fn unexpected_outcome_error(outcome: &Outcome) -> RequestError {
     tracing::error!(?outcome, "a command returned an unexpected outcome");
     RequestError::new(Code::Internal, "the command returned an unexpected outcome")
 }

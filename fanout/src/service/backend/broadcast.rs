@@ -14,8 +14,8 @@ use logstore::id::{ClientMsgId, UserId};
 use sequencer::state::{Broadcast, BroadcastPosition};
 use sequencer::{BackendStep, Shard};
 
-use super::{Backend, check_text, propose};
-use crate::service::{Core, catch_up, check_request_id, timeout};
+use super::{Backend, check_text, propose_backend_step};
+use crate::service::{ServiceContext, catch_up, check_request_id, timeout};
 use crate::{Code, RequestError};
 
 /// How long the job waits after finding nothing to send, or failing to send.
@@ -52,11 +52,13 @@ impl Backend {
         let finished = self.list_broadcasts().await?.into_iter().filter(BroadcastStatus::is_done);
         let finished_upto = finished.map(|status| status.broadcast.id).max().unwrap_or(0);
         let step = BackendStep::BeginBroadcast { request, finished_upto, text };
-        propose(&self.core, self.cluster_metadata_shard(), step).await.map_err(|fault| match fault.code {
-            Code::LimitReached => {
-                RequestError::new(fault.code, format!("too many unfinished broadcasts: at most {}", Broadcast::MAX))
+        propose_backend_step(&self.core, self.cluster_metadata_shard(), step).await.map_err(|fault| {
+            match fault.code {
+                Code::LimitReached => {
+                    RequestError::new(fault.code, format!("too many unfinished broadcasts: at most {}", Broadcast::MAX))
+                }
+                _ => fault,
             }
-            _ => fault,
         })?;
         let begun = self.list_broadcasts().await?.into_iter().find(|status| status.broadcast.request == request);
         begun.ok_or_else(|| timeout("starting the broadcast"))
@@ -64,7 +66,7 @@ impl Backend {
 
     /// Lists the newest broadcasts, oldest first.
     pub async fn list_broadcasts(&self) -> Result<Vec<BroadcastStatus>, RequestError> {
-        let metadata = self.cluster_metadata_shard().look_fresh(|state, _| state.facts().clone()).await?;
+        let metadata = self.cluster_metadata_shard().read_linearizable(|state, _| state.facts().clone()).await?;
         let shards = self.core.sequencer.shards();
         catch_up::catch_up(shards.iter().collect()).await;
         let positions: Vec<BroadcastPosition> = shards.iter().map(|shard| broadcast_position_of(shard)).collect();
@@ -77,7 +79,7 @@ impl Backend {
 }
 
 /// Sends the unfinished broadcasts of the shards that this node leads, until the services are dropped.
-pub(super) async fn send_broadcasts(core: Weak<Core>) {
+pub(super) async fn send_broadcasts(core: Weak<ServiceContext>) {
     while let Some(core) = core.upgrade() {
         let has_sent = send_one_batch_per_shard(&core).await;
         drop(core);
@@ -88,7 +90,7 @@ pub(super) async fn send_broadcasts(core: Weak<Core>) {
 }
 
 /// Proposes the next batch of the broadcast on each shard that this node leads. Returns whether any batch was sent.
-async fn send_one_batch_per_shard(core: &Core) -> bool {
+async fn send_one_batch_per_shard(core: &ServiceContext) -> bool {
     let broadcasts: Vec<Broadcast> = core.sequencer.facts().broadcasts().collect();
     if broadcasts.is_empty() || core.sequencer.is_read_only() {
         return false;
@@ -107,14 +109,19 @@ async fn send_one_batch_per_shard(core: &Core) -> bool {
     has_sent
 }
 
-async fn send_batch(core: &Core, shard: &Shard, broadcast: &Broadcast, after: UserId) -> Result<(), RequestError> {
+async fn send_batch(
+    core: &ServiceContext,
+    shard: &Shard,
+    broadcast: &Broadcast,
+    after: UserId,
+) -> Result<(), RequestError> {
     // Wait until this replica has applied all committed entries, because a new leader may not have applied the entries
     // that created the newest accounts yet.
     shard.read_barrier().await?;
     let page = shard.accounts_after(after, USERS_PER_BATCH).await?;
     let (text, is_last) = (broadcast.text.clone(), page.next_after.is_none());
     let step = BackendStep::ContinueBroadcast { broadcast: broadcast.id, text, users: page.users, is_last };
-    propose(core, shard, step).await
+    propose_backend_step(core, shard, step).await
 }
 
 fn broadcast_position_of(shard: &Shard) -> BroadcastPosition {

@@ -10,7 +10,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use sequencer::BackendStep;
 use sequencer::state::ServiceKey;
 
-use super::{Backend, propose};
+use super::{Backend, propose_backend_step};
 use crate::outbound::settings::{NAME_BYTES_MAX, is_valid_name};
 use crate::{Code, RequestError};
 
@@ -31,19 +31,23 @@ impl Backend {
         }
         let secret = format!("{KEY_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
         let step = BackendStep::AddServiceKey { name: name.to_owned(), scopes, hash: hash_secret(&secret) };
-        propose(&self.core, self.cluster_metadata_shard(), step).await.map_err(|fault| match fault.code {
-            Code::NameTaken => RequestError::new(fault.code, format!("a service key named {name:?} already exists")),
-            Code::LimitReached => {
-                RequestError::new(fault.code, format!("too many service keys: at most {}", ServiceKey::MAX))
+        propose_backend_step(&self.core, self.cluster_metadata_shard(), step).await.map_err(|fault| {
+            match fault.code {
+                Code::NameTaken => {
+                    RequestError::new(fault.code, format!("a service key named {name:?} already exists"))
+                }
+                Code::LimitReached => {
+                    RequestError::new(fault.code, format!("too many service keys: at most {}", ServiceKey::MAX))
+                }
+                _ => fault,
             }
-            _ => fault,
         })?;
         Ok(secret)
     }
 
     /// Lists the service keys in order of name.
     pub async fn list_keys(&self) -> Result<Vec<ServiceKey>, RequestError> {
-        let metadata = self.cluster_metadata_shard().look_fresh(|state, _| state.facts().clone()).await?;
+        let metadata = self.cluster_metadata_shard().read_linearizable(|state, _| state.facts().clone()).await?;
         Ok(metadata.service_keys().collect())
     }
 

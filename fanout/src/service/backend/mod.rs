@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use sequencer::{BackendStep, Command, Shard};
 
-use super::Core;
+use super::ServiceContext;
 use crate::{Code, RequestError};
 
 pub use broadcast::BroadcastStatus;
@@ -27,12 +27,12 @@ pub use users::{UserPage, UserSummary};
 
 /// The service for service keys, the user directory and system messages.
 pub struct Backend {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
 }
 
 impl Backend {
     /// Creates the service, and starts the task that sends broadcasts.
-    pub(super) fn start(core: Arc<Core>) -> Backend {
+    pub(super) fn start(core: Arc<ServiceContext>) -> Backend {
         tokio::spawn(broadcast::send_broadcasts(Arc::downgrade(&core)));
         Backend { core }
     }
@@ -43,7 +43,7 @@ impl Backend {
     }
 }
 
-async fn propose(core: &Core, shard: &Shard, step: BackendStep) -> Result<(), RequestError> {
+async fn propose_backend_step(core: &ServiceContext, shard: &Shard, step: BackendStep) -> Result<(), RequestError> {
     core.execute(shard, Command::Backend(Box::new(step))).await.map(drop)
 }
 

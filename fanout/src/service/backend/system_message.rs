@@ -10,7 +10,7 @@ use sequencer::state::{SYSTEM_SIGNAL_NAME, SYSTEM_USER};
 use sequencer::{Command, Level, Outcome, People, Refusal, Send, Shard};
 
 use super::{Backend, check_text};
-use crate::service::account::unexpected;
+use crate::service::account::unexpected_outcome_error;
 use crate::service::check_request_id;
 use crate::{Code, RequestError};
 
@@ -30,7 +30,7 @@ impl Backend {
         check_format_level(shard).await?;
         match self.core.execute(shard, command).await? {
             Outcome::Sent(stored) => Ok(stored.seq),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 }

@@ -121,7 +121,7 @@ impl Services {
             Some((account, row.is_signed_in(0, row.sign_outs, now)))
         };
         let (account, is_enabled) =
-            core.home_shard_of(user).look_fresh(|state, _| read(state)).await?.ok_or_else(unknown)?;
+            core.home_shard_of(user).read_linearizable(|state, _| read(state)).await?.ok_or_else(unknown)?;
         if !is_enabled {
             let why = format!("cannot act as {reference:?}: the account is disabled");
             return Err(RequestError::new(Code::AccountDisabled, why));

@@ -12,7 +12,7 @@ use sequencer::state::{ConversationRow, StateView};
 use sequencer::{Command, Level, Personal, PersonalChange, Refusal};
 
 use crate::RequestError;
-use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, Core, no_such_user, timeout};
+use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, no_such_user, timeout};
 
 /// Cache capacity: 1 M entries of 16 bytes, which is more 1:1s than are active on one node at once. Memory pages are
 /// touched only as they fill.
@@ -30,7 +30,7 @@ impl OpenDirectCache {
     }
 
     /// Whether all of these 1:1 conversations are known to be open, without reading from disk.
-    pub fn all_open(&self, core: &Core, directs: impl Iterator<Item = ConversationId>) -> bool {
+    pub fn all_open(&self, core: &ServiceContext, directs: impl Iterator<Item = ConversationId>) -> bool {
         let unknown = self.conversations_not_cached_as_open(directs);
         let is_open = |id: &ConversationId| {
             let row = core.shard_of(*id).look_in_memory(|state, _| state.direct_state(*id)).flatten();
@@ -42,9 +42,9 @@ impl OpenDirectCache {
     }
 
     /// Returns the 1:1 conversations in `directs` that have not been opened yet.
-    pub async fn not_open(
+    pub async fn unopened_directs(
         &self,
-        core: &Core,
+        core: &ServiceContext,
         directs: impl Iterator<Item = ConversationId>,
     ) -> Result<Vec<ConversationId>, RequestError> {
         let (mut open, mut closed) = (Vec::new(), Vec::new());
@@ -57,12 +57,12 @@ impl OpenDirectCache {
     }
 
     /// Opens a 1:1 conversation. Succeeds if it is already open.
-    pub async fn open(&self, core: &Core, user: UserId, peer: UserId) -> Result<(), RequestError> {
+    pub async fn open(&self, core: &ServiceContext, user: UserId, peer: UserId) -> Result<(), RequestError> {
         if !core.account_exists(peer).await? {
             return Err(no_such_user());
         }
         let id = ConversationId::direct(user, peer);
-        if self.not_open(core, std::iter::once(id)).await?.is_empty() {
+        if self.unopened_directs(core, std::iter::once(id)).await?.is_empty() {
             return Ok(());
         }
         core.execute(core.home_shard_of(user), Command::OpenDirect { initiator: user, peer }).await?;
@@ -107,7 +107,7 @@ impl OpenDirectCache {
 /// Adds a 1:1 conversation that has no message yet to the conversation list of the user who opened it. A cluster below
 /// storage format level 3 cannot record this, and lists the conversation only once it has a message.
 pub(super) async fn add_to_openers_conversation_list(
-    core: &Core,
+    core: &ServiceContext,
     user: UserId,
     peer: UserId,
 ) -> Result<(), RequestError> {

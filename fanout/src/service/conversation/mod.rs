@@ -16,7 +16,7 @@ use sequencer::{Record, Shard};
 
 use super::catch_up::catch_up;
 use super::message::apply_edits_to_history_page;
-use super::{Core, no_such_conversation, not_member, parse_conversation_id};
+use super::{ServiceContext, no_such_conversation, not_member_error, parse_conversation_id};
 use crate::read::activity::is_activity_pushed;
 use crate::read::expiry::exclude_expired;
 use crate::read::newest::{SortTimeSearch, read_preview};
@@ -43,7 +43,7 @@ pub struct Page<T> {
 
 /// The conversation service.
 pub struct Conversations {
-    pub(super) core: Arc<Core>,
+    pub(super) core: Arc<ServiceContext>,
     opens: Arc<OpenDirectCache>,
     order: ListOrder,
 }
@@ -54,7 +54,7 @@ const PAGE_SIZE_DEFAULT: usize = 50;
 const BADGE_MAX: u32 = 999;
 
 impl Conversations {
-    pub(super) fn new(core: Arc<Core>, opens: Arc<OpenDirectCache>) -> Conversations {
+    pub(super) fn new(core: Arc<ServiceContext>, opens: Arc<OpenDirectCache>) -> Conversations {
         Conversations { core, opens, order: ListOrder::default() }
     }
 
@@ -132,7 +132,7 @@ impl Conversations {
         let looked = self.core.check_state_with_fresh_retry(self.core.shard_of(conversation), |state| {
             let is_active = state.member(conversation, user).is_some_and(MemberRow::is_active);
             let may_write = || state.check_may_write(conversation, user).is_ok();
-            is_active.then(|| is_activity_pushed(state, conversation, user) && may_write()).ok_or_else(not_member)
+            is_active.then(|| is_activity_pushed(state, conversation, user) && may_write()).ok_or_else(not_member_error)
         });
         looked.await
     }

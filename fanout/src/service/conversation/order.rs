@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::SortKey;
 use crate::read::newest::SortTimeSearch;
-use crate::service::Core;
+use crate::service::ServiceContext;
 
 /// Maximum number of cached conversation sort times. That many take about 4 MiB.
 const CACHED_SORT_TIMES_MAX: usize = 50_000;
@@ -33,7 +33,7 @@ impl ListOrder {
     /// Returns the `count` highest sort keys below `after`, in descending order.
     pub async fn page(
         &self,
-        core: &Core,
+        core: &ServiceContext,
         candidates: Vec<SortCandidate>,
         after: Option<SortKey>,
         count: usize,
@@ -52,7 +52,7 @@ impl ListOrder {
     }
 
     /// Returns a conversation's sort time, from the cache or by running `search`.
-    pub async fn time(&self, core: &Core, search: SortTimeSearch) -> Option<TimeMs> {
+    pub async fn time(&self, core: &ServiceContext, search: SortTimeSearch) -> Option<TimeMs> {
         let cached = self.times.lock().get(&search).copied();
         if cached.is_some() {
             return cached;

@@ -13,15 +13,17 @@ use sequencer::state::{Erasure, Role, StateView};
 use sequencer::{Command, Outcome, PendingReplica, Recall, Record, Retention, Shard};
 
 use super::retention::{self, RetentionPolicy};
-use crate::service::account::unexpected;
+use crate::service::account::unexpected_outcome_error;
 use crate::service::media::Media;
 use crate::service::message::send::Sender;
-use crate::service::{Core, check_request_id, is_user_id, no_such_conversation, no_such_user, parse_conversation_id};
+use crate::service::{
+    ServiceContext, check_request_id, is_user_id, no_such_conversation, no_such_user, parse_conversation_id,
+};
 use crate::{Code, RequestError};
 
 /// The removal service.
 pub struct Removals {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
     media: Arc<Media>,
     sender: Arc<Sender>,
     /// The retention for conversations that have no setting of their own.
@@ -50,7 +52,7 @@ pub struct ErasureStatus {
 }
 
 impl Removals {
-    pub(in crate::service) fn new(core: Arc<Core>, media: Arc<Media>, sender: Arc<Sender>) -> Removals {
+    pub(in crate::service) fn new(core: Arc<ServiceContext>, media: Arc<Media>, sender: Arc<Sender>) -> Removals {
         Removals { core, media, sender, default: OnceLock::new() }
     }
 
@@ -62,7 +64,7 @@ impl Removals {
         tokio::spawn(retention::run_retention_job(Arc::downgrade(&self.core), policy));
     }
 
-    pub(in crate::service) fn core(&self) -> &Arc<Core> {
+    pub(in crate::service) fn core(&self) -> &Arc<ServiceContext> {
         &self.core
     }
 
@@ -173,7 +175,7 @@ impl Removals {
                 Ok(stored.seq)
             }
             Outcome::Done => Ok(SeqId(0)),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -198,7 +200,7 @@ impl Removals {
         let (ordinal, time) = last_trimmed_ordinal_and_time(shard, conversation, before).await?;
         match self.core.execute(shard, Command::Trim { conversation, before, ordinal, time }).await? {
             Outcome::Done => Ok(TrimDone { before, messages: ordinal.0.saturating_sub(floor.ordinal.0) }),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -251,7 +253,7 @@ impl Removals {
 }
 
 /// Makes every shard hide this user's messages from all readers.
-pub(in crate::service) async fn erase(core: &Core, user: UserId) -> Result<(), RequestError> {
+pub(in crate::service) async fn erase(core: &ServiceContext, user: UserId) -> Result<(), RequestError> {
     for shard in core.sequencer.shards() {
         core.execute(shard, Command::Erase { user }).await?;
     }

@@ -25,8 +25,8 @@ use crate::outbound::webhook;
 use crate::read::directory;
 use crate::read::pages::find_first_record_since;
 use crate::service::account::deletion;
-use crate::service::account::unexpected;
-use crate::service::{Core, has_live_account};
+use crate::service::account::unexpected_outcome_error;
+use crate::service::{ServiceContext, has_live_account};
 
 /// The retention job may remove at most `1 / DAILY_LIMIT_DIVISOR` of a shard's messages per day.
 const DAILY_LIMIT_DIVISOR: u64 = 20;
@@ -59,7 +59,7 @@ pub struct Swept {
 }
 
 /// Runs the retention job periodically until the services are dropped.
-pub(in crate::service) async fn run_retention_job(removals: Weak<Core>, policy: RetentionPolicy) {
+pub(in crate::service) async fn run_retention_job(removals: Weak<ServiceContext>, policy: RetentionPolicy) {
     let mut tick = tokio::time::interval(policy.every);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -94,7 +94,12 @@ impl Removals {
     }
 }
 
-async fn sweep(core: &Arc<Core>, default: Retention, force: bool, until: Instant) -> Vec<Result<Swept, RequestError>> {
+async fn sweep(
+    core: &Arc<ServiceContext>,
+    default: Retention,
+    force: bool,
+    until: Instant,
+) -> Vec<Result<Swept, RequestError>> {
     let mut swept = Vec::new();
     let facts = core.sequencer.facts();
     // Normally the retention job for a shard runs on the shard's leader. A forced run covers all shards on the node
@@ -109,7 +114,7 @@ async fn sweep(core: &Arc<Core>, default: Retention, force: bool, until: Instant
 
 /// One run of the retention job over one shard.
 struct ShardSweep<'a> {
-    core: &'a Arc<Core>,
+    core: &'a Arc<ServiceContext>,
     shard: &'a Arc<Shard>,
     default: Retention,
     force: bool,
@@ -245,7 +250,7 @@ impl ShardSweep<'_> {
         match self.shard.execute(Command::Trim { conversation, before, ordinal, time }).await? {
             Outcome::Done => Ok(ordinal.0.saturating_sub(floor.ordinal.0)),
             Outcome::Refused(refusal) => Err(refusal.into()),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 

@@ -19,7 +19,7 @@ impl Conversations {
             let is_friend = |other: UserId| state.user(user).is_some_and(|row| row.person().is_friend(other));
             others.iter().copied().filter(|other| *other != user && !is_friend(*other)).collect()
         };
-        let not_friends = self.core.home_shard_of(user).look_fresh(|state, _| not_friends(state)).await?;
+        let not_friends = self.core.home_shard_of(user).read_linearizable(|state, _| not_friends(state)).await?;
         let strangers = self.filter_never_messaged(user, not_friends).await?;
         // A user may look like a stranger only because this replica has not yet applied the first message of their 1:1
         // conversation. Catch up with the leader and check again.

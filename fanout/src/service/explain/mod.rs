@@ -17,15 +17,17 @@ use sequencer::state::{AccountStatus, ConversationRow, MemberRow, StateView};
 use self::findings::{AccountFacts, MessageFacts, UserFacts};
 pub use self::findings::{Finding, MessageState, Recipient};
 use super::push::worker::PUSH_FOLLOWER_NAME;
-use super::{Core, Services, catch_up, is_user_id, no_such_conversation, no_such_user, parse_conversation_id};
-use crate::read::blocks::Blocks;
+use super::{
+    ServiceContext, Services, catch_up, is_user_id, no_such_conversation, no_such_user, parse_conversation_id,
+};
+use crate::read::blocks::BlockedUsers;
 use crate::tail::Presence;
 use crate::{Code, Extras, RequestError};
 
 /// Selects the users for whom the delivery of a message is explained.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-pub enum ExplainedUsers {
+pub enum ExplanationScope {
     /// Explain what happened to the message for one user, who need not be a member of the conversation.
     One(UserId),
     /// Up to `limit` current and former members whose ids are above `after`.
@@ -95,10 +97,10 @@ impl Services {
         &self,
         conversation: ConversationId,
         seq: SeqId,
-        users: ExplainedUsers,
+        users: ExplanationScope,
     ) -> Result<Explanation, RequestError> {
         parse_conversation_id(conversation)?;
-        if matches!(users, ExplainedUsers::One(user) if !is_user_id(user)) {
+        if matches!(users, ExplanationScope::One(user) if !is_user_id(user)) {
             return Err(no_such_user());
         }
         let core = self.removals.core();
@@ -135,7 +137,7 @@ fn view_conversation(
     records: &Records,
     conversation: ConversationId,
     seq: SeqId,
-    users: ExplainedUsers,
+    users: ExplanationScope,
 ) -> Result<ConversationView, RequestError> {
     let row = state.conversation(conversation).ok_or_else(no_such_conversation)?;
     let seq = if seq == SeqId(0) { row.last_seq } else { seq };
@@ -148,8 +150,8 @@ fn view_conversation(
         return Err(RequestError::new(Code::BadRange, why));
     }
     let (users, next_after) = match users {
-        ExplainedUsers::One(user) => (vec![user], None),
-        ExplainedUsers::Members { after, limit } => {
+        ExplanationScope::One(user) => (vec![user], None),
+        ExplanationScope::Members { after, limit } => {
             let page = state.members_after(conversation, after, limit);
             (page.users, page.next_after)
         }
@@ -165,7 +167,7 @@ fn view_conversation(
 }
 
 async fn message_facts(
-    core: &Core,
+    core: &ServiceContext,
     shard: &Shard,
     conversation: ConversationId,
     view: &ConversationView,
@@ -207,13 +209,17 @@ fn segment_holding(shard: &Shard, index: LogIndex) -> Option<String> {
 
 /// Reads the facts in a user's account that affect the delivery of a message from `sender`. `None` if there is no such
 /// account.
-async fn account_facts(core: &Core, user: UserId, sender: UserId) -> Result<Option<AccountFacts>, RequestError> {
+async fn account_facts(
+    core: &ServiceContext,
+    user: UserId,
+    sender: UserId,
+) -> Result<Option<AccountFacts>, RequestError> {
     let read = |state: &StateView<'_>| {
         let row = state.user(user).filter(|row| row.is_there())?;
         Some(AccountFacts {
             name: row.name.clone(),
             is_disabled: row.person().standing == AccountStatus::Disabled,
-            blocks_sender: Blocks::of(state, user).has(sender),
+            blocks_sender: BlockedUsers::of(state, user).has(sender),
             first_token: state.push_tokens(user).iter().map(|token| token.since).min(),
         })
     };

@@ -51,7 +51,7 @@ impl Groups {
         check_is_group_id(group)?;
         let limit = if limit == 0 { PAGE_MEMBERS_DEFAULT } else { limit.min(PAGE_MEMBERS_MAX) };
         let shard = self.core.shard_of(group);
-        let mut page = shard.look_fresh(|state, _| confirmation_counts(state, reader, group)).await??;
+        let mut page = shard.read_linearizable(|state, _| confirmation_counts(state, reader, group)).await??;
         let (seq, mut next) = (page.seq, (page.seq > SeqId(0)).then_some(after));
         while let Some(after) = next.filter(|_| page.users.len() <= limit) {
             let run = shard.look(|state, _| {

@@ -11,7 +11,7 @@ use sequencer::state::StateView;
 use sequencer::{Command, GroupChange, GroupEdited, Outcome, Refusal, Shard};
 
 use super::{Groups, current_members_after, server_request_id};
-use crate::service::account::unexpected;
+use crate::service::account::unexpected_outcome_error;
 use crate::{Code, RequestError};
 
 impl Groups {
@@ -56,7 +56,7 @@ pub(in crate::service) async fn finish_dissolution(shard: &Shard, group: Convers
                 // left the group, in which case the remaining members are removed later.
                 Outcome::Refused(Refusal::NotMember) => return Ok(()),
                 Outcome::Refused(refusal) => return Err(refusal.into()),
-                other => return Err(unexpected(&other)),
+                other => return Err(unexpected_outcome_error(&other)),
             }
         }
     }

@@ -9,7 +9,7 @@ use sequencer::{GroupEdit, GroupEdited};
 
 use super::settings::info;
 use super::{Groups, check_is_group_id, check_request_id, current_members_after};
-use crate::service::{has_live_account, no_such_conversation, not_member};
+use crate::service::{has_live_account, no_such_conversation, not_member_error};
 use crate::{Code, RequestError};
 
 /// Maximum number of admins notified of a join request. The others find it in the group's log.
@@ -95,7 +95,7 @@ impl Groups {
         check_is_group_id(group)?;
         self.check_users_per_change(users.len())?;
         let shard = self.core.shard_of(group);
-        shard.look_fresh(|state, _| check_join_requests(state, actor, group, &users)).await??;
+        shard.read_linearizable(|state, _| check_join_requests(state, actor, group, &users)).await??;
         if let Some(user) =
             self.core.filter_users_by_account_state(&users, |state, user| !has_live_account(state, user)).await?.first()
         {
@@ -124,7 +124,7 @@ fn check_join_requests(
             return Err(RequestError::new(Code::NotAllowed, "only the owner and admins can decide join requests"));
         }
         None if actor == SYSTEM_USER => {}
-        None => return Err(not_member()),
+        None => return Err(not_member_error()),
     }
     let has_asked = |user: UserId| known.settings.pending(user).is_some_and(|pending| !pending.is_invited());
     match users.iter().find(|user| !has_asked(**user) && !is_in(**user)) {

@@ -19,8 +19,10 @@ use logstore::id::{ClientMsgId, ConversationId, ConversationName, SeqId, TimeMs,
 use sequencer::state::{MemberRow, MembersAfter, Role, SYSTEM_USER, StateView};
 use sequencer::{Command, GroupChange, Outcome};
 
-use super::account::unexpected;
-use super::{Core, check_request_id, has_live_account, is_user_id, name, no_such_conversation, not_member};
+use super::account::unexpected_outcome_error;
+use super::{
+    ServiceContext, check_request_id, has_live_account, is_user_id, name, no_such_conversation, not_member_error,
+};
 use crate::{Code, RequestError};
 
 pub use announcement::ConfirmedPage;
@@ -46,7 +48,7 @@ pub struct MembersPage {
 
 /// The group service.
 pub struct Groups {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
 }
 
 /// The default and maximum number of members per page. A page of the maximum size makes a response of about 26 KiB.
@@ -54,7 +56,7 @@ const PAGE_MEMBERS_DEFAULT: usize = 200;
 pub(super) const PAGE_MEMBERS_MAX: usize = 1000;
 
 impl Groups {
-    pub(super) fn new(core: Arc<Core>) -> Groups {
+    pub(super) fn new(core: Arc<ServiceContext>) -> Groups {
         Groups { core }
     }
 
@@ -77,7 +79,7 @@ impl Groups {
         let create = Command::GroupCreate { group, creator, request, name: name.to_owned(), members };
         match self.core.execute(self.core.shard_of(group), create).await? {
             Outcome::Group { seq, added, .. } => Ok((group, seq, added)),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -167,7 +169,7 @@ impl Groups {
         check_is_group_id(group)?;
         let limit = if limit == 0 { PAGE_MEMBERS_DEFAULT } else { limit.min(PAGE_MEMBERS_MAX) };
         let shard = self.core.shard_of(group);
-        let member_count = shard.look_fresh(|state, _| visible_member_count(state, reader, group)).await??;
+        let member_count = shard.read_linearizable(|state, _| visible_member_count(state, reader, group)).await??;
         let (mut members, mut next) = (Vec::new(), Some(after.unwrap_or_default()));
         while let Some(after) = next.filter(|_| members.len() <= limit) {
             let run = shard.look(|state, _| current_members_after(state, group, after)).await?;
@@ -184,7 +186,7 @@ impl Groups {
         match self.propose_membership_change(change).await? {
             Outcome::Group { seq, added, removed } => Ok((seq, added, removed)),
             Outcome::Done => Ok((SeqId(0), Vec::new(), Vec::new())),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -258,7 +260,7 @@ fn visible_member_count(state: &StateView<'_>, reader: UserId, group: Conversati
         return state.conversation(group).map(|_| member_count_of(state, group)).ok_or_else(no_such_conversation);
     }
     let row = state.member(group, reader).ok_or_else(no_such_conversation)?;
-    if row.is_active() { Ok(member_count_of(state, group)) } else { Err(not_member()) }
+    if row.is_active() { Ok(member_count_of(state, group)) } else { Err(not_member_error()) }
 }
 
 /// Number of member rows read under one lock.

@@ -6,7 +6,7 @@ use sequencer::{Command, GroupEdit, GroupEdited, GroupSet, Joining, Outcome};
 
 use super::{Groups, check_is_group_id, check_request_id};
 use crate::exact_number::clamp_time;
-use crate::service::account::unexpected;
+use crate::service::account::unexpected_outcome_error;
 use crate::service::media::avatar;
 use crate::service::{name, no_such_conversation};
 use crate::{Code, RequestError};
@@ -60,7 +60,7 @@ impl Groups {
         match self.core.execute(self.core.shard_of(edit.group), Command::GroupEdit(Box::new(edit))).await? {
             Outcome::Sent(stored) => Ok(stored.seq),
             Outcome::Done => Ok(SeqId(0)),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -81,7 +81,7 @@ impl Groups {
         check_is_group_id(group)?;
         let shard = self.core.shard_of(group);
         let now = shard.now();
-        shard.look_fresh(|state, _| info(state, reader, group, now)).await?.ok_or_else(no_such_conversation)
+        shard.read_linearizable(|state, _| info(state, reader, group, now)).await?.ok_or_else(no_such_conversation)
     }
 
     async fn check_edit(&self, actor: UserId, what: &GroupEdited) -> Result<(), RequestError> {

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use crate::service::account::lookup::{find_accounts_by_name_keys, find_by_name, name_lookup_keys};
 use crate::service::account::password;
 use crate::service::account::skeleton::{is_same_name, lookalike_keys_to_claim};
-use crate::service::account::unexpected;
-use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, Core, name, timeout};
+use crate::service::account::unexpected_outcome_error;
+use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, name, timeout};
 use crate::{Code, RequestError};
 
 /// Number of name reservations per Raft proposal: about 50 KiB, which is below the size limit of a log entry.
@@ -43,7 +43,7 @@ impl NameClaim {
 /// Creates accounts from (name, password hash in PHC format or empty string) pairs. For a name that already exists,
 /// returns the existing account.
 pub(in crate::service) async fn import_accounts(
-    core: &Arc<Core>,
+    core: &Arc<ServiceContext>,
     accounts: Vec<(String, String)>,
 ) -> Vec<Result<UserId, RequestError>> {
     let mut answers: Vec<Result<UserId, RequestError>> = Vec::with_capacity(accounts.len());
@@ -73,7 +73,7 @@ pub(in crate::service) async fn import_accounts(
 }
 
 /// Validates the name and password hash (`phc`) of an account to be imported, and returns the normalized name.
-pub(super) fn validate_account(core: &Core, name: &str, phc: &str) -> Result<String, RequestError> {
+pub(super) fn validate_account(core: &ServiceContext, name: &str, phc: &str) -> Result<String, RequestError> {
     let name = name::normalize_account_name(name, &core.limits)?;
     if phc.is_empty() || password::is_acceptable_phc_hash(phc) {
         return Ok(name);
@@ -81,19 +81,19 @@ pub(super) fn validate_account(core: &Core, name: &str, phc: &str) -> Result<Str
     Err(RequestError::new(Code::BadField, "password_phc is not an argon2id PHC string within the cost limits"))
 }
 
-fn name_shard_index(core: &Core, claimed: &str) -> usize {
+fn name_shard_index(core: &ServiceContext, claimed: &str) -> usize {
     let id = core.shard_of(name_home(claimed)).id();
     let position = core.sequencer.shards().iter().position(|shard| shard.id() == id);
     position.expect("shard_of must return one of shards()")
 }
 
 /// Imports the accounts whose names are stored on one shard: reserves the names, and waits until the accounts exist.
-async fn import_on_shard(core: Arc<Core>, shard: Arc<Shard>, claims: Vec<NameClaim>) -> Vec<ClaimResponse> {
+async fn import_on_shard(core: Arc<ServiceContext>, shard: Arc<Shard>, claims: Vec<NameClaim>) -> Vec<ClaimResponse> {
     let (mut answers, wanted) = split_off_taken_names(&core, claims).await;
     let deadline = Instant::now() + QUEUE_WAIT;
     let proposals: Vec<_> = wanted
         .chunks(CLAIMS_PER_PROPOSAL)
-        .map(|chunk| propose(&shard, chunk.iter().map(claim_command).collect()))
+        .map(|chunk| propose_commands(&shard, chunk.iter().map(claim_command).collect()))
         .collect();
     let (mut users, mut wanted) = (Vec::with_capacity(wanted.len()), wanted.into_iter());
     for reply in proposals {
@@ -120,7 +120,7 @@ type ClaimWithResult = (NameClaim, Result<UserId, RequestError>);
 
 /// Separates the name reservations that can be answered at once, because the name is taken or looks like a taken name,
 /// from those that still have to be made.
-async fn split_off_taken_names(core: &Core, claims: Vec<NameClaim>) -> (Vec<ClaimResponse>, Vec<NameClaim>) {
+async fn split_off_taken_names(core: &ServiceContext, claims: Vec<NameClaim>) -> (Vec<ClaimResponse>, Vec<NameClaim>) {
     let asked: Vec<Vec<String>> = claims.iter().map(|claim| name_lookup_keys(&claim.name, &core.limits)).collect();
     let holders = match find_accounts_by_name_keys(core, &asked).await {
         Ok(holders) => holders,
@@ -139,7 +139,11 @@ async fn split_off_taken_names(core: &Core, claims: Vec<NameClaim>) -> (Vec<Clai
 
 /// Returns the existing account with this name. Fails with "name taken" if that account was deleted. It also fails if
 /// the account is a bot, because the bot's owner could then read the imported user's messages.
-pub(super) async fn find_existing_account(core: &Core, name: &str, holders: &[UserId]) -> Result<UserId, RequestError> {
+pub(super) async fn find_existing_account(
+    core: &ServiceContext,
+    name: &str,
+    holders: &[UserId],
+) -> Result<UserId, RequestError> {
     let user = find_by_name(core, name, holders).await?.unwrap_or_default();
     let is_person = |state: &StateView<'_>, user| {
         state.user(user).is_some_and(|row| row.is_there() && row.person().bots.bot().is_none())
@@ -150,7 +154,7 @@ pub(super) async fn find_existing_account(core: &Core, name: &str, holders: &[Us
         .ok_or_else(|| sequencer::Refusal::NameTaken.into())
 }
 
-fn propose(shard: &Shard, commands: Vec<Command>) -> oneshot::Receiver<ProposalResult> {
+fn propose_commands(shard: &Shard, commands: Vec<Command>) -> oneshot::Receiver<ProposalResult> {
     let (done, reply) = oneshot::channel();
     // Ignore a failed send, because the caller may have stopped waiting for the result.
     let reply_to = move |results| drop(done.send(results));
@@ -178,7 +182,7 @@ async fn resolve_claim(
             row.ok_or_else(|| sequencer::Refusal::NameTaken.into())
         }
         Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
-        Ok(other) => Err(unexpected(&other)),
+        Ok(other) => Err(unexpected_outcome_error(&other)),
         Err(capacity) => Err(capacity.into()),
     }
 }
@@ -191,7 +195,7 @@ fn is_backpressure(result: &Result<Outcome, ProposalError>) -> bool {
 
 /// Waits until every user name reservation is confirmed and every imported account exists on its shard. A timeout is
 /// not an error here, because [`check_account_created`] checks each account afterwards.
-async fn wait_until_accounts_created(core: &Core, shard: &Shard, users: &[ClaimWithResult]) {
+async fn wait_until_accounts_created(core: &ServiceContext, shard: &Shard, users: &[ClaimWithResult]) {
     let mut confirmed = 0;
     let look = |state: &StateView<'_>| {
         // Name reservations are confirmed roughly in order. To keep the check cheap, each time this task wakes up it
@@ -218,7 +222,7 @@ async fn wait_until_accounts_created(core: &Core, shard: &Shard, users: &[ClaimW
 /// Checks that the account exists and has the requested name. If a competing registration reserved the name first, the
 /// stored name may differ.
 async fn check_account_created(
-    core: &Core,
+    core: &ServiceContext,
     shard: &Shard,
     claim: &NameClaim,
     user: UserId,

@@ -7,7 +7,7 @@ use logstore::id::UserId;
 
 use super::accounts::{find_existing_account, validate_account};
 use crate::RequestError;
-use crate::service::Core;
+use crate::service::ServiceContext;
 use crate::service::account::lookup::{find_accounts_by_name_keys, name_lookup_keys};
 use crate::service::account::skeleton::lookalike_keys_to_claim;
 
@@ -26,7 +26,7 @@ pub struct CheckedAccount {
 }
 
 pub(in crate::service) async fn check_account_import(
-    core: &Core,
+    core: &ServiceContext,
     name: &str,
     phc: &str,
 ) -> Result<CheckedAccount, RequestError> {

@@ -14,14 +14,14 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::RequestError;
-use crate::service::Core;
+use crate::service::ServiceContext;
 
 /// How long to keep retrying while a queue is full. Well below the request timeout.
 const QUEUE_WAIT: Duration = Duration::from_secs(10);
 
 /// The live import service, for administrators.
 pub struct Imports {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
 }
 
 /// The accounts, names and conversations of an import that already exist in the cluster.
@@ -49,7 +49,7 @@ pub struct FoundConversation {
 }
 
 impl Imports {
-    pub(in crate::service) fn new(core: Arc<Core>) -> Imports {
+    pub(in crate::service) fn new(core: Arc<ServiceContext>) -> Imports {
         Imports { core }
     }
 
@@ -127,7 +127,7 @@ async fn propose_steps_with_retry(
     let mut answers = Vec::with_capacity(steps.len());
     loop {
         let commands = steps.iter().map(|(_, step)| Command::Import(Box::new(step.clone()))).collect();
-        let results = propose(&shard, commands).await;
+        let results = propose_commands(&shard, commands).await;
         let taken = results.iter().take(steps.len()).take_while(|result| result.is_ok()).count();
         for ((position, _), result) in steps.drain(..taken).zip(&results) {
             answers.push((position, to_request_result(result.clone())));
@@ -153,7 +153,7 @@ fn to_request_result(result: Result<Outcome, ProposalError>) -> Result<(), Reque
     }
 }
 
-async fn propose(shard: &Shard, commands: Vec<Command>) -> ProposalResult {
+async fn propose_commands(shard: &Shard, commands: Vec<Command>) -> ProposalResult {
     let (done, reply) = oneshot::channel();
     // Ignore a send error, which only means that the caller has stopped waiting.
     let reply_to = move |results| drop(done.send(results));

@@ -15,15 +15,15 @@ use logstore::id::{ConversationId, ConversationName, MediaId, TimeMs, UserId};
 use sequencer::state::{MediaRow, StateView};
 use sequencer::{Level, MediaStep};
 
-use super::{propose, undeleted_media_row};
-use crate::service::{Core, group};
+use super::{propose_media_step, undeleted_media_row};
+use crate::service::{ServiceContext, group};
 use crate::{Code, RequestError};
 
 /// Awaits the future `change`, which sets an avatar to `text` on behalf of `user`. If `text` is the media id of one of
 /// the user's uploads, also records a reference to that file. The parameter `of` says whose avatar is set: a group's
 /// id, or the id of the user's system log for the user's own avatar.
 pub(in crate::service) async fn set_avatar<T>(
-    core: &Core,
+    core: &ServiceContext,
     user: UserId,
     of: ConversationId,
     text: &str,
@@ -39,7 +39,7 @@ pub(in crate::service) async fn set_avatar<T>(
         Err(fault) if fault.is_of_the_moment() => return result,
         Err(_) => MediaStep::ReleaseAvatar { media, attempt },
     };
-    if let Err(fault) = propose(core, outcome).await {
+    if let Err(fault) = propose_media_step(core, outcome).await {
         tracing::info!(%fault, %media, "cannot confirm an avatar's media reference; will retry");
     }
     result
@@ -47,7 +47,7 @@ pub(in crate::service) async fn set_avatar<T>(
 
 /// Whether the reader sees the file as the avatar of a user or a group.
 pub(super) async fn is_visible_as_avatar(
-    core: &Core,
+    core: &ServiceContext,
     reader: UserId,
     media: MediaId,
     row: &MediaRow,
@@ -70,7 +70,7 @@ pub(super) async fn is_visible_as_avatar(
 /// that no longer use the file as their avatar. Also determines the outcome of unconfirmed avatar changes that began
 /// before the time `final_before`. Returns whether any avatar that used the file had been replaced.
 pub(super) async fn sweep_avatar_references(
-    core: &Core,
+    core: &ServiceContext,
     media: MediaId,
     row: &MediaRow,
     final_before: TimeMs,
@@ -82,10 +82,10 @@ pub(super) async fn sweep_avatar_references(
         }
         let attempt = avatar.attempt;
         if !is_current_avatar(core, media, avatar.of).await? {
-            propose(core, MediaStep::ReleaseAvatar { media, attempt }).await?;
+            propose_media_step(core, MediaStep::ReleaseAvatar { media, attempt }).await?;
             is_replaced |= avatar.is_settled;
         } else if !avatar.is_settled {
-            propose(core, MediaStep::SettleAvatar { media, owner: row.owner, attempt }).await?;
+            propose_media_step(core, MediaStep::SettleAvatar { media, owner: row.owner, attempt }).await?;
         }
     }
     Ok(is_replaced)
@@ -94,7 +94,7 @@ pub(super) async fn sweep_avatar_references(
 /// Adds the file's missing reference from a profile that uses it as its avatar. The reference is missing if the avatar
 /// was set before the upgrade to cluster format level 3.
 pub(super) async fn add_missing_profile_reference(
-    core: &Core,
+    core: &ServiceContext,
     media: MediaId,
     row: &MediaRow,
 ) -> Result<(), RequestError> {
@@ -104,23 +104,23 @@ pub(super) async fn add_missing_profile_reference(
         return Ok(());
     }
     let attempt = record_avatar_reference(core, media, profile).await?;
-    propose(core, MediaStep::SettleAvatar { media, owner, attempt }).await
+    propose_media_step(core, MediaStep::SettleAvatar { media, owner, attempt }).await
 }
 
 /// Checks that this user's uploaded files can be used as avatars.
-pub(super) async fn check_avatars_enabled(core: &Core, user: UserId) -> Result<(), RequestError> {
+pub(super) async fn check_avatars_enabled(core: &ServiceContext, user: UserId) -> Result<(), RequestError> {
     let why = "an upload needs a conversation until the operator enables avatars with `skein cluster upgrade`";
     let check = || async { supports_avatars(core, user).then_some(()).ok_or(RequestError::new(Code::NotAllowed, why)) };
     core.check_locally_then_linearizably(core.home_shard_of(user), check).await
 }
 
 /// Whether the shard that holds this user's uploads has reached the format level that supports uploaded avatars.
-fn supports_avatars(core: &Core, owner: UserId) -> bool {
+fn supports_avatars(core: &ServiceContext, owner: UserId) -> bool {
     core.home_shard_of(owner).level() >= Level::THIRD
 }
 
 /// Returns the media id in `text`, if it is an upload of this user that can become an avatar.
-async fn parse_own_upload_id(core: &Core, user: UserId, text: &str) -> Result<Option<MediaId>, RequestError> {
+async fn parse_own_upload_id(core: &ServiceContext, user: UserId, text: &str) -> Result<Option<MediaId>, RequestError> {
     let id = text.parse::<u64>().ok().filter(|id| id.to_string() == text).map(MediaId);
     let Some(media) = id.filter(|media| media.home() == ConversationId::system(user).bucket()) else { return Ok(None) };
     let is_own = undeleted_media_row(core, media).await?.is_some_and(|row| row.owner == user);
@@ -128,9 +128,13 @@ async fn parse_own_upload_id(core: &Core, user: UserId, text: &str) -> Result<Op
 }
 
 /// Records a new avatar reference to the file, and returns the number that identifies this attempt to set the avatar.
-async fn record_avatar_reference(core: &Core, media: MediaId, of: ConversationId) -> Result<u64, RequestError> {
+async fn record_avatar_reference(
+    core: &ServiceContext,
+    media: MediaId,
+    of: ConversationId,
+) -> Result<u64, RequestError> {
     let (attempt, avatars_max) = (rand::random(), u32::try_from(core.limits.media_messages).unwrap_or(u32::MAX));
-    match propose(core, MediaStep::ReferAvatar { media, of, attempt, avatars_max }).await {
+    match propose_media_step(core, MediaStep::ReferAvatar { media, of, attempt, avatars_max }).await {
         // The file was just deleted. Store the avatar value as plain text, with no reference to a file. A request that
         // arrived slightly later would have the same result.
         Err(fault) if fault.code == Code::NoSuchMedia => Ok(attempt),
@@ -142,9 +146,9 @@ async fn record_avatar_reference(core: &Core, media: MediaId, of: ConversationId
     }
 }
 
-async fn is_current_avatar(core: &Core, media: MediaId, of: ConversationId) -> Result<bool, RequestError> {
+async fn is_current_avatar(core: &ServiceContext, media: MediaId, of: ConversationId) -> Result<bool, RequestError> {
     let text = media.0.to_string();
-    Ok(core.shard_of(of).look_fresh(|state, _| current_avatar(state, of) == Some(text.as_str())).await?)
+    Ok(core.shard_of(of).read_linearizable(|state, _| current_avatar(state, of) == Some(text.as_str())).await?)
 }
 
 /// Returns the current avatar of a user or group. `None` if the account does not exist or the group has no members.

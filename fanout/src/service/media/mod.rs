@@ -31,7 +31,7 @@ use sequencer::{Command, MediaAbout, MediaStep, Outcome, Refusal, UploadTerms};
 pub use skein_model::{Download, Upload};
 
 use super::message::{HistoryQuery, unedited_history};
-use super::{Core, check_request_id, no_such_conversation, not_member, parse_conversation_id};
+use super::{ServiceContext, check_request_id, no_such_conversation, not_member_error, parse_conversation_id};
 use crate::media_store::MediaStore;
 use crate::{Code, RequestError, extras};
 
@@ -57,14 +57,14 @@ pub struct MediaPolicy {
 
 /// The media service.
 pub struct Media {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
     /// The media storage policy. Unset if media is disabled.
     policy: OnceLock<MediaPolicy>,
     sweeps: sweep::SweepPositions,
 }
 
 impl Media {
-    pub(super) fn new(core: Arc<Core>) -> Media {
+    pub(super) fn new(core: Arc<ServiceContext>) -> Media {
         Media { core, policy: OnceLock::new(), sweeps: sweep::SweepPositions::default() }
     }
 
@@ -226,7 +226,7 @@ impl Media {
     }
 
     async fn execute_media_command(&self, step: MediaStep) -> Result<(), RequestError> {
-        propose(&self.core, step).await
+        propose_media_step(&self.core, step).await
     }
 
     /// Checks that the user is a member of the conversation. Both users of a 1:1 conversation count as members even
@@ -234,11 +234,11 @@ impl Media {
     async fn check_member(&self, user: UserId, conversation: ConversationId) -> Result<(), RequestError> {
         match parse_conversation_id(conversation)? {
             ConversationName::Direct(low, high) if user == low || user == high => Ok(()),
-            ConversationName::Direct(..) | ConversationName::System(_) => Err(not_member()),
+            ConversationName::Direct(..) | ConversationName::System(_) => Err(not_member_error()),
             ConversationName::Group(_) => {
                 let is_member = |state: &StateView<'_>| {
                     let member = state.member(conversation, user).ok_or_else(no_such_conversation)?;
-                    member.is_active().then_some(()).ok_or_else(not_member)
+                    member.is_active().then_some(()).ok_or_else(not_member_error)
                 };
                 self.core.check_state_with_fresh_retry(self.core.shard_of(conversation), is_member).await
             }
@@ -280,12 +280,12 @@ impl Media {
 }
 
 /// Returns the row of a file that exists and is not being deleted.
-async fn undeleted_media_row(core: &Core, media: MediaId) -> Result<Option<MediaRow>, RequestError> {
+async fn undeleted_media_row(core: &ServiceContext, media: MediaId) -> Result<Option<MediaRow>, RequestError> {
     let shard = core.sequencer.shard_of_media(media);
-    Ok(shard.look_fresh(|state, _| state.media(media).filter(|row| row.is_there()).cloned()).await?)
+    Ok(shard.read_linearizable(|state, _| state.media(media).filter(|row| row.is_there()).cloned()).await?)
 }
 
-async fn propose(core: &Core, step: MediaStep) -> Result<(), RequestError> {
+async fn propose_media_step(core: &ServiceContext, step: MediaStep) -> Result<(), RequestError> {
     let shard = core.sequencer.shard_of_media(step.media());
     match shard.execute(Command::Media(Box::new(step))).await? {
         Outcome::Refused(Refusal::NoSuchRecord) => Err(no_such_media()),

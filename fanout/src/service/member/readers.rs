@@ -9,8 +9,8 @@ use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use sequencer::state::{MemberRow, StateView};
 
 use crate::read::activity::is_activity_visible;
-use crate::read::blocks::Blocks;
-use crate::service::{Core, no_such_conversation, not_member};
+use crate::read::blocks::BlockedUsers;
+use crate::service::{ServiceContext, no_such_conversation, not_member_error};
 use crate::{Code, RequestError};
 
 /// The default number of members per page.
@@ -51,12 +51,12 @@ pub struct ReadersPage {
 
 /// Counts all of a message's readers and lists one page of them.
 pub(in crate::service) async fn list_message_readers(
-    core: &Core,
+    core: &ServiceContext,
     reader: UserId,
     query: ReadersQuery,
 ) -> Result<ReadersPage, RequestError> {
     let shard = core.shard_of(query.conversation);
-    shard.look_fresh(|state, _| check_message_visible(state, reader, &query)).await??;
+    shard.read_linearizable(|state, _| check_message_visible(state, reader, &query)).await??;
     let limit = if query.limit == 0 { PAGE_SIZE_DEFAULT } else { query.limit.min(PAGE_SIZE_MAX) };
     let (mut page, mut next) = (ReadersPage::default(), Some(UserId(0)));
     while let Some(after) = next {
@@ -83,7 +83,7 @@ pub(in crate::service) async fn list_message_readers(
 /// Reports the members who have blocked `reader` as having neither received nor read the message. `members` is in
 /// ascending order.
 async fn hide_receipts_of_blockers(
-    core: &Core,
+    core: &ServiceContext,
     reader: UserId,
     members: &mut [(UserId, ReceiptStatus)],
 ) -> Result<(), RequestError> {
@@ -95,7 +95,7 @@ async fn hide_receipts_of_blockers(
     core.catch_up_shards(shards).await?;
     for (home, users) in homes {
         let blockers = |state: &StateView<'_>| -> Vec<UserId> {
-            users.iter().copied().filter(|user| Blocks::of(state, *user).has(reader)).collect()
+            users.iter().copied().filter(|user| BlockedUsers::of(state, *user).has(reader)).collect()
         };
         for blocker in home.look(|state, _| blockers(state)).await? {
             if let Ok(at) = members.binary_search_by_key(&blocker, |(user, _)| *user) {
@@ -111,7 +111,7 @@ fn check_message_visible(state: &StateView<'_>, reader: UserId, query: &ReadersQ
     let member = state.member(query.conversation, reader).ok_or_else(no_such_conversation)?;
     let conversation = state.conversation(query.conversation).ok_or_else(no_such_conversation)?;
     match () {
-        () if !member.is_active() => Err(not_member()),
+        () if !member.is_active() => Err(not_member_error()),
         () if query.seq > conversation.last_seq || !member.sees(query.seq) => {
             Err(RequestError::new(Code::BadRange, "no such record"))
         }

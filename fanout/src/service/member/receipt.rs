@@ -28,8 +28,8 @@ use super::readers::{self, ReadersPage, ReadersQuery};
 use crate::read::activity::is_activity_pushed;
 use crate::read::visibility::VisibleRecords;
 use crate::service::confirm::needs_confirmation;
-use crate::service::push::badge::Badges;
-use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, Core, parse_conversation_id, timeout};
+use crate::service::push::badge::BadgeTracker;
+use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, parse_conversation_id, timeout};
 use crate::tail::Tails;
 use crate::{Code, RequestError};
 
@@ -56,10 +56,10 @@ pub struct Receipts {
 }
 
 struct ReceiptsInner {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
     buffers: Vec<(ShardId, Arc<CursorBuffer>)>,
     tails: OnceLock<Arc<Tails>>,
-    badges: OnceLock<Arc<Mutex<Badges>>>,
+    badges: OnceLock<Arc<Mutex<BadgeTracker>>>,
 }
 
 /// One shard's pending updates of delivered and read positions (cursors), and the notifications that wake the task that
@@ -111,7 +111,7 @@ enum CursorKind {
 impl Receipts {
     /// Starts the tasks that replicate receipts through the Raft log. They end when the last `Receipts` handle is
     /// dropped.
-    pub(in crate::service) fn start(core: Arc<Core>) -> Receipts {
+    pub(in crate::service) fn start(core: Arc<ServiceContext>) -> Receipts {
         let buffers = core.sequencer.shards().iter().map(|shard| (shard.id(), Arc::default())).collect();
         let inner = Arc::new(ReceiptsInner { core, buffers, tails: OnceLock::new(), badges: OnceLock::new() });
         for (position, (_, buffer)) in inner.buffers.iter().enumerate() {
@@ -128,7 +128,7 @@ impl Receipts {
 
     /// Starts reporting read receipts to `badges`, which tracks the unread counts shown on users' phones. A reader's
     /// phones may still show notifications for messages that are now read. Only the first call has an effect.
-    pub(crate) fn set_badge_tracker(&self, badges: Arc<Mutex<Badges>>) {
+    pub(crate) fn set_badge_tracker(&self, badges: Arc<Mutex<BadgeTracker>>) {
         let _ = self.inner.badges.set(badges);
     }
 
@@ -314,7 +314,7 @@ impl ReceiptsInner {
         for &(reader, noted) in cursors {
             moves.push(build_cursor_update(shard, reader, noted).await);
         }
-        propose(shard, moves).await
+        propose_cursor_moves(shard, moves).await
     }
 
     /// Marks users' badges (the unread counts on their phones) as stale if they have read messages that triggered, or
@@ -386,7 +386,7 @@ fn has_lost_leader(shard: &Shard) -> bool {
     !shard.is_current() && !shard.is_stopping() && !shard.is_stopped()
 }
 
-async fn propose(shard: &Shard, moves: Vec<CursorMove>) -> Result<(), ProposalError> {
+async fn propose_cursor_moves(shard: &Shard, moves: Vec<CursorMove>) -> Result<(), ProposalError> {
     let (done, reply) = oneshot::channel();
     let proposal = Proposal {
         commands: vec![Command::MoveCursors(moves)],

@@ -10,7 +10,7 @@ use unicode_normalization::UnicodeNormalization;
 use crate::extras::media_of;
 use crate::read::quotes::strip_stale_quotes;
 use crate::read::visibility::VisibleRecords;
-use crate::service::account::unexpected;
+use crate::service::account::unexpected_outcome_error;
 use crate::service::{
     Messages, Outgoing, check_message, check_request_id, is_uuid_v7, no_such_conversation, parse_conversation_id,
 };
@@ -152,7 +152,7 @@ impl Messages {
                 .filter(|member| member.is_active())
                 .map(|_| page_of_reacting_users(state, (conversation, seq), &text, after, limit))
         });
-        looked.await?.ok_or_else(crate::service::not_member)
+        looked.await?.ok_or_else(crate::service::not_member_error)
     }
 
     /// Returns a message that the user may edit, and the deadline for editing it.
@@ -199,7 +199,7 @@ impl Messages {
             Some(VisibleRecords::of(member, row.last_seq).from(row.floor().before).holds(seq))
         };
         let no_such = || no_such_message(seq);
-        if !shard.look_fresh(|state, _| sees(state)).await?.ok_or_else(no_such_conversation)? {
+        if !shard.read_linearizable(|state, _| sees(state)).await?.ok_or_else(no_such_conversation)? {
             return Err(no_such());
         }
         as_message(shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop().ok_or_else(no_such)?)
@@ -252,7 +252,7 @@ impl Messages {
         match self.core.execute(self.core.shard_of(conversation), change).await? {
             Outcome::Sent(stored) => Ok(stored.seq),
             Outcome::Done => Ok(SeqId(0)),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 

@@ -16,11 +16,11 @@ use sequencer::{Record, Shard, Stored};
 
 use super::conversation::direct::OpenDirectCache;
 use super::media::Media;
-use super::{Core, is_uuid_v7, no_such_conversation, not_member, parse_conversation_id};
+use super::{ServiceContext, is_uuid_v7, no_such_conversation, not_member_error, parse_conversation_id};
 pub(super) use crate::outgoing::Outgoing;
 use crate::read::changes::{ChangeSet, strip_changes_to_hidden_messages};
 use crate::read::expiry::exclude_expired;
-use crate::read::pages::{ReadBudget, newest_first, read_oldest_first};
+use crate::read::pages::{ReadBudget, read_newest_records, read_oldest_first};
 use crate::read::visibility::VisibleRecords;
 use crate::{Changes, Code, Limits, RequestError, extras};
 use reaction_batch::ReactionBatcher;
@@ -34,7 +34,7 @@ pub type SendOutcome = Result<Stored, RequestError>;
 pub struct HistoryQuery {
     /// The conversation.
     pub conversation: ConversationId,
-    /// The seq_id to start at. With `newest_first`, it is the highest seq_id to return, and 0 means the latest.
+    /// The seq_id to start at. With `read_newest_records`, it is the highest seq_id to return, and 0 means the latest.
     pub from: SeqId,
     /// The seq_id to end at, inclusive. 0 means no limit.
     pub to: SeqId,
@@ -66,13 +66,13 @@ const PAGE_BYTES: usize = 256 << 10;
 
 /// The message service.
 pub struct Messages {
-    pub(super) core: Arc<Core>,
+    pub(super) core: Arc<ServiceContext>,
     pub(super) sender: Arc<Sender>,
     pub(super) reaction_batcher: Arc<ReactionBatcher>,
 }
 
 impl Messages {
-    pub(super) fn new(core: Arc<Core>, opens: Arc<OpenDirectCache>, media: Arc<Media>) -> Messages {
+    pub(super) fn new(core: Arc<ServiceContext>, opens: Arc<OpenDirectCache>, media: Arc<Media>) -> Messages {
         let sender = Arc::new(Sender::new(Arc::clone(&core), opens, media));
         let reaction_batcher = Arc::new(ReactionBatcher::new(Arc::clone(&core)));
         Messages { core, sender, reaction_batcher }
@@ -102,7 +102,7 @@ impl Messages {
 }
 
 /// See [`Messages::history`].
-async fn history(core: &Core, reader: UserId, query: HistoryQuery) -> Result<HistoryPage, RequestError> {
+async fn history(core: &ServiceContext, reader: UserId, query: HistoryQuery) -> Result<HistoryPage, RequestError> {
     let mut page = unedited_history(core, reader, query).await?;
     let shard = core.shard_of(query.conversation);
     let seqs: Vec<SeqId> = page.records.iter().map(|record| record.head.seq).collect();
@@ -115,13 +115,13 @@ async fn history(core: &Core, reader: UserId, query: HistoryQuery) -> Result<His
 
 /// Like `history`, but returns messages in their original form, without edits or reactions.
 pub(super) async fn unedited_history(
-    core: &Core,
+    core: &ServiceContext,
     reader: UserId,
     query: HistoryQuery,
 ) -> Result<HistoryPage, RequestError> {
     parse_conversation_id(query.conversation)?;
     let shard = core.shard_of(query.conversation);
-    let seen = shard.look_fresh(|state, _| {
+    let seen = shard.read_linearizable(|state, _| {
         let row = state.reader(query.conversation, reader).ok_or_else(no_such_conversation)?;
         let conversation = state.conversation(query.conversation).ok_or_else(no_such_conversation)?;
         let seen =
@@ -139,7 +139,7 @@ pub(super) async fn unedited_history(
     let wanted = exclude_expired(&**shard, query.conversation, &lifetimes, wanted).await?;
     let mut budget = ReadBudget { records: page_record_limit(&core.limits, query.limit), bytes: PAGE_BYTES };
     let mut records = if query.newest_first {
-        newest_first(&**shard, query.conversation, &wanted, &mut budget).await?
+        read_newest_records(&**shard, query.conversation, &wanted, &mut budget).await?
     } else {
         read_oldest_first(&**shard, query.conversation, &wanted, &mut budget).await?
     };
@@ -216,7 +216,7 @@ pub fn check_count(limits: &Limits, messages: usize) -> Option<RequestError> {
 pub(super) fn check_destination_conversation(sender: UserId, conversation: ConversationId) -> Option<RequestError> {
     match conversation.name() {
         None => Some(no_such_conversation()),
-        Some(ConversationName::Direct(low, high)) if sender != low && sender != high => Some(not_member()),
+        Some(ConversationName::Direct(low, high)) if sender != low && sender != high => Some(not_member_error()),
         Some(ConversationName::System(_)) => {
             Some(RequestError::new(Code::NotAllowed, "messages cannot be sent to a system notification log"))
         }

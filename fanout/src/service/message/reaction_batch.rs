@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::RequestError;
-use crate::service::{Core, timeout};
+use crate::service::{ServiceContext, timeout};
 
 /// The minimum interval between two published reaction updates for the same message.
 const UPDATE_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ type UpdateResult = watch::Receiver<Option<Result<(), RequestError>>>;
 
 /// Batches reaction updates. Tracks each message that has a recent or pending update.
 pub(in crate::service) struct ReactionBatcher {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
     rounds: Mutex<HashMap<MessageKey, MessageBatchState>>,
 }
 
@@ -47,7 +47,7 @@ struct MessageBatchState {
 }
 
 impl ReactionBatcher {
-    pub(in crate::service) fn new(core: Arc<Core>) -> ReactionBatcher {
+    pub(in crate::service) fn new(core: Arc<ServiceContext>) -> ReactionBatcher {
         ReactionBatcher { core, rounds: Mutex::default() }
     }
 

@@ -11,7 +11,7 @@ use logstore::id::{ConversationId, ConversationName, TimeMs, UserId};
 use sequencer::state::{MemberRow, StateView};
 use sequencer::{Record, Shard};
 
-use super::policy::{self, Member};
+use super::policy::{self, MemberPushFacts};
 use super::queue::PendingPush;
 use crate::{Extras, RequestError};
 
@@ -113,7 +113,7 @@ fn pushes_for_users(
             }
             let is_named = one.named.contains(&user.0);
             let member = policy_input(row, user, &one.record, state.time());
-            policy::should_notify_member(Member { is_named, in_large_group, ..member })
+            policy::should_notify_member(MemberPushFacts { is_named, in_large_group, ..member })
         };
         let concerned = || heard.iter().filter(concern);
         let (first, last) = (concerned().next()?, concerned().next_back()?);
@@ -132,8 +132,8 @@ fn pushes_for_users(
 
 /// Builds the notification policy's input for one member and one message, assuming that the message does not mention
 /// the member.
-pub(super) fn policy_input(row: &MemberRow, user: UserId, record: &Record, now: TimeMs) -> Member {
-    Member {
+pub(super) fn policy_input(row: &MemberRow, user: UserId, record: &Record, now: TimeMs) -> MemberPushFacts {
+    MemberPushFacts {
         is_sender: record.head.sender == user,
         sees: row.is_active() && row.sees(record.head.seq) && row.hidden().binary_search(&record.head.seq).is_err(),
         is_muted: row.marks().muted_until > now,

@@ -107,7 +107,7 @@ impl ProviderFailures {
 /// The time of the next retry after `tries` attempts: the exponential backoff, or the provider's delay if that is
 /// longer, plus jitter. `chance` is a random number in `0.0..1.0`.
 pub(super) fn next_retry_time(tries: u32, after: Duration, now: TimeMs, chance: f64) -> TimeMs {
-    add_delay(now, retry::delay(RETRY_DELAY_MIN, tries, after, chance))
+    add_delay(now, retry::retry_delay(RETRY_DELAY_MIN, tries, after, chance))
 }
 
 fn add_delay(now: TimeMs, delay: Duration) -> TimeMs {

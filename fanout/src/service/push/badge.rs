@@ -50,17 +50,17 @@ struct ShownBadge {
 
 /// The badge state of all tracked users.
 #[derive(Debug)]
-pub(crate) struct Badges {
+pub(crate) struct BadgeTracker {
     users_max: usize,
     shown: HashMap<UserId, ShownBadge>,
     readers: HashMap<UserId, StaleBadge>,
     due: BTreeSet<(TimeMs, UserId)>,
 }
 
-impl Badges {
+impl BadgeTracker {
     /// Creates a badge tracker for at most `users_max` users.
-    pub fn new(users_max: usize) -> Badges {
-        Badges { users_max, shown: HashMap::new(), readers: HashMap::new(), due: BTreeSet::new() }
+    pub fn new(users_max: usize) -> BadgeTracker {
+        BadgeTracker { users_max, shown: HashMap::new(), readers: HashMap::new(), due: BTreeSet::new() }
     }
 
     /// Records the badge (the unread count on the app icon) that was sent to a user's phones. `looked` is the time at
@@ -125,13 +125,13 @@ mod tests {
     const ANN: UserId = UserId(1);
     const BEN: UserId = UserId(2);
 
-    fn record_read(badges: &mut Badges, user: UserId, was_woken: bool, now: u64) {
+    fn record_read(badges: &mut BadgeTracker, user: UserId, was_woken: bool, now: u64) {
         badges.read(user, was_woken, Vec::new, TimeMs(now));
     }
 
     #[test]
     fn consecutive_reads_cause_one_badge_update() {
-        let mut badges = Badges::new(10);
+        let mut badges = BadgeTracker::new(10);
         (0..5).for_each(|second| record_read(&mut badges, ANN, true, 1000 * second));
         assert_eq!(badges.take(TimeMs(DEBOUNCE_MS - 1)), None);
         assert_eq!(badges.take(TimeMs(DEBOUNCE_MS)).unwrap().user, ANN);
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn only_users_who_were_notified_or_show_a_badge_are_recounted() {
-        let mut badges = Badges::new(10);
+        let mut badges = BadgeTracker::new(10);
         record_read(&mut badges, ANN, false, 0);
         badges.record_badge_sent(BEN, 3, None);
         record_read(&mut badges, BEN, false, 0);
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_user_who_always_has_unread_messages_is_recounted_once_a_minute() {
-        let mut badges = Badges::new(10);
+        let mut badges = BadgeTracker::new(10);
         badges.record_badge_sent(ANN, 7, Some(TimeMs(1000)));
         record_read(&mut badges, ANN, true, 2000);
         assert_eq!(badges.take(TimeMs(1000 + RECOUNT_INTERVAL_MS - 1)), None);
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_failed_badge_update_is_retried_a_few_times_and_superseded_by_new_reads() {
-        let mut badges = Badges::new(10);
+        let mut badges = BadgeTracker::new(10);
         record_read(&mut badges, ANN, true, 0);
         let mut tries = 0;
         while let Some(reader) = badges.take(TimeMs(u64::MAX)) {
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn tracked_badges_are_bounded_by_the_limit() {
-        let mut badges = Badges::new(2);
+        let mut badges = BadgeTracker::new(2);
         for user in 1..=3 {
             badges.record_badge_sent(UserId(user), 1, None);
             record_read(&mut badges, UserId(user), true, 0);

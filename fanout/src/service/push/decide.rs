@@ -13,11 +13,11 @@ use sequencer::state::{MemberRow, PushToken, SignalBody, StateView};
 use sequencer::{Clock, Record, Sequencer, Shard};
 
 use super::audience;
-use super::policy::{self, Member, PushVerdict, SkipReason, UserState};
+use super::policy::{self, MemberPushFacts, PushRecipientState, PushVerdict, SkipReason};
 use super::queue::PendingPush;
 use super::worker::WhoIsThere;
 use crate::outbound::push::{Notification, PushTarget};
-use crate::read::blocks::Blocks;
+use crate::read::blocks::BlockedUsers;
 use crate::read::changes::ChangeSet;
 use crate::service::Services;
 use crate::{Extras, Limits, RequestError};
@@ -40,7 +40,7 @@ pub(super) struct PushDecider {
 }
 
 /// Whether to send, postpone or drop a pending push notification.
-pub(super) enum Decision {
+pub(super) enum PushDecision {
     /// Send these notifications. Each comes with the time at which its device token was registered.
     Wake(Vec<(Notification, TimeMs)>),
     /// Wait this many milliseconds, and then decide again whether to send the push notification.
@@ -58,7 +58,7 @@ struct ConversationView {
 }
 
 /// The message that a notification is about.
-struct Message {
+struct MessageToNotify {
     /// The message's record, with the content of its latest edit.
     record: Record,
     /// Whether the user is mentioned in this message, or in an earlier message for which they got no push notification.
@@ -73,27 +73,27 @@ impl PushDecider {
         shard: &Shard,
         call: &PendingPush,
         tokens: Vec<PushToken>,
-    ) -> Result<Decision, RequestError> {
+    ) -> Result<PushDecision, RequestError> {
         if tokens.is_empty() {
-            return Ok(Decision::Leave(SkipReason::NoDevice));
+            return Ok(PushDecision::Leave(SkipReason::NoDevice));
         }
         let large = self.limits.push_group_members;
         let Some(seen) = shard.look(|state, _| ConversationView::from_state(state, call, large)).await? else {
-            return Ok(Decision::Leave(SkipReason::NotHis));
+            return Ok(PushDecision::Leave(SkipReason::NotHis));
         };
         // Most users have already received the message by the time its notification is due, so skip the presence query
         // for them.
         let reached = seen.row.read.max(seen.row.delivered);
         if reached >= call.seq {
-            return Ok(Decision::Leave(SkipReason::Reached));
+            return Ok(PushDecision::Leave(SkipReason::Reached));
         }
         let message = match self.newest_notifiable_message(shard, call, &seen, reached).await? {
             Ok(message) => message,
-            Err(why) => return Ok(Decision::Leave(why)),
+            Err(why) => return Ok(PushDecision::Leave(why)),
         };
         let presence = self.there.presence(call.place.0).await;
         let now = self.clock.now();
-        let moment = UserState {
+        let moment = PushRecipientState {
             seq: message.record.head.seq,
             reached,
             standing: presence.standing,
@@ -103,10 +103,10 @@ impl PushDecider {
             silent_ms_max: self.limits.idle_seconds.saturating_mul(1000).saturating_add(IDLE_DETECTION_SLACK_MS),
         };
         match policy::decide_when_to_notify(moment) {
-            PushVerdict::Leave(why) => Ok(Decision::Leave(why)),
-            PushVerdict::Wait(ms) => Ok(Decision::Wait(ms)),
+            PushVerdict::Leave(why) => Ok(PushDecision::Leave(why)),
+            PushVerdict::Wait(ms) => Ok(PushDecision::Wait(ms)),
             PushVerdict::Wake => {
-                Ok(Decision::Wake(self.build_notifications(call, &message, seen.group, tokens).await?))
+                Ok(PushDecision::Wake(self.build_notifications(call, &message, seen.group, tokens).await?))
             }
         }
     }
@@ -119,7 +119,7 @@ impl PushDecider {
         call: &PendingPush,
         seen: &ConversationView,
         reached: SeqId,
-    ) -> Result<Result<Message, SkipReason>, RequestError> {
+    ) -> Result<Result<MessageToNotify, SkipReason>, RequestError> {
         let (user, conversation) = call.place;
         let oldest = call.oldest.max(reached.next()).max(SeqId(call.seq.0.saturating_sub(SEARCHED_MESSAGES_MAX - 1)));
         let mut records =
@@ -129,7 +129,7 @@ impl PushDecider {
         records.retain(|record| record.head.body != BodyPlace::Removed);
         let why = if records.is_empty() { SkipReason::Removed } else { SkipReason::NotHis };
         let home = self.sequencer.shard_of(ConversationId::system(user));
-        let blocks = home.look(|state, _| Blocks::of(state, user)).await?;
+        let blocks = home.look(|state, _| BlockedUsers::of(state, user)).await?;
         records.retain(|record| !blocks.has(record.head.sender));
         while let Some(record) = records.pop() {
             let extras = Extras::of(record.head.kind, &record.body);
@@ -140,7 +140,7 @@ impl PushDecider {
             }
             let calls = |before: &Record| Extras::of(before.head.kind, &before.body).calls(user);
             let is_mention = extras.calls(user) || records.iter().any(calls);
-            return Ok(Ok(Message { record, is_mention }));
+            return Ok(Ok(MessageToNotify { record, is_mention }));
         }
         Ok(Err(why))
     }
@@ -148,7 +148,7 @@ impl PushDecider {
     async fn build_notifications(
         &self,
         call: &PendingPush,
-        message: &Message,
+        message: &MessageToNotify,
         group: Option<String>,
         tokens: Vec<PushToken>,
     ) -> Result<Vec<(Notification, TimeMs)>, RequestError> {
@@ -247,8 +247,8 @@ impl ConversationView {
         })
     }
 
-    fn policy_input(&self, user: UserId, record: &Record, is_named: bool) -> Member {
-        Member {
+    fn policy_input(&self, user: UserId, record: &Record, is_named: bool) -> MemberPushFacts {
+        MemberPushFacts {
             is_named,
             in_large_group: self.in_large_group,
             ..audience::policy_input(&self.row, user, record, self.now)

@@ -10,7 +10,7 @@ use crate::{Extras, extras};
 
 /// The facts, taken from the log, that decide whether one member gets a push notification for one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Member {
+pub(super) struct MemberPushFacts {
     /// Whether the member sent the message.
     pub is_sender: bool,
     /// Whether the member can see the message: it was sent while they were a member, they have not hidden or cleared
@@ -26,7 +26,7 @@ pub(super) struct Member {
 
 /// A user's state at the time a push notification to them is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct UserState {
+pub(super) struct PushRecipientState {
     /// The seq_id of the newest message to notify about.
     pub seq: SeqId,
     /// The highest seq_id that the user has received or read, on any device.
@@ -100,15 +100,15 @@ const RECHECK_INTERVAL_MS: u64 = 30_000;
 
 /// Whether a message warrants notifying a member. A mention by name overrides muting, and applies in groups of any
 /// size.
-pub(super) fn should_notify_member(member: Member) -> bool {
+pub(super) fn should_notify_member(member: MemberPushFacts) -> bool {
     let is_quiet = member.is_muted || member.in_large_group;
     member.sees && !member.is_sender && (member.is_named || !is_quiet)
 }
 
 /// Decides whether to send the push notification now. A connected user gets time to confirm delivery, and a user who
 /// just disconnected gets time to reconnect. A user who appears to be online but is not is still notified eventually.
-pub(super) fn decide_when_to_notify(moment: UserState) -> PushVerdict {
-    let UserState { seq, reached, standing, gone_ms, age_ms, age_ms_max, silent_ms_max } = moment;
+pub(super) fn decide_when_to_notify(moment: PushRecipientState) -> PushVerdict {
+    let PushRecipientState { seq, reached, standing, gone_ms, age_ms, age_ms_max, silent_ms_max } = moment;
     match standing {
         _ if reached >= seq => PushVerdict::Leave(SkipReason::Reached),
         _ if age_ms > age_ms_max => PushVerdict::Leave(SkipReason::Old),
@@ -177,9 +177,9 @@ mod tests {
     use logstore::id::{ClientMsgId, UserId};
     use proptest::prelude::*;
 
-    const NOTIFIABLE_MEMBER: Member =
-        Member { is_sender: false, sees: true, is_muted: false, is_named: false, in_large_group: false };
-    const DEFAULT_USER_STATE: UserState = UserState {
+    const NOTIFIABLE_MEMBER: MemberPushFacts =
+        MemberPushFacts { is_sender: false, sees: true, is_muted: false, is_named: false, in_large_group: false };
+    const DEFAULT_USER_STATE: PushRecipientState = PushRecipientState {
         seq: SeqId(7),
         reached: SeqId(6),
         standing: PresenceStatus::Offline,
@@ -192,17 +192,18 @@ mod tests {
     #[test]
     fn members_who_can_see_a_message_are_notified_except_its_sender() {
         assert!(should_notify_member(NOTIFIABLE_MEMBER));
-        assert!(!should_notify_member(Member { is_sender: true, is_named: true, ..NOTIFIABLE_MEMBER }));
-        assert!(!should_notify_member(Member { sees: false, is_named: true, ..NOTIFIABLE_MEMBER }));
+        assert!(!should_notify_member(MemberPushFacts { is_sender: true, is_named: true, ..NOTIFIABLE_MEMBER }));
+        assert!(!should_notify_member(MemberPushFacts { sees: false, is_named: true, ..NOTIFIABLE_MEMBER }));
     }
 
     #[test]
     fn a_mention_notifies_in_muted_and_in_large_conversations() {
-        for quiet in
-            [Member { is_muted: true, ..NOTIFIABLE_MEMBER }, Member { in_large_group: true, ..NOTIFIABLE_MEMBER }]
-        {
+        for quiet in [
+            MemberPushFacts { is_muted: true, ..NOTIFIABLE_MEMBER },
+            MemberPushFacts { in_large_group: true, ..NOTIFIABLE_MEMBER },
+        ] {
             assert!(!should_notify_member(quiet));
-            assert!(should_notify_member(Member { is_named: true, ..quiet }));
+            assert!(should_notify_member(MemberPushFacts { is_named: true, ..quiet }));
         }
     }
 
@@ -210,33 +211,33 @@ mod tests {
     fn delivered_or_visible_messages_trigger_no_notification() {
         assert_eq!(decide_when_to_notify(DEFAULT_USER_STATE), PushVerdict::Wake);
         assert_eq!(
-            decide_when_to_notify(UserState { reached: SeqId(7), ..DEFAULT_USER_STATE }),
+            decide_when_to_notify(PushRecipientState { reached: SeqId(7), ..DEFAULT_USER_STATE }),
             PushVerdict::Leave(SkipReason::Reached)
         );
-        let present = UserState { standing: PresenceStatus::Online, age_ms: 90_000, ..DEFAULT_USER_STATE };
+        let present = PushRecipientState { standing: PresenceStatus::Online, age_ms: 90_000, ..DEFAULT_USER_STATE };
         assert_eq!(decide_when_to_notify(present), PushVerdict::Leave(SkipReason::Present));
         assert_eq!(
-            decide_when_to_notify(UserState { age_ms: 3_600_001, ..DEFAULT_USER_STATE }),
+            decide_when_to_notify(PushRecipientState { age_ms: 3_600_001, ..DEFAULT_USER_STATE }),
             PushVerdict::Leave(SkipReason::Old)
         );
     }
 
     #[test]
     fn a_background_device_gets_time_to_confirm_delivery() {
-        let background = UserState { standing: PresenceStatus::Background, ..DEFAULT_USER_STATE };
+        let background = PushRecipientState { standing: PresenceStatus::Background, ..DEFAULT_USER_STATE };
         assert_eq!(decide_when_to_notify(background), PushVerdict::Wait(5900));
-        assert_eq!(decide_when_to_notify(UserState { age_ms: 6000, ..background }), PushVerdict::Wake);
+        assert_eq!(decide_when_to_notify(PushRecipientState { age_ms: 6000, ..background }), PushVerdict::Wake);
     }
 
     #[test]
     fn a_user_who_just_disconnected_gets_time_to_reconnect() {
-        let gone = UserState { gone_ms: 1000, ..DEFAULT_USER_STATE };
+        let gone = PushRecipientState { gone_ms: 1000, ..DEFAULT_USER_STATE };
         assert_eq!(decide_when_to_notify(gone), PushVerdict::Wait(5000));
         // The message was sent before the user disconnected, so its delivery receipt may still be on its way.
-        assert_eq!(decide_when_to_notify(UserState { age_ms: 8000, ..gone }), PushVerdict::Wait(5000));
-        assert_eq!(decide_when_to_notify(UserState { gone_ms: 6000, ..gone }), PushVerdict::Wake);
+        assert_eq!(decide_when_to_notify(PushRecipientState { age_ms: 8000, ..gone }), PushVerdict::Wait(5000));
+        assert_eq!(decide_when_to_notify(PushRecipientState { gone_ms: 6000, ..gone }), PushVerdict::Wake);
         assert_eq!(
-            decide_when_to_notify(UserState { age_ms: 30_000, ..gone }),
+            decide_when_to_notify(PushRecipientState { age_ms: 30_000, ..gone }),
             PushVerdict::Wake,
             "the user keeps reconnecting"
         );
@@ -244,10 +245,13 @@ mod tests {
 
     #[test]
     fn a_user_who_appears_online_is_notified_once_their_connection_is_known_to_be_dead() {
-        let online = UserState { standing: PresenceStatus::Online, ..DEFAULT_USER_STATE };
-        let waits = [100, 6000, 80_000].map(|age_ms| decide_when_to_notify(UserState { age_ms, ..online }));
+        let online = PushRecipientState { standing: PresenceStatus::Online, ..DEFAULT_USER_STATE };
+        let waits = [100, 6000, 80_000].map(|age_ms| decide_when_to_notify(PushRecipientState { age_ms, ..online }));
         assert_eq!(waits, [PushVerdict::Wait(5900), PushVerdict::Wait(30_000), PushVerdict::Wait(10_000)]);
-        assert_eq!(decide_when_to_notify(UserState { age_ms: 89_000, ..DEFAULT_USER_STATE }), PushVerdict::Wake);
+        assert_eq!(
+            decide_when_to_notify(PushRecipientState { age_ms: 89_000, ..DEFAULT_USER_STATE }),
+            PushVerdict::Wake
+        );
     }
 
     #[test]

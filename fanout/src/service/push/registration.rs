@@ -8,17 +8,17 @@ use sequencer::{Command, Token, TokenChange, TokenOf};
 
 use crate::outbound::push::Providers;
 use crate::service::push::worker;
-use crate::service::{Core, is_user_id, no_such_user};
+use crate::service::{ServiceContext, is_user_id, no_such_user};
 use crate::{Code, RequestError};
 
 /// The push token service.
 pub struct Devices {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
     providers: OnceLock<Providers>,
 }
 
 impl Devices {
-    pub(in crate::service) fn new(core: Arc<Core>) -> Devices {
+    pub(in crate::service) fn new(core: Arc<ServiceContext>) -> Devices {
         Devices { core, providers: OnceLock::new() }
     }
 

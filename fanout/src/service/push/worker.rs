@@ -22,14 +22,14 @@ use sequencer::{Command, Follow, Sequencer, Shard, Token, TokenChange, TokenOf, 
 
 use super::backoff;
 use super::backoff::Backoff;
-use super::badge::Badges;
-use super::decide::{Decision, PushDecider};
+use super::badge::BadgeTracker;
+use super::decide::{PushDecider, PushDecision};
 use super::policy::SkipReason;
 use super::queue::{PendingPush, Queue};
 use super::{audience, badge_update};
 use crate::outbound::follower;
 use crate::outbound::follower::{LogBatch, LogReader};
-use crate::outbound::http::outcome::{Attempt, Pushed};
+use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::push::{Notification, Providers, PushTarget};
 use crate::service::Services;
 use crate::tail::{Presence, Tails};
@@ -102,7 +102,7 @@ pub fn start(
         return;
     }
     let (clock, sequencer) = (sequencer.clock(), Arc::clone(sequencer));
-    let badges = Arc::new(Mutex::new(Badges::new(limits.push_waiting as usize)));
+    let badges = Arc::new(Mutex::new(BadgeTracker::new(limits.push_waiting as usize)));
     let decider = PushDecider { services, sequencer: Arc::clone(&sequencer), there, clock, limits };
     let pushes = Arc::new(PushContext { decider, providers, backoff: Mutex::default(), badges });
     if pushes.providers.names().into_iter().any(|name| pushes.providers.supports_badge(name)) {
@@ -119,7 +119,7 @@ pub(super) struct PushContext {
     pub(super) decider: PushDecider,
     pub(super) providers: Providers,
     backoff: Mutex<Backoff>,
-    pub(super) badges: Arc<Mutex<Badges>>,
+    pub(super) badges: Arc<Mutex<BadgeTracker>>,
 }
 
 /// The outcome of a pending push.
@@ -246,7 +246,7 @@ impl<'a> LeaderPushWorker<'a> {
     }
 
     async fn save_progress(&mut self) -> Result<(), RequestError> {
-        self.update_gauges(self.queue.len(), self.reader.behind());
+        self.update_gauges(self.queue.len(), self.reader.lag_entries());
         self.record_notified().await?;
         self.reader.reached(self.queue.finished_log_index(self.read)).await
     }
@@ -299,9 +299,9 @@ impl PushContext {
             return Ok(PushResult::Again(call.clone(), at));
         }
         Ok(match self.decider.decide(shard, call, tokens).await? {
-            Decision::Leave(why) => PushResult::Left(why.name()),
-            Decision::Wait(ms) => PushResult::LookAgain(call.clone(), TimeMs(now.0 + ms)),
-            Decision::Wake(notices) => self.notify_devices(call.clone(), notices).await,
+            PushDecision::Leave(why) => PushResult::Left(why.name()),
+            PushDecision::Wait(ms) => PushResult::LookAgain(call.clone(), TimeMs(now.0 + ms)),
+            PushDecision::Wake(notices) => self.notify_devices(call.clone(), notices).await,
         })
     }
 
@@ -359,7 +359,7 @@ impl PushContext {
         PushResult::Again(PendingPush { tries: call.tries + 1, ..call }, at)
     }
 
-    async fn send_to_provider(&self, notice: &Notification) -> Attempt {
+    async fn send_to_provider(&self, notice: &Notification) -> AttemptResult {
         let (name, now) = (&notice.target.provider, self.now());
         let Some(provider) = self.providers.get(name) else {
             return Pushed::Refused { reason: "the provider is no longer configured".into() }.into();
@@ -381,7 +381,7 @@ impl PushContext {
     }
 
     /// Records an attempt's outcome, and logs the start and end of a provider's outage.
-    fn update_backoff(&self, PushTarget { provider, token }: &PushTarget, attempt: &Attempt) {
+    fn update_backoff(&self, PushTarget { provider, token }: &PushTarget, attempt: &AttemptResult) {
         let now = self.now();
         match attempt.outcome {
             Pushed::Later { after } if attempt.is_device_throttled => {

@@ -27,7 +27,7 @@ use super::filter_gaps::MembershipFilterGapId;
 use super::resume::memberships_of;
 use super::{Attachment, Deliveries, GatewayId, Hub, IdleSubscribers, Listener, Subscription};
 use crate::read::pages::tests::{ListSource, block_on, empty_segment_set};
-use crate::read::visibility::Span;
+use crate::read::visibility::VisibleSeqRange;
 
 const SHARD: ShardId = ShardId(1);
 const GATEWAY: GatewayId = GatewayId(9);
@@ -454,7 +454,7 @@ impl crate::read::pages::RecordSource for ModelRecordSource<'_> {
         ListSource { records, read_max: 3 }.records(conversation, from, to, records_max, bytes_max).await
     }
 
-    async fn count_own_or_removed(&self, _: ConversationId, _: Span, _: UserId) -> sequencer::Result<u64> {
+    async fn count_own_or_removed(&self, _: ConversationId, _: VisibleSeqRange, _: UserId) -> sequencer::Result<u64> {
         unreachable!("the model's conversations are too short to need precomputed unread counts")
     }
 }

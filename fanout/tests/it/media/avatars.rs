@@ -19,7 +19,7 @@ fn profile_with_avatar(avatar: impl ToString) -> Profile {
 impl Scenario {
     async fn with_avatars(limits: Limits) -> Scenario {
         let story = Scenario::with_limits(limits).await;
-        story.world.sequencer.raise_shards(Level::THIRD).await.unwrap();
+        story.world.sequencer.upgrade_shard_formats(Level::THIRD).await.unwrap();
         story
     }
 
@@ -204,14 +204,14 @@ async fn the_number_of_avatars_that_use_one_file_is_limited() {
 async fn a_profile_set_before_the_upgrade_gets_its_avatar_afterwards() {
     let story = Scenario::new().await;
     let [ann, eve] = story.world.users(["ann", "eve"]).await;
-    story.world.sequencer.raise_shards(Level::SECOND).await.unwrap();
+    story.world.sequencer.upgrade_shard_formats(Level::SECOND).await.unwrap();
     let refused = story.world.create_media(ann, NO_CONVERSATION).await.unwrap_err();
     assert!(refused.code == Code::NotAllowed && refused.message.contains("skein cluster upgrade"), "{refused}");
     let media = story.upload(ann, ConversationId::direct(ann, ann)).await;
     story.set_avatar(ann, media.0).await.unwrap();
     assert!(!story.can_download(eve, media).await);
 
-    story.world.sequencer.raise_shards(Level::THIRD).await.unwrap();
+    story.world.sequencer.upgrade_shard_formats(Level::THIRD).await.unwrap();
     assert!(story.can_download(eve, media).await);
     story.sweep_next_day().await;
     assert!(story.is_stored(media) && story.can_download(eve, media).await);

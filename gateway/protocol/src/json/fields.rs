@@ -2,7 +2,7 @@
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
-use super::Form;
+use super::JsonRepresentation;
 use crate::operation::Operation;
 use crate::schema;
 
@@ -45,20 +45,20 @@ fn describe_fields(of: &MessageDescriptor, prefix: &str, within: &mut Vec<String
 }
 
 fn describe_accepted_json(field: &FieldDescriptor) -> String {
-    let one = describe_single_value(&field.kind(), Form::of(field));
+    let one = describe_single_value(&field.kind(), JsonRepresentation::of(field));
     if field.is_list() { format!("list: {one}") } else { one.to_owned() }
 }
 
 /// Returns a phrase, such as "true or false", that describes the JSON accepted for a single value of this type.
-pub(super) fn describe_single_value(kind: &Kind, form: Form) -> &'static str {
+pub(super) fn describe_single_value(kind: &Kind, form: JsonRepresentation) -> &'static str {
     match (kind, form) {
         (Kind::Message(_), _) => "an object",
         (Kind::Bool, _) => "true or false",
-        (_, Form::Hex) => "an id of 32 hexadecimal digits",
-        (_, Form::Uuid) => "a UUID",
-        (_, Form::Number) => "a decimal id",
-        (_, Form::Base64) => "base64",
-        (Kind::String, _) | (_, Form::Text) => "text",
+        (_, JsonRepresentation::Hex) => "an id of 32 hexadecimal digits",
+        (_, JsonRepresentation::Uuid) => "a UUID",
+        (_, JsonRepresentation::Number) => "a decimal id",
+        (_, JsonRepresentation::Base64) => "base64",
+        (Kind::String, _) | (_, JsonRepresentation::Text) => "text",
         _ => "a number",
     }
 }

@@ -3,7 +3,7 @@
 //! Invariants:
 //!
 //! - Every message in `proto/client.proto` can be written and read, without any per-message code here.
-//! - A bytes field's name determines its JSON encoding, such as hex, text or base64 (see `Form`).
+//! - A bytes field's name determines its JSON encoding, such as hex, text or base64 (see `JsonRepresentation`).
 //! - The JSON written for a message parses back to the same message.
 
 mod fields;
@@ -80,7 +80,7 @@ fn code_name(code: u32) -> &'static str {
 
 /// The JSON representation of a field's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum JsonRepresentation {
     /// The default JSON representation of the field's protobuf type.
     Plain,
     /// A numeric id (`fixed64`). Written as a string, because many programs parse numbers as doubles.
@@ -95,33 +95,33 @@ pub enum Form {
     Base64,
 }
 
-impl Form {
+impl JsonRepresentation {
     /// Returns how a protobuf field is represented in JSON, which is determined by the field's type and name.
-    pub fn of(field: &FieldDescriptor) -> Form {
+    pub fn of(field: &FieldDescriptor) -> JsonRepresentation {
         let name = field.name().trim_end_matches('s');
         match field.kind() {
-            Kind::Fixed64 => Form::Number,
-            Kind::Bytes if name == "content" => Form::Text,
-            Kind::Bytes if name.ends_with("_id") => Form::Uuid,
-            Kind::Bytes if HEX_ID_FIELDS.iter().any(|id| name.ends_with(id)) => Form::Hex,
-            Kind::Bytes => Form::Base64,
-            _ => Form::Plain,
+            Kind::Fixed64 => JsonRepresentation::Number,
+            Kind::Bytes if name == "content" => JsonRepresentation::Text,
+            Kind::Bytes if name.ends_with("_id") => JsonRepresentation::Uuid,
+            Kind::Bytes if HEX_ID_FIELDS.iter().any(|id| name.ends_with(id)) => JsonRepresentation::Hex,
+            Kind::Bytes => JsonRepresentation::Base64,
+            _ => JsonRepresentation::Plain,
         }
     }
 
     fn encode_bytes(self, bytes: &[u8]) -> Cow<'_, str> {
         match (self, Uuid::from_slice(bytes)) {
-            (Form::Hex, Ok(id)) => id.simple().to_string().into(),
-            (Form::Uuid, Ok(id)) => id.hyphenated().to_string().into(),
-            (Form::Text, _) => String::from_utf8_lossy(bytes),
+            (JsonRepresentation::Hex, Ok(id)) => id.simple().to_string().into(),
+            (JsonRepresentation::Uuid, Ok(id)) => id.hyphenated().to_string().into(),
+            (JsonRepresentation::Text, _) => String::from_utf8_lossy(bytes),
             _ => STANDARD.encode(bytes).into(),
         }
     }
 
     fn decode_bytes(self, text: &str) -> Option<Bytes> {
         match self {
-            Form::Text => Some(Bytes::copy_from_slice(text.as_bytes())),
-            Form::Hex | Form::Uuid if !text.is_empty() => {
+            JsonRepresentation::Text => Some(Bytes::copy_from_slice(text.as_bytes())),
+            JsonRepresentation::Hex | JsonRepresentation::Uuid if !text.is_empty() => {
                 Uuid::try_parse(text).ok().map(|id| Bytes::copy_from_slice(id.as_bytes()))
             }
             _ => STANDARD.decode(text).ok().map(Bytes::from),

@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json};
 use skein_ids::RecordKind;
 
 use super::fields::describe_single_value;
-use super::{BASE64_SUFFIX, Form, IDEMPOTENCY_KEY_FIELDS, NotABody};
+use super::{BASE64_SUFFIX, IDEMPOTENCY_KEY_FIELDS, JsonRepresentation, NotABody};
 use crate::convert;
 
 /// The upper bound for JSON numbers written with a decimal point. A larger number may have been rounded when it was
@@ -37,13 +37,13 @@ pub(super) fn parse_message(
     Ok(message)
 }
 
-fn find_field(of: &MessageDescriptor, key: &str) -> Option<(FieldDescriptor, Form)> {
+fn find_field(of: &MessageDescriptor, key: &str) -> Option<(FieldDescriptor, JsonRepresentation)> {
     if let Some(field) = of.get_field_by_name(key) {
-        let form = Form::of(&field);
+        let form = JsonRepresentation::of(&field);
         return Some((field, form));
     }
     let field = of.get_field_by_name(key.strip_suffix(BASE64_SUFFIX)?)?;
-    (Form::of(&field) == Form::Text).then_some((field, Form::Base64))
+    (JsonRepresentation::of(&field) == JsonRepresentation::Text).then_some((field, JsonRepresentation::Base64))
 }
 
 fn unknown_field_error(of: &MessageDescriptor, key: &str) -> NotABody {
@@ -54,7 +54,7 @@ fn unknown_field_error(of: &MessageDescriptor, key: &str) -> NotABody {
 
 fn parse_field_value(
     field: &FieldDescriptor,
-    form: Form,
+    form: JsonRepresentation,
     json: &Json,
     new_id: IdGenerator<'_>,
 ) -> Result<Value, NotABody> {
@@ -66,7 +66,12 @@ fn parse_field_value(
     items.iter().map(|item| parse_single_value(&kind, form, item, new_id)).collect::<Result<_, _>>().map(Value::List)
 }
 
-fn parse_single_value(kind: &Kind, form: Form, json: &Json, new_id: IdGenerator<'_>) -> Result<Value, NotABody> {
+fn parse_single_value(
+    kind: &Kind,
+    form: JsonRepresentation,
+    json: &Json,
+    new_id: IdGenerator<'_>,
+) -> Result<Value, NotABody> {
     let value = match kind {
         Kind::Message(of) => return parse_message(of, json, new_id).map(Value::Message),
         Kind::Bool => json.as_bool().map(Value::Bool),

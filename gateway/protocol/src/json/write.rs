@@ -12,7 +12,7 @@ use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde::ser::{Error, Serialize, SerializeMap, Serializer};
 use smallvec::{SmallVec, smallvec};
 
-use super::{BASE64_SUFFIX, Form, code_name};
+use super::{BASE64_SUFFIX, JsonRepresentation, code_name};
 use crate::operation::Operation;
 use crate::reader::{Field, Malformed, Reader};
 use crate::schema;
@@ -80,7 +80,7 @@ enum ValueType {
     /// An error code. The JSON has both its number and its name.
     Code,
     Text,
-    Bytes(Form),
+    Bytes(JsonRepresentation),
     /// A nested message, with the index of its layout in `MESSAGE_LAYOUTS`.
     Message(usize),
 }
@@ -140,7 +140,7 @@ impl ValueType {
             Kind::Sint32 | Kind::Sint64 => ValueType::Signed,
             Kind::Bool => ValueType::Bool,
             Kind::String => ValueType::Text,
-            Kind::Bytes => ValueType::Bytes(Form::of(field)),
+            Kind::Bytes => ValueType::Bytes(JsonRepresentation::of(field)),
             Kind::Message(inner) => {
                 let index = all.iter().position(|message| *message == inner);
                 ValueType::Message(index.expect("every nested message type must be in the list of message types"))
@@ -184,8 +184,13 @@ impl Serialize for MessageRef<'_> {
             match (&field.value_type, last.unwrap_or(field.value_type.default_value())) {
                 (value_type, _) if field.is_list => map.serialize_entry(name, &TypedValueList(value_type, values))?,
                 _ if field.tracks_presence && last.is_none() => {}
-                (ValueType::Bytes(Form::Text), RawValue::Bytes(bytes)) if str::from_utf8(bytes).is_err() => {
-                    map.serialize_entry(&format!("{name}{BASE64_SUFFIX}"), &Form::Base64.encode_bytes(bytes))?;
+                (ValueType::Bytes(JsonRepresentation::Text), RawValue::Bytes(bytes))
+                    if str::from_utf8(bytes).is_err() =>
+                {
+                    map.serialize_entry(
+                        &format!("{name}{BASE64_SUFFIX}"),
+                        &JsonRepresentation::Base64.encode_bytes(bytes),
+                    )?;
                 }
                 (ValueType::Code, RawValue::Number(code)) => {
                     map.serialize_entry(name, &code)?;

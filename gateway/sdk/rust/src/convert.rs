@@ -21,7 +21,7 @@ pub(crate) fn user_ids_to_wire(users: &[UserId]) -> Vec<u64> {
     users.iter().map(|user| user.0).collect()
 }
 
-pub(crate) fn conversation_id(bytes: &[u8]) -> Result<ConversationId, Error> {
+pub(crate) fn decode_conversation_id(bytes: &[u8]) -> Result<ConversationId, Error> {
     let bytes = <[u8; 16]>::try_from(bytes)
         .map_err(|_| Error::Protocol(format!("invalid conversation id: {} bytes, expected 16", bytes.len())))?;
     Ok(ConversationId::from_bytes(bytes))
@@ -36,7 +36,7 @@ pub(crate) fn client_msg_id(bytes: &[u8]) -> Result<ClientMsgId, Error> {
     }
 }
 
-pub(crate) fn record_kind(kind: u32) -> Result<RecordKind, Error> {
+pub(crate) fn decode_record_kind(kind: u32) -> Result<RecordKind, Error> {
     u8::try_from(kind).map(RecordKind).map_err(|_| Error::Protocol(format!("invalid record kind {kind}")))
 }
 

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::LISTING_LIFETIME;
 use super::listing::{Health, Listing};
-use super::ranking::{Candidate, Proximity, rank};
+use super::ranking::{GatewayCandidate, Proximity, rank_candidates};
 use crate::backend::link::proto;
 use crate::config::Network;
 
@@ -33,18 +33,18 @@ type OwnListingFn = Box<dyn Fn(Option<&str>) -> Option<Listing> + Send + Sync>;
 pub(crate) struct GatewayDirectory {
     own: OnceLock<OwnListingFn>,
     /// The other gateways, by id.
-    others: Mutex<BTreeMap<u64, Entry>>,
+    others: Mutex<BTreeMap<u64, DirectoryEntry>>,
 }
 
-struct Entry {
+struct DirectoryEntry {
     listing: Arc<Listing>,
-    source: Source,
+    source: ListingSource,
     expires: Instant,
 }
 
 /// How this process received a gateway's listing (its report of its addresses, health and load).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ListingSource {
     /// The gateway's listing (its report of its addresses, health and load) came directly from that gateway.
     FirstHand,
     /// The gateway's listing was forwarded by a core node, not received from the gateway itself.
@@ -72,7 +72,7 @@ impl GatewayDirectory {
 
     /// Stores gateway listings received from `source`. The age in each listing must have been measured no earlier than
     /// `now`.
-    pub(crate) fn record(&self, messages: Vec<proto::Listing>, source: Source, now: Instant) {
+    pub(crate) fn record(&self, messages: Vec<proto::Listing>, source: ListingSource, now: Instant) {
         let mut others = self.others.lock();
         others.retain(|_, entry| entry.expires > now);
         for message in messages.into_iter().take(GATEWAYS_MAX + 1) {
@@ -80,7 +80,7 @@ impl GatewayDirectory {
             let Some(listing) = Listing::decode(message) else { continue };
             let (id, expires) = (listing.id.0, now + remaining);
             if others.get(&id).map_or(others.len() < GATEWAYS_MAX, |known| known.expires <= expires) {
-                others.insert(id, Entry { listing: Arc::new(listing), source, expires });
+                others.insert(id, DirectoryEntry { listing: Arc::new(listing), source, expires });
             }
         }
     }
@@ -91,7 +91,7 @@ impl GatewayDirectory {
     }
 
     /// Builds a message with this process's own gateway listing and the listings received from any of `sources`.
-    pub(crate) fn own_and_received_listings(&self, sources: &[Source], now: Instant) -> proto::Listings {
+    pub(crate) fn own_and_received_listings(&self, sources: &[ListingSource], now: Instant) -> proto::Listings {
         let mut listings = Vec::from_iter(self.local_gateway_listing());
         let others = self.others.lock();
         for entry in others.values().filter(|entry| entry.expires > now && sources.contains(&entry.source)) {
@@ -109,9 +109,9 @@ impl GatewayDirectory {
         chance: impl FnMut() -> f64,
     ) -> Vec<Arc<Listing>> {
         let listings = self.gateways_accepting_clients(client.requested_host, now);
-        let candidates: Vec<Candidate> =
+        let candidates: Vec<GatewayCandidate> =
             listings.iter().map(|listing| gateway_candidate_for_client(client, listing)).collect();
-        let ranked = rank(&candidates, chance).into_iter().map(|index| &listings[index]);
+        let ranked = rank_candidates(&candidates, chance).into_iter().map(|index| &listings[index]);
         let mut addresses = HashSet::new();
         let distinct = ranked.filter(|listing| addresses.insert((listing.tcp.clone(), listing.websocket.clone())));
         distinct.take(LISTED_MAX).cloned().collect()
@@ -128,7 +128,7 @@ impl GatewayDirectory {
     }
 }
 
-fn gateway_candidate_for_client(client: ClientLocation<'_>, listing: &Listing) -> Candidate {
+fn gateway_candidate_for_client(client: ClientLocation<'_>, listing: &Listing) -> GatewayCandidate {
     let proximity = if Network::any_contains(&listing.networks, client.address) {
         Proximity::SameNetwork
     } else if !client.zone.is_empty() && client.zone == listing.zone {
@@ -138,7 +138,7 @@ fn gateway_candidate_for_client(client: ClientLocation<'_>, listing: &Listing) -
     };
     let is_healthy = listing.health == Health::Healthy;
     let Listing { connections, growth, weight, .. } = *listing;
-    Candidate { is_healthy, proximity, connections, growth, weight }
+    GatewayCandidate { is_healthy, proximity, connections, growth, weight }
 }
 
 #[cfg(test)]
@@ -164,7 +164,7 @@ mod tests {
     }
 
     fn record(directory: &GatewayDirectory, listing: Listing, age: Duration, now: Instant) {
-        directory.record(vec![listing.encode(age)], Source::FirstHand, now);
+        directory.record(vec![listing.encode(age)], ListingSource::FirstHand, now);
     }
 
     fn listed_ids(directory: &GatewayDirectory, now: Instant) -> Vec<u64> {
@@ -177,9 +177,17 @@ mod tests {
         let ([core, peer, gateway], start) = (<[GatewayDirectory; 3]>::default(), Instant::now());
         record(&core, listing(1), Duration::ZERO, start);
         for now in (1..=4).map(|seconds| start + seconds * SECOND) {
-            peer.record(core.own_and_received_listings(&[Source::FirstHand], now).listings, Source::Relayed, now);
-            gateway.record(peer.own_and_received_listings(&[Source::Relayed], now).listings, Source::Relayed, now);
-            assert_eq!(peer.own_and_received_listings(&[Source::FirstHand], now).listings, []);
+            peer.record(
+                core.own_and_received_listings(&[ListingSource::FirstHand], now).listings,
+                ListingSource::Relayed,
+                now,
+            );
+            gateway.record(
+                peer.own_and_received_listings(&[ListingSource::Relayed], now).listings,
+                ListingSource::Relayed,
+                now,
+            );
+            assert_eq!(peer.own_and_received_listings(&[ListingSource::FirstHand], now).listings, []);
             assert_eq!(listed_ids(&gateway, now), [1]);
         }
         for directory in [core, peer, gateway] {
@@ -216,7 +224,7 @@ mod tests {
             proto::Listing { networks: vec!["everywhere".into()], ..valid.clone() },
             proto::Listing { age_ms: u64::MAX, ..valid },
         ];
-        directory.record(invalid, Source::Relayed, now);
+        directory.record(invalid, ListingSource::Relayed, now);
         assert!(directory.others.lock().is_empty());
         (0..1000).for_each(|id| record(&directory, listing(id), Duration::ZERO, now));
         assert_eq!(directory.others.lock().len(), GATEWAYS_MAX);

@@ -30,7 +30,7 @@ mod simulation;
 
 use std::time::Duration;
 
-pub(crate) use directory::{ClientLocation, GatewayDirectory, Source};
+pub(crate) use directory::{ClientLocation, GatewayDirectory, ListingSource};
 pub(crate) use listing::{GrowthMeter, Health, Listing};
 pub(crate) use peers::{LISTINGS_REQUEST, fetch_listings_from_peers, listings_for_peer};
 

@@ -9,7 +9,7 @@ use logstore::id::NodeId;
 use prost::Message;
 use tokio::task::JoinSet;
 
-use super::{EXCHANGE_TIMEOUT, REFRESH_INTERVAL, Source};
+use super::{EXCHANGE_TIMEOUT, ListingSource, REFRESH_INTERVAL};
 use crate::backend::link::proto;
 use crate::backend::local::LocalCore;
 
@@ -18,7 +18,7 @@ pub(crate) const LISTINGS_REQUEST: [u8; 2] = 970u16.to_le_bytes();
 
 /// Answers a [`LISTINGS_REQUEST`].
 pub(crate) fn listings_for_peer(core: &LocalCore) -> Bytes {
-    core.directory.own_and_received_listings(&[Source::FirstHand], Instant::now()).encode_to_vec().into()
+    core.directory.own_and_received_listings(&[ListingSource::FirstHand], Instant::now()).encode_to_vec().into()
 }
 
 /// Keeps this node's gateway directory up to date with the other nodes' listings (reports of gateway addresses and
@@ -42,7 +42,7 @@ async fn fetch_listings(core: Arc<LocalCore>, node: NodeId) {
     let began = Instant::now();
     let reply = core.sequencer().ask_node(node, Bytes::from_static(&LISTINGS_REQUEST)).await;
     match reply.and_then(|reply| proto::Listings::decode(reply).map_err(|error| error.to_string())) {
-        Ok(reply) => core.directory.record(reply.listings, Source::Relayed, began),
+        Ok(reply) => core.directory.record(reply.listings, ListingSource::Relayed, began),
         Err(error) => tracing::debug!(node = node.0, error, "cannot fetch the gateways that a node knows"),
     }
 }

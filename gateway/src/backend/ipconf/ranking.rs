@@ -30,7 +30,7 @@ const CROWDED_EXCESS_MAX: f64 = 0.1;
 
 /// A gateway that could be offered to one client, with the data needed to rank it for that client.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Candidate {
+pub(super) struct GatewayCandidate {
     pub(super) is_healthy: bool,
     pub(super) proximity: Proximity,
     pub(super) connections: u64,
@@ -49,8 +49,8 @@ pub(super) enum Proximity {
 }
 
 /// Returns the indexes of `candidates`, best first. `chance` returns random numbers in [0, 1).
-pub(super) fn rank(candidates: &[Candidate], mut chance: impl FnMut() -> f64) -> Vec<usize> {
-    let loads = Loads::of(candidates);
+pub(super) fn rank_candidates(candidates: &[GatewayCandidate], mut chance: impl FnMut() -> f64) -> Vec<usize> {
+    let loads = GatewayLoads::of(candidates);
     let crowded_above = loads.lowest * (1.0 + CROWDED_EXCESS_MAX * chance()) + CROWDED_MARGIN_CONNECTIONS;
     let mut order = Vec::with_capacity(candidates.len());
     for (index, candidate) in candidates.iter().enumerate() {
@@ -66,14 +66,14 @@ pub(super) fn rank(candidates: &[Candidate], mut chance: impl FnMut() -> f64) ->
 
 /// The loads of the gateways that compete for new clients. A load is a number of connections, scaled to a gateway of
 /// average weight.
-struct Loads {
+struct GatewayLoads {
     mean_weight: f64,
     lowest: f64,
     target: f64,
 }
 
-impl Loads {
-    fn of(candidates: &[Candidate]) -> Loads {
+impl GatewayLoads {
+    fn of(candidates: &[GatewayCandidate]) -> GatewayLoads {
         let is_any_healthy = candidates.iter().any(|candidate| candidate.is_healthy);
         let (mut count, mut weights, mut connections, mut growth) = (0.0, 0.0, 0.0, 0.0);
         let mut lowest_per_weight = f64::INFINITY;
@@ -86,15 +86,19 @@ impl Loads {
         }
         let (mean_weight, mean) = (weights / count, connections / count);
         let margin = NOISE_MARGIN_FACTOR * mean.sqrt() + GROWTH_HORIZON_SECONDS * growth / count;
-        Loads { mean_weight, lowest: lowest_per_weight * mean_weight, target: TARGET_LOAD_FACTOR * mean + margin }
+        GatewayLoads {
+            mean_weight,
+            lowest: lowest_per_weight * mean_weight,
+            target: TARGET_LOAD_FACTOR * mean + margin,
+        }
     }
 
-    fn load(&self, candidate: &Candidate) -> f64 {
+    fn load(&self, candidate: &GatewayCandidate) -> f64 {
         candidate.connections as f64 * self.mean_weight / f64::from(candidate.weight)
     }
 
     /// A positive number, proportional to the connections that the gateway can take before it reaches the target load.
-    fn headroom(&self, candidate: &Candidate) -> f64 {
+    fn headroom(&self, candidate: &GatewayCandidate) -> f64 {
         (self.target - self.load(candidate)).max(1.0) * f64::from(candidate.weight)
     }
 }
@@ -106,36 +110,36 @@ mod tests {
 
     use super::*;
 
-    const IDLE: Candidate =
-        Candidate { is_healthy: true, proximity: Proximity::Elsewhere, connections: 0, growth: 0, weight: 100 };
+    const IDLE: GatewayCandidate =
+        GatewayCandidate { is_healthy: true, proximity: Proximity::Elsewhere, connections: 0, growth: 0, weight: 100 };
 
     /// The percentage of clients for which the first candidate is ranked first.
-    fn percent_first(candidates: &[Candidate]) -> usize {
+    fn percent_first(candidates: &[GatewayCandidate]) -> usize {
         let mut random = StdRng::seed_from_u64(1);
-        (0..10_000).filter(|_| rank(candidates, || random.random())[0] == 0).count() / 100
+        (0..10_000).filter(|_| rank_candidates(candidates, || random.random())[0] == 0).count() / 100
     }
 
     #[test]
     fn health_comes_before_the_network_and_the_network_before_the_zone() {
-        let in_network = Candidate { proximity: Proximity::SameNetwork, connections: 100, ..IDLE };
-        let in_zone = Candidate { proximity: Proximity::SameZone, connections: 50, ..IDLE };
-        let degraded = Candidate { is_healthy: false, ..in_network };
-        assert_eq!(rank(&[degraded, IDLE, in_zone, in_network], || 0.5), [3, 2, 1, 0]);
-        assert_eq!(rank(&[degraded], || 0.0), [0]);
-        assert!(rank(&[], || 0.5).is_empty());
+        let in_network = GatewayCandidate { proximity: Proximity::SameNetwork, connections: 100, ..IDLE };
+        let in_zone = GatewayCandidate { proximity: Proximity::SameZone, connections: 50, ..IDLE };
+        let degraded = GatewayCandidate { is_healthy: false, ..in_network };
+        assert_eq!(rank_candidates(&[degraded, IDLE, in_zone, in_network], || 0.5), [3, 2, 1, 0]);
+        assert_eq!(rank_candidates(&[degraded], || 0.0), [0]);
+        assert!(rank_candidates(&[], || 0.5).is_empty());
     }
 
     #[test]
     fn a_crowded_gateway_is_not_preferred_for_being_near() {
-        let near = |connections| Candidate { proximity: Proximity::SameZone, connections, ..IDLE };
-        let other = Candidate { connections: 10_000, ..IDLE };
+        let near = |connections| GatewayCandidate { proximity: Proximity::SameZone, connections, ..IDLE };
+        let other = GatewayCandidate { connections: 10_000, ..IDLE };
         assert_eq!(percent_first(&[near(10_200), other]), 100);
         assert!(percent_first(&[near(12_000), other]) < 45);
     }
 
     #[test]
     fn new_clients_are_shared_by_weight_and_by_free_capacity() {
-        let with = |connections, weight| Candidate { connections, weight, ..IDLE };
+        let with = |connections, weight| GatewayCandidate { connections, weight, ..IDLE };
         assert!((72..78).contains(&percent_first(&[with(0, 300), with(0, 100)])));
         assert!((72..78).contains(&percent_first(&[with(30_000, 300), with(10_000, 100)])));
         assert!((60..70).contains(&percent_first(&[with(9000, 100), with(11_000, 100)])));

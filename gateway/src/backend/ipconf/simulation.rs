@@ -1,4 +1,4 @@
-//! A seeded simulation of 100,000 clients that choose among 10 gateways by [`rank`], from stale load reports.
+//! A seeded simulation of 100,000 clients that choose among 10 gateways by [`rank_candidates`], from stale load reports.
 //!
 //! Time advances in seconds. Each gateway's load report is 2 to 5 seconds old, which is staler than reports get in a
 //! real cluster. Every second, a share of the clients disconnects and asks for a gateway again.
@@ -6,7 +6,7 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::ranking::{Candidate, Proximity, rank};
+use super::ranking::{GatewayCandidate, Proximity, rank_candidates};
 
 const CLIENTS: u64 = 100_000;
 const GATEWAYS: usize = 10;
@@ -18,7 +18,7 @@ const IMBALANCE_MAX: f64 = 0.15;
 /// The number of connections on each gateway, or `None` for a gateway that is down.
 type Snapshot = [Option<u64>; GATEWAYS];
 /// A policy for choosing a gateway. It returns the index of the candidate gateway to which a client connects.
-type Policy = fn(&[Candidate], &mut StdRng) -> usize;
+type Policy = fn(&[GatewayCandidate], &mut StdRng) -> usize;
 
 struct Simulation {
     random: StdRng,
@@ -30,11 +30,11 @@ struct Simulation {
     history: Vec<Snapshot>,
 }
 
-fn pick_top_ranked_gateway(candidates: &[Candidate], random: &mut StdRng) -> usize {
-    rank(candidates, || random.random())[0]
+fn pick_top_ranked_gateway(candidates: &[GatewayCandidate], random: &mut StdRng) -> usize {
+    rank_candidates(candidates, || random.random())[0]
 }
 
-fn least_loaded(candidates: &[Candidate], _: &mut StdRng) -> usize {
+fn least_loaded(candidates: &[GatewayCandidate], _: &mut StdRng) -> usize {
     (0..candidates.len()).min_by_key(|index| candidates[*index].connections).unwrap()
 }
 
@@ -74,14 +74,20 @@ impl Simulation {
 
     /// Returns the running gateways and their last reports. A gateway that has died but is still listed is omitted,
     /// because a client that fails to reach it simply tries the next gateway.
-    fn running_gateways_and_last_reports(&mut self) -> (Vec<usize>, Vec<Candidate>) {
+    fn running_gateways_and_last_reports(&mut self) -> (Vec<usize>, Vec<GatewayCandidate>) {
         let reported = (0..GATEWAYS).filter(|gateway| self.current[*gateway].is_some()).filter_map(|gateway| {
             let second = self.history.len() - self.random.random_range(2..=5);
             let connections = self.history[second][gateway]?;
             let growth = connections.saturating_sub(self.history[second - 1][gateway].unwrap_or(0));
             Some((
                 gateway,
-                Candidate { is_healthy: true, proximity: Proximity::Elsewhere, connections, growth, weight: 100 },
+                GatewayCandidate {
+                    is_healthy: true,
+                    proximity: Proximity::Elsewhere,
+                    connections,
+                    growth,
+                    weight: 100,
+                },
             ))
         });
         reported.unzip()
@@ -89,10 +95,10 @@ impl Simulation {
 
     /// Runs the simulation for `seconds`. Returns each gateway's deviation from the mean load, for the current state
     /// and after each second.
-    fn run(&mut self, seconds: usize) -> Outcome {
+    fn run(&mut self, seconds: usize) -> LoadDeviations {
         let first = self.history.len() - 1;
         (0..seconds).for_each(|_| self.step(0));
-        Outcome(self.history[first..].iter().map(deviations_from_mean).collect())
+        LoadDeviations(self.history[first..].iter().map(deviations_from_mean).collect())
     }
 }
 
@@ -103,9 +109,9 @@ fn deviations_from_mean(snapshot: &Snapshot) -> Vec<f64> {
 }
 
 /// For each second of the simulation, the relative deviation of each running gateway's load from the mean load.
-struct Outcome(Vec<Vec<f64>>);
+struct LoadDeviations(Vec<Vec<f64>>);
 
-impl Outcome {
+impl LoadDeviations {
     /// The largest deviation of any gateway's load from the mean, at any time.
     fn imbalance(&self) -> f64 {
         self.0.iter().flatten().fold(0.0, |largest, deviation| deviation.abs().max(largest))
@@ -113,7 +119,7 @@ impl Outcome {
 
     /// How many times a gateway's load went from more than 5 % above the mean load to more than 5 % below it, or the
     /// reverse.
-    fn swings(&self) -> usize {
+    fn load_oscillation_count(&self) -> usize {
         let swings_of = |gateway: usize| {
             let outside = self.0.iter().map(|second| second[gateway]).filter(|deviation| deviation.abs() > 0.05);
             outside.collect::<Vec<_>>().windows(2).filter(|pair| pair[0] * pair[1] < 0.0).count()
@@ -122,7 +128,7 @@ impl Outcome {
     }
 
     fn assert_balanced_without_oscillation(&self, when: &str) {
-        let (imbalance, swings) = (self.imbalance(), self.swings());
+        let (imbalance, swings) = (self.imbalance(), self.load_oscillation_count());
         println!("{when}: at most {:.1} % from the mean, {swings} swings", 100.0 * imbalance);
         assert!(imbalance <= IMBALANCE_MAX && swings == 0, "{when}");
     }
@@ -139,7 +145,7 @@ fn the_load_stays_even_through_a_cold_start_a_crash_and_a_restart() {
 
     simulation.current[0] = Some(0);
     simulation.step(0);
-    assert_eq!(simulation.run(240).swings(), 0, "the restarted gateway's load must not overshoot");
+    assert_eq!(simulation.run(240).load_oscillation_count(), 0, "the restarted gateway's load must not overshoot");
     simulation.run(60).assert_balanced_without_oscillation("from four minutes after its restart");
 }
 
@@ -154,6 +160,10 @@ fn the_load_stays_even_if_most_clients_prefer_one_zone() {
 fn always_choosing_the_least_loaded_gateway_oscillates() {
     let mut simulation = Simulation::start(3, least_loaded, 0.0, 100);
     let outcome = simulation.run(300);
-    println!("least loaded: at most {:.1} % from the mean, {} swings", 100.0 * outcome.imbalance(), outcome.swings());
-    assert!(outcome.swings() > 10);
+    println!(
+        "least loaded: at most {:.1} % from the mean, {} swings",
+        100.0 * outcome.imbalance(),
+        outcome.load_oscillation_count()
+    );
+    assert!(outcome.load_oscillation_count() > 10);
 }

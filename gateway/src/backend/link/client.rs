@@ -21,11 +21,11 @@ use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
 use super::codec::ProstCodec;
-use super::convert::{self, Malformed};
+use super::convert::{self, MalformedMessage};
 use super::core_address::{CoreAddress, decode_cores};
 use super::leaders::BucketRangeLeaders;
 use super::proto::{self, answer, news, question};
-use super::request_stream::{RequestStream, Unanswered};
+use super::request_stream::{NoResponseReason, RequestStream};
 use super::subscribers::SubscriberDecoder;
 use super::watermarks::Watermarks;
 use super::{
@@ -131,16 +131,16 @@ async fn handshake_at(address: SocketAddr, name: &str, tls: Option<&PeerTls>) ->
         grpc.unary(greeting, path, ProstCodec::<_, proto::Greeted>::default()).await
     };
     let greeted = with_timeout(asked).await?.into_inner();
-    let greeted = Handshake::decode(address, greeted).map_err(|Malformed(what)| Status::data_loss(what))?;
+    let greeted = Handshake::decode(address, greeted).map_err(|MalformedMessage(what)| Status::data_loss(what))?;
     Ok((channel, greeted))
 }
 
 impl Handshake {
-    fn decode(address: SocketAddr, greeted: proto::Greeted) -> Result<Handshake, Malformed> {
+    fn decode(address: SocketAddr, greeted: proto::Greeted) -> Result<Handshake, MalformedMessage> {
         let shards =
             greeted.shards.iter().map(|number| convert::decode_shard_id(*number)).collect::<Result<Arc<[_]>, _>>()?;
         if shards.is_empty() || !shards.is_sorted_by(|a, b| a < b) {
-            return Err(Malformed("shards"));
+            return Err(MalformedMessage("shards"));
         }
         let (token, admin) =
             (convert::decode_public_keys(&greeted.token_keys)?, convert::decode_public_keys(&greeted.admin_keys)?);
@@ -263,7 +263,7 @@ impl CoreLink {
         asker: Option<&impl ConnectionHandle>,
         operation: Operation,
         body: Bytes,
-    ) -> Result<Answer, Unanswered> {
+    ) -> Result<Answer, NoResponseReason> {
         let credential = asker.map(|asker| asker.credential()).unwrap_or_default();
         let ask = proto::Ask {
             user: caller.user.0,
@@ -305,7 +305,8 @@ impl CoreLink {
         let Sender { user, connection, proof } = sender;
         let (request_id, traceparent) = (RequestId::current_number(), current_traceparent());
         let send = proto::Send { sender: user.0, origin: connection.0, messages, proof, request_id, traceparent };
-        let reply = move |answer: Result<answer::What, Unanswered>| done(send_outcomes_from_response(answer, count));
+        let reply =
+            move |answer: Result<answer::What, NoResponseReason>| done(send_outcomes_from_response(answer, count));
         self.sends.enqueue_request(question::What::Send(send), Box::new(reply));
     }
 
@@ -333,7 +334,7 @@ impl CoreLink {
         shard: ShardId,
         subscription: Subscription,
         proof: Bytes,
-    ) -> Result<Option<Result<Missed, RequestError>>, Unanswered> {
+    ) -> Result<Option<Result<Missed, RequestError>>, NoResponseReason> {
         let announce = proto::Announce {
             shard: u32::from(shard.0),
             connection: subscription.connection.0,
@@ -404,7 +405,7 @@ impl CoreLink {
                 match self.handle_update(news, &*gateway, &mut live.crowds, watermarks) {
                     Ok(true) => {}
                     Ok(false) => return StreamEnd::Leaves,
-                    Err(Malformed(what)) => {
+                    Err(MalformedMessage(what)) => {
                         return StreamEnd::Broken(format!("malformed message from the core node: {what}"));
                     }
                 }
@@ -444,7 +445,7 @@ impl CoreLink {
         gateway: &impl GatewayHandle,
         crowds: &mut SubscriberDecoder,
         watermarks: &mut Watermarks,
-    ) -> Result<bool, Malformed> {
+    ) -> Result<bool, MalformedMessage> {
         match news.what {
             Some(news::What::Entry(mut entry)) => {
                 crowds.expand_deltas(&mut entry)?;
@@ -496,7 +497,7 @@ impl CoreLink {
     }
 }
 
-fn send_outcomes_from_response(answer: Result<answer::What, Unanswered>, messages: usize) -> Vec<SendOutcome> {
+fn send_outcomes_from_response(answer: Result<answer::What, NoResponseReason>, messages: usize) -> Vec<SendOutcome> {
     let fault = match answer {
         Ok(answer::What::Sent(reply)) => match convert::decode_send_outcomes(reply, messages) {
             Ok(outcomes) => return outcomes,

@@ -22,25 +22,25 @@ const RESPONSE_PART_BYTES: usize = 32 << 10;
 
 /// The error for a gateway-to-core message with invalid contents. The string describes the invalid part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Malformed(pub(super) &'static str);
+pub(super) struct MalformedMessage(pub(super) &'static str);
 
-type DecodeResult<T> = Result<T, Malformed>;
+type DecodeResult<T> = Result<T, MalformedMessage>;
 
-fn id16(bytes: &[u8], what: &'static str) -> DecodeResult<u128> {
-    bytes.try_into().map(u128::from_be_bytes).map_err(|_| Malformed(what))
+fn decode_u128_id(bytes: &[u8], what: &'static str) -> DecodeResult<u128> {
+    bytes.try_into().map(u128::from_be_bytes).map_err(|_| MalformedMessage(what))
 }
 
 fn conversation_id(bytes: &[u8]) -> DecodeResult<ConversationId> {
-    id16(bytes, "conversation").map(ConversationId)
+    decode_u128_id(bytes, "conversation").map(ConversationId)
 }
 
 fn decode_record_kind(number: u32) -> DecodeResult<RecordKind> {
-    u8::try_from(number).map(RecordKind).map_err(|_| Malformed("kind"))
+    u8::try_from(number).map(RecordKind).map_err(|_| MalformedMessage("kind"))
 }
 
 /// Decodes a shard number.
 pub(super) fn decode_shard_id(number: u32) -> DecodeResult<ShardId> {
-    u16::try_from(number).map(ShardId).map_err(|_| Malformed("shard"))
+    u16::try_from(number).map(ShardId).map_err(|_| MalformedMessage("shard"))
 }
 
 /// Encodes a shard's log position.
@@ -84,7 +84,7 @@ pub(super) type DecodedResumeRequest = (Vec<(ShardId, LogIndex)>, Vec<(Connectio
 /// Decodes a request to resume connections.
 pub(super) fn decode_resume_request(resume: proto::Resume) -> DecodeResult<DecodedResumeRequest> {
     if resume.connections.len() != resume.users.len() {
-        return Err(Malformed("invalid list of resumed connections"));
+        return Err(MalformedMessage("invalid list of resumed connections"));
     }
     let connections = resume.connections.into_iter().map(ConnectionId).zip(resume.users.into_iter().map(UserId));
     Ok((decode_positions(resume.positions)?, connections.collect()))
@@ -107,7 +107,7 @@ pub(super) fn encode_outgoing_message(message: Outgoing) -> proto::Message {
 pub(super) fn decode_outgoing_message(message: proto::Message) -> DecodeResult<Outgoing> {
     Ok(Outgoing {
         conversation: conversation_id(&message.conversation)?,
-        client_msg_id: ClientMsgId(id16(&message.client_msg_id, "client_msg_id")?),
+        client_msg_id: ClientMsgId(decode_u128_id(&message.client_msg_id, "client_msg_id")?),
         kind: decode_record_kind(message.kind)?,
         body: message.content,
         epoch: message.epoch,
@@ -136,7 +136,7 @@ pub(super) fn encode_send_outcomes(outcomes: &[SendOutcome]) -> client::SendRepl
 pub(super) fn decode_send_outcomes(reply: client::SendReply, messages: usize) -> DecodeResult<Vec<SendOutcome>> {
     let columns = [reply.seq_ids.len(), reply.server_msg_ids.len(), reply.server_times_ms.len()];
     if columns != [messages; 3] {
-        return Err(Malformed("outcomes"));
+        return Err(MalformedMessage("outcomes"));
     }
     let stored = |at: usize| Stored {
         seq: SeqId(reply.seq_ids[at]),
@@ -151,11 +151,11 @@ pub(super) fn decode_send_outcomes(reply: client::SendReply, messages: usize) ->
         }
     }
     for refusal in reply.refusals {
-        let outcome = outcomes.get_mut(refusal.position as usize).ok_or(Malformed("refusal"))?;
+        let outcome = outcomes.get_mut(refusal.position as usize).ok_or(MalformedMessage("refusal"))?;
         *outcome = Err(fault(refusal.error.unwrap_or_default()));
     }
     let is_answered = |outcome: &SendOutcome| outcome.as_ref().map_or(true, |stored| stored.seq != SeqId(0));
-    if outcomes.iter().all(is_answered) { Ok(outcomes) } else { Err(Malformed("outcomes")) }
+    if outcomes.iter().all(is_answered) { Ok(outcomes) } else { Err(MalformedMessage("outcomes")) }
 }
 
 /// Encodes a subscription response, split into parts of limited size.
@@ -186,7 +186,7 @@ pub(super) fn encode_subscription_response(missed: Missed) -> Vec<proto::Attache
 
 /// Decodes a reassembled subscription response.
 pub(super) fn decode_subscription_response(attached: proto::Attached) -> DecodeResult<Missed> {
-    let row = |bytes| Row::read(bytes).ok_or(Malformed("row"));
+    let row = |bytes| Row::read(bytes).ok_or(MalformedMessage("row"));
     Ok(Missed {
         as_of: LogIndex(attached.as_of),
         rows: attached.rows.into_iter().map(row).collect::<DecodeResult<_>>()?,
@@ -220,7 +220,7 @@ fn decode_record(stored: proto::Stored) -> DecodeResult<Record> {
         kind: decode_record_kind(stored.kind)?,
         sender: UserId(stored.sender),
         server_msg_id: ServerMsgId(stored.server_msg_id),
-        client_msg_id: ClientMsgId(id16(&stored.client_msg_id, "client_msg_id")?),
+        client_msg_id: ClientMsgId(decode_u128_id(&stored.client_msg_id, "client_msg_id")?),
         body_hash: BodyHash::default(),
         time: TimeMs(stored.time_ms),
         index: LogIndex(0),
@@ -273,12 +273,12 @@ pub(super) fn decode_connection_ids(ids: Vec<u64>) -> Vec<ConnectionId> {
 
 /// Decodes a list of 32-byte public keys.
 pub(super) fn decode_public_keys(keys: &[Bytes]) -> DecodeResult<Vec<[u8; 32]>> {
-    keys.iter().map(|key| <[u8; 32]>::try_from(&key[..]).map_err(|_| Malformed("key"))).collect()
+    keys.iter().map(|key| <[u8; 32]>::try_from(&key[..]).map_err(|_| MalformedMessage("key"))).collect()
 }
 
 /// Decodes the history id in a handshake.
 pub(super) fn decode_history_id(bytes: &[u8]) -> DecodeResult<logstore::id::HistoryId> {
-    id16(bytes, "history").map(logstore::id::HistoryId)
+    decode_u128_id(bytes, "history").map(logstore::id::HistoryId)
 }
 
 #[cfg(test)]

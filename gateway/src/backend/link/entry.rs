@@ -3,7 +3,7 @@
 
 use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId};
 
-use super::convert::{self, Malformed};
+use super::convert::{self, MalformedMessage};
 use super::proto;
 use crate::backend::{EncodedEntry, RecordSpan};
 
@@ -36,20 +36,20 @@ pub(super) fn encode_entry(shard: ShardId, index: LogIndex, of: EncodedEntry<'_>
 }
 
 /// Decodes and validates an entry. All offsets and indexes in the result are in bounds.
-pub(super) fn decode_entry(entry: proto::Entry) -> Result<DecodedEntry, Malformed> {
+pub(super) fn decode_entry(entry: proto::Entry) -> Result<DecodedEntry, MalformedMessage> {
     let records = entry.seqs.len();
     let columns = [entry.conversations.len() / 2, entry.origins.len(), entry.lengths.len()];
     if columns != [records; 3] || !entry.conversations.len().is_multiple_of(2) {
-        return Err(Malformed("inconsistent column lengths in a log entry"));
+        return Err(MalformedMessage("inconsistent column lengths in a log entry"));
     }
     let spans = locate_records(&entry)?;
     if entry.connections.len() != entry.numbers.len() || entry.numbers.iter().any(|&number| number as usize >= records)
     {
-        return Err(Malformed("invalid recipient list in a log entry"));
+        return Err(MalformedMessage("invalid recipient list in a log entry"));
     }
     let pairs: Vec<_> = entry.connections.iter().copied().map(ConnectionId).zip(entry.numbers).collect();
     if !pairs.is_sorted() {
-        return Err(Malformed("the recipients of a log entry are out of order"));
+        return Err(MalformedMessage("the recipients of a log entry are out of order"));
     }
     Ok(DecodedEntry {
         shard: convert::decode_shard_id(entry.shard)?,
@@ -61,11 +61,11 @@ pub(super) fn decode_entry(entry: proto::Entry) -> Result<DecodedEntry, Malforme
 }
 
 /// Locates the records, which must be contiguous and fill the buffer exactly.
-fn locate_records(entry: &proto::Entry) -> Result<Vec<RecordSpan>, Malformed> {
+fn locate_records(entry: &proto::Entry) -> Result<Vec<RecordSpan>, MalformedMessage> {
     let (mut spans, mut end) = (Vec::with_capacity(entry.seqs.len()), 0u32);
     for (at, &length) in entry.lengths.iter().enumerate() {
         let start = end;
-        end = end.checked_add(length).ok_or(Malformed("invalid record length in a log entry"))?;
+        end = end.checked_add(length).ok_or(MalformedMessage("invalid record length in a log entry"))?;
         let conversation = u128::from(entry.conversations[2 * at]) << 64 | u128::from(entry.conversations[2 * at + 1]);
         spans.push(RecordSpan {
             conversation: ConversationId(conversation),
@@ -79,13 +79,13 @@ fn locate_records(entry: &proto::Entry) -> Result<Vec<RecordSpan>, Malformed> {
     for &number in &entry.with_extras {
         spans
             .get_mut(number as usize)
-            .ok_or(Malformed("invalid index in a log entry's list of records with extras"))?
+            .ok_or(MalformedMessage("invalid index in a log entry's list of records with extras"))?
             .has_extras = true;
     }
     if end as usize == entry.records.len() {
         Ok(spans)
     } else {
-        Err(Malformed("the record lengths of a log entry do not add up to its size"))
+        Err(MalformedMessage("the record lengths of a log entry do not add up to its size"))
     }
 }
 

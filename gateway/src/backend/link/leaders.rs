@@ -3,7 +3,7 @@
 
 use logstore::id::{Bucket, ConversationId, NodeId};
 
-use super::convert::Malformed;
+use super::convert::MalformedMessage;
 use super::proto;
 
 /// The leader node of each range of hash buckets (conversations are hashed into buckets). Together the ranges cover all
@@ -26,12 +26,12 @@ pub(super) fn encode_leaders(begins: impl Iterator<Item = Bucket>, nodes: &[Opti
 
 impl BucketRangeLeaders {
     /// Decodes and validates the table of leader nodes.
-    pub(super) fn decode(leads: &proto::Leads) -> Result<BucketRangeLeaders, Malformed> {
+    pub(super) fn decode(leads: &proto::Leads) -> Result<BucketRangeLeaders, MalformedMessage> {
         let begins: Result<Vec<u16>, _> = leads.begins.iter().map(|begin| u16::try_from(*begin)).collect();
-        let begins = begins.map_err(|_| Malformed("a bucket"))?;
+        let begins = begins.map_err(|_| MalformedMessage("a bucket"))?;
         let covers_all = begins.first() == Some(&0) && begins.is_sorted_by(|a, b| a < b);
         if !covers_all || begins.len() != leads.nodes.len() {
-            return Err(Malformed("invalid table of shard leaders"));
+            return Err(MalformedMessage("invalid table of shard leaders"));
         }
         let nodes = leads.nodes.iter().map(|node| Some(NodeId(*node)).filter(|node| node.0 != 0)).collect();
         Ok(BucketRangeLeaders { begins, nodes })

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use super::client::{CoreLink, ready_grpc_client};
 use super::codec::ProstCodec;
 use super::{LISTINGS_METHOD_PATH, proto};
-use crate::backend::ipconf::{GatewayDirectory, Source};
+use crate::backend::ipconf::{GatewayDirectory, ListingSource};
 
 impl CoreLink {
     /// Exchanges gateway listings (the entries of the gateway directory) with the core node. A node of an older release
@@ -23,7 +23,7 @@ impl CoreLink {
         // Measure the listings' ages from the start of the call, so that a delayed reply cannot extend their lifetime.
         let (began, path) = (Instant::now(), PathAndQuery::from_static(LISTINGS_METHOD_PATH));
         let reply = grpc.unary(Request::new(own), path, ProstCodec::<_, proto::Listings>::default()).await?;
-        directory.record(reply.into_inner().listings, Source::Relayed, began);
+        directory.record(reply.into_inner().listings, ListingSource::Relayed, began);
         Ok(())
     }
 }
@@ -38,7 +38,9 @@ impl UnaryService<proto::Listing> for ListingsMethod {
 
     fn call(&mut self, request: Request<proto::Listing>) -> Self::Future {
         let now = Instant::now();
-        self.0.record(vec![request.into_inner()], Source::FirstHand, now);
-        future::ready(Ok(Response::new(self.0.own_and_received_listings(&[Source::FirstHand, Source::Relayed], now))))
+        self.0.record(vec![request.into_inner()], ListingSource::FirstHand, now);
+        future::ready(Ok(Response::new(
+            self.0.own_and_received_listings(&[ListingSource::FirstHand, ListingSource::Relayed], now),
+        )))
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct LiveQueue {
     shards: Arc<[ShardId]>,
     /// One encoder per shard, since a shard's deliveries arrive one at a time.
     scratch: Box<[Mutex<EntryEncoder>]>,
-    queue: Mutex<Queue>,
+    queue: Mutex<LiveQueueState>,
     fresh: Notify,
     is_over: AtomicBool,
     /// Whether the gateway has sent a status report. A gateway that uses this core node only for sending messages never
@@ -51,7 +51,7 @@ pub(super) struct LiveQueue {
 }
 
 #[derive(Default)]
-struct Queue {
+struct LiveQueueState {
     news: VecDeque<proto::News>,
     bytes: usize,
     crowds: SubscriberEncoder,
@@ -190,7 +190,7 @@ impl TailSink for LiveQueue {
     }
 }
 
-impl Queue {
+impl LiveQueueState {
     /// Queues a log entry for the gateway. Changes to large groups' subscriber lists are encoded as deltas here, so
     /// that the deltas are computed in the order in which they are queued.
     fn push_entry(&mut self, mut entry: proto::Entry, crowds: &[(Range<u32>, Arc<LargeGroupSubscribers>)]) {
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn an_overflowing_queue_drops_its_deliveries_and_resets_the_affected_shards() {
-        let mut queue = Queue::default();
+        let mut queue = LiveQueueState::default();
         queue.push(entry(1, 5, 10));
         queue.push(entry(2, 8, 10));
         queue.push(entry(1, 6, QUEUE_BYTES_MAX));
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn a_shard_is_reset_even_if_only_its_receipts_were_dropped_from_the_queue() {
-        let mut queue = Queue::default();
+        let mut queue = LiveQueueState::default();
         queue.push_receipts(ShardId(3), LogIndex(4), proto::Receipts::default());
         assert_eq!(queue.next_batch().len(), 1);
         queue.push_receipts(ShardId(2), LogIndex(8), proto::Receipts::default());
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn updates_that_a_gateway_awaits_are_never_dropped_and_follow_the_resets() {
-        let mut queue = Queue::default();
+        let mut queue = LiveQueueState::default();
         let resumed = news::What::Resumed(proto::Position { shard: 1, index: 5 });
         for what in [resumed.clone(), news::What::Leaving(true)] {
             queue.push(proto::News { what: Some(what) });

@@ -51,7 +51,7 @@ use std::time::Duration;
 pub(crate) use client::{CoreLink, Handshake, LiveStream, Sender, StreamEnd, handshake};
 pub(crate) use core_address::CoreAddress;
 pub(crate) use leaders::BucketRangeLeaders;
-pub(crate) use request_stream::Unanswered;
+pub(crate) use request_stream::NoResponseReason;
 pub(crate) use server::LinkServer;
 pub(crate) use watermarks::Watermarks;
 

@@ -30,7 +30,7 @@ const IN_FLIGHT_MAX: usize = 1 << 18;
 
 /// The reason a request has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unanswered {
+pub(crate) enum NoResponseReason {
     /// The request queue is full.
     Full,
     /// The core node is no longer connected, and it never received the request.
@@ -39,17 +39,17 @@ pub(crate) enum Unanswered {
     Lost,
 }
 
-impl From<Unanswered> for RequestError {
-    fn from(unanswered: Unanswered) -> RequestError {
+impl From<NoResponseReason> for RequestError {
+    fn from(unanswered: NoResponseReason) -> RequestError {
         let after = Duration::from_millis(100);
         match unanswered {
-            Unanswered::Full => {
+            NoResponseReason::Full => {
                 RequestError::later(Code::Busy, "too many requests are queued for the core node", after)
             }
-            Unanswered::Unsent => {
+            NoResponseReason::Unsent => {
                 RequestError::later(Code::Unavailable, "this gateway cannot reach any core node: try again", after)
             }
-            Unanswered::Lost => RequestError::later(
+            NoResponseReason::Lost => RequestError::later(
                 Code::Timeout,
                 "lost the link to the core node, so the outcome is unknown: retry with the same id",
                 after,
@@ -59,17 +59,17 @@ impl From<Unanswered> for RequestError {
 }
 
 /// The response callback. Called once, on the stream's reader task or on the caller's, so it must not block.
-pub(super) type ResponseCallback = Box<dyn FnOnce(Result<answer::What, Unanswered>) + Send>;
+pub(super) type ResponseCallback = Box<dyn FnOnce(Result<answer::What, NoResponseReason>) + Send>;
 
 /// The gateway's end of one stream of requests to a core node.
 #[derive(Default)]
 pub(super) struct RequestStream {
-    state: Mutex<State>,
+    state: Mutex<RequestStreamState>,
     leaves: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct RequestStreamState {
     numbers: u64,
     waiting: VecDeque<proto::Question>,
     waiting_bytes: usize,
@@ -98,7 +98,7 @@ impl RequestStream {
         let mut state = self.state.lock();
         let why = match state.phase {
             StreamPhase::Open if state.waiting_bytes > QUEUED_BYTES_MAX || state.asked.len() >= IN_FLIGHT_MAX => {
-                Unanswered::Full
+                NoResponseReason::Full
             }
             StreamPhase::Open => {
                 let number = state.push(what);
@@ -106,17 +106,17 @@ impl RequestStream {
                 drop(state);
                 return self.leaves.notify_one();
             }
-            _ => Unanswered::Unsent,
+            _ => NoResponseReason::Unsent,
         };
         drop(state);
         reply(Err(why));
     }
 
     /// Sends a request and awaits its response.
-    pub(super) async fn request(&self, what: question::What) -> Result<answer::What, Unanswered> {
+    pub(super) async fn request(&self, what: question::What) -> Result<answer::What, NoResponseReason> {
         let (reply, replied) = oneshot::channel();
         self.enqueue_request(what, Box::new(move |answer| drop(reply.send(answer))));
-        replied.await.unwrap_or(Err(Unanswered::Lost))
+        replied.await.unwrap_or(Err(NoResponseReason::Lost))
     }
 
     /// Queues a one-way message to the core node, which sends no response. Such messages bypass the queue limit,
@@ -193,12 +193,12 @@ impl RequestStream {
         self.leaves.notify_one();
         let unsent: Vec<PendingRequest> =
             waiting.iter().filter_map(|question| asked.remove(&question.number)).collect();
-        asked.into_values().for_each(|asked| (asked.reply)(Err(Unanswered::Lost)));
-        unsent.into_iter().for_each(|asked| (asked.reply)(Err(Unanswered::Unsent)));
+        asked.into_values().for_each(|asked| (asked.reply)(Err(NoResponseReason::Lost)));
+        unsent.into_iter().for_each(|asked| (asked.reply)(Err(NoResponseReason::Unsent)));
     }
 }
 
-impl State {
+impl RequestStreamState {
     fn push(&mut self, what: question::What) -> u64 {
         self.numbers += 1;
         let question = proto::Question { number: self.numbers, what: Some(what) };
@@ -251,7 +251,7 @@ const _: () = assert!(BATCH_BYTES + crate::wire::frame::SERVER_FRAME_BYTES_MAX <
 mod tests {
     use super::*;
 
-    type Completions = Arc<Mutex<Vec<(u64, Result<(), Unanswered>)>>>;
+    type Completions = Arc<Mutex<Vec<(u64, Result<(), NoResponseReason>)>>>;
 
     fn enqueue_request(stream: &RequestStream, number: u64, said: &Completions) {
         let said = said.clone();
@@ -277,8 +277,12 @@ mod tests {
         enqueue_request(&stream, 3, &said);
         stream.close();
         enqueue_request(&stream, 4, &said);
-        let expected =
-            [(2, Ok(())), (1, Err(Unanswered::Lost)), (3, Err(Unanswered::Unsent)), (4, Err(Unanswered::Unsent))];
+        let expected = [
+            (2, Ok(())),
+            (1, Err(NoResponseReason::Lost)),
+            (3, Err(NoResponseReason::Unsent)),
+            (4, Err(NoResponseReason::Unsent)),
+        ];
         assert_eq!(*said.lock(), expected);
         assert!(questions.next().await.is_none());
     }
@@ -292,7 +296,7 @@ mod tests {
         let sent: Vec<_> = stream.outgoing().collect().await;
         assert_eq!(sent.len(), 1);
         stream.handle_response(answer(1));
-        assert_eq!(*said.lock(), [(2, Err(Unanswered::Unsent)), (1, Ok(()))]);
+        assert_eq!(*said.lock(), [(2, Err(NoResponseReason::Unsent)), (1, Ok(()))]);
     }
 
     #[tokio::test]

@@ -14,7 +14,7 @@ use logstore::id::{ConnectionId, LogIndex, UserId};
 use skein_protocol::limits::ANSWER_WITHIN;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::convert::{self, Malformed};
+use super::convert::{self, MalformedMessage};
 use super::live_queue::LiveQueue;
 use super::proto::{self, answer, question};
 use super::server::{RequestGuard, ServerState, refusal_response};
@@ -52,7 +52,7 @@ type ResponsePartsFuture = BoxFuture<'static, (Vec<answer::What>, Option<OwnedSe
 
 impl RequestHandler {
     /// Dispatches a request, and returns a future for its response.
-    pub(super) fn dispatch(&self, question: proto::Question) -> Result<ResponseFuture, Malformed> {
+    pub(super) fn dispatch(&self, question: proto::Question) -> Result<ResponseFuture, MalformedMessage> {
         let (number, answering) = (question.number, RequestGuard::begin(&self.served));
         let answers: ResponsePartsFuture = match question.what {
             None => single_part_response(
@@ -100,7 +100,7 @@ impl RequestHandler {
         authenticate(&self.served.core, user, proof)?.0.role.check(operation)
     }
 
-    fn send(&self, send: proto::Send) -> Result<BoxFuture<'static, answer::What>, Malformed> {
+    fn send(&self, send: proto::Send) -> Result<BoxFuture<'static, answer::What>, MalformedMessage> {
         let (sender, origin) = (UserId(send.sender), ConnectionId(send.origin));
         let mut messages =
             send.messages.into_iter().map(convert::decode_outgoing_message).collect::<Result<Vec<_>, _>>()?;
@@ -169,8 +169,8 @@ impl RequestHandler {
         answered.map(move |answered| answered.unwrap_or_else(|_| failed())).boxed()
     }
 
-    fn register_device(&self, here: proto::Here) -> Result<(), Malformed> {
-        let device = wire::device_of(here.device.ok_or(Malformed("a device"))?, self.followed.id());
+    fn register_device(&self, here: proto::Here) -> Result<(), MalformedMessage> {
+        let device = wire::device_of(here.device.ok_or(MalformedMessage("a device"))?, self.followed.id());
         let (user, connection) = (UserId(here.user), device.connection);
         match self.authenticate(user, &here.proof, OPERATION_REQUIRED_FOR_DELIVERY) {
             Ok(_) => self.served.core.clone().register_device(user, Arc::new(device)),
@@ -183,7 +183,7 @@ impl RequestHandler {
     /// Resumes delivery to connections that fail over from another core node. Each shard's confirmation that delivery
     /// has resumed is sent on the same stream as the live deliveries, because it must not overtake the deliveries
     /// before it.
-    fn resume(&self, mut resume: proto::Resume) -> Result<(), Malformed> {
+    fn resume(&self, mut resume: proto::Resume) -> Result<(), MalformedMessage> {
         let mut passes = std::mem::take(&mut resume.passes).into_iter();
         let (positions, connections) = convert::decode_resume_request(resume)?;
         let is_proved = |(_, user): &(ConnectionId, UserId)| {
@@ -193,7 +193,7 @@ impl RequestHandler {
         let (connections, others): (Vec<_>, Vec<_>) = connections.into_iter().partition(is_proved);
         if !others.is_empty() {
             let others: Vec<ConnectionId> = others.into_iter().map(|(connection, _)| connection).collect();
-            self.followed.hint(&Hint::Leave(unauthenticated()), &others);
+            self.followed.hint(&Hint::Leave(unauthenticated_error()), &others);
         }
         let (core, followed) = (self.served.core.clone(), self.followed.clone());
         tokio::spawn(async move {
@@ -210,7 +210,7 @@ impl RequestHandler {
 
     /// Subscribes a connection to all shards at once. This is the fast path for connections that missed nothing, as is
     /// usual after a brief network outage. It spawns no task and does not wait for a concurrency permit.
-    fn subscribe_to_all(&self, announce: proto::AnnounceToAll) -> Result<answer::What, Malformed> {
+    fn subscribe_to_all(&self, announce: proto::AnnounceToAll) -> Result<answer::What, MalformedMessage> {
         let (connection, user) = (ConnectionId(announce.connection), UserId(announce.user));
         let cursors = convert::decode_positions(announce.cursors)?;
         if let Err(fault) = self.authenticate(user, &announce.proof, OPERATION_REQUIRED_FOR_DELIVERY) {
@@ -222,7 +222,7 @@ impl RequestHandler {
         Ok(answer::What::Unchanged(proto::Unchanged { as_of }))
     }
 
-    fn subscribe(&self, announce: &proto::Announce) -> Result<ResponsePartsFuture, Malformed> {
+    fn subscribe(&self, announce: &proto::Announce) -> Result<ResponsePartsFuture, MalformedMessage> {
         let shard = convert::decode_shard_id(announce.shard)?;
         if let Err(fault) = self.authenticate(UserId(announce.user), &announce.proof, OPERATION_REQUIRED_FOR_DELIVERY) {
             return Ok(single_part_response(ready(refusal_response(&fault)).boxed()));
@@ -273,7 +273,7 @@ fn detach_if_disconnected(core: &LocalCore, followed: &LiveQueue, connection: Co
 /// earlier. If it is a token, also returns a proof for later use.
 fn authenticate(core: &LocalCore, user: UserId, proof: &[u8]) -> Result<(Claims, Option<Bytes>), RequestError> {
     let proved = core.tokens().verify_proof(proof, core.now())?;
-    if proved.0.user == user { Ok(proved) } else { Err(unauthenticated()) }
+    if proved.0.user == user { Ok(proved) } else { Err(unauthenticated_error()) }
 }
 
 /// Authenticates and authorizes the caller. Also returns a proof that the caller's token has been verified. Public
@@ -327,7 +327,7 @@ fn run_operation(
     answering.map(move |answer| what(answer.ok().and_then(Result::ok).unwrap_or_else(|| Err(late())))).boxed()
 }
 
-fn unauthenticated() -> RequestError {
+fn unauthenticated_error() -> RequestError {
     RequestError::new(Code::Unauthenticated, "the gateway presented no valid token or proof for this connection's user")
 }
 

@@ -194,17 +194,19 @@ impl Service<http::Request<Body>> for LinkService {
         async move {
             Ok(match request.uri().path() {
                 SENDS_METHOD_PATH | READS_METHOD_PATH => {
-                    grpc::<proto::Answers, proto::Questions>().streaming(RequestStreamRpc(called), request).await
+                    new_grpc_handler::<proto::Answers, proto::Questions>()
+                        .streaming(RequestStreamRpc(called), request)
+                        .await
                 }
                 LIVE_METHOD_PATH => {
-                    grpc::<proto::Told, proto::Follow>().streaming(LiveStreamHandler(called), request).await
+                    new_grpc_handler::<proto::Told, proto::Follow>().streaming(LiveStreamHandler(called), request).await
                 }
                 HELLO_METHOD_PATH => {
-                    grpc::<proto::Greeted, proto::Greeting>().unary(HelloMethod(called), request).await
+                    new_grpc_handler::<proto::Greeted, proto::Greeting>().unary(HelloMethod(called), request).await
                 }
                 LISTINGS_METHOD_PATH => {
                     let method = ListingsMethod(called.served.core.directory.clone());
-                    grpc::<proto::Listings, proto::Listing>().unary(method, request).await
+                    new_grpc_handler::<proto::Listings, proto::Listing>().unary(method, request).await
                 }
                 _ => Status::unimplemented("unknown gateway-to-core method").into_http(),
             })
@@ -213,7 +215,7 @@ impl Service<http::Request<Body>> for LinkService {
     }
 }
 
-fn grpc<E: prost::Message + 'static, D: prost::Message + Default + 'static>() -> Grpc<ProstCodec<E, D>> {
+fn new_grpc_handler<E: prost::Message + 'static, D: prost::Message + Default + 'static>() -> Grpc<ProstCodec<E, D>> {
     Grpc::new(ProstCodec::default())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)

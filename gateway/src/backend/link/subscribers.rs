@@ -18,7 +18,7 @@ use fanout::tail::LargeGroupSubscribers;
 use hashbrown::HashMap;
 use logstore::id::ConnectionId;
 
-use super::convert::{self, Malformed};
+use super::convert::{self, MalformedMessage};
 use super::proto::{self, Entry};
 
 /// Maximum total number of connections in the subscriber lists stored for one stream from a core node to a gateway.
@@ -91,7 +91,7 @@ pub(super) struct SubscriberDecoder {
 
 impl SubscriberDecoder {
     /// Expands an entry's deltas into explicit recipients for each record.
-    pub(super) fn expand_deltas(&mut self, entry: &mut Entry) -> Result<(), Malformed> {
+    pub(super) fn expand_deltas(&mut self, entry: &mut Entry) -> Result<(), MalformedMessage> {
         if entry.crowds_anew {
             *self = SubscriberDecoder::default();
         }
@@ -101,7 +101,7 @@ impl SubscriberDecoder {
         }
         let is_known = |crowd: &proto::Crowd| (crowd.number as usize) < entry.conversations.len() / 2;
         if !crowds.iter().all(is_known) || !crowds.is_sorted_by(|a, b| a.number < b.number) {
-            return Err(Malformed("invalid list of large-group records in a log entry"));
+            return Err(MalformedMessage("invalid list of large-group records in a log entry"));
         }
         let mut pairs: Vec<(u64, u32)> =
             take(&mut entry.connections).into_iter().zip(take(&mut entry.numbers)).collect();
@@ -124,11 +124,11 @@ fn apply_delta(
     crowd: &Arc<LargeGroupSubscribers>,
     came: Vec<ConnectionId>,
     gone: Vec<ConnectionId>,
-) -> Result<Arc<LargeGroupSubscribers>, Malformed> {
+) -> Result<Arc<LargeGroupSubscribers>, MalformedMessage> {
     let changes = came.iter().map(|came| (*came, true)).chain(gone.iter().map(|gone| (*gone, false)));
     let next = crowd.after(changes.collect());
     let is_right = next.since(crowd) == (came, gone);
-    is_right.then_some(next).ok_or(Malformed("invalid changes to a large group's subscriber list"))
+    is_right.then_some(next).ok_or(MalformedMessage("invalid changes to a large group's subscriber list"))
 }
 
 fn conversation(entry: &Entry, number: u32) -> [u64; 2] {

@@ -18,7 +18,7 @@ use logstore::id::{ClientMsgId, TimeMs};
 use parking_lot::Mutex;
 use prost::Message;
 use sequencer::state::ServiceKey;
-use skein_protocol::audit::{AuditDetails, Auditing};
+use skein_protocol::audit::{AuditDetails, AuditPolicy};
 
 use super::LocalCore;
 use crate::auth::Role;
@@ -64,8 +64,8 @@ impl<'a> AuditedAction<'a> {
             return None;
         }
         match operation.auditing() {
-            Auditing::Never => return None,
-            Auditing::Sampled if !core.audit_samples.is_due(operation, Instant::now()) => return None,
+            AuditPolicy::Never => return None,
+            AuditPolicy::Sampled if !core.audit_samples.is_due(operation, Instant::now()) => return None,
             _ => {}
         }
         let details = Some(AuditDetails::of_request(operation, body)?);

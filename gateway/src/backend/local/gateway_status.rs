@@ -157,7 +157,7 @@ pub(crate) async fn publish_reports(core: Weak<LocalCore>, mut heard: watch::Rec
     while heard.changed().await.is_ok() {
         let (said, core) = (heard.borrow_and_update().clone(), core.upgrade());
         let (Some(said), Some(core)) = (said, core) else { continue };
-        publish(&core, said).await;
+        publish_gateway_status(&core, said).await;
     }
     let Some(ReportedStatus { address, .. }) = heard.borrow().clone() else { return };
     tokio::time::sleep(GATEWAY_REMOVAL_DELAY).await;
@@ -168,7 +168,7 @@ pub(crate) async fn publish_reports(core: Weak<LocalCore>, mut heard: watch::Rec
     }
 }
 
-async fn publish(core: &Arc<LocalCore>, heard: ReportedStatus) {
+async fn publish_gateway_status(core: &Arc<LocalCore>, heard: ReportedStatus) {
     let name = metadata_key(heard.address);
     let known = PublishedStatus {
         version: heard.version,

@@ -38,7 +38,9 @@ use self::routes::Routes;
 use super::caller::Caller;
 use super::core::{Answer, Core, Positions, SubscribeError};
 use super::handles::{ConnectionHandle, GatewayHandle};
-use super::link::{CoreAddress, CoreLink, Handshake, LiveStream, Sender, StreamEnd, Unanswered, Watermarks, handshake};
+use super::link::{
+    CoreAddress, CoreLink, Handshake, LiveStream, NoResponseReason, Sender, StreamEnd, Watermarks, handshake,
+};
 use super::missed::Missed;
 use crate::auth::ClusterKeys;
 use crate::wire::operation::{Effect, Operation};
@@ -205,15 +207,15 @@ impl<G: GatewayHandle> RemoteCore<G> {
             match link.call(caller, asker, operation, body.clone()).await {
                 Ok(Err(fault)) if fault.code == Code::Draining && Instant::now() < deadline => {}
                 Ok(answer) => return answer.inspect(|_| self.remember_presence_request(asker, operation, &body)),
-                Err(Unanswered::Unsent) => {}
-                Err(Unanswered::Lost) if operation.about().effect != Effect::Once => {}
+                Err(NoResponseReason::Unsent) => {}
+                Err(NoResponseReason::Lost) if operation.about().effect != Effect::Once => {}
                 Err(unanswered) => return Err(unanswered.into()),
             }
             // Wait briefly before retrying. By then the gateway will have failed over to the next core node, or will be
             // reconnecting to the current one.
             tokio::time::sleep(RECONNECT_DELAY / 10).await;
         }
-        Err(Unanswered::Unsent.into())
+        Err(NoResponseReason::Unsent.into())
     }
 }
 
@@ -328,7 +330,7 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
                 let sender = Sender { user: sender, connection: origin, proof: self.credential(origin) };
                 self.routes.send(&link, sender, messages, done);
             }
-            None => done(vec![Err(Unanswered::Unsent.into()); messages.len()]),
+            None => done(vec![Err(NoResponseReason::Unsent.into()); messages.len()]),
         }
     }
 
@@ -350,11 +352,11 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
 
     fn subscribe(&self, shard: ShardId, subscription: Subscription) -> BoxFuture<'_, Result<Missed, SubscribeError>> {
         async move {
-            let refused = |unanswered: Unanswered| SubscribeError::Refused(unanswered.into());
+            let refused = |unanswered: NoResponseReason| SubscribeError::Refused(unanswered.into());
             let link = self
                 .wait_for_link(Instant::now() + RETRY_TIME_LIMIT)
                 .await
-                .ok_or_else(|| refused(Unanswered::Unsent))?;
+                .ok_or_else(|| refused(NoResponseReason::Unsent))?;
             let proof = self.credential(subscription.connection);
             match link.subscribe(shard, subscription, proof).await.map_err(refused)? {
                 Some(answer) => answer.map_err(SubscribeError::Refused),

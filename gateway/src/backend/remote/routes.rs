@@ -43,11 +43,11 @@ pub(super) struct Routes {
     tls: Option<PeerTls>,
     history: HistoryId,
     followed: watch::Receiver<Option<Arc<CoreLink>>>,
-    state: Mutex<State>,
+    state: Mutex<RoutingState>,
 }
 
 #[derive(Default)]
-struct State {
+struct RoutingState {
     /// One route per range of hash buckets.
     ranges: Vec<Route<CoreLink>>,
     /// The gateway's direct link to each node that leads a shard. The value is `None` while the link is being opened,
@@ -151,7 +151,7 @@ impl Routes {
     /// deliveries instead.
     fn leader_link_or_fallback(
         self: &Arc<Self>,
-        state: &mut State,
+        state: &mut RoutingState,
         followed: &Arc<CoreLink>,
         leader: Option<NodeId>,
     ) -> Arc<CoreLink> {
@@ -209,7 +209,7 @@ impl Routes {
     }
 }
 
-impl State {
+impl RoutingState {
     fn route(&mut self, range: usize) -> &mut Route<CoreLink> {
         if self.ranges.len() <= range {
             self.ranges.resize_with(range + 1, Route::default);

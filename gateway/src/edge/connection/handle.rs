@@ -43,7 +43,7 @@ pub struct Connection {
     request_bytes: AtomicUsize,
     paused: AtomicBool,
     refuses_administrators: AtomicBool,
-    who: OnceLock<SignedIn>,
+    who: OnceLock<ConnectionIdentity>,
     client: OnceLock<Arc<Client>>,
     /// The client's token, or the proof that it was verified, which the gateway presents to a remote core node.
     credential: Mutex<Bytes>,
@@ -53,7 +53,7 @@ pub struct Connection {
 
 /// A connection's identity and options, set by `hello`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SignedIn {
+pub struct ConnectionIdentity {
     /// The signed-in user.
     pub user: UserId,
     /// The id of the sign-in session that the connection was opened with, or 0 if there is none.
@@ -88,14 +88,14 @@ pub struct SharedState {
     /// Whether the connection is marked in the gateway's bitmap of lagging connections.
     is_lagging: bool,
     /// How soon the connection's I/O task will be woken to write the queued output.
-    due: Urgency,
+    due: WakeUrgency,
     closing: bool,
     draining: bool,
 }
 
 /// When to wake a connection's I/O task to write queued output. Greater values are more urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Urgency {
+pub enum WakeUrgency {
     /// The connection's task need not be woken: either nothing was queued, or the new output will be written together
     /// with output that is already waiting.
     #[default]
@@ -147,12 +147,12 @@ impl Connection {
     }
 
     /// Sets the connection's identity. Only the first call has an effect.
-    pub fn sign_in(&self, who: SignedIn) {
+    pub fn sign_in(&self, who: ConnectionIdentity) {
         let _ = self.who.set(who);
     }
 
     /// The connection's identity, after `hello`.
-    pub fn identity(&self) -> Option<SignedIn> {
+    pub fn identity(&self) -> Option<ConnectionIdentity> {
         self.who.get().copied()
     }
 
@@ -200,8 +200,8 @@ impl Connection {
     /// Modifies the shared state. Returns `None` if the connection is closing. Keep `act` short, because deliveries
     /// wait for it.
     pub fn update<R>(&self, act: impl FnOnce(&mut SharedState) -> R) -> Option<R> {
-        let (result, due) = self.queue(Urgency::Now, act)?;
-        if due == Urgency::Now {
+        let (result, due) = self.queue(WakeUrgency::Now, act)?;
+        if due == WakeUrgency::Now {
             self.wake();
         }
         Some(result)
@@ -209,7 +209,7 @@ impl Connection {
 
     /// Like `update`, but leaves it to the caller to wake the connection's I/O task. The returned urgency says how soon
     /// the caller must do so. `due` is the urgency of the output that this call queues.
-    pub fn queue<R>(&self, due: Urgency, act: impl FnOnce(&mut SharedState) -> R) -> Option<(R, Urgency)> {
+    pub fn queue<R>(&self, due: WakeUrgency, act: impl FnOnce(&mut SharedState) -> R) -> Option<(R, WakeUrgency)> {
         let mut shared = self.shared.lock();
         if shared.closing {
             return None;
@@ -221,9 +221,9 @@ impl Connection {
         let result = act(&mut shared);
         shared.count(&self.budget);
         self.update_lagging_bitmap(&mut shared);
-        let known = if before == 0 { Urgency::Never } else { shared.due };
+        let known = if before == 0 { WakeUrgency::Never } else { shared.due };
         if shared.out.len() == before || due <= known {
-            return Some((result, Urgency::Never));
+            return Some((result, WakeUrgency::Never));
         }
         shared.due = due;
         Some((result, due))
@@ -286,10 +286,10 @@ impl Connection {
     }
 
     /// Counts a request of size `bytes` as in flight on this connection, until the returned guard is dropped.
-    pub fn begin(self: &Arc<Self>, bytes: usize) -> InFlight {
+    pub fn begin(self: &Arc<Self>, bytes: usize) -> InFlightRequest {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.request_bytes.fetch_add(bytes, Ordering::Relaxed);
-        InFlight { connection: Arc::clone(self), bytes }
+        InFlightRequest { connection: Arc::clone(self), bytes }
     }
 
     /// Requests in flight.
@@ -419,12 +419,12 @@ impl SharedState {
 }
 
 /// A guard that represents a client's request while it is in flight, that is, not yet answered.
-pub struct InFlight {
+pub struct InFlightRequest {
     connection: Arc<Connection>,
     bytes: usize,
 }
 
-impl InFlight {
+impl InFlightRequest {
     /// Answers and completes the request. The response is queued before the request stops counting as in flight, so a
     /// drain, which waits for requests in flight, cannot close the connection in between.
     pub fn reply(self, operation: u16, request_id: u32, write: impl FnOnce(&mut BytesMut)) {
@@ -444,7 +444,7 @@ impl InFlight {
     }
 }
 
-impl Drop for InFlight {
+impl Drop for InFlightRequest {
     fn drop(&mut self) {
         self.connection.requests.fetch_sub(1, Ordering::SeqCst);
         self.connection.request_bytes.fetch_sub(self.bytes, Ordering::SeqCst);
@@ -484,16 +484,16 @@ mod tests {
         let connection = connection();
         let woken = count_wakeups(&connection);
         let queue = |due| connection.queue(due, |shared| shared.out.extend_from_slice(b"x")).unwrap().1;
-        assert_eq!([Urgency::Later, Urgency::Later].map(queue), [Urgency::Later, Urgency::Never]);
+        assert_eq!([WakeUrgency::Later, WakeUrgency::Later].map(queue), [WakeUrgency::Later, WakeUrgency::Never]);
         connection.update(|shared| shared.out.extend_from_slice(b"y"));
         assert_eq!(woken.0.load(Ordering::SeqCst), 1);
-        assert_eq!([Urgency::Later, Urgency::Now].map(queue), [Urgency::Never, Urgency::Never]);
+        assert_eq!([WakeUrgency::Later, WakeUrgency::Now].map(queue), [WakeUrgency::Never, WakeUrgency::Never]);
         connection.collect(&mut BytesMut::new());
         assert_eq!(
-            [Urgency::Now, Urgency::Later, Urgency::Now].map(queue),
-            [Urgency::Now, Urgency::Never, Urgency::Never]
+            [WakeUrgency::Now, WakeUrgency::Later, WakeUrgency::Now].map(queue),
+            [WakeUrgency::Now, WakeUrgency::Never, WakeUrgency::Never]
         );
-        assert_eq!(connection.queue(Urgency::Now, |_| ()).unwrap().1, Urgency::Never);
+        assert_eq!(connection.queue(WakeUrgency::Now, |_| ()).unwrap().1, WakeUrgency::Never);
     }
 
     #[test]
@@ -503,12 +503,12 @@ mod tests {
         let queue = |due| connection.queue(due, |shared| shared.out.extend_from_slice(b"x")).unwrap().1;
         // Only the first delivery from a large group queues a wakeup. Further deliveries before that wakeup need none.
         assert_eq!(
-            [Urgency::Later, Urgency::InTurn, Urgency::InTurn].map(queue),
-            [Urgency::Later, Urgency::InTurn, Urgency::Never]
+            [WakeUrgency::Later, WakeUrgency::InTurn, WakeUrgency::InTurn].map(queue),
+            [WakeUrgency::Later, WakeUrgency::InTurn, WakeUrgency::Never]
         );
         connection.reply(2, 1, |_| {});
         assert_eq!(woken.0.load(Ordering::SeqCst), 1);
-        assert_eq!(queue(Urgency::InTurn), Urgency::Never);
+        assert_eq!(queue(WakeUrgency::InTurn), WakeUrgency::Never);
     }
 
     #[test]

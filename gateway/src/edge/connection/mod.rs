@@ -11,7 +11,9 @@ mod lagging;
 mod output_budget;
 mod presence;
 
-pub(crate) use handle::{Connection, IDLE_BUFFER_BYTES_MAX, InFlight, SharedState, SignedIn, Urgency};
+pub(crate) use handle::{
+    Connection, ConnectionIdentity, IDLE_BUFFER_BYTES_MAX, InFlightRequest, SharedState, WakeUrgency,
+};
 pub(crate) use id::{INDEX_BITS, SLAB_CAPACITY, slab_index};
 pub(crate) use lagging::LaggingSet;
 pub(crate) use output_budget::OutputBudget;

@@ -13,7 +13,7 @@ use super::state_machine::Timeouts;
 use crate::auth::Claims;
 use crate::backend::RequestId;
 use crate::edge::connection::feed::{Bounds, Feed, Interest};
-use crate::edge::connection::{Connection, SignedIn};
+use crate::edge::connection::{Connection, ConnectionIdentity};
 use crate::edge::session::{Gateway, count_admin_refusal, is_admin_token};
 use crate::wire::body::{encode, parse};
 use crate::wire::frame::{self, FLAG_PUSH, FLAG_RESPONSE, Header};
@@ -90,7 +90,7 @@ pub(super) async fn greet(
         DevicePosition::Cursors(Vec::new())
     };
     let Claims { user, session, sign_outs, .. } = claims;
-    let who = SignedIn { user, session, sign_outs, attached: request.attach, bodies: request.bodies };
+    let who = ConnectionIdentity { user, session, sign_outs, attached: request.attach, bodies: request.bodies };
     gateway.join(connection, who);
     if let Some(client) = connection.client() {
         client.sign_in(&claims, Instant::now());

@@ -22,7 +22,7 @@ use crate::wire::operation::Operation;
 use crate::wire::proto;
 
 /// The state needed to answer a connection's request to renew its token.
-pub(super) struct Renewal {
+pub(super) struct TokenRenewalRequest {
     pub(super) gateway: Arc<Gateway>,
     pub(super) connection: Arc<Connection>,
     pub(super) caller: Caller,
@@ -30,7 +30,7 @@ pub(super) struct Renewal {
     pub(super) expires: TimeMs,
 }
 
-impl Renewal {
+impl TokenRenewalRequest {
     /// Answers a token renewal request. Returns the new token's claims if the connection now uses that token.
     pub(super) async fn answer(self, header: Header, body: Bytes) -> Option<Claims> {
         let in_flight = self.connection.begin(body.len());

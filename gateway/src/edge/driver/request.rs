@@ -16,7 +16,7 @@ use crate::auth::Role;
 use crate::backend::{Answer, Caller, RequestId};
 use crate::edge::abuse::PasswordAttempt;
 use crate::edge::connection::feed::Interest;
-use crate::edge::connection::{Connection, InFlight};
+use crate::edge::connection::{Connection, InFlightRequest};
 use crate::edge::session::Gateway;
 use crate::wire::body::{encode, parse};
 use crate::wire::frame::Header;
@@ -140,7 +140,7 @@ fn response_bytes_reserved(operation: Operation, body: &Bytes) -> usize {
     }
 }
 
-fn complete_request(gateway: &Gateway, in_flight: InFlight, header: Header, result: Answer) {
+fn complete_request(gateway: &Gateway, in_flight: InFlightRequest, header: Header, result: Answer) {
     match result {
         Ok(body) => in_flight.reply(header.operation, header.request_id, |out| out.extend_from_slice(&body)),
         Err(fault) => {

@@ -42,13 +42,13 @@ const BATCH_MESSAGES_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// A send request whose messages can be decoded again when they have to be resent.
-pub(super) trait Request {
+pub(super) trait ResendableRequest {
     /// Returns, in order, those of the request's messages that were meant to be forwarded to the shards.
     fn messages(&self) -> Vec<Outgoing>;
 }
 
 /// Tracks a connection's send requests until each message has a final outcome, and decides which messages to resend.
-pub(super) struct Resends<T> {
+pub(super) struct ResendTracker<T> {
     pipeline: SendPipeline,
     numbers: u64,
     requests: HashMap<u64, UnansweredSendRequest<T>>,
@@ -96,7 +96,7 @@ struct RecoveringConversation {
 /// Messages to forward to the core node together, as one batch. It is forwarded after all earlier batches.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
-    /// The number that identifies this batch of messages in a later call to [`Resends::answered`].
+    /// The number that identifies this batch of messages in a later call to [`ResendTracker::answered`].
     pub(super) number: u64,
     /// The messages, in send order.
     pub(super) messages: Vec<Outgoing>,
@@ -111,31 +111,31 @@ pub(super) struct ScheduledResend {
 }
 
 /// The actions that the caller must take after an event.
-pub(super) struct Actions<T> {
+pub(super) struct ResendActions<T> {
     /// Send requests whose messages all have a final outcome, and which the caller must now answer.
     pub(super) settled: Vec<(T, Vec<SendOutcome>)>,
-    /// Scheduled resends, each with a delay. The caller must pass each to [`Resends::run_resend`] after its delay.
+    /// Scheduled resends, each with a delay. The caller must pass each to [`ResendTracker::run_resend`] after its delay.
     pub(super) due: Vec<(ScheduledResend, Duration)>,
 }
 
-impl<T> Default for Resends<T> {
-    fn default() -> Resends<T> {
-        Resends { pipeline: SendPipeline::default(), numbers: 0, requests: HashMap::new(), recovery: None }
+impl<T> Default for ResendTracker<T> {
+    fn default() -> ResendTracker<T> {
+        ResendTracker { pipeline: SendPipeline::default(), numbers: 0, requests: HashMap::new(), recovery: None }
     }
 }
 
-impl<T> Default for Actions<T> {
-    fn default() -> Actions<T> {
-        Actions { settled: Vec::new(), due: Vec::new() }
+impl<T> Default for ResendActions<T> {
+    fn default() -> ResendActions<T> {
+        ResendActions { settled: Vec::new(), due: Vec::new() }
     }
 }
 
-impl<T: Request> Resends<T> {
+impl<T: ResendableRequest> ResendTracker<T> {
     /// Checks the `epoch` of a send request (a number that the client increases to restart its ordered sends). If the
     /// epoch is new, the gateway stops retrying the previous epoch's messages whose outcome is unknown, and leaves the
     /// client to resend them.
-    pub(super) fn enter_epoch(&mut self, epoch: u32) -> Result<Actions<T>, RequestError> {
-        let mut todo = Actions::default();
+    pub(super) fn enter_epoch(&mut self, epoch: u32) -> Result<ResendActions<T>, RequestError> {
+        let mut todo = ResendActions::default();
         if self.pipeline.enter_epoch(epoch)? && self.recovery.is_some() {
             for conversation in self.recovering_conversations() {
                 self.abandon_resends(conversation, &mut todo);
@@ -172,8 +172,8 @@ impl<T: Request> Resends<T> {
     }
 
     /// Handles a batch's outcomes, one per message.
-    pub(super) fn answered(&mut self, batch: u64, outcomes: Vec<SendOutcome>, now: Instant) -> Actions<T> {
-        let mut todo = Actions::default();
+    pub(super) fn answered(&mut self, batch: u64, outcomes: Vec<SendOutcome>, now: Instant) -> ResendActions<T> {
+        let mut todo = ResendActions::default();
         if self.recovery.is_none() {
             if !outcomes.iter().any(is_temporary) {
                 todo.settled.extend(self.requests.remove(&batch).map(|open| (open.request, outcomes)));
@@ -268,7 +268,7 @@ impl<T: Request> Resends<T> {
         batch: u64,
         outcomes: Vec<SendOutcome>,
         now: Instant,
-        todo: &mut Actions<T>,
+        todo: &mut ResendActions<T>,
     ) -> Vec<ConversationId> {
         let Some(recovery) = &mut self.recovery else { return Vec::new() };
         let ats = recovery.parts.remove(&batch).unwrap_or_else(|| (0..outcomes.len()).map(|at| (batch, at)).collect());
@@ -297,7 +297,7 @@ impl<T: Request> Resends<T> {
 
     /// Called once all of a conversation's in-flight messages have a result. Schedules a resend of the messages whose
     /// outcome is unknown, or gives up and returns their errors to the client.
-    fn resend_or_give_up(&mut self, conversation: ConversationId, now: Instant, todo: &mut Actions<T>) {
+    fn resend_or_give_up(&mut self, conversation: ConversationId, now: Instant, todo: &mut ResendActions<T>) {
         let Some(recovery) = &mut self.recovery else { return };
         let Some(lane) = recovery.lanes.get_mut(&conversation) else { return };
         let after = match lane.waiting.values().next() {
@@ -324,7 +324,7 @@ impl<T: Request> Resends<T> {
 
     /// Stops resending a conversation's waiting messages, and returns their errors to the client. To resume sending,
     /// the client must raise the epoch number in its send requests.
-    fn abandon_resends(&mut self, conversation: ConversationId, todo: &mut Actions<T>) {
+    fn abandon_resends(&mut self, conversation: ConversationId, todo: &mut ResendActions<T>) {
         self.pipeline.block_conversation(conversation);
         let lane = self.recovery.as_mut().and_then(|recovery| recovery.lanes.remove(&conversation));
         for (at, fault) in lane.map(|lane| lane.waiting).unwrap_or_default() {
@@ -396,7 +396,7 @@ fn record_final_outcome<T>(
     requests: &mut HashMap<u64, UnansweredSendRequest<T>>,
     at: MessageIndex,
     outcome: SendOutcome,
-    todo: &mut Actions<T>,
+    todo: &mut ResendActions<T>,
 ) {
     let Some(open) = requests.get_mut(&at.0) else { return };
     debug_assert!(open.outcomes[at.1].is_none(), "a message must get its final outcome only once");

@@ -13,10 +13,10 @@ use logstore::id::UserId;
 use parking_lot::Mutex;
 use tracing::Span;
 
-use super::resend::{Actions, Batch, Request, Resends, ScheduledResend};
+use super::resend::{Batch, ResendActions, ResendTracker, ResendableRequest, ScheduledResend};
 use crate::backend::{Caller, RequestId, merge_refusals};
 use crate::edge::connection::feed::SendNumber;
-use crate::edge::connection::{Connection, InFlight, SharedState};
+use crate::edge::connection::{Connection, InFlightRequest, SharedState};
 use crate::edge::session::Gateway;
 use crate::wire::frame::{self, FLAG_RESPONSE, Header};
 use crate::wire::operation::Operation;
@@ -35,7 +35,7 @@ pub(super) struct ConnectionSendState {
     order: Mutex<u8>,
     /// Tracks the unanswered send requests. This lock is never held while messages are forwarded, because their
     /// responses may be handled synchronously.
-    resends: Mutex<Resends<PendingSend>>,
+    resends: Mutex<ResendTracker<PendingSend>>,
 }
 
 /// An unanswered send request.
@@ -48,7 +48,7 @@ struct PendingSend {
     refused: Vec<(usize, RequestError)>,
     /// Identifies this send in the connection's delivery state. Set only if the connection receives live messages.
     number: Option<SendNumber>,
-    in_flight: InFlight,
+    in_flight: InFlightRequest,
     began: Instant,
     /// Whether the request's latency is reported to the overload detector.
     is_sampled: bool,
@@ -126,7 +126,7 @@ impl ConnectionSendState {
         self.gateway.core().send(sender, self.connection.id(), messages, Box::new(done));
     }
 
-    fn execute_actions(self: &Arc<Self>, todo: Actions<PendingSend>) {
+    fn execute_actions(self: &Arc<Self>, todo: ResendActions<PendingSend>) {
         for (sending, outcomes) in todo.settled {
             self.answer(sending, outcomes);
         }
@@ -166,7 +166,7 @@ impl ConnectionSendState {
     }
 }
 
-impl Request for PendingSend {
+impl ResendableRequest for PendingSend {
     fn messages(&self) -> Vec<Outgoing> {
         let request =
             parse_send_body(&self.body, usize::MAX).expect("parsing cannot fail, because this body was parsed before");
@@ -220,7 +220,7 @@ fn answer(shared: &mut SharedState, header: Header, outcomes: &[SendOutcome], nu
     if outcomes.iter().any(has_unknown_outcome) {
         feed.send_left_open(number);
     } else {
-        feed.send_answered(number, &mut shared.out);
+        feed.on_send_answered(number, &mut shared.out);
     }
 }
 

@@ -22,7 +22,7 @@ use super::state_machine::{StateMachine, Timeouts, draining_error};
 use crate::auth::Claims;
 use crate::backend::Answer;
 use crate::edge::abuse::Client;
-use crate::edge::connection::{Connection, SignedIn};
+use crate::edge::connection::{Connection, ConnectionIdentity};
 use crate::edge::session::{ConnectionGuard, Gateway};
 use crate::wire::frame::{self, FLAG_ERROR, FLAG_RESPONSE, Frame, Header, SERVER_FRAME_BYTES_MAX};
 use crate::wire::operation::{Operation, Who};
@@ -99,7 +99,7 @@ async fn begin(
         // Do not register the connection with `Gateway::join`. An HTTP request must not count as a device, or it could
         // displace one of the user's connections.
         let Claims { user, session, sign_outs, .. } = *claims;
-        connection.sign_in(SignedIn { user, session, sign_outs, attached: false, bodies: false });
+        connection.sign_in(ConnectionIdentity { user, session, sign_outs, attached: false, bodies: false });
         machine.greet(claims);
     }
     // Refuse the request during graceful shutdown, which waits only for connections that existed when it began.

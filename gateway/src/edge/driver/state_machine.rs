@@ -152,7 +152,7 @@ impl StateMachine {
     }
 
     /// Whether calling `drain` would start draining, that is, the connection is not already draining or closing.
-    pub fn begins_draining(&self) -> bool {
+    pub fn can_start_draining(&self) -> bool {
         matches!(self.phase, ConnectionPhase::New | ConnectionPhase::Ready)
     }
 

@@ -26,7 +26,7 @@ use tokio::time::{Instant as TokioInstant, Sleep};
 
 use super::before_hello::LargeFrameBuffering;
 use super::read_buffers::ReadBuffers;
-use super::renewal::Renewal;
+use super::renewal::TokenRenewalRequest;
 use super::send::ConnectionSendState;
 use super::state_machine::{End, StateMachine, Timeouts};
 use super::{before_hello, hello, request};
@@ -214,7 +214,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
     /// connection.
     fn collect(&mut self) -> Option<ConnectionEvent> {
         let orders = self.connection.collect(&mut self.writing);
-        if orders.drain && self.machine.begins_draining() {
+        if orders.drain && self.machine.can_start_draining() {
             return Some(ConnectionEvent::Drain);
         }
         if orders.close && self.machine.is_open() {
@@ -410,7 +410,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
                     .machine
                     .token_expiry()
                     .expect("the connection has a token, because token.renew is accepted only after hello");
-                let renewal = Renewal { gateway, connection, caller: self.machine.caller(), expires };
+                let renewal = TokenRenewalRequest { gateway, connection, caller: self.machine.caller(), expires };
                 self.greeting = Some(Box::pin(renewal.answer(header, body)));
                 Ok(())
             }

@@ -68,7 +68,7 @@ impl ApiState {
 /// Handles one request.
 pub(super) async fn call(State(pages): State<HttpState>, Path(name): Path<String>, request: Request) -> Response {
     let bearer = bearer_token(request.headers()).to_owned();
-    let mut response = match answer(&pages.calls, &name, request).await {
+    let mut response = match handle_api_call(&pages.calls, &name, request).await {
         Ok(answer) => answer.into_response(),
         Err(fault) if is_admin_operation_or_credential(&name, &bearer) => {
             count_admin_refusal(&fault);
@@ -80,7 +80,7 @@ pub(super) async fn call(State(pages): State<HttpState>, Path(name): Path<String
     response
 }
 
-async fn answer(calls: &ApiState, name: &str, request: Request) -> Result<String, RequestError> {
+async fn handle_api_call(calls: &ApiState, name: &str, request: Request) -> Result<String, RequestError> {
     let operation = Operation::requests().find(|operation| operation.name() == name);
     let unknown = || {
         RequestError::new(Code::UnknownOperation, format!("unknown operation {name:?}: see /openapi.json for the list"))
@@ -254,7 +254,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_takes_a_permit_only_once_it_has_arrived() {
         let calls = ApiState::default();
-        let ping = |said: axum::body::Body| Box::pin(answer(&calls, "ping", Request::new(said)));
+        let ping = |said: axum::body::Body| Box::pin(handle_api_call(&calls, "ping", Request::new(said)));
         let endless = || axum::body::Body::from_stream(stream::pending::<io::Result<Bytes>>());
         let mut arriving: Vec<_> = (0..2 * HTTP_REQUESTS_MAX).map(|_| ping(endless())).collect();
         for request in &mut arriving {

@@ -49,7 +49,7 @@ pub(super) async fn list_gateways(State(pages): State<HttpState>, request: Reque
     let authority = requested_authority(&request);
     let client = ClientLocation { address, zone: &zone, requested_host: authority.as_ref().map(Authority::host) };
     let ranked = pages.ipconf.directory.rank_gateways_for_client(client, Instant::now(), rand::random);
-    let gateways: Vec<Json> = ranked.iter().map(|listing| describe(listing)).collect();
+    let gateways: Vec<Json> = ranked.iter().map(|listing| listing_to_json(listing)).collect();
     // Forbid caching, because an HTTP cache would give all of its clients the gateways in the same order.
     ([(CACHE_CONTROL, "no-store")], axum::Json(json!({"gateways": gateways}))).into_response()
 }
@@ -58,7 +58,7 @@ fn requested_authority(request: &Request) -> Option<Authority> {
     request.uri().authority().cloned().or_else(|| request.headers().get(HOST)?.to_str().ok()?.parse().ok())
 }
 
-fn describe(listing: &Listing) -> Json {
+fn listing_to_json(listing: &Listing) -> Json {
     json!({
         "tcp": listing.tcp,
         "websocket": listing.websocket,

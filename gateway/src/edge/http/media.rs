@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::HttpState;
 use super::api::error_response;
-use super::conditional::{Selection, evaluate_request};
+use super::conditional::{ConditionalResponse, evaluate_request};
 use super::listener::Deadline;
 use crate::media::{LocalStore, PartialUpload, SignedUrlParams, StoredFile, UploadError, content_disposition};
 
@@ -50,7 +50,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const EXPOSED_HEADERS: &str = "accept-ranges, content-disposition, content-range, etag, retry-after, upload-offset";
 
 /// The handler state for media uploads and downloads. They are served once a media store is set.
-pub(crate) struct Transfers {
+pub(crate) struct MediaTransferState {
     of: OnceLock<LocalMedia>,
     places: Arc<Semaphore>,
 }
@@ -62,13 +62,13 @@ pub(crate) struct LocalMedia {
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-impl Default for Transfers {
-    fn default() -> Transfers {
-        Transfers { of: OnceLock::new(), places: Arc::new(Semaphore::new(HTTP_TRANSFERS_MAX)) }
+impl Default for MediaTransferState {
+    fn default() -> MediaTransferState {
+        MediaTransferState { of: OnceLock::new(), places: Arc::new(Semaphore::new(HTTP_TRANSFERS_MAX)) }
     }
 }
 
-impl Transfers {
+impl MediaTransferState {
     /// Starts serving uploads and downloads from this media store.
     pub(crate) fn serve(&self, serving: LocalMedia) {
         let _ = self.of.set(serving);
@@ -109,7 +109,7 @@ fn preflight_response() -> Response {
 }
 
 async fn route_transfer(
-    transfers: &Transfers,
+    transfers: &MediaTransferState,
     patience: Deadline,
     id: &str,
     request: Request,
@@ -124,11 +124,11 @@ async fn route_transfer(
     let (head, body) = request.into_parts();
     if head.method == Method::PUT {
         let from = check_upload_headers(&head.headers, &signed)?;
-        upload(serving, media, &signed, from, patience, body.into_data_stream()).await?;
+        handle_upload(serving, media, &signed, from, patience, body.into_data_stream()).await?;
         return Ok(StatusCode::CREATED.into_response());
     }
     if signed.is_upload() {
-        return received_bytes(serving, media, &signed).await;
+        return report_upload_offset(serving, media, &signed).await;
     }
     let local_store = serving.local_store.clone();
     let found = run_blocking(move || Ok(local_store.directory.find(media)?)).await?.ok_or_else(nothing)?;
@@ -195,7 +195,7 @@ fn resume_offset(range: &str, size: u64) -> Option<u64> {
 
 /// Reports how much of an upload is stored. Cancels any request still uploading it, on the assumption that the client
 /// has lost that request and wants to resume.
-async fn received_bytes(
+async fn report_upload_offset(
     serving: &LocalMedia,
     media: MediaId,
     signed: &SignedUrlParams,
@@ -214,13 +214,13 @@ async fn received_bytes(
         // The file is verified when its last byte arrives. So for an unfinished upload, report an offset that makes the
         // client send at least that byte. For an empty file, report no offset, because 0 would mean that the upload is
         // complete.
-        (false, received_bytes) => signed.size.checked_sub(1).map(|last| received_bytes.min(last)),
+        (false, report_upload_offset) => signed.size.checked_sub(1).map(|last| report_upload_offset.min(last)),
     };
     let offset = there.map(|there| [(UPLOAD_OFFSET, there.to_string())]);
     Ok((StatusCode::OK, offset, [(CACHE_CONTROL, "no-store")]).into_response())
 }
 
-async fn upload(
+async fn handle_upload(
     serving: &LocalMedia,
     media: MediaId,
     signed: &SignedUrlParams,
@@ -326,16 +326,16 @@ fn download(
     let selection = evaluate_request(&request.method, &request.headers, &etag, len);
     let caching = [(ETAG, etag), (CACHE_CONTROL, "private, immutable".into())];
     let (status, range, part) = match selection {
-        Selection::All => (StatusCode::OK, None, 0..len),
-        Selection::Part(part) => {
+        ConditionalResponse::All => (StatusCode::OK, None, 0..len),
+        ConditionalResponse::Part(part) => {
             let range = format!("bytes {}-{}/{len}", part.start, part.end - 1);
             (StatusCode::PARTIAL_CONTENT, Some([(CONTENT_RANGE, range)]), part)
         }
-        Selection::Unsatisfiable => {
+        ConditionalResponse::Unsatisfiable => {
             return (StatusCode::RANGE_NOT_SATISFIABLE, [(CONTENT_RANGE, format!("bytes */{len}"))]).into_response();
         }
-        Selection::NotModified => return (StatusCode::NOT_MODIFIED, caching).into_response(),
-        Selection::PreconditionFailed => return StatusCode::PRECONDITION_FAILED.into_response(),
+        ConditionalResponse::NotModified => return (StatusCode::NOT_MODIFIED, caching).into_response(),
+        ConditionalResponse::PreconditionFailed => return StatusCode::PRECONDITION_FAILED.into_response(),
     };
     let content = [
         (CONTENT_TYPE, signed.mime.clone()),

@@ -42,7 +42,7 @@ mod web;
 
 pub(crate) use api::ApiState;
 pub(crate) use ipconf::IpConfState;
-pub(crate) use media::{LocalMedia, Transfers};
+pub(crate) use media::{LocalMedia, MediaTransferState};
 pub(crate) use origin::AllowedOrigins;
 pub(crate) use ready::{ProbeShardsFn, Readiness, ShardProbe};
 pub(crate) use status::{DURABILITY_GUARANTEE, GatewayStatus, MemoryStatus, Status, StatusPage};
@@ -58,7 +58,7 @@ pub(crate) struct HttpState {
     pub status: Arc<dyn Fn(StatusQuery) -> StatusPage + Send + Sync>,
     pub calls: Arc<ApiState>,
     pub ipconf: IpConfState,
-    pub transfers: Arc<Transfers>,
+    pub transfers: Arc<MediaTransferState>,
     pub origins: AllowedOrigins,
     /// Whether metrics, status and administrators' requests are served on a separate listener.
     pub has_admin_listener: bool,

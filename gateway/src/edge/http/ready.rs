@@ -79,11 +79,11 @@ impl Readiness {
     /// Sets a fixed description of what the process is waiting for.
     pub fn wait_for(&self, what: impl Into<String>) {
         let what = what.into();
-        self.explain_by(move || Some(what.clone()));
+        self.set_wait_reason_source(move || Some(what.clone()));
     }
 
     /// Sets the callback that describes what the process is waiting for before it can become ready.
-    pub fn explain_by(&self, waits: impl Fn() -> Option<String> + Send + Sync + 'static) {
+    pub fn set_wait_reason_source(&self, waits: impl Fn() -> Option<String> + Send + Sync + 'static) {
         *self.waits.lock() = Box::new(waits);
     }
 
@@ -230,7 +230,7 @@ mod tests {
         let (readiness, asked) = (Readiness::starting(), Arc::new(AtomicUsize::new(0)));
         readiness.wait_for("the journal");
         assert_eq!(readiness.waiting_for().await.as_deref(), Some("the journal"));
-        readiness.explain_by(|| None);
+        readiness.set_wait_reason_source(|| None);
         let full = ShardProbe { reason: Some("no space".into()), ..probe(2, false) };
         readiness.serve(mock_probe_with_call_counter(asked.clone(), vec![probe(1, true), full]), "no").await;
         assert_eq!((readiness.waiting_for().await, asked.load(Ordering::Relaxed)), (None, 0));

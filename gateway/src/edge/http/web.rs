@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::conditional::{Selection, evaluate_request};
+use super::conditional::{ConditionalResponse, evaluate_request};
 use crate::config::{Config, RoleName, WebFile};
 use crate::media;
 
@@ -81,11 +81,11 @@ impl ServedFile {
             (ETAG, self.etag.as_str()),
         ];
         match evaluate_request(method, request, &self.etag, content.len() as u64) {
-            Selection::NotModified => (StatusCode::NOT_MODIFIED, headers).into_response(),
-            Selection::PreconditionFailed => (StatusCode::PRECONDITION_FAILED, headers).into_response(),
+            ConditionalResponse::NotModified => (StatusCode::NOT_MODIFIED, headers).into_response(),
+            ConditionalResponse::PreconditionFailed => (StatusCode::PRECONDITION_FAILED, headers).into_response(),
             // The web client's files are small, so ignore the `Range` header and send the whole file, as RFC 9110
             // allows.
-            Selection::All | Selection::Part(_) | Selection::Unsatisfiable => {
+            ConditionalResponse::All | ConditionalResponse::Part(_) | ConditionalResponse::Unsatisfiable => {
                 (headers, [(CONTENT_TYPE, content_type)], content).into_response()
             }
         }

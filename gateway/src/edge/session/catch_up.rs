@@ -17,7 +17,7 @@ use tokio::sync::SemaphorePermit;
 use super::gateway::Gateway;
 use crate::backend::{Missed, SubscribeError};
 use crate::edge::connection::feed::{Feed, PendingSubscription};
-use crate::edge::connection::{Connection, SignedIn};
+use crate::edge::connection::{Connection, ConnectionIdentity};
 
 /// Number of shards caught up concurrently. Each response occupies memory until it is queued, but one slow shard must
 /// not delay all the others.
@@ -55,7 +55,7 @@ pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
 /// The state of the task that sends one connection the records that it missed.
 struct CatchUpTask<'a> {
     connection: &'a Connection,
-    who: SignedIn,
+    who: ConnectionIdentity,
     /// Whether the client's sync cursor turned out to point beyond this server's copy of a shard's log.
     is_ahead: AtomicBool,
 }
@@ -99,7 +99,7 @@ async fn catch_up_shard<'a>(
     }
     let announced = follower.connection.update(|s| s.feed.as_mut().and_then(|feed| feed.subscribe(slot)));
     let Some(subscription) = announced.flatten() else { return };
-    match subscribe(gateway, follower, subscription, &mut place).await {
+    match subscribe_to_shard(gateway, follower, subscription, &mut place).await {
         Some(answer) => {
             if write(follower, subscription, &answer, &mut place).await.is_some() {
                 counter!("skein_attaches_total").increment(1);
@@ -115,7 +115,7 @@ async fn release_permit_and_back_off(place: &mut CatchUpPermit<'_>) {
     tokio::time::sleep(RETRY_AFTER).await;
 }
 
-async fn subscribe<'a>(
+async fn subscribe_to_shard<'a>(
     gateway: &'a Gateway,
     follower: &CatchUpTask<'_>,
     subscription: PendingSubscription,
@@ -141,7 +141,7 @@ async fn subscribe<'a>(
         }
         release_permit_and_back_off(place).await;
         *place = follower.acquire_permit(gateway).await;
-        if !waits_for(follower, subscription) {
+        if !awaits_subscription(follower, subscription) {
             return None;
         }
     }
@@ -159,7 +159,7 @@ fn abandon_subscription(follower: &CatchUpTask<'_>, subscription: PendingSubscri
     follower.connection.update(|s| s.feed.as_mut().map(|feed| feed.unanswered(subscription, forget_cursor)));
 }
 
-fn waits_for(follower: &CatchUpTask<'_>, subscription: PendingSubscription) -> bool {
+fn awaits_subscription(follower: &CatchUpTask<'_>, subscription: PendingSubscription) -> bool {
     follower.connection.update(|s| s.feed.as_ref().is_some_and(|feed| feed.waits_for(subscription))).unwrap_or(false)
 }
 

@@ -14,12 +14,12 @@ use parking_lot::{Mutex, RwLockReadGuard};
 use sequencer::CursorMoved;
 
 use super::gateway::Gateway;
-use super::registry::Slab;
+use super::registry::ConnectionSlab;
 use super::scheduler::{DeliveryScheduler, EntryRecords};
 use super::wake::Wakeups;
 use crate::backend::{EncodedEntry, RecordSpan};
 use crate::edge::connection::feed::FollowUp;
-use crate::edge::connection::{Connection, LaggingSet, Urgency};
+use crate::edge::connection::{Connection, LaggingSet, WakeUrgency};
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto, record};
@@ -109,7 +109,7 @@ impl Gateway {
 /// The state needed while delivering a shard's log entries to the output queues of client connections.
 struct DeliveryContext<'a> {
     gateway: &'a Gateway,
-    slab: RwLockReadGuard<'a, Slab>,
+    slab: RwLockReadGuard<'a, ConnectionSlab>,
     slot: usize,
     wakes: Wakeups,
     given: u64,
@@ -127,7 +127,7 @@ impl DeliveryContext<'_> {
             Some(feed) => (feed.entry(self.slot, index, spans.clone(), bytes, &mut shared.out), !feed.lags()),
             None => (FollowUp::Nothing, false),
         });
-        let ((then, is_taken), due) = queued.unwrap_or(((FollowUp::Nothing, false), Urgency::Never));
+        let ((then, is_taken), due) = queued.unwrap_or(((FollowUp::Nothing, false), WakeUrgency::Never));
         self.wakes.wake_or_defer(connection, due);
         self.gateway.run_follow_up(connection, then);
         if spans.clone().any(may_end_sessions) {

@@ -25,7 +25,7 @@ use crate::backend::{Caller, Core, EntryEncoder};
 use crate::config::AbuseConfig;
 use crate::edge::abuse::Limiter;
 use crate::edge::connection::feed::FollowUp;
-use crate::edge::connection::{Connection, SignedIn};
+use crate::edge::connection::{Connection, ConnectionIdentity};
 use crate::wire::{convert, proto};
 
 /// When a node stops, its clients are told to spread their reconnects over a period of this length.
@@ -248,7 +248,7 @@ impl Gateway {
 
     /// Records that a connection is signed in. If the user now exceeds their connection limit, closes their oldest
     /// connection.
-    pub(crate) fn join(&self, connection: &Connection, who: SignedIn) {
+    pub(crate) fn join(&self, connection: &Connection, who: ConnectionIdentity) {
         connection.sign_in(who);
         let Some(oldest) = self.registry.sign_in(who.user, connection.id(), self.limits.user_connections) else {
             return;
@@ -267,7 +267,7 @@ impl Gateway {
     /// receives the confirmation.
     pub(crate) fn close_if_session_ended(&self, connection: &Arc<Connection>) {
         let (Some(who), Some(gateway)) = (connection.identity(), self.me.upgrade()) else { return };
-        let SignedIn { user, session, sign_outs, .. } = who;
+        let ConnectionIdentity { user, session, sign_outs, .. } = who;
         let caller = Caller { user, session, sign_outs, connection: connection.id(), ..Caller::NOBODY };
         let connection = Arc::clone(connection);
         self.runtime.spawn(async move {
@@ -339,7 +339,7 @@ impl Gateway {
         if who.is_some() {
             self.core.release_sender_state(connection.id());
         }
-        if let Some(SignedIn { user, attached: true, .. }) = who {
+        if let Some(ConnectionIdentity { user, attached: true, .. }) = who {
             let (Some(gateway), connection) = (self.me.upgrade(), Arc::clone(connection)) else { return };
             self.runtime.spawn(async move {
                 // Wait for the connection's catch-up task to end. Otherwise it could add a subscription that outlives

@@ -25,7 +25,7 @@ pub(crate) struct GatewayMetrics {
     requests_refused: Counter,
     /// The counters of refusals, by error code. All are created at startup, so that the Prometheus `rate()` function
     /// sees a code's first occurrence.
-    refusals: HashMap<Code, Refusals>,
+    refusals: HashMap<Code, RefusalCounters>,
     send_latency: Histogram,
     sends_in_time: Counter,
     sends_late: Counter,
@@ -36,7 +36,7 @@ pub(crate) struct GatewayMetrics {
 }
 
 /// The counters of one error code.
-struct Refusals {
+struct RefusalCounters {
     requests: Counter,
     messages: Counter,
 }
@@ -51,7 +51,7 @@ impl GatewayMetrics {
             deliveries: counter!("skein_deliveries_total"),
             frames_rejected: counter!("skein_frames_rejected_total"),
             requests_refused: counter!("skein_requests_refused_total"),
-            refusals: Code::ALL.iter().map(|code| (*code, Refusals::new(*code))).collect(),
+            refusals: Code::ALL.iter().map(|code| (*code, RefusalCounters::new(*code))).collect(),
             send_latency: histogram!("skein_send_to_durable_seconds"),
             sends_in_time: counter!("skein_send_availability_total", "outcome" => "in_time"),
             sends_late: counter!("skein_send_availability_total", "outcome" => "late"),
@@ -113,9 +113,9 @@ impl GatewayMetrics {
     }
 }
 
-impl Refusals {
-    fn new(code: Code) -> Refusals {
-        Refusals {
+impl RefusalCounters {
+    fn new(code: Code) -> RefusalCounters {
+        RefusalCounters {
             requests: counter!("skein_request_errors_total", "reason" => code.name()),
             messages: counter!("skein_message_errors_total", "reason" => code.name()),
         }

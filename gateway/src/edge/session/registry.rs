@@ -15,7 +15,7 @@ use crate::edge::connection::{Connection, INDEX_BITS, LaggingSet, OutputBudget, 
 
 /// The table of all connections on a gateway, with an index by user.
 pub struct Registry {
-    slab: RwLock<Slab>,
+    slab: RwLock<ConnectionSlab>,
     users: Mutex<HashMap<UserId, Vec<ConnectionId>>>,
     serial: AtomicU64,
     connections_max: usize,
@@ -24,12 +24,12 @@ pub struct Registry {
 
 /// A table of connections, looked up by their integer index in a slab allocator.
 #[derive(Default)]
-pub struct Slab {
+pub struct ConnectionSlab {
     places: Vec<Option<Arc<Connection>>>,
     free: Vec<u32>,
 }
 
-impl Slab {
+impl ConnectionSlab {
     /// The connection with this id, if it is still registered.
     pub fn get(&self, id: ConnectionId) -> Option<&Arc<Connection>> {
         self.places.get(slab_index(id))?.as_ref().filter(|connection| connection.id() == id)
@@ -102,7 +102,7 @@ impl Registry {
     }
 
     /// Locks the slab for lookups. No connection can be added or removed while the guard is held.
-    pub fn read(&self) -> RwLockReadGuard<'_, Slab> {
+    pub fn read(&self) -> RwLockReadGuard<'_, ConnectionSlab> {
         self.slab.read()
     }
 

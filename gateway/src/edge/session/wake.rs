@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::gateway::Gateway;
-use crate::edge::connection::{Connection, Urgency};
+use crate::edge::connection::{Connection, WakeUrgency};
 
 /// Maximum number of connections woken immediately for one log entry. A large group's remaining connections go through
 /// the wake queue, so that the recipient of a 1:1 message does not wait for ten thousand writes.
@@ -46,22 +46,22 @@ impl Wakeups {
 
     /// Decides how soon to wake the next connection that has new output. `can_wait` is `true` if that output is not
     /// urgent.
-    pub(super) fn next_wakeup_urgency(&self, can_wait: bool) -> Urgency {
+    pub(super) fn next_wakeup_urgency(&self, can_wait: bool) -> WakeUrgency {
         match () {
-            () if can_wait => Urgency::Later,
-            () if self.woken < IMMEDIATE_WAKEUPS_MAX => Urgency::Now,
-            () => Urgency::InTurn,
+            () if can_wait => WakeUrgency::Later,
+            () if self.woken < IMMEDIATE_WAKEUPS_MAX => WakeUrgency::Now,
+            () => WakeUrgency::InTurn,
         }
     }
 
     /// Wakes the I/O task of a connection that has new output. Depending on the urgency `due`, it is either woken now
     /// or recorded to be woken later.
-    pub(super) fn wake_or_defer(&mut self, connection: &Arc<Connection>, due: Urgency) {
+    pub(super) fn wake_or_defer(&mut self, connection: &Arc<Connection>, due: WakeUrgency) {
         match due {
-            Urgency::Never => {}
-            Urgency::Later => self.later.push(Arc::clone(connection)),
-            Urgency::InTurn => self.in_turn.push(Arc::clone(connection)),
-            Urgency::Now => {
+            WakeUrgency::Never => {}
+            WakeUrgency::Later => self.later.push(Arc::clone(connection)),
+            WakeUrgency::InTurn => self.in_turn.push(Arc::clone(connection)),
+            WakeUrgency::Now => {
                 self.woken += 1;
                 connection.wake();
             }

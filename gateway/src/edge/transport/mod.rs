@@ -26,12 +26,12 @@ impl Gateway {
     /// Accepts connections until [`Gateway::drain`] is called.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, tls: Option<Arc<rustls::ServerConfig>>) {
         let stopping = self.stopping.clone();
-        accept(self, listener, tls, stopping).await;
+        accept_connections(self, listener, tls, stopping).await;
     }
 }
 
 /// Accepts connections until the `stopping` token is cancelled.
-async fn accept(
+async fn accept_connections(
     gateway: Arc<Gateway>,
     listener: TcpListener,
     tls: Option<Arc<rustls::ServerConfig>>,

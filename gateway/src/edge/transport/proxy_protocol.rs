@@ -21,7 +21,7 @@ pub(super) async fn read_client_address(stream: &mut TcpStream) -> io::Result<Op
         if arrived == consumed {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let parsed = parse(&bytes[..arrived])?;
+        let parsed = parse_proxy_header(&bytes[..arrived])?;
         let end = parsed.map_or(arrived, |(_, length)| length.max(consumed));
         stream.read_exact(&mut bytes[consumed..end]).await?;
         if let Some((source, _)) = parsed {
@@ -36,7 +36,7 @@ pub(super) async fn read_client_address(stream: &mut TcpStream) -> io::Result<Op
 }
 
 /// Returns the source address and the header's length, or `None` if the header is incomplete.
-fn parse(bytes: &[u8]) -> io::Result<Option<(Option<IpAddr>, usize)>> {
+fn parse_proxy_header(bytes: &[u8]) -> io::Result<Option<(Option<IpAddr>, usize)>> {
     match ProxyHeader::parse(bytes, ParseConfig { include_tlvs: false, ..ParseConfig::default() }) {
         Ok((header, length)) => Ok(Some((header.proxied_address().map(|proxied| proxied.source.ip()), length))),
         Err(Error::BufferTooShort) => Ok(None),

@@ -21,7 +21,7 @@ pub(super) const CONTROL_BYTES_MAX: usize = 125;
 
 /// A decoded item of the client's WebSocket input.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Event {
+pub(super) enum DecodedInput {
     /// Part of a message. Its bytes are at this range of the input, unmasked.
     Data { range: Range<usize>, ends_message: bool },
     /// A ping, with its payload.
@@ -32,14 +32,14 @@ pub(super) enum Event {
 
 /// A WebSocket protocol violation by the client, after which the connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Violation {
+pub(super) struct ProtocolViolation {
     pub(super) code: CloseCode,
     pub(super) reason: String,
 }
 
-impl Violation {
-    pub(super) fn new(code: CloseCode, reason: impl Into<String>) -> Violation {
-        Violation { code, reason: reason.into() }
+impl ProtocolViolation {
+    pub(super) fn new(code: CloseCode, reason: impl Into<String>) -> ProtocolViolation {
+        ProtocolViolation { code, reason: reason.into() }
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) struct Decoder {
     header: [u8; HEADER_BYTES_MAX],
     header_bytes: usize,
     /// The state of the WebSocket frame whose payload is currently being received.
-    payload: Option<Payload>,
+    payload: Option<PartialControlFrame>,
     /// The number of bytes received so far of a fragmented WebSocket message. Tracked until the message's last fragment
     /// begins.
     fragmented_bytes: Option<u64>,
@@ -57,7 +57,7 @@ pub(super) struct Decoder {
     control: Vec<u8>,
 }
 
-struct Payload {
+struct PartialControlFrame {
     opcode: OpCode,
     is_final: bool,
     bytes_left: usize,
@@ -78,7 +78,11 @@ impl Decoder {
     }
 
     /// Decodes the next event in `input[*offset..]` and advances `offset`. Returns `None` once the input is used up.
-    pub(super) fn decode(&mut self, input: &mut [u8], offset: &mut usize) -> Result<Option<Event>, Violation> {
+    pub(super) fn decode(
+        &mut self,
+        input: &mut [u8],
+        offset: &mut usize,
+    ) -> Result<Option<DecodedInput>, ProtocolViolation> {
         loop {
             if self.payload.is_none() {
                 self.payload = self.decode_header(input, offset)?;
@@ -95,20 +99,24 @@ impl Decoder {
                 return Ok(None);
             }
             let OpCode::Control(kind) = opcode else {
-                return Ok(Some(Event::Data { range, ends_message: is_final && is_complete }));
+                return Ok(Some(DecodedInput::Data { range, ends_message: is_final && is_complete }));
             };
             self.control.extend_from_slice(&input[range]);
             if is_complete {
                 match (kind, std::mem::take(&mut self.control)) {
-                    (Control::Ping, bytes) => return Ok(Some(Event::Ping(bytes))),
-                    (Control::Close, _) => return Ok(Some(Event::Close)),
+                    (Control::Ping, bytes) => return Ok(Some(DecodedInput::Ping(bytes))),
+                    (Control::Close, _) => return Ok(Some(DecodedInput::Close)),
                     _ => {}
                 }
             }
         }
     }
 
-    fn decode_header(&mut self, input: &[u8], offset: &mut usize) -> Result<Option<Payload>, Violation> {
+    fn decode_header(
+        &mut self,
+        input: &[u8],
+        offset: &mut usize,
+    ) -> Result<Option<PartialControlFrame>, ProtocolViolation> {
         let known = self.header_bytes;
         let added = (HEADER_BYTES_MAX - known).min(input.len() - *offset);
         self.header[known..known + added].copy_from_slice(&input[*offset..*offset + added]);
@@ -124,7 +132,7 @@ impl Decoder {
         self.check_header(&header, length).map(Some)
     }
 
-    fn check_header(&mut self, header: &FrameHeader, length: u64) -> Result<Payload, Violation> {
+    fn check_header(&mut self, header: &FrameHeader, length: u64) -> Result<PartialControlFrame, ProtocolViolation> {
         if header.rsv1 || header.rsv2 || header.rsv3 {
             return Err(protocol_violation("a WebSocket frame has a reserved bit set, but no extension is in use"));
         }
@@ -136,10 +144,10 @@ impl Decoder {
                 return Err(protocol_violation("a WebSocket control frame is fragmented or too long"));
             }
         }
-        Ok(Payload { opcode: header.opcode, is_final: header.is_final, bytes_left: length as usize, mask })
+        Ok(PartialControlFrame { opcode: header.opcode, is_final: header.is_final, bytes_left: length as usize, mask })
     }
 
-    fn check_fragment(&mut self, kind: Data, length: u64, is_final: bool) -> Result<(), Violation> {
+    fn check_fragment(&mut self, kind: Data, length: u64, is_final: bool) -> Result<(), ProtocolViolation> {
         let earlier_bytes = match (kind, self.fragmented_bytes) {
             (Data::Continue, Some(bytes)) => bytes,
             (Data::Continue, None) => {
@@ -155,24 +163,24 @@ impl Decoder {
         let bytes = earlier_bytes.saturating_add(length);
         if bytes > limit as u64 {
             let reason = format!("a WebSocket message of {bytes} bytes exceeds the limit of {limit}");
-            return Err(Violation::new(CloseCode::Size, reason));
+            return Err(ProtocolViolation::new(CloseCode::Size, reason));
         }
         self.fragmented_bytes = (!is_final).then_some(bytes);
         Ok(())
     }
 
-    fn check_message_type(&self, kind: Data) -> Result<(), Violation> {
+    fn check_message_type(&self, kind: Data) -> Result<(), ProtocolViolation> {
         let reason = match (self.encoding, kind) {
             (Encoding::Binary, Data::Binary) | (Encoding::Json, Data::Text) => return Ok(()),
             (Encoding::Binary, _) => format!("text messages need the WebSocket subprotocol {JSON_SUBPROTOCOL}"),
             (Encoding::Json, _) => format!("the WebSocket subprotocol {JSON_SUBPROTOCOL} allows only text messages"),
         };
-        Err(Violation::new(CloseCode::Unsupported, reason))
+        Err(ProtocolViolation::new(CloseCode::Unsupported, reason))
     }
 }
 
-fn protocol_violation(reason: &str) -> Violation {
-    Violation::new(CloseCode::Protocol, reason)
+fn protocol_violation(reason: &str) -> ProtocolViolation {
+    ProtocolViolation::new(CloseCode::Protocol, reason)
 }
 
 /// Unmasks part of a payload, and rotates `mask` for the part that follows.
@@ -210,19 +218,19 @@ mod tests {
     }
 
     /// Decodes input that arrives in chunks. Returns the messages, and the payloads of the pings.
-    fn decode_chunks(mut input: Vec<u8>, chunk_bytes: usize) -> Result<[Vec<Vec<u8>>; 2], Violation> {
+    fn decode_chunks(mut input: Vec<u8>, chunk_bytes: usize) -> Result<[Vec<Vec<u8>>; 2], ProtocolViolation> {
         let mut decoder = Decoder::new(Encoding::Binary);
         let (mut messages, mut pings, mut message) = (Vec::new(), Vec::new(), Vec::new());
         for chunk in input.chunks_mut(chunk_bytes) {
             let mut offset = 0;
             while let Some(event) = decoder.decode(chunk, &mut offset)? {
                 match event {
-                    Event::Data { range, ends_message } => {
+                    DecodedInput::Data { range, ends_message } => {
                         message.extend_from_slice(&chunk[range]);
                         messages.extend(ends_message.then(|| std::mem::take(&mut message)));
                     }
-                    Event::Ping(payload) => pings.push(payload),
-                    Event::Close => return Ok([messages, pings]),
+                    DecodedInput::Ping(payload) => pings.push(payload),
+                    DecodedInput::Close => return Ok([messages, pings]),
                 }
             }
             assert_eq!(offset, chunk.len());

@@ -26,7 +26,7 @@ use serde_json::Value as Json;
 use tokio::io::ReadBuf;
 use tungstenite::protocol::frame::coding::CloseCode;
 
-use super::decoder::Violation;
+use super::decoder::ProtocolViolation;
 use crate::client::MessageClock;
 use crate::edge::abuse::LargeFramePermit;
 use crate::edge::connection::Connection;
@@ -59,7 +59,7 @@ pub(super) struct JsonRequests {
 
 /// The result of converting a complete JSON message to a request frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Conversion {
+pub(super) enum JsonConversionOutcome {
     /// The JSON message was converted to a binary request frame of this many bytes.
     Frame(usize),
     /// The JSON message did not become a request frame, and was answered with an error.
@@ -98,11 +98,11 @@ impl JsonRequests {
     }
 
     /// Appends `text` to the WebSocket message that is still being received.
-    pub(super) fn append_text(&mut self, connection: &Connection, text: &[u8]) -> Result<(), Violation> {
+    pub(super) fn append_text(&mut self, connection: &Connection, text: &[u8]) -> Result<(), ProtocolViolation> {
         if connection.identity().is_none() && self.text.len() + text.len() > PRE_HELLO_MESSAGE_BYTES_MAX {
             let reason =
                 format!("a WebSocket message before hello exceeds the limit of {PRE_HELLO_MESSAGE_BYTES_MAX} bytes");
-            return Err(Violation::new(CloseCode::Size, reason));
+            return Err(ProtocolViolation::new(CloseCode::Size, reason));
         }
         self.text.extend_from_slice(text);
         Ok(())
@@ -110,16 +110,19 @@ impl JsonRequests {
 
     /// Converts the WebSocket text message that has just been fully received to a request frame, or refuses the
     /// message.
-    pub(super) fn finish_message(&mut self, guard: &ConnectionGuard) -> Result<Conversion, Violation> {
-        let not_utf8 = |_| Violation::new(CloseCode::Invalid, "a WebSocket text message is not UTF-8");
+    pub(super) fn finish_message(
+        &mut self,
+        guard: &ConnectionGuard,
+    ) -> Result<JsonConversionOutcome, ProtocolViolation> {
+        let not_utf8 = |_| ProtocolViolation::new(CloseCode::Invalid, "a WebSocket text message is not UTF-8");
         let text = String::from_utf8(std::mem::take(&mut self.text)).map_err(not_utf8)?;
         match encode_request(guard.gateway(), &text, &mut self.frames) {
-            Ok(frame_bytes) => Ok(Conversion::Frame(frame_bytes)),
-            Err(Refusal { operation, id, mut error }) => {
+            Ok(frame_bytes) => Ok(JsonConversionOutcome::Frame(frame_bytes)),
+            Err(InvalidRequest { operation, id, mut error }) => {
                 error.message.truncate(error.message.floor_char_boundary(ERROR_BYTES_MAX));
                 guard.gateway().metrics().count_refusal(error.code);
                 guard.connection().refuse(operation.map_or(NO_OPERATION, Operation::number), id, &error);
-                Ok(Conversion::Refused)
+                Ok(JsonConversionOutcome::Refused)
             }
         }
     }
@@ -135,17 +138,17 @@ struct Request {
 }
 
 /// The error for a message that is not a valid request, and what is known about that request.
-struct Refusal {
+struct InvalidRequest {
     operation: Option<Operation>,
     id: u32,
     error: RequestError,
 }
 
 /// Appends the frame for a request to `out`, and returns the frame's size.
-fn encode_request(gateway: &Gateway, text: &str, out: &mut BytesMut) -> Result<usize, Refusal> {
+fn encode_request(gateway: &Gateway, text: &str, out: &mut BytesMut) -> Result<usize, InvalidRequest> {
     let Request { op, id, body } = parse_request(text)?;
     let operation = Operation::requests().find(|operation| operation.name() == op);
-    let refuse = |code, message: String| Refusal { operation, id, error: RequestError::new(code, message) };
+    let refuse = |code, message: String| InvalidRequest { operation, id, error: RequestError::new(code, message) };
     let operation = operation.ok_or_else(|| refuse(Code::UnknownOperation, format!("unknown operation {op:?}")))?;
     let clock = MessageClock::new(gateway.now(), SystemTime::now());
     let body = Body::request(operation, &body.unwrap_or_else(|| Json::Object(Default::default())), &|| clock.id().0);
@@ -158,9 +161,9 @@ fn encode_request(gateway: &Gateway, text: &str, out: &mut BytesMut) -> Result<u
     Ok(bytes)
 }
 
-fn parse_request(text: &str) -> Result<Request, Refusal> {
+fn parse_request(text: &str) -> Result<Request, InvalidRequest> {
     let refuse =
-        |id, message: String| Refusal { operation: None, id, error: RequestError::new(Code::BadBody, message) };
+        |id, message: String| InvalidRequest { operation: None, id, error: RequestError::new(Code::BadBody, message) };
     let json: Json = serde_json::from_str(text).map_err(|why| refuse(0, format!("the message is not JSON: {why}")))?;
     let id = json["id"].as_u64().and_then(|id| u32::try_from(id).ok()).unwrap_or(0);
     let expected = r#"expected {"op": NAME, "id": NUMBER, "body": OBJECT}"#;

@@ -20,8 +20,8 @@ use tokio::time::Sleep;
 use tungstenite::protocol::frame::coding::CloseCode;
 
 use super::Encoding;
-use super::decoder::{Decoder, Event, Violation};
-use super::json::{Conversion, JsonRequests};
+use super::decoder::{DecodedInput, Decoder, ProtocolViolation};
+use super::json::{JsonConversionOutcome, JsonRequests};
 use super::writer::Writer;
 use crate::edge::driver::SMALL_FRAME_BYTES;
 use crate::edge::session::ConnectionGuard;
@@ -36,7 +36,7 @@ pub(super) struct FrameStream<S> {
     guard: ConnectionGuard,
     /// Input that arrived together with the handshake.
     early_bytes: Bytes,
-    input: Input,
+    input: ClientInputState,
     decoder: Decoder,
     /// Converts JSON requests to protocol frames. `None` unless the connection uses the JSON subprotocol.
     json: Option<Box<JsonRequests>>,
@@ -49,14 +49,14 @@ pub(super) struct FrameStream<S> {
 }
 
 /// The state of the client's side of the WebSocket.
-enum Input {
+enum ClientInputState {
     Open,
     /// The client has sent a close frame, or closed its socket.
     Ended,
     /// The client has sent invalid input, and the connection has not yet started to close.
-    Invalid(Box<Violation>),
+    Invalid(Box<ProtocolViolation>),
     /// The connection is closing because of invalid input.
-    Rejected(Box<Violation>),
+    Rejected(Box<ProtocolViolation>),
     /// The server's close frame is queued. Further input is not decoded: the driver only discards it.
     Ignored,
 }
@@ -67,7 +67,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             socket,
             guard,
             early_bytes,
-            input: Input::Open,
+            input: ClientInputState::Open,
             decoder: Decoder::new(encoding),
             json: (encoding == Encoding::Json).then(Box::default),
             writer: Writer::new(encoding),
@@ -81,7 +81,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
     /// buffer only after a full read.
     fn poll_read_binary(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let initial = into.filled().len();
-        while into.remaining() > 0 && matches!(self.input, Input::Open) {
+        while into.remaining() > 0 && matches!(self.input, ClientInputState::Open) {
             let start = into.filled().len();
             match self.poll_read_socket(cx, into) {
                 Poll::Ready(Ok(())) => {
@@ -115,7 +115,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         while !json.read_frames(into) {
-            if !matches!(self.input, Input::Open) {
+            if !matches!(self.input, ClientInputState::Open) {
                 return self.report_end_of_input();
             }
             let room = ready!(json.poll_buffer_capacity(self.guard.connection(), cx));
@@ -130,7 +130,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                Err(violation) => self.input = Input::Invalid(Box::new(violation)),
+                Err(violation) => self.input = ClientInputState::Invalid(Box::new(violation)),
             }
         }
         Poll::Ready(Ok(()))
@@ -142,15 +142,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         &mut self,
         json: &mut JsonRequests,
         bytes: &mut [u8],
-    ) -> Result<usize, Violation> {
+    ) -> Result<usize, ProtocolViolation> {
         let (mut offset, mut refused) = (0, 0);
         self.overhead_bytes += bytes.len();
         while let Some((range, ends_message)) = self.decode_data(bytes, &mut offset) {
             json.append_text(self.guard.connection(), &bytes[range])?;
             if ends_message {
                 match json.finish_message(&self.guard)? {
-                    Conversion::Frame(size) => self.overhead_bytes = self.overhead_bytes.saturating_sub(size),
-                    Conversion::Refused => refused += 1,
+                    JsonConversionOutcome::Frame(size) => {
+                        self.overhead_bytes = self.overhead_bytes.saturating_sub(size)
+                    }
+                    JsonConversionOutcome::Refused => refused += 1,
                 }
             }
         }
@@ -160,15 +162,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 
     /// Returns the next part of a message in `bytes`, and whether it ends that message. Handles control frames.
     fn decode_data(&mut self, bytes: &mut [u8], offset: &mut usize) -> Option<(Range<usize>, bool)> {
-        while matches!(self.input, Input::Open) {
+        while matches!(self.input, ClientInputState::Open) {
             match self.decoder.decode(bytes, offset).transpose()? {
-                Ok(Event::Data { range, ends_message }) => return Some((range, ends_message)),
-                Ok(Event::Ping(payload)) => {
+                Ok(DecodedInput::Data { range, ends_message }) => return Some((range, ends_message)),
+                Ok(DecodedInput::Ping(payload)) => {
                     self.writer.queue_pong(payload);
                     self.owes_pong = true;
                 }
-                Ok(Event::Close) => self.input = Input::Ended,
-                Err(violation) => self.input = Input::Invalid(Box::new(violation)),
+                Ok(DecodedInput::Close) => self.input = ClientInputState::Ended,
+                Err(violation) => self.input = ClientInputState::Invalid(Box::new(violation)),
             }
         }
         None
@@ -186,7 +188,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             self.early_bytes.advance(count);
         }
         if into.filled().len() == start {
-            self.input = Input::Ended;
+            self.input = ClientInputState::Ended;
         }
         Poll::Ready(Ok(()))
     }
@@ -209,12 +211,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
     /// Reports end-of-file to the reader. If the input was invalid, it instead closes the connection with an error,
     /// which the connection's I/O task then sends to the client.
     fn report_end_of_input(&mut self) -> Poll<io::Result<()>> {
-        if let Input::Invalid(violation) = &self.input {
+        if let ClientInputState::Invalid(violation) = &self.input {
             self.guard.gateway().metrics().frames_rejected.increment(1);
             self.guard.connection().close(Some(&RequestError::new(Code::BadFrame, violation.reason.clone())));
-            self.input = Input::Rejected(violation.clone());
+            self.input = ClientInputState::Rejected(violation.clone());
         }
-        if matches!(self.input, Input::Rejected(_)) { Poll::Pending } else { Poll::Ready(Ok(())) }
+        if matches!(self.input, ClientInputState::Rejected(_)) { Poll::Pending } else { Poll::Ready(Ok(())) }
     }
 
     /// Starts writing the pong, because the driver may have nothing to write for a long time. A write error is left
@@ -224,9 +226,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
     }
 
     fn queue_close_frame(&mut self) {
-        match std::mem::replace(&mut self.input, Input::Ignored) {
-            Input::Ignored => {}
-            Input::Rejected(violation) => self.writer.queue_close(violation.code, &violation.reason),
+        match std::mem::replace(&mut self.input, ClientInputState::Ignored) {
+            ClientInputState::Ignored => {}
+            ClientInputState::Rejected(violation) => self.writer.queue_close(violation.code, &violation.reason),
             _ if self.guard.gateway().is_stopping() => {
                 self.writer.queue_close(CloseCode::Away, "this node is stopping")
             }
@@ -238,7 +240,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for FrameStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if matches!(this.input, Input::Ignored) {
+        if matches!(this.input, ClientInputState::Ignored) {
             return Pin::new(&mut this.socket).poll_read(cx, into);
         }
         let mut json = this.json.take();

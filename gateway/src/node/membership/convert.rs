@@ -61,7 +61,7 @@ fn require_convertible(config: &Config, identity: &Identity) -> Result<(), Start
     if let Some(tls) = crate::edge::tls::peer_tls(&config.cluster.tls)? {
         tls.check_own(identity.node).map_err(|error| from_sequencer(error, &config.data_dir))?;
     }
-    keys::fingerprint(config).map(drop)
+    keys::shared_keys_fingerprint(config).map(drop)
 }
 
 #[cfg(test)]

@@ -40,22 +40,22 @@ const REPLICA_DIRS: [&str; 3] = ["journal", "segments", "store"];
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// What a cluster node needs in order to open its shards.
-pub(super) struct Member {
+pub(super) struct ClusterMemberSetup {
     pub(super) file: ClusterFile,
     /// The generation (part of the replica id) of the replicas to create, if this process has just been admitted to the
     /// cluster. It is never read from a file, because a replica id must never be reused for a second log.
     pub(super) joined: Option<u32>,
 }
 
-impl Member {
-    /// Creates the `Member` for a node that already has its replicas, or that is one of its cluster's initial nodes.
-    pub(super) fn of(file: ClusterFile) -> Member {
-        Member { file, joined: None }
+impl ClusterMemberSetup {
+    /// Creates the `ClusterMemberSetup` for a node that already has its replicas, or that is one of its cluster's initial nodes.
+    pub(super) fn of(file: ClusterFile) -> ClusterMemberSetup {
+        ClusterMemberSetup { file, joined: None }
     }
 
     /// Caches the peers listed in the cluster's response to this node's join request. The caller then writes
     /// `cluster.toml` and `node.toml`.
-    pub(super) fn admitted(dir: &Path, admission: &Admission) -> Result<Member, StartError> {
+    pub(super) fn admitted(dir: &Path, admission: &Admission) -> Result<ClusterMemberSetup, StartError> {
         let cached = CachedPeers { list: admission.peers.clone(), has_joined: true };
         cached.write(dir, admission.cluster).map_err(io("write", &dir.join(peers_file::PEERS_FILE)))?;
         // While a node is being replaced, the cluster may have one node more than `cluster.toml` can list. Truncate the
@@ -65,7 +65,7 @@ impl Member {
         nodes.truncate(NODES_MAX);
         nodes.sort_by_key(|one| one.node);
         let file = ClusterFile { cluster: admission.cluster, shards: admission.shards, nodes };
-        Ok(Member { file, joined: Some(admission.generation) })
+        Ok(ClusterMemberSetup { file, joined: Some(admission.generation) })
     }
 }
 

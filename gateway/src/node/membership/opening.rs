@@ -8,12 +8,12 @@ use sequencer::{MemberOptions, PeerList, Peering, Sequencer, SequencerOptions, S
 
 use super::rejoin::ReplicaLossCause;
 use super::removal::leave_during_start;
-use super::{CachedPeers, Member};
+use super::{CachedPeers, ClusterMemberSetup};
 use crate::config::Size;
 use crate::node::bootstrap::{is_founding, remove_bootstrap_files};
 use crate::node::checks::{inconsistent_cluster_files_error, require_matching_segments};
 use crate::node::error::{self, StartError};
-use crate::node::port::Port;
+use crate::node::port::BoundPort;
 use crate::node::{PreparedNode, keys, peer_address, recover_journal, sequencer_options};
 
 /// Why a cluster node could not open its shards.
@@ -33,7 +33,7 @@ impl PreparedNode {
     /// Opens the journal and the shards of a cluster node. `written` counts the bytes written to its data files.
     pub(in crate::node) async fn open_member(
         &mut self,
-        mut member: Member,
+        mut member: ClusterMemberSetup,
         written: &Arc<Written>,
     ) -> Result<(Journal, Arc<Sequencer>), StartError> {
         if let Some(rejoined) = self.resume_rejoin(&member).await? {
@@ -50,11 +50,11 @@ impl PreparedNode {
 
     async fn open_replicas(
         &self,
-        member: &Member,
+        member: &ClusterMemberSetup,
         written: &Arc<Written>,
     ) -> Result<(Journal, Arc<Sequencer>), OpenError> {
         let (config, dir) = (&self.config, &self.config.data_dir);
-        let port = Port::bind(config.cluster.listen, "cluster.listen")?;
+        let port = BoundPort::bind(config.cluster.listen, "cluster.listen")?;
         let peering =
             member.file.peering(&self.identity).map_err(|why| inconsistent_cluster_files_error(config, &why))?;
         let peering = Peering { tls: self.certificates.peer_tls_config(), ..peering };
@@ -75,7 +75,7 @@ impl PreparedNode {
         // A node that is its cluster's only initial node has no peer to tell it that the cluster already exists. If it
         // started with an empty journal, it would create a second cluster.
         if member.file.nodes.len() == 1 && member.joined.is_none() && journal.shards().is_empty() && !is_founding(dir) {
-            close(journal).await;
+            close_journal_after_failure(journal).await;
             return Err(OpenError::Lost(ReplicaLossCause::Missing, self.founder_without_journal_error()));
         }
         self.report_progress(member, member_options.startup.clone(), written.clone());
@@ -90,12 +90,12 @@ impl PreparedNode {
                 Ok((journal, sequencer))
             }
             Err(failure @ sequencer::Error::Removed { .. }) => {
-                close(journal).await;
+                close_journal_after_failure(journal).await;
                 leave_during_start(dir, self.identity.node)?;
                 Err(error::from_sequencer(failure, dir).into())
             }
             Err(failure @ (sequencer::Error::NoReplicas { .. } | sequencer::Error::ReplicaLost { .. })) => {
-                close(journal).await;
+                close_journal_after_failure(journal).await;
                 Err(OpenError::Lost(ReplicaLossCause::Missing, error::from_sequencer(failure, dir)))
             }
             Err(failure) => Err(error::from_sequencer(failure, dir).into()),
@@ -111,7 +111,11 @@ impl PreparedNode {
         )
     }
 
-    fn member_options(&self, member: &Member, cached: Option<CachedPeers>) -> Result<MemberOptions, StartError> {
+    fn member_options(
+        &self,
+        member: &ClusterMemberSetup,
+        cached: Option<CachedPeers>,
+    ) -> Result<MemberOptions, StartError> {
         let (dir, cluster) = (self.config.data_dir.clone(), member.file.cluster);
         let has_joined = cached.as_ref().is_some_and(|cached| cached.has_joined);
         let mut options = MemberOptions::new(self.level.clone());
@@ -120,21 +124,21 @@ impl PreparedNode {
             Box::new(move |list: &PeerList| CachedPeers { list: list.clone(), has_joined }.write(&dir, cluster));
         options.joined = member.joined;
         options.new_address = peer_address::new_address(&self.config);
-        options.common = keys::fingerprint(&self.config)?;
+        options.common = keys::shared_keys_fingerprint(&self.config)?;
         options.move_bytes_per_second = self.config.cluster.move_bytes_per_second.0;
         Ok(options)
     }
 
     /// Reports startup progress in the log and in `/readyz`: what the shards are waiting for, and how much data a
     /// joining node has copied.
-    fn report_progress(&self, member: &Member, startup: Startup, written: Arc<Written>) {
+    fn report_progress(&self, member: &ClusterMemberSetup, startup: Startup, written: Arc<Written>) {
         let (node, readiness) = (self.identity.node.0, &self.http_server.readiness);
         if member.joined.is_none() {
             tracing::info!(node, "waiting for a majority of the cluster's nodes");
-            return readiness.explain_by(move || startup.waiting_for());
+            return readiness.set_wait_reason_source(move || startup.waiting_for());
         }
         tracing::info!(node, "admitted to the running cluster; copying the shards");
-        readiness.explain_by(move || {
+        readiness.set_wait_reason_source(move || {
             let parts = Part::ALL.into_iter().filter(|part| *part != Part::JournalZeros);
             let mebibytes = parts.map(|part| written.bytes(part)).sum::<u64>() >> 20;
             Some(format!("{} (joining; {} written so far)", startup.waiting_for()?, Size(mebibytes << 20)))
@@ -144,6 +148,6 @@ impl PreparedNode {
 
 /// Closes the journal after the node has failed to start. An error while closing is not reported, because the startup
 /// error is the one that matters.
-async fn close(journal: Journal) {
+async fn close_journal_after_failure(journal: Journal) {
     let _ = tokio::task::spawn_blocking(move || journal.close()).await;
 }

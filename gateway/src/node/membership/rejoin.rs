@@ -20,7 +20,7 @@ use logstore::io::{private, volume};
 use sequencer::{Admission, ClusterNode, JoinRequest, Joined, Level, PeerList};
 use serde::{Deserialize, Serialize};
 
-use super::{CachedPeers, Hex, Member, REPLICA_DIRS, read_toml, write_toml};
+use super::{CachedPeers, ClusterMemberSetup, Hex, REPLICA_DIRS, read_toml, write_toml};
 use crate::node::bootstrap::{CLUSTER_UNREACHABLE_TIMEOUT, own_address, remove_if_exists};
 use crate::node::data_dir::{Identity, io, write_identity};
 use crate::node::error::StartError;
@@ -42,7 +42,7 @@ pub(super) enum ReplicaLossCause {
 
 /// The contents of `rejoining.toml`, the file that a node keeps while it rejoins its cluster after losing its replicas.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-struct Rejoining {
+struct RejoinFile {
     former_key: Hex,
     key: Hex,
 }
@@ -51,7 +51,7 @@ impl ReplicaLossCause {
     /// How long to wait for the cluster to admit this node again. If its journal is corrupt, the node gives up after a
     /// timeout, because the operator may have to repair the journal instead. If its journal is missing, the node has no
     /// alternative to rejoining, so it waits forever.
-    fn patience(self) -> Duration {
+    fn readmission_timeout(self) -> Duration {
         match self {
             ReplicaLossCause::Corrupt => CLUSTER_UNREACHABLE_TIMEOUT,
             ReplicaLossCause::Missing => Duration::MAX,
@@ -64,32 +64,35 @@ impl PreparedNode {
     /// can supply them.
     pub(super) async fn rejoin(
         &mut self,
-        member: &Member,
+        member: &ClusterMemberSetup,
         loss: ReplicaLossCause,
         cause: StartError,
-    ) -> Result<Member, StartError> {
+    ) -> Result<ClusterMemberSetup, StartError> {
         let can_rejoin = self.identity.level >= Level::FIFTH && !self.peer_addresses(member)?.is_empty();
         let Some(former_key) = self.identity.key.filter(|_| can_rejoin) else { return Err(cause) };
         tracing::error!("{}; asking the cluster for new replicas", cause.what);
-        let rejoining = Rejoining { former_key: Hex(former_key), key: Hex(rand::random()) };
+        let rejoining = RejoinFile { former_key: Hex(former_key), key: Hex(rand::random()) };
         let (client, path) = (self.join_client(member, rejoining)?, self.config.data_dir.join(REJOINING_FILE));
         write_toml(&path, "Identifies this node while it asks for new replicas.", &rejoining)
             .map_err(io("write", &path))?;
-        let joined = request_first_readmission(&client, loss.patience(), &path, cause).await?;
+        let joined = request_first_readmission(&client, loss.readmission_timeout(), &path, cause).await?;
         self.finish_rejoin(member, rejoining, &self.own_admission(member, joined)?)
     }
 
     /// Resumes rejoining the cluster, if an earlier process started to rejoin and did not finish.
-    pub(super) async fn resume_rejoin(&mut self, member: &Member) -> Result<Option<Member>, StartError> {
+    pub(super) async fn resume_rejoin(
+        &mut self,
+        member: &ClusterMemberSetup,
+    ) -> Result<Option<ClusterMemberSetup>, StartError> {
         let path = self.config.data_dir.join(REJOINING_FILE);
-        match read_toml::<Rejoining>(&path)? {
+        match read_toml::<RejoinFile>(&path)? {
             Some(rejoining) if Some(rejoining.former_key.0) == self.identity.key => {
                 // Keep the `REJOINING_FILE` after a failure. An earlier run of this node may already have been admitted
                 // to the cluster with the key in that file.
                 let remedy = format!("start again, or remove {} to use the old replicas", path.display());
                 let joined = self
                     .join_client(member, rejoining)?
-                    .retry_until_admitted_or_refused(ReplicaLossCause::Corrupt.patience())
+                    .retry_until_admitted_or_refused(ReplicaLossCause::Corrupt.readmission_timeout())
                     .await;
                 let joined = joined.map_err(|failure| StartError::new(StartError::from(failure).what, remedy))?;
                 let admission = self.own_admission(member, joined)?;
@@ -102,16 +105,16 @@ impl PreparedNode {
 
     fn finish_rejoin(
         &mut self,
-        member: &Member,
-        rejoining: Rejoining,
+        member: &ClusterMemberSetup,
+        rejoining: RejoinFile,
         admission: &Admission,
-    ) -> Result<Member, StartError> {
+    ) -> Result<ClusterMemberSetup, StartError> {
         let dir = self.config.data_dir.clone();
         move_replicas_to_damaged_dir(&dir)?;
         // Keep the addresses in `cluster.toml`, because they may be proxies that only this node uses.
         let mut file = member.file.clone();
         file.nodes.iter_mut().filter(|one| one.node == admission.node).for_each(|own| own.key = rejoining.key.0);
-        let member = Member { file, ..Member::admitted(&dir, admission)? };
+        let member = ClusterMemberSetup { file, ..ClusterMemberSetup::admitted(&dir, admission)? };
         member.file.write(&dir)?;
         let level = self.level.get().max(admission.level);
         self.identity = Identity { key: Some(rejoining.key.0), level, ..self.identity.clone() };
@@ -121,13 +124,17 @@ impl PreparedNode {
         Ok(member)
     }
 
-    fn join_client(&self, member: &Member, rejoining: Rejoining) -> Result<JoinClient, StartError> {
+    fn join_client(&self, member: &ClusterMemberSetup, rejoining: RejoinFile) -> Result<JoinClient, StartError> {
         let own = self.known_peers(member)?.nodes.into_iter().find(|one| one.node == self.identity.node);
         let address = peer_address::new_address(&self.config).or(own.map(|own| own.address));
         let address = address.map_or_else(|| own_address(&self.config), Ok)?;
         Ok(JoinClient {
             addresses: self.peer_addresses(member)?,
-            request: JoinRequest { key: rejoining.key.0, address, common: keys::fingerprint(&self.config)? },
+            request: JoinRequest {
+                key: rejoining.key.0,
+                address,
+                common: keys::shared_keys_fingerprint(&self.config)?,
+            },
             former_key: Some(rejoining.former_key.0),
             tls: self.certificates.peer_tls_config(),
             readiness: self.http_server.readiness.clone(),
@@ -136,7 +143,7 @@ impl PreparedNode {
 
     /// Checks that the response to a join request admits this node, under its existing id, to the cluster that it
     /// already belongs to.
-    fn own_admission(&self, member: &Member, joined: Joined) -> Result<Admission, StartError> {
+    fn own_admission(&self, member: &ClusterMemberSetup, joined: Joined) -> Result<Admission, StartError> {
         match joined {
             Joined::Running(admission)
                 if (admission.cluster, admission.node) == (member.file.cluster, self.identity.node) =>
@@ -151,7 +158,7 @@ impl PreparedNode {
     }
 
     /// The addresses of the other nodes that this node knows, and those given with `--join`.
-    fn peer_addresses(&self, member: &Member) -> Result<Vec<String>, StartError> {
+    fn peer_addresses(&self, member: &ClusterMemberSetup) -> Result<Vec<String>, StartError> {
         let peers = self.known_peers(member)?;
         let address = |peer: &ClusterNode| {
             let seed =
@@ -166,7 +173,7 @@ impl PreparedNode {
     }
 
     /// The newest list of the cluster's nodes that this node has stored.
-    fn known_peers(&self, member: &Member) -> Result<PeerList, StartError> {
+    fn known_peers(&self, member: &ClusterMemberSetup) -> Result<PeerList, StartError> {
         let cached = CachedPeers::read(&self.config.data_dir, member.file.cluster)?;
         Ok(cached.map_or_else(|| PeerList::new(0, member.file.nodes.clone(), Vec::new()), |cached| cached.list))
     }

@@ -15,7 +15,7 @@ use super::rejoin::DAMAGED_DIR;
 use crate::backend::link::LinkServer;
 use crate::backend::local::{about, core_addresses};
 use crate::edge::http::Readiness;
-use crate::node::{Components, Node};
+use crate::node::{Node, StorageAndDelivery};
 
 /// Interval at which a node checks whether it is drained. The check reads only memory.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,14 +35,14 @@ pub(in crate::node) fn follow_cluster_map(node: &Node) {
 
 /// Counts the user connections and standalone gateways that are still connected to this node. A drain waits for them to
 /// move elsewhere.
-fn count_clients(components: &Components) -> usize {
+fn count_clients(components: &StorageAndDelivery) -> usize {
     components.gateway.user_connections().len() + components.gateways.as_ref().map_or(0, LinkServer::count)
 }
 
 /// Takes the node out of service while the cluster map marks it as drained, and returns it to service afterwards.
 /// Clients get up to `limit` to finish their requests.
 async fn drain_or_resume_as_map_changes(
-    components: Weak<Components>,
+    components: Weak<StorageAndDelivery>,
     node: NodeId,
     readiness: Arc<Readiness>,
     limit: Duration,
@@ -83,7 +83,12 @@ fn has_core_in_service(sequencer: &Sequencer, map: &ClusterMap) -> bool {
 
 /// Publishes this node's address for gateways, deletes the metadata of removed nodes, and deletes damaged replicas that
 /// were set aside. `key` is the key of this node's data directory.
-async fn run_membership_maintenance_loop(components: Weak<Components>, node: NodeId, key: u128, damaged: PathBuf) {
+async fn run_membership_maintenance_loop(
+    components: Weak<StorageAndDelivery>,
+    node: NodeId,
+    key: u128,
+    damaged: PathBuf,
+) {
     let mut has_damaged_replicas = damaged.exists();
     while let Some(components) = components.upgrade() {
         if let Some(map) = components.sequencer.cluster_map()

@@ -180,7 +180,7 @@ impl FaultyDisk {
     pub fn crash(&self, survives: Survives) -> FaultyDisk {
         let state = self.lock_state();
         let mut chance = Rng(if let Survives::Sectors(seed) = survives { seed } else { 0 });
-        let names = state.names_after(survives, &mut chance);
+        let names = state.file_names_after_crash(survives, &mut chance);
         let files = state.files.iter().map(|file| File::synced(file.after(survives, &mut chance))).collect();
         let after = DiskState { files, durable_names: names.clone(), names, ..DiskState::default() };
         FaultyDisk { world: Arc::new(SharedState { state: Mutex::new(after), turn: Condvar::new() }) }
@@ -302,7 +302,7 @@ struct FaultyFile {
 impl DataFile for FaultyFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut state = self.world.state.lock();
-        state.attempt_in(Operation::Read, self.file)?;
+        state.check_file_operation(Operation::Read, self.file)?;
         let bytes = &state.files[self.file].now;
         let rest = bytes.get(offset as usize..).unwrap_or_default();
         let len = rest.len().min(buffer.len()).min(state.read_bytes_max.unwrap_or(usize::MAX));
@@ -312,7 +312,7 @@ impl DataFile for FaultyFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.world.state.lock();
-        if let Err(error) = state.attempt_in(Operation::Write, self.file) {
+        if let Err(error) = state.check_file_operation(Operation::Write, self.file) {
             // Write only half of the bytes: the `DataFile` trait allows a failed write to have written any part of its
             // data.
             state.files[self.file].change(FileChange::Bytes(offset as usize, bytes[..bytes.len() / 2].to_vec()));
@@ -335,7 +335,7 @@ impl DataFile for FaultyFile {
             state.released_syncs = state.released_syncs.saturating_sub(1);
             state.held_syncs -= 1;
         }
-        let attempt = state.attempt_in(Operation::Sync, self.file);
+        let attempt = state.check_file_operation(Operation::Sync, self.file);
         let file = &mut state.files[self.file];
         match attempt {
             Ok(()) => {
@@ -361,7 +361,7 @@ impl DataFile for FaultyFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut state = self.world.state.lock();
-        state.attempt_in(Operation::Allocate, self.file)?;
+        state.check_file_operation(Operation::Allocate, self.file)?;
         state.grow(self.file, len as usize)?;
         state.files[self.file].change(FileChange::Len(len as usize));
         Ok(())
@@ -369,7 +369,7 @@ impl DataFile for FaultyFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         let mut state = self.world.state.lock();
-        state.attempt_in(Operation::Allocate, self.file)?;
+        state.check_file_operation(Operation::Allocate, self.file)?;
         state.grow(self.file, len as usize)
     }
 }

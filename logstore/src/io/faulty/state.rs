@@ -83,7 +83,7 @@ impl DiskState {
     }
 
     /// Counts an operation on an open file and returns any failure injected for it, as `attempt` does for a path.
-    pub fn attempt_in(&mut self, operation: Operation, file: usize) -> io::Result<()> {
+    pub fn check_file_operation(&mut self, operation: Operation, file: usize) -> io::Result<()> {
         // Look up the file's name only if an injected failure is limited to a path, because some tests make a million
         // reads.
         let matters = self.failures.iter().any(|failure| !failure.under.is_empty());
@@ -107,7 +107,7 @@ impl DiskState {
         Ok(())
     }
 
-    pub fn names_after(&self, survives: Survives, chance: &mut Rng) -> BTreeMap<String, usize> {
+    pub fn file_names_after_crash(&self, survives: Survives, chance: &mut Rng) -> BTreeMap<String, usize> {
         let kept = match survives {
             Survives::Nothing => 0,
             Survives::Everything | Survives::Prefix(_) => self.name_changes.len(),

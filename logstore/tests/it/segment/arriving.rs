@@ -118,7 +118,7 @@ fn a_transfer_resumes_from_the_bytes_that_a_restart_kept() {
     resumed.push(&bytes[100..]).unwrap();
     resumed.finish().unwrap();
 
-    Arriving::forget_all(&*here.handle(), info.span.shard).unwrap();
+    Arriving::remove_incoming_segments(&*here.handle(), info.span.shard).unwrap();
     assert_eq!(Arriving::resume(&here.handle(), info).unwrap().held(), 0);
 }
 

@@ -239,7 +239,7 @@ impl SegmentReceiver {
         self.offer = None;
         let (disk, shard) = (self.journal.disk().clone(), self.core.shard());
         if self.resumed.take().is_some() {
-            return self.run_blocking(move || Arriving::forget_all(&*disk, shard)).await;
+            return self.run_blocking(move || Arriving::remove_incoming_segments(&*disk, shard)).await;
         }
         self.run_blocking(move || left.iter().try_for_each(|info| Arriving::forget(&*disk, info))).await
     }

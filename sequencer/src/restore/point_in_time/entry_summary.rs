@@ -40,7 +40,7 @@ pub(super) fn summarize(entry: &Entry) -> Option<EntrySummary> {
 }
 
 /// Rewrites the log entry's `AckEffects` commands, so that they acknowledge only the effects (cross-shard messages)
-/// that the target shard has applied. The callback `applied_by` takes the target shard and the outbox's incarnation
+/// that the target shard has applied. The callback `query_applied_index` takes the target shard and the outbox's incarnation
 /// number, and returns the sequence number of the last effect that the target has applied.
 pub(super) fn cap_acks_to_applied_effects(entry: Entry, applied_by: &impl Fn(ShardId, u64) -> u64) -> Entry {
     if entry.kind != EntryKind::Normal || !acknowledges_unapplied_effect(&entry, applied_by) {

@@ -20,7 +20,7 @@ use logstore::id::{HistoryId, LogId, LogIndex, NodeId, ReplicaId, ShardId, TimeM
 use logstore::io::Disk;
 use logstore::{Journal, JournalOptions, SegmentSet};
 
-use super::causality::{self, Mismatch};
+use super::causality::{self, OutboxInboxMismatch};
 use super::erasure::{self, Erased};
 use super::inspect::SEGMENTS_DIR;
 use super::new_history::{self, NewHistory, open_all_segments};
@@ -42,7 +42,7 @@ pub struct SurvivorReport {
     pub logs: Vec<LogEnd>,
     /// The inboxes that disagree with their senders' outboxes. A recovery skips the cross-shard messages (effects) that
     /// lie between the inbox's position and the outbox's.
-    pub mismatches: Vec<Mismatch>,
+    pub mismatches: Vec<OutboxInboxMismatch>,
     /// The erased users whose erasure the recovery will repeat, because some shard may not have applied it.
     pub erasures: BTreeSet<UserId>,
     /// Descriptions of the corruption found in the journal. The logs end before it.

@@ -172,7 +172,7 @@ pub(crate) fn read_recall_body(bytes: &[u8]) -> Result<RecallBody, Malformed> {
 /// | version| news   | reserved 0   | from           | id u128         | about          | text        | content
 /// +--------+--------+--------------+----------------+-----------------+----------------+-------------+-----------
 /// ```
-pub(crate) fn put_signal(body: &SignalBody) -> Bytes {
+pub(crate) fn encode_signal_body(body: &SignalBody) -> Bytes {
     let mut out = BytesMut::with_capacity(40 + body.text.len() + body.content.len());
     out.put(&[1, body.news.number(), 0, 0]);
     out.u64(body.from.0);
@@ -183,7 +183,7 @@ pub(crate) fn put_signal(body: &SignalBody) -> Bytes {
     out.freeze()
 }
 
-/// Decodes the body of a notification record, as encoded by [`put_signal`].
+/// Decodes the body of a notification record, as encoded by [`encode_signal_body`].
 pub(crate) fn read_signal(bytes: &[u8]) -> Result<SignalBody, Malformed> {
     let mut f = Fields::new(bytes, 0);
     let version = f.u8()?;

@@ -6,27 +6,27 @@ use logstore::id::{ConversationId, LogIndex, SeqId, UserId};
 
 use super::key::TABLE_REDACTED;
 use crate::codec::{Fields, Format, Malformed, Sink};
-use crate::row::{Key, Redacted};
+use crate::row::{Key, RedactionTarget};
 
 const KIND_REDACT_RECORD: u8 = 1;
 const KIND_REDACT_ROW: u8 = 2;
 const KIND_ERASURE_SEARCH_COMPLETE: u8 = 3;
 
-/// Encodes a `Key::Redacted` key, except for the leading tag that identifies its table. Integers are big-endian, as in
+/// Encodes a `Key::RedactionTarget` key, except for the leading tag that identifies its table. Integers are big-endian, as in
 /// all keys.
-pub(super) fn put_redaction_key(out: &mut BytesMut, note: &Redacted) {
+pub(super) fn put_redaction_key(out: &mut BytesMut, note: &RedactionTarget) {
     match note {
-        Redacted::Record(conversation, seq, part) => {
+        RedactionTarget::Record(conversation, seq, part) => {
             out.put_u8(KIND_REDACT_RECORD);
             out.put_u128(conversation.0);
             out.put_u64(seq.0);
             out.put_u64(*part);
         }
-        Redacted::Row(key) => {
+        RedactionTarget::Row(key) => {
             out.put_u8(KIND_REDACT_ROW);
             out.put_slice(&key.encode());
         }
-        Redacted::Searched(user, upto) => {
+        RedactionTarget::Searched(user, upto) => {
             out.put_u8(KIND_ERASURE_SEARCH_COMPLETE);
             out.put_u64(user.0);
             out.put_u64(upto.0);
@@ -34,20 +34,20 @@ pub(super) fn put_redaction_key(out: &mut BytesMut, note: &Redacted) {
     }
 }
 
-pub(super) fn read_redaction_key(f: &mut Fields<'_>) -> Result<Redacted, Malformed> {
+pub(super) fn read_redaction_key(f: &mut Fields<'_>) -> Result<RedactionTarget, Malformed> {
     let number = |f: &mut Fields<'_>| f.array("8 bytes").map(u64::from_be_bytes);
     Ok(match f.u8()? {
         KIND_REDACT_RECORD => {
             let conversation = ConversationId(f.array("a conversation").map(u128::from_be_bytes)?);
-            Redacted::Record(conversation, SeqId(number(f)?), number(f)?)
+            RedactionTarget::Record(conversation, SeqId(number(f)?), number(f)?)
         }
-        KIND_REDACT_ROW => Redacted::Row(RedactedRowKey.read(f)?),
-        KIND_ERASURE_SEARCH_COMPLETE => Redacted::Searched(UserId(number(f)?), LogIndex(number(f)?)),
+        KIND_REDACT_ROW => RedactionTarget::Row(RedactedRowKey.read(f)?),
+        KIND_ERASURE_SEARCH_COMPLETE => RedactionTarget::Searched(UserId(number(f)?), LogIndex(number(f)?)),
         _ => return f.expected("a known kind of redaction in the row key"),
     })
 }
 
-/// The encoding of the key of the row to redact, which is nested inside a `Key::Redacted` key. The nested key takes up
+/// The encoding of the key of the row to redact, which is nested inside a `Key::RedactionTarget` key. The nested key takes up
 /// all remaining bytes. It cannot be the key of a row that exists only to instruct compaction.
 pub(crate) struct RedactedRowKey;
 

@@ -15,7 +15,7 @@ use logstore::id::{LogIndex, ReplicaId, ShardId, Term};
 
 use crate::codec::Malformed;
 use crate::codec::field::{Fields, Sink};
-use crate::raft::acknowledged::{AckReport, Acknowledged};
+use crate::raft::acknowledged::{AckReport, ReplicaAck};
 use crate::raft::witness::ReplicaReport;
 
 const VERSION: u8 = 1;
@@ -70,9 +70,9 @@ pub(crate) fn decode_replica_report(bytes: &[u8]) -> Result<ReplicaReport, Malfo
 
 fn read_ack_report(fields: &mut Fields<'_>) -> Result<AckReport, Malformed> {
     Ok(AckReport {
-        of_you: Acknowledged { term: Term(fields.u64()?), last: LogIndex(fields.u64()?) },
+        of_you: ReplicaAck { term: Term(fields.u64()?), last: LogIndex(fields.u64()?) },
         term: Term(fields.u64()?),
-        own: Acknowledged { term: Term(fields.u64()?), last: LogIndex(fields.u64()?) },
+        own: ReplicaAck { term: Term(fields.u64()?), last: LogIndex(fields.u64()?) },
     })
 }
 
@@ -87,8 +87,8 @@ mod tests {
         fn requests_and_responses_round_trip(shard in any::<u16>(), node in any::<u64>(), last in any::<u64>(), cut in 0..12usize) {
             let question = encode_ack_query(ShardId(shard), ReplicaId(node));
             prop_assert_eq!(decode_ack_query(&question), Ok((ShardId(shard), ReplicaId(node))));
-            let of_you = Acknowledged { term: Term(node), last: LogIndex(last) };
-            let own = Acknowledged { term: Term(last), last: LogIndex(node) };
+            let of_you = ReplicaAck { term: Term(node), last: LogIndex(last) };
+            let own = ReplicaAck { term: Term(last), last: LogIndex(node) };
             let remembered = AckReport { of_you, term: Term(node ^ last), own };
             let answer = encode_ack_report(remembered);
             prop_assert_eq!(decode_ack_report(&answer), Ok(remembered));

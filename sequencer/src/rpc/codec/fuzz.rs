@@ -48,7 +48,7 @@ pub const CODECS: &[Recode] = &[
 ];
 
 /// Returns valid sample messages for the fuzzer, of the kinds that are too long for it to discover by itself.
-pub fn samples() -> Vec<Bytes> {
+pub fn fuzz_seed_messages() -> Vec<Bytes> {
     let (shard, vote) = (ShardId(1), RaftVote::new_committed(2, 3));
     let id = |index| raft_log_id_of(LogId { term: Term(2), leader: NodeId(0), index: LogIndex(index) });
     let empty = Append { vote, prev_log_id: Some(id(4)), entries: Vec::new(), leader_commit: Some(id(4)) };

@@ -24,17 +24,17 @@ const STALLED_REQUESTS_MAX: usize = 32;
 
 /// The forwarded requests that one shard has not answered yet.
 #[derive(Default)]
-pub(super) struct Backlog(Arc<Mutex<State>>);
+pub(super) struct Backlog(Arc<Mutex<BacklogState>>);
 
 #[derive(Default)]
-struct State {
+struct BacklogState {
     waiting: usize,
     /// The shard's applied log index, and the time since which requests have been waiting without that index advancing.
     progress: Option<(LogIndex, Instant)>,
 }
 
 /// A guard that counts one request as waiting, until the guard is dropped.
-pub(super) struct WaitingRequestGuard(Arc<Mutex<State>>);
+pub(super) struct WaitingRequestGuard(Arc<Mutex<BacklogState>>);
 
 impl Backlog {
     /// Adds a forwarded request to the backlog of unanswered requests, or returns `None` if it must be refused.
@@ -68,7 +68,7 @@ impl Drop for WaitingRequestGuard {
     }
 }
 
-impl State {
+impl BacklogState {
     fn is_stalled(&mut self, applied: LogIndex, now: Instant) -> bool {
         let unchanged = self.progress.filter(|(seen, _)| *seen == applied);
         let (_, since) = *self.progress.insert(unchanged.unwrap_or((applied, now)));

@@ -45,7 +45,7 @@ use crate::shard::forward::leader_hint::{LeaderHint, PresumedLeader};
 use crate::shard::forward::unanswered::UnansweredProposals;
 use crate::shard::leadership::CONTACT_TIMEOUT;
 use crate::shard::proposer::Proposer;
-use crate::shard::proposer::reply::Reply;
+use crate::shard::proposer::reply::ProposalCallback;
 use crate::{
     Command, Level, Malformed, Outcome, PipelineSlot, Proposal, ProposalError, ProposalResult, Refusal, encoded_len,
 };
@@ -125,7 +125,7 @@ struct PendingForward {
     pipeline: Vec<PipelineSlot>,
     count: usize,
     bytes: usize,
-    reply: Reply,
+    reply: ProposalCallback,
     since: Instant,
 }
 
@@ -315,7 +315,7 @@ impl Forwarder {
         }
         let Proposal { commands, pipeline, reply } = proposal;
         let (count, bytes) = (commands.len(), commands.iter().map(encoded_len).sum());
-        let reply = Reply::new(reply, count);
+        let reply = ProposalCallback::new(reply, count);
         if !self.reserve_capacity(count, bytes) {
             metrics::counter!("skein_proposals_refused_total").increment(1);
             return reply.refuse(ProposalError::QueueFull);

@@ -11,11 +11,11 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::runtime::Instant;
-use crate::shard::proposer::reply::Reply;
+use crate::shard::proposer::reply::ProposalCallback;
 use crate::{Proposal, ProposalError, ProposalResult};
 
 /// A reply that is sent by either the proposer or [`UnansweredProposals::refuse_overdue`], whichever takes it first.
-type SharedReply = Mutex<Option<Reply>>;
+type SharedReply = Mutex<Option<ProposalCallback>>;
 
 /// The tracked proposals with their arrival times, oldest first. Answered proposals are removed only from the front, so
 /// they stay until all older ones are answered.
@@ -27,7 +27,7 @@ impl UnansweredProposals {
     /// [`UnansweredProposals::refuse_overdue`] can also call it.
     pub(crate) fn track_proposal(&self, proposal: Proposal, now: Instant) -> Proposal {
         let Proposal { commands, pipeline, reply } = proposal;
-        let shared = Arc::new(Mutex::new(Some(Reply::new(reply, commands.len()))));
+        let shared = Arc::new(Mutex::new(Some(ProposalCallback::new(reply, commands.len()))));
         let mut waiting = self.0.lock();
         while waiting.front().is_some_and(|(_, reply)| reply.strong_count() == 0) {
             waiting.pop_front();
@@ -55,6 +55,6 @@ impl UnansweredProposals {
     }
 }
 
-fn take_reply(shared: &SharedReply) -> Option<Reply> {
+fn take_reply(shared: &SharedReply) -> Option<ProposalCallback> {
     shared.lock().take()
 }

@@ -79,10 +79,10 @@ impl MaintenancePeers {
 
 /// Returns the handler for maintenance requests from other nodes.
 pub(super) fn request_handler(maintenance: Weak<Maintenance>) -> Box<Answers> {
-    Box::new(move |request| answer(maintenance.clone(), request).boxed())
+    Box::new(move |request| handle_maintenance_request(maintenance.clone(), request).boxed())
 }
 
-async fn answer(maintenance: Weak<Maintenance>, request: Bytes) -> Result<Bytes, String> {
+async fn handle_maintenance_request(maintenance: Weak<Maintenance>, request: Bytes) -> Result<Bytes, String> {
     let maintenance = maintenance.upgrade().ok_or("the node is stopping")?;
     let request = MaintenanceRequest::decode(&request)
         .map_err(|wrong| format!("malformed request at byte {}: expected {}", wrong.offset, wrong.what))?;

@@ -35,13 +35,13 @@ const STORE_SCAN_BYTES: usize = 256 << 10;
 
 /// The schedule and progress of a node's scrubs (checks of all stored files for corruption).
 pub(super) struct Scrubber {
-    schedule: Mutex<Schedule>,
+    schedule: Mutex<ScrubSchedule>,
     progress: Mutex<ScrubProgress>,
     signal: Arc<Notify>,
 }
 
 #[derive(Clone, Copy)]
-struct Schedule {
+struct ScrubSchedule {
     interval: Option<Duration>,
     /// When the next automatic scrub starts.
     next: Option<Instant>,
@@ -59,7 +59,7 @@ pub(super) struct ScrubProgress {
 
 impl Default for Scrubber {
     fn default() -> Scrubber {
-        let schedule = Schedule { interval: None, next: None, bytes_per_second: BYTES_PER_SECOND_DEFAULT };
+        let schedule = ScrubSchedule { interval: None, next: None, bytes_per_second: BYTES_PER_SECOND_DEFAULT };
         Scrubber { schedule: Mutex::new(schedule), progress: Mutex::default(), signal: Arc::default() }
     }
 }
@@ -67,7 +67,7 @@ impl Default for Scrubber {
 impl Scrubber {
     pub(super) fn schedule(&self, interval: Option<Duration>, bytes_per_second: u64) {
         let next = interval.map(|interval| Instant::runtime_now() + interval.min(FIRST_SCRUB_DELAY));
-        *self.schedule.lock() = Schedule { interval, next, bytes_per_second };
+        *self.schedule.lock() = ScrubSchedule { interval, next, bytes_per_second };
         self.wake();
     }
 

@@ -88,17 +88,17 @@ fn look_up_members_in_memory(
     accepted: Option<(Stored, BodyHash)>,
 ) -> Option<MemberLookupResult> {
     if let Some((stored, asked)) = accepted {
-        return try_look(core, |state| state.retried_change_outcome(change, stored.seq, asked))
+        return try_read_state(core, |state| state.retried_change_outcome(change, stored.seq, asked))
             .map(MemberLookupResult::Repeated);
     }
-    let Some(mut search) = try_look(core, |state| HeirSearch::begin(state, change))? else {
+    let Some(mut search) = try_read_state(core, |state| HeirSearch::begin(state, change))? else {
         return Some(MemberLookupResult::Heir(UserId(0)));
     };
-    while try_look(core, |state| search.step(state, OWNER_SEARCH_ROWS_PER_BATCH))? {}
+    while try_read_state(core, |state| search.step(state, OWNER_SEARCH_ROWS_PER_BATCH))? {}
     Some(MemberLookupResult::Heir(search.heir()))
 }
 
-fn try_look<T>(core: &ShardCore, look: impl FnOnce(&StateView<'_>) -> T) -> Option<T> {
+fn try_read_state<T>(core: &ShardCore, look: impl FnOnce(&StateView<'_>) -> T) -> Option<T> {
     core.try_look(&mut Brought::default(), |state, _| look(state)).ok()
 }
 

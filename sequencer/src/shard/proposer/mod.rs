@@ -30,7 +30,7 @@ use tokio::sync::Notify;
 use crate::shard::proposer::id_lookup::{IdLookupResult, IdempotencyKey};
 use crate::shard::proposer::member_lookup::MemberLookupResult;
 use crate::shard::proposer::pending::QueueQuotaUsage;
-use crate::shard::proposer::reply::Reply;
+use crate::shard::proposer::reply::ProposalCallback;
 use crate::{Command, PipelineSlot, Proposal, ProposalError, encoded_len};
 
 pub use pause::Pause;
@@ -80,7 +80,7 @@ struct ProposalQueue {
 struct QueuedProposal {
     commands: Vec<Command>,
     slots: Vec<PipelineSlot>,
-    reply: Reply,
+    reply: ProposalCallback,
     bytes: usize,
 }
 
@@ -158,7 +158,7 @@ impl Proposer {
     /// Queues a proposal, or refuses it at once.
     pub(crate) fn propose(&self, proposal: Proposal) {
         let Proposal { commands, pipeline, reply } = proposal;
-        let reply = Reply::new(reply, commands.len());
+        let reply = ProposalCallback::new(reply, commands.len());
         if commands.is_empty() {
             return reply.send(Vec::new());
         }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::shard::proposer::QueuedProposal;
-use crate::shard::proposer::reply::{CommandResult, Reply, ReplyTicket, ResultCollector};
+use crate::shard::proposer::reply::{CommandResult, ProposalCallback, ReplyTicket, ResultCollector};
 use crate::{Command, PipelineSlot, encoded_len};
 
 /// A proposal that is being processed. The commands from index `at` onwards remain to be processed.
@@ -31,7 +31,7 @@ pub(super) struct QueueQuotaUsage {
 /// across.
 enum ReplyMode {
     /// The proposal's commands have not been split across log entries so far, so one reply covers all of them.
-    Whole(Reply),
+    Whole(ProposalCallback),
     /// The proposal's commands were split across log entries, so their results are collected separately.
     Pieces(SplitResults),
 }

@@ -13,15 +13,15 @@ use crate::{Outcome, PipelineSlot, ProposalError, ProposalResult};
 pub(crate) type CommandResult = std::result::Result<Outcome, ProposalError>;
 
 /// The callback that will deliver a proposal's results. It has not been called yet.
-pub(crate) struct Reply {
+pub(crate) struct ProposalCallback {
     call: Option<Box<dyn FnOnce(ProposalResult) + Send>>,
     commands: usize,
 }
 
-impl Reply {
+impl ProposalCallback {
     /// Wraps the callback of a proposal with this many commands.
-    pub(crate) fn new(call: Box<dyn FnOnce(ProposalResult) + Send>, commands: usize) -> Reply {
-        Reply { call: Some(call), commands }
+    pub(crate) fn new(call: Box<dyn FnOnce(ProposalResult) + Send>, commands: usize) -> ProposalCallback {
+        ProposalCallback { call: Some(call), commands }
     }
 
     /// Completes the proposal by passing its caller one result per command.
@@ -44,7 +44,7 @@ impl Reply {
     }
 }
 
-impl Drop for Reply {
+impl Drop for ProposalCallback {
     fn drop(&mut self) {
         if let Some(call) = self.call.take() {
             call(vec![Err(ProposalError::NotLeading); self.commands]);
@@ -60,12 +60,12 @@ pub(crate) struct ResultCollector {
 struct PartialCommandResults {
     results: Vec<Option<CommandResult>>,
     missing: usize,
-    reply: Option<Reply>,
+    reply: Option<ProposalCallback>,
 }
 
 impl ResultCollector {
     /// Creates a collector for the results of a split proposal, with no results yet.
-    pub(crate) fn new(reply: Reply) -> Arc<ResultCollector> {
+    pub(crate) fn new(reply: ProposalCallback) -> Arc<ResultCollector> {
         let missing = reply.commands();
         let gathered = PartialCommandResults { results: vec![None; missing], missing, reply: Some(reply) };
         Arc::new(ResultCollector { gathered: Mutex::new(gathered) })
@@ -81,7 +81,7 @@ impl ResultCollector {
 }
 
 impl PartialCommandResults {
-    fn add_result(&mut self, position: usize, answer: CommandResult) -> Option<(Reply, ProposalResult)> {
+    fn add_result(&mut self, position: usize, answer: CommandResult) -> Option<(ProposalCallback, ProposalResult)> {
         debug_assert!(self.results[position].is_none(), "a command must get only one result");
         self.results[position] = Some(answer);
         self.missing -= 1;
@@ -112,7 +112,7 @@ pub(crate) enum ReplyTicket {
     /// All of the proposal's commands are in one log entry, so this ticket collects all of their outcomes.
     Whole {
         /// The proposal's reply.
-        reply: Reply,
+        reply: ProposalCallback,
         /// Each command's position among the ordered sends of its connection.
         slots: Vec<PipelineSlot>,
     },
@@ -169,9 +169,9 @@ mod tests {
 
     use super::*;
 
-    fn reply(commands: usize) -> (Reply, mpsc::Receiver<ProposalResult>) {
+    fn reply(commands: usize) -> (ProposalCallback, mpsc::Receiver<ProposalResult>) {
         let (tx, rx) = mpsc::channel();
-        (Reply::new(Box::new(move |results| tx.send(results).expect("the test listens")), commands), rx)
+        (ProposalCallback::new(Box::new(move |results| tx.send(results).expect("the test listens")), commands), rx)
     }
 
     #[test]

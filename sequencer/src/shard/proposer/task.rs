@@ -74,7 +74,7 @@ struct EntryInProgress {
 }
 
 /// Whether a command is added to the entry being built, answered directly or made to wait.
-enum Admission {
+enum CommandAdmission {
     Take,
     /// Add the command to the log entry being built. The connection's later messages to the same conversation must wait
     /// until this command's outcome is final.
@@ -265,16 +265,16 @@ impl ProposerTask {
                 return Some(rest);
             }
             match self.evaluate(command, slot, entry.time) {
-                Admission::Take => {
+                CommandAdmission::Take => {
                     entry.push(command);
                     work.mark_command_added_to_entry();
                 }
-                Admission::TakeUndecided => {
+                CommandAdmission::TakeUndecided => {
                     entry.track_message_awaiting_outcome(command, slot);
                     work.mark_command_added_to_entry();
                 }
-                Admission::Answer(answer) => work = work.answer_next_command(answer),
-                Admission::Hold => {
+                CommandAdmission::Answer(answer) => work = work.answer_next_command(answer),
+                CommandAdmission::Hold => {
                     let (rest, held) = work.split_off_next_command();
                     self.held.entry(connection_of(slot)).or_default().push_back(held);
                     work = rest;
@@ -295,12 +295,12 @@ impl ProposerTask {
         (self.core.unsealed_bytes() > self.proposer.limits.unsealed_bytes_max).then_some(ProposalError::NoSpace)
     }
 
-    fn evaluate(&mut self, command: &mut Command, slot: Option<PipelineSlot>, now: TimeMs) -> Admission {
+    fn evaluate(&mut self, command: &mut Command, slot: Option<PipelineSlot>, now: TimeMs) -> CommandAdmission {
         if let Some(refusal) = self.refusal.filter(|_| is_client_command(command)) {
-            return Admission::Answer(Err(refusal));
+            return CommandAdmission::Answer(Err(refusal));
         }
         if command.level() > Level::FIRST && command.level() > self.core.level() {
-            return Admission::Answer(Ok(Outcome::Refused(Refusal::NeedsUpgrade)));
+            return CommandAdmission::Answer(Ok(Outcome::Refused(Refusal::NeedsUpgrade)));
         }
         let send = match command {
             Command::Send(send) => send,
@@ -308,25 +308,25 @@ impl ProposerTask {
             other => return self.admit_other_command(other),
         };
         if !self.held.is_empty() && slot.is_some_and(|slot| self.held.contains_key(&slot.connection)) {
-            return Admission::Hold;
+            return CommandAdmission::Hold;
         }
         if may_be_refused_temporarily(send.client_msg_id, now) {
             return self.admit_send_outside_dedup_window(send, slot);
         }
         match slot.map_or(SendOrderVerdict::Take, |slot| self.pipelines.accept_if_in_order(slot, send.conversation)) {
-            SendOrderVerdict::Take => Admission::Take,
-            SendOrderVerdict::Hold => Admission::Hold,
-            SendOrderVerdict::Refuse => Admission::Answer(Err(ProposalError::PredecessorFailed)),
+            SendOrderVerdict::Take => CommandAdmission::Take,
+            SendOrderVerdict::Hold => CommandAdmission::Hold,
+            SendOrderVerdict::Refuse => CommandAdmission::Answer(Err(ProposalError::PredecessorFailed)),
         }
     }
 
     /// Decides whether to propose a message whose id is so old that it has left the dedup window, or is about to. Such
     /// an id is first looked up to detect a retry, and the connection's later messages wait for the result.
-    fn admit_send_outside_dedup_window(&mut self, send: &mut Send, slot: Option<PipelineSlot>) -> Admission {
+    fn admit_send_outside_dedup_window(&mut self, send: &mut Send, slot: Option<PipelineSlot>) -> CommandAdmission {
         match slot.map_or(SendOrderVerdict::Take, |slot| self.pipelines.evaluate(slot, send.conversation)) {
             SendOrderVerdict::Take => {}
-            SendOrderVerdict::Hold => return Admission::Hold,
-            SendOrderVerdict::Refuse => return Admission::Answer(Err(ProposalError::PredecessorFailed)),
+            SendOrderVerdict::Hold => return CommandAdmission::Hold,
+            SendOrderVerdict::Refuse => return CommandAdmission::Answer(Err(ProposalError::PredecessorFailed)),
         }
         let id = IdempotencyKey { conversation: send.conversation, sender: send.sender, id: send.client_msg_id };
         let found = match self.look_up(id, connection_of(slot)) {
@@ -340,11 +340,11 @@ impl ProposerTask {
             self.pipelines.accept_if_in_order(slot, send.conversation);
         }
         match (found, slot) {
-            (Some(outcome), _) => Admission::Answer(Ok(outcome)),
-            (None, None) => Admission::Take,
+            (Some(outcome), _) => CommandAdmission::Answer(Ok(outcome)),
+            (None, None) => CommandAdmission::Take,
             (None, Some(slot)) => {
                 self.pipelines.pause_sends_until_outcome(slot, send.conversation);
-                Admission::TakeUndecided
+                CommandAdmission::TakeUndecided
             }
         }
     }
@@ -352,7 +352,7 @@ impl ProposerTask {
     /// Decides whether to propose a group change. Unlike a message, a group change has no position in its connection's
     /// send order. If its request id is old, this looks up whether the id was already used. If the owner is leaving, it
     /// finds the next owner.
-    fn admit_group_change(&mut self, change: &mut GroupChange) -> Admission {
+    fn admit_group_change(&mut self, change: &mut GroupChange) -> CommandAdmission {
         let id = IdempotencyKey { conversation: change.group, sender: change.actor, id: change.request };
         let IdLookupResult { checked_upto, found } = match self.look_up(id, connection_of(None)) {
             Ok(looked_up) => looked_up,
@@ -365,7 +365,7 @@ impl ProposerTask {
                 if change.heir == UserId(0) {
                     change.heir = heir;
                 }
-                Admission::Take
+                CommandAdmission::Take
             }
             Err(not_now) => not_now.into(),
         }
@@ -373,18 +373,18 @@ impl ProposerTask {
 
     /// Decides whether to propose a command that is neither a send nor a group change. If it has an old idempotency
     /// key, the key is looked up first.
-    fn admit_other_command(&mut self, command: &mut Command) -> Admission {
+    fn admit_other_command(&mut self, command: &mut Command) -> CommandAdmission {
         let Some(RecordHeaderFields { sender, request, hash, .. }) = head_fields_of(command) else {
-            return Admission::Take;
+            return CommandAdmission::Take;
         };
-        let Some((conversation, checked_upto)) = command.dedup_fields_mut() else { return Admission::Take };
+        let Some((conversation, checked_upto)) = command.dedup_fields_mut() else { return CommandAdmission::Take };
         match self.look_up(IdempotencyKey { conversation, sender, id: request }, connection_of(None)) {
             Ok(IdLookupResult { found: Some((stored, before)), .. }) => {
                 duplicate_or_conflict(stored, before, hash).into()
             }
             Ok(looked_up) => {
                 *checked_upto = looked_up.checked_upto;
-                Admission::Take
+                CommandAdmission::Take
             }
             Err(not_now) => not_now.into(),
         }
@@ -463,17 +463,17 @@ fn connection_of(slot: Option<PipelineSlot>) -> ConnectionId {
 }
 
 /// Converts the result of a command's earlier attempt into the response to its retry.
-impl From<std::result::Result<Outcome, Refusal>> for Admission {
-    fn from(repeated: std::result::Result<Outcome, Refusal>) -> Admission {
-        Admission::Answer(Ok(repeated.unwrap_or_else(Outcome::Refused)))
+impl From<std::result::Result<Outcome, Refusal>> for CommandAdmission {
+    fn from(repeated: std::result::Result<Outcome, Refusal>) -> CommandAdmission {
+        CommandAdmission::Answer(Ok(repeated.unwrap_or_else(Outcome::Refused)))
     }
 }
 
-impl From<PendingLookupReason> for Admission {
-    fn from(not_now: PendingLookupReason) -> Admission {
+impl From<PendingLookupReason> for CommandAdmission {
+    fn from(not_now: PendingLookupReason) -> CommandAdmission {
         match not_now {
-            PendingLookupReason::Wait => Admission::Hold,
-            PendingLookupReason::Refused(why) => Admission::Answer(Err(why)),
+            PendingLookupReason::Wait => CommandAdmission::Hold,
+            PendingLookupReason::Refused(why) => CommandAdmission::Answer(Err(why)),
         }
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use logstore::id::{ConversationId, TimeMs};
 use logstore::{BodyPlace, Lifetime, RecordHead};
 
-use crate::redaction::without_copies;
+use crate::redaction::strip_erased_users_text;
 use crate::shard::{Record, Shard};
 use crate::state::{Erasures, StateView, Upkeep, changed_by};
 use crate::{Level, Result};
@@ -45,7 +45,7 @@ impl RemovalFilter {
             return Record { head, body: Bytes::new() };
         }
         let is_erased = |user| self.erasures.has_removed(user, head.index);
-        let left = self.hides_copies.then(|| without_copies(head.kind, head.sender, &body, is_erased));
+        let left = self.hides_copies.then(|| strip_erased_users_text(head.kind, head.sender, &body, is_erased));
         Record { head, body: left.flatten().unwrap_or(body) }
     }
 

@@ -62,7 +62,7 @@ impl Shard {
         (mut first, last): (SeqId, SeqId),
         reader: UserId,
     ) -> Result<u64> {
-        let tallies = self.core.tallies();
+        let tallies = self.core.sender_count_cache();
         let (upkeep, erased_at) = self
             .look(|state, _| (state.conversation(conversation).and_then(|row| row.upkeep.clone()), tallies.erased_at()))
             .await?;
@@ -80,7 +80,7 @@ impl Shard {
     /// Counts the messages of each sender in one page (a fixed-size range of a conversation's records), up to the
     /// seq_id `last`.
     async fn page_sender_counts(&self, page: PageKey, last: SeqId, now: TimeMs) -> Result<Arc<SenderCounts>> {
-        let (pages, is_whole) = (&self.core.tallies().pages, last.next().0 - page.first.0 == PAGE_RECORDS);
+        let (pages, is_whole) = (&self.core.sender_count_cache().pages, last.next().0 - page.first.0 == PAGE_RECORDS);
         if is_whole && let Some(kept) = pages.get(&page).filter(|kept| kept.until.is_none_or(|until| now < until)) {
             return Ok(kept);
         }

@@ -80,7 +80,7 @@ fn segments_needing_rewrite(
 
 /// A shard's progress in writing segment files. It tracks the runs of log entries that wait to be written (one run per
 /// `Seal` command), and how many runs have been written and added to the manifest.
-pub(crate) struct Sealing {
+pub(crate) struct SealingTracker {
     progress: Mutex<SealProgress>,
     /// Held while the manifest is replaced, because different tasks add new segments and merged segments to it.
     publishing: Mutex<()>,
@@ -140,15 +140,15 @@ pub(crate) struct PendingSeal {
     pub(crate) bytes: u64,
 }
 
-impl Sealing {
+impl SealingTracker {
     /// Creates the state that tracks the writing of a shard's segment files. `published` is the number of the last
     /// `Seal` command that has a segment, and `checkpoint` is where the segments end. The newest segment begins after
     /// the log index `unneeded`.
-    pub(crate) fn new(published: u64, checkpoint: Option<Checkpoint>, unneeded: LogIndex) -> Sealing {
+    pub(crate) fn new(published: u64, checkpoint: Option<Checkpoint>, unneeded: LogIndex) -> SealingTracker {
         let frozen = VecDeque::new();
         let progress = SealProgress { frozen, published, checkpoint, unneeded, seals: None, failures: 0, merges: None };
         let (frozen, published) = (Notify::new(), Notify::new());
-        Sealing {
+        SealingTracker {
             progress: Mutex::new(progress),
             publishing: Mutex::new(()),
             building: RwLock::new(()),

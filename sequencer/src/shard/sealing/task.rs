@@ -18,7 +18,7 @@ use super::build::{GenerationEntries, segment_items};
 use super::failure::{Severity, severity};
 use super::permit::BuildPermits;
 use super::rate_limit::RateLimiter;
-use super::{PendingSeal, Sealing, journal_retention};
+use super::{PendingSeal, SealingTracker, journal_retention};
 use crate::command::batch::SEND_HEADER_LEN;
 use crate::raft::types::log_id_from_raft;
 use crate::runtime::{self, CpuTimeCounter};
@@ -71,7 +71,7 @@ pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
 }
 
 /// Reports a failure to write a segment file. Then waits until the backoff delay has passed or a retry is requested.
-async fn back_off(shard: &Shard, sealing: &Sealing, error: &Error) {
+async fn back_off(shard: &Shard, sealing: &SealingTracker, error: &Error) {
     let id = shard.id().0;
     let (trouble, rest) = sealing.record_failure(error);
     metrics::counter!("skein_seal_failures_total").increment(1);
@@ -185,7 +185,7 @@ fn write_segment(
     Ok(builder.finish()?)
 }
 
-async fn finish_seal(shard: &Shard, sealing: &Sealing, generation: u64) {
+async fn finish_seal(shard: &Shard, sealing: &SealingTracker, generation: u64) {
     if sealing.is_stuck() {
         set_seal_stuck_gauge(shard, false);
     }

@@ -59,7 +59,7 @@ pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
         let is_stuck = shard.core.sealing().is_stuck();
         let weight = SealInputs { entry_bytes: shard.core.generation_bytes(), record_bytes, holds_back, is_stuck };
         if shard.leads() && is_seal_due(current, now, weight, when) {
-            seal(&shard, number).await;
+            propose_seal(&shard, number).await;
         } else {
             let _ =
                 runtime::within(runtime::time_until_next_tick(AGE_CHECK_INTERVAL), shard.core.seal_signal().notified())
@@ -68,7 +68,7 @@ pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
     }
 }
 
-async fn seal(shard: &Shard, generation: u64) {
+async fn propose_seal(shard: &Shard, generation: u64) {
     match shard.execute(Command::Seal).await {
         Ok(_) => tracing::debug!(shard = shard.id().0, generation, "sealed"),
         Err(why) => runtime::sleep(why.retry_after().clamp(RETRY_AFTER, AGE_CHECK_INTERVAL)).await,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use logstore::id::{NodeId, ReplicaId, ShardId, UserId};
 use logstore::io::faulty::Operation;
 
-use crate::cluster::plants::{PLANTED, Plant};
+use crate::cluster::plants::{InjectedBug, PLANTED};
 use crate::cluster::{Change, ChangeRefused, ChangeStage, MediaDisposition, NodeState};
 use crate::runtime::Simulation;
 use crate::sim::changes::{Faults, Operator, RunTotals};
@@ -325,7 +325,7 @@ fn the_same_seed_gives_membership_changes_the_same_history() {
 
 #[test]
 fn promoting_a_learner_before_it_has_caught_up_is_detected() {
-    assert_detected(Plant::PromoteBeforeCatchUp, "before it has caught up", || async {
+    assert_detected(InjectedBug::PromoteBeforeCatchUp, "before it has caught up", || async {
         let mut operator = Operator::start(3, 1, Faults::None).await;
         operator.cluster.start_empty_machine(NodeId(4));
         operator.wait_for_map(NodeId(4), "the node is admitted", |map| map.node(NodeId(4)).is_some()).await;
@@ -339,7 +339,7 @@ fn promoting_a_learner_before_it_has_caught_up_is_detected() {
 
 #[test]
 fn reusing_a_replica_id_is_detected() {
-    assert_detected(Plant::ReuseReplicaId, "is used for a second log", || async {
+    assert_detected(InjectedBug::ReuseReplicaId, "is used for a second log", || async {
         let mut operator = Operator::start(3, 1, Faults::None).await;
         operator.wait_until_all_have_the_map().await;
         operator.cluster.wipe_journal(NodeId(2));
@@ -350,7 +350,7 @@ fn reusing_a_replica_id_is_detected() {
 
 #[test]
 fn deleting_a_replica_before_its_removal_is_committed_is_detected() {
-    assert_detected(Plant::DeleteBeforeRemovalCommits, "before its removal is committed", || async {
+    assert_detected(InjectedBug::DeleteBeforeRemovalCommits, "before its removal is committed", || async {
         let mut operator = Operator::start(5, 1, Faults::None).await;
         // The mover of one shard is slow, because its reads of the plan take seconds.
         let meta_leader = operator.leader_of(ShardId::META).unwrap();
@@ -373,8 +373,8 @@ fn deleting_a_replica_before_its_removal_is_committed_is_detected() {
 }
 
 /// Checks that `scenario` passes, and that with the injected bug it fails with a message that contains `expected`.
-fn assert_detected<F: Future<Output = ()> + 'static>(plant: Plant, expected: &str, scenario: fn() -> F) {
-    let run = |plant: Option<Plant>| {
+fn assert_detected<F: Future<Output = ()> + 'static>(plant: InjectedBug, expected: &str, scenario: fn() -> F) {
+    let run = |plant: Option<InjectedBug>| {
         let simulation = std::thread::spawn(move || {
             PLANTED.set(plant);
             Simulation::new(1).run(scenario());

@@ -10,7 +10,7 @@ use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::{Journal, JournalOptions};
 use parking_lot::Mutex;
 
-use crate::raft::change::ChangeFailed;
+use crate::raft::change::MembershipChangeError;
 use crate::raft::clock::ClusterClock;
 use crate::raft::group::Group;
 use crate::raft::lost_entries::detect_lost_entries;
@@ -209,7 +209,7 @@ fn a_replica_id_is_created_once_and_never_by_raft_traffic() {
         let refused = create_replica(&journal, SHARD, successor).await.unwrap_err().to_string();
         assert!(refused.contains("holds replica 4.1, not replica 4.2"), "{refused}");
         let second_on_node = leader.add_learner(&leader.membership(), successor).await;
-        assert!(matches!(second_on_node, Err(ChangeFailed::Invalid(_))), "{second_on_node:?}");
+        assert!(matches!(second_on_node, Err(MembershipChangeError::Invalid(_))), "{second_on_node:?}");
     });
 }
 
@@ -292,14 +292,14 @@ fn a_step_that_is_based_on_an_outdated_view_changes_nothing() {
         let leader = scenario.leader().await;
         let outdated = leader.membership();
         leader.recommit_current_membership(&outdated).await.unwrap();
-        assert_eq!(leader.add_learner(&outdated, joined(4)).await, Err(ChangeFailed::Outdated));
+        assert_eq!(leader.add_learner(&outdated, joined(4)).await, Err(MembershipChangeError::Outdated));
 
         let of_earlier_term = leader.membership();
         let other = FOUNDERS.into_iter().find(|node| *node != leader.node()).unwrap();
         Simulation::sleep(Duration::from_secs(1)).await;
         leader.hand_over(other).await.unwrap();
         let successor = scenario.leader().await;
-        assert_eq!(successor.add_learner(&of_earlier_term, joined(4)).await, Err(ChangeFailed::Outdated));
+        assert_eq!(successor.add_learner(&of_earlier_term, joined(4)).await, Err(MembershipChangeError::Outdated));
         assert_eq!(successor.membership().learners, BTreeSet::new());
     });
 }
@@ -318,7 +318,7 @@ fn the_next_leader_finishes_an_interrupted_change_of_voters() {
         let successor = scenario.leader().await;
         let view = successor.membership();
         assert!(view.is_joint() && view.is_committed, "{view:?}");
-        assert_eq!(successor.recommit_current_membership(&view).await, Err(ChangeFailed::InProgress));
+        assert_eq!(successor.recommit_current_membership(&view).await, Err(MembershipChangeError::InProgress));
         successor.finish_joint_change(&view).await.unwrap();
         assert_eq!(successor.membership().voter_sets, [voters]);
     });

@@ -10,20 +10,22 @@ use std::sync::Arc;
 use logstore::id::{LogIndex, SeqId, UserId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::row::{ChangesRow, ConversationRow, Friendship, Key, MemberRow, Profile, ReactorsRow, Redacted, UserRow};
+use crate::row::{
+    ChangesRow, ConversationRow, Friendship, Key, MemberRow, Profile, ReactorsRow, RedactionTarget, UserRow,
+};
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
 use crate::{Effect, Outcome, Redaction};
 
 /// The redactions (orders for compaction to drop erased text) applied since the last `Seal` command, each with its log
 /// index. They are not part of the shard's state, and are read only to write the next segment.
-pub(in crate::state) type UnsealedRedactions = BTreeMap<Redacted, LogIndex>;
+pub(in crate::state) type UnsealedRedactions = BTreeMap<RedactionTarget, LogIndex>;
 
 impl ShardState {
     pub(in crate::state) fn redact(&mut self, step: Redaction, index: LogIndex) -> Outcome {
         let notes = match step {
-            Redaction::Record { conversation, seq, part } => vec![Redacted::Record(conversation, seq, part)],
-            Redaction::Searched { user, upto } => vec![Redacted::Searched(user, upto)],
+            Redaction::Record { conversation, seq, part } => vec![RedactionTarget::Record(conversation, seq, part)],
+            Redaction::Searched { user, upto } => vec![RedactionTarget::Searched(user, upto)],
             Redaction::Row { user, key: key @ Key::OutboxPage(to, _), .. } => {
                 // Modifying an outbox (the queue of messages for another shard) makes the next segment store all of its
                 // pages again.
@@ -31,11 +33,11 @@ impl ShardState {
                 waiting
                     .filter(|effect| greeting_author(effect) == Some(user))
                     .for_each(|one| clear_greeting(Arc::make_mut(one)));
-                vec![Redacted::Row(key)]
+                vec![RedactionTarget::Row(key)]
             }
             Redaction::Row { user, key, texts } => {
                 let rows = redacted_rows(user, &key, &texts, index, |key| self.row_to_redact(key));
-                rows.into_iter().map(|(key, row)| Redacted::Row(self.put_redacted_row(key, row))).collect()
+                rows.into_iter().map(|(key, row)| RedactionTarget::Row(self.put_redacted_row(key, row))).collect()
             }
         };
         self.redactions.extend(notes.into_iter().map(|note| (note, index)));
@@ -87,7 +89,7 @@ pub(crate) fn redacted_rows(
     let is_theirs = |text: &str| !text.is_empty() && texts.contains(&text_hash(text));
     let mut rows = Vec::new();
     match (key, &mut row) {
-        (_, Row::Conversation(row)) => clear_conversation(row, user, is_theirs),
+        (_, Row::Conversation(row)) => redact_user_from_conversation(row, user, is_theirs),
         (Key::Member(_, member), Row::Member(row)) => redact_member_row(row, *member == user, is_theirs, index),
         (Key::User(of), Row::User(row)) if *of == user => clear_personal_data_in_user_row(row, index),
         (_, Row::User(row)) => clear_friend_request_from(row, user, index),
@@ -123,7 +125,7 @@ fn clear_greeting(effect: &mut Effect) {
     }
 }
 
-fn clear_conversation(row: &mut ConversationRow, user: UserId, is_theirs: impl Fn(&str) -> bool) {
+fn redact_user_from_conversation(row: &mut ConversationRow, user: UserId, is_theirs: impl Fn(&str) -> bool) {
     row.clear_draft(user);
     let Some(mut settings) = row.settings.as_deref().cloned() else { return };
     if is_theirs(&settings.announcement) {

@@ -130,19 +130,21 @@ impl ShardState {
     /// Whether a read of this key can be answered from memory, even if the answer is that there is no row.
     pub fn is_near(&self, key: &Key) -> bool {
         let is_held = match key {
-            Key::Conversation(id) => self.conversations.near(id).is_some(),
-            Key::Member(conversation, user) => self.members.near(&(*conversation, *user)).is_some(),
-            Key::User(id) => self.users.near(id).is_some(),
-            Key::Name(name) => self.names.near(name.as_str()).is_some(),
-            Key::Relation(user, peer) => self.relations.near(&(*user, *peer)).is_some(),
-            Key::PushTokens(place) => self.tokens.near(place).is_some(),
-            Key::Media(media) => self.media.near(media).is_some(),
-            Key::Uploads(user) => self.uploads.near(user).is_some(),
+            Key::Conversation(id) => self.conversations.get_in_memory(id).is_some(),
+            Key::Member(conversation, user) => self.members.get_in_memory(&(*conversation, *user)).is_some(),
+            Key::User(id) => self.users.get_in_memory(id).is_some(),
+            Key::Name(name) => self.names.get_in_memory(name.as_str()).is_some(),
+            Key::Relation(user, peer) => self.relations.get_in_memory(&(*user, *peer)).is_some(),
+            Key::PushTokens(place) => self.tokens.get_in_memory(place).is_some(),
+            Key::Media(media) => self.media.get_in_memory(media).is_some(),
+            Key::Uploads(user) => self.uploads.get_in_memory(user).is_some(),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => true,
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => true,
             Key::Lifetimes(_) | Key::Redacted(_) | Key::ClusterMap => true,
-            Key::Changes(conversation, page) => self.changes.near(&(*conversation, *page)).is_some(),
-            Key::Reactors(conversation, seq, part) => self.reactors.near(&(*conversation, *seq, *part)).is_some(),
+            Key::Changes(conversation, page) => self.changes.get_in_memory(&(*conversation, *page)).is_some(),
+            Key::Reactors(conversation, seq, part) => {
+                self.reactors.get_in_memory(&(*conversation, *seq, *part)).is_some()
+            }
         };
         is_held || self.is_whole || !self.below.may_contain(key)
     }

@@ -140,26 +140,28 @@ impl Rebuild {
 
     fn is_row_already_loaded(&self, key: &Key) -> bool {
         let is_held = match key {
-            Key::Conversation(id) => self.state.conversations.near(id).is_some(),
-            Key::Member(conversation, user) => self.state.members.near(&(*conversation, *user)).is_some(),
-            Key::User(id) => self.state.users.near(id).is_some(),
-            Key::Name(name) => self.state.names.near(name.as_str()).is_some(),
-            Key::Relation(user, peer) => self.state.relations.near(&(*user, *peer)).is_some(),
-            Key::Changes(conversation, page) => self.state.changes.near(&(*conversation, *page)).is_some(),
-            Key::Reactors(conversation, seq, part) => self.state.reactors.near(&(*conversation, *seq, *part)).is_some(),
+            Key::Conversation(id) => self.state.conversations.get_in_memory(id).is_some(),
+            Key::Member(conversation, user) => self.state.members.get_in_memory(&(*conversation, *user)).is_some(),
+            Key::User(id) => self.state.users.get_in_memory(id).is_some(),
+            Key::Name(name) => self.state.names.get_in_memory(name.as_str()).is_some(),
+            Key::Relation(user, peer) => self.state.relations.get_in_memory(&(*user, *peer)).is_some(),
+            Key::Changes(conversation, page) => self.state.changes.get_in_memory(&(*conversation, *page)).is_some(),
+            Key::Reactors(conversation, seq, part) => {
+                self.state.reactors.get_in_memory(&(*conversation, *seq, *part)).is_some()
+            }
             Key::Outbox(to) => self.outboxes.contains_key(to),
             Key::OutboxPage(to, page) => self.pages.contains_key(&(*to, *page)),
-            Key::Inbox(from) => self.state.inboxes.near(from).is_some(),
+            Key::Inbox(from) => self.state.inboxes.get_in_memory(from).is_some(),
             Key::Shard => self.shard_row.is_some(),
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Lifetimes(_) | Key::Redacted(_) => true,
             Key::Place(..) => true,
             Key::Figures => self.figures.is_some(),
             Key::Facts => self.facts.is_some(),
-            Key::PushTokens(place) => self.state.tokens.near(place).is_some(),
+            Key::PushTokens(place) => self.state.tokens.get_in_memory(place).is_some(),
             Key::ClusterMap => self.state.cluster_map.is_some(),
             Key::Followers => self.followers.is_some(),
-            Key::Media(media) => self.state.media.near(media).is_some(),
-            Key::Uploads(user) => self.state.uploads.near(user).is_some(),
+            Key::Media(media) => self.state.media.get_in_memory(media).is_some(),
+            Key::Uploads(user) => self.state.uploads.get_in_memory(user).is_some(),
         };
         is_held || self.gone.contains(key)
     }

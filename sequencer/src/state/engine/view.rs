@@ -132,7 +132,7 @@ impl<'a> StateView<'a> {
 
     /// Returns a conversation's state row, even if the conversation is still being imported.
     pub fn any_conversation(&self, id: ConversationId) -> Option<&'a ConversationRow> {
-        match self.state.conversations.near(&id) {
+        match self.state.conversations.get_in_memory(&id) {
             Some(row) => row,
             None => match self.loaded_row(Key::Conversation(id))? {
                 Row::Conversation(row) => Some(row),
@@ -148,7 +148,7 @@ impl<'a> StateView<'a> {
 
     /// A member's row, including that of a former member.
     pub fn member(&self, conversation: ConversationId, user: UserId) -> Option<&'a MemberRow> {
-        let row = match self.state.members.near(&(conversation, user)) {
+        let row = match self.state.members.get_in_memory(&(conversation, user)) {
             Some(row) => row,
             None => match self.loaded_row(Key::Member(conversation, user))? {
                 Row::Member(row) => Some(row),
@@ -178,7 +178,7 @@ impl<'a> StateView<'a> {
 
     /// A user's account row, if this shard stores the user's account.
     pub fn user(&self, id: UserId) -> Option<&'a UserRow> {
-        match self.state.users.near(&id) {
+        match self.state.users.get_in_memory(&id) {
             Some(row) => row,
             None => match self.loaded_row(Key::User(id))? {
                 Row::User(row) => Some(row),
@@ -189,7 +189,7 @@ impl<'a> StateView<'a> {
 
     /// The row that records who has claimed a name, if this shard stores that name.
     pub fn name(&self, name: &str) -> Option<&'a NameRow> {
-        match self.state.names.near(name) {
+        match self.state.names.get_in_memory(name) {
             Some(row) => row,
             None => match self.loaded_row(Key::Name(name.to_owned()))? {
                 Row::Name(row) => Some(row),
@@ -201,7 +201,7 @@ impl<'a> StateView<'a> {
     /// The state that `user` keeps about their 1:1 conversation with `peer`, if this shard stores the account of
     /// `user`.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&'a RelationRow> {
-        match self.state.relations.near(&(user, peer)) {
+        match self.state.relations.get_in_memory(&(user, peer)) {
             Some(row) => row,
             None => match self.loaded_row(Key::Relation(user, peer))? {
                 Row::Relation(row) => Some(row),
@@ -213,7 +213,7 @@ impl<'a> StateView<'a> {
     /// The user's currently active push tokens, oldest first, if this shard stores the user's account.
     pub fn push_tokens(&self, user: UserId) -> Vec<&'a PushToken> {
         let (account, place) = (self.user(user), ConversationId::system(user));
-        let row = match self.state.tokens.near(&place) {
+        let row = match self.state.tokens.get_in_memory(&place) {
             Some(row) => row,
             None => match self.loaded_row(Key::PushTokens(place)) {
                 Some(Row::PushTokens(row)) => Some(row),
@@ -227,7 +227,7 @@ impl<'a> StateView<'a> {
     /// Returns the edit and reaction state of one page (a fixed range of consecutive seq_ids) of a conversation's
     /// messages.
     pub fn changes(&self, conversation: ConversationId, page: u64) -> Option<&'a ChangesRow> {
-        match self.state.changes.near(&(conversation, page)) {
+        match self.state.changes.get_in_memory(&(conversation, page)) {
             Some(row) => row,
             None => match self.loaded_row(Key::Changes(conversation, page))? {
                 Row::Changes(row) => Some(row),
@@ -238,7 +238,7 @@ impl<'a> StateView<'a> {
 
     /// An uploaded file's row. It exists only on the shard that stores the account of the file's owner.
     pub fn media(&self, id: MediaId) -> Option<&'a MediaRow> {
-        match self.state.media.near(&id) {
+        match self.state.media.get_in_memory(&id) {
             Some(row) => row,
             None => match self.loaded_row(Key::Media(id))? {
                 Row::Media(row) => Some(row),
@@ -249,7 +249,7 @@ impl<'a> StateView<'a> {
 
     /// The users who reacted to a message are stored in several rows. Returns the row with the number `part`.
     pub fn reactors(&self, conversation: ConversationId, seq: SeqId, part: u8) -> Option<&'a ReactorsRow> {
-        match self.state.reactors.near(&(conversation, seq, part)) {
+        match self.state.reactors.get_in_memory(&(conversation, seq, part)) {
             Some(row) => row,
             None => match self.loaded_row(Key::Reactors(conversation, seq, part))? {
                 Row::Reactors(row) => Some(row),
@@ -260,7 +260,7 @@ impl<'a> StateView<'a> {
 
     /// The row that tracks how much of their upload quota a user has used, if this shard stores the user's account.
     pub fn uploads(&self, user: UserId) -> Option<&'a UploadsRow> {
-        match self.state.uploads.near(&user) {
+        match self.state.uploads.get_in_memory(&user) {
             Some(row) => row,
             None => match self.loaded_row(Key::Uploads(user))? {
                 Row::Uploads(row) => Some(row),

@@ -79,7 +79,7 @@ pub fn without_content(kind: RecordKind, body: &[u8]) -> Bytes {
 impl SignalBody {
     /// Encodes the body as described in `docs/format.md`.
     pub fn encode(&self) -> Bytes {
-        codec::put_signal(self)
+        codec::encode_signal_body(self)
     }
 
     /// Decodes the body of a system log record. `None` if it is malformed.

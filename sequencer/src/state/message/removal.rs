@@ -146,8 +146,8 @@ impl ShardState {
         row: &ConversationRow,
         id: ClientMsgId,
     ) -> Result<(), Refusal> {
-        let is_known = row.upkeep.is_none() || self.dedup.is_inside(id);
-        if is_known || self.dedup.is_after(id, row.floor().time) { Ok(()) } else { Err(Refusal::Expired) }
+        let is_known = row.upkeep.is_none() || self.dedup.is_inside_window(id);
+        if is_known || self.dedup.is_id_newer_than(id, row.floor().time) { Ok(()) } else { Err(Refusal::Expired) }
     }
 }
 

@@ -39,7 +39,7 @@ impl ShardState {
         self.check_shard_owns_conversation(conversation)?;
         let known = self.dedup.find(keys.id, &key);
         #[cfg(feature = "plants")]
-        let known = known.filter(|_| !logstore::plants::is_planted(logstore::plants::Plant::SkipDedup));
+        let known = known.filter(|_| !logstore::plants::is_planted(logstore::plants::InjectedBug::SkipDedup));
         if let Some((stored, body_hash)) = known {
             self.check_not_hidden_by_import(conversation)?;
             return if body_hash == send.body_hash() {
@@ -63,7 +63,10 @@ impl ShardState {
         if row.is_importing() {
             return Err(Refusal::Importing);
         }
-        if row.upkeep.is_some() && !self.dedup.is_inside(key.id) && !self.dedup.is_after(key.id, row.floor().time) {
+        if row.upkeep.is_some()
+            && !self.dedup.is_inside_window(key.id)
+            && !self.dedup.is_id_newer_than(key.id, row.floor().time)
+        {
             return Err(Refusal::Expired);
         }
         let (member, mut has_draft) = (|| self.members.get_hashed(keys.member?.hash, &(conversation, sender)), false);

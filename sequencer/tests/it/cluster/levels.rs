@@ -30,7 +30,7 @@ async fn a_node_that_was_down_gets_the_format_level_from_transferred_segments() 
     // replica that is down.
     let journals: Vec<_> = cluster.nodes[..2].iter().map(|node| node.up.as_ref().unwrap().1.clone()).collect();
     journals.iter().for_each(|journal| journal.zero_recycled(true));
-    sequencer(&cluster.nodes[0]).raise_shards(Level::NEWEST).await.unwrap();
+    sequencer(&cluster.nodes[0]).upgrade_shard_formats(Level::NEWEST).await.unwrap();
     let raised_at = cluster.nodes[0].shard(group).applied();
     for round in 0..3 {
         cluster.nodes[0].send(group, round.to_string()).await;

@@ -32,7 +32,7 @@ async fn a_command_above_the_level_is_refused_before_the_append() {
     let before = world.journal.last_index(shard.id());
     assert_eq!(shard.execute(level_2_command()).await, Ok(Outcome::Refused(Refusal::NeedsUpgrade)));
     assert_eq!(world.journal.last_index(shard.id()), before);
-    let unknown = world.sequencer.raise_shards(Level(Level::NEWEST.0 + 1)).await;
+    let unknown = world.sequencer.upgrade_shard_formats(Level(Level::NEWEST.0 + 1)).await;
     assert!(matches!(unknown, Err(Error::UnknownLevel(_))), "{unknown:?}");
     assert_eq!(world.sequencer.level(), Level::FIRST);
     world.stop().await;
@@ -56,7 +56,7 @@ async fn a_format_level_upgrade_gets_its_own_log_entry() {
 #[tokio::test]
 async fn the_level_survives_restarts_before_and_after_a_seal() {
     let mut world = World::new(options()).await;
-    world.sequencer.raise_shards(Level::NEWEST).await.unwrap();
+    world.sequencer.upgrade_shard_formats(Level::NEWEST).await.unwrap();
     for _ in 0..3 {
         world = world.restart().await;
         assert_eq!(world.sequencer.level(), Level::NEWEST);
@@ -71,7 +71,7 @@ async fn the_level_survives_restarts_before_and_after_a_seal() {
 async fn at_level_2_a_replica_stops_at_an_unknown_command_and_names_the_entry() {
     let dir = tempfile::tempdir().unwrap();
     let world = World::in_dir(dir.path(), one_shard()).await;
-    world.sequencer.raise_shards(Level::SECOND).await.unwrap();
+    world.sequencer.upgrade_shard_formats(Level::SECOND).await.unwrap();
     let shard = world.sequencer.shards()[0].clone();
     let last = entries_after(&shard, LogIndex(0)).await.pop().unwrap().id;
     world.stop().await;

@@ -23,7 +23,7 @@ async fn an_erased_nickname_is_hidden_at_once_and_removed_from_the_state_store()
     let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock(AtomicU64::new(START_MS))));
     let options = SequencerOptions { shards: 1, merge_inputs: 2, ..options() };
     let world = World::in_dir_with_clock(dir.path(), options, clock.clone()).await;
-    world.sequencer.raise_shards(Level::SECOND).await.unwrap();
+    world.sequencer.upgrade_shard_formats(Level::SECOND).await.unwrap();
     let (group, user) = (world.group(1, &[10, 11]).await, UserId(11));
     let shard = world.shard_of(group).clone();
     let what = GroupEdited::Nicknamed { user, name: NICKNAME.into() };

@@ -17,8 +17,8 @@ use sequencer::state::{
     EndedGeneration, ErasedRow, Erasure, Erasures, Figures, Floor, Follower, Followers, Friendship, GroupRow,
     GroupSettings, Importing, InGroup, InboxRow, Interval, JoinLink, Key, Layout, MediaRow, MemberRow, MergedSpan,
     NameRow, OutboxHead, OwnRow, Peer, Pending, Person, PersonalRow, Pin, Profile, PushToken, PushTokensRow, Reaction,
-    Reactor, ReactorsRow, Recalled, Redacted, RelationRow, Role, SessionRow, ShardRow, Silenced, Trimmed, Unfinished,
-    Upkeep, UploadsRow, UserRow, WhoMayWrite, WhoSees,
+    Reactor, ReactorsRow, Recalled, RedactionTarget, RelationRow, Role, SessionRow, ShardRow, Silenced, Trimmed,
+    Unfinished, Upkeep, UploadsRow, UserRow, WhoMayWrite, WhoSees,
 };
 use sequencer::store::Row;
 use sequencer::{AccountSeed, Effect, ImportId, Joining, LinkId, Marks, MediaAbout, MessageName, Retention, Token};
@@ -655,11 +655,15 @@ fn newer_group_settings_are_appended_after_the_old_fields() {
     assert_eq!(says_more[plain.len()..], part);
 }
 
-fn any_redacted() -> impl Strategy<Value = Redacted> {
+fn any_redacted() -> impl Strategy<Value = RedactionTarget> {
     prop_oneof![
-        (any_conversation_id(), any_id(), any_id()).prop_map(|(of, seq, part)| Redacted::Record(of, SeqId(seq), part)),
-        (any_conversation_id(), any_user_id()).prop_map(|(of, user)| Redacted::Row(Key::Member(of, user))),
-        any_user_id().prop_map(|user| Redacted::Row(Key::User(user))),
-        (any_user_id(), any_id()).prop_map(|(user, upto)| Redacted::Searched(user, LogIndex(upto))),
+        (any_conversation_id(), any_id(), any_id()).prop_map(|(of, seq, part)| RedactionTarget::Record(
+            of,
+            SeqId(seq),
+            part
+        )),
+        (any_conversation_id(), any_user_id()).prop_map(|(of, user)| RedactionTarget::Row(Key::Member(of, user))),
+        any_user_id().prop_map(|user| RedactionTarget::Row(Key::User(user))),
+        (any_user_id(), any_id()).prop_map(|(user, upto)| RedactionTarget::Searched(user, LogIndex(upto))),
     ]
 }

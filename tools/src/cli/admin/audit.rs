@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::time::time;
 
 /// Arguments of `skein audit`.
@@ -77,7 +77,7 @@ impl From<proto::AuditEntry> for EntryRow {
 }
 
 /// Runs `skein audit`.
-pub async fn run(args: AuditArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: AuditArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let since = args.since.and_then(|since| since.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
     let mut request = proto::ListAuditEntries {

@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::ids::conversation_id;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::ids::parse_conversation_id;
+use crate::common::output::{GlobalOptions, Printer, Row};
 
 /// Time budget of one request to trim records that are past their retention (a sweep).
 const SWEEP_TIME_BUDGET: Duration = Duration::from_secs(5);
@@ -30,7 +30,7 @@ pub struct TrimArgs {
     admin: AdminArgs,
 }
 
-/// Arguments of `retain`.
+/// Arguments of `set_retention`.
 #[derive(Args)]
 #[command(group = ArgGroup::new("how").required(true).args(["days", "count", "off", "by_default"]))]
 pub struct RetainArgs {
@@ -121,7 +121,7 @@ impl Row for SweepResultRow {
 }
 
 /// Trims records that are past their retention, using as many requests as needed.
-pub async fn sweep(args: SweepArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn sweep(args: SweepArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let until = Instant::now() + args.timeout;
     let mut rows: Vec<SweepResultRow> = Vec::new();
@@ -148,16 +148,16 @@ pub async fn sweep(args: SweepArgs, globals: &Globals, printer: &mut Printer) ->
 }
 
 /// Trims a conversation.
-pub async fn trim(args: TrimArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
-    let conversation = conversation_id(&args.conversation)?;
+pub async fn trim(args: TrimArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
+    let conversation = parse_conversation_id(&args.conversation)?;
     let (connection, _) = connect(&args.admin, globals).await?;
     let (before, messages) = connection.trim(conversation, SeqId(args.before)).await?;
     printer.list(&[TrimRow { conversation: conversation.to_string(), before_seq: before.0, messages }])
 }
 
 /// Sets a conversation's retention.
-pub async fn retain(args: RetainArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
-    let conversation = conversation_id(&args.conversation)?;
+pub async fn set_retention(args: RetainArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
+    let conversation = parse_conversation_id(&args.conversation)?;
     let (age_ms, records) = (args.days.map_or(0, |days| days * DAY_MS), args.count.unwrap_or(0));
     let retention = (!args.by_default).then_some(Retention { age_ms, records });
     let (connection, _) = connect(&args.admin, globals).await?;

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row, escape_controls};
+use crate::common::output::{GlobalOptions, Printer, Row, escape_controls};
 use crate::common::time::log_time;
 
 /// Interval between polls for progress.
@@ -100,7 +100,7 @@ impl Row for ErasureResultRow {
 }
 
 /// Erases a user's messages, or lists pending erasures.
-pub async fn run(args: EraseArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: EraseArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let Some(name) = args.name else {
         let pending = connection.list_erasures().await?;

@@ -11,8 +11,8 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::ids::{conversation_id, kind_name};
-use crate::common::output::{Format, Globals, Printer, Row, escape_controls};
+use crate::common::ids::{kind_name, parse_conversation_id};
+use crate::common::output::{Format, GlobalOptions, Printer, Row, escape_controls};
 use crate::common::time::time;
 
 /// Arguments of `skein explain`.
@@ -50,8 +50,8 @@ impl Row for RecipientRow {
 }
 
 /// Runs `skein explain`.
-pub async fn run(args: ExplainArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
-    let given = args.conversation.as_deref().map(conversation_id).transpose()?;
+pub async fn run(args: ExplainArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
+    let given = args.conversation.as_deref().map(parse_conversation_id).transpose()?;
     let (connection, _) = connect(&args.admin, globals).await?;
     let conversation = match (given, &args.between[..]) {
         (Some(conversation), _) => conversation,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use crate::common::exit::Outcome;
-use crate::common::output::{Globals, Printer};
+use crate::common::output::{GlobalOptions, Printer};
 use crate::common::runtime::block_on;
 
 mod audit;
@@ -21,7 +21,7 @@ mod webhook;
 pub use audit::AuditArgs;
 pub use explain::ExplainArgs;
 pub use service_key::ServiceKeyArgs;
-pub use webhook::{ReplayFrom, WebhookArgs, piped_secret};
+pub use webhook::{ReplayFrom, WebhookArgs, read_secret_from_stdin};
 
 /// Arguments of `skein user`.
 #[derive(Args)]
@@ -124,27 +124,27 @@ enum ShardCommand {
 }
 
 /// Runs `skein audit`.
-pub fn run_audit(args: AuditArgs, globals: &Globals) -> Outcome {
+pub fn run_audit(args: AuditArgs, globals: &GlobalOptions) -> Outcome {
     block_on(audit::run(args, globals, &mut Printer::new(globals)))
 }
 
 /// Runs `skein explain`.
-pub fn run_explain(args: ExplainArgs, globals: &Globals) -> Outcome {
+pub fn run_explain(args: ExplainArgs, globals: &GlobalOptions) -> Outcome {
     block_on(explain::run(args, globals, &mut Printer::new(globals)))
 }
 
 /// Runs `skein service-key`.
-pub fn run_service_key(args: ServiceKeyArgs, globals: &Globals) -> Outcome {
+pub fn run_service_key(args: ServiceKeyArgs, globals: &GlobalOptions) -> Outcome {
     block_on(service_key::run(args, globals, &mut Printer::new(globals)))
 }
 
 /// Runs `skein webhook`.
-pub fn run_webhook(args: WebhookArgs, globals: &Globals) -> Outcome {
+pub fn run_webhook(args: WebhookArgs, globals: &GlobalOptions) -> Outcome {
     block_on(webhook::run(args, globals, &mut Printer::new(globals)))
 }
 
 /// Runs `skein user`.
-pub fn run_user(args: UserArgs, globals: &Globals) -> Outcome {
+pub fn run_user(args: UserArgs, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
         UserCommand::Import(args) => block_on(import::run(args, globals, &mut printer)),
@@ -153,17 +153,17 @@ pub fn run_user(args: UserArgs, globals: &Globals) -> Outcome {
 }
 
 /// Runs `skein conversation`.
-pub fn run_conversation(args: ConversationArgs, globals: &Globals) -> Outcome {
+pub fn run_conversation(args: ConversationArgs, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
         ConversationCommand::Trim(args) => block_on(conversation::trim(args, globals, &mut printer)),
         ConversationCommand::Sweep(args) => block_on(conversation::sweep(args, globals, &mut printer)),
-        ConversationCommand::Retain(args) => block_on(conversation::retain(args, globals, &mut printer)),
+        ConversationCommand::Retain(args) => block_on(conversation::set_retention(args, globals, &mut printer)),
     }
 }
 
 /// Runs `skein token`.
-pub fn run_token(args: TokenArgs, globals: &Globals) -> Outcome {
+pub fn run_token(args: TokenArgs, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
         TokenCommand::Mint(args) => block_on(token::run(args, globals, &mut printer)),
@@ -171,7 +171,7 @@ pub fn run_token(args: TokenArgs, globals: &Globals) -> Outcome {
 }
 
 /// Runs `skein shard`.
-pub fn run_shard(args: ShardArgs, globals: &Globals) -> Outcome {
+pub fn run_shard(args: ShardArgs, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
         ShardCommand::List(args) => block_on(shard::list(args, globals, &mut printer)),

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Format, Globals, Printer, Row};
+use crate::common::output::{Format, GlobalOptions, Printer, Row};
 use crate::common::time::time;
 
 /// Arguments of `skein service-key`.
@@ -85,7 +85,7 @@ impl Row for KeyRow {
 }
 
 /// Runs `skein service-key`.
-pub async fn run(args: ServiceKeyArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: ServiceKeyArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     match args.command {
         Command::Create(args) => create_key(args, globals, printer).await,
         Command::List(admin) => list_keys(&admin, globals, printer).await,
@@ -98,7 +98,7 @@ pub async fn run(args: ServiceKeyArgs, globals: &Globals, printer: &mut Printer)
     }
 }
 
-async fn create_key(args: CreateArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+async fn create_key(args: CreateArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let request = proto::CreateServiceKey { name: args.name, scopes: args.scopes };
     let created: proto::NewServiceKey =
@@ -119,7 +119,7 @@ fn explain_creation_error(error: Error) -> Failure {
     Failure::from(error)
 }
 
-async fn list_keys(admin: &AdminArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+async fn list_keys(admin: &AdminArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(admin, globals).await?;
     let list: proto::ServiceKeyList = connection.call(Operation::ListServiceKeys, &proto::ListServiceKeys {}).await?;
     let row = |key: proto::ServiceKey| KeyRow { name: key.name, scopes: key.scopes, created_at: time(key.created_ms) };

@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::common::admin::{AdminArgs, connect, connect_with};
 use crate::common::connect::connect_options;
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 
 /// Arguments of `list`.
 #[derive(Args)]
@@ -97,14 +97,14 @@ impl Row for SealedShardRow {
 }
 
 /// Lists the shards.
-pub async fn list(args: ListArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn list(args: ListArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let shards = connection.list_shards(args.digest).await?;
     printer.list(&shards.into_iter().map(shard_row).collect::<Vec<_>>())
 }
 
 /// Moves the shards' journal entries into segment files, and prints a summary of each shard's segments.
-pub async fn seal(args: SealArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn seal(args: SealArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let options = Options { request_timeout: args.timeout, ..connect_options(globals, None)? };
     let (connection, _) = connect_with(&args.admin, globals, options).await?;
     let shards: Vec<_> = args.shards.iter().copied().map(ShardId).collect();

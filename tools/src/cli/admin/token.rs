@@ -8,7 +8,7 @@ use clap::Args as ClapArgs;
 use super::TOKEN_LIFETIME;
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Format, Globals, Printer};
+use crate::common::output::{Format, GlobalOptions, Printer};
 use crate::common::time::now_ms;
 
 /// Arguments of `skein token mint`.
@@ -34,7 +34,7 @@ fn parse_lifetime(text: &str) -> Result<Duration, String> {
 }
 
 /// Runs `skein token mint`.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let asked = args.lifetime.unwrap_or(TOKEN_LIFETIME);
     let minted = connection.mint_tokens(&[args.name], asked).await?;

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::stdin;
 
 /// Maximum size of a webhook secret read from a pipe. It is larger than any secret that a server accepts.
@@ -118,7 +118,7 @@ impl Row for WebhookRow {
 }
 
 /// Runs `skein webhook`.
-pub async fn run(args: WebhookArgs, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: WebhookArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let webhooks = match args.command {
         Command::List(admin) => connect(&admin, globals).await?.0.webhooks().await?,
         Command::Set(args) => set_webhook(args, globals).await?,
@@ -135,8 +135,8 @@ pub async fn run(args: WebhookArgs, globals: &Globals, printer: &mut Printer) ->
     printer.list(&webhooks.into_iter().map(webhook_row).collect::<Vec<_>>())
 }
 
-async fn set_webhook(args: SetArgs, globals: &Globals) -> Result<Vec<Webhook>, Failure> {
-    let secret = piped_secret(args.secret_stdin)?;
+async fn set_webhook(args: SetArgs, globals: &GlobalOptions) -> Result<Vec<Webhook>, Failure> {
+    let secret = read_secret_from_stdin(args.secret_stdin)?;
     let wants =
         [EventCategory::Messages, EventCategory::Groups, EventCategory::Presence].map(|one| args.events.contains(&one));
     match connect(&args.admin, globals).await?.0.set_webhook(&args.name, &args.url, &secret, wants).await {
@@ -153,8 +153,8 @@ async fn set_webhook(args: SetArgs, globals: &Globals) -> Result<Vec<Webhook>, F
 
 /// Reads the webhook signing secret from standard input if `from_stdin` is set. An empty string means no secret was
 /// given.
-pub fn piped_secret(from_stdin: bool) -> Result<String, Failure> {
-    let secret = if from_stdin { stdin::read_all(SECRET_BYTES_MAX)? } else { String::new() };
+pub fn read_secret_from_stdin(from_stdin: bool) -> Result<String, Failure> {
+    let secret = if from_stdin { stdin::read_stdin_text(SECRET_BYTES_MAX)? } else { String::new() };
     Ok(secret.trim().to_owned())
 }
 

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Globals, Printer, Row, escape_controls};
+use crate::common::output::{GlobalOptions, Printer, Row, escape_controls};
 use crate::common::progress::Progress;
 
 /// How often a command polls for the progress of the membership change that it is waiting for.
@@ -162,7 +162,7 @@ impl From<&NodeChange> for ChangeRow {
 }
 
 /// Starts the membership change and, if requested, waits until it completes.
-pub async fn run(request: Request, globals: &Globals, printer: &mut Printer) -> Outcome {
+pub async fn run(request: Request, globals: &GlobalOptions, printer: &mut Printer) -> Outcome {
     let (connection, _) = connect(&request.target.admin, globals).await?;
     let accepted = request.start(&connection).await?;
     if request.target.dry_run {
@@ -202,7 +202,7 @@ impl Request {
         &self,
         mut connection: Connection,
         accepted: &NodeChange,
-        globals: &Globals,
+        globals: &GlobalOptions,
     ) -> Result<NodeChange, Failure> {
         let bar = Progress::begin("", accepted.shards.into());
         let (mut answered, mut stage) = (Instant::now(), String::new());

@@ -12,7 +12,7 @@ mod upgrade;
 use clap::{Args as ClapArgs, Subcommand};
 
 use crate::common::exit::Outcome;
-use crate::common::output::{Globals, Printer};
+use crate::common::output::{GlobalOptions, Printer};
 use crate::common::runtime::block_on;
 
 /// Arguments of `skein cluster`.
@@ -116,7 +116,7 @@ See docs/operations/lost-majority.md for all steps.")]
 }
 
 /// Runs `skein cluster`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
         Command::Ca(args) => ca::run(args, &mut printer),

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 
 /// The interval between requests for the scrub's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,7 +52,7 @@ impl Row for ScrubRow {
 }
 
 /// Starts the scrub, and prints each node's progress or result.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let not_started = connect(&args.admin, globals).await?.0.start_scrub().await?;
     loop {
         // Open a new connection, because the administrator's token may expire before the scrub ends.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::change::{ChangeRow, POLL_INTERVAL};
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Format, Globals, Printer, Row};
+use crate::common::output::{Format, GlobalOptions, Printer, Row};
 
 /// Arguments of `skein cluster status`.
 #[derive(ClapArgs)]
@@ -211,7 +211,7 @@ struct ClusterStatus {
 }
 
 /// Requests the cluster status from one node, which collects it from the other nodes, and prints it.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let (mut reports, mut gateways) = connection.look_at_cluster().await?;
     while args.wait && !change_rows(&reports).is_empty() {

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 
 /// Arguments of `skein cluster transfer`.
 #[derive(ClapArgs)]
@@ -46,7 +46,7 @@ impl Row for LeadershipTransferRow {
 }
 
 /// Runs `skein cluster transfer`: requests transfers of shard leadership and waits for them to finish.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let shards: Vec<_> = args.shards.into_iter().map(ShardId).collect();
     let leads = connection.transfer_leads(&shards, args.from.map(NodeId), args.to.map(NodeId)).await?;

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Format, Globals, Printer};
+use crate::common::output::{Format, GlobalOptions, Printer};
 
 /// Arguments of `skein cluster upgrade`.
 #[derive(ClapArgs)]
@@ -36,7 +36,7 @@ struct UpgradeSummary<'a> {
 }
 
 /// Sends the request to one node, which checks and upgrades all nodes.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, server) = connect(&args.admin, globals).await?;
     let without: Vec<_> = args.without.into_iter().map(NodeId).collect();
     let upgrade = connection

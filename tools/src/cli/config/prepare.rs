@@ -145,7 +145,7 @@ impl Args {
 
     /// Returns the path at which a file will be installed on the target machine, as a TOML string.
     fn install_path_as_toml_string(&self, name: &str, file: &str) -> String {
-        quoted(&format!("{}/{file}", self.config_dir_on_target_host(name).trim_end_matches('/')))
+        toml_string(&format!("{}/{file}", self.config_dir_on_target_host(name).trim_end_matches('/')))
     }
 
     /// Returns the host names to put in a certificate. They include `localhost` and `127.0.0.1`, so that commands run
@@ -170,7 +170,7 @@ impl Args {
              [cluster]\nlisten = \"{cluster}\"\naddress = \"{address}\"\njoin = {join}\n\n\
              [core]\nlisten = \"{core}\"\n\n\
              [media]\nurl = \"https://{http}\"\n",
-            data_dir = quoted(&self.data_dir.replace("{name}", &name)),
+            data_dir = toml_string(&self.data_dir.replace("{name}", &name)),
             shards = self.shards,
             client_settings = self.client_settings(&name, host.ip(), Some(self.public_host.as_ref().unwrap_or(host))),
             token_key = self.install_path_as_toml_string(&name, "token.pem"),
@@ -243,11 +243,11 @@ fn listen_address(ip: Option<IpAddr>, port: u16) -> SocketAddr {
 }
 
 /// Formats `text` as a quoted TOML string. It uses JSON string syntax, which is also valid TOML.
-fn quoted(text: &str) -> String {
+fn toml_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
 /// Formats a TOML array of strings.
 fn list(items: impl Iterator<Item = String>) -> String {
-    format!("[{}]", items.map(|item| quoted(&item)).collect::<Vec<_>>().join(", "))
+    format!("[{}]", items.map(|item| toml_string(&item)).collect::<Vec<_>>().join(", "))
 }

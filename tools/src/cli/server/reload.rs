@@ -17,7 +17,7 @@ use super::logging::LogLevel;
 use crate::cli::config::SourceArgs;
 
 /// Listens for SIGHUP.
-pub struct Hangups {
+pub struct SighupListener {
     signal: Signal,
     settings: ActiveConfig,
 }
@@ -29,15 +29,15 @@ struct ActiveConfig {
     level: LogLevel,
 }
 
-impl Hangups {
+impl SighupListener {
     /// Installs the SIGHUP handler. After this call, SIGHUP no longer terminates the process.
-    pub fn listen(sources: SourceArgs, config: Config, level: LogLevel) -> std::io::Result<Hangups> {
-        Ok(Hangups { signal: signal(SignalKind::hangup())?, settings: ActiveConfig { sources, config, level } })
+    pub fn listen(sources: SourceArgs, config: Config, level: LogLevel) -> std::io::Result<SighupListener> {
+        Ok(SighupListener { signal: signal(SignalKind::hangup())?, settings: ActiveConfig { sources, config, level } })
     }
 
     /// Reloads on every SIGHUP, for as long as the process runs.
     pub async fn serve(self, reloader: Reloader) {
-        let Hangups { mut signal, mut settings } = self;
+        let SighupListener { mut signal, mut settings } = self;
         while signal.recv().await.is_some() {
             let reloader = reloader.clone();
             let reloading = tokio::task::spawn_blocking(move || {

@@ -1,4 +1,4 @@
-//! `skein register`, `login`, `logout`, `whoami`, `profiles`.
+//! `skein register`, `login`, `logout`, `whoami`, `list_profiles`.
 
 use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
@@ -12,10 +12,10 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use serde::Serialize;
 use skein_input::{Lines, Text};
 
-use super::identity::{Identity, chosen};
-use crate::common::connect::{ca_of, connect_options, server_of};
+use super::identity::{Identity, explicit_profile_name};
+use crate::common::connect::{connect_options, server_of, trusted_ca_path};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::profile::{Profile, Profiles};
 
 /// Maximum line length; longer than any password or token that a server accepts.
@@ -74,7 +74,7 @@ impl Row for SignedInRow {
 }
 
 /// Creates an account and signs in.
-pub async fn register(args: Register, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn register(args: Register, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let Register { sign_in: args, invite } = args;
     let password = read_password(&args, true).await?.text;
     let place = SignInTarget::from_globals(globals)?;
@@ -84,7 +84,7 @@ pub async fn register(args: Register, globals: &Globals, printer: &mut Printer) 
 }
 
 /// Signs in.
-pub async fn login(args: Login, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn login(args: Login, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     if args.external_token_stdin {
         let token = read_credential_line(io::stdin().lock())?.text;
         let place = SignInTarget::from_globals(globals)?;
@@ -108,9 +108,9 @@ pub async fn login(args: Login, globals: &Globals, printer: &mut Printer) -> Res
 
 /// Ends a profile's session and deletes the profile. The profile is deleted even if the server is unreachable or
 /// refuses.
-pub async fn logout(globals: &Globals) -> Result<(), Failure> {
+pub async fn logout(globals: &GlobalOptions) -> Result<(), Failure> {
     let profiles = Profiles::of_this_user()?;
-    let name = match chosen(globals) {
+    let name = match explicit_profile_name(globals) {
         Some(name) => name,
         None => profiles.current()?.ok_or_else(|| anyhow!("nobody is signed in"))?,
     };
@@ -130,14 +130,14 @@ pub async fn logout(globals: &Globals) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn end_session(globals: &Globals, profile: &str) -> Result<(), Failure> {
+async fn end_session(globals: &GlobalOptions, profile: &str) -> Result<(), Failure> {
     let signed = Identity::from_profile(globals, Some(profile.to_owned()))?.connect().await?;
     let _: proto::AccountReply = signed.connection.call(Operation::SignOut, &proto::SignOut::default()).await?;
     Ok(())
 }
 
 /// Asks the server who is signed in.
-pub async fn whoami(globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn whoami(globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
     let profile = identity.saved.as_ref().map_or_else(String::new, |saved| saved.name.clone());
@@ -165,20 +165,20 @@ struct SignInTarget {
     /// The file of trusted certificates, as a path that works from any directory.
     ca: Option<PathBuf>,
     profiles: Profiles,
-    globals: Globals,
+    globals: GlobalOptions,
 }
 
 impl SignInTarget {
-    fn from_globals(globals: &Globals) -> Result<SignInTarget, Failure> {
+    fn from_globals(globals: &GlobalOptions) -> Result<SignInTarget, Failure> {
         let profiles = Profiles::of_this_user()?;
         // If the chosen profile already exists, sign in to that profile's server.
-        let known = match chosen(globals) {
+        let known = match explicit_profile_name(globals) {
             Some(name) => profiles.load(&name).unwrap_or_default(),
             None => None,
         };
         let server = server_of(globals, known.as_ref());
         let options = connect_options(globals, known.as_ref())?;
-        let ca = ca_of(globals, known.as_ref()).map(std::path::absolute).transpose()?;
+        let ca = trusted_ca_path(globals, known.as_ref()).map(std::path::absolute).transpose()?;
         Ok(SignInTarget { server, options, ca, profiles: profiles.for_new_sign_ins(), globals: globals.clone() })
     }
 
@@ -187,7 +187,7 @@ impl SignInTarget {
     }
 
     fn save_signed_in_profile(&self, tokens: &Tokens, printer: &mut Printer) -> Result<(), Failure> {
-        let name = chosen(&self.globals).unwrap_or_else(|| tokens.user.name.clone());
+        let name = explicit_profile_name(&self.globals).unwrap_or_else(|| tokens.user.name.clone());
         let known = self.profiles.load(&name).unwrap_or_default();
         if known.as_ref().is_none_or(|known| known.user != tokens.user.id.0) {
             self.profiles.remove_store(&name)?;
@@ -240,7 +240,7 @@ impl Row for ProfileRow {
 }
 
 /// Lists profiles, optionally making one the default first.
-pub fn profiles(default: Option<String>, printer: &mut Printer) -> Result<(), Failure> {
+pub fn list_profiles(default: Option<String>, printer: &mut Printer) -> Result<(), Failure> {
     let profiles = Profiles::of_this_user()?;
     if let Some(name) = default {
         profiles.load(&name)?.ok_or_else(|| anyhow!("there is no profile {name:?}"))?;
@@ -288,7 +288,7 @@ fn read_credential_line(input: impl Read) -> anyhow::Result<Credential> {
     let read = || -> io::Result<Credential> {
         let text = Text::new(input, u64::MAX)?;
         let had_bom = text.has_utf8_bom();
-        let mut lines = Lines::typed(text, LINE_BYTES_MAX);
+        let mut lines = Lines::keeping_empty_lines(text, LINE_BYTES_MAX);
         lines.advance()?;
         Ok(Credential { text: lines.text()?.trim_end_matches('\r').to_owned(), had_bom })
     };

@@ -9,9 +9,9 @@ use logstore::id::{ConversationId, MediaId};
 
 use super::identity::{Authenticated, Identity};
 use super::media::{MediaRow, download, upload};
-use super::target::{find_group, id_of};
+use super::target::{find_group, look_up_user_id};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer};
+use crate::common::output::{GlobalOptions, Printer};
 
 /// Set and download the pictures of users and groups
 #[derive(Subcommand, Debug)]
@@ -30,7 +30,7 @@ pub enum Command {
         #[arg(long = "type", value_name = "TYPE")]
         mime: Option<String>,
         #[command(flatten)]
-        subject: Subject,
+        subject: AvatarOwnerArgs,
     },
     /// Download your avatar, another user's or a group's
     #[command(after_help = "Examples:\n  skein avatar get --user alice --out alice.png")]
@@ -42,22 +42,22 @@ pub enum Command {
         #[arg(long, value_name = "NAME", conflicts_with = "group")]
         user: Option<String>,
         #[command(flatten)]
-        subject: Subject,
+        subject: AvatarOwnerArgs,
     },
     /// Remove your avatar, or a group's
     #[command(after_help = "Examples:\n  skein avatar clear\n  skein avatar clear --group friends")]
-    Clear(Subject),
+    Clear(AvatarOwnerArgs),
 }
 
 /// Selects whose avatar a command acts on: a group's, or by default the signed-in user's.
 #[derive(Args, Debug)]
-pub struct Subject {
+pub struct AvatarOwnerArgs {
     /// The avatar of the group with this id or name
     #[arg(long, value_name = "ID")]
     group: Option<String>,
 }
 
-impl Subject {
+impl AvatarOwnerArgs {
     async fn find_group(&self, signed: &Authenticated) -> Result<Option<ConversationId>, Failure> {
         match &self.group {
             Some(group) => find_group(&signed.connection, group).await.map(Some),
@@ -67,7 +67,7 @@ impl Subject {
 }
 
 /// Runs `skein avatar`.
-pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let (signed, transfers) = (identity.connect().await?, identity.transfers(globals)?);
     match command {
@@ -104,7 +104,7 @@ async fn set_avatar(
 /// Returns the avatar of the named user, or of the signed-in user if no name is given.
 async fn avatar_of_user(signed: &Authenticated, name: Option<String>) -> Result<String, Failure> {
     let user = match name {
-        Some(name) => id_of(&signed.connection, name).await?,
+        Some(name) => look_up_user_id(&signed.connection, name).await?,
         None => signed.welcome.user.id,
     };
     Ok(signed.connection.profiles(&[user]).await?.pop().unwrap_or_default().avatar)

@@ -6,10 +6,10 @@ use gateway::wire::scope::Scope;
 use serde::Serialize;
 
 use super::identity::Identity;
-use super::target::id_of;
-use crate::cli::admin::{ReplayFrom, piped_secret};
+use super::target::look_up_user_id;
+use crate::cli::admin::{ReplayFrom, read_secret_from_stdin};
 use crate::common::exit::Failure;
-use crate::common::output::{Format, Globals, Printer, Row};
+use crate::common::output::{Format, GlobalOptions, Printer, Row};
 use crate::common::time::log_time;
 
 /// Manage your bots
@@ -135,18 +135,20 @@ impl Row for BotRow {
 }
 
 /// Runs the command, then prints the current bots or the new key.
-pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let connection = &signed.connection;
     match command {
         Command::List => {}
         Command::Create { name } => drop(connection.create_bot(&name, signed.welcome.clock.id()).await?),
         Command::Key { name, scopes, called } => {
-            let (bot, called) = (id_of(connection, name).await?, called.unwrap_or_default());
+            let (bot, called) = (look_up_user_id(connection, name).await?, called.unwrap_or_default());
             let made = connection.add_bot_key(bot, &called, &scopes).await?;
             return print_key(made, printer);
         }
-        Command::Revoke { name, key } => connection.revoke_bot_key(id_of(connection, name).await?, key).await?,
+        Command::Revoke { name, key } => {
+            connection.revoke_bot_key(look_up_user_id(connection, name).await?, key).await?
+        }
         Command::Webhook(webhook) => {
             let BotWebhook { url, secret, positions: _ } = set_webhook(connection, webhook).await?;
             if !secret.is_empty() {
@@ -154,17 +156,19 @@ pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> 
             }
         }
         Command::Replay { name, from } => {
-            let (bot, (position, since)) = (id_of(connection, name).await?, from.position_and_time());
+            let (bot, (position, since)) = (look_up_user_id(connection, name).await?, from.position_and_time());
             return Ok(connection.replay_bot_webhook(bot, &position, since).await?);
         }
-        Command::Remove { name, erase } => connection.remove_bot(id_of(connection, name).await?, erase).await?,
+        Command::Remove { name, erase } => {
+            connection.remove_bot(look_up_user_id(connection, name).await?, erase).await?
+        }
     }
     printer.list(&connection.bots().await?.into_iter().flat_map(rows_for_bot).collect::<Vec<_>>())
 }
 
 async fn set_webhook(connection: &Connection, webhook: Webhook) -> Result<BotWebhook, Failure> {
-    let secret = piped_secret(webhook.secret_stdin)?;
-    let (bot, url) = (id_of(connection, webhook.name).await?, webhook.url.unwrap_or_default());
+    let secret = read_secret_from_stdin(webhook.secret_stdin)?;
+    let (bot, url) = (look_up_user_id(connection, webhook.name).await?, webhook.url.unwrap_or_default());
     Ok(connection.set_bot_webhook(bot, &url, &secret).await?)
 }
 

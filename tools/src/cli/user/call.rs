@@ -13,7 +13,7 @@ use super::identity::Identity;
 use crate::common::admin::{self, AdminArgs};
 use crate::common::connect::{connect_options, server_of};
 use crate::common::exit::Failure;
-use crate::common::output::{Format, Globals, Printer, Row};
+use crate::common::output::{Format, GlobalOptions, Printer, Row};
 
 /// Maximum request size; more than any server accepts.
 const REQUEST_BYTES_MAX: u64 = 1 << 20;
@@ -49,7 +49,7 @@ pub struct Args {
 }
 
 /// Runs `skein call`.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let Some(name) = &args.operation else {
         return printer.list(&Operation::requests().map(OperationRow::from_operation).collect::<Vec<_>>());
     };
@@ -76,14 +76,14 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
 }
 
 fn read_request_json(request: &str) -> Result<serde_json::Value, Failure> {
-    let piped = (request == "-").then(|| crate::common::stdin::read_all(REQUEST_BYTES_MAX)).transpose()?;
+    let piped = (request == "-").then(|| crate::common::stdin::read_stdin_text(REQUEST_BYTES_MAX)).transpose()?;
     let text = piped.as_deref().unwrap_or(request);
     serde_json::from_slice(skein_input::without_bom(text.as_bytes()))
         .map_err(|error| Failure::Usage(format!("the request is not JSON: {error}")))
 }
 
 /// Connects, and authenticates if the operation requires it.
-async fn connect(operation: Operation, admin: &AdminArgs, globals: &Globals) -> Result<Connection, Failure> {
+async fn connect(operation: Operation, admin: &AdminArgs, globals: &GlobalOptions) -> Result<Connection, Failure> {
     let patient = |options: Options| Options { request_timeout: REQUEST_TIMEOUT, ..options };
     if operation.about().who == Who::Anybody {
         let known = Identity::of(globals).ok().map(|identity| (identity.server, identity.options));

@@ -9,10 +9,10 @@ use serde::Serialize;
 
 use super::expire::lifetime;
 use super::identity::Identity;
-use super::record::{Names, RecordRow};
+use super::record::{RecordRow, UserNameCache};
 use super::target;
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::time::log_time;
 
 /// Number of conversations fetched per request.
@@ -83,13 +83,13 @@ impl Row for ConversationRow {
 }
 
 /// Runs `skein conversations`.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
     let mut left = args.limit.unwrap_or(usize::MAX);
     let mut after = Bytes::new();
     let mut rows = Vec::new();
-    let (mut names, mut missing) = (Names::default(), BTreeSet::new());
+    let (mut names, mut missing) = (UserNameCache::default(), BTreeSet::new());
     while left > 0 {
         let limit = left.min(CONVERSATIONS_PER_PAGE as usize) as u32;
         let listed = signed.connection.list_conversations(limit, after, args.all).await?;
@@ -111,7 +111,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     printer.list(&rows)
 }
 
-fn conversation_row(row: &Conversation, names: &Names) -> ConversationRow {
+fn conversation_row(row: &Conversation, names: &UserNameCache) -> ConversationRow {
     let name = if row.peer.0 == 0 { row.title.clone() } else { names.of(row.peer) };
     ConversationRow {
         conversation: row.conversation.to_string(),

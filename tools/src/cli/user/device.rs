@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::identity::Identity;
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::time::log_time;
 
 /// Manage the devices that receive push notifications
@@ -56,7 +56,7 @@ impl Row for DeviceRow {
 
 /// Runs a subcommand that lists, registers or removes devices for push notifications, then prints the registered
 /// devices.
-pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let connection = &signed.connection;
     match command {

@@ -9,7 +9,7 @@ use logstore::id::TimeMs;
 use super::identity::Identity;
 use super::target::Target;
 use crate::common::exit::Failure;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::common::time::now_ms;
 
 /// Arguments of `skein expire`.
@@ -31,7 +31,7 @@ pub struct Args {
 }
 
 /// Runs `skein expire`.
-pub async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let conversation = args.target.open(&signed).await?;
     let what = GroupEdited::Lifetime(args.after.as_millis() as u64);

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::identity::connect_as;
 use crate::common::admin::AdminArgs;
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 
 /// Arguments of `skein health`.
 #[derive(ClapArgs, Debug)]
@@ -59,7 +59,7 @@ impl Row for HealthRow {
 }
 
 /// Runs `skein health`.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, server) = connect_as(&args.admin, globals).await?;
     let started = Instant::now();
     let probe = connection.probe().await?;

@@ -5,10 +5,10 @@ use gateway::client::HistoryQuery;
 use logstore::id::SeqId;
 
 use super::identity::Identity;
-use super::record::{Names, RecordRow};
+use super::record::{RecordRow, UserNameCache};
 use super::target::Target;
 use crate::common::exit::Failure;
-use crate::common::output::{Format, Globals, Printer};
+use crate::common::output::{Format, GlobalOptions, Printer};
 
 /// Number of records fetched per request.
 const RECORDS_PER_PAGE: u64 = 500;
@@ -43,11 +43,11 @@ pub struct Args {
 }
 
 /// Runs `skein history`.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
     let conversation = args.target.find(&signed).await?;
-    let mut names = Names::default();
+    let mut names = UserNameCache::default();
     let mut left = args.limit.unwrap_or(if args.newest { DEFAULT_LIMIT } else { u64::MAX });
     let mut from = SeqId(args.from_seq.unwrap_or(u64::from(!args.newest)));
     while left > 0 {

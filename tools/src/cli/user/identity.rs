@@ -15,9 +15,9 @@ use logstore::id::TimeMs;
 use skein_client::store::{Client, Store, Updates};
 
 use crate::common::admin::{self, AdminArgs};
-use crate::common::connect::{ca_of, connect_options, server_of};
+use crate::common::connect::{connect_options, server_of, trusted_ca_path};
 use crate::common::exit::Failure;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::common::profile::{Profile, Profiles};
 use crate::common::time::now_ms;
 
@@ -68,8 +68,8 @@ impl Authenticated {
 
 impl Identity {
     /// Resolves the credentials from options and environment.
-    pub fn of(globals: &Globals) -> Result<Identity, Failure> {
-        let named = chosen(globals);
+    pub fn of(globals: &GlobalOptions) -> Result<Identity, Failure> {
+        let named = explicit_profile_name(globals);
         // A token that was read from a file may still contain the file's byte order mark and a carriage return.
         let token = std::env::var(TOKEN_VARIABLE).ok().map(|token| token.replace('\u{feff}', "").trim().to_owned());
         let token = token.filter(|token| !token.is_empty());
@@ -80,7 +80,7 @@ impl Identity {
         }
     }
 
-    fn from_token(globals: &Globals, token: String) -> Result<Identity, Failure> {
+    fn from_token(globals: &GlobalOptions, token: String) -> Result<Identity, Failure> {
         let options = connect_options(globals, None)?;
         let server = server_of(globals, None);
         let device = format!("token-{}", std::process::id());
@@ -88,7 +88,7 @@ impl Identity {
     }
 
     /// Uses a saved profile, ignoring any token in the environment. `None` selects the profile that signed in last.
-    pub fn from_profile(globals: &Globals, named: Option<String>) -> Result<Identity, Failure> {
+    pub fn from_profile(globals: &GlobalOptions, named: Option<String>) -> Result<Identity, Failure> {
         let profiles = Profiles::of_this_user()?;
         let name = match named {
             Some(name) => name,
@@ -122,12 +122,12 @@ impl Identity {
     }
 
     /// Returns a client for uploads and downloads. Over TLS it also trusts the connection's CA.
-    pub fn transfers(&self, globals: &Globals) -> Result<Transfers, Failure> {
+    pub fn transfers(&self, globals: &GlobalOptions) -> Result<Transfers, Failure> {
         let profile = match &self.saved {
             Some(saved) => saved.profiles.load(&saved.name)?,
             None => None,
         };
-        let transfers = match ca_of(globals, profile.as_ref()) {
+        let transfers = match trusted_ca_path(globals, profile.as_ref()) {
             Some(file) => crate::common::connect::with_roots_in(&file, Transfers::with_pem_roots),
             None => Transfers::new(None),
         };
@@ -166,7 +166,7 @@ impl Identity {
 
 /// Connects as the administrator if an admin key was given, otherwise as the signed-in user. Also returns the server
 /// address.
-pub async fn connect_as(admin: &AdminArgs, globals: &Globals) -> Result<(Connection, String), Failure> {
+pub async fn connect_as(admin: &AdminArgs, globals: &GlobalOptions) -> Result<(Connection, String), Failure> {
     if admin.is_given() {
         return admin::connect(admin, globals).await;
     }
@@ -175,7 +175,7 @@ pub async fn connect_as(admin: &AdminArgs, globals: &Globals) -> Result<(Connect
 }
 
 /// Returns the explicitly chosen profile, if any.
-pub fn chosen(globals: &Globals) -> Option<String> {
+pub fn explicit_profile_name(globals: &GlobalOptions) -> Option<String> {
     globals.profile.clone().filter(|name| !name.is_empty())
 }
 

@@ -18,7 +18,7 @@ use super::identity::{Authenticated, Identity};
 use super::send::Recipient;
 use super::target::OptionalTarget;
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 
 /// Upload and download attachments
 #[derive(Subcommand, Debug)]
@@ -78,7 +78,7 @@ impl MediaRow {
 }
 
 /// Runs `skein media`.
-pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let (signed, transfers) = (identity.connect().await?, identity.transfers(globals)?);
     match command {

@@ -9,7 +9,7 @@ use logstore::id::SeqId;
 use super::identity::Identity;
 use super::target::Target;
 use crate::common::exit::Failure;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 
 /// Arguments of `skein keep`.
 #[derive(ClapArgs)]
@@ -57,7 +57,7 @@ struct SettingsArgs {
 }
 
 /// Runs `skein keep`.
-pub async fn run(args: Args, globals: &Globals) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let (connection, conversation) = (&signed.connection, args.target.find(&signed).await?);
     let SettingsArgs { pinned, archived, unread, hidden, mute_for, clear_upto, draft } = args.how;

@@ -6,7 +6,7 @@
 use clap::Subcommand;
 
 use crate::common::exit::Outcome;
-use crate::common::output::{Globals, Printer};
+use crate::common::output::{GlobalOptions, Printer};
 use crate::common::runtime::block_on;
 
 mod account;
@@ -119,7 +119,7 @@ pub enum Command {
 }
 
 /// Runs an end-user subcommand.
-pub fn run(command: Command, globals: &Globals) -> Outcome {
+pub fn run(command: Command, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     block_on(async {
         match command {
@@ -127,7 +127,7 @@ pub fn run(command: Command, globals: &Globals) -> Outcome {
             Command::Login(args) => account::login(args, globals, &mut printer).await,
             Command::Logout => account::logout(globals).await,
             Command::Whoami => account::whoami(globals, &mut printer).await,
-            Command::Profiles { default } => account::profiles(default, &mut printer),
+            Command::Profiles { default } => account::list_profiles(default, &mut printer),
             Command::Send(args) => send::run(args, globals, &mut printer).await,
             Command::Tail(args) => tail::run(args, globals, &mut printer).await,
             Command::History(args) => history::run(args, globals, &mut printer).await,

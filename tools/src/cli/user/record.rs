@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::expire::{has_disappeared, lifetime};
 use super::message::forward::{self, ForwardedRow};
 use crate::common::exit::Failure;
-use crate::common::ids::{kind_name, uuid};
+use crate::common::ids::{format_as_uuid, kind_name};
 use crate::common::output::{Format, Printer, Row, escape_controls};
 use crate::common::time::log_time;
 
@@ -127,7 +127,7 @@ fn describe_reaction(change: Option<&MessageChange>) -> Option<String> {
 }
 
 /// Describes a system log record. Returns `None` for other records.
-fn describe_signal(record: &Record, names: &Names) -> Option<String> {
+fn describe_signal(record: &Record, names: &UserNameCache) -> Option<String> {
     let signal = decode_signal(record)?;
     let other = if signal.about == 0 { record.sender } else { UserId(signal.about) };
     let (who, text) = (names.of(other), &signal.text);
@@ -167,8 +167,8 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl RecordRow {
-    /// Builds the row. Call [`Names::fetch_for_records`] first to resolve the user names in the record.
-    pub fn new(record: &Record, names: &Names) -> RecordRow {
+    /// Builds the row. Call [`UserNameCache::fetch_for_records`] first to resolve the user names in the record.
+    pub fn new(record: &Record, names: &UserNameCache) -> RecordRow {
         let (change, extras) = (record.membership.as_ref(), &record.extras);
         let text = record.text().map(str::to_owned);
         let recalled = record.recalled.as_ref();
@@ -183,7 +183,7 @@ impl RecordRow {
             seq_id: record.seq_id.0,
             kind: kind_name(record.kind),
             server_msg_id: record.server_msg_id.to_string(),
-            client_msg_id: uuid(record.client_msg_id),
+            client_msg_id: format_as_uuid(record.client_msg_id),
             sender: names.of(displayed_sender(record)),
             sent_at: log_time(record.sent_at),
             ordinal: record.ordinal.0,
@@ -282,7 +282,7 @@ impl Row for RecordRow {
 }
 
 /// Prints a record in a stream that mixes conversations.
-pub fn print(printer: &mut Printer, record: &Record, names: &Names) -> Result<(), Failure> {
+pub fn print(printer: &mut Printer, record: &Record, names: &UserNameCache) -> Result<(), Failure> {
     if has_disappeared(record) {
         return Ok(());
     }
@@ -298,14 +298,14 @@ pub fn print(printer: &mut Printer, record: &Record, names: &Names) -> Result<()
 
 /// Cache of user names. Each is requested from the server once.
 #[derive(Default)]
-pub struct Names {
+pub struct UserNameCache {
     known: HashMap<UserId, String>,
 }
 
-impl Names {
+impl UserNameCache {
     /// Fetches the uncached names of users that appear in `records`.
     pub async fn fetch_for_records(&mut self, connection: &Connection, records: &[Record]) -> Result<(), Failure> {
-        self.fetch_ids(connection, records.iter().flat_map(Names::users_in).collect()).await
+        self.fetch_ids(connection, records.iter().flat_map(UserNameCache::users_in).collect()).await
     }
 
     /// Lists the users who are named in the output row that shows `record`.
@@ -383,7 +383,7 @@ fn describe_membership(joined: &[String], left: &[String], owner: Option<&str>) 
     [joined, left, owner].into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
-fn describe_group_edit(what: &GroupEdited, names: &Names) -> String {
+fn describe_group_edit(what: &GroupEdited, names: &UserNameCache) -> String {
     let users = || names.of_all(what.users()).join(", ");
     match what {
         GroupEdited::Set(GroupSet { name: Some(name), .. }) => format!("renamed the group to {name:?}"),
@@ -450,8 +450,8 @@ mod tests {
         }
     }
 
-    fn sample_user_names() -> Names {
-        Names { known: [(UserId(7), "alice".into()), (UserId(8), "bob".into())].into_iter().collect() }
+    fn sample_user_names() -> UserNameCache {
+        UserNameCache { known: [(UserId(7), "alice".into()), (UserId(8), "bob".into())].into_iter().collect() }
     }
 
     #[test]

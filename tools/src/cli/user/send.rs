@@ -24,8 +24,8 @@ use super::identity::Identity;
 use super::media;
 use super::target::{Target, users};
 use crate::common::exit::Failure;
-use crate::common::ids::uuid;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::ids::format_as_uuid;
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::stdin::TypedLines;
 use crate::common::time::log_time;
 
@@ -104,11 +104,11 @@ struct AckRow {
     sent_at: String,
     duplicate: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<Refused>,
+    error: Option<RefusalDetails>,
 }
 
 #[derive(Serialize)]
-struct Refused {
+struct RefusalDetails {
     code: u32,
     name: &'static str,
     message: String,
@@ -129,7 +129,7 @@ impl Row for AckRow {
 }
 
 /// Runs `skein send`.
-pub async fn run(mut args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(mut args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
     let conversation = args.to.target().open(&signed).await?;
@@ -280,10 +280,10 @@ fn ack_row(conversation: ConversationId, id: ClientMsgId, outcome: SendOutcome) 
         conversation: conversation.to_string(),
         seq_id: stored.map_or(0, |stored| stored.seq_id.0),
         server_msg_id: stored.map_or_else(String::new, |stored| stored.server_msg_id.to_string()),
-        client_msg_id: uuid(id),
+        client_msg_id: format_as_uuid(id),
         sent_at: stored.map_or_else(String::new, |stored| log_time(stored.time)),
         duplicate: stored.is_some_and(|stored| stored.duplicate),
-        error: refusal.map(|r| Refused { code: r.number, name: r.name(), message: r.message }),
+        error: refusal.map(|r| RefusalDetails { code: r.number, name: r.name(), message: r.message }),
     }
 }
 

@@ -12,12 +12,12 @@ use logstore::id::{ConversationId, SeqId};
 use tokio::time::{Instant, sleep_until};
 
 use super::identity::{Authenticated, Identity};
-use super::record::{Names, print};
+use super::record::{UserNameCache, print};
 use super::send::print_event;
 use super::stop::shutdown_signal;
 use super::target::OptionalTarget;
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer};
+use crate::common::output::{GlobalOptions, Printer};
 
 /// Number of recent records shown for a conversation with no saved progress.
 const INITIAL_RECORDS_SHOWN: u64 = 200;
@@ -55,7 +55,7 @@ pub struct Args {
 }
 
 /// Runs `skein tail`.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
     let only = match args.target.one() {
@@ -69,7 +69,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     let shown =
         PrintedRecords { only, noted: if only.is_some() || args.new { saved } else { progress }, dirty_since: None };
     let side = SideConnection { identity: &identity, signed: Some(signed), delivered: HashMap::new() };
-    let mut tail = Tail { args, printer, names: Names::default(), side, shown, count: 0 };
+    let mut tail = TailPrinter { args, printer, names: UserNameCache::default(), side, shown, count: 0 };
     let result = tokio::select! {
         result = tail.follow(&mut session) => result,
         () = shutdown_signal() => Ok(()),
@@ -122,16 +122,16 @@ pub async fn head_of(conversation: ConversationId, signed: &Authenticated) -> Re
     }
 }
 
-struct Tail<'a> {
+struct TailPrinter<'a> {
     args: Args,
     printer: &'a mut Printer,
-    names: Names,
+    names: UserNameCache,
     side: SideConnection<'a>,
     shown: PrintedRecords,
     count: u64,
 }
 
-impl Tail<'_> {
+impl TailPrinter<'_> {
     async fn follow(&mut self, session: &mut Session) -> Result<(), Failure> {
         loop {
             let due = self.shown.dirty_since.map(|since| since + SAVE_INTERVAL);
@@ -222,7 +222,7 @@ pub struct SideConnection<'a> {
 impl SideConnection<'_> {
     /// Looks up the names needed to display `records`, retrying for a while so that a server restart does not cause a
     /// failure.
-    pub async fn fetch_for_records(&mut self, names: &mut Names, records: &[Record]) -> Result<(), Failure> {
+    pub async fn fetch_for_records(&mut self, names: &mut UserNameCache, records: &[Record]) -> Result<(), Failure> {
         let give_up_at = Instant::now() + NAME_LOOKUP_TIMEOUT;
         loop {
             let failure = match self.connection().await {

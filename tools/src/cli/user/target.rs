@@ -83,13 +83,13 @@ pub async fn users(connection: &Connection, names: &[String]) -> Result<Vec<User
 }
 
 /// Looks up user ids by name.
-pub async fn ids_of(connection: &Connection, names: &[String]) -> Result<Vec<UserId>, Failure> {
+pub async fn resolve_user_ids(connection: &Connection, names: &[String]) -> Result<Vec<UserId>, Failure> {
     Ok(users(connection, names).await?.into_iter().map(|user| user.id).collect())
 }
 
 /// Looks up one user id by name.
-pub async fn id_of(connection: &Connection, name: String) -> Result<UserId, Failure> {
-    Ok(ids_of(connection, &[name]).await?[0])
+pub async fn look_up_user_id(connection: &Connection, name: String) -> Result<UserId, Failure> {
+    Ok(resolve_user_ids(connection, &[name]).await?[0])
 }
 
 /// Finds a group by its id, or by its name if that is unique among the user's conversations. Letter case and Unicode

@@ -90,13 +90,13 @@ impl Bucket {
 
     /// Creates an empty object. Fails with [`io::ErrorKind::AlreadyExists`] if there is one.
     pub fn create_empty(&self, path: &str) -> io::Result<()> {
-        let object = self.0.object(path);
+        let object = self.0.object_path(path);
         self.0.run(self.0.store.put_opts(&object, PutPayload::new(), PutMode::Create.into())).map(drop)
     }
 
     /// Uploads a local file, replacing any object at `path`.
     pub fn upload(&self, path: &str, local: &Path) -> io::Result<()> {
-        let (client, object, mut file) = (&self.0, self.0.object(path), File::open(local)?);
+        let (client, object, mut file) = (&self.0, self.0.object_path(path), File::open(local)?);
         client.chunks.lock().retain(|chunk| chunk.object != object);
         if file.metadata()?.len() <= PART_BYTES {
             return client.run(client.store.put(&object, read_multipart_upload_part(&mut file)?.into())).map(drop);
@@ -113,7 +113,7 @@ impl Bucket {
 }
 
 impl Client {
-    fn object(&self, path: &str) -> ObjectPath {
+    fn object_path(&self, path: &str) -> ObjectPath {
         let relative = ObjectPath::from(path);
         self.prefix.parts().chain(relative.parts()).collect()
     }
@@ -132,7 +132,7 @@ impl Client {
     }
 
     fn list(&self, dir: &str) -> io::Result<ListResult> {
-        self.run(self.store.list_with_delimiter(Some(&self.object(dir))))
+        self.run(self.store.list_with_delimiter(Some(&self.object_path(dir))))
     }
 
     fn upload_parts(&self, upload: &mut dyn MultipartUpload, file: &mut File) -> io::Result<()> {
@@ -182,7 +182,7 @@ impl Disk for Bucket {
     }
 
     fn open(&self, path: &str) -> io::Result<Arc<dyn DataFile>> {
-        let object = self.0.object(path);
+        let object = self.0.object_path(path);
         let bytes = self.0.run(self.0.store.head(&object))?.size;
         Ok(Arc::new(BucketFile { client: self.0.clone(), object, bytes }))
     }

@@ -16,7 +16,7 @@ use logstore::io::private;
 use sequencer::points::EntryRun;
 
 use super::metadata::{Save, SavedEntries, SavedShard};
-use super::points::follows;
+use super::points::continues_backup;
 use super::store::{Store, entries_path, sync_dir};
 use crate::common::progress::Progress;
 use crate::data::export::Remote;
@@ -69,7 +69,7 @@ fn fetch_all_shard_entries(
             return Ok(Some(missing));
         }
     }
-    debug_assert!(follows(before, save), "the fetched log entries must start where the previous backup ends");
+    debug_assert!(continues_backup(before, save), "the fetched log entries must start where the previous backup ends");
     Ok(None)
 }
 
@@ -192,7 +192,7 @@ pub fn verify(store: &Store, before: Option<&Save>, save: &Save, deep: bool) -> 
         let Some(entries) = &shard.entries else { continue };
         let path = entries_path(save.save, ShardId(shard.shard));
         verify_file(store, &path, entries, deep).with_context(|| format!("{store}/{path}"))?;
-        if let Some(before) = before.filter(|before| deep && follows(before, save)) {
+        if let Some(before) = before.filter(|before| deep && continues_backup(before, save)) {
             let trail = EntryChain::of(store, &[before.clone(), save.clone()], place)?;
             trail.entries().try_for_each(|entry| entry.map(drop))?;
         }

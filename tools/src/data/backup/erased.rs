@@ -66,7 +66,7 @@ impl KnownErasures {
 
     /// Returns the erasures to apply to one restored shard. `set` is the shard's segments, and `history` is the history
     /// id (data timeline) of the backup that they come from.
-    pub fn of_shard(&self, history: HistoryId, set: &SegmentSet) -> anyhow::Result<Erased> {
+    pub fn erasures_for_shard(&self, history: HistoryId, set: &SegmentSet) -> anyhow::Result<Erased> {
         let manifest = set.manifest();
         let last = manifest.checkpoint().map_or(LogIndex(0), |checkpoint| checkpoint.seal.index);
         let mut erased = Erased::new();

@@ -23,7 +23,7 @@ const CHUNK_BYTES: usize = 512 << 10;
 
 /// Statistics of a fetch.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Fetched {
+pub struct FetchStats {
     /// The number of files that were fetched because the backup store did not have them yet.
     pub files: u64,
     /// The total size in bytes of the files that were fetched.
@@ -34,12 +34,17 @@ pub struct Fetched {
 
 /// Fetches all segment files of `sets` into `store`. If `link` names a data directory on the same file system, makes
 /// hard links instead of copies.
-pub fn fetch(remote: &Remote, sets: &[Arc<SegmentSet>], store: &Store, link: Option<&Path>) -> anyhow::Result<Fetched> {
+pub fn fetch(
+    remote: &Remote,
+    sets: &[Arc<SegmentSet>],
+    store: &Store,
+    link: Option<&Path>,
+) -> anyhow::Result<FetchStats> {
     let infos: Vec<&SegmentInfo> = sets.iter().flat_map(|set| set.manifest().segments()).collect();
     let progress = Progress::begin("saved", infos.iter().map(|info| info.file_bytes).sum());
     let (root, stored) = (store.staging_dir(), store.disk());
     let (staged, cache) = (logstore::io::read_only(root), Arc::new(BlockCache::new(1 << 20)));
-    let mut fetched = Fetched::default();
+    let mut fetched = FetchStats::default();
     for info in infos {
         if SegmentSet::open_listed(&stored, info, &cache).is_ok() {
             fetched.kept += 1;
@@ -80,7 +85,7 @@ fn fetch_segment(
     if is_linked {
         // Restrict the permissions. A hard link has the same permissions as the node's file, and an earlier Skein
         // version may have created that file with looser ones.
-        private::restrict(&File::open(&draft)?)?;
+        private::make_file_private(&File::open(&draft)?)?;
         progress.add(info.file_bytes);
     } else {
         let written = download_segment(remote, info, &draft, progress);

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::common::admin::AdminArgs;
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::progress::Progress;
 use crate::data::export;
 
@@ -27,7 +27,7 @@ mod restore_point;
 pub mod store;
 
 use entries::FetchOutcome;
-pub use fetch::Fetched;
+pub use fetch::FetchStats;
 use metadata::{Save, SavedShard};
 use store::{Reservation, Store};
 
@@ -120,7 +120,7 @@ pub struct CompletedBackup {
     /// The backup's metadata.
     pub save: Save,
     /// The files that the backup added to the directory.
-    pub fetched: Fetched,
+    pub fetched: FetchStats,
     /// The additional time range that can be restored (by point-in-time restore) because of this backup.
     points: Option<points::Range>,
     /// Why this backup does not extend the range of point-in-time restore, even though an earlier backup exists.
@@ -131,7 +131,7 @@ pub struct CompletedBackup {
 
 /// Output row for one backup.
 #[derive(Serialize)]
-pub struct SaveRow {
+pub struct BackupRow {
     save: u64,
     made: String,
     log_time_ms: u64,
@@ -149,7 +149,7 @@ pub struct SaveRow {
     state: String,
 }
 
-impl Row for SaveRow {
+impl Row for BackupRow {
     const COLUMNS: &'static [&'static str] = &[
         "save",
         "made",
@@ -176,7 +176,7 @@ impl Row for SaveRow {
 }
 
 /// Runs `skein backup`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
         Command::Save(args) => {
@@ -193,18 +193,19 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
 
 /// Takes a backup, trying the servers in turn until one completes it. Replicas have identical segment files, so each
 /// attempt reuses the files that earlier attempts fetched.
-fn take_backup_from_any_server(args: &SaveArgs, globals: &Globals) -> Result<CompletedBackup, Failure> {
+fn take_backup_from_any_server(args: &SaveArgs, globals: &GlobalOptions) -> Result<CompletedBackup, Failure> {
     if args.link && bucket::as_url(&args.path).is_some() {
         return Err(Failure::Usage("--link requires a backup directory, not an S3 store".into()));
     }
     let (store, link) = (Store::open(&args.path)?, args.admin.data_dir.clone().filter(|_| args.link));
-    let attempt =
-        |globals: &Globals| save(&store, &args.admin, link.clone(), RestorePoints::Between, args.timeout, globals);
+    let attempt = |globals: &GlobalOptions| {
+        save(&store, &args.admin, link.clone(), RestorePoints::Between, args.timeout, globals)
+    };
     let mut saved = attempt(globals);
     for server in &args.fallback_servers {
         let Err(failure) = saved else { break };
         eprintln!("skein: {}; continuing with {server}", fanout::text::escape_output(&failure.into_message()));
-        saved = attempt(&Globals { server: Some(server.clone()), ..globals.clone() });
+        saved = attempt(&GlobalOptions { server: Some(server.clone()), ..globals.clone() });
     }
     saved
 }
@@ -216,7 +217,7 @@ pub fn save(
     link: Option<PathBuf>,
     points: RestorePoints,
     limit: Duration,
-    globals: &Globals,
+    globals: &GlobalOptions,
 ) -> Result<CompletedBackup, Failure> {
     let reservation = store.reserve()?;
     let (mut saves, number) = (store.saves()?, reservation.number);
@@ -238,14 +239,20 @@ pub fn save(
         Some(FetchOutcome::Missing(why)) => Some(format!("{why}; see journal.keep_for_backups")),
         Some(FetchOutcome::Kept) | None => None,
     };
-    Ok(CompletedBackup { save, fetched, points: points::added(&saves), no_points, _reservation: reservation })
+    Ok(CompletedBackup {
+        save,
+        fetched,
+        points: points::range_added_by_newest(&saves),
+        no_points,
+        _reservation: reservation,
+    })
 }
 
 /// Builds the output row for a backup.
-pub fn row(save: &Save, new: Fetched, points: Option<points::Range>, state: &str) -> Result<SaveRow, Failure> {
+pub fn row(save: &Save, new: FetchStats, points: Option<points::Range>, state: &str) -> Result<BackupRow, Failure> {
     let manifests = save.shards.iter().map(SavedShard::manifest).collect::<anyhow::Result<Vec<_>>>()?;
     let infos = || manifests.iter().flat_map(|manifest| manifest.segments());
-    Ok(SaveRow {
+    Ok(BackupRow {
         save: save.save,
         made: save.made.clone(),
         log_time_ms: save.log_time_ms(),
@@ -267,7 +274,7 @@ fn print_backup_status(args: &StatusArgs, printer: &mut Printer) -> Outcome {
     let (mut rows, mut bad) = (Vec::new(), 0);
     let saves = store.saves().map_err(|error| Failure::Mismatch(format!("{error:#}")))?;
     for (place, save) in saves.iter().enumerate() {
-        let mut new = Fetched::default();
+        let mut new = FetchStats::default();
         for info in save.shards.iter().map(SavedShard::manifest).collect::<anyhow::Result<Vec<_>>>()? {
             for info in info.segments().iter().filter(|info| seen.insert(info.path())) {
                 (new.files, new.bytes) = (new.files + 1, new.bytes + info.file_bytes);
@@ -282,7 +289,7 @@ fn print_backup_status(args: &StatusArgs, printer: &mut Printer) -> Outcome {
                 format!("{error:#}")
             }
         };
-        rows.push(row(save, new, points::added(&saves[..=place]), &state)?);
+        rows.push(row(save, new, points::range_added_by_newest(&saves[..=place]), &state)?);
     }
     printer.list(&rows)?;
     match bad {
@@ -332,7 +339,7 @@ fn chain_to(store: &Store, at: TimeMs) -> anyhow::Result<Vec<Save>> {
 /// Builds the error for a time `at` that cannot be restored. The error names the nearest times that can.
 fn unrestorable_time_error(saves: &[Save], at: TimeMs) -> anyhow::Error {
     let said = crate::common::time::log_time;
-    let points = points::ranges(saves).into_iter().flat_map(|range| [range.from, range.to]);
+    let points = points::restorable_ranges(saves).into_iter().flat_map(|range| [range.from, range.to]);
     let points = points.map(|point| (point, format!("--at {}", said(point))));
     let saves = saves.iter().map(|save| {
         let time = TimeMs(save.log_time_ms());

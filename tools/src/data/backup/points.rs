@@ -31,7 +31,7 @@ fn split_into_chains(saves: &[Save]) -> Vec<&[Save]> {
 }
 
 /// Whether the backup `save` contains all log entries written since the backup `before`.
-pub fn follows(before: &Save, save: &Save) -> bool {
+pub fn continues_backup(before: &Save, save: &Save) -> bool {
     let ids = |save: &Save| save.shards.iter().map(|shard| shard.shard).collect::<Vec<_>>();
     let goes_on = || {
         before.shards.iter().zip(&save.shards).all(|(one, next)| {
@@ -45,7 +45,7 @@ pub fn follows(before: &Save, save: &Save) -> bool {
 
 /// Returns the restorable time range that the newest backup in `saves` adds. The range starts where the previous
 /// backup's range ends or, if the previous backup has no range, at the time of that backup.
-pub fn added(saves: &[Save]) -> Option<Range> {
+pub fn range_added_by_newest(saves: &[Save]) -> Option<Range> {
     let chain = split_into_chains(saves).pop().filter(|chain| chain.len() > 1)?;
     let (save, before) = (chain.last()?, &chain[..chain.len() - 1]);
     let from = restorable_range(before).map_or(before[0].log_time_ms(), |range| range.to.0 + 1);
@@ -54,7 +54,7 @@ pub fn added(saves: &[Save]) -> Option<Range> {
 
 /// Returns the restorable time range of each chain of backups (consecutive backups with no log entries missing between
 /// them).
-pub fn ranges(saves: &[Save]) -> Vec<Range> {
+pub fn restorable_ranges(saves: &[Save]) -> Vec<Range> {
     split_into_chains(saves).into_iter().filter_map(restorable_range).collect()
 }
 
@@ -103,7 +103,7 @@ mod tests {
     }
 
     fn restorable_ranges_ms(saves: &[Save]) -> Vec<(u64, u64)> {
-        ranges(saves).into_iter().map(|range| (range.from.0, range.to.0)).collect()
+        restorable_ranges(saves).into_iter().map(|range| (range.from.0, range.to.0)).collect()
     }
 
     fn backup_numbers_needed_for(saves: &[Save], at: u64) -> Option<Vec<u64>> {
@@ -119,7 +119,8 @@ mod tests {
         ];
         assert_eq!(restorable_ranges_ms(&saves), [(110, 299)]);
         assert_eq!(restorable_ranges_ms(&saves[..1]), []);
-        let pieces: Vec<_> = (1..=3).map(|n| added(&saves[..n]).map(|range| (range.from.0, range.to.0))).collect();
+        let pieces: Vec<_> =
+            (1..=3).map(|n| range_added_by_newest(&saves[..n]).map(|range| (range.from.0, range.to.0))).collect();
         assert_eq!(pieces, [None, Some((110, 199)), Some((200, 299))], "without a gap");
     }
 

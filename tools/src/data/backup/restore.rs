@@ -24,7 +24,7 @@ use logstore::id::{NodeId, ShardId, TimeMs};
 use logstore::io::{Disk, private};
 use logstore::segment::BlockCache;
 use logstore::{Manifest, SegmentSet};
-use sequencer::causality::Mismatch;
+use sequencer::causality::OutboxInboxMismatch;
 use sequencer::erased_again::{self, Erased};
 use sequencer::restore::new_history;
 use sequencer::{Level, sealed_level, sealed_level_of};
@@ -121,7 +121,7 @@ pub(super) struct RestoredShards {
 }
 
 /// The data directory being created.
-pub(super) struct Destination<'a> {
+pub(super) struct RestoreDestination<'a> {
     /// The directory being restored into, accessed through the `Disk` file system interface.
     pub(super) disk: &'a Arc<dyn Disk>,
     pub(super) path: &'a Path,
@@ -193,14 +193,14 @@ fn convert_restored_node_to_cluster(config: &Config) -> anyhow::Result<()> {
 fn create_data_dir(
     save: &Save,
     data_dir: &Path,
-    restore_shards: impl FnOnce(&Destination<'_>) -> anyhow::Result<RestoredShards>,
+    restore_shards: impl FnOnce(&RestoreDestination<'_>) -> anyhow::Result<RestoredShards>,
 ) -> anyhow::Result<(String, RestoredShards)> {
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let owner = owner_of_this_process(([127, 0, 0, 1], 0).into(), &now);
     let dir = NewDataDir::begin(data_dir, &owner)?;
     warn_if_exposed(data_dir);
     let disk = logstore::io::real(dir.path());
-    let laid_out = restore_shards(&Destination { disk: &disk, path: dir.path() })?;
+    let laid_out = restore_shards(&RestoreDestination { disk: &disk, path: dir.path() })?;
     let (node, history) = (RESTORED_NODE_ID, data_dir::new_history());
     let begun = new_history::begin(&disk, &laid_out.shards, history, node)?;
     warn_about_inconsistent_snapshot(&begun.mismatches);
@@ -213,7 +213,7 @@ fn create_data_dir(
 
 /// Prints a warning if the shards did not form a causally consistent snapshot, and were repaired. Cluster backups made
 /// by the first release may have this problem.
-fn warn_about_inconsistent_snapshot(mismatches: &[Mismatch]) {
+fn warn_about_inconsistent_snapshot(mismatches: &[OutboxInboxMismatch]) {
     let Some(first) = mismatches.first() else { return };
     let updates: u64 = mismatches.iter().map(|one| one.applied.abs_diff(one.expected.last)).sum();
     eprintln!(
@@ -229,13 +229,13 @@ fn restore_shards(
     save: &Save,
     sets: &[Arc<SegmentSet>],
     known: &KnownErasures,
-    place: &Destination<'_>,
+    place: &RestoreDestination<'_>,
 ) -> anyhow::Result<RestoredShards> {
     let of = save.history_id()?;
     let progress = start_segment_progress(sets);
     let mut laid_out = RestoredShards { log_time: TimeMs(save.log_time_ms()), ..RestoredShards::default() };
     for set in sets {
-        let manifest = copy_segments(set, &known.of_shard(of, set)?, store, place, &progress)?;
+        let manifest = copy_segments(set, &known.erasures_for_shard(of, set)?, store, place, &progress)?;
         laid_out.add_shard(&manifest, place)?;
     }
     Ok(laid_out)
@@ -250,7 +250,7 @@ pub(super) fn start_segment_progress(sets: &[Arc<SegmentSet>]) -> Progress {
 impl RestoredShards {
     /// Adds a shard to the list of restored shards, stores its manifest, and verifies every segment that the manifest
     /// lists.
-    pub(super) fn add_shard(&mut self, manifest: &Manifest, place: &Destination<'_>) -> anyhow::Result<()> {
+    pub(super) fn add_shard(&mut self, manifest: &Manifest, place: &RestoreDestination<'_>) -> anyhow::Result<()> {
         let shard = manifest.shard();
         if manifest.checkpoint().is_none() {
             bail!("the backup has no data for shard {shard}");
@@ -267,7 +267,7 @@ pub(super) fn copy_segments(
     set: &SegmentSet,
     erased: &Erased,
     store: &Store,
-    place: &Destination<'_>,
+    place: &RestoreDestination<'_>,
     progress: &Progress,
 ) -> anyhow::Result<Manifest> {
     let rewritten = if erased.is_empty() { Vec::new() } else { erased_again::rewrite(place.disk, set, erased)? };

@@ -21,7 +21,7 @@ use sequencer::points::{self, EntryRun, Reached};
 use super::entries::{self, EntryChain};
 use super::erased::KnownErasures;
 use super::metadata::Save;
-use super::restore::{Destination, RestoredShards, copy_segments, start_segment_progress};
+use super::restore::{RestoreDestination, RestoredShards, copy_segments, start_segment_progress};
 use super::store::Store;
 use crate::common::progress::Progress;
 
@@ -63,7 +63,7 @@ pub(super) fn restore_shards(
     moment: &RestorePoint,
     sets: &[Arc<SegmentSet>],
     known: &KnownErasures,
-    place: &Destination<'_>,
+    place: &RestoreDestination<'_>,
 ) -> anyhow::Result<RestoredShards> {
     let progress = start_segment_progress(sets);
     let copy_segments = |set: &Arc<SegmentSet>| copy_segments(set, &Erased::new(), store, place, &progress);
@@ -96,10 +96,10 @@ fn rewrite_without_erased_messages(
     shard: ShardId,
     moment: &RestorePoint,
     known: &KnownErasures,
-    place: &Destination<'_>,
+    place: &RestoreDestination<'_>,
 ) -> anyhow::Result<Manifest> {
     let set = SegmentSet::open(place.disk, shard, &Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)))?;
-    let erased = known.of_shard(moment.base_backup().history_id()?, &set)?;
+    let erased = known.erasures_for_shard(moment.base_backup().history_id()?, &set)?;
     let rewritten = if erased.is_empty() { Vec::new() } else { erased_again::rewrite(place.disk, &set, &erased)? };
     let begin = set.manifest().clone();
     Ok(rewritten.into_iter().try_fold(begin, |manifest, info| manifest.merged(info))?)

@@ -22,11 +22,11 @@ use serde::Serialize;
 use crate::common::admin::{AdminArgs, connect_with};
 use crate::common::connect::connect_options;
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::progress::Progress;
 use crate::data::backup::store::Store;
 use crate::data::backup::{self, RestorePoints};
-use crate::data::jsonl::{self, Selection, Written};
+use crate::data::jsonl::{self, ExportScope, ExportTotals};
 
 mod remote;
 
@@ -113,7 +113,7 @@ impl Row for ExportSummary {
 }
 
 /// Runs `skein export`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     match args.format {
         Format::Jsonl => export_jsonl(args, globals),
         Format::Native => export_native(args, globals),
@@ -121,7 +121,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
 }
 
 /// Writes a backup directory that contains only this export.
-fn export_native(args: Args, globals: &Globals) -> Outcome {
+fn export_native(args: Args, globals: &GlobalOptions) -> Outcome {
     if !args.conversations.is_empty() {
         return Err(Failure::Usage(
             "--conversation requires --format jsonl, because a segment holds many conversations".into(),
@@ -137,13 +137,13 @@ fn export_native(args: Args, globals: &Globals) -> Outcome {
     Printer::new(globals).one(&backup::row(&saved.save, saved.fetched, None, "exported")?)
 }
 
-fn export_jsonl(args: Args, globals: &Globals) -> Outcome {
+fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     let runtime = runtime()?;
     let (remote, sets) = cut(&args.admin, globals, runtime.handle(), false, args.timeout)?;
     let selection = match args.conversations.is_empty() {
-        true => Selection::All,
-        false => Selection::Some(args.conversations.iter().copied().collect::<HashSet<_>>()),
+        true => ExportScope::All,
+        false => ExportScope::Some(args.conversations.iter().copied().collect::<HashSet<_>>()),
     };
     let written = write_jsonl_file(&args.out, &sets, &selection)?;
     jsonl::warn_about_left_out(&sets, &selection)?;
@@ -151,7 +151,7 @@ fn export_jsonl(args: Args, globals: &Globals) -> Outcome {
     let cut = cut
         .map(|at| ShardSnapshotPosition { shard: at.shard.0, upto_index: at.upto.0, log_time_ms: at.log_time.0 })
         .collect();
-    let Written { end, bytes } = written;
+    let ExportTotals { end, bytes } = written;
     let summary = ExportSummary {
         path: args.out.display().to_string(),
         accounts: end.accounts,
@@ -181,7 +181,7 @@ pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
 /// This function checks the snapshot's consistency itself, because nodes that run the first release do not.
 pub fn cut(
     admin: &AdminArgs,
-    globals: &Globals,
+    globals: &GlobalOptions,
     runtime: &tokio::runtime::Handle,
     every_shard: bool,
     limit: Duration,
@@ -204,7 +204,7 @@ pub fn cut(
 
 fn open_remote_snapshot(
     admin: &AdminArgs,
-    globals: &Globals,
+    globals: &GlobalOptions,
     runtime: &tokio::runtime::Handle,
     every_shard: bool,
     limit: Duration,
@@ -224,7 +224,7 @@ fn open_segment_sets(remote: &Remote, disk: &Arc<dyn Disk>) -> Result<Vec<Arc<Se
     remote.exported().shards.iter().map(open).collect()
 }
 
-fn write_jsonl_file(path: &Path, sets: &[Arc<SegmentSet>], selection: &Selection) -> Result<Written, Failure> {
+fn write_jsonl_file(path: &Path, sets: &[Arc<SegmentSet>], selection: &ExportScope) -> Result<ExportTotals, Failure> {
     let records: u64 = sets.iter().flat_map(|set| set.manifest().segments()).map(|info| info.counts.records).sum();
     let progress = Progress::begin("exported", records);
     let mut step = || progress.add(1);

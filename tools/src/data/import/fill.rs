@@ -18,9 +18,9 @@ use sequencer::store::Row;
 
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::read::Lines;
-use crate::data::jsonl::removed::drop_copies;
+use crate::data::jsonl::removed::strip_erased_user_content;
 use crate::data::jsonl::service_key::to_cluster_metadata;
-use crate::data::jsonl::verify::Verified;
+use crate::data::jsonl::verify::VerifiedExportSummary;
 
 /// For each user, the time up to which their messages were erased.
 pub type Erased = BTreeMap<UserId, TimeMs>;
@@ -28,7 +28,7 @@ pub type Erased = BTreeMap<UserId, TimeMs>;
 /// Adds the records to `content`, without the bodies of erased messages.
 pub fn records(
     input: impl BufRead,
-    verified: &Verified,
+    verified: &VerifiedExportSummary,
     erased: &Erased,
     content: &mut Content<'_>,
 ) -> anyhow::Result<()> {
@@ -40,7 +40,7 @@ pub fn records(
                 content.item(Item::Record(without_erased(sealed, erased)))?;
             }
             Line::Trimmed(range) => content.item(Item::Trimmed(range.sealed(CONTENT_INDEX)))?,
-            Line::End(_) if lines.hash_before().to_hex().as_str() == verified.end.blake3 => return Ok(()),
+            Line::End(_) if lines.hash_of_previous_lines().to_hex().as_str() == verified.end.blake3 => return Ok(()),
             Line::End(_) => bail!("the input has changed since it was verified"),
             _ => {}
         }
@@ -56,13 +56,13 @@ pub fn without_erased(mut record: SealedRecord, erased: &Erased) -> SealedRecord
         record.body = SealedBody::Removed;
     }
     if !erased.is_empty() {
-        drop_copies(&mut record, is_erased);
+        strip_erased_user_content(&mut record, is_erased);
     }
     record
 }
 
 /// Adds the input's state rows to `content` in key order.
-pub fn rows(input: &mut File, verified: &Verified, content: &mut Content<'_>) -> anyhow::Result<()> {
+pub fn rows(input: &mut File, verified: &VerifiedExportSummary, content: &mut Content<'_>) -> anyhow::Result<()> {
     // One pass over the import's input, called for each line. The input is read once per state table, in the key order
     // of the tables.
     type TablePass = fn(&mut StateRowBuilder<'_, '_>, Line) -> anyhow::Result<()>;
@@ -88,7 +88,7 @@ pub fn rows(input: &mut File, verified: &Verified, content: &mut Content<'_>) ->
         rows.flush_pending_row()?;
         // Check that the lines before the first record have not changed since the input was verified. If the input has
         // no records, these are all the lines before the end line.
-        if lines.hash_before() != verified.head_hash {
+        if lines.hash_of_previous_lines() != verified.head_hash {
             bail!("the input has changed since it was verified");
         }
     }
@@ -96,7 +96,7 @@ pub fn rows(input: &mut File, verified: &Verified, content: &mut Content<'_>) ->
 }
 
 struct StateRowBuilder<'c, 'a> {
-    verified: &'c Verified,
+    verified: &'c VerifiedExportSummary,
     content: &'c mut Content<'a>,
     /// The conversation that the following lines belong to.
     conversation: ConversationId,
@@ -190,7 +190,7 @@ impl StateRowBuilder<'_, '_> {
         match line {
             Line::Export(header) if !header.service_keys.is_empty() => {
                 let metadata = to_cluster_metadata(&header.service_keys).map_err(anyhow::Error::msg)?;
-                Ok(self.content.cluster_metadata(metadata)?)
+                Ok(self.content.add_cluster_metadata(metadata)?)
             }
             _ => Ok(()),
         }

@@ -29,11 +29,11 @@ use serde::Serialize;
 
 use crate::common::admin::AdminArgs;
 use crate::common::exit::Outcome;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::progress::Progress;
 use crate::data::backup::erased::KnownErasures;
 use crate::data::backup::store::Store;
-use crate::data::jsonl::verify::Verified;
+use crate::data::jsonl::verify::VerifiedExportSummary;
 
 mod fill;
 mod live;
@@ -120,7 +120,7 @@ impl Row for ImportSummary {
 }
 
 /// Runs `skein import`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     let name = args.path.display().to_string();
     let (mut input, verified) = source::verify_and_open_jsonl_input(&args.path)?;
@@ -139,7 +139,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
         true => String::new(),
         false => create_data_dir(&data_dir, args.dev, shards, &mut input, &verified, &erased).with_context(|| name)?,
     };
-    let Verified { end, .. } = verified;
+    let VerifiedExportSummary { end, .. } = verified;
     printer.one(&ImportSummary {
         data_dir: if args.dry_run { String::new() } else { data_dir.display().to_string() },
         history,
@@ -169,7 +169,7 @@ fn create_data_dir(
     dev: bool,
     shards: u16,
     input: &mut File,
-    verified: &Verified,
+    verified: &VerifiedExportSummary,
     erased: &fill::Erased,
 ) -> Result<String, anyhow::Error> {
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();

@@ -14,14 +14,14 @@ use super::{BUFFER_BYTES, progress_reader};
 use crate::common::exit::Failure;
 use crate::common::progress::Progress;
 use crate::data::backup::{self, store::Store};
-use crate::data::jsonl::verify::{Verified, verify};
-use crate::data::jsonl::{self, Selection};
+use crate::data::jsonl::verify::{VerifiedExportSummary, verify};
+use crate::data::jsonl::{self, ExportScope};
 
 /// Maximum size of the temporary file to which an import's input is copied.
 const COPY_BYTES_MAX: u64 = 1 << 40;
 
 /// Verifies the input, and returns it as a seekable file of JSON lines together with a summary of its contents.
-pub(super) fn verify_and_open_jsonl_input(path: &Path) -> Result<(File, Verified), Failure> {
+pub(super) fn verify_and_open_jsonl_input(path: &Path) -> Result<(File, VerifiedExportSummary), Failure> {
     let opened = if path == Path::new("-") {
         copy_and_verify(io::stdin().lock())
     } else if path.is_dir() {
@@ -32,7 +32,7 @@ pub(super) fn verify_and_open_jsonl_input(path: &Path) -> Result<(File, Verified
     Ok(opened.with_context(|| path.display().to_string())?)
 }
 
-fn verify_file(mut file: File) -> anyhow::Result<(File, Verified)> {
+fn verify_file(mut file: File) -> anyhow::Result<(File, VerifiedExportSummary)> {
     if !file.metadata()?.is_file() {
         return copy_and_verify(file);
     }
@@ -41,13 +41,13 @@ fn verify_file(mut file: File) -> anyhow::Result<(File, Verified)> {
     if is_converted { copy_and_verify(file) } else { verify_in_place(file) }
 }
 
-fn verify_in_place(file: File) -> anyhow::Result<(File, Verified)> {
+fn verify_in_place(file: File) -> anyhow::Result<(File, VerifiedExportSummary)> {
     let progress = Progress::begin("verified", file.metadata()?.len());
     let verified = verify(progress_reader(&file, &progress), &mut || ())?;
     Ok((file, verified))
 }
 
-fn copy_and_verify(input: impl Read) -> anyhow::Result<(File, Verified)> {
+fn copy_and_verify(input: impl Read) -> anyhow::Result<(File, VerifiedExportSummary)> {
     let copy = temporary_file()?;
     let tee = TeeReader { input: Text::new(input, COPY_BYTES_MAX)?, copy: &copy };
     let verified = verify(BufReader::with_capacity(BUFFER_BYTES, tee), &mut || ())?;
@@ -59,8 +59,8 @@ fn convert_backup_to_jsonl(path: &Path) -> Result<File, Failure> {
     let mut file = temporary_file()?;
     let store = Store::at(path);
     let sets = store.sets(&backup::choose(&store, None)?)?;
-    jsonl::write(&sets, &Selection::All, &mut BufWriter::new(&mut file), &mut || ())?;
-    jsonl::warn_about_left_out(&sets, &Selection::All)?;
+    jsonl::write(&sets, &ExportScope::All, &mut BufWriter::new(&mut file), &mut || ())?;
+    jsonl::warn_about_left_out(&sets, &ExportScope::All)?;
     file.rewind()?;
     Ok(file)
 }

@@ -10,7 +10,7 @@ use sequencer::founding::CONTENT_INDEX;
 use sequencer::state::{NameRow, Peer, Person, RelationRow, UserRow};
 use serde::{Deserialize, Serialize};
 
-use super::value::{Base64, Hex, Number};
+use super::value::{Base64, HexId, Number};
 
 /// An account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub struct Name {
     /// The account that owns the name.
     pub user: Number,
     /// Id of the request that claimed the name.
-    pub request: Hex,
+    pub request: HexId,
     /// When the user claimed this user name, in milliseconds.
     pub claimed_ms: u64,
 }
@@ -88,7 +88,7 @@ impl Account {
 impl Name {
     /// Builds an export's JSON line for an account name, from the row that reserves the name.
     pub fn of(name: String, row: &NameRow) -> Name {
-        Name { name, user: Number(row.user.0), request: Hex(row.request.0), claimed_ms: row.claimed.0 }
+        Name { name, user: Number(row.user.0), request: HexId(row.request.0), claimed_ms: row.claimed.0 }
     }
 
     /// Converts this export line to the state row that reserves the account name.

@@ -12,14 +12,14 @@ use sequencer::state::{ConversationRow, DirectRow, Floor, GroupRow, Recalled, Up
 use serde::{Deserialize, Serialize};
 
 use super::settings::Settings;
-use super::value::{Hex, Number};
+use super::value::{HexId, Number};
 
 /// A conversation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Conversation {
     /// The conversation id.
-    pub conversation: Hex,
+    pub conversation: HexId,
     /// The newest seq_id, or 0 if it has no records.
     pub last_seq: u64,
     /// The total number of the conversation's messages, counting only the kinds that can be unread.
@@ -110,7 +110,7 @@ pub struct Group {
     /// User id of the group's creator.
     pub creator: Number,
     /// Id of the request that created the group.
-    pub request: Hex,
+    pub request: HexId,
     /// A hash of the request that created the group.
     pub asked: Number,
     /// Creation time.
@@ -125,7 +125,7 @@ impl Conversation {
             return None;
         }
         Some(Conversation {
-            conversation: Hex(id.0),
+            conversation: HexId(id.0),
             last_seq: row.last_seq.0,
             last_ordinal: row.last_ordinal.0,
             last_time_ms: row.last_time.0,
@@ -216,7 +216,7 @@ impl Group {
             name: name.clone(),
             owner: Number(owner.0),
             creator: Number(creator.0),
-            request: Hex(request.0),
+            request: HexId(request.0),
             asked: Number(asked.0),
             created_ms: created.0,
         }

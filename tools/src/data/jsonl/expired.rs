@@ -10,7 +10,7 @@ use sequencer::state::changed_by;
 
 /// Expiry state of the conversation being exported.
 #[derive(Default)]
-pub struct Expired {
+pub struct ExpiryTracker {
     now: TimeMs,
     conversation: Option<ConversationId>,
     /// One seq_id for each message lifetime that has been set in the conversation: the newest message that has expired
@@ -18,9 +18,9 @@ pub struct Expired {
     newest: Vec<SeqId>,
 }
 
-impl Expired {
+impl ExpiryTracker {
     /// Advances the time against which expiry is checked. It never goes backwards.
-    pub fn note_time(&mut self, time: TimeMs) {
+    pub fn advance_time(&mut self, time: TimeMs) {
         self.now = self.now.max(time);
     }
 
@@ -72,8 +72,8 @@ mod tests {
     #[test]
     fn an_edit_expires_only_when_the_edited_message_expires() {
         let lifetimes = [(2, 100), (9, 0)].map(|(from, ms)| Lifetime { from: SeqId(from), ms });
-        let mut expired = Expired::default();
-        expired.note_time(TimeMs(1_105));
+        let mut expired = ExpiryTracker::default();
+        expired.advance_time(TimeMs(1_105));
         let mut left = Vec::new();
         let told = [(1, 1_000, None), (2, 1_005, None), (3, 1_006, None), (4, 1_100, Some(2)), (5, 1_100, Some(3))];
         for (seq, time, edits) in told.into_iter().chain([(6, 1_100, Some(1)), (9, 1_100, None)]) {

@@ -11,14 +11,14 @@ use logstore::id::{ConversationId, MediaId, UserId};
 use sequencer::state::{Key, PushTokensRow};
 use sequencer::store::Row;
 
-use super::write::{Selection, scan_state_table};
+use super::write::{ExportScope, scan_state_table};
 
 /// Prints a warning for each kind of data that the export leaves out. An export of selected conversations warns only
 /// about uploaded files, which its messages may refer to. The other kinds matter only when moving a whole cluster.
-pub fn warn_about_left_out(sets: &[Arc<SegmentSet>], selection: &Selection) -> anyhow::Result<()> {
+pub fn warn_about_left_out(sets: &[Arc<SegmentSet>], selection: &ExportScope) -> anyhow::Result<()> {
     let mut kinds =
         vec![("uploaded files", count_uploads(sets)?, "they cannot be downloaded after an import".to_owned())];
-    if matches!(selection, Selection::All) {
+    if matches!(selection, ExportScope::All) {
         let (webhooks, bots) = (metadata_names(sets, "webhook/")?, metadata_names(sets, "bot/")?);
         kinds.extend([
             ("webhooks", webhooks.len(), format!("set them again with `skein webhook`: {}", webhooks.join(", "))),

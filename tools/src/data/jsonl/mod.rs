@@ -25,4 +25,4 @@ pub mod verify;
 mod write;
 
 pub use left_out::warn_about_left_out;
-pub use write::{Selection, Written, write};
+pub use write::{ExportScope, ExportTotals, write};

@@ -60,7 +60,7 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Returns the BLAKE3 hash of all lines before the current one.
-    pub fn hash_before(&self) -> blake3::Hash {
+    pub fn hash_of_previous_lines(&self) -> blake3::Hash {
         self.hasher.finalize()
     }
 

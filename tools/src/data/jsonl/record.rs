@@ -9,14 +9,14 @@ use logstore::segment::{SealedBody, SealedRecord, TrimmedRange};
 use sequencer::Send;
 use serde::{Deserialize, Serialize};
 
-use super::value::{Base64, Hex, Number};
+use super::value::{Base64, HexId, Number};
 
 /// A record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Record {
     /// The conversation id.
-    pub conversation: Hex,
+    pub conversation: HexId,
     /// The record's seq_id.
     pub seq: u64,
     /// The conversation's running message count, up to and including this record. It includes only messages that can
@@ -29,7 +29,7 @@ pub struct Record {
     /// The message id assigned by the server.
     pub server_msg_id: Number,
     /// The message id chosen by the sender.
-    pub client_msg_id: Hex,
+    pub client_msg_id: HexId,
     /// Timestamp of the log entry that contains the record.
     pub time_ms: u64,
     /// Body hash, which distinguishes a retry from a different message. Omitted if it can be derived from kind and
@@ -52,7 +52,7 @@ pub struct Record {
 #[serde(deny_unknown_fields)]
 pub struct Trimmed {
     /// The conversation id.
-    pub conversation: Hex,
+    pub conversation: HexId,
     /// The first seq_id.
     pub first: u64,
     /// The last seq_id.
@@ -81,13 +81,13 @@ impl Record {
             }
         }
         Record {
-            conversation: Hex(record.conversation.0),
+            conversation: HexId(record.conversation.0),
             seq: record.seq.0,
             ordinal: record.ordinal.0,
             kind: record.kind.0,
             sender: Number(record.sender.0),
             server_msg_id: Number(record.server_msg_id.0),
-            client_msg_id: Hex(record.client_msg_id.0),
+            client_msg_id: HexId(record.client_msg_id.0),
             time_ms: record.time.0,
             hash: (derived != Some(record.body_hash)).then_some(Number(record.body_hash.0)),
             text,
@@ -128,7 +128,7 @@ impl Trimmed {
     /// Builds the export line from a trimmed range stored in a segment.
     pub fn of(range: &TrimmedRange) -> Trimmed {
         Trimmed {
-            conversation: Hex(range.conversation.0),
+            conversation: HexId(range.conversation.0),
             first: range.first.0,
             last: range.last.0,
             ordinal_before: range.ordinal_before.0,

@@ -10,24 +10,24 @@ use hashbrown::HashMap;
 use logstore::id::{ConversationId, SeqId, UserId};
 use logstore::segment::{Item, SealedBody, SealedRecord, TrimmedRange};
 use sequencer::Level;
-use sequencer::redaction::without_copies;
+use sequencer::redaction::strip_erased_users_text;
 use sequencer::state::{OwnRow, Upkeep, changed_by};
 
-use super::expired::Expired;
+use super::expired::ExpiryTracker;
 
 /// The trims, recalls and erasures in effect at the time of the snapshot.
 #[derive(Default)]
-pub struct Removed {
+pub struct SnapshotRemovals {
     /// The shard-level state row of each shard that has a pending erasure.
     erasing: Vec<OwnRow>,
     upkeep: HashMap<ConversationId, Arc<Upkeep>>,
-    expired: Expired,
+    expired: ExpiryTracker,
 }
 
-impl Removed {
+impl SnapshotRemovals {
     /// Remembers the latest log timestamp and the pending erasures from a shard's state row.
-    pub fn note_shard(&mut self, own: OwnRow) {
-        self.expired.note_time(own.time);
+    pub fn record_time_and_erasures(&mut self, own: OwnRow) {
+        self.expired.advance_time(own.time);
         if !own.erasures.list().is_empty() {
             self.erasing.push(own);
         }
@@ -64,7 +64,7 @@ impl Removed {
             record.body = SealedBody::Removed;
         }
         if shard.is_some_and(|own| own.level >= Level::SECOND) {
-            drop_copies(&mut record, is_erased);
+            strip_erased_user_content(&mut record, is_erased);
         }
         if let Some(upkeep) = upkeep.filter(|upkeep| !upkeep.lifetimes.is_empty()) {
             self.expired.hide(&upkeep.lifetimes, &mut record);
@@ -74,28 +74,28 @@ impl Removed {
 }
 
 /// Removes the content that a record copies from erased users: quotes, forwarded messages and the texts of group edits.
-pub fn drop_copies(record: &mut SealedRecord, is_erased: impl Fn(UserId) -> bool) {
-    let left = record.body.kept().and_then(|body| without_copies(record.kind, record.sender, body, is_erased));
+pub fn strip_erased_user_content(record: &mut SealedRecord, is_erased: impl Fn(UserId) -> bool) {
+    let left = record.body.kept().and_then(|body| strip_erased_users_text(record.kind, record.sender, body, is_erased));
     if let Some(body) = left {
         record.body = SealedBody::Kept(body);
     }
 }
 
 /// Iterator that merges adjacent trimmed ranges.
-pub struct Joined<I> {
+pub struct MergedTrimmedRanges<I> {
     items: I,
     waiting: Option<TrimmedRange>,
     next: Option<Item>,
 }
 
-impl<I> Joined<I> {
+impl<I> MergedTrimmedRanges<I> {
     /// Wraps the iterator `items`, which must yield its items in sorted order.
-    pub fn new(items: I) -> Joined<I> {
-        Joined { items, waiting: None, next: None }
+    pub fn new(items: I) -> MergedTrimmedRanges<I> {
+        MergedTrimmedRanges { items, waiting: None, next: None }
     }
 }
 
-impl<I: Iterator<Item = anyhow::Result<Item>>> Iterator for Joined<I> {
+impl<I: Iterator<Item = anyhow::Result<Item>>> Iterator for MergedTrimmedRanges<I> {
     type Item = anyhow::Result<Item>;
 
     fn next(&mut self) -> Option<anyhow::Result<Item>> {

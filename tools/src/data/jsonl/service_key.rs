@@ -4,7 +4,7 @@ use logstore::id::TimeMs;
 use sequencer::state::{ClusterMetadata, ServiceKey};
 use serde::{Deserialize, Serialize};
 
-use super::value::Hex;
+use super::value::HexId;
 
 /// A service key, with the hash of its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,14 +15,14 @@ pub struct ExportedServiceKey {
     /// The key's scopes as a bit set.
     pub scopes: u32,
     /// Hash of the key's secret.
-    pub hash: Hex,
+    pub hash: HexId,
     /// When the key was created.
     pub created_ms: u64,
 }
 
 impl From<ServiceKey> for ExportedServiceKey {
     fn from(key: ServiceKey) -> ExportedServiceKey {
-        ExportedServiceKey { name: key.name, scopes: key.scopes, hash: Hex(key.hash), created_ms: key.created.0 }
+        ExportedServiceKey { name: key.name, scopes: key.scopes, hash: HexId(key.hash), created_ms: key.created.0 }
     }
 }
 

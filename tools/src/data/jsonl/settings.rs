@@ -5,7 +5,7 @@ use sequencer::state::{GroupSettings, JoinLink, Pending, Pin, Silenced};
 use sequencer::{Joining, LinkId};
 use serde::{Deserialize, Serialize};
 
-use super::value::{Hex, Number, is_default};
+use super::value::{HexId, Number, is_default};
 
 /// A group's settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ pub struct Settings {
     /// The invite links. Each is a tuple of the hash of its secret, its creator, its expiry time and its remaining
     /// uses.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub links: Vec<(Hex, Number, u64, u32)>,
+    pub links: Vec<(HexId, Number, u64, u32)>,
     /// The seq_id of the record that set the announcement.
     #[serde(default, skip_serializing_if = "is_default")]
     pub announced: u64,
@@ -76,7 +76,7 @@ impl Settings {
             Joining::Open => JoiningName::Open,
         };
         let pending = |pending: &Pending| (Number(pending.user.0), Number(pending.by.0), pending.since.0);
-        let link = |link: &JoinLink| (Hex(link.id.0), Number(link.by.0), link.until.0, link.uses);
+        let link = |link: &JoinLink| (HexId(link.id.0), Number(link.by.0), link.until.0, link.uses);
         Settings {
             avatar: row.avatar.clone(),
             description: row.description.clone(),
@@ -113,7 +113,7 @@ impl Settings {
         };
         let pin =
             |(seq, by, since): (u64, Number, u64)| Pin { seq: SeqId(seq), by: UserId(by.0), since: TimeMs(since) };
-        let link = |(id, by, until, uses): (Hex, Number, u64, u32)| JoinLink {
+        let link = |(id, by, until, uses): (HexId, Number, u64, u32)| JoinLink {
             id: LinkId(id.0),
             by: UserId(by.0),
             until: TimeMs(until),

@@ -17,7 +17,7 @@ pub struct Number(pub u64);
 
 /// An id of 128 bits, as 32 hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Hex(pub u128);
+pub struct HexId(pub u128);
 
 /// Bytes as base64.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl fmt::Display for Number {
     }
 }
 
-impl fmt::Display for Hex {
+impl fmt::Display for HexId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
     }
@@ -48,17 +48,17 @@ impl<'de> Deserialize<'de> for Number {
     }
 }
 
-impl Serialize for Hex {
+impl Serialize for HexId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Hex {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Hex, D::Error> {
+impl<'de> Deserialize<'de> for HexId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<HexId, D::Error> {
         let text = String::deserialize(deserializer)?;
         let hex = Some(&text).filter(|text| text.len() == 32).and_then(|text| u128::from_str_radix(text, 16).ok());
-        hex.map(Hex).ok_or_else(|| D::Error::custom(format!("{text:?} is not 32 hex digits")))
+        hex.map(HexId).ok_or_else(|| D::Error::custom(format!("{text:?} is not 32 hex digits")))
     }
 }
 

@@ -26,7 +26,7 @@ const NAME_BYTES_MAX: usize = 1024;
 
 /// A summary of an export file that passed verification.
 #[derive(Debug)]
-pub struct Verified {
+pub struct VerifiedExportSummary {
     /// The counts and checksum stated on the last line of the export file.
     pub end: End,
     /// Byte offset of the first record.
@@ -44,7 +44,7 @@ pub struct Verified {
 }
 
 /// Verifies every line of an export. Calls the progress callback `step` once per line.
-pub fn verify(input: impl BufRead, step: &mut dyn FnMut()) -> Result<Verified, BadLine> {
+pub fn verify(input: impl BufRead, step: &mut dyn FnMut()) -> Result<VerifiedExportSummary, BadLine> {
     let mut lines = Lines::new(input);
     let mut verifier = Verifier::default();
     while let Some(line) = lines.next_line()? {
@@ -53,7 +53,7 @@ pub fn verify(input: impl BufRead, step: &mut dyn FnMut()) -> Result<Verified, B
             return verifier.verify_end_line(lines, end);
         }
         if matches!(line, Line::Record(_) | Line::Trimmed(_)) && verifier.part < ExportSection::Records {
-            (verifier.records_at, verifier.head_hash) = (Some(lines.offset()), Some(lines.hash_before()));
+            (verifier.records_at, verifier.head_hash) = (Some(lines.offset()), Some(lines.hash_of_previous_lines()));
         }
         verifier.verify_line(&line).map_err(|what| lines.bad(what))?;
         verifier.counted.count(&line);
@@ -131,7 +131,7 @@ fn drafts_are_valid(id: ConversationId, keep: &Keep) -> bool {
     ascend && keep.drafts.iter().all(|(user, text)| is_there(user.0) && is_draft(text))
 }
 
-fn require(is_right: bool, what: impl FnOnce() -> String) -> CheckResult {
+fn check_condition(is_right: bool, what: impl FnOnce() -> String) -> CheckResult {
     if is_right { Ok(()) } else { Err(what()) }
 }
 
@@ -151,7 +151,7 @@ impl Verifier {
         if (self.part == ExportSection::Nothing) != (part == ExportSection::Header) {
             return Err("an export must have exactly one header, on its first line".into());
         }
-        require(part >= self.part, || {
+        check_condition(part >= self.part, || {
             format!("out of order: this line belongs before the {:?} section", self.part).to_lowercase()
         })?;
         self.part = part;
@@ -178,12 +178,16 @@ impl Verifier {
 
     fn verify_account(&mut self, account: &Account) -> CheckResult {
         let user = account.user.0;
-        require((1..ConversationId::ID_LIMIT).contains(&user), || format!("{user} is not a valid account id"))?;
-        require(user > self.last_account, || format!("account {user} is out of order after {}", self.last_account))?;
+        check_condition((1..ConversationId::ID_LIMIT).contains(&user), || format!("{user} is not a valid account id"))?;
+        check_condition(user > self.last_account, || {
+            format!("account {user} is out of order after {}", self.last_account)
+        })?;
         check_name_length(&account.name)?;
         let phc = &account.password_phc;
-        require(phc.is_empty() || phc.starts_with("$argon2id$"), || "password_phc is not an argon2id hash".into())?;
-        require(account.person().is_ok(), || "the person field is not valid account data".into())?;
+        check_condition(phc.is_empty() || phc.starts_with("$argon2id$"), || {
+            "password_phc is not an argon2id hash".into()
+        })?;
+        check_condition(account.person().is_ok(), || "the person field is not valid account data".into())?;
         self.update_latest_time(account.created_ms);
         self.last_account = user;
         self.accounts.insert(user);
@@ -193,7 +197,7 @@ impl Verifier {
     fn verify_name(&mut self, name: &Name) -> CheckResult {
         check_name_length(&name.name)?;
         let follows = self.last_name.as_ref().is_none_or(|last| *last < name.name);
-        require(follows, || format!("name {:?} is out of order", name.name))?;
+        check_condition(follows, || format!("name {:?} is out of order", name.name))?;
         self.update_latest_time(name.claimed_ms);
         self.last_name = Some(name.name.clone());
         self.require_account(name.user.0)
@@ -201,28 +205,30 @@ impl Verifier {
 
     fn verify_relation(&mut self, relation: &Relation) -> CheckResult {
         let key = (relation.user.0, relation.peer.0);
-        require(self.last_relation < Some(key), || format!("relation of {} to {} is out of order", key.0, key.1))?;
+        check_condition(self.last_relation < Some(key), || {
+            format!("relation of {} to {} is out of order", key.0, key.1)
+        })?;
         self.last_relation = Some(key);
         let is_user = (1..ConversationId::ID_LIMIT).contains(&key.1);
-        require(is_user, || format!("{} is not a valid account id", key.1))?;
+        check_condition(is_user, || format!("{} is not a valid account id", key.1))?;
         self.require_account(key.0)?;
         if relation.exists { self.require_account(key.1) } else { Ok(()) }
     }
 
     fn verify_conversation(&mut self, line: &Conversation) -> CheckResult {
         let id = ConversationId(line.conversation.0);
-        require(self.conversation < Some(id), || format!("conversation {id} is out of order"))?;
+        check_condition(self.conversation < Some(id), || format!("conversation {id} is out of order"))?;
         match (id.name(), &line.direct, &line.group) {
             (Some(ConversationName::Direct(low, high)), Some(direct), None) => {
-                require(direct.low <= 3 && direct.high <= 3, || {
+                check_condition(direct.low <= 3 && direct.high <= 3, || {
                     "the send permissions (grants) of a 1:1 conversation must be 0 to 3".into()
                 })?;
                 self.require_account(low.0)?;
                 self.require_account(high.0)?;
             }
             (Some(ConversationName::Group(_)), None, Some(group)) => {
-                require(group.name.len() <= NAME_BYTES_MAX, || "the group's name is too long".into())?;
-                require(line.last_seq > 0, || "a group must have at least one record".into())?;
+                check_condition(group.name.len() <= NAME_BYTES_MAX, || "the group's name is too long".into())?;
+                check_condition(line.last_seq > 0, || "a group must have at least one record".into())?;
                 self.update_latest_time(group.created_ms);
             }
             // The send permissions of a user's system log (their notification conversation) need no check, because no
@@ -234,30 +240,30 @@ impl Verifier {
                 ));
             }
         }
-        require(line.last_ordinal <= line.last_seq, || {
+        check_condition(line.last_ordinal <= line.last_seq, || {
             "the conversation has a message count above its record count (last_ordinal exceeds last_seq)".into()
         })?;
-        require(line.last_seq < u64::MAX, || "last_seq is too large".into())?;
+        check_condition(line.last_seq < u64::MAX, || "last_seq is too large".into())?;
         if let Some(keep) = &line.upkeep {
             let ascends = keep.recalled.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1);
             let above = keep.recalled.first().is_none_or(|first| first.0 >= keep.before);
             let within = keep.recalled.last().is_none_or(|last| last.0 <= line.last_seq);
             let fits = keep.before <= line.last_seq + 1 && keep.recalled.len() <= Upkeep::RECALLED_MAX;
-            require(ascends && above && within && fits, || {
+            check_condition(ascends && above && within && fits, || {
                 "the trimmed or recalled records are invalid for this conversation".into()
             })?;
             let lifetimes = keep.lifetimes();
             let begun = |newest: &Lifetime| newest.from.0 <= line.last_seq + 1 && Upkeep::are_lifetimes(&lifetimes);
-            require(lifetimes.last().is_none_or(begun), || "invalid message lifetimes".into())?;
-            require(drafts_are_valid(id, keep), || "drafts must belong to the two users of a 1:1".into())?;
-            require(Upkeep::are_former_inviters(&keep.former_inviters()), || {
+            check_condition(lifetimes.last().is_none_or(begun), || "invalid message lifetimes".into())?;
+            check_condition(drafts_are_valid(id, keep), || "drafts must belong to the two users of a 1:1".into())?;
+            check_condition(Upkeep::are_former_inviters(&keep.former_inviters()), || {
                 "former_inviters is too long or not in ascending order".into()
             })?;
             self.update_latest_time(keep.time_ms);
         }
         if let Some(settings) = &line.settings {
             let is_sound = line.group.is_some() && settings.clone().row().is_sound();
-            require(is_sound, || "invalid group settings".into())?;
+            check_condition(is_sound, || "invalid group settings".into())?;
         }
         self.update_latest_time(line.last_time_ms);
         let Conversation { last_seq, last_ordinal, last_time_ms, .. } = *line;
@@ -272,31 +278,31 @@ impl Verifier {
     fn verify_member(&mut self, member: &Member) -> CheckResult {
         let user = member.user.0;
         let id = self.conversation.ok_or("found a member line before any conversation line")?;
-        require(self.last_member < Some(user), || format!("member {user} is out of order"))?;
+        check_condition(self.last_member < Some(user), || format!("member {user} is out of order"))?;
         self.last_member = Some(user);
         self.require_account(user)?;
         let head = self.heads.get_mut(&id).ok_or("found a member line before any conversation line")?;
         if let Some(ConversationName::Direct(low, high)) = id.name() {
-            require(user == low.0 || user == high.0, || format!("user {user} is not part of this 1:1"))?;
+            check_condition(user == low.0 || user == high.0, || format!("user {user} is not part of this 1:1"))?;
         }
         check_membership_intervals(member, head)?;
         let within = member.delivered <= head.last_seq && member.read <= head.last_seq;
         let ordinals = [member.read_ordinal, member.join_ordinal, member.left_ordinal];
         let within = within && ordinals.iter().all(|ordinal| *ordinal <= head.last_ordinal);
-        require(within, || {
+        check_condition(within, || {
             "one of the member's positions (delivered, read, or an ordinal, which is a message count) is past the \
              end of the conversation"
                 .into()
         })?;
         let hidden_below = member.personal.as_ref().and_then(|personal| personal.hidden_below);
         let is_next = hidden_below.is_none_or(|ordinal| (1..=head.last_ordinal + 1).contains(&ordinal));
-        require(is_next, || "hidden_below is out of range for the conversation".into())?;
+        check_condition(is_next, || "hidden_below is out of range for the conversation".into())?;
         let possible = member.personal.as_ref().is_none_or(Personal::is_possible);
-        require(possible, || {
+        check_condition(possible, || {
             "the member's personal settings are empty, or its hidden records are not in ascending order".into()
         })?;
         head.members += u32::from(member.is_active());
-        require(head.members as usize <= MEMBERS_MAX, || format!("more than {MEMBERS_MAX} members"))?;
+        check_condition(head.members as usize <= MEMBERS_MAX, || format!("more than {MEMBERS_MAX} members"))?;
         self.update_latest_time(member.left_ms);
         Ok(())
     }
@@ -307,9 +313,11 @@ impl Verifier {
             .and_then(|id| self.heads.get(&id))
             .ok_or("found a line of edits and reactions before any conversation line")?;
         let follows = line.seq > self.last_changed && self.last_reactor.is_none();
-        require(follows, || format!("the line of edits and reactions for message {} is out of order", line.seq))?;
+        check_condition(follows, || {
+            format!("the line of edits and reactions for message {} is out of order", line.seq)
+        })?;
         let within = line.seq <= head.last_seq && line.edits.last().is_none_or(|last| *last <= head.last_seq);
-        require(within && line.clone().changed().is_sound(), || "invalid edits or reactions".into())?;
+        check_condition(within && line.clone().changed().is_sound(), || "invalid edits or reactions".into())?;
         self.last_changed = line.seq;
         if line.reactions.iter().any(|(_, count)| *count > 0) {
             self.reacted.insert(line.seq, line.reactions.iter().map(|(_, count)| *count).collect());
@@ -319,7 +327,7 @@ impl Verifier {
 
     fn verify_reacting_user(&mut self, line: &ReactorLine) -> CheckResult {
         let place = Some(line.sort_key());
-        require(self.last_reactor < place && line.seq <= self.last_changed, || {
+        check_condition(self.last_reactor < place && line.seq <= self.last_changed, || {
             format!("the users who reacted to message {} are out of order", line.seq)
         })?;
         self.last_reactor = place;
@@ -354,7 +362,7 @@ impl Verifier {
         let id = ConversationId(record.conversation.0);
         self.check_seq_ids_are_consecutive(id, (record.seq, record.seq), (before, record.ordinal), record.time_ms)?;
         let sealed = record.clone().sealed(sequencer::founding::CONTENT_INDEX)?;
-        require(sealed.body.len() <= BODY_BYTES_MAX, || {
+        check_condition(sealed.body.len() <= BODY_BYTES_MAX, || {
             format!("the record has a body of more than {BODY_BYTES_MAX} bytes")
         })?;
         // The sender's account is not required for a group edit, because it may be a join request from a user who never
@@ -367,7 +375,7 @@ impl Verifier {
     }
 
     fn verify_trimmed_range(&mut self, range: &Trimmed) -> CheckResult {
-        require(range.first <= range.last && range.ordinal_before <= range.ordinal, || {
+        check_condition(range.first <= range.last && range.ordinal_before <= range.ordinal, || {
             "the range of trimmed records ends before it begins".into()
         })?;
         let id = ConversationId(range.conversation.0);
@@ -389,7 +397,7 @@ impl Verifier {
     ) -> CheckResult {
         let key = (id.bucket(), id);
         if self.current.as_ref().is_none_or(|current| current.key != key) {
-            require(self.current.as_ref().is_none_or(|current| current.key < key), || {
+            check_condition(self.current.as_ref().is_none_or(|current| current.key < key), || {
                 format!("records of conversation {id} are out of order")
             })?;
             self.check_conversation_complete()?;
@@ -397,18 +405,20 @@ impl Verifier {
         }
         let head = self.heads.get(&id).ok_or_else(|| format!("conversation {id} is not in this export"))?;
         let current = self.current.as_mut().expect("the current conversation was just set");
-        require(seqs.0 == current.seq + 1, || format!("found seq {}, expected {}", seqs.0, current.seq + 1))?;
-        require(seqs.1 <= head.last_seq, || {
+        check_condition(seqs.0 == current.seq + 1, || format!("found seq {}, expected {}", seqs.0, current.seq + 1))?;
+        check_condition(seqs.1 <= head.last_seq, || {
             format!("seq {} is above the conversation's last_seq, which is {}", seqs.1, head.last_seq)
         })?;
         let counted = ordinals.0 == current.ordinal;
-        require(counted, || {
+        check_condition(counted, || {
             format!(
                 "the ordinal (message count) on this line implies that {} messages precede it, expected {}",
                 ordinals.0, current.ordinal
             )
         })?;
-        require(time_ms >= current.time_ms, || "the record's time is earlier than the previous record's".into())?;
+        check_condition(time_ms >= current.time_ms, || {
+            "the record's time is earlier than the previous record's".into()
+        })?;
         (current.seq, current.ordinal, current.time_ms) = (seqs.1, ordinals.1, time_ms);
         self.update_latest_time(time_ms);
         Ok(())
@@ -421,23 +431,25 @@ impl Verifier {
         };
         let head = self.heads.get(&id).ok_or_else(|| format!("conversation {id} is not in this export"))?;
         let is_whole = (head.last_seq, head.last_ordinal, head.last_time_ms) == (seq, ordinal, time_ms);
-        require(is_whole, || {
+        check_condition(is_whole, || {
             format!("conversation {id} ends at record {seq} before this line, but its last_seq is {}", head.last_seq)
         })?;
         self.completed += 1;
         Ok(())
     }
 
-    fn verify_end_line<R: BufRead>(mut self, mut lines: Lines<R>, end: End) -> Result<Verified, BadLine> {
-        let hash = lines.hash_before();
+    fn verify_end_line<R: BufRead>(mut self, mut lines: Lines<R>, end: End) -> Result<VerifiedExportSummary, BadLine> {
+        let hash = lines.hash_of_previous_lines();
         let checked = || -> CheckResult {
-            require(self.part > ExportSection::Nothing, || "an export must begin with its header".into())?;
+            check_condition(self.part > ExportSection::Nothing, || "an export must begin with its header".into())?;
             self.check_conversation_complete()?;
             let missing = self.with_records - self.completed;
-            require(missing == 0, || format!("the records of {missing} conversations are missing"))?;
+            check_condition(missing == 0, || format!("the records of {missing} conversations are missing"))?;
             self.counted.blake3 = hash.to_hex().to_string();
-            require(end.blake3 == self.counted.blake3, || "the checksum does not match the preceding lines".into())?;
-            require(end == self.counted, || {
+            check_condition(end.blake3 == self.counted.blake3, || {
+                "the checksum does not match the preceding lines".into()
+            })?;
+            check_condition(end == self.counted, || {
                 format!("the totals do not match the preceding lines, which have {:?}", self.counted)
             })
         };
@@ -448,7 +460,7 @@ impl Verifier {
             return Err(lines.bad("unexpected data after the end line".into()));
         }
         let groups = self.heads.into_iter().filter(|(_, head)| head.is_group);
-        Ok(Verified {
+        Ok(VerifiedExportSummary {
             end,
             records_at,
             head_hash,
@@ -460,7 +472,7 @@ impl Verifier {
     }
 
     fn require_account(&self, user: u64) -> CheckResult {
-        require(self.accounts.contains(&user), || format!("account {user} is not in this export"))
+        check_condition(self.accounts.contains(&user), || format!("account {user} is not in this export"))
     }
 
     fn update_latest_time(&mut self, ms: u64) {
@@ -469,21 +481,21 @@ impl Verifier {
 }
 
 fn check_name_length(name: &str) -> CheckResult {
-    require((1..=NAME_BYTES_MAX).contains(&name.len()), || "a name must be 1 to 1024 bytes long".into())
+    check_condition((1..=NAME_BYTES_MAX).contains(&name.len()), || "a name must be 1 to 1024 bytes long".into())
 }
 
 /// Checks that a member's periods of membership are in ascending order and do not overlap, and that only the last one
 /// is open-ended.
 fn check_membership_intervals(member: &Member, head: &ConversationSummary) -> CheckResult {
     let intervals = &member.intervals;
-    require((1..=MemberRow::INTERVALS_MAX).contains(&intervals.len()), || {
+    check_condition((1..=MemberRow::INTERVALS_MAX).contains(&intervals.len()), || {
         format!("a member must have 1 to {} membership intervals", MemberRow::INTERVALS_MAX)
     })?;
     let mut free = 1;
     for (at, (join, end)) in intervals.iter().enumerate() {
         let is_last = at + 1 == intervals.len();
         let fits = *join >= free && *join <= head.last_seq + 1 && if *end == 0 { is_last } else { end > join };
-        require(fits && *end <= head.last_seq + 1, || {
+        check_condition(fits && *end <= head.last_seq + 1, || {
             "the member's intervals overlap, or go beyond the conversation's last record".into()
         })?;
         free = *end;

@@ -22,11 +22,11 @@ use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
 use super::line::{End, FORMAT, Header, Line};
 use super::member::Member;
-use super::removed::{Joined, Removed};
+use super::removed::{MergedTrimmedRanges, SnapshotRemovals};
 use super::service_key::ExportedServiceKey;
 
 /// Which conversations and accounts an export includes.
-pub enum Selection {
+pub enum ExportScope {
     /// Export all conversations and accounts.
     All,
     /// Export only these conversations, and the accounts of their members.
@@ -35,7 +35,7 @@ pub enum Selection {
 
 /// Totals of a written export.
 #[derive(Clone, Debug, Default)]
-pub struct Written {
+pub struct ExportTotals {
     /// The counts and checksum written in the export's last line.
     pub end: End,
     /// The total size in bytes of all lines of the export.
@@ -45,10 +45,10 @@ pub struct Written {
 /// Writes all lines of an export and returns the totals. Calls the progress callback `step` once per line.
 pub fn write(
     sets: &[Arc<SegmentSet>],
-    selection: &Selection,
+    selection: &ExportScope,
     out: &mut impl Write,
     step: &mut dyn FnMut(),
-) -> anyhow::Result<Written> {
+) -> anyhow::Result<ExportTotals> {
     let users = selected_users(sets, selection)?;
     let removed = collect_pending_erasures(sets)?;
     let mut writer = ExportWriter {
@@ -60,7 +60,7 @@ pub fn write(
         lines: HashingLineWriter::new(out),
         step,
     };
-    let complete = matches!(selection, Selection::All);
+    let complete = matches!(selection, ExportScope::All);
     let service_keys = if complete { collect_service_keys(sets)? } else { Vec::new() };
     writer.write_line(&Line::Export(Header { format: FORMAT, complete, service_keys }))?;
     writer.write_accounts()?;
@@ -72,8 +72,8 @@ pub fn write(
 }
 
 /// Returns the members of the conversations selected for export, or `None` if everything is being exported.
-fn selected_users(sets: &[Arc<SegmentSet>], selection: &Selection) -> anyhow::Result<Option<HashSet<UserId>>> {
-    let Selection::Some(conversations) = selection else { return Ok(None) };
+fn selected_users(sets: &[Arc<SegmentSet>], selection: &ExportScope) -> anyhow::Result<Option<HashSet<UserId>>> {
+    let ExportScope::Some(conversations) = selection else { return Ok(None) };
     let mut users = HashSet::new();
     for row in scan_state_table(sets, &Key::Member(ConversationId(0), UserId(0)))? {
         if let (Key::Member(conversation, user), _) = row?
@@ -99,12 +99,12 @@ fn collect_service_keys(sets: &[Arc<SegmentSet>]) -> anyhow::Result<Vec<Exported
 }
 
 /// Collects the pending erasures of all shards.
-fn collect_pending_erasures(sets: &[Arc<SegmentSet>]) -> anyhow::Result<Removed> {
-    let mut removed = Removed::default();
+fn collect_pending_erasures(sets: &[Arc<SegmentSet>]) -> anyhow::Result<SnapshotRemovals> {
+    let mut removed = SnapshotRemovals::default();
     for set in sets {
         for row in scan_state_table(std::slice::from_ref(set), &Key::Shard)? {
             if let (_, Row::Shard(row)) = row? {
-                removed.note_shard(row.own);
+                removed.record_time_and_erasures(row.own);
             }
         }
     }
@@ -113,9 +113,9 @@ fn collect_pending_erasures(sets: &[Arc<SegmentSet>]) -> anyhow::Result<Removed>
 
 struct ExportWriter<'a, W> {
     sets: &'a [Arc<SegmentSet>],
-    selection: &'a Selection,
+    selection: &'a ExportScope,
     users: Option<HashSet<UserId>>,
-    removed: Removed,
+    removed: SnapshotRemovals,
     /// The conversations that users cannot see, such as those whose import is unfinished or was aborted.
     hidden: HashSet<ConversationId>,
     lines: HashingLineWriter<'a, W>,
@@ -228,7 +228,7 @@ impl<W: Write> ExportWriter<'_, W> {
     fn write_records(&mut self) -> anyhow::Result<()> {
         let mut removed = std::mem::take(&mut self.removed);
         let seen = items_of(self.sets)?.map(|item| Ok(removed.hide(item?)));
-        for item in Joined::new(seen) {
+        for item in MergedTrimmedRanges::new(seen) {
             let item = item?;
             if self.is_conversation_selected(item.conversation()) && !self.hidden.contains(&item.conversation()) {
                 self.write_line(&Line::of_item(&item))?;
@@ -239,8 +239,8 @@ impl<W: Write> ExportWriter<'_, W> {
 
     fn is_conversation_selected(&self, conversation: ConversationId) -> bool {
         match self.selection {
-            Selection::All => true,
-            Selection::Some(some) => some.contains(&conversation),
+            ExportScope::All => true,
+            ExportScope::Some(some) => some.contains(&conversation),
         }
     }
 
@@ -284,12 +284,12 @@ pub(super) fn scan_state_table(
 struct HashingLineWriter<'a, W> {
     out: &'a mut W,
     hasher: blake3::Hasher,
-    written: Written,
+    written: ExportTotals,
 }
 
 impl<'a, W: Write> HashingLineWriter<'a, W> {
     fn new(out: &'a mut W) -> HashingLineWriter<'a, W> {
-        HashingLineWriter { out, hasher: blake3::Hasher::new(), written: Written::default() }
+        HashingLineWriter { out, hasher: blake3::Hasher::new(), written: ExportTotals::default() }
     }
 
     fn write_line(&mut self, line: &Line) -> io::Result<()> {
@@ -300,7 +300,7 @@ impl<'a, W: Write> HashingLineWriter<'a, W> {
         self.out.write_all(&bytes)
     }
 
-    fn finish(mut self) -> anyhow::Result<Written> {
+    fn finish(mut self) -> anyhow::Result<ExportTotals> {
         self.written.end.blake3 = self.hasher.finalize().to_hex().to_string();
         let bytes = Line::End(self.written.end.clone()).to_bytes();
         self.out.write_all(&bytes)?;

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::common::admin::{self, AdminArgs};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 
 /// Interval between polls for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -58,7 +58,7 @@ impl Row for CompactionPlanRow {
 }
 
 /// Prints the compactions that are due. Unless this is a dry run, starts them and waits for them to finish.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let connected = admin::connect(&args.admin, globals).await;
     let (connection, _) = connected.map_err(|failure| match failure {
         Failure::Unreachable(why) => Failure::Unreachable(anyhow::anyhow!(

@@ -13,7 +13,7 @@ use logstore::{Result, SegmentSet};
 
 /// Summary of a conversation's records in the segment files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Sealed {
+pub struct SealedRecordsSummary {
     /// Number of seq_ids, including trimmed ones.
     pub seqs: u64,
     pub conversation: ConversationId,
@@ -26,7 +26,7 @@ pub struct Sealed {
 }
 
 /// Calls `show` for every conversation.
-pub fn visit(set: &SegmentSet, mut show: impl FnMut(Sealed)) -> Result<()> {
+pub fn visit(set: &SegmentSet, mut show: impl FnMut(SealedRecordsSummary)) -> Result<()> {
     let mut directories: Vec<_> = set.segments().iter().map(|segment| segment.directory()).collect();
     let mut heads: Vec<Option<DirectoryRow>> = Vec::with_capacity(directories.len());
     let mut order = BinaryHeap::new();
@@ -35,13 +35,13 @@ pub fn visit(set: &SegmentSet, mut show: impl FnMut(Sealed)) -> Result<()> {
         order.extend(row.map(|row| Reverse((sort_key(&row), place))));
         heads.push(row);
     }
-    let mut open: Option<Sealed> = None;
+    let mut open: Option<SealedRecordsSummary> = None;
     while let Some(Reverse((_, place))) = order.pop() {
         let Some(row) = heads[place] else { continue };
         match &mut open {
             Some(held) if held.conversation == row.conversation => held.add_directory_row(&row),
             _ => {
-                open.replace(Sealed::from_directory_row(&row)).into_iter().for_each(&mut show);
+                open.replace(SealedRecordsSummary::from_directory_row(&row)).into_iter().for_each(&mut show);
             }
         }
         heads[place] = directories[place].next().transpose()?;
@@ -55,9 +55,9 @@ fn sort_key(row: &DirectoryRow) -> (u16, ConversationId) {
     (row.conversation.bucket().0, row.conversation)
 }
 
-impl Sealed {
-    fn from_directory_row(row: &DirectoryRow) -> Sealed {
-        Sealed {
+impl SealedRecordsSummary {
+    fn from_directory_row(row: &DirectoryRow) -> SealedRecordsSummary {
+        SealedRecordsSummary {
             seqs: seq_id_count(row),
             conversation: row.conversation,
             segments: 1,

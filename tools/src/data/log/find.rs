@@ -9,7 +9,7 @@ use logstore::segment::{Item, SealedRecord};
 use uuid::Uuid;
 
 use super::item::ItemRow;
-use super::offline::{DataArgs, Offline, user_named};
+use super::offline::{DataArgs, OfflineDataDir, find_user_by_name};
 use super::unsealed::{self, Message};
 use crate::common::exit::Failure;
 use crate::common::output::Printer;
@@ -47,7 +47,7 @@ struct FilterArgs {
     sender: Option<String>,
 }
 
-enum Filter {
+enum MessageIdFilter {
     Client(ClientMsgId),
     Server(ServerMsgId),
     Sender(UserId),
@@ -55,9 +55,9 @@ enum Filter {
 
 /// Prints the matches. Fails if there are none.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
-    let offline = Offline::open(&args.data)?;
-    let sealed = offline.all_sealed()?;
-    let wanted = Filter::from_args(args.wanted, &sealed)?;
+    let offline = OfflineDataDir::open(&args.data)?;
+    let sealed = offline.open_all_segment_sets()?;
+    let wanted = MessageIdFilter::from_args(args.wanted, &sealed)?;
     let mut found = MatchPrinter { printer, left: args.limit, more: false };
     search_segments(&sealed, &wanted, args.hex, &mut found)?;
     unsealed::visit(&offline, &sealed, |unsealed| {
@@ -75,7 +75,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
 
 fn search_segments(
     sealed: &[SegmentSet],
-    wanted: &Filter,
+    wanted: &MessageIdFilter,
     hex: bool,
     found: &mut MatchPrinter<'_>,
 ) -> Result<(), Failure> {
@@ -115,14 +115,14 @@ impl MatchPrinter<'_> {
     }
 }
 
-impl Filter {
-    fn from_args(args: FilterArgs, sealed: &[SegmentSet]) -> Result<Filter, Failure> {
+impl MessageIdFilter {
+    fn from_args(args: FilterArgs, sealed: &[SegmentSet]) -> Result<MessageIdFilter, Failure> {
         match (args.client_msg_id, args.server_msg_id, args.sender) {
-            (Some(id), ..) => Ok(Filter::Client(ClientMsgId(id.as_u128()))),
-            (_, Some(id), _) => Ok(Filter::Server(ServerMsgId(id))),
+            (Some(id), ..) => Ok(MessageIdFilter::Client(ClientMsgId(id.as_u128()))),
+            (_, Some(id), _) => Ok(MessageIdFilter::Server(ServerMsgId(id))),
             (.., Some(sender)) => match sender.parse() {
-                Ok(number) => Ok(Filter::Sender(UserId(number))),
-                Err(_) => user_named(sealed, &sender).map(Filter::Sender),
+                Ok(number) => Ok(MessageIdFilter::Sender(UserId(number))),
+                Err(_) => find_user_by_name(sealed, &sender).map(MessageIdFilter::Sender),
             },
             _ => Err(Failure::Usage("specify what to find: --client-msg-id, --server-msg-id or --sender".into())),
         }
@@ -130,17 +130,17 @@ impl Filter {
 
     fn matches_record(&self, record: &SealedRecord) -> bool {
         match self {
-            Filter::Client(id) => record.client_msg_id == *id,
-            Filter::Server(id) => record.server_msg_id == *id,
-            Filter::Sender(user) => record.sender == *user,
+            MessageIdFilter::Client(id) => record.client_msg_id == *id,
+            MessageIdFilter::Server(id) => record.server_msg_id == *id,
+            MessageIdFilter::Sender(user) => record.sender == *user,
         }
     }
 
     fn matches_message(&self, message: Message<'_>) -> bool {
         match self {
-            Filter::Client(id) => message.client_msg_id() == *id,
-            Filter::Server(id) => message.server_msg_id() == Some(*id),
-            Filter::Sender(user) => message.sender() == *user,
+            MessageIdFilter::Client(id) => message.client_msg_id() == *id,
+            MessageIdFilter::Server(id) => message.server_msg_id() == Some(*id),
+            MessageIdFilter::Sender(user) => message.sender() == *user,
         }
     }
 }

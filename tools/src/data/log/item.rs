@@ -7,7 +7,7 @@ use sequencer::state::{EditBody, ReactedBody};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::Value;
 
-use crate::common::ids::{kind_name, uuid};
+use crate::common::ids::{format_as_uuid, kind_name};
 use crate::common::output::Row;
 use crate::common::time::log_time;
 
@@ -31,7 +31,7 @@ impl ItemRow {
     }
 
     /// Adds an attribute if it has a value.
-    pub fn with_some(self, name: &'static str, value: Option<impl Into<Value>>) -> ItemRow {
+    pub fn with_optional_attribute(self, name: &'static str, value: Option<impl Into<Value>>) -> ItemRow {
         match value {
             Some(value) => self.with(name, value),
             None => self,
@@ -48,7 +48,7 @@ impl ItemRow {
             .with("ordinal", record.ordinal.0)
             .with("sender", record.sender.to_string())
             .with("server_msg_id", record.server_msg_id.to_string())
-            .with("client_msg_id", uuid(record.client_msg_id))
+            .with("client_msg_id", format_as_uuid(record.client_msg_id))
             .with("sent_at", log_time(record.time))
             .with("index", record.index.0);
         match body {
@@ -69,7 +69,7 @@ impl ItemRow {
         let (_, content) = extras::split(kind, body);
         let text = std::str::from_utf8(content).ok().filter(|_| kind.plain() == RecordKind::TEXT);
         let bytes = hex.then(|| self::hex(body));
-        self.with("bytes", body.len()).with_some("text", text).with_some("hex", bytes)
+        self.with("bytes", body.len()).with_optional_attribute("text", text).with_optional_attribute("hex", bytes)
     }
 
     /// Adds to this output row a message's reaction counts, and the reaction that changed.
@@ -77,8 +77,11 @@ impl ItemRow {
         let counts: Vec<_> = reacted.counts.iter().map(|one| format!("{} {}", one.text, one.count)).collect();
         let change = reacted.change.as_ref();
         self.with("message", reacted.seq.0)
-            .with_some("added", change.filter(|change| change.is_added).map(|change| change.text.clone()))
-            .with_some("taken_back", change.filter(|change| !change.is_added).map(|change| change.text.clone()))
+            .with_optional_attribute("added", change.filter(|change| change.is_added).map(|change| change.text.clone()))
+            .with_optional_attribute(
+                "taken_back",
+                change.filter(|change| !change.is_added).map(|change| change.text.clone()),
+            )
             .with("reactions", counts.join(", "))
     }
 
@@ -121,7 +124,10 @@ mod tests {
 
     #[test]
     fn fields_keep_their_order_in_text_and_json() {
-        let fact = ItemRow::new("record", "f").with("z", 1).with("a", "two words").with_some("none", None::<u64>);
+        let fact = ItemRow::new("record", "f")
+            .with("z", 1)
+            .with("a", "two words")
+            .with_optional_attribute("none", None::<u64>);
         assert_eq!(fact.to_text(), "z=1 a=\"two words\"");
         assert_eq!(serde_json::to_string(&fact).unwrap(), r#"{"item":"record","at":"f","z":1,"a":"two words"}"#);
     }

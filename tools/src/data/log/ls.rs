@@ -8,7 +8,7 @@ use logstore::segment::{SegmentInfo, shard_dir};
 use logstore::{JournalFile, JournalFileRole, JournalInspection, Manifest};
 use serde::Serialize;
 
-use super::offline::{DataArgs, Offline};
+use super::offline::{DataArgs, OfflineDataDir};
 use crate::common::exit::Failure;
 use crate::common::output::{Format, Printer, Row};
 use crate::common::progress::Progress;
@@ -83,7 +83,7 @@ struct ShardEntryRange {
 
 /// Lists the segment and journal files of a data directory.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
-    let offline = Offline::open(&args.data)?;
+    let offline = OfflineDataDir::open(&args.data)?;
     let mut segments = Vec::new();
     for shard in offline.shards()? {
         segments.extend(list_shard_segments(&offline, shard)?);
@@ -98,7 +98,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
 }
 
 /// Lists a shard's segments from the manifest, and any other files in its directory.
-fn list_shard_segments(offline: &Offline, shard: ShardId) -> Result<Vec<SegmentRow>, Failure> {
+fn list_shard_segments(offline: &OfflineDataDir, shard: ShardId) -> Result<Vec<SegmentRow>, Failure> {
     let dir = shard_dir(shard);
     let listed = Manifest::load(&*offline.disk, shard)?;
     let listed = listed.as_ref().map_or(&[][..], Manifest::segments);
@@ -178,7 +178,7 @@ impl SegmentContents {
             conversations: info.counts.conversations,
             delta_rows: info.counts.delta_rows,
             raw_bytes,
-            ratio: ratio(info.file_bytes, raw_bytes),
+            ratio: compression_ratio(info.file_bytes, raw_bytes),
             log_time: log_time(info.log_time),
             age_s: now_ms().saturating_sub(info.log_time.0) / 1000,
             identity: info.identity.to_string(),
@@ -187,7 +187,7 @@ impl SegmentContents {
 }
 
 /// Returns `file_bytes / raw_bytes` rounded to three decimals, or 0 if `raw_bytes` is 0.
-pub fn ratio(file_bytes: u64, raw_bytes: u64) -> f64 {
+pub fn compression_ratio(file_bytes: u64, raw_bytes: u64) -> f64 {
     if raw_bytes == 0 { 0.0 } else { (file_bytes as f64 / raw_bytes as f64 * 1000.0).round() / 1000.0 }
 }
 

@@ -7,7 +7,7 @@
 use clap::{Args as ClapArgs, Subcommand};
 
 use crate::common::exit::Outcome;
-use crate::common::output::{Globals, Printer};
+use crate::common::output::{GlobalOptions, Printer};
 use crate::common::runtime::block_on;
 
 mod compact;
@@ -81,7 +81,7 @@ first. A dry run does not seal, so it sees only the removals made before the las
 }
 
 /// Runs `skein log`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
     match args.command {
         Command::Ls(args) => ls::run(args, &mut printer),

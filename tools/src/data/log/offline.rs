@@ -33,19 +33,19 @@ pub struct DataArgs {
 }
 
 /// A data directory that is locked for inspection.
-pub struct Offline {
+pub struct OfflineDataDir {
     pub disk: Arc<dyn Disk>,
     pub cache: Arc<BlockCache>,
     path: PathBuf,
     _held: HeldDataDir,
 }
 
-impl Offline {
+impl OfflineDataDir {
     /// Locks and opens the directory.
-    pub fn open(args: &DataArgs) -> Result<Offline, Failure> {
+    pub fn open(args: &DataArgs) -> Result<OfflineDataDir, Failure> {
         let held = HeldDataDir::hold(&args.data_dir)?;
         let (disk, cache) = (io::read_only(&args.data_dir), Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)));
-        Ok(Offline { disk, cache, path: args.data_dir.clone(), _held: held })
+        Ok(OfflineDataDir { disk, cache, path: args.data_dir.clone(), _held: held })
     }
 
     /// Returns the directory's path.
@@ -64,7 +64,7 @@ impl Offline {
     }
 
     /// Opens the segments of all shards.
-    pub fn all_sealed(&self) -> Result<Vec<SegmentSet>, Failure> {
+    pub fn open_all_segment_sets(&self) -> Result<Vec<SegmentSet>, Failure> {
         self.shards()?.into_iter().map(|shard| self.sealed(shard)).collect()
     }
 
@@ -90,7 +90,7 @@ pub fn shards(disk: &dyn Disk) -> Result<Vec<ShardId>, Failure> {
 }
 
 /// Looks up a user by name among the accounts stored in segment files.
-pub fn user_named(sealed: &[SegmentSet], name: &str) -> Result<UserId, Failure> {
+pub fn find_user_by_name(sealed: &[SegmentSet], name: &str) -> Result<UserId, Failure> {
     let mut found = Vec::new();
     for claim in name_keys(name) {
         let Some(Row::Name(claimed)) = find_row_in_segments(sealed, &Key::Name(claim.clone()))? else { continue };

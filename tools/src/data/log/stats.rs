@@ -8,9 +8,9 @@ use logstore::SegmentSet;
 use logstore::id::ShardId;
 use serde::Serialize;
 
-use super::conversations::{self, Sealed};
-use super::ls::ratio;
-use super::offline::{DataArgs, Offline};
+use super::conversations::{self, SealedRecordsSummary};
+use super::ls::compression_ratio;
+use super::offline::{DataArgs, OfflineDataDir};
 use crate::common::exit::Failure;
 use crate::common::output::{Format, Printer, Row};
 use crate::common::progress::Progress;
@@ -60,14 +60,14 @@ struct ConversationStatsRow {
 
 /// Min-heap of the largest conversations seen so far.
 struct LargestConversations {
-    most: BinaryHeap<Reverse<(Sealed, ShardId)>>,
+    most: BinaryHeap<Reverse<(SealedRecordsSummary, ShardId)>>,
     wanted: usize,
 }
 
 /// Prints the statistics.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
-    let offline = Offline::open(&args.data)?;
-    let sets = offline.all_sealed()?;
+    let offline = OfflineDataDir::open(&args.data)?;
+    let sets = offline.open_all_segment_sets()?;
     let rows = sets.iter().flat_map(|set| set.manifest().segments()).map(|info| info.counts.conversations).sum();
     let progress = Progress::begin("directories", rows);
     let mut top = LargestConversations { most: BinaryHeap::new(), wanted: args.top as usize };
@@ -107,7 +107,7 @@ fn shard_row(set: &SegmentSet, top: &mut LargestConversations, progress: &Progre
         body_bytes: sum(|counts| counts.body_bytes),
         raw_bytes,
         file_bytes,
-        ratio: ratio(file_bytes, raw_bytes),
+        ratio: compression_ratio(file_bytes, raw_bytes),
         delta_rows: sum(|counts| counts.delta_rows),
         tombstones: sum(|counts| counts.tombstones),
         first_time: log_time(first_time.unwrap_or_default()),
@@ -116,7 +116,7 @@ fn shard_row(set: &SegmentSet, top: &mut LargestConversations, progress: &Progre
 }
 
 impl LargestConversations {
-    fn insert_if_among_largest(&mut self, sealed: Sealed, shard: ShardId) {
+    fn insert_if_among_largest(&mut self, sealed: SealedRecordsSummary, shard: ShardId) {
         self.most.push(Reverse((sealed, shard)));
         if self.most.len() > self.wanted {
             self.most.pop();
@@ -124,7 +124,7 @@ impl LargestConversations {
     }
 
     fn into_sorted_rows(self) -> Vec<ConversationStatsRow> {
-        let row = |Reverse((sealed, shard)): Reverse<(Sealed, ShardId)>| ConversationStatsRow {
+        let row = |Reverse((sealed, shard)): Reverse<(SealedRecordsSummary, ShardId)>| ConversationStatsRow {
             of: "conversation",
             conversation: sealed.conversation.to_string(),
             shard: shard.0,

@@ -9,16 +9,16 @@ use hashbrown::{HashMap, HashSet};
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, LogId, LogIndex, ServerMsgId, ShardId, TimeMs, UserId};
 use logstore::{EntryKind, SegmentSet};
-use sequencer::{Batch, Command, Edit, Import, ImportedRecord, Send};
+use sequencer::{Batch, Command, EditArgs, Import, ImportedRecord, Send};
 
 use super::item::ItemRow;
-use super::offline::Offline;
+use super::offline::OfflineDataDir;
 use crate::common::exit::Failure;
-use crate::common::ids::{kind_name, uuid};
+use crate::common::ids::{format_as_uuid, kind_name};
 use crate::common::time::log_time;
 
 /// A message in the journal.
-pub struct Unsealed<'a> {
+pub struct UnsealedMessage<'a> {
     pub file: &'a str,
     pub shard: ShardId,
     pub index: LogIndex,
@@ -31,7 +31,7 @@ pub struct Unsealed<'a> {
 pub enum Message<'a> {
     Sent(&'a Send),
     Imported(&'a ImportedRecord),
-    Edited(&'a Edit),
+    Edited(&'a EditArgs),
 }
 
 impl<'a> Message<'a> {
@@ -108,13 +108,13 @@ impl<'a> Message<'a> {
         };
         let fact = fact
             .with("conversation", self.conversation().to_string())
-            .with_some("seq_id", place.map(|record| record.seq.0))
+            .with_optional_attribute("seq_id", place.map(|record| record.seq.0))
             .with("kind", kind_name(self.kind()))
-            .with_some("edits", edits)
+            .with_optional_attribute("edits", edits)
             .with("sender", self.sender().to_string())
-            .with_some("server_msg_id", self.server_msg_id().map(|id| id.to_string()))
-            .with("client_msg_id", uuid(self.client_msg_id()))
-            .with_some("sent_at", place.map(|record| log_time(record.time)));
+            .with_optional_attribute("server_msg_id", self.server_msg_id().map(|id| id.to_string()))
+            .with("client_msg_id", format_as_uuid(self.client_msg_id()))
+            .with_optional_attribute("sent_at", place.map(|record| log_time(record.time)));
         match self.body() {
             None => fact.with("removed", true),
             Some(body) => fact.with_body(self.kind(), body, hex),
@@ -124,9 +124,9 @@ impl<'a> Message<'a> {
 
 /// Calls `show` for every message that is in the journal but not yet in the segments `sealed`, file by file.
 pub fn visit(
-    offline: &Offline,
+    offline: &OfflineDataDir,
     sealed: &[SegmentSet],
-    mut show: impl FnMut(Unsealed<'_>) -> Result<(), Failure>,
+    mut show: impl FnMut(UnsealedMessage<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let upto: HashMap<ShardId, LogIndex> = sealed.iter().filter_map(last_entry_in_segments).collect();
     let mut shown = HashSet::new();
@@ -141,7 +141,7 @@ pub fn visit(
                     continue;
                 }
                 result = for_each_message(frame.payload, |time, message| {
-                    show(Unsealed { file: &file.path, shard: frame.shard, index, time, message })
+                    show(UnsealedMessage { file: &file.path, shard: frame.shard, index, time, message })
                 });
             }
         })?;
@@ -165,7 +165,7 @@ fn for_each_message(
     batch.commands.iter().filter_map(Message::of).try_for_each(|message| show(batch.time, message))
 }
 
-impl Unsealed<'_> {
+impl UnsealedMessage<'_> {
     /// Builds the output row for this journal message.
     pub fn fact(&self, hex: bool) -> ItemRow {
         let fact = ItemRow::new("unsealed", self.file).with("shard", self.shard.0);

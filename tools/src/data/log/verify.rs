@@ -16,7 +16,7 @@ use serde::Serialize;
 mod store;
 
 use super::conversations;
-use super::offline::{DataArgs, Offline};
+use super::offline::{DataArgs, OfflineDataDir};
 use crate::common::exit::Failure;
 use crate::common::output::{Printer, Row};
 use crate::common::progress::Progress;
@@ -55,7 +55,7 @@ impl Row for Finding {
 
 /// Verifies all files of the data directory and prints the findings. Fails if any file is corrupt.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
-    let offline = Offline::open(&args.data)?;
+    let offline = OfflineDataDir::open(&args.data)?;
     let mut check = DataDirVerifier { offline: &offline, findings: Vec::new(), deep: args.deep };
     let mut sealed = Vec::new();
     for shard in offline.shards()? {
@@ -80,7 +80,7 @@ const VERDICT_UNUSED: &str = "unused";
 const VERDICT_CORRUPT: &str = "rot";
 
 struct DataDirVerifier<'a> {
-    offline: &'a Offline,
+    offline: &'a OfflineDataDir,
     findings: Vec<Finding>,
     deep: bool,
 }
@@ -114,7 +114,7 @@ impl DataDirVerifier<'_> {
 
     /// Verifies every byte of one segment.
     fn verify_segment(&mut self, info: &SegmentInfo) -> bool {
-        let Offline { disk, cache, .. } = self.offline;
+        let OfflineDataDir { disk, cache, .. } = self.offline;
         let verified = SegmentSet::open_listed(disk, info, cache).map(Arc::new).and_then(|segment| segment.verify());
         match &verified {
             Ok(()) => {

@@ -6,7 +6,7 @@
 
 /// The schedule on which one connection sends its frames.
 #[derive(Clone, Debug)]
-pub struct Arrivals {
+pub struct SendSchedule {
     next_ns: u64,
     step_ns: f64,
     count: u64,
@@ -14,18 +14,18 @@ pub struct Arrivals {
     end_ns: u64,
 }
 
-impl Arrivals {
+impl SendSchedule {
     /// Creates an open-loop schedule for connection number `connection`. All `connections` together send
     /// `frames_per_s`.
-    pub fn open(frames_per_s: f64, connection: usize, connections: usize, begin_ns: u64, end_ns: u64) -> Arrivals {
+    pub fn open(frames_per_s: f64, connection: usize, connections: usize, begin_ns: u64, end_ns: u64) -> SendSchedule {
         let interval_ns = 1e9 / frames_per_s;
         let begin_ns = begin_ns + (interval_ns * connection as f64) as u64;
-        Arrivals { next_ns: begin_ns, step_ns: interval_ns * connections as f64, count: 0, begin_ns, end_ns }
+        SendSchedule { next_ns: begin_ns, step_ns: interval_ns * connections as f64, count: 0, begin_ns, end_ns }
     }
 
     /// Creates a closed-loop schedule, in which the next frame is always due until `end_ns`.
-    pub fn closed(begin_ns: u64, end_ns: u64) -> Arrivals {
-        Arrivals { next_ns: begin_ns, step_ns: 0.0, count: 0, begin_ns, end_ns }
+    pub fn closed(begin_ns: u64, end_ns: u64) -> SendSchedule {
+        SendSchedule { next_ns: begin_ns, step_ns: 0.0, count: 0, begin_ns, end_ns }
     }
 
     /// If the next frame is due, advances the schedule and returns the time at which the frame was due. In a closed
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn an_open_loop_keeps_its_due_times_when_polled_late() {
-        let mut second = Arrivals::open(1000.0, 1, 2, 5_000_000, 10_000_000);
+        let mut second = SendSchedule::open(1000.0, 1, 2, 5_000_000, 10_000_000);
         assert_eq!(second.take(5_999_999), None);
         assert_eq!(
             [second.take(9_900_000), second.take(9_900_000), second.take(9_900_000)],
@@ -65,13 +65,13 @@ mod tests {
 
     #[test]
     fn a_rate_that_does_not_divide_a_second_is_still_met() {
-        let mut all = Arrivals::open(3.0, 0, 1, 0, 1_000_000_000_000);
+        let mut all = SendSchedule::open(3.0, 0, 1, 0, 1_000_000_000_000);
         assert_eq!(std::iter::from_fn(|| all.take(u64::MAX)).count(), 3000);
     }
 
     #[test]
     fn a_closed_loop_always_has_a_frame_due_until_the_end_time() {
-        let mut all = Arrivals::closed(10, 20);
+        let mut all = SendSchedule::closed(10, 20);
         assert_eq!([all.take(5), all.take(12), all.take(12), all.take(20)], [None, Some(12), Some(12), None]);
     }
 }

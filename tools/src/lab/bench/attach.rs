@@ -14,15 +14,15 @@ use clap::Args as ClapArgs;
 use gateway::config::Config;
 use serde::Serialize;
 
-use super::cpu::Cpu;
-use super::crowd::{Crowd, CrowdPlan, DEFAULT_CONCURRENT_CONNECTS};
+use super::cpu::CpuSecondsByThread;
+use super::crowd::{ClientWorkerPool, CrowdPlan, DEFAULT_CONCURRENT_CONNECTS};
 use super::group::Group;
-use super::memory::{resident_bytes, slope};
+use super::memory::{least_squares_slope, resident_bytes};
 use super::reader::Reader;
-use super::report::{Gate, Printable, print_report};
+use super::report::{MeasurementTarget, Printable, print_report};
 use super::target::{Target, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::harness::local::LocalCluster;
 use crate::lab::load::latency::{Latency, Percentiles};
 
@@ -95,7 +95,7 @@ struct Report {
     attaches_per_cpu_s: f64,
     /// How much the core node's memory grows, in bytes, for each additional user subscribed to live delivery.
     announced_user_bytes: Option<f64>,
-    gates: Vec<Gate>,
+    gates: Vec<MeasurementTarget>,
 }
 
 /// The gateway and core node processes that the benchmark measures.
@@ -106,7 +106,7 @@ struct MeasuredProcesses<'a> {
 }
 
 /// Runs `skein bench attach`.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let settings = [format!("limits.group_members={}", args.users.max(10_000) + 1)];
     let asked = TargetArgs { settings: args.settings.clone(), ..TargetArgs::default() };
     let cluster = LocalCluster::start_with_gateways(1, 1, Config::dev().shards, &asked.arguments(&settings))?;
@@ -115,12 +115,12 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let (crowd, crowd_again, announced_user_bytes) = measure_many_users(args, &target, &cluster)?;
     let attaches_per_cpu_s = 1e6 / (crowd.gateway_us + crowd.core_us);
     let gates = vec![
-        Gate::at_most(
+        MeasurementTarget::at_most(
             "CPU ms to connect a user with many conversations",
             (first.gateway_us + first.core_us) / 1e3,
             TARGET_ATTACH_CPU_MS,
         ),
-        Gate::at_least("attaches/s of CPU", attaches_per_cpu_s, TARGET_ATTACHES_PER_CPU_S),
+        MeasurementTarget::at_least("attaches/s of CPU", attaches_per_cpu_s, TARGET_ATTACHES_PER_CPU_S),
     ];
     let (conversations, users) = (args.conversations, args.users);
     let report = Report {
@@ -147,7 +147,7 @@ fn measure_one_user(args: &Args, target: &Target, cluster: &LocalCluster) -> Res
     let attaches = args.attaches as usize;
     let members = vec![reader.account.clone(); attaches];
     let servers = vec![cluster.gateways[0].listen];
-    let mut crowd = Crowd::start(&CrowdPlan { servers, members, ..CrowdPlan::default() }, 1)?;
+    let mut crowd = ClientWorkerPool::start(&CrowdPlan { servers, members, ..CrowdPlan::default() }, 1)?;
     let testbed = MeasuredProcesses::with_idle_baseline(cluster);
     let first = testbed.measure_attach_cost(&mut crowd, attaches, 1)?;
     crowd.leave()?;
@@ -166,7 +166,7 @@ fn measure_many_users(
     eprintln!("bench: measuring {} users with one conversation each", args.users);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let group = runtime.block_on(Group::create(target, args.users as usize))?;
-    let mut crowd = Crowd::start(&group.plan(vec![cluster.gateways[0].listen]), 1)?;
+    let mut crowd = ClientWorkerPool::start(&group.plan(vec![cluster.gateways[0].listen]), 1)?;
     let testbed = MeasuredProcesses::with_idle_baseline(cluster);
     let (half, all) = (args.users as usize / 2, args.users as usize);
     let mut resident = Vec::with_capacity(MEMORY_SAMPLES + 1);
@@ -180,7 +180,7 @@ fn measure_many_users(
     }
     let first = testbed.measure_attach_cost(&mut crowd, all, DEFAULT_CONCURRENT_CONNECTS)?;
     look(all);
-    let grown = (!resident.is_empty()).then(|| slope(&resident));
+    let grown = (!resident.is_empty()).then(|| least_squares_slope(&resident));
     crowd.leave()?;
     std::thread::sleep(SETTLE_TIME);
     Ok((first, testbed.measure_attach_cost(&mut crowd, all, DEFAULT_CONCURRENT_CONNECTS)?, grown))
@@ -200,12 +200,17 @@ impl<'a> MeasuredProcesses<'a> {
 
     /// Returns the CPU seconds that the gateway and the core node have used so far.
     fn cpu_seconds(&self) -> [f64; 2] {
-        [&self.cluster.gateways[0], &self.cluster.nodes[0]].map(|node| Cpu::of(node.pid).seconds())
+        [&self.cluster.gateways[0], &self.cluster.nodes[0]].map(|node| CpuSecondsByThread::of(node.pid).seconds())
     }
 
     /// Connects the first `upto` clients of `crowd`. Returns the cost of connecting and catching up one client, with
     /// the servers' idle CPU use subtracted.
-    fn measure_attach_cost(&self, crowd: &mut Crowd, upto: usize, at_once: usize) -> anyhow::Result<AttachCost> {
+    fn measure_attach_cost(
+        &self,
+        crowd: &mut ClientWorkerPool,
+        upto: usize,
+        at_once: usize,
+    ) -> anyhow::Result<AttachCost> {
         let (before, begun) = (self.cpu_seconds(), Instant::now());
         let arrival = crowd.connect_at_once(upto, at_once)?;
         let (after, seconds) = (self.cpu_seconds(), begun.elapsed().as_secs_f64());
@@ -243,7 +248,7 @@ impl Printable for Report {
         ]
     }
 
-    fn gates(&self) -> &[Gate] {
+    fn gates(&self) -> &[MeasurementTarget] {
         &self.gates
     }
 

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use clap::Args as ClapArgs;
 use serde::Serialize;
 
-use super::send::{self, OpenLoop, Report};
+use super::send::{self, OpenLoopParams, Report};
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Format, Globals};
+use crate::common::output::{Format, GlobalOptions};
 use crate::lab::harness::child::Setting;
 use crate::lab::harness::local::LocalNode;
 use crate::lab::harness::metrics_page::MetricsPage;
@@ -111,7 +111,7 @@ struct NodeWithResults {
 }
 
 /// Runs `skein bench background`.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let mut sides = [NodeWithResults::start(&QUIET_NODE_SETTINGS)?, NodeWithResults::start(&BUSY_NODE_SETTINGS)?];
     for side in &mut sides {
         side.run_load_round(args, globals, args.before)?;
@@ -147,8 +147,8 @@ impl NodeWithResults {
     }
 
     /// Runs one round of load on this node for `seconds`, then waits until the node is idle again.
-    fn run_load_round(&mut self, args: &Args, globals: &Globals, seconds: f64) -> Result<RoundResult, Failure> {
-        let load = send::Args::open_loop(OpenLoop {
+    fn run_load_round(&mut self, args: &Args, globals: &GlobalOptions, seconds: f64) -> Result<RoundResult, Failure> {
+        let load = send::Args::open_loop(OpenLoopParams {
             connections: args.connections,
             batch: args.batch,
             rate: args.rate,
@@ -158,7 +158,7 @@ impl NodeWithResults {
             texts: args.texts.clone(),
         });
         let before = MetricsPage::of(self.node.http);
-        let report = send::on_node(&load, globals, &self.node)?;
+        let report = send::measure_on_local_node(&load, globals, &self.node)?;
         let after = MetricsPage::of(self.node.http);
         self.add_fault_counts(&report);
         self.wait_until_idle()?;

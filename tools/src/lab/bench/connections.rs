@@ -10,14 +10,14 @@ use gateway::cluster_ca::{ClusterCa, NodeFiles};
 use logstore::id::NodeId;
 use serde::Serialize;
 
-use super::cpu::Cpu;
-use super::crowd::{Crowd, CrowdPlan};
-use super::memory::{resident_bytes, slope};
-use super::report::{Gate, Printable, print_report};
+use super::cpu::CpuSecondsByThread;
+use super::crowd::{ClientWorkerPool, CrowdPlan};
+use super::memory::{least_squares_slope, resident_bytes};
+use super::report::{MeasurementTarget, Printable, print_report};
 use super::target::{Target, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::open_files::connections_max;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::harness::local::LocalNode;
 use crate::lab::load::accounts;
 
@@ -82,11 +82,11 @@ struct Report {
     resident_tls: Option<Vec<(u64, u64)>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     resident_websocket: Option<Vec<(u64, u64)>>,
-    gates: Vec<Gate>,
+    gates: Vec<MeasurementTarget>,
 }
 
 /// Runs `skein bench connections`.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let connections = args.count.unwrap_or_else(connections_max).max(args.steps as usize);
     let certificate = args.with_tls.then(create_certificate).transpose()?;
     let mut idle = vec![IdleNode::start(args, globals, connections, Transport::Tcp)?];
@@ -98,19 +98,24 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     }
     ramp_up_and_sample_memory(args, connections, &mut idle)?;
     let resident_websocket = idle.pop_if(|_| args.with_websocket).map(|idle| idle.resident);
-    let kib_each_websocket = resident_websocket.as_deref().map(|resident| slope(resident) / 1024.0);
+    let kib_each_websocket = resident_websocket.as_deref().map(|resident| least_squares_slope(resident) / 1024.0);
     let attaches_per_cpu_s_tls = idle.get(1).map(|tls| connections as f64 / tls.connecting_cpu_s);
     let mut resident = idle.into_iter().map(|idle| idle.resident);
     let (resident, resident_tls) = (resident.next().unwrap_or_default(), resident.next());
-    let kib_each = slope(&resident) / 1024.0;
-    let kib_each_tls = resident_tls.as_deref().map(|resident| slope(resident) / 1024.0);
-    let mut gates = vec![Gate::at_most("KiB a connection", kib_each, TARGET_PLAIN_CONNECTION_KIB)];
-    gates.extend(kib_each_tls.map(|kib| Gate::at_most("KiB a connection over TLS", kib, TARGET_TLS_CONNECTION_KIB)));
+    let kib_each = least_squares_slope(&resident) / 1024.0;
+    let kib_each_tls = resident_tls.as_deref().map(|resident| least_squares_slope(resident) / 1024.0);
+    let mut gates = vec![MeasurementTarget::at_most("KiB a connection", kib_each, TARGET_PLAIN_CONNECTION_KIB)];
+    gates.extend(
+        kib_each_tls.map(|kib| MeasurementTarget::at_most("KiB a connection over TLS", kib, TARGET_TLS_CONNECTION_KIB)),
+    );
     gates.extend(
         attaches_per_cpu_s_tls
-            .map(|each| Gate::at_least("attaches/s of CPU, TLS", each, TARGET_TLS_ATTACHES_PER_CPU_S)),
+            .map(|each| MeasurementTarget::at_least("attaches/s of CPU, TLS", each, TARGET_TLS_ATTACHES_PER_CPU_S)),
     );
-    gates.extend(kib_each_websocket.map(|kib| Gate::at_most("KiB a WebSocket", kib, TARGET_WEBSOCKET_CONNECTION_KIB)));
+    gates.extend(
+        kib_each_websocket
+            .map(|kib| MeasurementTarget::at_most("KiB a WebSocket", kib, TARGET_WEBSOCKET_CONNECTION_KIB)),
+    );
     let report = Report {
         connections,
         kib_each,
@@ -152,7 +157,7 @@ fn create_certificate() -> anyhow::Result<Certificate> {
 struct IdleNode {
     // The simulated clients. Declared first so that they are dropped before the node; otherwise they would count the
     // node's exit as a fault.
-    crowd: Crowd,
+    crowd: ClientWorkerPool,
     node: LocalNode,
     /// Memory samples taken while ramping up, as (connections, resident bytes).
     resident: Vec<(u64, u64)>,
@@ -162,7 +167,12 @@ struct IdleNode {
 
 impl IdleNode {
     /// Starts the node and prepares its clients, without connecting them.
-    fn start(args: &Args, globals: &Globals, members: usize, transport: Transport<'_>) -> Result<IdleNode, Failure> {
+    fn start(
+        args: &Args,
+        globals: &GlobalOptions,
+        members: usize,
+        transport: Transport<'_>,
+    ) -> Result<IdleNode, Failure> {
         let tls = if let Transport::Tls(certificate) = transport { Some(certificate) } else { None };
         let mut settings = vec![LONG_IDLE_TIMEOUT_SETTING.to_owned()];
         if let Some(Certificate { files, .. }) = tls {
@@ -179,7 +189,7 @@ impl IdleNode {
         let ca = target.globals.ca.clone();
         let websocket = matches!(transport, Transport::WebSocket);
         let servers = vec![if websocket { node.http } else { node.listen }];
-        let crowd = Crowd::start(&CrowdPlan { servers, members, ca, websocket, ..CrowdPlan::default() }, 1)?;
+        let crowd = ClientWorkerPool::start(&CrowdPlan { servers, members, ca, websocket, ..CrowdPlan::default() }, 1)?;
         Ok(IdleNode { crowd, node, resident: Vec::new(), connecting_cpu_s: 0.0 })
     }
 }
@@ -190,9 +200,9 @@ fn ramp_up_and_sample_memory(args: &Args, connections: usize, idle: &mut [IdleNo
     for step in 1..=args.steps {
         let upto = connections * step as usize / args.steps as usize;
         for IdleNode { crowd, node, connecting_cpu_s, .. } in idle.iter_mut() {
-            let before = Cpu::of(node.pid);
+            let before = CpuSecondsByThread::of(node.pid);
             crowd.connect(upto)?;
-            *connecting_cpu_s += Cpu::of(node.pid).since(&before).seconds();
+            *connecting_cpu_s += CpuSecondsByThread::of(node.pid).since(&before).seconds();
         }
         eprintln!("bench: {upto} connections{}", if idle.len() > 1 { " of each kind" } else { "" });
         std::thread::sleep(Duration::from_secs_f64(args.settle.clamp(0.0, 3600.0)));
@@ -217,7 +227,7 @@ impl Printable for Report {
         rows
     }
 
-    fn gates(&self) -> &[Gate] {
+    fn gates(&self) -> &[MeasurementTarget] {
         &self.gates
     }
 

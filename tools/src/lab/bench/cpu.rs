@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 /// CPU seconds a process has used, by thread name.
 #[derive(Clone, Debug, Default)]
-pub struct Cpu(BTreeMap<String, f64>);
+pub struct CpuSecondsByThread(BTreeMap<String, f64>);
 
-impl Cpu {
+impl CpuSecondsByThread {
     /// Reads the CPU time of each thread of a process. The result is empty if the system does not provide the data.
-    pub fn of(pid: u32) -> Cpu {
+    pub fn of(pid: u32) -> CpuSecondsByThread {
         let mut seconds = BTreeMap::new();
-        let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return Cpu::default() };
+        let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return CpuSecondsByThread::default() };
         for task in tasks.flatten() {
             let read = |file: &str| std::fs::read_to_string(task.path().join(file)).unwrap_or_default();
             // The first number in `schedstat` is the time spent running on a CPU, in nanoseconds.
@@ -18,22 +18,22 @@ impl Cpu {
             let used = on_cpu.map_or_else(|| parse_cpu_seconds(&read("stat")), |ns| ns / 1e9);
             *seconds.entry(thread_name_prefix(read("comm").trim())).or_insert(0.0) += used;
         }
-        Cpu(seconds)
+        CpuSecondsByThread(seconds)
     }
 
     /// Reads the CPU time of several processes, and sums it for each thread name.
-    pub fn of_all(pids: &[u32]) -> Cpu {
+    pub fn of_all(pids: &[u32]) -> CpuSecondsByThread {
         let mut all = BTreeMap::new();
-        for (name, seconds) in pids.iter().flat_map(|pid| Cpu::of(*pid).0) {
+        for (name, seconds) in pids.iter().flat_map(|pid| CpuSecondsByThread::of(*pid).0) {
             *all.entry(name).or_insert(0.0) += seconds;
         }
-        Cpu(all)
+        CpuSecondsByThread(all)
     }
 
     /// Returns the CPU time used since the earlier sample `before`.
-    pub fn since(&self, before: &Cpu) -> Cpu {
+    pub fn since(&self, before: &CpuSecondsByThread) -> CpuSecondsByThread {
         let used = |(name, after): (&String, &f64)| (name.clone(), after - before.0.get(name).copied().unwrap_or(0.0));
-        Cpu(self.0.iter().map(used).collect())
+        CpuSecondsByThread(self.0.iter().map(used).collect())
     }
 
     /// Returns the CPU seconds of all threads together.
@@ -42,7 +42,7 @@ impl Cpu {
     }
 
     /// Returns the CPU time per message, in microseconds, for each kind of thread. `count` is the number of messages.
-    pub fn us_each(&self, count: u64) -> BTreeMap<String, f64> {
+    pub fn micros_per_message(&self, count: u64) -> BTreeMap<String, f64> {
         let each = |seconds: f64| if count == 0 { 0.0 } else { seconds * 1e6 / count as f64 };
         self.0
             .iter()
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_busy_thread_is_counted_under_its_name_prefix() {
-        let before = Cpu::of(std::process::id());
+        let before = CpuSecondsByThread::of(std::process::id());
         let (stop, stopped) = std::sync::mpsc::channel::<()>();
         let busy = std::thread::Builder::new().name("busy-7".into()).spawn(move || {
             let begun = std::time::Instant::now();
@@ -114,7 +114,7 @@ mod tests {
             stopped.recv()
         });
         std::thread::sleep(std::time::Duration::from_millis(150));
-        let used = Cpu::of(std::process::id()).since(&before);
+        let used = CpuSecondsByThread::of(std::process::id()).since(&before);
         stop.send(()).unwrap();
         busy.unwrap().join().unwrap().unwrap();
         assert!(used.0["busy"] > 0.0, "{used:?}");

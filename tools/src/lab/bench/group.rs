@@ -6,7 +6,7 @@ use gateway::client::{Connection, MessageClock, Outgoing};
 use logstore::id::{ConversationId, LogIndex, UserId};
 
 use super::crowd::CrowdPlan;
-use super::send::plan::{Pair, Texts};
+use super::send::plan::{MessageTexts, Pair};
 use super::send::setup::greet;
 use super::target::Target;
 use crate::common::admin::connect;
@@ -40,11 +40,11 @@ pub struct Group {
 impl Group {
     /// Creates a group with `members` members besides its owner.
     pub async fn create(target: &Target, members: usize) -> Result<Group, Failure> {
-        Group::create_of(target, "member", members).await
+        Group::create_with_label(target, "member", members).await
     }
 
     /// Like `create`, but each member's account name includes a label, given in the parameter `called`.
-    pub async fn create_of(target: &Target, called: &str, members: usize) -> Result<Group, Failure> {
+    pub async fn create_with_label(target: &Target, called: &str, members: usize) -> Result<Group, Failure> {
         let names: Vec<String> = (0..=members).map(|n| format!("bench-{called}-{n}")).collect();
         let (server, mut accounts) = accounts::prepare(&target.admin, &target.globals, &names).await?;
         let (owner, members) = (accounts.remove(0), accounts);
@@ -78,7 +78,7 @@ impl Group {
 
     /// Measures the log bytes per message in this group and in a group of two. Call this while the server is otherwise
     /// idle.
-    pub async fn log_bytes(&mut self, target: &Target) -> Result<(u64, u64), Failure> {
+    pub async fn measure_log_bytes(&mut self, target: &Target) -> Result<(u64, u64), Failure> {
         let (admin, _) = connect(&target.admin, &target.globals).await?;
         let connection = greet(&self.server, &self.owner).await?;
         let first: Vec<UserId> = self.members.iter().take(1).map(|member| UserId(member.user)).collect();
@@ -97,7 +97,7 @@ async fn measure_log_bytes_per_message(
     sender: &Connection,
     conversation: ConversationId,
 ) -> Result<(u64, u64), Failure> {
-    let (texts, clock) = (Texts::open(None)?, MessageClock::default());
+    let (texts, clock) = (MessageTexts::open(None)?, MessageClock::default());
     let (mut head, mut bytes) = (0, Vec::with_capacity(LOG_SIZE_SAMPLE_MESSAGES));
     for number in 0..LOG_SIZE_SAMPLE_MESSAGES as u32 {
         let before = admin.list_shards(false).await?;

@@ -13,15 +13,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Handle to a helper process that replies with messages of type `S`.
-pub struct Helper<S> {
+pub struct HelperProcess<S> {
     child: Child,
     orders: ChildStdin,
     replies: Receiver<S>,
 }
 
-impl<S: DeserializeOwned + Send + 'static> Helper<S> {
+impl<S: DeserializeOwned + Send + 'static> HelperProcess<S> {
     /// Starts `skein bench COMMAND` as a child process, and writes `plan` (its instructions) to its standard input.
-    pub fn start(command: &str, plan: &impl Serialize) -> anyhow::Result<Helper<S>> {
+    pub fn start(command: &str, plan: &impl Serialize) -> anyhow::Result<HelperProcess<S>> {
         let mut child = Command::new(std::env::current_exe()?)
             .args(["bench", command])
             .stdin(Stdio::piped())
@@ -30,7 +30,7 @@ impl<S: DeserializeOwned + Send + 'static> Helper<S> {
             .context("cannot start the helper process")?;
         let orders = child.stdin.take().context("the helper process has no stdin")?;
         let stdout = child.stdout.take().context("the helper process has no stdout")?;
-        let mut helper = Helper { child, orders, replies: lines(BufReader::new(stdout)) };
+        let mut helper = HelperProcess { child, orders, replies: lines(BufReader::new(stdout)) };
         helper.send(plan)?;
         Ok(helper)
     }
@@ -57,7 +57,7 @@ impl<S: DeserializeOwned + Send + 'static> Helper<S> {
     }
 }
 
-impl<S> Drop for Helper<S> {
+impl<S> Drop for HelperProcess<S> {
     fn drop(&mut self) {
         // Ignore errors: the helper has either exited or is no longer needed.
         let _ = self.child.kill();

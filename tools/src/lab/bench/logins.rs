@@ -13,14 +13,14 @@ use gateway::client::{Connection, Error, MessageClock, Options};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::arrivals::Arrivals;
-use super::report::{Gate, Printable, print_report};
+use super::arrivals::SendSchedule;
+use super::report::{MeasurementTarget, Printable, print_report};
 use super::send::plan::Window;
 use super::side_load::{SideLoadReport, measure_alternating};
 use super::target::{Target, TargetArgs};
 use crate::common::admin::connect;
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::load::latency::{Latency, Percentiles};
 use crate::lab::load::poll::monotonic_ns;
 
@@ -83,17 +83,17 @@ struct Report {
     turns: usize,
     /// The latency of the messages sent alongside the logins, across all measurement periods.
     beside: SideLoadReport,
-    gates: Vec<Gate>,
+    gates: Vec<MeasurementTarget>,
 }
 
 /// Runs the benchmark.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     if [args.rate, args.beside, args.seconds].iter().any(|figure| !(figure.is_finite() && *figure > 0.0)) {
         return Err(Failure::Usage("--rate, --beside and --seconds must be above 0".into()));
     }
     let target = Target::open(&args.target, globals, 1, &[SHORT_PASSWORD_QUEUE_SETTING.into()])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (name, server) = runtime.block_on(register(&target))?;
+    let (name, server) = runtime.block_on(register_bench_account(&target))?;
     let connections = runtime.block_on(connect_all(&server))?;
     eprintln!(
         "bench: {} messages/s between two users, alternately with and without {} logins/s",
@@ -111,7 +111,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
 }
 
 /// Registers a new user with a password. Returns the name and the server address.
-async fn register(target: &Target) -> Result<(Arc<str>, String), Failure> {
+async fn register_bench_account(target: &Target) -> Result<(Arc<str>, String), Failure> {
     let (_, server) = connect(&target.admin, &target.globals).await?;
     let (connection, _) = Connection::connect(&server, Options::default()).await?;
     let request = MessageClock::default().id();
@@ -136,7 +136,7 @@ async fn send_logins(
     window: Window,
     answers: &Arc<Mutex<LoginOutcomes>>,
 ) {
-    let mut arrivals = Arrivals::open(rate, 0, 1, monotonic_ns(), window.to_ns);
+    let mut arrivals = SendSchedule::open(rate, 0, 1, monotonic_ns(), window.to_ns);
     let (mut asked, mut tasks) = (0, tokio::task::JoinSet::new());
     while arrivals.next_due(monotonic_ns()).is_some() {
         while let Some(due_ns) = arrivals.take(monotonic_ns()) {
@@ -180,7 +180,7 @@ fn build_report(args: &Args, answers: &LoginOutcomes, beside: SideLoadReport) ->
         signed_in_ms: answers.signed_in.percentiles(),
         busy: answers.busy,
         others: answers.others,
-        gates: vec![Gate::at_most(
+        gates: vec![MeasurementTarget::at_most(
             "ratio of message p99 with logins to p99 without",
             beside.ratio,
             TARGET_MESSAGE_P99_RATIO,
@@ -202,7 +202,7 @@ impl Printable for Report {
         ]
     }
 
-    fn gates(&self) -> &[Gate] {
+    fn gates(&self) -> &[MeasurementTarget] {
         &self.gates
     }
 

@@ -9,7 +9,7 @@ pub fn resident_bytes(pid: u32) -> Option<u64> {
 }
 
 /// Returns the slope of the least-squares line through the points.
-pub fn slope(points: &[(u64, u64)]) -> f64 {
+pub fn least_squares_slope(points: &[(u64, u64)]) -> f64 {
     let count = points.len() as f64;
     let mean = |of: fn(&(u64, u64)) -> u64| points.iter().map(|point| of(point) as f64).sum::<f64>() / count;
     let (x, y) = (mean(|point| point.0), mean(|point| point.1));
@@ -23,9 +23,9 @@ mod tests {
 
     #[test]
     fn the_slope_excludes_the_fixed_baseline() {
-        assert_eq!(slope(&[(0, 5000), (10, 6000), (20, 7000)]), 100.0);
-        assert!((slope(&[(10, 1000), (20, 2100), (30, 2900)]) - 95.0).abs() < 1e-9);
-        assert!(slope(&[(10, 1000)]).is_nan());
+        assert_eq!(least_squares_slope(&[(0, 5000), (10, 6000), (20, 7000)]), 100.0);
+        assert!((least_squares_slope(&[(10, 1000), (20, 2100), (30, 2900)]) - 95.0).abs() < 1e-9);
+        assert!(least_squares_slope(&[(10, 1000)]).is_nan());
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use clap::{Args as ClapArgs, Subcommand};
 
 use crate::common::exit::Outcome;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::platform::require_linux;
 
 mod arrivals;
@@ -82,7 +82,7 @@ enum Command {
 }
 
 /// Runs the command.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     require_linux("bench", "epoll and /proc")?;
     match args.what {
         Command::Send(args) => send::run(&args, globals),

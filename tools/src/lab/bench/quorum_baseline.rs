@@ -74,7 +74,7 @@ pub fn measure(dir: &Path, rate: f64, seconds: f64) -> anyhow::Result<QuorumBase
     for process in [first].into_iter().chain(others) {
         times.extend(process.read_sync_durations()?);
     }
-    Ok(QuorumBaseline { ms, syncs: disk_syncs::of_times(&times), stolen })
+    Ok(QuorumBaseline { ms, syncs: disk_syncs::from_sync_times(&times), stolen })
 }
 
 fn measure_echo_latency(first: SocketAddr, rate: f64, seconds: f64) -> anyhow::Result<Percentiles> {

@@ -1,7 +1,7 @@
 //! The benchmark's test data: a user with thousands of conversations, and the users who write to that user.
 
-use super::send::plan::{Pair, Texts, Window};
-use super::send::sender::{Load, Senders};
+use super::send::plan::{MessageTexts, Pair, Window};
+use super::send::sender::{LoadParameters, Senders};
 use super::send::setup::open_pairs;
 use super::target::Target;
 use crate::common::exit::Failure;
@@ -35,8 +35,8 @@ impl Reader {
     /// Sends about `messages` messages, skewed towards the busiest conversations. Returns each conversation's count and
     /// last seq_id.
     pub fn write(&self, target: &Target, messages: u64, rate: f64) -> Result<Vec<(u64, u64)>, Failure> {
-        let (servers, texts) = (target.servers(&self.server)?, Texts::open(None)?);
-        let load = Load { batch: 16, rate: Some(rate), window_frames: 1024, websocket: false };
+        let (servers, texts) = (target.servers(&self.server)?, MessageTexts::open(None)?);
+        let load = LoadParameters { batch: 16, rate: Some(rate), window_frames: 1024, websocket: false };
         let mut senders = Senders::connect(&servers, &self.writers, self.pairs.clone(), texts, load)?;
         senders.run(Window::after(0.0, messages as f64 / rate), || (), None)?;
         Ok(senders.acked().to_vec())

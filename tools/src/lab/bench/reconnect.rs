@@ -13,18 +13,18 @@ use clap::Args as ClapArgs;
 use gateway::config::Config;
 use serde::Serialize;
 
-use super::cpu::Cpu;
+use super::cpu::CpuSecondsByThread;
 use super::crowd::plan::WorkerCommand;
-use super::crowd::{Arrival, Crowd};
+use super::crowd::{ClientWorkerPool, ConnectProgress};
 use super::group::Group;
-use super::report::{Gate, Printable, print_report};
-use super::send::plan::{Texts, Window};
-use super::send::sender::{Load, Senders};
-use super::side_load::{LoadWindows, SideLoad, SideLoadReport, in_turns};
+use super::report::{MeasurementTarget, Printable, print_report};
+use super::send::plan::{MessageTexts, Window};
+use super::send::sender::{LoadParameters, Senders};
+use super::side_load::{LoadWindows, SideLoad, SideLoadReport, measure_around_heavy_load};
 use super::target::{Target, TargetArgs};
 use super::verdict::Verdict;
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::harness::disk_syncs::{self, SyncBucket};
 use crate::lab::harness::local::LocalCluster;
 use crate::lab::harness::metrics_page::MetricsPage;
@@ -100,14 +100,14 @@ struct Report {
     stayed_by_storm: Vec<SideLoadReport>,
     /// Histogram of journal fsync durations on the core nodes, during and around the reconnect storms.
     syncs: Vec<SyncBucket>,
-    gates: Vec<Gate>,
+    gates: Vec<MeasurementTarget>,
 }
 
 /// Accumulated results of the reconnect storms run so far.
 #[derive(Default)]
 struct ReconnectStormTotals {
     longest: Duration,
-    back: Arrival,
+    back: ConnectProgress,
     cpu_seconds: f64,
     sent: u64,
     deliveries: u64,
@@ -119,7 +119,7 @@ struct ReconnectStormTotals {
 }
 
 /// Runs the benchmark.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     for figure in [args.rate, args.beside, args.seconds] {
         if !(figure.is_finite() && figure > 0.0) {
             return Err(Failure::Usage("--rate, --beside and --seconds must be above 0".into()));
@@ -143,16 +143,16 @@ impl ReconnectStormTotals {
         let (core, dies, lives) = (cluster.nodes[0], cluster.gateways[0], cluster.gateways[1]);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let group = runtime.block_on(Group::create(target, args.members as usize))?;
-        let mut crowd = Crowd::start(&group.plan(vec![dies.listen]), 1)?;
+        let mut crowd = ClientWorkerPool::start(&group.plan(vec![dies.listen]), 1)?;
         crowd.connect(args.members as usize)?;
         crowd.send(&WorkerCommand::ComeBack { servers: vec![lives.listen], within_ms: args.within_ms })?;
 
-        let load = Load { batch: 1, rate: Some(args.rate), window_frames: 1024, websocket: false };
-        let (owner, texts) = (std::slice::from_ref(&group.owner), Texts::open(None)?);
+        let load = LoadParameters { batch: 1, rate: Some(args.rate), window_frames: 1024, websocket: false };
+        let (owner, texts) = (std::slice::from_ref(&group.owner), MessageTexts::open(None)?);
         let mut senders = Senders::connect(&[lives.listen], owner, vec![group.pair()], texts, load)?;
         eprintln!("bench: the gateway will be killed after {} s", args.seconds * KILL_AT_FRACTION);
         let before = MetricsPage::of(core.http);
-        let stayed = in_turns((args.beside, args.seconds), target, &[lives.listen], |window| {
+        let stayed = measure_around_heavy_load((args.beside, args.seconds), target, &[lives.listen], |window| {
             std::thread::scope(|scope| {
                 let writes = scope.spawn(|| senders.run(window, || (), None));
                 let storm =
@@ -194,9 +194,13 @@ impl ReconnectStormTotals {
         let (stayed, all_caught_up_s) = (stayed.report(), self.longest.as_secs_f64());
         let attaches_per_cpu_s = self.back.members as f64 / self.cpu_seconds;
         let gates = vec![
-            Gate::at_most("seconds until all clients catch up", all_caught_up_s, TARGET_CATCH_UP_SECONDS),
-            Gate::at_least("attaches/s of CPU", attaches_per_cpu_s, TARGET_RECONNECTS_PER_CPU_SECOND),
-            Gate::at_most("p99 slowdown of clients that stayed connected", stayed.ratio, TARGET_SIDE_LOAD_P99_RATIO),
+            MeasurementTarget::at_most("seconds until all clients catch up", all_caught_up_s, TARGET_CATCH_UP_SECONDS),
+            MeasurementTarget::at_least("attaches/s of CPU", attaches_per_cpu_s, TARGET_RECONNECTS_PER_CPU_SECOND),
+            MeasurementTarget::at_most(
+                "p99 slowdown of clients that stayed connected",
+                stayed.ratio,
+                TARGET_SIDE_LOAD_P99_RATIO,
+            ),
         ];
         Report {
             members,
@@ -218,22 +222,22 @@ impl ReconnectStormTotals {
 /// A reconnect storm: the period from killing a gateway until its last client has reconnected.
 struct ReconnectStorm {
     died_ns: u64,
-    back: Arrival,
+    back: ConnectProgress,
     /// The CPU time used by the server processes that the benchmark did not kill.
-    used: Cpu,
+    used: CpuSecondsByThread,
 }
 
 impl ReconnectStorm {
     /// Kills the first gateway at the scheduled time, and waits for its clients to reconnect.
     fn kill_gateway_and_await_reconnects(
         cluster: &LocalCluster,
-        crowd: &mut Crowd,
+        crowd: &mut ClientWorkerPool,
         members: u32,
         window: Window,
     ) -> anyhow::Result<ReconnectStorm> {
         let dies_ns = window.from_ns + ((window.to_ns - window.from_ns) as f64 * KILL_AT_FRACTION) as u64;
         std::thread::sleep(Duration::from_nanos(dies_ns.saturating_sub(monotonic_ns())));
-        let cpu = || Cpu::of_all(&[cluster.gateways[1].pid, cluster.nodes[0].pid]);
+        let cpu = || CpuSecondsByThread::of_all(&[cluster.gateways[1].pid, cluster.nodes[0].pid]);
         let (died_ns, before) = (monotonic_ns(), cpu());
         cluster.gateways[0].kill()?;
         let back = crowd.wait_for_reconnects(members.into())?;
@@ -264,7 +268,7 @@ impl Printable for Report {
         ]
     }
 
-    fn gates(&self) -> &[Gate] {
+    fn gates(&self) -> &[MeasurementTarget] {
         &self.gates
     }
 

@@ -13,12 +13,12 @@ use clap::Args as ClapArgs;
 use gateway::config::Config;
 use serde::Serialize;
 
-use super::cpu::Cpu;
+use super::cpu::CpuSecondsByThread;
 use super::quorum_baseline::{self, QuorumBaseline};
-use super::report::{self, Gate, Printable};
-use super::send::{self, OpenLoop, Report};
+use super::report::{self, MeasurementTarget, Printable};
+use super::send::{self, OpenLoopParams, Report};
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::harness::disk_syncs::{self, SyncBucket};
 use crate::lab::harness::local::{LocalCluster, LocalNode};
 use crate::lab::load::latency::Percentiles;
@@ -83,7 +83,7 @@ struct ReplicationReport {
     /// The cluster's p99 latency from send to receive, divided by that of the baseline run.
     over_floor: f64,
     idle: IdleReport,
-    gates: Vec<Gate>,
+    gates: Vec<MeasurementTarget>,
 }
 
 /// Results for the idle cluster.
@@ -95,12 +95,12 @@ struct IdleReport {
 }
 
 /// Runs the benchmark.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     if args.nodes < 2 {
         return Err(Failure::Usage("a cluster needs at least 2 nodes".into()));
     }
     let full = send::Args::closed_loop(args.connections, args.seconds, CONVERSATIONS);
-    let single = send::Args::open_loop(OpenLoop {
+    let single = send::Args::open_loop(OpenLoopParams {
         connections: 50,
         batch: 1,
         rate: args.rate,
@@ -112,25 +112,29 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     // Measure latency before throughput. A disk stalls for a while after gigabytes of writes, which would slow the
     // baseline and so make the cluster look better than it is.
     let node = LocalNode::start(None, None, None)?;
-    let single_alone = send::on_node(&single, globals, &node)?;
+    let single_alone = send::measure_on_local_node(&single, globals, &node)?;
     let cluster = LocalCluster::start(args.nodes, Config::dev().shards, &[])?;
     let QuorumBaseline { ms: floor_ms, syncs: floor_syncs, stolen: floor_stolen } =
         quorum_baseline::measure(&cluster.data_dir, args.rate, args.seconds)?;
-    let single = send::on_cluster(&single, globals, &cluster)?;
-    let together = send::on_cluster(&full, globals, &cluster)?;
+    let single = send::measure_on_cluster(&single, globals, &cluster)?;
+    let together = send::measure_on_cluster(&full, globals, &cluster)?;
     drop(cluster);
-    let alone = send::on_node(&full, globals, &node)?;
+    let alone = send::measure_on_local_node(&full, globals, &node)?;
     drop(node);
     let idle = IdleReport { shards: args.idle_shards, cores: measure_idle_cpu_cores(args)? };
     let over_floor = single.send_to_receive_ms.p99 / floor_ms.p99;
     let gates = vec![
-        Gate::at_least(
+        MeasurementTarget::at_least(
             "messages/s replicated to all nodes",
             together.sends_per_s.min(together.deliveries_per_s),
             TARGET_MESSAGES_PER_SECOND,
         ),
-        Gate::at_most("ratio of single-message p99 to baseline p99", over_floor, TARGET_P99_TO_BASELINE_RATIO),
-        Gate::at_most("CPU cores used by an idle cluster", idle.cores, TARGET_IDLE_CPU_CORES),
+        MeasurementTarget::at_most(
+            "ratio of single-message p99 to baseline p99",
+            over_floor,
+            TARGET_P99_TO_BASELINE_RATIO,
+        ),
+        MeasurementTarget::at_most("CPU cores used by an idle cluster", idle.cores, TARGET_IDLE_CPU_CORES),
     ];
     let of_alone = together.sends_per_s / alone.sends_per_s;
     let figures = ReplicationReport {
@@ -153,9 +157,9 @@ fn measure_idle_cpu_cores(args: &Args) -> anyhow::Result<f64> {
     let cluster = LocalCluster::start(args.nodes, args.idle_shards, &[])?;
     let pids: Vec<u32> = cluster.nodes.iter().map(|node| node.pid).collect();
     std::thread::sleep(SETTLE_TIME);
-    let before = Cpu::of_all(&pids);
+    let before = CpuSecondsByThread::of_all(&pids);
     std::thread::sleep(Duration::from_secs_f64(args.seconds));
-    Ok(Cpu::of_all(&pids).since(&before).seconds() / args.seconds)
+    Ok(CpuSecondsByThread::of_all(&pids).since(&before).seconds() / args.seconds)
 }
 
 impl ReplicationReport {
@@ -184,7 +188,7 @@ impl Printable for ReplicationReport {
         rows
     }
 
-    fn gates(&self) -> &[Gate] {
+    fn gates(&self) -> &[MeasurementTarget] {
         &self.gates
     }
 

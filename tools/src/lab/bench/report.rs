@@ -7,7 +7,7 @@ use crate::common::output::Format;
 
 /// A target for one measurement, and whether it was met.
 #[derive(Clone, Debug, Serialize)]
-pub struct Gate {
+pub struct MeasurementTarget {
     /// Name of the measurement.
     pub what: &'static str,
     /// The measured value.
@@ -18,17 +18,17 @@ pub struct Gate {
     pub met: bool,
 }
 
-impl Gate {
+impl MeasurementTarget {
     /// Creates a pass/fail benchmark target named `what`. It is met if the measurement (the parameter `is`) does not
     /// exceed the limit `wanted`.
-    pub fn at_most(what: &'static str, is: f64, wanted: f64) -> Gate {
-        Gate { what, is, wanted, met: is <= wanted }
+    pub fn at_most(what: &'static str, is: f64, wanted: f64) -> MeasurementTarget {
+        MeasurementTarget { what, is, wanted, met: is <= wanted }
     }
 
     /// Creates a benchmark target named `what`. It is met if the measured value, given in the parameter `is`, is at
     /// least `wanted`.
-    pub fn at_least(what: &'static str, is: f64, wanted: f64) -> Gate {
-        Gate { what, is, wanted, met: is >= wanted }
+    pub fn at_least(what: &'static str, is: f64, wanted: f64) -> MeasurementTarget {
+        MeasurementTarget { what, is, wanted, met: is >= wanted }
     }
 
     /// Formats the measurement, its target and whether the target was met.
@@ -49,7 +49,7 @@ pub trait Printable: Serialize {
     /// Returns (label, text) rows for text output.
     fn rows(&self) -> Vec<(&'static str, String)>;
     /// Returns the targets.
-    fn gates(&self) -> &[Gate];
+    fn gates(&self) -> &[MeasurementTarget];
     /// Returns the number of faults that the checker found, normally 0.
     fn faults(&self) -> u64;
 }
@@ -75,11 +75,17 @@ mod tests {
     #[test]
     fn a_target_reports_its_value_and_whether_it_was_met() {
         assert_eq!(
-            Gate::at_most("p99 over the floor", 2.5, 2.0).to_text(),
+            MeasurementTarget::at_most("p99 over the floor", 2.5, 2.0).to_text(),
             "p99 over the floor: 2.50 (target 2.00): missed"
         );
-        assert_eq!(Gate::at_least("a second", 612_000.4, 500_000.0).to_text(), "a second: 612000 (target 500000): met");
+        assert_eq!(
+            MeasurementTarget::at_least("a second", 612_000.4, 500_000.0).to_text(),
+            "a second: 612000 (target 500000): met"
+        );
         // A missing measurement does not meet its target.
-        assert!(!Gate::at_most("nothing", f64::NAN, 1.0).met && !Gate::at_least("nothing", f64::NAN, 1.0).met);
+        assert!(
+            !MeasurementTarget::at_most("nothing", f64::NAN, 1.0).met
+                && !MeasurementTarget::at_least("nothing", f64::NAN, 1.0).met
+        );
     }
 }

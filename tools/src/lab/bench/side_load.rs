@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::common::exit::Failure;
 use crate::lab::bench::send::plan::Window;
-use crate::lab::bench::send::{self, OpenLoop, Traffic};
+use crate::lab::bench::send::{self, OpenLoopParams, SendersAndReceivers};
 use crate::lab::bench::target::Target;
 use crate::lab::bench::verdict::Verdict;
 use crate::lab::load::latency::{Latency, Percentiles};
@@ -58,7 +58,7 @@ pub struct LoadWindows {
 
 fn side_load_args(rate: f64, seconds: f64) -> send::Args {
     let (connections, conversations) = (CONNECTIONS, CONVERSATIONS);
-    send::Args::open_loop(OpenLoop {
+    send::Args::open_loop(OpenLoopParams {
         connections,
         batch: 1,
         rate,
@@ -72,14 +72,14 @@ fn side_load_args(rate: f64, seconds: f64) -> send::Args {
 /// Runs a continuous 1:1 load while the heavy workload `large` repeatedly starts and stops on its own thread. Host
 /// noise changes p99 severalfold from minute to minute, and alternating exposes the periods with and without the
 /// workload to that noise equally.
-pub fn in_turns(
+pub fn measure_around_heavy_load(
     (rate, seconds): (f64, f64),
     target: &Target,
     servers: &[SocketAddr],
     large: impl FnOnce(Window) -> Result<LoadWindows, Failure> + Send,
 ) -> Result<SideLoad, Failure> {
-    let mut traffic = Traffic::beside(&side_load_args(rate, seconds), target, servers)?;
-    traffic.keep_each()?;
+    let mut traffic = SendersAndReceivers::beside(&side_load_args(rate, seconds), target, servers)?;
+    traffic.record_every_latency()?;
     let window = Window::after(WARMUP_SECONDS, seconds);
     let (received, turns) = std::thread::scope(|scope| {
         let large = scope.spawn(|| large(window));
@@ -93,7 +93,7 @@ pub fn in_turns(
     Ok(SideLoad { rate, alone, beside, faults })
 }
 
-/// Runs [`in_turns`], which alternates between equally long periods with and without a heavy workload, for about
+/// Runs [`measure_around_heavy_load`], which alternates between equally long periods with and without a heavy workload, for about
 /// `seconds` in each mode. The callback `large` runs the heavy workload, and is called shortly before each heavy
 /// period. It must start at once, run until the period ends, and return when its outstanding work has finished.
 pub fn measure_alternating(
@@ -105,7 +105,7 @@ pub fn measure_alternating(
     let turn = PERIOD_SECONDS.min(seconds / 2.0);
     let lead = turn / 4.0;
     let sleep_until = |ns: u64| std::thread::sleep(Duration::from_nanos(ns.saturating_sub(monotonic_ns())));
-    let beside = in_turns((rate, 2.5 * seconds), target, servers, |window| {
+    let beside = measure_around_heavy_load((rate, 2.5 * seconds), target, servers, |window| {
         let mut turns = LoadWindows::default();
         sleep_until(window.from_ns);
         while turns.beside.is_empty() || Window::after(turn + lead, turn).to_ns <= window.to_ns {

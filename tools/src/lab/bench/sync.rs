@@ -12,15 +12,15 @@ use gateway::wire::proto;
 use hashbrown::HashMap;
 use serde::Serialize;
 
-use super::cpu::Cpu;
+use super::cpu::CpuSecondsByThread;
 use super::reader::Reader;
-use super::report::{Gate, Printable, print_report};
-use super::send::plan::Texts;
+use super::report::{MeasurementTarget, Printable, print_report};
+use super::send::plan::MessageTexts;
 use super::side_load::{SideLoadReport, measure_alternating};
-use super::stamp::Stamp;
+use super::stamp::MessageStamp;
 use super::target::{Target, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::load::poll::monotonic_ns;
 use crate::lab::load::wire::Id;
 
@@ -89,11 +89,11 @@ struct Report {
     /// Number of times that the catch-up was repeated while the other users' message latency was being measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     times_beside: Option<u64>,
-    gates: Vec<Gate>,
+    gates: Vec<MeasurementTarget>,
 }
 
 /// Runs the benchmark.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     if ![args.seconds, args.beside.unwrap_or(1.0)].iter().all(|figure| figure.is_finite() && *figure > 0.0) {
         return Err(Failure::Usage("--beside and --seconds must be above 0".into()));
     }
@@ -104,10 +104,10 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     let before = runtime.block_on(connect_and_catch_up(&reader, None))?;
     eprintln!("bench: sending about {} messages while the device is offline", args.messages);
     let acked = reader.write(&target, args.messages, MESSAGES_PER_S)?;
-    let (cpu, begun) = (Cpu::of_all(&target.pids), Instant::now());
+    let (cpu, begun) = (CpuSecondsByThread::of_all(&target.pids), Instant::now());
     let received = runtime.block_on(connect_and_catch_up(&reader, Some(before.cursor.clone())))?;
     let took_ms = begun.elapsed().as_secs_f64() * 1e3;
-    let used = (!target.pids.is_empty()).then(|| Cpu::of_all(&target.pids).since(&cpu).seconds() * 1e3);
+    let used = (!target.pids.is_empty()).then(|| CpuSecondsByThread::of_all(&target.pids).since(&cpu).seconds() * 1e3);
     let mut report = verify_catch_up(&reader, &acked, &received)?;
     (report.took_ms, report.cpu_ms) = (took_ms, used);
     if let Some(rate) = args.beside {
@@ -187,12 +187,12 @@ fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData
         wrong_rows: with_news - (right.count() as u64).min(with_news),
         ..Report::default()
     };
-    let texts = Texts::open(None)?;
+    let texts = MessageTexts::open(None)?;
     let mut runs: HashMap<Id, (u64, u64)> = HashMap::new();
     for record in &received.records {
         let (id, seq_id) = (record.conversation.to_bytes(), record.seq_id.0);
         let (count, last) = runs.entry(id).or_insert((0, seq_id - 1));
-        let stamp = Stamp::of_id(&record.client_msg_id.0.to_be_bytes());
+        let stamp = MessageStamp::of_id(&record.client_msg_id.0.to_be_bytes());
         let is_right = seq_id == *last + 1 && record.content == texts.of(stamp.number);
         report.wrong_records += u64::from(!is_right);
         (*count, *last) = (*count + 1, seq_id);
@@ -201,8 +201,12 @@ fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData
     report.wrong_records += runs.iter().filter(|run| ends_early(*run)).count() as u64;
     report.records_max = runs.values().map(|(count, _)| *count).max().unwrap_or(0);
     report.gates = vec![
-        Gate::at_most("conversation summaries out of order", report.rows_out_of_order as f64, 0.0),
-        Gate::at_most("most records per conversation", report.records_max as f64, TARGET_RECORDS_PER_CONVERSATION),
+        MeasurementTarget::at_most("conversation summaries out of order", report.rows_out_of_order as f64, 0.0),
+        MeasurementTarget::at_most(
+            "most records per conversation",
+            report.records_max as f64,
+            TARGET_RECORDS_PER_CONVERSATION,
+        ),
     ];
     Ok(report)
 }
@@ -210,7 +214,11 @@ fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData
 impl Report {
     /// Adds the measurements of the background traffic that other users generated during the benchmark.
     fn add_background_load_results(&mut self, beside: SideLoadReport, times: u64) {
-        self.gates.push(Gate::at_most("other users' p99, loaded / unloaded", beside.ratio, TARGET_SIDE_LOAD_P99_RATIO));
+        self.gates.push(MeasurementTarget::at_most(
+            "other users' p99, loaded / unloaded",
+            beside.ratio,
+            TARGET_SIDE_LOAD_P99_RATIO,
+        ));
         (self.beside, self.times_beside) = (Some(beside), Some(times));
     }
 }
@@ -237,7 +245,7 @@ impl Printable for Report {
         rows
     }
 
-    fn gates(&self) -> &[Gate] {
+    fn gates(&self) -> &[MeasurementTarget] {
         &self.gates
     }
 

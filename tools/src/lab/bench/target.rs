@@ -7,9 +7,9 @@ use clap::Args as ClapArgs;
 use gateway::config::{Sources, load};
 
 use crate::common::admin::AdminArgs;
-use crate::common::connect::resolve;
+use crate::common::connect::resolve_server_address;
 use crate::common::exit::Failure;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::harness::child::get;
 use crate::lab::harness::local::{LocalCluster, LocalNode};
 use crate::lab::load::accounts::refuse_tls;
@@ -31,7 +31,7 @@ pub struct TargetArgs {
 /// The server under load.
 pub struct Target {
     /// The server's address and connection options.
-    pub globals: Globals,
+    pub globals: GlobalOptions,
     /// Location of the server's admin key.
     pub admin: AdminArgs,
     /// Client addresses of the nodes started for the run. Empty for an existing server, whose address is in `globals`.
@@ -55,7 +55,12 @@ enum OwnedProcesses {
 impl Target {
     /// Uses the server given in the options, or else starts `nodes` nodes in a temporary directory. The user's settings
     /// override `settings`.
-    pub fn open(args: &TargetArgs, globals: &Globals, nodes: u16, settings: &[String]) -> Result<Target, Failure> {
+    pub fn open(
+        args: &TargetArgs,
+        globals: &GlobalOptions,
+        nodes: u16,
+        settings: &[String],
+    ) -> Result<Target, Failure> {
         let (globals, admin) = (globals.clone(), args.admin.clone());
         if globals.server.is_some() || admin.is_given() {
             refuse_tls(&globals)?;
@@ -79,9 +84,9 @@ impl Target {
     }
 
     /// Makes a local node the target of the benchmark, without taking ownership of the node.
-    pub fn of(globals: &Globals, node: &LocalNode) -> Target {
+    pub fn of(globals: &GlobalOptions, node: &LocalNode) -> Target {
         Target {
-            globals: globals.with_local(node.listen),
+            globals: globals.with_local_server(node.listen),
             admin: AdminArgs { data_dir: Some(node.data_dir.clone()), admin_key: None },
             listen: vec![node.listen],
             http: vec![node.http],
@@ -92,10 +97,10 @@ impl Target {
     }
 
     /// Creates a benchmark target that refers to a local cluster, without taking ownership of the cluster.
-    pub fn of_all(globals: &Globals, cluster: &LocalCluster) -> Target {
+    pub fn of_all(globals: &GlobalOptions, cluster: &LocalCluster) -> Target {
         let nodes = &cluster.nodes;
         Target {
-            globals: globals.with_local(nodes[0].listen),
+            globals: globals.with_local_server(nodes[0].listen),
             admin: AdminArgs { data_dir: Some(cluster.data_dir.clone()), admin_key: None },
             listen: nodes.iter().map(|node| node.listen).collect(),
             http: nodes.iter().map(|node| node.http).collect(),
@@ -113,7 +118,7 @@ impl Target {
 
     /// Returns the addresses that clients connect to.
     pub fn servers(&self, named: &str) -> Result<Vec<SocketAddr>, Failure> {
-        if self.listen.is_empty() { Ok(vec![resolve(named)?]) } else { Ok(self.listen.clone()) }
+        if self.listen.is_empty() { Ok(vec![resolve_server_address(named)?]) } else { Ok(self.listen.clone()) }
     }
 }
 

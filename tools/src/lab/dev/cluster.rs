@@ -14,9 +14,11 @@ use super::control::ControlPort;
 use super::supervisor::Supervisor;
 use super::table;
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::Globals;
-use crate::lab::harness::nodes::{ClusterChild, ClusterSpec, GatewayChild, place_gateways, prepare, secure};
-use crate::lab::harness::ports::{BASE_PORT_MAX, Ports};
+use crate::common::output::GlobalOptions;
+use crate::lab::harness::nodes::{
+    ClusterChild, ClusterSpec, GatewayChild, enable_cluster_tls, place_gateways, prepare,
+};
+use crate::lab::harness::ports::{BASE_PORT_MAX, PortAllocation};
 
 /// How often the processes and the control port are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -66,7 +68,7 @@ pub struct Args {
 const GATEWAYS_MAX: u16 = 9;
 
 /// Runs the command.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     if !(1..=9).contains(&args.nodes) || args.nodes.is_multiple_of(2) {
         return Err(Failure::Usage(format!("--nodes {}: must be an odd number from 1 to 9, usually 3", args.nodes)));
     }
@@ -82,7 +84,7 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
     eprintln!("{hints}");
     while !stop.load(Ordering::Relaxed) && !args.exit {
         supervisor.reap()?;
-        control.answer_one(|request| supervisor.handle(request));
+        control.answer_pending_request(|request| supervisor.handle(request));
         std::thread::sleep(POLL_INTERVAL);
     }
     drop(control);
@@ -92,12 +94,12 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
 
 /// Creates or finds the directories, keys and ports of all processes.
 fn prepare_processes(args: &Args) -> anyhow::Result<(Vec<ClusterChild>, Vec<GatewayChild>)> {
-    let ports = args.base_port.map_or(Ports::Default, Ports::From);
+    let ports = args.base_port.map_or(PortAllocation::Default, PortAllocation::From);
     let mut nodes =
         prepare(&args.data_dir, ClusterSpec { shards: args.shards, ports, ..ClusterSpec::dev(args.nodes) })?;
     let mut gateways = place_gateways(&args.data_dir, &mut nodes, args.gateways, ports)?;
     if !args.plain {
-        secure(&args.data_dir, &mut nodes, &mut gateways)?;
+        enable_cluster_tls(&args.data_dir, &mut nodes, &mut gateways)?;
     }
     nodes.retain(|node| !is_removed_directory(&node.data_dir));
     anyhow::ensure!(!nodes.is_empty(), "all nodes in {} have been removed from their cluster", args.data_dir.display());

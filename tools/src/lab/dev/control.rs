@@ -65,7 +65,7 @@ impl ControlPort {
     }
 
     /// If a request is waiting on the dev cluster's control port, answers it with the result of `handle`.
-    pub fn answer_one(&self, handle: impl FnOnce(Request) -> anyhow::Result<Vec<Row>>) {
+    pub fn answer_pending_request(&self, handle: impl FnOnce(Request) -> anyhow::Result<Vec<Row>>) {
         let Ok((stream, _)) = self.listener.accept() else { return };
         let Ok((secret, request)) = receive::<(String, Request)>(&stream, REQUEST_TIMEOUT) else { return };
         if secret == self.secret {

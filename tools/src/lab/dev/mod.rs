@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, Subcommand};
 
 use crate::common::exit::Outcome;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use control::Request;
 
 /// Arguments of `skein dev`.
@@ -59,7 +59,7 @@ struct ProcessArgs {
 }
 
 /// Runs the command.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     let (cluster, request) = match args.command {
         Command::Cluster(args) => return cluster::run(&args, globals),
         Command::List(cluster) => (cluster, Request::List),

@@ -24,7 +24,7 @@ pub fn of_journals(before: &MetricsPage, after: &MetricsPage) -> Vec<SyncBucket>
 }
 
 /// Builds a histogram from (nanoseconds, count) pairs.
-pub fn of_times(times: &[(u64, u64)]) -> Vec<SyncBucket> {
+pub fn from_sync_times(times: &[(u64, u64)]) -> Vec<SyncBucket> {
     let bounds = BUCKET_BOUNDS_MS.into_iter().map(Some).chain([None]);
     let mut rows: Vec<SyncBucket> = bounds.map(|ms| SyncBucket { ms, count: 0.0 }).collect();
     for &(ns, count) in times {
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn a_sync_is_counted_in_the_first_bucket_that_fits_it() {
-        let rows = of_times(&[(1_000, 2), (50_000, 1), (50_001, 4), (16_000_000, 3), (11_000_000_000, 1)]);
+        let rows = from_sync_times(&[(1_000, 2), (50_000, 1), (50_001, 4), (16_000_000, 3), (11_000_000_000, 1)]);
         assert_eq!(to_text(&rows), "3 syncs up to 0.05 ms, 4 syncs up to 0.1 ms, 3 syncs up to 20 ms, 1 longer");
         assert_eq!(rows.len(), BUCKET_BOUNDS_MS.len() + 1);
     }

@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::child::{ChildNode, Setting, free_port};
 use super::nodes::{self, ClusterSpec};
-use super::ports::Ports;
+use super::ports::PortAllocation;
 
 /// The shell's exit code for a program ended by Ctrl-C.
 const EXIT_INTERRUPTED: i32 = 130;
@@ -142,7 +142,7 @@ impl LocalCluster {
             1 => vec![nodes::prepare_alone(&data_dir, shards)?],
             _ => nodes::prepare(&data_dir, ClusterSpec { shards, ..ClusterSpec::dev(nodes) })?,
         };
-        let placed = nodes::place_gateways(&data_dir, &mut children, gateways, Ports::Any)?;
+        let placed = nodes::place_gateways(&data_dir, &mut children, gateways, PortAllocation::Any)?;
         let mut nodes = nodes::start_all(&children, &[], arguments)?;
         let mut addresses: Vec<LocalAddress> = nodes.iter().map(LocalAddress::from_child).collect();
         for gateway in placed {

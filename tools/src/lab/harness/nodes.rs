@@ -18,7 +18,7 @@ use logstore::id::NodeId;
 use sequencer::Level;
 
 use super::child::{ChildNode, Setting, free_port};
-use super::ports::{Listener, Ports};
+use super::ports::{Listener, PortAllocation};
 
 /// Lifetime of a dev cluster's certificates. It is long enough that they never need renewal.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
@@ -49,7 +49,7 @@ pub struct ClusterSpec {
     /// The storage format version (level) to use if the cluster is new.
     pub level: Level,
     /// How the cluster's ports are chosen.
-    pub ports: Ports,
+    pub ports: PortAllocation,
     /// Maps a node's index to its listen address for peers. `None` uses loopback.
     pub peers: Option<fn(u16) -> SocketAddr>,
 }
@@ -58,7 +58,13 @@ impl ClusterSpec {
     /// Returns the specification of a cluster that listens on any free ports and has the default shard count of a
     /// development node.
     pub fn dev(nodes: u16) -> ClusterSpec {
-        ClusterSpec { nodes, shards: Config::dev().shards, level: Level::NEWEST, ports: Ports::Any, peers: None }
+        ClusterSpec {
+            nodes,
+            shards: Config::dev().shards,
+            level: Level::NEWEST,
+            ports: PortAllocation::Any,
+            peers: None,
+        }
     }
 }
 
@@ -81,7 +87,8 @@ pub fn prepare_with(dir: &Path, wanted: ClusterSpec, finds: &PeerAddress<'_>) ->
         Some(plan) if plan.nodes.len() == usize::from(count) => plan,
         Some(plan) => bail!("{} belongs to a cluster of {} nodes, not {count}", dir.display(), plan.nodes.len()),
         None => {
-            let address = |at| peers.map_or_else(|| ports.of_node(at, Listener::Peers), |peers| Ok(peers(at)));
+            let address =
+                |at| peers.map_or_else(|| ports.reserve_node_port(at, Listener::Peers), |peers| Ok(peers(at)));
             let addresses = (0..count).map(|at| Ok(address(at)?.to_string())).collect::<anyhow::Result<Vec<_>>>()?;
             ClusterFile::plan(shards, &addresses)
         }
@@ -99,9 +106,10 @@ pub fn prepare_with(dir: &Path, wanted: ClusterSpec, finds: &PeerAddress<'_>) ->
         // Do not set up an existing node again. If it has replaced its replicas since it was created, its key differs
         // from the one listed in node 1's cluster file.
         if !data_dir.join("node.toml").exists() {
-            file.found_at(&data_dir, one.node, level, true, &now)?;
+            file.init_node_at_level(&data_dir, one.node, level, true, &now)?;
         }
-        let (listen, http) = (ports.of_node(at, Listener::Clients)?, ports.of_node(at, Listener::Http)?);
+        let (listen, http) =
+            (ports.reserve_node_port(at, Listener::Clients)?, ports.reserve_node_port(at, Listener::Http)?);
         let peers = one.address.parse().with_context(|| format!("invalid node address {}", one.address))?;
         let mut child =
             ClusterChild { node: one.node, data_dir, listen, http, peers, arguments: shared_key_arguments(dir) };
@@ -132,7 +140,11 @@ fn shared_key_arguments(dir: &Path) -> Vec<String> {
 }
 
 /// Enables TLS between nodes and gateways, creating any missing certificates.
-pub fn secure(dir: &Path, children: &mut [ClusterChild], gateways: &mut [GatewayChild]) -> anyhow::Result<()> {
+pub fn enable_cluster_tls(
+    dir: &Path,
+    children: &mut [ClusterChild],
+    gateways: &mut [GatewayChild],
+) -> anyhow::Result<()> {
     let (ca_dir, now) = (dir.join("ca"), SystemTime::now());
     let ca = if ca_dir.exists() { ClusterCa::open(&ca_dir)? } else { ClusterCa::create(&ca_dir, now)? };
     for child in children {
@@ -181,9 +193,9 @@ pub fn place_gateways(
     dir: &Path,
     nodes: &mut [ClusterChild],
     count: u16,
-    ports: Ports,
+    ports: PortAllocation,
 ) -> anyhow::Result<Vec<GatewayChild>> {
-    place_gateways_with(dir, nodes, count, ports, &|at| ports.of_node(at, Listener::Gateways))
+    place_gateways_with(dir, nodes, count, ports, &|at| ports.reserve_node_port(at, Listener::Gateways))
 }
 
 /// Like `place_gateways`, but the caller chooses the addresses. Given a node's index, the function `takes` returns the
@@ -192,7 +204,7 @@ pub fn place_gateways_with(
     dir: &Path,
     nodes: &mut [ClusterChild],
     count: u16,
-    ports: Ports,
+    ports: PortAllocation,
     takes: &dyn Fn(u16) -> anyhow::Result<SocketAddr>,
 ) -> anyhow::Result<Vec<GatewayChild>> {
     if count == 0 {
@@ -205,7 +217,8 @@ pub fn place_gateways_with(
         cores.push(core.to_string());
     }
     let place = |at: u16| {
-        let (listen, http) = (ports.of_gateway(at, Listener::Clients)?, ports.of_gateway(at, Listener::Http)?);
+        let (listen, http) =
+            (ports.reserve_gateway_port(at, Listener::Clients)?, ports.reserve_gateway_port(at, Listener::Http)?);
         Ok(GatewayChild {
             listen,
             http,
@@ -238,7 +251,7 @@ pub fn arguments<const N: usize>(settings: [(&str, String); N]) -> Vec<String> {
 
 impl ClusterChild {
     /// Prepares the addresses and data directory of node `number`, which will later join the cluster in `dir`.
-    pub fn outside_cluster(dir: &Path, number: u16, peers: SocketAddr) -> anyhow::Result<ClusterChild> {
+    pub fn prepare_joining_node(dir: &Path, number: u16, peers: SocketAddr) -> anyhow::Result<ClusterChild> {
         let (listen, http) = (free_port(None)?, free_port(None)?);
         let (node, data_dir) = (NodeId(number.into()), dir.join(format!("node-{number}")));
         let mut child = ClusterChild { node, data_dir, listen, http, peers, arguments: shared_key_arguments(dir) };

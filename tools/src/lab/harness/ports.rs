@@ -20,7 +20,7 @@ pub const BASE_PORT_MAX: u16 = u16::MAX - 2 * GATEWAY_PORT_OFFSET;
 
 /// How the ports of a cluster are chosen.
 #[derive(Clone, Copy, Debug)]
-pub enum Ports {
+pub enum PortAllocation {
     /// Any free ports.
     Any,
     /// Ports are numbered from 7400. A port that is in use is replaced by a free one.
@@ -42,22 +42,22 @@ pub enum Listener {
     Gateways,
 }
 
-impl Ports {
+impl PortAllocation {
     /// Reserves a port for the node at `index`, counted from 0.
-    pub fn of_node(self, index: u16, listener: Listener) -> anyhow::Result<SocketAddr> {
+    pub fn reserve_node_port(self, index: u16, listener: Listener) -> anyhow::Result<SocketAddr> {
         self.reserve(PORTS_PER_PROCESS * index + listener as u16)
     }
 
     /// Reserves a port for the gateway at `index`, counted from 0.
-    pub fn of_gateway(self, index: u16, listener: Listener) -> anyhow::Result<SocketAddr> {
+    pub fn reserve_gateway_port(self, index: u16, listener: Listener) -> anyhow::Result<SocketAddr> {
         self.reserve(GATEWAY_PORT_OFFSET + PORTS_PER_PROCESS * index + listener as u16)
     }
 
     fn reserve(self, offset: u16) -> anyhow::Result<SocketAddr> {
         match self {
-            Ports::Any => Ok(free_port(None)?),
-            Ports::Default => Ok(free_port(Some(BASE_PORT_DEFAULT + offset))?),
-            Ports::From(base) => {
+            PortAllocation::Any => Ok(free_port(None)?),
+            PortAllocation::Default => Ok(free_port(Some(BASE_PORT_DEFAULT + offset))?),
+            PortAllocation::From(base) => {
                 let port = base + offset;
                 let address = free_port(Some(port))?;
                 ensure!(address.port() == port, "port {port} is in use or not permitted; choose another --base-port");

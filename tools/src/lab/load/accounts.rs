@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 
 /// Number of account names per admin request.
 const NAMES_PER_REQUEST: usize = 256;
@@ -25,7 +25,7 @@ pub struct Account {
 /// Creates any missing accounts and mints a token for each name. Also returns the server address.
 pub async fn prepare(
     admin: &AdminArgs,
-    globals: &Globals,
+    globals: &GlobalOptions,
     names: &[String],
 ) -> Result<(String, Vec<Account>), Failure> {
     let (connection, server) = connect(admin, globals).await?;
@@ -47,7 +47,7 @@ pub async fn prepare(
 
 /// Rejects TLS options, because the load generators parse frames in place and have no TLS layer. Call this before doing
 /// any work.
-pub fn refuse_tls(globals: &Globals) -> Result<(), Failure> {
+pub fn refuse_tls(globals: &GlobalOptions) -> Result<(), Failure> {
     if globals.tls || globals.ca.is_some() {
         return Err(Failure::Usage(
             "replay and bench support plain TCP only: omit --tls and --ca (SKEIN_TLS, SKEIN_CA), and use a server \

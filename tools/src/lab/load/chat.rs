@@ -101,7 +101,7 @@ impl Chat {
 
     /// Reads a chat file from a stream of bytes.
     pub fn read(bytes: impl Read) -> Result<Chat, ChatError> {
-        parse(Text::new(bytes, FILE_BYTES_MAX)?)
+        parse_chat_file(Text::new(bytes, FILE_BYTES_MAX)?)
     }
 
     /// A message's text.
@@ -132,7 +132,7 @@ impl Chat {
     }
 }
 
-fn parse(input: impl BufRead) -> Result<Chat, ChatError> {
+fn parse_chat_file(input: impl BufRead) -> Result<Chat, ChatError> {
     let mut builder = ChatBuilder::default();
     let mut lines = Lines::data(input, LINE_BYTES_MAX);
     loop {

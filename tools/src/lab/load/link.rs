@@ -26,9 +26,9 @@ pub struct Link {
     /// Present if the connection is a WebSocket.
     websocket: Option<Box<Framing>>,
     /// Frames received.
-    pub inbox: Inbox,
+    pub inbox: ReceiveBuffer,
     /// Frames to send.
-    pub outbox: Outbox,
+    pub outbox: SendBuffer,
 }
 
 impl Link {
@@ -37,7 +37,7 @@ impl Link {
         let stream = TcpStream::connect_timeout(&addr, timeout)?;
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
-        Ok(Link { stream, websocket: None, inbox: Inbox::default(), outbox: Outbox::default() })
+        Ok(Link { stream, websocket: None, inbox: ReceiveBuffer::default(), outbox: SendBuffer::default() })
     }
 
     /// Starts a non-blocking connect, from the local address `from` if given. The connection is established once the
@@ -58,7 +58,7 @@ impl Link {
             _ => {
                 let stream = TcpStream::from(socket);
                 stream.set_nodelay(true)?;
-                Ok(Link { stream, websocket: None, inbox: Inbox::default(), outbox: Outbox::default() })
+                Ok(Link { stream, websocket: None, inbox: ReceiveBuffer::default(), outbox: SendBuffer::default() })
             }
         }
     }
@@ -81,7 +81,7 @@ impl Link {
 
     /// Like `receive`, but reads into a receive buffer shared by many connections. This connection's own buffer only
     /// keeps an incomplete frame between reads.
-    pub fn receive_in(&mut self, shared: &mut Inbox) -> io::Result<usize> {
+    pub fn receive_into_shared(&mut self, shared: &mut ReceiveBuffer) -> io::Result<usize> {
         self.inbox.hand_over(shared);
         shared.receive(&mut FrameSocket { socket: &self.stream, framing: self.websocket.as_deref_mut() })
     }
@@ -94,7 +94,7 @@ impl Link {
 
 /// Buffer of received bytes that are not parsed yet.
 #[derive(Default)]
-pub struct Inbox {
+pub struct ReceiveBuffer {
     buffer: Vec<u8>,
     start: usize,
     end: usize,
@@ -105,7 +105,7 @@ const RECEIVE_BUFFER_INITIAL_BYTES: usize = 8 << 10;
 /// Size of the receive buffer for a busy connection. The buffer grows further to fit a larger frame.
 const RECEIVE_BUFFER_BUSY_BYTES: usize = 256 << 10;
 
-impl Inbox {
+impl ReceiveBuffer {
     fn receive(&mut self, stream: &mut impl Read) -> io::Result<usize> {
         self.make_room();
         match stream.read(&mut self.buffer[self.end..]) {
@@ -145,7 +145,7 @@ impl Inbox {
     }
 
     /// Moves the unparsed bytes to the buffer `other`, which must be empty.
-    pub fn hand_over(&mut self, other: &mut Inbox) {
+    pub fn hand_over(&mut self, other: &mut ReceiveBuffer) {
         let left = &self.buffer[self.start..self.end];
         if other.buffer.len() < left.len() {
             other.buffer.resize(left.len(), 0);
@@ -160,7 +160,7 @@ impl Inbox {
         Some(u32::from_le_bytes(*prefix) as usize + 4)
     }
 
-    /// Returns the header and the body range of the next complete frame (see [`Inbox::body`]).
+    /// Returns the header and the body range of the next complete frame (see [`ReceiveBuffer::body`]).
     pub fn next_frame(&mut self) -> Result<Option<(Header, Range<usize>)>, Malformed> {
         let Some(length) = self.frame_length() else { return Ok(None) };
         if !(HEADER_BYTES..=SERVER_FRAME_BYTES_MAX).contains(&length) {
@@ -185,7 +185,7 @@ impl Inbox {
         Ok(Some((header, at + HEADER_BYTES..at + length)))
     }
 
-    /// Returns the body at a range from [`Inbox::next_frame`]. The range is valid until the next read.
+    /// Returns the body at a range from [`ReceiveBuffer::next_frame`]. The range is valid until the next read.
     pub fn body(&self, at: Range<usize>) -> &[u8] {
         &self.buffer[at]
     }
@@ -193,12 +193,12 @@ impl Inbox {
 
 /// Buffer of bytes to send.
 #[derive(Default)]
-pub struct Outbox {
+pub struct SendBuffer {
     buffer: Vec<u8>,
     written: usize,
 }
 
-impl Outbox {
+impl SendBuffer {
     fn flush(&mut self, stream: &mut impl Write) -> io::Result<bool> {
         while self.written < self.buffer.len() {
             match stream.write(&self.buffer[self.written..]) {
@@ -272,7 +272,7 @@ pub fn outgoing_bytes_max(content: usize) -> usize {
 
 /// The frame of a send request, while messages are being appended to it.
 pub struct SendFrame<'a> {
-    outbox: &'a mut Outbox,
+    outbox: &'a mut SendBuffer,
     start: usize,
 }
 
@@ -340,7 +340,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_send_frame_matches_the_schema(epoch in 0u32..400, texts in prop::collection::vec(".{0,300}", 0..20)) {
-            let mut outbox = Outbox::default();
+            let mut outbox = SendBuffer::default();
             let mut frame = outbox.begin_send(77, epoch);
             let messages: Vec<_> = texts.iter().enumerate().map(|(i, text)| outgoing_message(i as u8, text)).collect();
             let mut bytes_max = frame.bytes();
@@ -360,7 +360,7 @@ mod tests {
 
         #[test]
         fn arbitrary_bytes_parse_as_a_frame_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let mut inbox = Inbox { end: bytes.len(), buffer: bytes, start: 0 };
+            let mut inbox = ReceiveBuffer { end: bytes.len(), buffer: bytes, start: 0 };
             if let Ok(Some((_, body))) = inbox.next_frame() {
                 let _ = inbox.body(body);
             }
@@ -369,12 +369,12 @@ mod tests {
 
     #[test]
     fn frames_arrive_whole_however_they_are_split() {
-        let mut outbox = Outbox::default();
+        let mut outbox = SendBuffer::default();
         outbox.put(Operation::Ping, 1, &proto::Ping { echo: 5 });
         outbox.put(Operation::Ping, 2, &proto::Ping { echo: 0 });
         let bytes = outbox.buffer;
         for cut in 1..bytes.len() {
-            let mut inbox = Inbox::default();
+            let mut inbox = ReceiveBuffer::default();
             let mut ids = Vec::new();
             for mut part in [&bytes[..cut], &bytes[cut..]] {
                 inbox.receive(&mut part).unwrap();
@@ -388,10 +388,10 @@ mod tests {
 
     #[test]
     fn connections_that_share_an_inbox_keep_their_partial_frames() {
-        let mut outbox = Outbox::default();
+        let mut outbox = SendBuffer::default();
         outbox.put(Operation::Ping, 7, &proto::Ping { echo: 5 });
         let (head, tail) = outbox.buffer.split_at(9);
-        let (mut shared, mut own) = (Inbox::default(), Inbox::default());
+        let (mut shared, mut own) = (ReceiveBuffer::default(), ReceiveBuffer::default());
         shared.receive(&mut &head[..]).unwrap();
         assert!(shared.next_frame().unwrap().is_none());
         shared.hand_over(&mut own);
@@ -403,7 +403,7 @@ mod tests {
 
     #[test]
     fn an_oversized_length_is_refused_before_allocation() {
-        let mut inbox = Inbox::default();
+        let mut inbox = ReceiveBuffer::default();
         inbox.receive(&mut &[0xff, 0xff, 0xff, 0x7f, 1][..]).unwrap();
         assert!(inbox.next_frame().is_err());
         inbox.make_room();

@@ -131,7 +131,7 @@ impl<'a> RecordView<'a> {
 }
 
 /// Calls `each` for every record of a `Deliver` or a `HistoryReply` (both store their records in protobuf field 1).
-pub fn each_record<'a, E: From<Malformed>>(
+pub fn for_each_record<'a, E: From<Malformed>>(
     body: &'a [u8],
     mut each: impl FnMut(RecordView<'a>) -> Result<(), E>,
 ) -> Result<(), E> {
@@ -256,7 +256,7 @@ mod tests {
         };
         let body = deliver.encode_to_vec();
         let mut seen = 0;
-        each_record(&body, |view| {
+        for_each_record(&body, |view| {
             seen += 1;
             assert_eq!((view.conversation, view.seq_id, view.kind, view.sender), ([7; 16], 300, 1, u64::MAX));
             assert_eq!((view.client_msg_id, view.content), ([9; 16], "שלום".as_bytes()));

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 
 use super::member_view::MemberView;
-use super::player::{ConnectionState, Group, Player, SharedState, SideRequest};
+use super::player::{ConnectionState, Group, NonSendRequest, ReplayedUser, SharedState};
 use super::report::Counters;
 use super::schedule::{Pacer, Schedule};
 use crate::common::exit::Failure;
@@ -94,16 +94,16 @@ impl DriverError {
 /// Observer of progress.
 pub trait ProgressObserver {
     /// Called when a phase begins.
-    fn phase(&mut self, phase: Phase, driver: &Driver);
+    fn phase(&mut self, phase: Phase, driver: &ReplayDriver);
     /// Reports progress within `phase`. `done` is the number of steps completed, and the parameter `of` is the total
     /// number of steps.
     fn progress(&mut self, phase: Phase, done: u64, of: u64);
 }
 
 /// The state of a replay.
-pub struct Driver {
+pub struct ReplayDriver {
     pub(super) chat: Chat,
-    pub(super) players: Vec<Player>,
+    pub(super) players: Vec<ReplayedUser>,
     pub(super) groups: Vec<Group>,
     pub(super) conversations: HashMap<Id, u32>,
     pub(super) views: Vec<MemberView>,
@@ -136,7 +136,7 @@ pub struct Driver {
     swept: Instant,
 }
 
-impl Driver {
+impl ReplayDriver {
     /// Prepares a replay. `run` is the name prefix of the groups that it creates, and `rate` limits the messages per
     /// second.
     pub fn new(
@@ -145,14 +145,14 @@ impl Driver {
         server: SocketAddr,
         run: String,
         rate: Option<f64>,
-    ) -> Result<Driver, DriverError> {
+    ) -> Result<ReplayDriver, DriverError> {
         let now = Instant::now();
         let (views, first_view) = build_member_views(&chat);
         let mut fresh = MessageIds::new();
         let requests = chat.conversations.iter().map(|_| Group { request: fresh.id(), ..Group::default() });
-        Ok(Driver {
+        Ok(ReplayDriver {
             groups: requests.collect(),
-            players: accounts.iter().map(|account| Player::new(account.clone(), now)).collect(),
+            players: accounts.iter().map(|account| ReplayedUser::new(account.clone(), now)).collect(),
             conversations: HashMap::with_capacity(chat.conversations.len()),
             schedule: Schedule::new(&chat),
             pace: rate.map(Pacer::new),
@@ -228,7 +228,7 @@ impl Driver {
     fn advance_replay_phase(&mut self) {
         self.phase = match self.phase {
             Phase::Connecting => {
-                self.queue_request_per_conversation(SideRequest::Create);
+                self.queue_request_per_conversation(NonSendRequest::Create);
                 Phase::Creating
             }
             Phase::Creating => {
@@ -244,7 +244,7 @@ impl Driver {
         };
     }
 
-    fn queue_request_per_conversation(&mut self, side_request: fn(u32) -> SideRequest) {
+    fn queue_request_per_conversation(&mut self, side_request: fn(u32) -> NonSendRequest) {
         for conversation in 0..self.groups.len() as u32 {
             let first = self.chat.conversations[conversation as usize].members[0];
             self.queue_request(first, side_request(conversation));
@@ -257,7 +257,7 @@ impl Driver {
         for conversation in 0..self.groups.len() as u32 {
             let members = &self.chat.conversations[conversation as usize].members;
             let reader = members[members.len() - 1];
-            self.queue_request(reader, SideRequest::ReadBack(conversation, 1));
+            self.queue_request(reader, NonSendRequest::ReadBack(conversation, 1));
         }
     }
 
@@ -305,7 +305,7 @@ impl Driver {
         self.mark_needs_write(sender);
     }
 
-    pub(super) fn queue_request(&mut self, user: u32, side_request: SideRequest) {
+    pub(super) fn queue_request(&mut self, user: u32, side_request: NonSendRequest) {
         self.players[user as usize].queue_request(side_request);
         self.mark_needs_write(user);
     }
@@ -356,7 +356,7 @@ impl Driver {
                     connects += 1;
                     self.connect(user)?;
                 }
-                ConnectionState::Ready if player.held_until().is_some_and(|until| until <= self.now) => {
+                ConnectionState::Ready if player.backoff_until().is_some_and(|until| until <= self.now) => {
                     self.mark_needs_write(user)
                 }
                 ConnectionState::Ready if self.now - player.quiet_since > PING_INTERVAL => {
@@ -462,7 +462,7 @@ impl Driver {
             if self.last_error.is_empty() { String::new() } else { format!(" (last error: {})", self.last_error) };
         DriverError::Stalled {
             phase: self.phase,
-            outstanding: self.players.iter().map(Player::outstanding).sum(),
+            outstanding: self.players.iter().map(ReplayedUser::outstanding).sum(),
             deliveries: self.tally.deliveries_expected - self.tally.delivered,
             last,
         }

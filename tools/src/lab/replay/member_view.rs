@@ -30,7 +30,7 @@ pub struct MemberView {
 
 /// How a record arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum RecordArrival {
     /// The server pushed the message to the client in a `deliver` frame.
     Pushed,
     /// The record was fetched with a history request, because the member had missed its live delivery.
@@ -83,9 +83,9 @@ impl MemberView {
 
     /// Classifies the received message number `index` of the chat, and advances the member's position in the
     /// conversation.
-    pub fn observe(&mut self, chat: &Chat, index: u32, came: Source) -> RecordClass {
+    pub fn observe(&mut self, chat: &Chat, index: u32, came: RecordArrival) -> RecordClass {
         let own = chat.sender(self.conversation, index) == self.user;
-        if came == Source::Pushed {
+        if came == RecordArrival::Pushed {
             if index < self.pushed {
                 return RecordClass::Repeated;
             }
@@ -123,9 +123,9 @@ mod tests {
     fn own_messages_may_or_may_not_be_delivered() {
         let chat = sample_chat();
         let mut silent = MemberView::new(0, 0);
-        assert_eq!([1, 2, 4].map(|i| silent.observe(&chat, i, Source::Pushed)), [RecordClass::New; 3]);
+        assert_eq!([1, 2, 4].map(|i| silent.observe(&chat, i, RecordArrival::Pushed)), [RecordClass::New; 3]);
         let mut echoed = MemberView::new(0, 0);
-        let all = [0, 1, 2, 3, 4].map(|i| echoed.observe(&chat, i, Source::Pushed));
+        let all = [0, 1, 2, 3, 4].map(|i| echoed.observe(&chat, i, RecordArrival::Pushed));
         assert_eq!(all, [RecordClass::Own, RecordClass::New, RecordClass::New, RecordClass::Own, RecordClass::New]);
     }
 
@@ -133,27 +133,27 @@ mod tests {
     fn a_repeated_push_is_an_error_only_on_the_same_connection() {
         let chat = sample_chat();
         let mut view = MemberView::new(0, 0);
-        assert_eq!(view.observe(&chat, 1, Source::Pushed), RecordClass::New);
-        assert_eq!(view.observe(&chat, 1, Source::Pushed), RecordClass::Repeated);
+        assert_eq!(view.observe(&chat, 1, RecordArrival::Pushed), RecordClass::New);
+        assert_eq!(view.observe(&chat, 1, RecordArrival::Pushed), RecordClass::Repeated);
         view.reconnected();
-        assert_eq!(view.observe(&chat, 1, Source::Pushed), RecordClass::Known);
-        assert_eq!(view.observe(&chat, 2, Source::Pushed), RecordClass::New);
-        assert_eq!(view.observe(&chat, 1, Source::Pushed), RecordClass::Repeated);
+        assert_eq!(view.observe(&chat, 1, RecordArrival::Pushed), RecordClass::Known);
+        assert_eq!(view.observe(&chat, 2, RecordArrival::Pushed), RecordClass::New);
+        assert_eq!(view.observe(&chat, 1, RecordArrival::Pushed), RecordClass::Repeated);
     }
 
     #[test]
     fn a_gap_is_an_error_unless_the_server_reported_newer_records_on_connect() {
         let chat = sample_chat();
         let mut view = MemberView::new(1, 0);
-        assert_eq!(view.observe(&chat, 3, Source::Pushed), RecordClass::Hole);
+        assert_eq!(view.observe(&chat, 3, RecordArrival::Pushed), RecordClass::Hole);
         view.reconnected();
         view.announced(4);
-        assert_eq!(view.observe(&chat, 3, Source::Pushed), RecordClass::Ahead);
+        assert_eq!(view.observe(&chat, 3, RecordArrival::Pushed), RecordClass::Ahead);
         assert!(view.is_behind(&chat));
-        assert_eq!(view.observe(&chat, 0, Source::Read), RecordClass::New);
-        assert_eq!(view.observe(&chat, 1, Source::Read), RecordClass::Own);
-        assert_eq!(view.observe(&chat, 2, Source::Read), RecordClass::Own);
-        assert_eq!(view.observe(&chat, 3, Source::Read), RecordClass::New);
+        assert_eq!(view.observe(&chat, 0, RecordArrival::Read), RecordClass::New);
+        assert_eq!(view.observe(&chat, 1, RecordArrival::Read), RecordClass::Own);
+        assert_eq!(view.observe(&chat, 2, RecordArrival::Read), RecordClass::Own);
+        assert_eq!(view.observe(&chat, 3, RecordArrival::Read), RecordClass::New);
         assert!(!view.is_behind(&chat));
     }
 
@@ -161,7 +161,7 @@ mod tests {
     fn a_member_missing_only_its_own_messages_is_not_behind() {
         let chat = sample_chat();
         let mut view = MemberView::new(1, 0);
-        view.observe(&chat, 0, Source::Pushed);
+        view.observe(&chat, 0, RecordArrival::Pushed);
         view.announced(3);
         assert!(!view.is_behind(&chat));
         view.announced(4);

@@ -13,13 +13,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use logstore::id::ConversationId;
 
 use crate::common::admin::AdminArgs;
-use crate::common::connect::resolve;
+use crate::common::connect::resolve_server_address;
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Format, Globals};
+use crate::common::output::{Format, GlobalOptions};
 use crate::lab::load::accounts;
 use crate::lab::load::chat::Chat;
 use crate::lab::platform::require_linux;
-use driver::{Driver, DriverError, Phase, ProgressObserver};
+use driver::{DriverError, Phase, ProgressObserver, ReplayDriver};
 pub use report::Report;
 
 mod driver;
@@ -50,7 +50,7 @@ pub struct Args {
 }
 
 /// Runs the command.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     require_linux("replay", "epoll")?;
     if args.rate.is_some_and(|rate| !(rate.is_finite() && rate > 0.0)) {
         return Err(Failure::Usage("--rate must be above 0".into()));
@@ -70,16 +70,16 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
 pub fn replay(
     chat: Chat,
     admin: &AdminArgs,
-    globals: &Globals,
+    globals: &GlobalOptions,
     rate: Option<f64>,
     map: Option<&Path>,
 ) -> Result<Report, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (server, accounts) = runtime.block_on(accounts::prepare(admin, globals, &chat.users))?;
     drop(runtime);
-    let addr = resolve(&server)?;
+    let addr = resolve_server_address(&server)?;
     let run = format!("replay {:08x}", rand::random::<u32>());
-    let driver = Driver::new(chat, accounts, addr, run, rate).map_err(DriverError::into_failure)?;
+    let driver = ReplayDriver::new(chat, accounts, addr, run, rate).map_err(DriverError::into_failure)?;
     let mut show = ProgressDisplay { map, bar: ProgressBar::hidden(), said: 0, failed: None };
     let tally = driver.play(&mut show).map_err(DriverError::into_failure)?;
     show.bar.finish_and_clear();
@@ -119,7 +119,7 @@ struct ProgressDisplay<'a> {
 }
 
 impl ProgressObserver for ProgressDisplay<'_> {
-    fn phase(&mut self, phase: Phase, driver: &Driver) {
+    fn phase(&mut self, phase: Phase, driver: &ReplayDriver) {
         self.said = 0;
         self.bar.finish_and_clear();
         if std::io::stderr().is_terminal() && phase != Phase::Done {
@@ -153,7 +153,7 @@ fn phase_label(phase: Phase) -> &'static str {
 }
 
 /// Writes the mapping from the file's conversations to group ids as JSON.
-fn write_group_id_map(path: &Path, driver: &Driver) -> anyhow::Result<()> {
+fn write_group_id_map(path: &Path, driver: &ReplayDriver) -> anyhow::Result<()> {
     let pairs = driver.chat().conversations.iter().zip(driver.groups());
     let map: serde_json::Map<String, serde_json::Value> = pairs
         .map(|(conversation, group)| (conversation.id.clone(), ConversationId::from_bytes(group.id).to_string().into()))

@@ -28,7 +28,7 @@ const RECONNECT_DELAY_RANGE: (Duration, Duration) = (Duration::from_millis(50), 
 
 /// A request that the replay makes for something other than sending a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SideRequest {
+pub enum NonSendRequest {
     /// Create the group for the conversation with this index.
     Create(u32),
     /// Fetch from history the messages that one member has missed in a conversation. The value is the index of their
@@ -65,7 +65,7 @@ impl ServerLimits {
     }
 }
 
-/// Shared replay state that a `Player` (one user's connection) needs to build frames.
+/// Shared replay state that a `ReplayedUser` (one user's connection) needs to build frames.
 pub struct SharedState<'a> {
     /// The parsed chat file.
     pub chat: &'a Chat,
@@ -106,7 +106,7 @@ struct InFlightFrame {
 }
 
 /// One replayed user and their connection.
-pub struct Player {
+pub struct ReplayedUser {
     /// The user's account.
     pub account: Account,
     /// The connection.
@@ -127,8 +127,8 @@ pub struct Player {
     queue: VecDeque<u32>,
     in_flight: VecDeque<InFlightFrame>,
     refused: Vec<u32>,
-    side_requests: VecDeque<SideRequest>,
-    doing: Vec<(u32, SideRequest)>,
+    side_requests: VecDeque<NonSendRequest>,
+    doing: Vec<(u32, NonSendRequest)>,
     spare: Vec<Vec<u32>>,
     epoch: u32,
     last_request: u32,
@@ -140,10 +140,10 @@ pub struct Player {
     was_caught_up: bool,
 }
 
-impl Player {
+impl ReplayedUser {
     /// Creates the state of a user who has not connected yet.
-    pub fn new(account: Account, now: Instant) -> Player {
-        Player {
+    pub fn new(account: Account, now: Instant) -> ReplayedUser {
+        ReplayedUser {
             account,
             link: None,
             standing: ConnectionState::Down(now),
@@ -221,7 +221,7 @@ impl Player {
             self.side_requests.push_front(side_request);
         }
         // Drop the requests for missed messages: the catch-up after the reconnect determines again which are missing.
-        self.side_requests.retain(|side_request| !matches!(side_request, SideRequest::Fill(_)));
+        self.side_requests.retain(|side_request| !matches!(side_request, NonSendRequest::Fill(_)));
     }
 
     /// Advances the client's sync cursor for the shard numbered `slot` to the position `value`.
@@ -251,7 +251,7 @@ impl Player {
     }
 
     /// Queues a request.
-    pub fn queue_request(&mut self, side_request: SideRequest) {
+    pub fn queue_request(&mut self, side_request: NonSendRequest) {
         self.side_requests.push_back(side_request);
     }
 
@@ -261,7 +261,7 @@ impl Player {
     }
 
     /// Returns the time at which sending may resume, if it was paused because the server temporarily refused a message.
-    pub fn held_until(&self) -> Option<Instant> {
+    pub fn backoff_until(&self) -> Option<Instant> {
         self.not_before
     }
 
@@ -322,16 +322,16 @@ impl Player {
         let request_id = self.next_request_id();
         let Some(link) = &mut self.link else { return };
         match side_request {
-            SideRequest::Create(conversation) => {
+            NonSendRequest::Create(conversation) => {
                 link.outbox.put(Operation::CreateGroup, request_id, &create_group_request(shared, conversation));
             }
-            SideRequest::Fill(view) => {
+            NonSendRequest::Fill(view) => {
                 let (conversation, lacks) = (shared.lacks)(view);
                 let group = &shared.groups[conversation as usize];
                 let from = group.base + 1 + u64::from(lacks);
                 link.outbox.put(Operation::History, request_id, &history_request(group, from));
             }
-            SideRequest::ReadBack(conversation, from) => {
+            NonSendRequest::ReadBack(conversation, from) => {
                 link.outbox.put(
                     Operation::History,
                     request_id,
@@ -390,13 +390,13 @@ impl Player {
     }
 
     /// Removes and returns the request with this id.
-    pub fn take_request(&mut self, request_id: u32) -> Option<SideRequest> {
+    pub fn take_request(&mut self, request_id: u32) -> Option<NonSendRequest> {
         let at = self.doing.iter().position(|(id, _)| *id == request_id)?;
         Some(self.doing.swap_remove(at).1)
     }
 
     /// Schedules a request for a retry.
-    pub fn retry_request(&mut self, side_request: SideRequest, retry_at: Instant) {
+    pub fn retry_request(&mut self, side_request: NonSendRequest, retry_at: Instant) {
         self.side_requests.push_front(side_request);
         self.extend_pause_until(retry_at);
     }

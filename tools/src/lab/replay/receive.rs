@@ -11,15 +11,15 @@ use gateway::wire::frame::{FLAG_PUSH, FLAG_RESPONSE, Header};
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 
-use super::driver::{Driver, DriverError};
-use super::member_view::{RecordClass, Source};
-use super::player::SideRequest;
-use crate::lab::load::wire::{RecordView, decode, each_record, error_of, parse_step};
+use super::driver::{DriverError, ReplayDriver};
+use super::member_view::{RecordArrival, RecordClass};
+use super::player::NonSendRequest;
+use crate::lab::load::wire::{RecordView, decode, error_of, for_each_record, parse_step};
 
 /// Retry delay after a temporary refusal, if the server specifies no delay.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-impl Driver {
+impl ReplayDriver {
     pub(super) fn handle_frame(&mut self, user: u32, header: &Header, body: &[u8]) -> Result<(), DriverError> {
         let operation = Operation::from_number(header.operation);
         if header.flags & FLAG_PUSH != 0 {
@@ -62,8 +62,8 @@ impl Driver {
     // ---- deliveries -------------------------------------------------------------------------------
 
     fn on_deliver(&mut self, user: u32, body: &[u8]) -> Result<(), DriverError> {
-        each_record(body, |record| {
-            self.on_record(user, &record, Source::Pushed);
+        for_each_record(body, |record| {
+            self.on_record(user, &record, RecordArrival::Pushed);
             Ok::<(), DriverError>(())
         })?;
         if let Some(step) = parse_step(body, 2)? {
@@ -73,7 +73,7 @@ impl Driver {
     }
 
     /// Handles a record that `user` received.
-    fn on_record(&mut self, user: u32, record: &RecordView<'_>, came: Source) {
+    fn on_record(&mut self, user: u32, record: &RecordView<'_>, came: RecordArrival) {
         let Some(&conversation) = self.conversations.get(&record.conversation) else { return };
         let Some(index) = self.expected_message_index(conversation, record) else { return };
         let Some(view) = self.member_view_index(conversation, user) else {
@@ -114,14 +114,14 @@ impl Driver {
         }
     }
 
-    fn count_delivery(&mut self, conversation: u32, index: u32, came: Source) {
+    fn count_delivery(&mut self, conversation: u32, index: u32, came: RecordArrival) {
         let message = self.chat.conversations[conversation as usize].messages[index as usize] as usize;
         let now_ns = self.begun.elapsed().as_nanos() as u64;
         self.tally.delivered += 1;
         self.moved = self.now;
         match came {
-            Source::Pushed => self.tally.send_to_receive.record(now_ns.saturating_sub(self.sent_ns[message])),
-            Source::Read => self.tally.filled += 1,
+            RecordArrival::Pushed => self.tally.send_to_receive.record(now_ns.saturating_sub(self.sent_ns[message])),
+            RecordArrival::Read => self.tally.filled += 1,
         }
     }
 
@@ -227,7 +227,7 @@ impl Driver {
         let place = &mut self.views[view as usize];
         if !place.filling {
             place.filling = true;
-            self.queue_request(user, SideRequest::Fill(view));
+            self.queue_request(user, NonSendRequest::Fill(view));
         }
     }
 
@@ -318,9 +318,9 @@ impl Driver {
             return Ok(());
         }
         match side_request {
-            SideRequest::Create(conversation) => self.on_group_created(conversation, &decode(body)?),
-            SideRequest::Fill(view) => self.on_missed_messages_page(user, view, body),
-            SideRequest::ReadBack(conversation, from) => self.on_verification_page(user, conversation, from, body),
+            NonSendRequest::Create(conversation) => self.on_group_created(conversation, &decode(body)?),
+            NonSendRequest::Fill(view) => self.on_missed_messages_page(user, view, body),
+            NonSendRequest::ReadBack(conversation, from) => self.on_verification_page(user, conversation, from, body),
         }
     }
 
@@ -336,8 +336,8 @@ impl Driver {
 
     fn on_missed_messages_page(&mut self, user: u32, view: u32, body: &[u8]) -> Result<(), DriverError> {
         let before = self.views[view as usize].next;
-        each_record(body, |record| {
-            self.on_record(user, &record, Source::Read);
+        for_each_record(body, |record| {
+            self.on_record(user, &record, RecordArrival::Read);
             Ok::<(), DriverError>(())
         })?;
         let place = &mut self.views[view as usize];
@@ -364,7 +364,7 @@ impl Driver {
         body: &[u8],
     ) -> Result<(), DriverError> {
         let mut next = from;
-        each_record(body, |record| {
+        for_each_record(body, |record| {
             if record.seq_id != next || record.conversation != self.groups[conversation as usize].id {
                 let id = &self.chat.conversations[conversation as usize].id;
                 self.tally.mismatch(|| format!("{id}: history has seq_id {}, expected {next}", record.seq_id));
@@ -378,7 +378,7 @@ impl Driver {
         })?;
         match next_page_start(body)? {
             ControlFlow::Continue(page) if page > from => {
-                self.queue_request(user, SideRequest::ReadBack(conversation, page))
+                self.queue_request(user, NonSendRequest::ReadBack(conversation, page))
             }
             _ => self.finish_history_verification(conversation, next),
         }

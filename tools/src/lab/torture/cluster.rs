@@ -318,16 +318,16 @@ impl Cluster {
     /// Affects only new client connections.
     pub fn redirect_clients(&mut self, replica: Replica) -> anyhow::Result<()> {
         let listen = self.node(replica)?.listen();
-        self.turnover()?.load_balancer.redirect(usize::from(replica.0) - 1, listen);
+        self.replacement_resources()?.load_balancer.redirect(usize::from(replica.0) - 1, listen);
         Ok(())
     }
 
     /// Returns the node on the spare machine.
     pub fn spare(&mut self) -> anyhow::Result<&mut Node> {
-        Ok(&mut self.turnover()?.spare)
+        Ok(&mut self.replacement_resources()?.spare)
     }
 
-    fn turnover(&mut self) -> anyhow::Result<&mut NodeReplacementResources> {
+    fn replacement_resources(&mut self) -> anyhow::Result<&mut NodeReplacementResources> {
         self.turnover.as_mut().context("this torture run has no spare machine for membership changes")
     }
 

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use hashbrown::HashMap;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, SeqId, UserId};
 
-use super::history::{Change, Event, History, Op, Replica};
+use super::history::{Event, History, MembershipChange, Op, Replica};
 
 /// A message or membership change that a client sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Sent {
+pub struct SentMessage {
     /// The message id.
     pub id: ClientMsgId,
     /// The user who sent the message.
@@ -40,7 +40,7 @@ pub struct Observation<'a> {
     /// The record's message id.
     pub id: ClientMsgId,
     /// The record's membership change, if any.
-    pub change: Option<&'a Change>,
+    pub change: Option<&'a MembershipChange>,
 }
 
 /// A client's read of the conversation's latest seq_id.
@@ -58,7 +58,7 @@ pub struct Read {
 
 /// A record that the server pushed to a client in a `deliver` frame.
 #[derive(Clone, Copy, Debug)]
-pub struct Pushed {
+pub struct PushedRecord {
     /// The user whose client received the record.
     pub user: UserId,
     /// The node or gateway that pushed the record.
@@ -71,7 +71,7 @@ pub struct Pushed {
 
 /// An unread count that a replica returned.
 #[derive(Clone, Copy, Debug)]
-pub struct Unread {
+pub struct ObservedUnreadCount {
     /// The user whose unread count this is.
     pub user: UserId,
     /// The replica that returned the count.
@@ -104,7 +104,7 @@ pub struct ConversationHistory<'a> {
     /// The users who observed records anywhere in the run.
     pub observers: &'a Observers,
     /// The sends, in the order in which clients started them.
-    pub sent: Vec<Sent>,
+    pub sent: Vec<SentMessage>,
     /// Maps each message id to its index in `sent`.
     pub by_id: HashMap<ClientMsgId, usize>,
     /// Every acknowledgement of a sent message, with the message's id and seq_id.
@@ -112,13 +112,13 @@ pub struct ConversationHistory<'a> {
     /// The records delivered to each user's client, in order.
     pub feeds: BTreeMap<UserId, Vec<Observation<'a>>>,
     /// The records of all `deliver` frames, in order of arrival.
-    pub pushes: Vec<Pushed>,
+    pub pushes: Vec<PushedRecord>,
     /// The records that each reader read back at the end, in order.
     pub finals: BTreeMap<(UserId, Replica), Vec<Observation<'a>>>,
     /// Reads of the conversation's latest seq_id, in the order of their responses.
     pub reads: Vec<Read>,
     /// The unread counts that replicas returned at the end of the run.
-    pub unread: Vec<Unread>,
+    pub unread: Vec<ObservedUnreadCount>,
     /// The record at each seq_id, as first observed.
     pub log: BTreeMap<SeqId, Observation<'a>>,
     intervals: HashMap<UserId, Vec<Interval>>,
@@ -126,7 +126,7 @@ pub struct ConversationHistory<'a> {
 
 /// Collects the users who received live deliveries, and the users who read conversations back at the end of the run. A
 /// user who read back from any replica is expected to have done so from every replica.
-pub fn observers(history: &History) -> Observers {
+pub fn collect_observers(history: &History) -> Observers {
     let (mut listeners, mut users, mut replicas) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for event in &history.events {
         match event.op {
@@ -187,7 +187,7 @@ impl<'a> ConversationHistory<'a> {
                 self.feeds.entry(event.user).or_default().push(seen);
             }
             &Op::Push { connection, replica } => {
-                self.pushes.push(Pushed { user: event.user, replica, connection, seq: event.seq_id });
+                self.pushes.push(PushedRecord { user: event.user, replica, connection, seq: event.seq_id });
             }
             Op::Final(replica, change) => {
                 let seen = self.record_observation(event, change.as_deref());
@@ -197,7 +197,13 @@ impl<'a> ConversationHistory<'a> {
                 self.reads.push(Read { user: event.user, since_ns, t_ns: event.t_ns, head: event.seq_id });
             }
             &Op::Unread { replica, above, messages } => {
-                self.unread.push(Unread { user: event.user, replica, above, head: event.seq_id, messages });
+                self.unread.push(ObservedUnreadCount {
+                    user: event.user,
+                    replica,
+                    above,
+                    head: event.seq_id,
+                    messages,
+                });
             }
         }
     }
@@ -205,11 +211,19 @@ impl<'a> ConversationHistory<'a> {
     fn record_invoke(&mut self, event: &Event, pipeline: u32) {
         let (id, user, invoked_ns) = (event.client_msg_id, event.user, event.t_ns);
         if self.by_id.insert(id, self.sent.len()).is_none() {
-            self.sent.push(Sent { id, user, invoked_ns, pipeline, acked: None, is_refused: false, is_gone: false });
+            self.sent.push(SentMessage {
+                id,
+                user,
+                invoked_ns,
+                pipeline,
+                acked: None,
+                is_refused: false,
+                is_gone: false,
+            });
         }
     }
 
-    fn update_sent_message(&mut self, event: &Event, change: impl FnOnce(&mut Sent)) {
+    fn update_sent_message(&mut self, event: &Event, change: impl FnOnce(&mut SentMessage)) {
         if let Some(&at) = self.by_id.get(&event.client_msg_id) {
             change(&mut self.sent[at]);
         }
@@ -220,7 +234,7 @@ impl<'a> ConversationHistory<'a> {
         self.update_sent_message(event, |sent| sent.acked = sent.acked.or(Some((event.t_ns, event.seq_id))));
     }
 
-    fn record_observation(&mut self, event: &'a Event, change: Option<&'a Change>) -> Observation<'a> {
+    fn record_observation(&mut self, event: &'a Event, change: Option<&'a MembershipChange>) -> Observation<'a> {
         let seen = Observation { t_ns: event.t_ns, seq: event.seq_id, id: event.client_msg_id, change };
         self.log.entry(seen.seq).or_insert(seen);
         seen

@@ -1,7 +1,7 @@
 //! One user's client. It sends, reads, joins and leaves, drops its connection, restarts, and records every event.
 //!
 //! Invariants: an `invoke` event is recorded before the message is passed to the client library. At most
-//! [`UNACKED_MESSAGES_MAX`] messages await an ack, not counting those that a probe client (`Probe`) sends to measure recovery.
+//! [`UNACKED_MESSAGES_MAX`] messages await an ack, not counting those that a probe client (`ProbeClientState`) sends to measure recovery.
 //! A restarted client never learns the outcome of the messages it had in flight, so that outcome is unknown.
 
 use std::net::SocketAddr;
@@ -26,9 +26,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::action::{Action, MembershipAction, choose};
 use super::frames::FrameRecorder;
-use super::history::{Change, Op, Replica};
-use super::population::{Room, change_of};
-use super::probe::{self, Probe};
+use super::history::{MembershipChange, Op, Replica};
+use super::population::{Room, membership_change_of};
+use super::probe::{self, ProbeClientState};
 use super::recorder::Recorder;
 
 /// Maximum unacknowledged messages. Further sends are skipped.
@@ -71,7 +71,7 @@ pub struct Device {
     /// The conversations that this simulated client may send messages to.
     pub rooms: Vec<Room>,
     /// Set if this is a probe client, which writes to every shard after each fault to measure recovery time.
-    pub probe: Option<Probe>,
+    pub probe: Option<ProbeClientState>,
     /// Mean time between the client's random actions.
     pub pace: Duration,
     /// The client's random number generator.
@@ -230,7 +230,7 @@ impl Device {
         for event in events {
             match &event {
                 Event::Record(record) => {
-                    let change = change_of(record);
+                    let change = membership_change_of(record);
                     if let Some(change) = &change {
                         self.apply_membership_change(record.conversation, change);
                     }
@@ -247,7 +247,7 @@ impl Device {
         Ok(())
     }
 
-    fn apply_membership_change(&mut self, conversation: ConversationId, change: &Change) {
+    fn apply_membership_change(&mut self, conversation: ConversationId, change: &MembershipChange) {
         if change.joined.contains(&self.user) {
             self.inside.insert(conversation);
         }

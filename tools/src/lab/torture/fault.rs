@@ -91,7 +91,7 @@ impl FaultKind {
     pub fn nodes_min(self) -> u16 {
         // These faults need three nodes. The other nodes are the ones from which the faulty node is partitioned, or
         // that take over its work or restore its lost data.
-        if matches!(self, FaultKind::Partition | FaultKind::SyncLies) || self.is_procedure() { 3 } else { 1 }
+        if matches!(self, FaultKind::Partition | FaultKind::SyncLies) || self.is_multi_step() { 3 } else { 1 }
     }
 
     /// Whether the fault targets all nodes at once.
@@ -107,18 +107,18 @@ impl FaultKind {
     /// Whether this fault may be active while faults are also injected into other processes.
     pub fn can_overlap(self) -> bool {
         self.hits_gateway()
-            || self.is_procedure()
+            || self.is_multi_step()
             || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
     }
 
     /// Whether this kind of fault ends as soon as the affected node has restarted.
-    pub fn is_brief(self) -> bool {
+    pub fn ends_on_restart(self) -> bool {
         !matches!(self, FaultKind::Pause | FaultKind::PauseGateway | FaultKind::Partition | FaultKind::SyncLies)
-            && !self.is_procedure()
+            && !self.is_multi_step()
     }
 
     /// Whether the fault has several steps, and lasts until the cluster has completed them.
-    pub fn is_procedure(self) -> bool {
+    pub fn is_multi_step(self) -> bool {
         self.changes_cluster_map()
             || matches!(self, FaultKind::SlowDisk | FaultKind::FullDisk | FaultKind::CorruptSegment)
     }

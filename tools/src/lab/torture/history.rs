@@ -101,11 +101,11 @@ pub enum Op {
 }
 
 /// The change of group membership that a record describes, if any.
-pub type RecordChange = Option<Box<Change>>;
+pub type RecordChange = Option<Box<MembershipChange>>;
 
 /// A membership change: the users whom one record adds to or removes from a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Change {
+pub struct MembershipChange {
     /// The users who joined. They are members from this record on.
     pub joined: Vec<UserId>,
     /// The users who left the group. The record of this change is the last one that they may see.
@@ -274,7 +274,7 @@ mod tests {
             seq_id: SeqId(seq),
             op,
         };
-        let change = Change { joined: vec![UserId(4)], left: Vec::new() };
+        let change = MembershipChange { joined: vec![UserId(4)], left: Vec::new() };
         let fault = Fault { kind: FaultKind::Kill, replica: Replica(1), from_ns: 9, healed_ns: None, shards: vec![0] };
         let events = vec![of(Op::Invoke { pipeline: 2 }, 0), of(Op::Final(Replica(1), Some(Box::new(change))), 6)];
         let mut out = Vec::new();

@@ -115,7 +115,7 @@ impl Injector {
         };
         let shards = with_cluster(&self.cluster, look).await?;
         self.recorder.record_disruption();
-        let holds = if kind.is_procedure() {
+        let holds = if kind.is_multi_step() {
             let began = Instant::now();
             let completed = self.recorder.disrupting(self.run_multi_step_fault(&injection, process)).await;
             completed.with_context(|| format!("{} of {}", kind.name(), replica.name()))?;

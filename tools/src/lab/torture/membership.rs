@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::history::Replica;
 use super::inject::{Injector, with_cluster};
 use super::node::Node;
-use super::plan::between;
+use super::plan::random_duration;
 
 /// This flag is needed even though the test stores no media files, because the cluster cannot verify that a node that
 /// is down has none.
@@ -139,7 +139,7 @@ impl Injector {
     async fn wait_for_time_to_kill(&self, chance: &mut SmallRng) -> bool {
         let kills = self.kills_changing_nodes && chance.random_bool(0.5);
         if kills {
-            sleep(between(chance, Duration::ZERO, KILL_DELAY_MAX)).await;
+            sleep(random_duration(chance, Duration::ZERO, KILL_DELAY_MAX)).await;
         }
         kills
     }

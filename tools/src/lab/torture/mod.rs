@@ -45,7 +45,7 @@ use anyhow::Context;
 use clap::Args as ClapArgs;
 
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use fault::FaultKind;
 use history::{History, Op};
 use plan::{Injection, PlanOptions};
@@ -224,7 +224,7 @@ impl Args {
 
     /// Checks that this machine and the server binary support these faults.
     fn check_faults_supported(&self, kinds: &[FaultKind]) -> Result<(), Failure> {
-        if let Some(kind) = kinds.iter().find(|kind| kind.is_procedure() && self.server_binary.is_some()) {
+        if let Some(kind) = kinds.iter().find(|kind| kind.is_multi_step() && self.server_binary.is_some()) {
             return Err(Failure::Usage(format!("the fault {} cannot be used with --server-binary", kind.name())));
         }
         disk::check(kinds).map_err(|why| Failure::Usage(why.to_owned()))
@@ -246,7 +246,7 @@ impl Args {
 }
 
 /// Runs `skein torture`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     if args.nodes.is_multiple_of(2) {
         let nodes = args.nodes;
         return Err(Failure::Usage(format!(
@@ -273,7 +273,7 @@ pub fn run(args: Args, globals: &Globals) -> Outcome {
         write(path, &history)?;
     }
     let run::RunOutcome { syncs, given_up } = ran?;
-    let report = given_up.map_or_else(|| check::check(&history), |why| check::given_up(&history, why));
+    let report = given_up.map_or_else(|| check::check(&history), |why| check::aborted_run_report(&history, why));
     let summary = Summary::of(&args, seed, &history, report, syncs);
     summary.print(globals.output)?;
     summary.verdict()?;

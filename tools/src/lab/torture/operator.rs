@@ -17,7 +17,7 @@ use super::history::Replica;
 use super::inject::{Injector, with_cluster};
 use super::node::Node;
 use crate::common::admin::{AdminArgs, connect};
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 
 /// Timeout for one step of a procedure. A drain alone may take 30 s, and overlapping faults delay it further.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -71,7 +71,7 @@ impl Injector {
         let data_dir = with_cluster(&self.cluster, |cluster| Ok(cluster.data_dir())).await?;
         let asked = async {
             let admin = AdminArgs { data_dir: Some(data_dir), admin_key: None };
-            let connected = connect(&admin, &Globals::default().with_local(server)).await;
+            let connected = connect(&admin, &GlobalOptions::default().with_local_server(server)).await;
             let (connection, _) = connected.map_err(|_| anyhow!("cannot connect to node {id}"))?;
             Ok(connection.node_change(id).await?)
         };

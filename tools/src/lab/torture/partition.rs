@@ -10,7 +10,7 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 
 use super::network::Link;
-use super::plan::between;
+use super::plan::random_duration;
 
 /// Minimum duration of each disconnected or connected phase of a flapping network.
 const FLAP_PHASE_MIN: Duration = Duration::from_millis(200);
@@ -56,7 +56,7 @@ fn flapping_phases(chance: &mut SmallRng, lasts: Duration) -> Vec<(Cut, Duration
     let (mut cuts, mut left) = (Vec::new(), lasts);
     while !left.is_zero() {
         let cut = if cuts.len().is_multiple_of(2) { Cut::Both } else { Cut::Nothing };
-        let time = between(chance, FLAP_PHASE_MIN, FLAP_PHASE_MAX).min(left);
+        let time = random_duration(chance, FLAP_PHASE_MIN, FLAP_PHASE_MAX).min(left);
         cuts.push((cut, time));
         left -= time;
     }

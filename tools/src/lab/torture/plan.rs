@@ -93,7 +93,7 @@ impl std::fmt::Display for Injection {
 
 /// Why no fault plan can be generated from the options.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoPlan {
+pub enum FaultPlanError {
     /// A requested kind of fault needs more nodes than the test run has.
     #[error("the fault {} needs {} nodes, but there are {nodes}", .kind.name(), .kind.nodes_min())]
     NeedsNodes {
@@ -128,29 +128,29 @@ pub enum NoPlan {
 }
 
 /// Generates the faults of a run, ordered by start time. The plan is empty if no kind of fault is requested.
-pub fn plan(plan_options: &PlanOptions) -> Result<Vec<Injection>, NoPlan> {
+pub fn plan(plan_options: &PlanOptions) -> Result<Vec<Injection>, FaultPlanError> {
     let &PlanOptions { duration, nodes, lasts_min: min, lasts_max: max, .. } = plan_options;
     if let Some(&kind) = plan_options.kinds.iter().find(|kind| kind.nodes_min() > nodes) {
-        return Err(NoPlan::NeedsNodes { kind, nodes });
+        return Err(FaultPlanError::NeedsNodes { kind, nodes });
     }
     if let Some(&kind) = plan_options.kinds.iter().find(|kind| kind.hits_gateway() && plan_options.gateways == 0) {
-        return Err(NoPlan::NeedsGateways(kind));
+        return Err(FaultPlanError::NeedsGateways(kind));
     }
     if let Some(&kind) = plan_options.kinds.iter().find(|kind| plan_options.overlap && !kind.can_overlap()) {
-        return Err(NoPlan::CannotOverlap(kind));
+        return Err(FaultPlanError::CannotOverlap(kind));
     }
     if min > max || max > FAULT_DURATION_MAX {
-        return Err(NoPlan::BadLength { min, max });
+        return Err(FaultPlanError::BadLength { min, max });
     }
     if plan_options.kinds.is_empty() {
         return Ok(Vec::new());
     }
     let needed = FAULT_FREE_MARGIN * 2 + max.max(GAP_MAX);
     if duration < needed {
-        return Err(NoPlan::TooShort { duration, needed });
+        return Err(FaultPlanError::TooShort { duration, needed });
     }
     let mut chance = SmallRng::seed_from_u64(plan_options.seed);
-    let are_brief = plan_options.kinds.iter().all(|kind| kind.is_brief());
+    let are_brief = plan_options.kinds.iter().all(|kind| kind.ends_on_restart());
     let (gap_min, gap_max) = if are_brief { (RECOVERY_GAP, FAULT_INTERVAL_MIN) } else { (FAULT_INTERVAL_MIN, GAP_MAX) };
     let (mut injections, mut partitions, mut kinds) = (Vec::new(), 0, plan_options.kinds.clone());
     let mut at = FAULT_FREE_MARGIN;
@@ -173,8 +173,8 @@ pub fn plan(plan_options: &PlanOptions) -> Result<Vec<Injection>, NoPlan> {
         }
         let soonest = (injection.lasts + RECOVERY_GAP).max(gap_min);
         at += match plan_options.overlap {
-            true => between(&mut chance, OVERLAPPING_FAULT_INTERVAL_MIN, FAULT_INTERVAL_MIN),
-            false => between(&mut chance, soonest, soonest.max(gap_max)),
+            true => random_duration(&mut chance, OVERLAPPING_FAULT_INTERVAL_MIN, FAULT_INTERVAL_MIN),
+            false => random_duration(&mut chance, soonest, soonest.max(gap_max)),
         };
         injections.push(injection);
     }
@@ -194,17 +194,19 @@ fn random_injection(chance: &mut SmallRng, plan_options: &PlanOptions, at: Durat
     };
     let lasts = match kind {
         FaultKind::Pause | FaultKind::PauseGateway | FaultKind::Partition => {
-            between(chance, plan_options.lasts_min, plan_options.lasts_max)
+            random_duration(chance, plan_options.lasts_min, plan_options.lasts_max)
         }
-        FaultKind::SyncLies => between(chance, FAKED_FSYNC_DURATION_MIN, FAKED_FSYNC_DURATION_MAX),
-        FaultKind::SlowDisk | FaultKind::FullDisk => between(chance, SICK_DISK_DURATION_MIN, SICK_DISK_DURATION_MAX),
-        _ => between(chance, Duration::ZERO, DOWNTIME_MAX),
+        FaultKind::SyncLies => random_duration(chance, FAKED_FSYNC_DURATION_MIN, FAKED_FSYNC_DURATION_MAX),
+        FaultKind::SlowDisk | FaultKind::FullDisk => {
+            random_duration(chance, SICK_DISK_DURATION_MIN, SICK_DISK_DURATION_MAX)
+        }
+        _ => random_duration(chance, Duration::ZERO, DOWNTIME_MAX),
     };
     Injection { at, replica, kind, lasts, cuts: Vec::new() }
 }
 
 /// Draws a random duration in whole milliseconds, with both bounds inclusive.
-pub fn between(chance: &mut SmallRng, low: Duration, high: Duration) -> Duration {
+pub fn random_duration(chance: &mut SmallRng, low: Duration, high: Duration) -> Duration {
     Duration::from_millis(chance.random_range(low.as_millis() as u64..=high.as_millis() as u64))
 }
 
@@ -269,7 +271,7 @@ mod tests {
             }
         }
         let all = PlanOptions { overlap: true, ..plan_options(1, 60, 3, &[FaultKind::KillAll]) };
-        assert_eq!(plan(&all), Err(NoPlan::CannotOverlap(FaultKind::KillAll)));
+        assert_eq!(plan(&all), Err(FaultPlanError::CannotOverlap(FaultKind::KillAll)));
     }
 
     #[test]

@@ -12,12 +12,12 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::cluster::SHARDS;
-use super::history::{Change, Op};
+use super::history::{MembershipChange, Op};
 use super::probe::PROBES;
 use super::recorder::Recorder;
 use crate::common::admin::AdminArgs;
 use crate::common::exit::Failure;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::load::accounts::prepare;
 
 /// Range of a group's initial member count.
@@ -63,13 +63,13 @@ impl Population {
     /// Creates the accounts and conversations of a run.
     pub async fn build(
         (listen, data_dir): (Vec<SocketAddr>, PathBuf),
-        globals: &Globals,
+        globals: &GlobalOptions,
         (users, groups, seed): (u32, u32, u64),
         recorder: &Arc<Recorder>,
     ) -> Result<Population, Failure> {
         let admin = AdminArgs { data_dir: Some(data_dir), admin_key: None };
         let names: Vec<String> = (1..=users).map(|number| format!("torture-{number}")).collect();
-        let (_, accounts) = prepare(&admin, &globals.with_local(listen[0]), &names).await?;
+        let (_, accounts) = prepare(&admin, &globals.with_local_server(listen[0]), &names).await?;
         let people: Vec<TestUser> =
             accounts.into_iter().map(|account| TestUser { user: UserId(account.user), token: account.token }).collect();
         let mut population = Population { listen, people, rooms: Vec::new(), of_shards: BTreeMap::new() };
@@ -152,8 +152,8 @@ impl Population {
     }
 }
 
-/// Converts a record's membership change, if any, to the `Change` that the run's history stores.
-pub fn change_of(record: &gateway::client::Record) -> Option<Box<Change>> {
+/// Converts a record's membership change, if any, to the `MembershipChange` that the run's history stores.
+pub fn membership_change_of(record: &gateway::client::Record) -> Option<Box<MembershipChange>> {
     let membership = record.membership.as_ref()?;
-    Some(Box::new(Change { joined: membership.joined.clone(), left: membership.left.clone() }))
+    Some(Box::new(MembershipChange { joined: membership.joined.clone(), left: membership.left.clone() }))
 }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 pub const PROBES: usize = 2;
 
 /// The extra state of a probe client, which writes to every shard after each fault.
-pub struct Probe {
+pub struct ProbeClientState {
     /// Zero-based index of the only node that the probe client connects to.
     pub at: usize,
     /// One conversation on each shard. The probe client is always a member of these.
@@ -25,7 +25,7 @@ pub struct Probe {
 
 /// Waits for the next fault and returns the conversations to probe. Returns `None` at once if the client is not a probe
 /// client.
-pub async fn next_probe(probe: &mut Option<Probe>) -> Option<Vec<ConversationId>> {
+pub async fn next_probe(probe: &mut Option<ProbeClientState>) -> Option<Vec<ConversationId>> {
     let probe = probe.as_mut()?;
     probe.faults.changed().await.ok()?;
     Some(probe.of_shards.clone())

@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 
 use super::history::{Op, Replica};
-use super::population::{Population, Room, TestUser, change_of};
+use super::population::{Population, Room, TestUser, membership_change_of};
 use super::recorder::Recorder;
 
 /// Number of records to request per page of history.
@@ -72,7 +72,7 @@ impl ReplicaReader<'_> {
                 Err(error) => return Err(error.into()),
             };
             for record in &page.records {
-                let op = Op::Final(self.replica, change_of(record));
+                let op = Op::Final(self.replica, membership_change_of(record));
                 self.recorder.note(self.user, conversation, record.client_msg_id, record.seq_id, op);
                 last = last.max(record.seq_id);
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::Args;
-use super::check::{Recovery, Report};
+use super::check::{Report, ShardFaultRecovery};
 use super::history::{History, Op};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::Format;
@@ -82,7 +82,7 @@ pub struct RecoveryMs {
 }
 
 impl RecoveryMs {
-    fn of<'a>(recoveries: impl Iterator<Item = &'a Recovery>) -> RecoveryMs {
+    fn of<'a>(recoveries: impl Iterator<Item = &'a ShardFaultRecovery>) -> RecoveryMs {
         let (mut latency, mut count) = (Latency::new(), 0);
         for recovery in recoveries {
             latency.record(recovery.took_ns);
@@ -106,7 +106,7 @@ impl Summary {
             *faults.entry(fault.kind.name()).or_default() += 1;
             *led_by_fault.entry(fault.kind.name()).or_default() += u64::from(!fault.shards.is_empty());
         }
-        let kind_of = |recovery: &&Recovery| history.faults[recovery.fault].kind.name();
+        let kind_of = |recovery: &&ShardFaultRecovery| history.faults[recovery.fault].kind.name();
         let of_kind = |kind| RecoveryMs::of(report.recoveries.iter().filter(|recovery| kind_of(recovery) == kind));
         let mut recoveries_ms: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         report.recoveries.iter().for_each(|recovery| {

@@ -24,12 +24,12 @@ use super::finding::Finding;
 use super::inject::Injector;
 use super::plan::{FAULT_FREE_MARGIN, Injection};
 use super::population::Population;
-use super::probe::{PROBES, Probe};
+use super::probe::{PROBES, ProbeClientState};
 use super::read_back::read_back;
 use super::recorder::Recorder;
 use super::upgrade::RollingUpgrade;
 use crate::common::exit::Failure;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::harness::disk_syncs::SyncBucket;
 
 /// How long after the planned end of the load the remaining faults may take to be healed. The load continues meanwhile.
@@ -52,7 +52,7 @@ pub struct RunOutcome {
 /// events recorded so far.
 pub async fn run(
     args: &Args,
-    globals: &Globals,
+    globals: &GlobalOptions,
     seed: u64,
     plan: Vec<Injection>,
     recorder: &Arc<Recorder>,
@@ -68,7 +68,7 @@ pub async fn run(
 
 async fn start_cluster_and_run(
     args: &Args,
-    globals: &Globals,
+    globals: &GlobalOptions,
     seed: u64,
     plan: Vec<Injection>,
     recorder: &Arc<Recorder>,
@@ -95,7 +95,7 @@ async fn start_cluster_and_run(
 
 async fn run_load_and_faults(
     args: &Args,
-    globals: &Globals,
+    globals: &GlobalOptions,
     seed: u64,
     plan: Vec<Injection>,
     cluster: &Arc<Mutex<Cluster>>,
@@ -151,7 +151,7 @@ async fn run_load_and_faults(
 
 async fn population(
     args: &Args,
-    globals: &Globals,
+    globals: &GlobalOptions,
     seed: u64,
     cluster: &Arc<Mutex<Cluster>>,
     recorder: &Arc<Recorder>,
@@ -182,7 +182,7 @@ fn spawn_clients(
             keeps_connection: args.keep_connections,
             sends_singly: args.single_messages,
             rooms: population.rooms_of(person.user),
-            probe: (number < PROBES).then(|| Probe {
+            probe: (number < PROBES).then(|| ProbeClientState {
                 at: number % population.listen.len(),
                 of_shards: population.of_shards.values().copied().collect(),
                 faults: recorder.faults(),

@@ -10,7 +10,7 @@ use anyhow::{Context, bail, ensure};
 use super::fault::FaultKind;
 use super::history::Replica;
 use super::partition::Cut;
-use super::plan::{FAULT_DURATION_MAX, FAULT_FREE_MARGIN, Injection, NoPlan, PlanOptions};
+use super::plan::{FAULT_DURATION_MAX, FAULT_FREE_MARGIN, FaultPlanError, Injection, PlanOptions};
 
 /// Parses a schedule into a plan, sorted by time. Only the process counts and the duration in `plan_options` are used.
 pub fn parse(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Vec<Injection>> {
@@ -42,7 +42,7 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
             .filter(|_| !is_gateway)
             .context("the fault must be kill, pause, or (for a node) partition, a disk fault or a membership change")?,
     };
-    ensure!(plan_options.nodes >= kind.nodes_min(), NoPlan::NeedsNodes { kind, nodes: plan_options.nodes });
+    ensure!(plan_options.nodes >= kind.nodes_min(), FaultPlanError::NeedsNodes { kind, nodes: plan_options.nodes });
     ensure!(lasts <= FAULT_DURATION_MAX, "a fault can last at most {} s", FAULT_DURATION_MAX.as_secs());
     let needed = at.saturating_add(lasts + FAULT_FREE_MARGIN);
     ensure!(

@@ -51,7 +51,7 @@ impl ThreeNodes {
         let cluster = ThreeNodes { running: [None, None, None], addresses, env };
         gateway::node::create_dev_keys(&cluster.data(1)).unwrap();
         for node in 1..=3 {
-            plan.found_at(&cluster.data(node), NodeId(node as u64), level, true, "now").unwrap();
+            plan.init_node_at_level(&cluster.data(node), NodeId(node as u64), level, true, "now").unwrap();
         }
         for node in [2, 3] {
             let copy = Command::new("cp").arg("-a").arg(cluster.data(1).join("keys")).arg(cluster.data(node)).status();

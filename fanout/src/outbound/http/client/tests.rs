@@ -66,7 +66,7 @@ async fn redirects_are_not_followed() {
     let to: &'static str = other.url.clone().leak();
     let fake = MockServer::start(move |_| MockReply::This(307, ("location", to), String::new())).await;
     let answer = caller(&fake, TEST_CLIENT_LIMITS).ask(get(&fake)).await.unwrap();
-    assert!(matches!(answer.by_status(), Pushed::Refused { reason } if reason == "answered 307:"));
+    assert!(matches!(answer.outcome_from_status(), Pushed::Refused { reason } if reason == "answered 307:"));
     assert!(other.asked().is_empty());
 }
 

@@ -33,7 +33,7 @@ use crate::outbound::before_send::BeforeSend;
 use crate::service::conversation::direct::OpenDirectCache;
 use crate::service::media::Media;
 use crate::service::rate_limit::{RATE_RETRY_AFTER, RateLimiter};
-use crate::service::{Core, no_such_conversation, timeout};
+use crate::service::{ServiceContext, no_such_conversation, timeout};
 use crate::{Code, RequestError};
 
 use before_send::MessagesAwaitingHook;
@@ -57,7 +57,7 @@ struct SendRequest {
 
 /// Proposes users' messages to the shards that own their conversations.
 pub(in crate::service) struct Sender {
-    core: Arc<Core>,
+    core: Arc<ServiceContext>,
     opens: Arc<OpenDirectCache>,
     media: Arc<Media>,
     before: OnceLock<BeforeSend>,
@@ -71,7 +71,7 @@ pub(in crate::service) struct Sender {
 }
 
 impl Sender {
-    pub fn new(core: Arc<Core>, opens: Arc<OpenDirectCache>, media: Arc<Media>) -> Sender {
+    pub fn new(core: Arc<ServiceContext>, opens: Arc<OpenDirectCache>, media: Arc<Media>) -> Sender {
         let rates = RateLimiter::new(core.limits.conversation_messages);
         let (slow, slow_connections) = (Mutex::new(HashMap::new()), AtomicUsize::new(0));
         Sender { core, opens, media, before: OnceLock::new(), rates, slow, slow_connections }
@@ -181,7 +181,7 @@ impl Sender {
         failed.extend(rate_limit_errors(&request.over));
         let named: Vec<ConversationId> =
             direct_conversations_of(&request.messages).filter(|to| !failed.contains_key(to)).collect();
-        let not_open = match self.opens.not_open(&self.core, named.iter().copied()).await {
+        let not_open = match self.opens.unopened_directs(&self.core, named.iter().copied()).await {
             Ok(not_open) => not_open,
             Err(fault) => {
                 failed.extend(named.into_iter().map(|conversation| (conversation, fault.clone())));
@@ -388,7 +388,7 @@ fn to_send_outcome(result: Result<Outcome, sequencer::ProposalError>) -> SendOut
     match result {
         Ok(Outcome::Sent(stored)) => Ok(stored),
         Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
-        Ok(other) => Err(crate::service::account::unexpected(&other)),
+        Ok(other) => Err(crate::service::account::unexpected_outcome_error(&other)),
         Err(capacity) => Err(capacity.into()),
     }
 }

@@ -12,7 +12,7 @@ use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 use tokio::sync::mpsc;
 
-use crate::convert::{conversation_id, try_convert_all};
+use crate::convert::{decode_conversation_id, try_convert_all};
 use crate::{Conversation, Error, Receipt, Record, Refusal, Step};
 
 /// A frame that the server sent without a request.
@@ -127,7 +127,7 @@ fn deliver_from_wire(deliver: proto::Deliver) -> Result<Push, Error> {
 }
 
 fn cursor_reset_from_wire(reset: proto::CursorReset) -> Result<Push, Error> {
-    let fork = |fork: proto::CursorMove| Ok((conversation_id(&fork.conversation)?, SeqId(fork.seq_id)));
+    let fork = |fork: proto::CursorMove| Ok((decode_conversation_id(&fork.conversation)?, SeqId(fork.seq_id)));
     let forks = reset.forks.into_iter().map(fork).collect::<Result<_, Error>>()?;
     Ok(Push::CursorReset { history: reset.history, forks })
 }

@@ -12,7 +12,7 @@ use skein_protocol::proto;
 use skein_protocol::proto::group_edited::What;
 
 use crate::convert::{
-    conversation_id, conversation_id_to_wire, request_id_to_wire, user_ids_from_wire, user_ids_to_wire,
+    conversation_id_to_wire, decode_conversation_id, request_id_to_wire, user_ids_from_wire, user_ids_to_wire,
 };
 use crate::{Connection, Error, Refusal};
 
@@ -32,7 +32,7 @@ impl TryFrom<proto::GroupReply> for Group {
 
     fn try_from(reply: proto::GroupReply) -> Result<Group, Error> {
         Ok(Group {
-            conversation: conversation_id(&reply.conversation)?,
+            conversation: decode_conversation_id(&reply.conversation)?,
             seq_id: SeqId(reply.seq_id),
             changed: user_ids_from_wire(reply.changed),
         })

@@ -6,7 +6,9 @@ use skein_protocol::frame::CLIENT_FRAME_BYTES_MAX;
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 
-use crate::convert::{conversation_id, conversation_id_to_wire, refusals_from_wire, try_convert_all, user_ids_to_wire};
+use crate::convert::{
+    conversation_id_to_wire, decode_conversation_id, refusals_from_wire, try_convert_all, user_ids_to_wire,
+};
 use crate::{Connection, Error, LogFormat, Refusal, User};
 
 /// The accounts, names and conversations to be imported that already exist in the cluster.
@@ -39,9 +41,9 @@ impl TryFrom<proto::ImportPlace> for ImportPlace {
     fn try_from(place: proto::ImportPlace) -> Result<ImportPlace, Error> {
         let import = match &place.import[..] {
             [] => None,
-            bytes => Some((ImportId(conversation_id(bytes)?.0), place.over)),
+            bytes => Some((ImportId(decode_conversation_id(bytes)?.0), place.over)),
         };
-        let (conversation, last_seq) = (conversation_id(&place.conversation)?, SeqId(place.last_seq));
+        let (conversation, last_seq) = (decode_conversation_id(&place.conversation)?, SeqId(place.last_seq));
         Ok(ImportPlace { conversation, last_seq, is_empty: place.empty, import })
     }
 }

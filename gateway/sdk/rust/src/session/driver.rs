@@ -14,7 +14,7 @@ use tokio_util::sync::DropGuard;
 
 use super::inbox::{Fill, Inbox};
 use super::outbox::{BatchLimits, Outbox};
-use super::renewal::Renewal;
+use super::renewal::TokenRenewer;
 use super::stall::StallDetector;
 use super::{CurrentConnection, OutcomeSender, PushObserver, SessionOptions, TokenSource};
 use crate::{
@@ -157,7 +157,7 @@ impl Driver {
         let (user, clock) = (welcome.user.clone(), welcome.clock);
         self.out.push(Event::Online { user: user.clone(), history: welcome.history.clone() });
         self.channels.current.send_replace(Some(CurrentConnection { connection: connection.clone(), user, clock }));
-        let renewal = Renewal { connection: connection.clone(), tokens: self.tokens.clone(), token, clock };
+        let renewal = TokenRenewer { connection: connection.clone(), tokens: self.tokens.clone(), token, clock };
         Ok(EstablishedConnection { connection, pushes, welcome, _renewal: renewal.spawn() })
     }
 

@@ -25,7 +25,7 @@ const LEAD_TIME_MAX: Duration = Duration::from_secs(60);
 const RENEWAL_DELAY_MIN: Duration = Duration::from_millis(500);
 
 /// The state for renewing one connection's access token before it expires.
-pub(super) struct Renewal {
+pub(super) struct TokenRenewer {
     pub(super) connection: Connection,
     pub(super) tokens: Arc<dyn TokenSource>,
     /// The token that the connection uses.
@@ -33,7 +33,7 @@ pub(super) struct Renewal {
     pub(super) clock: MessageClock,
 }
 
-impl Renewal {
+impl TokenRenewer {
     /// Keeps renewing the token in a background task until the returned guard is dropped. Returns `None` if the token
     /// does not expire.
     pub(super) fn spawn(self) -> Option<DropGuard> {

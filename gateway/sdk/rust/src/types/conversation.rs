@@ -5,7 +5,7 @@ use skein_model::Marks;
 use skein_protocol::convert::member::marks_from_wire;
 use skein_protocol::proto;
 
-use crate::convert::conversation_id;
+use crate::convert::decode_conversation_id;
 use crate::{Error, Record};
 
 /// A conversation as this user sees it.
@@ -59,7 +59,7 @@ impl TryFrom<proto::Conversation> for Conversation {
 
     fn try_from(row: proto::Conversation) -> Result<Conversation, Error> {
         Ok(Conversation {
-            conversation: conversation_id(&row.conversation)?,
+            conversation: decode_conversation_id(&row.conversation)?,
             head: SeqId(row.head_seq),
             head_ordinal: Ordinal(row.head_ordinal),
             last_time: TimeMs(row.last_time_ms),

@@ -6,7 +6,7 @@ use skein_protocol::convert::member::kept_from_wire;
 use skein_protocol::proto;
 
 use crate::Error;
-use crate::convert::conversation_id;
+use crate::convert::decode_conversation_id;
 
 /// A member's delivered and read positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl TryFrom<proto::Receipt> for Receipt {
 
     fn try_from(receipt: proto::Receipt) -> Result<Receipt, Error> {
         Ok(Receipt {
-            conversation: conversation_id(&receipt.conversation)?,
+            conversation: decode_conversation_id(&receipt.conversation)?,
             user: UserId(receipt.user),
             delivered: SeqId(receipt.delivered_seq),
             read: SeqId(receipt.read_seq),

@@ -6,7 +6,7 @@ use skein_model::{Changes, Extras, GroupEdited, ReactionCount};
 use skein_protocol::convert::{group, message};
 use skein_protocol::proto;
 
-use crate::convert::{client_msg_id, conversation_id, record_kind, try_convert_all, user_ids_from_wire};
+use crate::convert::{client_msg_id, decode_conversation_id, decode_record_kind, try_convert_all, user_ids_from_wire};
 use crate::{Error, Outgoing, Stored};
 
 /// A record of a conversation.
@@ -93,10 +93,10 @@ impl TryFrom<proto::Record> for Record {
             return Err(Error::Protocol("the server sent a record without a seq_id".into()));
         }
         Ok(Record {
-            conversation: conversation_id(&record.conversation)?,
+            conversation: decode_conversation_id(&record.conversation)?,
             seq_id: SeqId(record.seq_id),
             ordinal: Ordinal(record.ordinal),
-            kind: record_kind(record.kind)?,
+            kind: decode_record_kind(record.kind)?,
             sender: UserId(record.sender),
             server_msg_id: ServerMsgId(record.server_msg_id),
             client_msg_id: client_msg_id(&record.client_msg_id)?,
@@ -193,7 +193,7 @@ impl MessageChange {
         reacted: Option<proto::Reacted>,
     ) -> Result<Option<MessageChange>, Error> {
         if let Some(proto::Edited { seq_id, kind }) = edited {
-            return Ok(Some(MessageChange::Edited { seq_id: SeqId(seq_id), kind: record_kind(kind)? }));
+            return Ok(Some(MessageChange::Edited { seq_id: SeqId(seq_id), kind: decode_record_kind(kind)? }));
         }
         Ok(reacted.map(|proto::Reacted { seq_id, reaction, removed, counts }| MessageChange::Reacted {
             seq_id: SeqId(seq_id),

@@ -120,7 +120,7 @@ pub(crate) async fn enforce_device_limits(core: Arc<LocalCore>, user: UserId) {
     tokio::time::sleep(DEVICE_LIMIT_DELAY).await;
     let newest_first = cluster_devices(&core, user).await.into_iter().rev();
     let devices: Vec<Device> = newest_first.map(|device| convert::device_of(device, GatewayId(0))).collect();
-    for (connection, limit) in device_limits::excess(&devices, core.limits()) {
+    for (connection, limit) in device_limits::connections_over_limit(&devices, core.limits()) {
         let closing = proto::CloseDevices { connection: connection.0, user: user.0, limit, ..Default::default() };
         close_devices_on_all_nodes(&core, &closing).await;
     }

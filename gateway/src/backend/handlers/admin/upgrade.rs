@@ -78,7 +78,7 @@ async fn raise_format_level(core: &LocalCore, without: &[u64], level: Level) -> 
     if let Some(node) = collect_node_reports(core).await.into_iter().find(is_missing) {
         return Err(format!("node {} has not confirmed the new format level: {}", node.node, node.unreachable));
     }
-    core.sequencer().raise_shards(level).await.map_err(|error| error.to_string())
+    core.sequencer().upgrade_shard_formats(level).await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! this handler adds what only other nodes know: the users' presence and the progress of the replicas.
 
 use bytes::Bytes;
-use fanout::service::{ExplainedUsers, Explanation, Finding, Recipient};
+use fanout::service::{Explanation, ExplanationScope, Finding, Recipient};
 use logstore::id::{SeqId, UserId};
 
 use super::page_limit;
@@ -18,8 +18,8 @@ pub(crate) async fn explain(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
     let request: proto::ExplainMessage = parse(body)?;
     let conversation = convert::conversation_id(&request.conversation)?;
     let users = match request.user {
-        0 => ExplainedUsers::Members { after: UserId(request.after), limit: page_limit(request.limit) },
-        user => ExplainedUsers::One(UserId(user)),
+        0 => ExplanationScope::Members { after: UserId(request.after), limit: page_limit(request.limit) },
+        user => ExplanationScope::One(UserId(user)),
     };
     let explanation = core.services().explain(conversation, SeqId(request.seq_id), users).await?;
     let users = explanation.users();

@@ -240,7 +240,7 @@ impl Feed {
         self.slots.iter().map(held).sum()
     }
 
-    /// Registers a send request from this connection. The caller must later call exactly one of `send_answered` and
+    /// Registers a send request from this connection. The caller must later call exactly one of `on_send_answered` and
     /// `send_left_open` (if the outcome is unknown).
     pub fn send_begun(&mut self) -> SendNumber {
         self.own.begin()
@@ -248,7 +248,7 @@ impl Feed {
 
     /// Call this after writing the response to a send, if it gives the seq_id of every stored message. The client's
     /// sync cursor was held back until that response, and can now advance past those messages.
-    pub fn send_answered(&mut self, number: SendNumber, out: &mut BytesMut) {
+    pub fn on_send_answered(&mut self, number: SendNumber, out: &mut BytesMut) {
         self.interest.write_heads(out);
         let (slots, shards) = (&self.slots, &self.shards);
         self.own.answered(number, |slot, below| {

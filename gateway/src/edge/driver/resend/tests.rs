@@ -13,7 +13,7 @@ use super::*;
 #[derive(Clone)]
 struct TestRequest(usize, Vec<Outgoing>);
 
-impl Request for TestRequest {
+impl ResendableRequest for TestRequest {
     fn messages(&self) -> Vec<Outgoing> {
         self.1.clone()
     }
@@ -75,7 +75,7 @@ enum SimulationStep {
 
 #[derive(Default)]
 struct Simulation {
-    resends: Resends<TestRequest>,
+    resends: ResendTracker<TestRequest>,
     shards: HashMap<ConversationId, SimulatedShard>,
     leaving: VecDeque<Batch>,
     answers: Vec<(u64, Vec<SendOutcome>)>,

@@ -16,10 +16,10 @@ pub(super) struct NamedEnum {
     pub(super) name: &'static str,
     /// The fields that have this type, as `Message.field`.
     fields: &'static [&'static str],
-    values: Values,
+    values: EnumValues,
 }
 
-enum Values {
+enum EnumValues {
     /// An enum whose values are consecutive numbers. The fields are the first number and the values' names, in order.
     From(u32, &'static [&'static str]),
     /// The enum's values as explicit pairs of a number and its name.
@@ -35,17 +35,17 @@ pub(super) const ENUMS: &[NamedEnum] = &[
     NamedEnum {
         name: ERROR_NAME,
         fields: &[],
-        values: Values::Strings(|| Code::ALL.iter().map(|code| code.name()).collect()),
+        values: EnumValues::Strings(|| Code::ALL.iter().map(|code| code.name()).collect()),
     },
     NamedEnum {
         name: "MessageKind",
         fields: &["Outgoing.kind"],
-        values: Values::From(1, &["Text", "Custom", "Image", "Voice", "Video", "File", "Location", "Card", "Forward"]),
+        values: EnumValues::From(1, &["Text", "Custom", "Image", "Voice", "Video", "File", "Location", "Card", "Forward"]),
     },
     NamedEnum {
         name: "RecordKind",
         fields: &["Record.kind", "Edited.kind", "ForwardedMessage.kind", "AskedMessage.kind"],
-        values: Values::Numbers(&[
+        values: EnumValues::Numbers(&[
             (1, "Text"), (2, "Custom"), (3, "Image"), (4, "Voice"), (5, "Video"), (6, "File"), (7, "Location"),
             (8, "Card"), (9, "Forward"), (10, "MergedForward"), (128, "Membership"), (129, "Recall"),
             (130, "GroupChange"), (135, "Edit"), (136, "Reactions"), (140, "Signal"), (141, "Note"),
@@ -54,7 +54,7 @@ pub(super) const ENUMS: &[NamedEnum] = &[
     NamedEnum {
         name: "SignalEvent",
         fields: &["Signal.news"],
-        values: Values::From(1, &[
+        values: EnumValues::From(1, &[
             "FriendRequested", "FriendAccepted", "FriendRejected", "FriendWithdrawn", "FriendshipEnded",
             "AccountChanged", "Custom", "InvitedToGroup", "JoinRequested", "JoinDeclined", "InvitationAccepted",
             "InvitationDeclined", "JoinApproved",
@@ -63,67 +63,67 @@ pub(super) const ENUMS: &[NamedEnum] = &[
     NamedEnum {
         name: "Friendship",
         fields: &["Contact.friendship"],
-        values: Values::From(0, &["None", "RequestSent", "RequestReceived", "Friends"]),
+        values: EnumValues::From(0, &["None", "RequestSent", "RequestReceived", "Friends"]),
     },
     NamedEnum {
         name: "MessagePolicy",
         fields: &["FriendPolicy.who"],
-        values: Values::From(0, &["Unchanged", "Everyone", "Friends", "Nobody"]),
+        values: EnumValues::From(0, &["Unchanged", "Everyone", "Friends", "Nobody"]),
     },
     NamedEnum {
         name: "PresencePolicy",
         fields: &["FriendPolicy.presence"],
-        values: Values::From(0, &["Unchanged", "AnyoneWhoMayMessage", "Friends", "Nobody"]),
+        values: EnumValues::From(0, &["Unchanged", "AnyoneWhoMayMessage", "Friends", "Nobody"]),
     },
     NamedEnum {
         name: "PresenceStatus",
         fields: &["Presence.standing"],
-        values: Values::From(0, &["Offline", "Background", "Online"]),
+        values: EnumValues::From(0, &["Offline", "Background", "Online"]),
     },
     NamedEnum {
         name: "MemberRole",
         fields: &["Member.role", "ListMembers.role", "GroupInfo.role"],
-        values: Values::From(0, &["None", "Owner", "Admin", "Member"]),
+        values: EnumValues::From(0, &["None", "Owner", "Admin", "Member"]),
     },
     NamedEnum {
         name: "JoinPolicy",
         fields: &["GroupSet.joining"],
-        values: Values::From(1, &["ByInvitation", "ByApproval", "Open"]),
+        values: EnumValues::From(1, &["ByInvitation", "ByApproval", "Open"]),
     },
     NamedEnum {
         name: "DeviceClass",
         fields: &["Hello.device_class", "Device.class"],
-        values: Values::From(0, &["Other", "Phone", "Tablet", "Desktop", "Web"]),
+        values: EnumValues::From(0, &["Other", "Phone", "Tablet", "Desktop", "Web"]),
     },
     NamedEnum {
         name: "LogEntryKind",
         fields: &["LogEntry.kind"],
-        values: Values::From(0, &["Blank", "Commands", "Membership"]),
+        values: EnumValues::From(0, &["Blank", "Commands", "Membership"]),
     },
     NamedEnum {
         name: "BotScope",
         fields: &["AddBotKey.scopes", "BotKey.scopes"],
-        values: Values::Strings(|| Scope::ALL.map(Scope::name).to_vec()),
+        values: EnumValues::Strings(|| Scope::ALL.map(Scope::name).to_vec()),
     },
     NamedEnum {
         name: "ServiceScope",
         fields: &["CreateServiceKey.scopes", "ServiceKey.scopes"],
-        values: Values::Strings(|| ServiceScope::ALL.iter().map(|scope| scope.name()).collect()),
+        values: EnumValues::Strings(|| ServiceScope::ALL.iter().map(|scope| scope.name()).collect()),
     },
     NamedEnum {
         name: "TransferMethod",
         fields: &["SignedRequest.method"],
-        values: Values::Strings(|| vec!["GET", "PUT"]),
+        values: EnumValues::Strings(|| vec!["GET", "PUT"]),
     },
     NamedEnum {
         name: "PendingReason",
         fields: &["PendingNode.reason"],
-        values: Values::Strings(|| vec!["cleaning", "unreachable", "old_release"]),
+        values: EnumValues::Strings(|| vec!["cleaning", "unreachable", "old_release"]),
     },
     NamedEnum {
         name: "WebhookEventType",
         fields: &["WebhookEvent.type"],
-        values: Values::Strings(|| {
+        values: EnumValues::Strings(|| {
             vec!["message.stored", "message.recalled", "message.changed", "group.changed", "user.presence"]
         }),
     },
@@ -139,9 +139,9 @@ impl NamedEnum {
     /// Builds the enum's schema. Code generators take the name of each numeric value from `x-enum-varnames`.
     pub(super) fn schema(&self) -> Json {
         let (numbers, names): (Vec<u32>, Vec<&str>) = match self.values {
-            Values::Strings(list_strings) => return json!({"type": "string", "enum": list_strings()}),
-            Values::From(first, names) => (first..).zip(names.iter().copied()).unzip(),
-            Values::Numbers(pairs) => pairs.iter().copied().unzip(),
+            EnumValues::Strings(list_strings) => return json!({"type": "string", "enum": list_strings()}),
+            EnumValues::From(first, names) => (first..).zip(names.iter().copied()).unzip(),
+            EnumValues::Numbers(pairs) => pairs.iter().copied().unzip(),
         };
         json!({"type": "integer", "enum": numbers, "x-enum-varnames": names})
     }

@@ -18,7 +18,7 @@ use serde_json::{Map, Value as Json, json};
 use super::enums::{ENUMS, ERROR_NAME, NamedEnum};
 use super::required::is_required_in_requests;
 use crate::wire::bounds::limit_of;
-use crate::wire::json::Form;
+use crate::wire::json::JsonRepresentation;
 use crate::wire::operation::Operation;
 use crate::wire::schema;
 
@@ -80,9 +80,10 @@ impl Schemas {
     fn message_schema(&self, message: &MessageDescriptor, direction: Direction) -> Json {
         let mut properties = Map::new();
         for field in message.fields() {
-            properties.insert(field.name().into(), self.field_schema(&field, Form::of(&field), direction));
-            if Form::of(&field) == Form::Text {
-                let mut encoded = self.field_schema(&field, Form::Base64, direction);
+            properties
+                .insert(field.name().into(), self.field_schema(&field, JsonRepresentation::of(&field), direction));
+            if JsonRepresentation::of(&field) == JsonRepresentation::Text {
+                let mut encoded = self.field_schema(&field, JsonRepresentation::Base64, direction);
                 encoded["description"] = format!("Replaces `{}` if the bytes are not UTF-8", field.name()).into();
                 properties.insert(format!("{}_base64", field.name()), encoded);
             }
@@ -101,7 +102,7 @@ impl Schemas {
         schema
     }
 
-    fn field_schema(&self, field: &FieldDescriptor, form: Form, direction: Direction) -> Json {
+    fn field_schema(&self, field: &FieldDescriptor, form: JsonRepresentation, direction: Direction) -> Json {
         let value = match (field.kind(), NamedEnum::of(field)) {
             (Kind::Message(message), _) => schema_ref(&self.schema_name(message.name(), direction)),
             (_, Some(named)) => schema_ref(named.name),
@@ -140,18 +141,18 @@ fn is_required(field: &FieldDescriptor, direction: Direction) -> bool {
     match direction {
         Direction::Request => is_required_in_requests(field),
         // A text field is not required in a response, because its base64 form may replace it.
-        Direction::Response => !field.supports_presence() && Form::of(field) != Form::Text,
+        Direction::Response => !field.supports_presence() && JsonRepresentation::of(field) != JsonRepresentation::Text,
     }
 }
 
 /// The schema of a `bytes` value. The server writes an id that is not set as an empty string.
-fn bytes_schema(form: Form, direction: Direction) -> Json {
+fn bytes_schema(form: JsonRepresentation, direction: Direction) -> Json {
     match (form, direction) {
-        (Form::Hex, Direction::Request) => json!({"type": "string", "pattern": "^[0-9a-f]{32}$"}),
-        (Form::Hex, Direction::Response) => json!({"type": "string", "pattern": "^([0-9a-f]{32})?$"}),
-        (Form::Uuid, Direction::Request) => json!({"type": "string", "format": "uuid"}),
-        (Form::Uuid, Direction::Response) => json!({"type": "string", "pattern": OPTIONAL_UUID_PATTERN}),
-        (Form::Text, _) => json!({"type": "string"}),
+        (JsonRepresentation::Hex, Direction::Request) => json!({"type": "string", "pattern": "^[0-9a-f]{32}$"}),
+        (JsonRepresentation::Hex, Direction::Response) => json!({"type": "string", "pattern": "^([0-9a-f]{32})?$"}),
+        (JsonRepresentation::Uuid, Direction::Request) => json!({"type": "string", "format": "uuid"}),
+        (JsonRepresentation::Uuid, Direction::Response) => json!({"type": "string", "pattern": OPTIONAL_UUID_PATTERN}),
+        (JsonRepresentation::Text, _) => json!({"type": "string"}),
         _ => json!({"type": "string", "format": "byte", "contentEncoding": "base64"}),
     }
 }

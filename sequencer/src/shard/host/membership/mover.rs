@@ -22,10 +22,10 @@ use logstore::id::ReplicaId;
 
 use super::meta::current_map;
 use super::{Membership, RETRY_DELAY};
-use crate::cluster::moves::{Move, next_move};
+use crate::cluster::moves::{MembershipStep, next_move};
 use crate::cluster::placement;
-use crate::cluster::plants::{Plant, is_planted};
-use crate::raft::change::{ChangeFailed, MembershipView};
+use crate::cluster::plants::{InjectedBug, is_planted};
+use crate::raft::change::{MembershipChangeError, MembershipView};
 use crate::raft::group::Group;
 use crate::shard::Shard;
 use crate::{Command, MapStep, runtime};
@@ -66,7 +66,7 @@ impl Membership {
 
 /// If this node leads the shard, makes the next change that brings the shard's Raft membership closer to the cluster's
 /// plan. Returns whether it changed the membership.
-async fn take_membership_change_step(group: &Group, meta: &Shard) -> Result<bool, ChangeFailed> {
+async fn take_membership_change_step(group: &Group, meta: &Shard) -> Result<bool, MembershipChangeError> {
     let view = group.membership();
     if group.current_term_if_leader() != Some(view.term) {
         return Ok(false);
@@ -79,14 +79,14 @@ async fn take_membership_change_step(group: &Group, meta: &Shard) -> Result<bool
     let Some(map) = current_map(meta).await else { return Ok(false) };
     let step = next_move(&map.plan, group.shard(), &view, group.replica());
     match &step {
-        Move::RemoveLearners(learners) => group.remove_learners(&view, learners.clone()).await?,
-        Move::AddLearner(learner) => group.add_learner(&view, *learner).await?,
-        Move::FinishJointChange => group.finish_joint_change(&view).await?,
-        Move::SetVoters(voters) if are_ready_to_vote(group, &view, voters).await => {
+        MembershipStep::RemoveLearners(learners) => group.remove_learners(&view, learners.clone()).await?,
+        MembershipStep::AddLearner(learner) => group.add_learner(&view, *learner).await?,
+        MembershipStep::FinishJointChange => group.finish_joint_change(&view).await?,
+        MembershipStep::SetVoters(voters) if are_ready_to_vote(group, &view, voters).await => {
             group.set_voters(&view, voters.clone()).await?;
         }
-        Move::SetVoters(_) | Move::Wait => return Ok(false),
-        Move::Report => {
+        MembershipStep::SetVoters(_) | MembershipStep::Wait => return Ok(false),
+        MembershipStep::Report => {
             group.recommit_current_membership(&view).await?;
             // Ignore a failure to report that this shard has reached its planned membership. The shard then stays
             // listed as pending, so its leader reports again.
@@ -103,12 +103,12 @@ async fn take_membership_change_step(group: &Group, meta: &Shard) -> Result<bool
 async fn are_ready_to_vote(group: &Group, view: &MembershipView, voters: &BTreeSet<ReplicaId>) -> bool {
     let is_ready = |voter: ReplicaId| async move {
         match view.is_voter(voter) {
-            true => voter == group.replica() || group.applied_by(voter).await.is_some(),
+            true => voter == group.replica() || group.query_applied_index(voter).await.is_some(),
             false => voter == group.replica() || group.has_caught_up(voter).await,
         }
     };
     let ready = join_all(voters.iter().copied().map(is_ready)).await;
     let are_new_voters_ready = voters.iter().zip(&ready).all(|(voter, is_ready)| *is_ready || view.is_voter(*voter));
     let is_majority_ready = ready.iter().filter(|is_ready| **is_ready).count() * 2 > voters.len();
-    are_new_voters_ready && is_majority_ready || is_planted(Plant::PromoteBeforeCatchUp)
+    are_new_voters_ready && is_majority_ready || is_planted(InjectedBug::PromoteBeforeCatchUp)
 }

@@ -11,7 +11,7 @@ use logstore::id::NodeId;
 
 use super::Membership;
 use super::meta::{current_map, peer_list};
-use crate::cluster::{Change, ChangeProgress, ChangeRefused, ClusterMap, Health, admission, change};
+use crate::cluster::{Change, ChangeProgress, ChangeRefused, ClusterHealth, ClusterMap, admission, change};
 use crate::rpc::{Admission, JoinCall, JoinError};
 use crate::shard::{Sequencer, Shard};
 use crate::{Command, Level, MapStep, NodeHealth, Outcome, PeerList, runtime};
@@ -114,12 +114,12 @@ impl Membership {
     }
 
     /// Asks every node in the cluster map for its health: whether it responds, and whether its disk is full.
-    async fn check_health(&self, map: &ClusterMap) -> Health {
+    async fn check_health(&self, map: &ClusterMap) -> ClusterHealth {
         let ask = |node: NodeId| async move { Some((node, self.health_of(node).await?)) };
         let reports = join_all(map.nodes().iter().map(|record| ask(record.node))).await;
         let voters = self.meta_shard().and_then(|meta| meta.group.as_ref()).map(|group| group.membership().voters());
         let sole_voter = voters.filter(|voters| voters.len() == 1).and_then(|voters| voters.first().copied());
-        let mut health = Health { sole_voter, ..Health::default() };
+        let mut health = ClusterHealth { sole_voter, ..ClusterHealth::default() };
         for (node, report) in reports.into_iter().flatten() {
             health.answering.insert(node);
             health.full.extend(report.is_disk_full.then_some(node));

@@ -21,14 +21,14 @@ const BYTES_PER_SECOND_MAX: u32 = 64 << 20;
 
 /// Downloads segment files from other nodes to the disk that holds this node's journal (the `journal` field).
 #[derive(Clone)]
-pub(super) struct Fetcher {
+pub(super) struct SegmentDownloader {
     pub(super) journal: Journal,
     pub(super) peers: MaintenancePeers,
     /// Returns true if downloads should be abandoned.
     pub(super) is_stopped: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
-impl Fetcher {
+impl SegmentDownloader {
     /// Downloads and verifies the node's copy of a segment. The file keeps its temporary name.
     pub(super) async fn fetch(&self, node: NodeId, info: &SegmentInfo) -> Result<Arriving, RepairError> {
         let (disk, expected) = (self.journal.disk().clone(), info.clone());
@@ -56,7 +56,7 @@ impl Fetcher {
         &self,
         work: impl FnOnce() -> logstore::Result<T> + Send + 'static,
     ) -> Result<T, RepairError> {
-        let done = runtime::blocking(work).await.map_err(|_| stopping())?;
+        let done = runtime::blocking(work).await.map_err(|_| node_stopping_error())?;
         done.map_err(|error| {
             if let logstore::Error::Io { operation: "sync", .. } = error {
                 self.journal.fail(&error);
@@ -67,7 +67,7 @@ impl Fetcher {
 
     async fn next_chunk(&self, node: NodeId, info: &SegmentInfo, offset: u64) -> Result<bytes::Bytes, RepairError> {
         if (self.is_stopped)() {
-            return Err(stopping());
+            return Err(node_stopping_error());
         }
         if offset > 0 {
             runtime::sleep(Duration::from_secs(1) * CHUNK_BYTES / BYTES_PER_SECOND_MAX).await;
@@ -80,6 +80,6 @@ impl Fetcher {
     }
 }
 
-fn stopping() -> RepairError {
+fn node_stopping_error() -> RepairError {
     RepairError::Local("the node is stopping".to_string())
 }

@@ -19,7 +19,7 @@ use logstore::io::Disk;
 use logstore::segment::{BlockCache, SegmentInfo, shard_dir};
 use logstore::{Journal, Manifest, SegmentSet};
 
-use super::fetch::Fetcher;
+use super::fetch::SegmentDownloader;
 use super::plan::{Replacement, find_replacement};
 use super::{RepairError, corrupt_file, count_repair};
 use crate::raft::checkpoint::Checkpoint;
@@ -82,8 +82,11 @@ impl Maintenance {
     /// Repairs the file `path`, which has caused `error`. Returns that error if the repair fails.
     async fn repair_file(&self, shard: ShardId, path: &str, error: Error, cache: &Arc<BlockCache>) -> Result<()> {
         tracing::warn!(shard = shard.0, %error, "cannot load a shard; repairing it from the other nodes");
-        let fetcher =
-            Fetcher { journal: self.journal.clone(), peers: self.peers.clone(), is_stopped: Arc::new(|| false) };
+        let fetcher = SegmentDownloader {
+            journal: self.journal.clone(),
+            peers: self.peers.clone(),
+            is_stopped: Arc::new(|| false),
+        };
         let repair = StartupRepair { shard, path, fetcher, cache };
         repair.run().await.map_err(|cause| {
             tracing::error!(shard = shard.0, path, %cause, "cannot repair a corrupt file");
@@ -105,7 +108,7 @@ fn file_to_repair(error: &Error) -> Option<String> {
 struct StartupRepair<'a> {
     shard: ShardId,
     path: &'a str,
-    fetcher: Fetcher,
+    fetcher: SegmentDownloader,
     cache: &'a Arc<BlockCache>,
 }
 

@@ -15,7 +15,7 @@ use logstore::id::NodeId;
 use logstore::segment::{Segment, SegmentInfo};
 use logstore::{Arriving, Journal, Manifest, SegmentSet};
 
-use super::fetch::Fetcher;
+use super::fetch::SegmentDownloader;
 use super::plan::{Replacement, find_replacement};
 use super::{FailedRepair, RepairError, ReplicaRepairState, count_repair, quarantined_segments, start};
 use crate::runtime::{self, Instant, Task};
@@ -44,11 +44,11 @@ pub(in crate::shard::maintenance) fn spawn_task(
     let repairs = core.repairs().clone();
     repairs.peers.get_or_init(|| peers.clone());
     let stop_flag = repairs.clone();
-    let fetcher = Fetcher { journal, peers, is_stopped: Arc::new(move || stop_flag.is_stopped()) };
+    let fetcher = SegmentDownloader { journal, peers, is_stopped: Arc::new(move || stop_flag.is_stopped()) };
     runtime::spawn(run(Arc::downgrade(core), repairs, fetcher))
 }
 
-async fn run(core: Weak<ShardCore>, repairs: Arc<ReplicaRepairState>, fetcher: Fetcher) {
+async fn run(core: Weak<ShardCore>, repairs: Arc<ReplicaRepairState>, fetcher: SegmentDownloader) {
     while !repairs.is_stopped() {
         wait_for_repair_request_or_tick(&repairs).await;
         let Some(core) = core.upgrade() else { return };
@@ -65,7 +65,7 @@ async fn wait_for_repair_request_or_tick(repairs: &ReplicaRepairState) {
 
 struct RepairTask {
     core: Arc<ShardCore>,
-    fetcher: Fetcher,
+    fetcher: SegmentDownloader,
 }
 
 /// The schedule for retrying a failed repair.

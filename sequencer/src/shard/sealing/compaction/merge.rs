@@ -99,5 +99,11 @@ pub(in crate::shard::sealing) fn write_merged_segment(
     let options = BuildOptions::default();
     let mut pace = |bytes| pace(bytes);
     let with = MergeRun { disk, set, options: &options, pace: &mut pace };
-    Ok(logstore::merge::run_edited(plan, with, &[], &redactions::build_redaction_rules(set, span)?, should_continue)?)
+    Ok(logstore::merge::run_merge_with_edits(
+        plan,
+        with,
+        &[],
+        &redactions::build_redaction_rules(set, span)?,
+        should_continue,
+    )?)
 }

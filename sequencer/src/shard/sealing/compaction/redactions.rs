@@ -16,7 +16,7 @@ use logstore::segment::Segment;
 use super::drops::{self, SegmentAwaitingRewrite};
 use crate::Result;
 use crate::redaction::RedactionRules;
-use crate::state::{Key, Layout, MergedSpan, Redacted};
+use crate::state::{Key, Layout, MergedSpan, RedactionTarget};
 use crate::store::Row;
 
 /// Builds the rules that say which copies of erased text a compaction must remove. Rules that affect none of its input
@@ -62,7 +62,8 @@ pub(in crate::shard::sealing) fn add_segments_with_redacted_data(
 /// Whether a log entry with an index above `after` removed an erased user's text from any state row. Reads files.
 pub(in crate::shard::sealing) fn is_any_row_redacted_after(set: &SegmentSet, after: LogIndex) -> Result<bool> {
     for noted in set.segments().iter().filter(|segment| segment.span().upto > after) {
-        if any_applied_redaction_matches(noted, |note, index| matches!(note, Redacted::Row(_)) && index > after)? {
+        if any_applied_redaction_matches(noted, |note, index| matches!(note, RedactionTarget::Row(_)) && index > after)?
+        {
             return Ok(true);
         }
     }
@@ -81,12 +82,12 @@ fn add_redaction_rules(
     for note in read_redaction_notes(noted) {
         match note? {
             (_, index) if index <= after => {}
-            (Redacted::Record(conversation, seq, part), _)
+            (RedactionTarget::Record(conversation, seq, part), _)
                 if drops::any_segment_has_records(inputs, conversation, seq, seq.next())? =>
             {
                 rules.records.entry((conversation, seq)).or_default().insert(part);
             }
-            (Redacted::Row(key), index) if inputs_upto < index => {
+            (RedactionTarget::Row(key), index) if inputs_upto < index => {
                 let key = Some(key.encode()).filter(|key| inputs.iter().any(|input| input.delta_may_hold(key)));
                 rules.rows.extend(key);
             }
@@ -96,7 +97,10 @@ fn add_redaction_rules(
     Ok(())
 }
 
-fn any_applied_redaction_matches(segment: &Arc<Segment>, is: impl Fn(&Redacted, LogIndex) -> bool) -> Result<bool> {
+fn any_applied_redaction_matches(
+    segment: &Arc<Segment>,
+    is: impl Fn(&RedactionTarget, LogIndex) -> bool,
+) -> Result<bool> {
     for note in read_redaction_notes(segment) {
         let (note, index) = note?;
         if is(&note, index) {
@@ -106,7 +110,7 @@ fn any_applied_redaction_matches(segment: &Arc<Segment>, is: impl Fn(&Redacted, 
     Ok(false)
 }
 
-fn read_redaction_notes(segment: &Arc<Segment>) -> impl Iterator<Item = Result<(Redacted, LogIndex)>> {
+fn read_redaction_notes(segment: &Arc<Segment>) -> impl Iterator<Item = Result<(RedactionTarget, LogIndex)>> {
     drops::read_delta_rows(segment, Key::redaction_key_range()).map(|row| match row? {
         (Key::Redacted(note), Row::Redacted(index)) => Ok((*note, index)),
         (key, row) => unreachable!("a row's type must match its key: {key:?}, {row:?}"),

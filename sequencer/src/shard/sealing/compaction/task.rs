@@ -169,7 +169,7 @@ impl MergeJob {
         let info =
             merge::write_merged_segment(journal.disk(), &set, (&plan, span), &mut pace, &|| should_continue(core))?;
         metrics::counter!("skein_merged_bytes_total").increment(info.file_bytes);
-        publish(core, journal, |set| set.manifest().merged_by(info, span.asked_at))
+        publish_manifest(core, journal, |set| set.manifest().merged_by(info, span.asked_at))
     }
 
     /// Updates the state store (an on-disk cache of the segments' state rows). A failure is only logged, because it
@@ -197,7 +197,7 @@ impl MergeJob {
                 should_continue(core)
             })?;
         if mark != set.manifest().store_mark() {
-            publish(core, journal, |set| set.manifest().absorbed(mark))?;
+            publish_manifest(core, journal, |set| set.manifest().absorbed(mark))?;
         }
         Ok(())
     }
@@ -216,7 +216,7 @@ fn yield_and_throttle(turn: &mut YieldingPermit, pacer: &mut RateLimiter, bytes:
 
 /// Publishes a new manifest (the list of segment files), and returns the previous one. The new manifest must describe
 /// the same records and state.
-fn publish(
+fn publish_manifest(
     core: &ShardCore,
     journal: &Journal,
     change: impl FnOnce(&SegmentSet) -> logstore::Result<Manifest>,

@@ -58,7 +58,7 @@ pub(crate) async fn run(shard: Arc<Shard>, when: CompactionPolicy) {
         }
         if shard.leads() {
             for command in next_compaction_commands(&shard, &mut rewrites, &when).await {
-                propose(&shard, command).await;
+                propose_compaction(&shard, command).await;
             }
         }
         let _ = runtime::within(POLL_INTERVAL, published).await;
@@ -141,7 +141,7 @@ impl SealRange {
     }
 }
 
-async fn propose(shard: &Shard, command: Command) {
+async fn propose_compaction(shard: &Shard, command: Command) {
     let shown = format!("{command:?}");
     match shard.execute(command).await {
         Ok(Outcome::Done) => tracing::debug!(shard = shard.id().0, command = shown, "compaction requested"),

@@ -12,7 +12,7 @@ use logstore::segment::shard_dir;
 use logstore::{Journal, SegmentSet};
 
 use super::{
-    ReplicaWithErasedData, ShardsSharingJournal, copies, execute, run_blocking, seal_upto, sleep_poll_interval,
+    ReplicaWithErasedData, ShardsSharingJournal, copies, execute_on_shard, run_blocking, seal_upto, sleep_poll_interval,
 };
 use crate::shard::Shard;
 use crate::shard::sealing::compaction::{merge, redactions, rewrites};
@@ -83,7 +83,7 @@ async fn wait_for_rewrites(shard: &Shard) -> Result<()> {
             }
         }
         if needs_seal && shard.leads() {
-            execute(shard, Command::Seal).await?;
+            execute_on_shard(shard, Command::Seal).await?;
         }
         sleep_poll_interval(shard).await?;
     }

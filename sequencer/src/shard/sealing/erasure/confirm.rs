@@ -11,7 +11,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use logstore::id::NodeId;
 
-use super::execute;
+use super::execute_on_shard;
 use crate::Command;
 use crate::raft::transport::Transport;
 use crate::shard::Shard;
@@ -53,7 +53,7 @@ async fn complete_confirmed_erasures(shard: &Shard) {
             continue;
         }
         let Erasure { user, upto, .. } = erasure;
-        match execute(shard, Command::Erased { user, upto }).await {
+        match execute_on_shard(shard, Command::Erased { user, upto }).await {
             Ok(_) => tracing::info!(shard = shard.id().0, user = user.0, "an erasure is complete on every replica"),
             Err(error) => return tracing::debug!(%error, "cannot mark an erasure as complete; will retry"),
         }

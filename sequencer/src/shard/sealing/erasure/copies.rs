@@ -11,10 +11,10 @@ use futures::future::try_join_all;
 use logstore::id::{LogIndex, SegmentOrdinal};
 use tokio::sync::Notify;
 
-use super::{execute, run_blocking, seal_upto, sleep_poll_interval};
+use super::{execute_on_shard, run_blocking, seal_upto, sleep_poll_interval};
 use crate::redaction::{Erased, search};
 use crate::shard::Shard;
-use crate::state::{ErasedRow, Erasure, Key, Redacted};
+use crate::state::{ErasedRow, Erasure, Key, RedactionTarget};
 use crate::{Command, Error, Level, Outcome, Redaction, Result};
 
 /// Maximum number of `Redact` commands, which remove copies of erased text, that are proposed concurrently.
@@ -67,7 +67,7 @@ async fn erasures_awaiting_copy_search(shard: &Shard, erasures: Vec<Erasure>) ->
     run_blocking(shard, move || {
         let mut left = Erased::new();
         for Erasure { user, upto, asked } in erasures {
-            let note = Key::Redacted(Box::new(Redacted::Searched(user, upto)));
+            let note = Key::Redacted(Box::new(RedactionTarget::Searched(user, upto)));
             if set.delta_get(&note.encode(), SegmentOrdinal(0))?.is_none() {
                 left.insert(user, ErasedRow { upto, asked });
             }
@@ -89,11 +89,11 @@ async fn search_and_propose_redactions(shard: &Shard, erasures: Vec<Erasure>, ne
     for some in steps.chunks(REDACTIONS_IN_FLIGHT_MAX).chain(ends.chunks(REDACTIONS_IN_FLIGHT_MAX)) {
         try_join_all(some.iter().map(|step| propose_redaction(shard, step))).await?;
     }
-    execute(shard, Command::Seal).await.map(drop)
+    execute_on_shard(shard, Command::Seal).await.map(drop)
 }
 
 async fn propose_redaction(shard: &Shard, step: &Redaction) -> Result<()> {
-    match execute(shard, Command::Redact(Box::new(step.clone()))).await? {
+    match execute_on_shard(shard, Command::Redact(Box::new(step.clone()))).await? {
         Outcome::Done => Ok(()),
         other => Err(Error::Raft {
             shard: shard.id(),

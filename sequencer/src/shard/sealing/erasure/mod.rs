@@ -134,7 +134,7 @@ async fn seal_upto(shard: &Shard, upto: LogIndex) -> Result<()> {
     Ok(())
 }
 
-async fn execute(shard: &Shard, command: Command) -> Result<Outcome> {
+async fn execute_on_shard(shard: &Shard, command: Command) -> Result<Outcome> {
     shard.execute(command).await.map_err(|why| Error::Refused { shard: shard.id(), why })
 }
 

@@ -132,7 +132,7 @@ impl Dedup {
 
     /// Returns the stored send result and body hash for a message id that is still in memory, whether or not the id is
     /// still within the deduplication window.
-    pub fn find_held(&self, key: &MessageKey) -> Option<(Stored, BodyHash)> {
+    pub fn find_in_memory(&self, key: &MessageKey) -> Option<(Stored, BodyHash)> {
         self.find_accepted_id_from_position(self.first_position_in_memory(), self.hash(key), key)
     }
 
@@ -143,7 +143,7 @@ impl Dedup {
         if client_timestamp(id).0 > now.0.saturating_add(SKEW_MS) {
             return Err(Refusal::ClockSkew);
         }
-        if self.is_inside(id) {
+        if self.is_inside_window(id) {
             return Ok(());
         }
         let oldest = self.window.front().unwrap_or(&self.current).number;
@@ -153,13 +153,13 @@ impl Dedup {
 
     /// Whether the timestamp in a message id is more than 30 s (the allowed clock skew) after the start of the
     /// deduplication window. If so, the message cannot have been accepted before the window began.
-    pub fn is_inside(&self, id: ClientMsgId) -> bool {
+    pub fn is_inside_window(&self, id: ClientMsgId) -> bool {
         self.floor.is_none_or(|floor| client_timestamp(id).0.saturating_sub(SKEW_MS) > floor.0)
     }
 
     /// Whether the timestamp in a message id is more than 30 s (the allowed clock skew) after log time `time`. If so,
     /// the message cannot have been accepted by that time.
-    pub fn is_after(&self, id: ClientMsgId, time: TimeMs) -> bool {
+    pub fn is_id_newer_than(&self, id: ClientMsgId, time: TimeMs) -> bool {
         client_timestamp(id).0.saturating_sub(SKEW_MS) > time.0
     }
 

@@ -16,25 +16,27 @@ const BATCH_BYTES_MAX: usize = 60 << 10;
 
 /// An account from the import file, and the number of the line on which it begins.
 #[derive(Debug, PartialEq)]
-pub(super) struct Entry {
+pub(super) struct AccountEntry {
     pub line: u64,
     pub account: ImportUser,
 }
 
 /// Appends an account to `entries`. Fails if there are too many accounts or the account is too large.
-pub(super) fn push(entries: &mut Vec<Entry>, line: u64, account: ImportUser) -> anyhow::Result<()> {
+pub(super) fn push(entries: &mut Vec<AccountEntry>, line: u64, account: ImportUser) -> anyhow::Result<()> {
     ensure!(entries.len() < ACCOUNTS_MAX, "line {line}: more than {ACCOUNTS_MAX} accounts; split the file");
     ensure!(
         account.encoded_len() <= ENTRY_BYTES_MAX,
         "line {line}: the account is longer than {ENTRY_BYTES_MAX} bytes"
     );
-    entries.push(Entry { line, account });
+    entries.push(AccountEntry { line, account });
     Ok(())
 }
 
 /// Splits accounts into groups that each fit in a request.
-pub(super) fn split_into_batches<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<Vec<&'a Entry>> {
-    let (mut batches, mut bytes) = (Vec::<Vec<&Entry>>::new(), 0);
+pub(super) fn split_into_batches<'a>(
+    entries: impl IntoIterator<Item = &'a AccountEntry>,
+) -> Vec<Vec<&'a AccountEntry>> {
+    let (mut batches, mut bytes) = (Vec::<Vec<&AccountEntry>>::new(), 0);
     for entry in entries {
         bytes += entry.account.encoded_len();
         match batches.last_mut() {
@@ -56,7 +58,7 @@ mod tests {
     fn a_batch_is_bounded_in_accounts_and_in_bytes() {
         let sizes = |count: u64, name_bytes: usize| {
             let account = ImportUser { name: "x".repeat(name_bytes), ..ImportUser::default() };
-            let entries: Vec<_> = (0..count).map(|line| Entry { line, account: account.clone() }).collect();
+            let entries: Vec<_> = (0..count).map(|line| AccountEntry { line, account: account.clone() }).collect();
             split_into_batches(&entries).iter().map(Vec::len).collect::<Vec<_>>()
         };
         assert_eq!(sizes(600, 10), [256, 256, 88]);

@@ -7,14 +7,14 @@ use std::io::{BufRead, Read};
 use anyhow::Context;
 use skein_input::{Lines, Text};
 
-use super::entry::{ENTRY_BYTES_MAX, Entry};
+use super::entry::{AccountEntry, ENTRY_BYTES_MAX};
 use super::{json, table};
 
 /// Maximum size of an import file: enough for more than a million accounts with password hashes.
 const FILE_BYTES_MAX: usize = 256 << 20;
 
 /// Reads every account.
-pub(super) fn read_accounts(input: impl Read) -> anyhow::Result<Vec<Entry>> {
+pub(super) fn read_accounts(input: impl Read) -> anyhow::Result<Vec<AccountEntry>> {
     let mut input = Text::new(input, FILE_BYTES_MAX as u64)?;
     let mut head = Vec::new();
     input.by_ref().take(ENTRY_BYTES_MAX as u64).read_to_end(&mut head)?;
@@ -79,7 +79,7 @@ mod tests {
             (format!("sep=;\n\"name\"; \"password_phc\"\n Zoë ;\nb; \"{PASSWORD_HASH}\""), [3, 4]),
         ];
         for (file, [first, second]) in files {
-            let entry = |line, name: &str, phc: &str| Entry {
+            let entry = |line, name: &str, phc: &str| AccountEntry {
                 line,
                 account: ImportUser { name: name.into(), password_phc: phc.into(), ..ImportUser::default() },
             };

@@ -6,7 +6,7 @@ use anyhow::{anyhow, ensure};
 use gateway::wire::proto::ImportUser;
 use serde::Deserialize;
 
-use super::entry::{Entry, push};
+use super::entry::{AccountEntry, push};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -19,7 +19,7 @@ struct JsonAccount {
 }
 
 /// Reads JSON lines. An object may also span several lines.
-pub(super) fn read_objects(text: &str) -> anyhow::Result<Vec<Entry>> {
+pub(super) fn read_objects(text: &str) -> anyhow::Result<Vec<AccountEntry>> {
     let (mut cursor, mut entries) = (Cursor::new(text), Vec::new());
     while !cursor.rest.is_empty() {
         push(&mut entries, cursor.line, cursor.parse_account()?)?;
@@ -28,7 +28,7 @@ pub(super) fn read_objects(text: &str) -> anyhow::Result<Vec<Entry>> {
 }
 
 /// Reads an array of objects.
-pub(super) fn read_array(text: &str) -> anyhow::Result<Vec<Entry>> {
+pub(super) fn read_array(text: &str) -> anyhow::Result<Vec<AccountEntry>> {
     let (mut cursor, mut entries) = (Cursor::new(text), Vec::new());
     cursor.skip('[');
     while !cursor.skip(']') {

@@ -14,11 +14,11 @@ use clap::Args as ClapArgs;
 use gateway::client::Connection;
 use serde::Serialize;
 
-use self::entry::{Entry, split_into_batches};
+use self::entry::{AccountEntry, split_into_batches};
 use self::plan::ImportPlan;
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 
 mod entry;
 mod file;
@@ -61,7 +61,7 @@ impl Row for AccountRow {
 }
 
 /// Runs `skein user import`.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let entries = read_accounts_from_path(&args.file)?;
     let (connection, _) = connect(&args.admin, globals).await?;
     let plan = ImportPlan::check(&connection, &entries).await?;
@@ -86,7 +86,7 @@ pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result
     }
 }
 
-fn read_accounts_from_path(path: &Path) -> anyhow::Result<Vec<Entry>> {
+fn read_accounts_from_path(path: &Path) -> anyhow::Result<Vec<AccountEntry>> {
     if path == Path::new("-") {
         return file::read_accounts(io::stdin().lock()).context("standard input");
     }
@@ -129,6 +129,6 @@ async fn import_accepted_accounts(
     Ok(refused)
 }
 
-fn print_account_problem(entry: &Entry, why: &str) {
+fn print_account_problem(entry: &AccountEntry, why: &str) {
     eprintln!("skein: line {}: account {:?}: {why}", entry.line, entry.account.name);
 }

@@ -15,27 +15,27 @@ use gateway::wire::proto::{CheckedUser, CheckedUsers, ImportUsers};
 use hashbrown::HashMap;
 use logstore::id::UserId;
 
-use super::entry::{Entry, split_into_batches};
+use super::entry::{AccountEntry, split_into_batches};
 
 /// The result of validating a file of accounts to import.
 #[derive(Default)]
 pub(super) struct ImportPlan<'a> {
     /// The accounts to import, each with its user id if the account already exists.
-    pub accepted: Vec<(&'a Entry, Option<UserId>)>,
+    pub accepted: Vec<(&'a AccountEntry, Option<UserId>)>,
     /// The accounts that cannot be imported, each with the reason.
-    pub problems: Vec<(&'a Entry, String)>,
+    pub problems: Vec<(&'a AccountEntry, String)>,
     /// How many accounts would be created.
     pub new_accounts: usize,
-    by_claim: HashMap<String, &'a Entry>,
-    by_user: HashMap<UserId, &'a Entry>,
-    by_identity: HashMap<(&'a str, &'a str), &'a Entry>,
+    by_claim: HashMap<String, &'a AccountEntry>,
+    by_user: HashMap<UserId, &'a AccountEntry>,
+    by_identity: HashMap<(&'a str, &'a str), &'a AccountEntry>,
 }
 
 type AccountCheckResult = Result<CheckedUser, String>;
 
 impl<'a> ImportPlan<'a> {
     /// Asks the server to check every account, and sorts the accounts into accepted and refused.
-    pub async fn check(connection: &Connection, entries: &'a [Entry]) -> anyhow::Result<ImportPlan<'a>> {
+    pub async fn check(connection: &Connection, entries: &'a [AccountEntry]) -> anyhow::Result<ImportPlan<'a>> {
         let (mut plan, mut server_checks) = (ImportPlan::default(), true);
         for batch in split_into_batches(entries) {
             let asked = if server_checks { check_batch_on_server(connection, &batch).await } else { Ok(None) };
@@ -58,7 +58,7 @@ impl<'a> ImportPlan<'a> {
     }
 
     /// Adds an account that passed the server's checks to the import plan, unless it conflicts with an earlier account.
-    fn add_unless_conflicting(&mut self, entry: &'a Entry, checked: CheckedUser) -> Result<(), String> {
+    fn add_unless_conflicting(&mut self, entry: &'a AccountEntry, checked: CheckedUser) -> Result<(), String> {
         let existing = (checked.user != 0).then_some(UserId(checked.user));
         let earlier = match existing {
             Some(user) => self.by_user.get(&user).copied(),
@@ -89,7 +89,11 @@ impl<'a> ImportPlan<'a> {
 
 /// Checks an account whose name conflicts with an earlier line. An account may be repeated only to link it to another
 /// external identity.
-fn check_duplicate_account_entry(entry: &Entry, earlier: &Entry, is_same_account: bool) -> Result<(), String> {
+fn check_duplicate_account_entry(
+    entry: &AccountEntry,
+    earlier: &AccountEntry,
+    is_same_account: bool,
+) -> Result<(), String> {
     let (account, first) = (&entry.account, &earlier.account);
     if !is_same_account && !is_same_name(&account.name, &first.name) {
         return Err(format!(
@@ -107,7 +111,7 @@ fn check_duplicate_account_entry(entry: &Entry, earlier: &Entry, is_same_account
 /// Returns the server's check result for each account, or `None` if the server is too old to support the check.
 async fn check_batch_on_server(
     connection: &Connection,
-    batch: &[&Entry],
+    batch: &[&AccountEntry],
 ) -> Result<Option<Vec<AccountCheckResult>>, Error> {
     let request = ImportUsers { users: batch.iter().map(|entry| entry.account.clone()).collect() };
     let answer: CheckedUsers = match connection.call(Operation::CheckUsers, &request).await {
@@ -131,7 +135,7 @@ async fn check_batch_on_server(
 
 /// Computes which names and look-alike forms this account would reserve, without asking the server. Used when the
 /// server is too old to check accounts.
-fn check_name_locally(entry: &Entry) -> CheckedUser {
+fn check_name_locally(entry: &AccountEntry) -> CheckedUser {
     let mut claims = confusable_skeletons(&entry.account.name);
     claims.push(entry.account.name.clone());
     CheckedUser { blocked_by: name_keys(&entry.account.name), claims, ..CheckedUser::default() }

@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use csv::{Reader, ReaderBuilder, StringRecord};
 use gateway::wire::proto::ImportUser;
 
-use super::entry::{Entry, push};
+use super::entry::{AccountEntry, push};
 
 const DELIMITERS: [u8; 3] = *b"\t;,";
 /// How many lines are searched for the header row.
@@ -34,7 +34,7 @@ impl Column {
 }
 
 /// Reads the rows below the header row. Lines must end with `\n`.
-pub(super) fn read(text: &str) -> anyhow::Result<Vec<Entry>> {
+pub(super) fn read(text: &str) -> anyhow::Result<Vec<AccountEntry>> {
     let header = Header::find_header_row(text).with_context(|| {
         format!(
             "expected JSON, or CSV that has a header row with a `name` column in its first {HEADER_LINES_MAX} lines"

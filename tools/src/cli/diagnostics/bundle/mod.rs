@@ -21,7 +21,7 @@ use super::check::{CHECKS_THAT_QUOTE_SETTINGS, Verdict, check_everything};
 use super::local_node::LocalNode;
 use crate::cli::config::SourceArgs;
 use crate::common::exit::Outcome;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::runtime::block_on;
 
 /// The HTTP pages to fetch from a running process, each with its file name in the diagnostics bundle.
@@ -76,7 +76,7 @@ impl Row for FileRow {
 }
 
 /// Runs `skein debug`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     let Command::Bundle(BundleArgs { sources, out }) = args.command;
     let config = sources.load()?;
     if out.symlink_metadata().is_ok() {

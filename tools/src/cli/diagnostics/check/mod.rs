@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::local_node::LocalNode;
 use crate::cli::config::SourceArgs;
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::runtime::block_on;
 
 /// Arguments of `skein check`.
@@ -77,7 +77,7 @@ impl Row for Finding {
 }
 
 /// Runs `skein check`.
-pub fn run(args: Args, globals: &Globals) -> Outcome {
+pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     let config = args.sources.load()?;
     let findings = check_everything(&block_on(async { Ok(LocalNode::inspect_local_node(config).await?) })?);
     Printer::new(globals).list(&findings)?;

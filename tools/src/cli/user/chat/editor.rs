@@ -35,7 +35,7 @@ pub struct Editor {
 /// An insertion was refused because the text would be too long.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not inserted: the text would be longer than {TEXT_BYTES_MAX} bytes")]
-pub struct TooLong;
+pub struct TextTooLong;
 
 /// An editor's text, broken into printable rows.
 #[derive(Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Editor {
     }
 
     /// Applies a key or a paste. Events that do not edit text are ignored.
-    pub fn handle(&mut self, event: &Event) -> Result<(), TooLong> {
+    pub fn handle(&mut self, event: &Event) -> Result<(), TextTooLong> {
         match event {
             Event::Key(key) => self.handle_key(*key),
             // Terminals send the line breaks of a paste as carriage returns.
@@ -110,7 +110,7 @@ impl Editor {
         EditorRows { rows, cursor_row: cursor_row - first, cursor_column }
     }
 
-    fn handle_key(&mut self, key: KeyEvent) -> Result<(), TooLong> {
+    fn handle_key(&mut self, key: KeyEvent) -> Result<(), TextTooLong> {
         use KeyCode::{Backspace, Char, Delete, Down, End, Enter, Home, Left, Right, Up};
         let cursor = self.cursor;
         match (key.modifiers, key.code) {
@@ -137,10 +137,10 @@ impl Editor {
     }
 
     /// Inserts text at the cursor, without its control characters other than newlines and tabs.
-    fn insert(&mut self, text: &str) -> Result<(), TooLong> {
+    fn insert(&mut self, text: &str) -> Result<(), TextTooLong> {
         let text = text.replace(|c: char| c.is_control() && !matches!(c, '\n' | '\t'), "");
         if self.text.len() + text.len() > TEXT_BYTES_MAX {
-            return Err(TooLong);
+            return Err(TextTooLong);
         }
         self.text.insert_str(self.cursor, &text);
         self.cursor += text.len();
@@ -282,7 +282,7 @@ mod tests {
     fn a_paste_keeps_its_lines_and_loses_its_control_characters() {
         let editor = &mut Editor::default();
         assert_eq!(press(editor, "\x1b[200~a\rb\r\n\x1b[2J\x07c\x1b[201~"), "a\nb\n[2Jc|");
-        assert_eq!(editor.handle(&Event::Paste("x".repeat(TEXT_BYTES_MAX))), Err(TooLong));
+        assert_eq!(editor.handle(&Event::Paste("x".repeat(TEXT_BYTES_MAX))), Err(TextTooLong));
         assert_eq!(editor.text(), "a\nb\n[2Jc");
     }
 

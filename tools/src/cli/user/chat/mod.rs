@@ -10,7 +10,7 @@ use clap::Args as ClapArgs;
 use super::identity::Identity;
 use super::target::Target;
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer};
+use crate::common::output::{GlobalOptions, Printer};
 
 mod editor;
 mod keys;
@@ -43,11 +43,11 @@ pub struct Args {
 }
 
 /// Runs `skein chat`.
-pub async fn run(Args { with, group }: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(Args { with, group }: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     if with.is_some() || group.is_some() {
         return line::run(Target { with, group }, globals, printer).await;
     }
-    if !terminal::is_capable() || !std::io::stdout().is_terminal() {
+    if !terminal::supports_escape_sequences() || !std::io::stdout().is_terminal() {
         return Err(Failure::Usage(
             "the full-screen chat needs a terminal; for the line mode, specify --with NAME or --group ID".into(),
         ));

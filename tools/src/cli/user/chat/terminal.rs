@@ -21,17 +21,17 @@ const DISABLED_CHARACTER: u8 = if cfg!(target_os = "linux") { 0 } else { 0xff };
 
 /// The escape sequences that turn terminal features on and off.
 #[derive(Clone, Copy)]
-pub struct Features {
+pub struct TerminalFeatures {
     enable: &'static str,
     disable: &'static str,
 }
 
-impl Features {
+impl TerminalFeatures {
     /// Bracketed paste.
-    pub const LINE: Features = Features { enable: "\x1b[?2004h", disable: "\x1b[?2004l" };
+    pub const LINE: TerminalFeatures = TerminalFeatures { enable: "\x1b[?2004h", disable: "\x1b[?2004l" };
     /// The terminal features for full-screen mode: the alternate screen, bracketed paste, focus events and mouse
     /// events. Automatic line wrapping is off.
-    pub const FULL_SCREEN: Features = Features {
+    pub const FULL_SCREEN: TerminalFeatures = TerminalFeatures {
         enable: "\x1b[?1049h\x1b[?2004h\x1b[?1004h\x1b[?1000h\x1b[?1006h\x1b[?7l",
         disable: "\x1b[?7h\x1b[?1006l\x1b[?1000l\x1b[?1004l\x1b[?2004l\x1b[?1049l\x1b[?25h",
     };
@@ -40,14 +40,14 @@ impl Features {
 /// The terminal on standard input, in raw mode.
 pub struct RawTerminal {
     original: Termios,
-    features: Features,
+    features: TerminalFeatures,
     reads: mpsc::Receiver<Vec<Event>>,
     queued: VecDeque<Event>,
     resizes: Signal,
 }
 
 /// Whether standard input is a terminal that understands escape sequences.
-pub fn is_capable() -> bool {
+pub fn supports_escape_sequences() -> bool {
     io::stdin().is_terminal() && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
 }
 
@@ -69,7 +69,7 @@ pub fn write(text: &str) -> io::Result<()> {
 
 impl RawTerminal {
     /// Enters raw mode and starts reading input.
-    pub fn open(features: Features) -> io::Result<RawTerminal> {
+    pub fn open(features: TerminalFeatures) -> io::Result<RawTerminal> {
         let original = termios::tcgetattr(io::stdin())?;
         let resizes = signal(SignalKind::window_change())?;
         let (sender, reads) = mpsc::channel(QUEUED_READS_MAX);

@@ -6,10 +6,10 @@ use logstore::id::UserId;
 use serde::Serialize;
 
 use super::identity::Identity;
-use super::record::Names;
-use super::target::id_of;
+use super::record::UserNameCache;
+use super::target::look_up_user_id;
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::time::log_time;
 
 mod privacy;
@@ -122,26 +122,26 @@ impl Row for ContactRow {
 }
 
 /// Runs `skein friend`.
-pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let connection = &signed.connection;
     let contacts = match command {
         Command::List { tag, starred } => {
             list_contacts(connection, WantedContacts { blocked: false, starred, tag: &tag }).await?
         }
-        Command::Star { name } => vec![connection.star(id_of(connection, name).await?, true).await?],
-        Command::Unstar { name } => vec![connection.star(id_of(connection, name).await?, false).await?],
-        Command::Tag { name, tags } => vec![connection.tag(id_of(connection, name).await?, tags).await?],
+        Command::Star { name } => vec![connection.star(look_up_user_id(connection, name).await?, true).await?],
+        Command::Unstar { name } => vec![connection.star(look_up_user_id(connection, name).await?, false).await?],
+        Command::Tag { name, tags } => vec![connection.tag(look_up_user_id(connection, name).await?, tags).await?],
         Command::Request { name, greeting } => change_friendship(connection, name, FriendStep::Ask(greeting)).await?,
         Command::Accept { name } => change_friendship(connection, name, FriendStep::Accept).await?,
         Command::Reject { name } => change_friendship(connection, name, FriendStep::Reject).await?,
         Command::Withdraw { name } => change_friendship(connection, name, FriendStep::Withdraw).await?,
         Command::Remove { name } => change_friendship(connection, name, FriendStep::End).await?,
-        Command::Block { name } => vec![connection.block(id_of(connection, name).await?, true).await?],
-        Command::Unblock { name } => vec![connection.block(id_of(connection, name).await?, false).await?],
+        Command::Block { name } => vec![connection.block(look_up_user_id(connection, name).await?, true).await?],
+        Command::Unblock { name } => vec![connection.block(look_up_user_id(connection, name).await?, false).await?],
         Command::Policy(args) => return privacy::run(args, connection, printer).await,
     };
-    let mut names = Names::default();
+    let mut names = UserNameCache::default();
     names.fetch_ids(connection, contacts.iter().map(|contact| contact.user).collect()).await?;
     printer.list(&contacts.into_iter().map(|contact| contact_row(contact, &names)).collect::<Vec<_>>())
 }
@@ -157,10 +157,10 @@ async fn list_contacts(connection: &Connection, wanted: WantedContacts<'_>) -> R
 }
 
 async fn change_friendship(connection: &Connection, name: String, step: FriendStep) -> Result<Vec<Contact>, Failure> {
-    Ok(vec![connection.befriend(id_of(connection, name).await?, step).await?])
+    Ok(vec![connection.befriend(look_up_user_id(connection, name).await?, step).await?])
 }
 
-fn contact_row(contact: Contact, names: &Names) -> ContactRow {
+fn contact_row(contact: Contact, names: &UserNameCache) -> ContactRow {
     ContactRow {
         name: names.of(contact.user),
         user: contact.user.to_string(),

@@ -42,8 +42,10 @@ impl Row for PolicyRow {
 
 /// Applies the changes and prints the resulting policy.
 pub async fn run(args: Args, connection: &Connection, printer: &mut Printer) -> Result<(), Failure> {
-    let (writers, viewers) =
-        (value_of(&WRITE_POLICY_NAMES, args.write), value_of(&PRESENCE_POLICY_NAMES, args.presence));
+    let (writers, viewers) = (
+        lookup_named_value(&WRITE_POLICY_NAMES, args.write),
+        lookup_named_value(&PRESENCE_POLICY_NAMES, args.presence),
+    );
     let (writers, viewers) = connection.set_policy(writers, viewers).await?;
     printer.one(&PolicyRow {
         write: name_of(&WRITE_POLICY_NAMES, writers),
@@ -51,7 +53,7 @@ pub async fn run(args: Args, connection: &Connection, printer: &mut Printer) -> 
     })
 }
 
-fn value_of<T: Copy>(all: &[(&str, T)], name: Option<String>) -> Option<T> {
+fn lookup_named_value<T: Copy>(all: &[(&str, T)], name: Option<String>) -> Option<T> {
     let name = name?;
     all.iter().find(|(known, _)| *known == name).map(|(_, value)| *value)
 }

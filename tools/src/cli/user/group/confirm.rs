@@ -5,7 +5,7 @@ use logstore::id::{ConversationId, UserId};
 use serde::Serialize;
 
 use crate::cli::user::identity::Authenticated;
-use crate::cli::user::record::Names;
+use crate::cli::user::record::UserNameCache;
 use crate::cli::user::target::find_group;
 use crate::common::exit::Failure;
 use crate::common::output::{Printer, Row};
@@ -54,7 +54,7 @@ pub async fn list(asked: Confirmed, signed: &Authenticated, printer: &mut Printe
         users.extend(some);
         after = next;
     }
-    let mut names = Names::default();
+    let mut names = UserNameCache::default();
     names.fetch_ids(connection, users.clone()).await?;
     let row = |user: &UserId| UserRow { name: names.of(*user), user: user.to_string() };
     printer.list(&users.iter().map(row).collect::<Vec<_>>())

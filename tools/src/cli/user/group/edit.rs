@@ -10,8 +10,8 @@ use uuid::Uuid;
 
 use super::link::{self, is_link};
 use crate::cli::user::identity::Authenticated;
-use crate::cli::user::record::Names;
-use crate::cli::user::target::{find_group, id_of, ids_of};
+use crate::cli::user::record::UserNameCache;
+use crate::cli::user::target::{find_group, look_up_user_id, resolve_user_ids};
 use crate::common::exit::Failure;
 use crate::common::output::{Printer, Row};
 use crate::common::time::log_time;
@@ -90,7 +90,7 @@ pub enum Command {
     Unpin(GroupMessage),
     /// Invite users, who may accept or decline
     #[command(after_help = "Examples:\n  skein group invite friends dave")]
-    Invite(GroupUsers),
+    Invite(GroupUsersArgs),
     /// Join a group or ask to join; an invite link admits you at once
     #[command(after_help = "Examples:\n  skein group join 80000000000000000000000000000001")]
     Join {
@@ -117,10 +117,10 @@ pub enum Command {
     },
     /// Approve requests to join
     #[command(after_help = "Examples:\n  skein group approve friends dave")]
-    Approve(GroupUsers),
+    Approve(GroupUsersArgs),
     /// Reject requests to join, or withdraw invitations
     #[command(after_help = "Examples:\n  skein group reject friends dave")]
-    Reject(GroupUsers),
+    Reject(GroupUsersArgs),
     /// Dissolve a group
     ///
     /// All members are removed. Former members can still read its history.
@@ -134,7 +134,7 @@ pub enum Command {
 
 /// Command-line arguments that name a group and a list of users.
 #[derive(Args, Debug)]
-pub struct GroupUsers {
+pub struct GroupUsersArgs {
     /// The group's id or name
     #[arg(value_name = "ID")]
     pub group: String,
@@ -224,24 +224,27 @@ pub async fn make(command: Command, signed: &Authenticated) -> Result<Group, Fai
     let (group, what) = match command {
         Command::Set(set) => (set.group.clone(), GroupEdited::Set(set.into())),
         Command::Announce { group, text } => (group, GroupEdited::Announced(text)),
-        Command::Role { group, role, names } => {
-            (group, GroupEdited::Roles { admin: role == RoleName::Admin, users: ids_of(connection, &names).await? })
+        Command::Role { group, role, names } => (
+            group,
+            GroupEdited::Roles { admin: role == RoleName::Admin, users: resolve_user_ids(connection, &names).await? },
+        ),
+        Command::Transfer { group, name } => {
+            (group, GroupEdited::Transferred(look_up_user_id(connection, name).await?))
         }
-        Command::Transfer { group, name } => (group, GroupEdited::Transferred(id_of(connection, name).await?)),
         Command::Mute { group, name, lasts } => {
-            let user = ids_of(connection, name.as_slice()).await?.first().copied().unwrap_or_default();
+            let user = resolve_user_ids(connection, name.as_slice()).await?.first().copied().unwrap_or_default();
             (group, GroupEdited::Muted { user, until: signed.until(lasts) })
         }
         Command::Nickname { group, nickname: name, of } => {
-            let user = ids_of(connection, of.as_slice()).await?.first().copied().unwrap_or_default();
+            let user = resolve_user_ids(connection, of.as_slice()).await?.first().copied().unwrap_or_default();
             (group, GroupEdited::Nicknamed { user, name })
         }
         Command::Pin(GroupMessage { group, seq }) => (group, GroupEdited::Pinned { seq: SeqId(seq), is_pinned: true }),
         Command::Unpin(GroupMessage { group, seq }) => {
             (group, GroupEdited::Pinned { seq: SeqId(seq), is_pinned: false })
         }
-        Command::Invite(whom) => (whom.group, GroupEdited::Invited(ids_of(connection, &whom.names).await?)),
-        Command::Reject(whom) => (whom.group, GroupEdited::Declined(ids_of(connection, &whom.names).await?)),
+        Command::Invite(whom) => (whom.group, GroupEdited::Invited(resolve_user_ids(connection, &whom.names).await?)),
+        Command::Reject(whom) => (whom.group, GroupEdited::Declined(resolve_user_ids(connection, &whom.names).await?)),
         Command::Join { group } if is_link(&group) => return Ok(connection.join_by_link(&group, request).await?),
         Command::Join { group } => (group, GroupEdited::Asked),
         Command::Unlink { group, link } => (group, GroupEdited::Unlinked(LinkId(link.as_u128()))),
@@ -252,7 +255,9 @@ pub async fn make(command: Command, signed: &Authenticated) -> Result<Group, Fai
         }
         Command::Approve(whom) => {
             let group = find_group(connection, &whom.group).await?;
-            return Ok(connection.approve_members(group, &ids_of(connection, &whom.names).await?, request).await?);
+            return Ok(connection
+                .approve_members(group, &resolve_user_ids(connection, &whom.names).await?, request)
+                .await?);
         }
     };
     let group = find_group(connection, &group).await?;
@@ -329,14 +334,14 @@ impl Row for GroupInfoRow {
 /// Prints a group's settings.
 pub async fn show(connection: &Connection, group: ConversationId, printer: &mut Printer) -> Result<(), Failure> {
     let info = connection.group(group).await?;
-    let mut names = Names::default();
+    let mut names = UserNameCache::default();
     let of_muted = info.muted.iter().map(|(user, _)| *user);
     let mentioned = info.pending.iter().map(|pending| pending.user).chain(of_muted).chain([info.owner]);
     names.fetch_ids(connection, mentioned.collect()).await?;
     printer.one(&group_info_row(group, info, &names))
 }
 
-fn group_info_row(group: ConversationId, info: GroupInfo, names: &Names) -> GroupInfoRow {
+fn group_info_row(group: ConversationId, info: GroupInfo, names: &UserNameCache) -> GroupInfoRow {
     let pending = |is_invited: bool| {
         let of = info.pending.iter().filter(|pending| pending.invited_by.is_some() == is_invited);
         of.map(|pending| names.of(pending.user)).collect::<Vec<_>>()

@@ -6,11 +6,11 @@ use logstore::id::ConversationId;
 use serde::Serialize;
 
 use super::identity::Identity;
-use super::record::Names;
-use super::target::{find_group, ids_of};
+use super::record::UserNameCache;
+use super::target::{find_group, resolve_user_ids};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
-use edit::GroupUsers;
+use crate::common::output::{GlobalOptions, Printer, Row};
+use edit::GroupUsersArgs;
 
 mod confirm;
 mod edit;
@@ -39,10 +39,10 @@ pub enum Command {
     },
     /// Add members
     #[command(after_help = "Examples:\n  skein group add friends dave erin")]
-    Add(GroupUsers),
+    Add(GroupUsersArgs),
     /// Remove members
     #[command(after_help = "Examples:\n  skein group remove friends dave")]
-    Remove(GroupUsers),
+    Remove(GroupUsersArgs),
     /// Leave a group
     #[command(after_help = "Examples:\n  skein group leave friends")]
     Leave {
@@ -117,7 +117,7 @@ impl Row for MemberRow {
 }
 
 /// Runs the command.
-pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
     let (connection, clock) = (&signed.connection, signed.welcome.clock);
@@ -145,7 +145,7 @@ pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> 
             return print_members(connection, group, printer).await;
         }
     };
-    let mut names = Names::default();
+    let mut names = UserNameCache::default();
     names.fetch_ids(connection, answer.changed.clone()).await?;
     printer.one(&GroupRow {
         conversation: answer.conversation.to_string(),
@@ -160,7 +160,7 @@ async fn create_group(
     name: &str,
     members: &[String],
 ) -> Result<Group, Failure> {
-    let members = ids_of(connection, members).await?;
+    let members = resolve_user_ids(connection, members).await?;
     let (first, more) = members.split_at(members.len().min(USERS_PER_MEMBERSHIP_CHANGE));
     let mut group = connection.create_group(name, first, clock.id()).await?;
     for some in more.chunks(USERS_PER_MEMBERSHIP_CHANGE) {
@@ -172,13 +172,13 @@ async fn create_group(
 
 /// Adds members, or removes them.
 async fn change_members(
-    whom: &GroupUsers,
+    whom: &GroupUsersArgs,
     connection: &Connection,
     clock: MessageClock,
     add: bool,
 ) -> Result<Group, Failure> {
     let group = find_group(connection, &whom.group).await?;
-    let users = ids_of(connection, &whom.names).await?;
+    let users = resolve_user_ids(connection, &whom.names).await?;
     let mut answer = Group { conversation: group, seq_id: Default::default(), changed: Vec::new() };
     for some in users.chunks(USERS_PER_MEMBERSHIP_CHANGE) {
         let changed = match add {
@@ -202,7 +202,7 @@ async fn print_members(connection: &Connection, group: ConversationId, printer: 
             _ => break,
         }
     }
-    let mut names = Names::default();
+    let mut names = UserNameCache::default();
     names.fetch_ids(connection, found.iter().map(|member| member.user).collect()).await?;
     let row = |member: &Member| MemberRow {
         name: names.of(member.user),

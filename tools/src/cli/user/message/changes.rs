@@ -7,13 +7,13 @@ use serde::Serialize;
 
 use super::{MessageRef, request_id};
 use crate::cli::user::identity::Identity;
-use crate::cli::user::record::{Names, RecordRow};
+use crate::cli::user::record::{RecordRow, UserNameCache};
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row, escape_controls};
+use crate::common::output::{GlobalOptions, Printer, Row, escape_controls};
 
 /// Arguments of `edit`.
 #[derive(Args)]
-pub struct Edit {
+pub struct EditArgs {
     #[command(flatten)]
     place: MessageRef,
     /// The new text
@@ -21,7 +21,7 @@ pub struct Edit {
     text: Vec<String>,
 }
 
-/// Arguments of `react`.
+/// Arguments of `react_to_message`.
 #[derive(Args)]
 pub struct React {
     #[command(flatten)]
@@ -67,7 +67,7 @@ impl Row for ReactorRow {
 }
 
 /// Replaces a message's text, keeping its quote and mentions.
-pub async fn edit(args: Edit, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn edit(args: EditArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let message = args.place.parse_ids()?;
     let connection = Identity::of(globals)?.connect().await?.connection;
     let (conversation, seq) = message;
@@ -80,7 +80,7 @@ pub async fn edit(args: Edit, globals: &Globals, printer: &mut Printer) -> Resul
 }
 
 /// Reacts to a message.
-pub async fn react(args: React, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn react_to_message(args: React, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let message = args.place.parse_ids()?;
     let connection = Identity::of(globals)?.connect().await?.connection;
     let request = request_id(&connection).await?;
@@ -89,10 +89,14 @@ pub async fn react(args: React, globals: &Globals, printer: &mut Printer) -> Res
 }
 
 /// Prints the versions of a message.
-pub async fn versions(place: &MessageRef, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn print_message_versions(
+    place: &MessageRef,
+    globals: &GlobalOptions,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
     let message = place.parse_ids()?;
     let connection = Identity::of(globals)?.connect().await?.connection;
-    let (mut from, mut names, mut rows) = (Some(SeqId(0)), Names::default(), Vec::new());
+    let (mut from, mut names, mut rows) = (Some(SeqId(0)), UserNameCache::default(), Vec::new());
     while let Some(next) = from {
         let page = connection.versions(message, next).await?;
         names.fetch_for_records(&connection, &page.records).await?;
@@ -103,10 +107,10 @@ pub async fn versions(place: &MessageRef, globals: &Globals, printer: &mut Print
 }
 
 /// Shows who has reacted to a message.
-pub async fn reactions(place: &MessageRef, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn show_reactions(place: &MessageRef, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let message = place.parse_ids()?;
     let connection = Identity::of(globals)?.connect().await?.connection;
-    let (mut after, mut names, mut rows) = (Some(UserId(0)), Names::default(), Vec::new());
+    let (mut after, mut names, mut rows) = (Some(UserId(0)), UserNameCache::default(), Vec::new());
     while let Some(last) = after {
         let (reactors, next) = connection.reactors(message, "", last).await?;
         names.fetch_ids(&connection, reactors.iter().map(|(user, _)| *user).collect()).await?;

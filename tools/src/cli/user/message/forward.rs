@@ -8,12 +8,12 @@ use prost::Message;
 use serde::Serialize;
 
 use crate::cli::user::identity::Identity;
-use crate::cli::user::record::Names;
+use crate::cli::user::record::UserNameCache;
 use crate::cli::user::send::Recipient;
 use crate::common::exit::Failure;
-use crate::common::ids::conversation_id;
 use crate::common::ids::kind_name;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::ids::parse_conversation_id;
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::time::log_time;
 
 /// Arguments of `skein message forward`.
@@ -57,8 +57,8 @@ pub struct ForwardedRow {
 }
 
 /// Runs `skein message forward`.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
-    let from = conversation_id(&args.conversation)?;
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
+    let from = parse_conversation_id(&args.conversation)?;
     let seqs: Vec<SeqId> = args.seqs.into_iter().map(SeqId).collect();
     let signed = Identity::of(globals)?.connect().await?;
     let to = args.to.target().open(&signed).await?;
@@ -74,7 +74,7 @@ pub fn forwarded(record: &Record) -> Vec<ForwardedMessage> {
 }
 
 /// Converts forwarded messages to output rows with sender names.
-pub fn rows(messages: Vec<ForwardedMessage>, names: &Names) -> Vec<ForwardedRow> {
+pub fn rows(messages: Vec<ForwardedMessage>, names: &UserNameCache) -> Vec<ForwardedRow> {
     let row = |message: ForwardedMessage| ForwardedRow {
         sender: names.of(UserId(message.sender)),
         sent_at: log_time(TimeMs(message.sent_at_ms)),

@@ -7,8 +7,8 @@ use gateway::client::{Connection, MessageClock};
 use logstore::id::{ClientMsgId, ConversationId, SeqId};
 
 use crate::common::exit::Failure;
-use crate::common::ids::conversation_id;
-use crate::common::output::{Globals, Printer};
+use crate::common::ids::parse_conversation_id;
+use crate::common::output::{GlobalOptions, Printer};
 
 mod changes;
 pub mod forward;
@@ -26,7 +26,7 @@ Examples:
     Recall(recall::Args),
     /// Edit one of your messages; earlier versions stay readable
     #[command(after_help = "Examples:\n  skein message edit 80000000000000000000000000000007 12 see you at nine")]
-    Edit(changes::Edit),
+    Edit(changes::EditArgs),
     /// Add or remove a reaction
     #[command(after_help = "Examples:\n  skein message react 80000000000000000000000000000007 12 🎉\n  \
         skein message react 80000000000000000000000000000007 12 🎉 --remove")]
@@ -57,19 +57,19 @@ pub struct MessageRef {
 impl MessageRef {
     /// Parses the conversation id and the seq_id.
     pub fn parse_ids(&self) -> Result<(ConversationId, SeqId), Failure> {
-        Ok((conversation_id(&self.conversation)?, SeqId(self.seq)))
+        Ok((parse_conversation_id(&self.conversation)?, SeqId(self.seq)))
     }
 }
 
 /// Runs `skein message`.
-pub async fn run(command: Command, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     match command {
         Command::Recall(args) => recall::run(args, globals, printer).await,
         Command::Edit(args) => changes::edit(args, globals, printer).await,
-        Command::React(args) => changes::react(args, globals, printer).await,
+        Command::React(args) => changes::react_to_message(args, globals, printer).await,
         Command::Forward(args) => forward::run(args, globals, printer).await,
-        Command::Versions(place) => changes::versions(&place, globals, printer).await,
-        Command::Reactions(place) => changes::reactions(&place, globals, printer).await,
+        Command::Versions(place) => changes::print_message_versions(&place, globals, printer).await,
+        Command::Reactions(place) => changes::show_reactions(&place, globals, printer).await,
     }
 }
 

@@ -7,7 +7,7 @@ use super::{MessageRef, request_id};
 use crate::cli::user::identity::connect_as;
 use crate::common::admin::AdminArgs;
 use crate::common::exit::Failure;
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 
 /// Arguments of `skein message recall`.
 #[derive(ClapArgs)]
@@ -36,7 +36,7 @@ impl Row for RecallRow {
 }
 
 /// Runs `skein message recall`.
-pub async fn run(args: Args, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let message = args.place.parse_ids()?;
     let (connection, _) = connect_as(&args.admin, globals).await?;
     let by = connection.recall(message.0, message.1, request_id(&connection).await?).await?;

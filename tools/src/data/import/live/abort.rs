@@ -12,13 +12,13 @@ use std::fs::File;
 use sequencer::ImportId;
 use serde::Serialize;
 
-use super::compare::{Plan, query_progress};
+use super::compare::{RemainingImport, query_progress};
 use super::sender::Sender;
 use super::{Target, check_input_unchanged, derive_import_id, read_lines_before_records, steps};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Printer, Row};
 use crate::common::runtime::block_on;
-use crate::data::jsonl::verify::Verified;
+use crate::data::jsonl::verify::VerifiedExportSummary;
 
 /// A summary of aborting an import into a running cluster.
 #[derive(Serialize)]
@@ -43,7 +43,7 @@ impl Row for AbortSummary {
 }
 
 /// Aborts an unfinished live import. The import is identified by its `input` file, which has already been verified.
-pub fn run(input: &mut File, verified: &Verified, target: &Target<'_>, printer: &mut Printer) -> Outcome {
+pub fn run(input: &mut File, verified: &VerifiedExportSummary, target: &Target<'_>, printer: &mut Printer) -> Outcome {
     let import = derive_import_id(verified)?;
     let summary = block_on(async {
         let connection = target.connect().await?;
@@ -65,9 +65,9 @@ pub fn run(input: &mut File, verified: &Verified, target: &Target<'_>, printer: 
 
 async fn send_abort_steps(
     input: &mut File,
-    verified: &Verified,
+    verified: &VerifiedExportSummary,
     import: ImportId,
-    plan: &Plan,
+    plan: &RemainingImport,
     sender: &mut Sender<'_>,
 ) -> Result<(), Failure> {
     let mut steps = steps::AbortSteps::new(import, plan);

@@ -14,7 +14,7 @@ use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use sequencer::state::SKEW_MS;
 use sequencer::{Import, ImportId};
 
-use super::sender::bytes_of;
+use super::sender::encoded_import_len;
 use super::steps;
 use crate::common::exit::Failure;
 use crate::common::progress::Progress;
@@ -24,8 +24,8 @@ use crate::data::jsonl::conversation::Conversation;
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::read::Lines;
 use crate::data::jsonl::record::Record;
-use crate::data::jsonl::value::Hex;
-use crate::data::jsonl::verify::Verified;
+use crate::data::jsonl::value::HexId;
+use crate::data::jsonl::verify::VerifiedExportSummary;
 
 /// Maximum number of items in one query to the cluster. `QUERY_BYTES_MAX` also limits the size of a query, whose
 /// largest items are names.
@@ -36,7 +36,7 @@ const REPORTED_CONFLICTS_MAX: usize = 10;
 
 /// The part of the input that still has to be imported into the cluster.
 #[derive(Default)]
-pub struct Plan {
+pub struct RemainingImport {
     /// The import progress of each conversation that is already in the cluster, fully or partly.
     standing: HashMap<ConversationId, ImportState>,
     /// Number of accounts to create.
@@ -53,7 +53,7 @@ enum ImportState {
     Over,
 }
 
-impl Plan {
+impl RemainingImport {
     /// Whether a conversation still has to be imported, wholly or in part.
     pub fn needs_import(&self, conversation: ConversationId) -> bool {
         !matches!(self.standing.get(&conversation), Some(ImportState::Over))
@@ -90,10 +90,10 @@ impl Plan {
 /// Rereads the whole input and checks every item against the cluster.
 pub async fn compare(
     input: &mut File,
-    verified: &Verified,
+    verified: &VerifiedExportSummary,
     import: ImportId,
     connection: &Connection,
-) -> Result<Plan, Failure> {
+) -> Result<RemainingImport, Failure> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     let ahead = u64::try_from(now.as_millis()).unwrap_or(u64::MAX).saturating_add(SKEW_MS);
     if verified.time.0 > ahead {
@@ -116,10 +116,10 @@ pub async fn compare(
 /// Queries the import progress of each conversation, ignoring conflicts.
 pub async fn query_progress(
     input: &mut File,
-    verified: &Verified,
+    verified: &VerifiedExportSummary,
     import: ImportId,
     connection: &Connection,
-) -> Result<Plan, Failure> {
+) -> Result<RemainingImport, Failure> {
     let mut asker = ClusterComparer::new(connection, import, u64::MAX);
     let mut lines = super::read_lines_before_records(input, verified)?;
     while let Some(line) = lines.next_line()? {
@@ -151,7 +151,7 @@ struct ClusterComparer<'a> {
     import: ImportId,
     ahead: u64,
     asked: PendingQueries,
-    plan: Plan,
+    plan: RemainingImport,
     wrong: Vec<String>,
 }
 
@@ -162,7 +162,7 @@ impl<'a> ClusterComparer<'a> {
             import,
             ahead,
             asked: PendingQueries::default(),
-            plan: Plan::default(),
+            plan: RemainingImport::default(),
             wrong: Vec::new(),
         }
     }
@@ -178,7 +178,7 @@ impl<'a> ClusterComparer<'a> {
                 self.asked.names.push(name);
             }
             // Skip the users' system logs (their notification conversations), because a running cluster writes its own.
-            Line::Conversation(Conversation { conversation: Hex(id), .. }) if is_system_log(ConversationId(id)) => {
+            Line::Conversation(Conversation { conversation: HexId(id), .. }) if is_system_log(ConversationId(id)) => {
                 self.plan.standing.insert(ConversationId(id), ImportState::Over);
             }
             Line::Conversation(conversation) => {
@@ -234,7 +234,7 @@ impl<'a> ClusterComparer<'a> {
     }
 
     fn check_request_size(&mut self, named: &str, step: &Import) {
-        let bytes = bytes_of(step);
+        let bytes = encoded_import_len(step);
         if bytes > IMPORT_BYTES_MAX {
             self.wrong.push(format!("{named}: {bytes} bytes exceed the request limit ({IMPORT_BYTES_MAX})"));
         }
@@ -291,14 +291,14 @@ impl<'a> ClusterComparer<'a> {
         }
     }
 
-    fn finish(self) -> Result<Plan, Failure> {
+    fn finish(self) -> Result<RemainingImport, Failure> {
         let more = self.wrong.len().saturating_sub(REPORTED_CONFLICTS_MAX);
         if self.wrong.is_empty() {
             return Ok(self.plan);
         }
         let named = self.wrong[..self.wrong.len().min(REPORTED_CONFLICTS_MAX)].join("; ");
         let more = if more > 0 { format!("; and {more} more") } else { String::new() };
-        let refused = || -> anyhow::Result<Plan> { bail!("nothing was changed: {named}{more}") };
+        let refused = || -> anyhow::Result<RemainingImport> { bail!("nothing was changed: {named}{more}") };
         Ok(refused()?)
     }
 }

@@ -24,19 +24,19 @@ use serde::Serialize;
 use super::fill::Erased;
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Globals, Printer, Row};
+use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::progress::Progress;
 use crate::common::runtime::block_on;
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::read::Lines;
-use crate::data::jsonl::verify::Verified;
+use crate::data::jsonl::verify::VerifiedExportSummary;
 
 pub mod abort;
 mod compare;
 mod sender;
 mod steps;
 
-use compare::{Plan, compare};
+use compare::{RemainingImport, compare};
 use sender::Sender;
 
 /// Summary of a live import.
@@ -84,7 +84,7 @@ pub struct Target<'a> {
     /// Location of the cluster's admin key.
     pub admin: AdminArgs,
     /// The cluster's address and connection options.
-    pub globals: &'a Globals,
+    pub globals: &'a GlobalOptions,
     /// If set, the import is only checked, and nothing in the cluster is changed.
     pub dry_run: bool,
 }
@@ -97,16 +97,16 @@ impl Target<'_> {
 
 /// The verified input and the import plan, from which the import commands are generated.
 struct ImportSource<'a> {
-    verified: &'a Verified,
+    verified: &'a VerifiedExportSummary,
     erased: &'a Erased,
     import: ImportId,
-    plan: &'a Plan,
+    plan: &'a RemainingImport,
 }
 
 /// Imports a verified input, without the bodies of erased messages.
 pub fn run(
     input: &mut File,
-    verified: &Verified,
+    verified: &VerifiedExportSummary,
     erased: &Erased,
     target: &Target<'_>,
     printer: &mut Printer,
@@ -134,7 +134,7 @@ pub fn run(
 }
 
 /// Derives the import id from the input's hash, so that the same input has the same id.
-fn derive_import_id(verified: &Verified) -> anyhow::Result<ImportId> {
+fn derive_import_id(verified: &VerifiedExportSummary) -> anyhow::Result<ImportId> {
     let digits = verified.end.blake3.get(..32).context("the checksum must have 64 digits")?;
     Ok(ImportId(u128::from_str_radix(digits, 16)?))
 }
@@ -144,7 +144,7 @@ async fn send_import_commands(
     source: &ImportSource<'_>,
     sender: &mut Sender<'_>,
 ) -> Result<(), Failure> {
-    let Verified { last_record, last_user, .. } = *source.verified;
+    let VerifiedExportSummary { last_record, last_user, .. } = *source.verified;
     sender.add(Import::Ids { last_record, last_user }).await?;
     sender.flush().await?;
     let mut steps = steps::InitialSteps::new(source.import, source.verified, source.plan);
@@ -163,7 +163,7 @@ async fn send_import_commands(
     // conversations on one shard become visible at the same time.
     let ends = steps::FinalSteps::new(source.import, source.verified, source.plan);
     send_command_per_line(input, source, sender, |line| ends.of(line)).await?;
-    send_command_per_line(input, source, sender, steps::relation).await
+    send_command_per_line(input, source, sender, steps::relation_to_command).await
 }
 
 /// Reads the input lines that precede the message records, and sends the import command, if any, that `step` returns
@@ -195,7 +195,7 @@ async fn send_records(input: &mut File, source: &ImportSource<'_>, sender: &mut 
                 sender.add(step.map_err(|what| lines.bad(what.into()))?).await?;
                 progress.add(1);
             }
-            Line::End(_) if lines.hash_before().to_hex().as_str() == source.verified.end.blake3 => break,
+            Line::End(_) if lines.hash_of_previous_lines().to_hex().as_str() == source.verified.end.blake3 => break,
             Line::End(_) => return Err(input_changed_error().into()),
             _ => {}
         }
@@ -206,17 +206,20 @@ async fn send_records(input: &mut File, source: &ImportSource<'_>, sender: &mut 
 /// Returns a reader over the start of the export file, up to its first message record.
 fn read_lines_before_records<'a>(
     input: &'a mut File,
-    verified: &Verified,
+    verified: &VerifiedExportSummary,
 ) -> anyhow::Result<Lines<BufReader<std::io::Take<&'a mut File>>>> {
     input.rewind()?;
     let head = input.take(verified.records_at);
     Ok(Lines::new(BufReader::with_capacity(super::BUFFER_BYTES, head)))
 }
 
-fn check_input_unchanged<R: std::io::BufRead>(lines: &Lines<R>, verified: &Verified) -> anyhow::Result<()> {
+fn check_input_unchanged<R: std::io::BufRead>(
+    lines: &Lines<R>,
+    verified: &VerifiedExportSummary,
+) -> anyhow::Result<()> {
     // Detect changes made to the input since it was verified, by comparing the hash of its leading lines. These are the
     // lines before the first record, or before the end line if the input has no records.
-    if lines.hash_before() != verified.head_hash {
+    if lines.hash_of_previous_lines() != verified.head_hash {
         bail!(input_changed_error());
     }
     Ok(())

@@ -15,7 +15,7 @@ pub struct Sender<'a> {
 }
 
 /// Returns the encoded size of an import command.
-pub fn bytes_of(step: &Import) -> usize {
+pub fn encoded_import_len(step: &Import) -> usize {
     encoded_len(&Command::Import(Box::new(step.clone())))
 }
 
@@ -27,7 +27,7 @@ impl<'a> Sender<'a> {
 
     /// Buffers an import command, first flushing the buffer if the command does not fit.
     pub async fn add(&mut self, step: Import) -> Result<(), Failure> {
-        let bytes = bytes_of(&step);
+        let bytes = encoded_import_len(&step);
         if self.bytes + bytes > IMPORT_BYTES_MAX {
             self.flush().await?;
         }

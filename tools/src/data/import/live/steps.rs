@@ -8,11 +8,11 @@ use sequencer::founding::CONTENT_INDEX;
 use sequencer::state::{Changed, MemberRow, Reactor, UserRow};
 use sequencer::{Import, ImportId, ImportedRecord};
 
-use super::compare::Plan;
+use super::compare::RemainingImport;
 use crate::data::import::fill::{Erased, without_erased};
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::record::Record;
-use crate::data::jsonl::verify::Verified;
+use crate::data::jsonl::verify::VerifiedExportSummary;
 
 /// Size budget for the members in one import command. It is half the request limit, because member sizes are estimates
 /// and the largest member row (64 membership intervals) must still fit.
@@ -25,8 +25,8 @@ const MEMBERSHIP_INTERVAL_BYTES: usize = 16;
 /// Converts the input lines that precede the records into import commands.
 pub struct InitialSteps<'a> {
     import: ImportId,
-    verified: &'a Verified,
-    plan: &'a Plan,
+    verified: &'a VerifiedExportSummary,
+    plan: &'a RemainingImport,
     /// The conversation to which the next member lines of the input belong. `None` if it does not need importing.
     conversation: Option<ConversationId>,
     members: Vec<(UserId, MemberRow)>,
@@ -35,7 +35,7 @@ pub struct InitialSteps<'a> {
 
 impl<'a> InitialSteps<'a> {
     /// Creates a converter from input lines to import commands, positioned at the start of the input.
-    pub fn new(import: ImportId, verified: &'a Verified, plan: &'a Plan) -> InitialSteps<'a> {
+    pub fn new(import: ImportId, verified: &'a VerifiedExportSummary, plan: &'a RemainingImport) -> InitialSteps<'a> {
         InitialSteps { import, verified, plan, conversation: None, members: Vec::new(), members_bytes: 0 }
     }
 
@@ -109,13 +109,13 @@ fn without_contacts(mut row: UserRow) -> UserRow {
 /// Generates the final import command of each conversation, which makes the conversation visible.
 pub struct FinalSteps<'a> {
     import: ImportId,
-    verified: &'a Verified,
-    plan: &'a Plan,
+    verified: &'a VerifiedExportSummary,
+    plan: &'a RemainingImport,
 }
 
 impl<'a> FinalSteps<'a> {
     /// Creates the builder of the commands that finish each conversation of one import.
-    pub fn new(import: ImportId, verified: &'a Verified, plan: &'a Plan) -> FinalSteps<'a> {
+    pub fn new(import: ImportId, verified: &'a VerifiedExportSummary, plan: &'a RemainingImport) -> FinalSteps<'a> {
         FinalSteps { import, verified, plan }
     }
 
@@ -137,7 +137,7 @@ impl<'a> FinalSteps<'a> {
 /// Generates the import commands that abort partly imported conversations.
 pub struct AbortSteps<'a> {
     import: ImportId,
-    plan: &'a Plan,
+    plan: &'a RemainingImport,
     /// The conversation whose member lines come next in the input. `None` unless that conversation's import is being
     /// aborted.
     conversation: Option<ConversationId>,
@@ -147,7 +147,7 @@ pub struct AbortSteps<'a> {
 impl<'a> AbortSteps<'a> {
     /// Creates a converter from input lines to the commands that abort the import. It must be fed the input from the
     /// first line.
-    pub fn new(import: ImportId, plan: &'a Plan) -> AbortSteps<'a> {
+    pub fn new(import: ImportId, plan: &'a RemainingImport) -> AbortSteps<'a> {
         AbortSteps { import, plan, conversation: None, members: Vec::new() }
     }
 
@@ -187,7 +187,7 @@ impl<'a> AbortSteps<'a> {
 }
 
 /// Converts a relation line (a user's side of a 1:1 conversation) into an import command.
-pub fn relation(line: Line) -> Option<Import> {
+pub fn relation_to_command(line: Line) -> Option<Import> {
     let Line::Relation(relation) = line else { return None };
     let (user, peer) = (UserId(relation.user.0), UserId(relation.peer.0));
     Some(Import::Relation { user, peer, row: relation.row() })

@@ -11,7 +11,7 @@ use super::{ShowOptions, state};
 use crate::common::exit::Failure;
 use crate::common::output::Printer;
 use crate::data::log::item::ItemRow;
-use crate::data::log::offline::Offline;
+use crate::data::log::offline::OfflineDataDir;
 use crate::data::log::unsealed;
 
 /// Maximum number of records read at a time. `PAGE_BYTES_MAX` limits their total size.
@@ -19,8 +19,13 @@ const PAGE_RECORDS_MAX: u64 = 1000;
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// Prints a conversation.
-pub fn show(offline: &Offline, id: ConversationId, part: &ShowOptions, printer: &mut Printer) -> Result<(), Failure> {
-    let sealed = offline.all_sealed()?;
+pub fn show(
+    offline: &OfflineDataDir,
+    id: ConversationId,
+    part: &ShowOptions,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
+    let sealed = offline.open_all_segment_sets()?;
     let mut found = false;
     for set in &sealed {
         found |= show_state_rows(set, id, part, printer)?;

@@ -11,17 +11,17 @@ use crate::common::exit::Failure;
 use crate::common::output::Printer;
 use crate::common::time::log_time;
 use crate::data::log::item::{ItemRow, hex};
-use crate::data::log::offline::Offline;
+use crate::data::log::offline::OfflineDataDir;
 use crate::data::log::unsealed::Message;
 
 /// Prints a journal file. Frames that hold log entries are limited to the selected index range; all other frames are
 /// always printed.
-pub fn show(offline: &Offline, path: &str, part: &ShowOptions, printer: &mut Printer) -> Result<(), Failure> {
+pub fn show(offline: &OfflineDataDir, path: &str, part: &ShowOptions, printer: &mut Printer) -> Result<(), Failure> {
     let journal = offline.journal()?;
     let file = journal.files().iter().find(|file| file.path == path);
     let file = file.ok_or_else(|| anyhow!("{path} no longer exists"))?;
     let fact = ItemRow::new("file", path)
-        .with_some("number", file.number)
+        .with_optional_attribute("number", file.number)
         .with("bytes", file.bytes)
         .with("role", format!("{:?}", file.role).to_lowercase())
         .with("remains", file.remains);
@@ -63,12 +63,12 @@ fn show_frame(path: &str, frame: &JournalFrame<'_>, part: &ShowOptions, printer:
         .with("offset", frame.offset)
         .with("kind", frame.kind)
         .with("shard", frame.shard.0)
-        .with_some("index", frame.id.map(|id| id.index.0))
-        .with_some("term", frame.id.map(|id| id.term.0))
-        .with_some("leader", frame.id.map(|id| id.leader.0))
-        .with_some("entry", frame.entry.map(|entry| format!("{entry:?}").to_lowercase()))
+        .with_optional_attribute("index", frame.id.map(|id| id.index.0))
+        .with_optional_attribute("term", frame.id.map(|id| id.term.0))
+        .with_optional_attribute("leader", frame.id.map(|id| id.leader.0))
+        .with_optional_attribute("entry", frame.entry.map(|entry| format!("{entry:?}").to_lowercase()))
         .with("payload_bytes", frame.payload.len())
-        .with_some("payload_hex", part.hex.then(|| hex(frame.payload)));
+        .with_optional_attribute("payload_hex", part.hex.then(|| hex(frame.payload)));
     match frame.entry {
         Some(EntryKind::Normal) => show_batch(path, fact, frame.payload, printer),
         _ => printer.row(&fact),

@@ -9,10 +9,10 @@ use crate::common::exit::Failure;
 use crate::common::output::Printer;
 use crate::common::time::log_time;
 use crate::data::log::item::ItemRow;
-use crate::data::log::offline::Offline;
+use crate::data::log::offline::OfflineDataDir;
 
 /// Prints a manifest.
-pub fn show(offline: &Offline, path: &str, printer: &mut Printer) -> Result<(), Failure> {
+pub fn show(offline: &OfflineDataDir, path: &str, printer: &mut Printer) -> Result<(), Failure> {
     let number = path.split('/').nth(1).and_then(|name| name.parse().ok());
     let shard = ShardId(number.ok_or_else(|| anyhow!("{path} is not in a shard's directory"))?);
     let manifest = Manifest::load(&*offline.disk, shard)?.ok_or_else(|| anyhow!("{path} no longer exists"))?;
@@ -21,9 +21,9 @@ pub fn show(offline: &Offline, path: &str, printer: &mut Printer) -> Result<(), 
         .with("shard", shard.0)
         .with("segments", manifest.segments().len())
         .with("store_mark", manifest.store_mark().0)
-        .with_some("seal_index", seal.map(|seal| seal.index.0))
-        .with_some("seal_term", seal.map(|seal| seal.term.0))
-        .with_some("state_bytes", manifest.checkpoint().map(|checkpoint| checkpoint.state.len()));
+        .with_optional_attribute("seal_index", seal.map(|seal| seal.index.0))
+        .with_optional_attribute("seal_term", seal.map(|seal| seal.term.0))
+        .with_optional_attribute("state_bytes", manifest.checkpoint().map(|checkpoint| checkpoint.state.len()));
     printer.row(&fact)?;
     manifest.segments().iter().try_for_each(|info| printer.row(&segment(info)))
 }
@@ -48,7 +48,7 @@ pub fn segment(info: &SegmentInfo) -> ItemRow {
         .with("tombstones", info.counts.tombstones)
         .with("delta_blocks", info.counts.delta_blocks)
         .with("delta_raw_bytes", info.counts.delta_raw_bytes)
-        .with_some("heads", info.counts.heads)
+        .with_optional_attribute("heads", info.counts.heads)
         .with("file_bytes", info.file_bytes)
         .with("log_time", log_time(info.log_time))
         .with("first_time", log_time(info.first_time))

@@ -4,7 +4,7 @@ use anyhow::anyhow;
 use clap::Args as ClapArgs;
 use logstore::id::ConversationId;
 
-use super::offline::{DataArgs, Offline, user_named};
+use super::offline::{DataArgs, OfflineDataDir, find_user_by_name};
 use crate::common::exit::Failure;
 use crate::common::ids::parse_id;
 use crate::common::output::Printer;
@@ -46,7 +46,7 @@ struct ShowOptions {
 
 /// Runs `skein log show`.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
-    let offline = Offline::open(&args.data)?;
+    let offline = OfflineDataDir::open(&args.data)?;
     let part = ShowOptions { from: args.from, to: args.to, hex: args.hex };
     match (&args.what, &args.with[..]) {
         (Some(what), _) => match parse_id(what) {
@@ -54,8 +54,8 @@ pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
             None => show_file(&offline, what, &part, printer)?,
         },
         (None, [one, other]) => {
-            let sealed = offline.all_sealed()?;
-            let id = ConversationId::direct(user_named(&sealed, one)?, user_named(&sealed, other)?);
+            let sealed = offline.open_all_segment_sets()?;
+            let id = ConversationId::direct(find_user_by_name(&sealed, one)?, find_user_by_name(&sealed, other)?);
             drop(sealed);
             conversation::show(&offline, id, &part, printer)?;
         }
@@ -66,7 +66,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     printer.flush()
 }
 
-fn show_file(offline: &Offline, typed: &str, part: &ShowOptions, printer: &mut Printer) -> Result<(), Failure> {
+fn show_file(offline: &OfflineDataDir, typed: &str, part: &ShowOptions, printer: &mut Printer) -> Result<(), Failure> {
     let nothing =
         || anyhow!("{typed} is neither a file of the data directory nor a conversation; `skein log ls` lists them");
     let path = offline.file(typed).ok_or_else(nothing)?;

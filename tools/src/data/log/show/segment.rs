@@ -9,10 +9,10 @@ use crate::common::exit::Failure;
 use crate::common::output::Printer;
 use crate::common::time::log_time;
 use crate::data::log::item::ItemRow;
-use crate::data::log::offline::Offline;
+use crate::data::log::offline::OfflineDataDir;
 
 /// Prints a segment, limiting its records to the selected log indexes.
-pub fn show(offline: &Offline, path: &str, part: &ShowOptions, printer: &mut Printer) -> Result<(), Failure> {
+pub fn show(offline: &OfflineDataDir, path: &str, part: &ShowOptions, printer: &mut Printer) -> Result<(), Failure> {
     let segment = Arc::new(Segment::open(&offline.disk, path, &offline.cache)?);
     printer.row(&manifest::segment(segment.info()))?;
     for (section, offset, bytes) in segment.sections() {

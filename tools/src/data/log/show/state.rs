@@ -18,7 +18,7 @@ pub fn row(at: &str, key: &[u8], value: Option<&[u8]>, with_hex: bool) -> ItemRo
     if !with_hex {
         return fact;
     }
-    fact.with("key_hex", hex(key)).with_some("value_hex", value.map(hex))
+    fact.with("key_hex", hex(key)).with_optional_attribute("value_hex", value.map(hex))
 }
 
 fn add_decoded_value(fact: ItemRow, key: &Key, value: Option<&[u8]>) -> ItemRow {

@@ -1,4 +1,4 @@
-//! `Crowd`: thousands of simulated clients (members) in worker processes, which attach, receive messages and check
+//! `ClientWorkerPool`: thousands of simulated clients (members) in worker processes, which attach, receive messages and check
 //! them.
 //!
 //! The clients are spread over as many processes as the open file limit requires. Every record is checked for every
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 
-use super::helper::Helper;
+use super::helper::HelperProcess;
 use crate::common::open_files::open_files_max;
-pub use plan::{Arrival, CrowdPlan, CrowdReport};
 use plan::{ConnectParams, WorkerCommand, WorkerMessage};
+pub use plan::{ConnectProgress, CrowdPlan, CrowdReport};
 pub use worker::run as run_worker;
 
 mod member;
@@ -28,45 +28,45 @@ pub const DEFAULT_CONCURRENT_CONNECTS: usize = 64;
 const CONNECT_AND_RECEIVE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Handle to the worker processes that run the simulated clients.
-pub struct Crowd {
+pub struct ClientWorkerPool {
     workers: Vec<WorkerHandle>,
 }
 
 struct WorkerHandle {
-    process: Helper<WorkerMessage>,
+    process: HelperProcess<WorkerMessage>,
     members: usize,
     through: u64,
 }
 
-impl Crowd {
+impl ClientWorkerPool {
     /// Starts at least `processes` worker processes for the simulated clients. The clients do not connect yet.
-    pub fn start(plan: &CrowdPlan, processes: usize) -> anyhow::Result<Crowd> {
+    pub fn start(plan: &CrowdPlan, processes: usize) -> anyhow::Result<ClientWorkerPool> {
         let room = open_files_max().saturating_sub(RESERVED_DESCRIPTORS).max(1);
         let each = plan.members.len().div_ceil(processes.max(1)).clamp(1, room);
         let start = |(at, some): (usize, &[crate::lab::load::accounts::Account])| {
             let plan = CrowdPlan { members: some.to_vec(), before: plan.before + at * each, ..plan.clone() };
-            Ok(WorkerHandle { process: Helper::start("crowd", &plan)?, members: some.len(), through: 0 })
+            Ok(WorkerHandle { process: HelperProcess::start("crowd", &plan)?, members: some.len(), through: 0 })
         };
         let workers: Vec<WorkerHandle> =
             plan.members.chunks(each).enumerate().map(start).collect::<anyhow::Result<_>>()?;
         ensure!(!workers.is_empty(), "there are no members to connect");
-        Ok(Crowd { workers })
+        Ok(ClientWorkerPool { workers })
     }
 
     /// Connects the first `upto` clients, skipping any that are already connected, and waits until all are caught up.
-    pub fn connect(&mut self, upto: usize) -> anyhow::Result<Arrival> {
+    pub fn connect(&mut self, upto: usize) -> anyhow::Result<ConnectProgress> {
         self.connect_at_once(upto, DEFAULT_CONCURRENT_CONNECTS)
     }
 
     /// Like `connect`, but opens up to `at_once` connections concurrently.
-    pub fn connect_at_once(&mut self, upto: usize, at_once: usize) -> anyhow::Result<Arrival> {
+    pub fn connect_at_once(&mut self, upto: usize, at_once: usize) -> anyhow::Result<ConnectProgress> {
         let (mut left, processes) = (upto, self.workers.len());
         for worker in &mut self.workers {
             let arriving = ConnectParams { upto: left.min(worker.members), at_once: at_once.div_ceil(processes) };
             left -= arriving.upto;
             worker.process.send(&WorkerCommand::Connect(arriving))?;
         }
-        let mut all = Arrival::default();
+        let mut all = ConnectProgress::default();
         for worker in &mut self.workers {
             all.add(worker.wait_for_connect_stats()?);
         }
@@ -84,8 +84,8 @@ impl Crowd {
     }
 
     /// Waits until `members` members have reconnected.
-    pub fn wait_for_reconnects(&mut self, members: u64) -> anyhow::Result<Arrival> {
-        let (mut all, begun) = (Arrival::default(), Instant::now());
+    pub fn wait_for_reconnects(&mut self, members: u64) -> anyhow::Result<ConnectProgress> {
+        let (mut all, begun) = (ConnectProgress::default(), Instant::now());
         while all.members < members {
             ensure!(
                 begun.elapsed() < CONNECT_AND_RECEIVE_TIMEOUT,
@@ -124,19 +124,19 @@ impl Crowd {
 impl WorkerHandle {
     /// Handles the worker's pending messages. Returns the connect statistics if the worker has reported that its
     /// clients are caught up.
-    fn poll_messages(&mut self) -> Option<Arrival> {
+    fn poll_messages(&mut self) -> Option<ConnectProgress> {
         let mut arrived = None;
         while let Some(said) = self.process.try_receive() {
             match said {
                 WorkerMessage::Through(records) => self.through = records,
-                WorkerMessage::Here(arrival) => arrived.get_or_insert_with(Arrival::default).add(arrival),
+                WorkerMessage::Here(arrival) => arrived.get_or_insert_with(ConnectProgress::default).add(arrival),
                 WorkerMessage::Report(_) => {}
             }
         }
         arrived
     }
 
-    fn wait_for_connect_stats(&mut self) -> anyhow::Result<Arrival> {
+    fn wait_for_connect_stats(&mut self) -> anyhow::Result<ConnectProgress> {
         loop {
             match self.process.receive(CONNECT_AND_RECEIVE_TIMEOUT)? {
                 WorkerMessage::Here(arrival) => return Ok(arrival),

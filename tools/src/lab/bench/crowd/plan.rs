@@ -66,7 +66,7 @@ pub struct ConnectParams {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum WorkerMessage {
     /// All the simulated clients that the worker process was told to connect are now connected and caught up.
-    Here(Arrival),
+    Here(ConnectProgress),
     /// The number of records that even the slowest of this worker's simulated group members has received.
     Through(u64),
     /// The final report.
@@ -75,7 +75,7 @@ pub enum WorkerMessage {
 
 /// How many simulated clients have connected and caught up, and how long that took.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Arrival {
+pub struct ConnectProgress {
     /// Number of members that connected.
     pub members: u64,
     /// When the last client was caught up, on the machine's monotonic clock.

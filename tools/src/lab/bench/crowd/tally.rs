@@ -1,6 +1,6 @@
 //! Tracks how many members have received each record of a group, and when the last member received it.
 
-use super::plan::{Arrival, CrowdReport};
+use super::plan::{ConnectProgress, CrowdReport};
 
 /// Maximum number of records to track. A record further than this from the run's first record cannot belong to the run.
 const RECORDS_MAX: u64 = 1 << 24;
@@ -74,9 +74,9 @@ impl CrowdReport {
     }
 }
 
-impl Arrival {
+impl ConnectProgress {
     /// Adds another worker process's statistics about connecting its clients to these statistics.
-    pub fn add(&mut self, other: Arrival) {
+    pub fn add(&mut self, other: ConnectProgress) {
         self.members += other.members;
         self.last_ns = self.last_ns.max(other.last_ns);
         self.took.extend(other.took);

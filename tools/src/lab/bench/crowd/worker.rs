@@ -20,17 +20,17 @@ use gateway::wire::proto;
 use rustls::ClientConfig;
 
 use super::member::{ConnectionState, Member};
-use super::plan::{Arrival, ConnectParams, CrowdPlan, CrowdReport, WorkerCommand, WorkerMessage};
+use super::plan::{ConnectParams, ConnectProgress, CrowdPlan, CrowdReport, WorkerCommand, WorkerMessage};
 use super::tally::DeliveryTracker;
 use super::tls;
 use crate::lab::bench::check::Checker;
 use crate::lab::bench::helper::{listen, reply};
-use crate::lab::bench::send::plan::{Texts, Window};
-use crate::lab::bench::stamp::Stamp;
+use crate::lab::bench::send::plan::{MessageTexts, Window};
+use crate::lab::bench::stamp::MessageStamp;
 use crate::lab::load::latency::Latency;
-use crate::lab::load::link::{Inbox, Link};
+use crate::lab::load::link::{Link, ReceiveBuffer};
 use crate::lab::load::poll::{Poller, monotonic_ns};
-use crate::lab::load::wire::{Malformed, RecordView, decode, each_record, error_of, parse_step};
+use crate::lab::load::wire::{Malformed, RecordView, decode, error_of, for_each_record, parse_step};
 
 /// After sending ends, missing records count as lost once nothing has arrived for this long.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -72,17 +72,17 @@ struct Worker {
     ready: Vec<usize>,
     members: Vec<Member>,
     /// Read buffer shared by all connections.
-    inbox: Inbox,
+    inbox: ReceiveBuffer,
     /// Members waiting to connect, by due time.
     connect_queue: BinaryHeap<Reverse<(u64, usize)>>,
     coming: usize,
     at_once: usize,
-    arrival: (Latency, Arrival),
+    arrival: (Latency, ConnectProgress),
     /// Disconnected members reconnect within this many milliseconds. With `None`, a disconnect is an error.
     back_within_ms: Option<u64>,
     history: Bytes,
     checker: Checker,
-    texts: Texts,
+    texts: MessageTexts,
     tally: DeliveryTracker,
     window: Option<Window>,
     receive: Latency,
@@ -94,7 +94,7 @@ struct Worker {
 impl Worker {
     fn new(plan: CrowdPlan) -> anyhow::Result<Worker> {
         let head = plan.group.map_or(0, |(_, head)| head);
-        let mut inbox = Inbox::default();
+        let mut inbox = ReceiveBuffer::default();
         inbox.reserve_large();
         Ok(Worker {
             tls: plan.ca.as_deref().map(tls::client_config).transpose()?,
@@ -106,11 +106,11 @@ impl Worker {
             connect_queue: BinaryHeap::new(),
             coming: 0,
             at_once: 1,
-            arrival: (Latency::new(), Arrival::default()),
+            arrival: (Latency::new(), ConnectProgress::default()),
             back_within_ms: None,
             history: Bytes::new(),
             checker: Checker::new(plan.members.iter().map(|_| head)),
-            texts: Texts::open(None)?,
+            texts: MessageTexts::open(None)?,
             tally: DeliveryTracker::new(plan.members.len()),
             window: None,
             receive: Latency::new(),
@@ -286,7 +286,7 @@ impl Worker {
             return Ok(());
         }
         let (took, arrival) = std::mem::take(&mut self.arrival);
-        reply(&WorkerMessage::Here(Arrival { took: took.counts(), ..arrival }))
+        reply(&WorkerMessage::Here(ConnectProgress { took: took.counts(), ..arrival }))
     }
 
     /// Handles a lost connection. The member reconnects if disconnects are expected.
@@ -331,7 +331,7 @@ impl Worker {
             self.flush_member_output(at)?;
         }
         let Some(link) = &mut self.members[at].link else { return Ok(()) };
-        link.receive_in(&mut self.inbox).context("cannot read from a simulated client's connection")?;
+        link.receive_into_shared(&mut self.inbox).context("cannot read from a simulated client's connection")?;
         self.now_ns = monotonic_ns();
         let mut inbox = std::mem::take(&mut self.inbox);
         let heard = self.process_buffered_frames(at, &mut inbox);
@@ -342,7 +342,7 @@ impl Worker {
         heard
     }
 
-    fn process_buffered_frames(&mut self, at: usize, inbox: &mut Inbox) -> anyhow::Result<()> {
+    fn process_buffered_frames(&mut self, at: usize, inbox: &mut ReceiveBuffer) -> anyhow::Result<()> {
         while let Some((header, body)) = inbox.next_frame()? {
             self.read_frames(at, &header, inbox.body(body))?;
         }
@@ -355,7 +355,7 @@ impl Worker {
         }
         match Operation::from_number(header.operation) {
             Some(Operation::Deliver) => {
-                each_record(body, |record| {
+                for_each_record(body, |record| {
                     self.on_record(at, &record);
                     Ok::<(), Malformed>(())
                 })?;
@@ -383,7 +383,7 @@ impl Worker {
             self.repeated += 1;
             return;
         }
-        let stamp = Stamp::of_id(&record.client_msg_id);
+        let stamp = MessageStamp::of_id(&record.client_msg_id);
         let intact = record.content == self.texts.of(stamp.number);
         if !self.checker.observe(at, record.seq_id, stamp.number, intact) {
             return;

@@ -13,12 +13,12 @@ use gateway::wire::frame::{self, FLAG_PUSH, FLAG_RESPONSE};
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 
-use crate::lab::bench::arrivals::Arrivals;
+use crate::lab::bench::arrivals::SendSchedule;
 use crate::lab::bench::crowd::plan::WorkerCommand;
-use crate::lab::bench::crowd::{Crowd, CrowdReport};
+use crate::lab::bench::crowd::{ClientWorkerPool, CrowdReport};
 use crate::lab::bench::group::Group;
-use crate::lab::bench::send::plan::{Texts, Window};
-use crate::lab::bench::stamp::Stamp;
+use crate::lab::bench::send::plan::{MessageTexts, Window};
+use crate::lab::bench::stamp::MessageStamp;
 use crate::lab::load::poll::monotonic_ns;
 
 /// Maximum messages per second that the baseline sends. Writing one message to 10,000 sockets takes about 50 ms.
@@ -27,7 +27,7 @@ const MESSAGES_PER_SECOND_MAX: f64 = 5.0;
 /// Stands in for the server for `seconds`: writes each message directly to the socket of every group member.
 pub fn measure(group: &Group, rate: Option<f64>, seconds: f64, processes: usize) -> anyhow::Result<CrowdReport> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let mut crowd = Crowd::start(&group.plan(vec![listener.local_addr()?]), processes)?;
+    let mut crowd = ClientWorkerPool::start(&group.plan(vec![listener.local_addr()?]), processes)?;
     let members = group.members.len();
     let accepting = std::thread::spawn(move || accept(&listener, members));
     crowd.connect(members)?;
@@ -35,8 +35,8 @@ pub fn measure(group: &Group, rate: Option<f64>, seconds: f64, processes: usize)
         accepting.join().map_err(|_| anyhow::anyhow!("the thread that accepts connections panicked"))??;
     let window = Window::after(0.0, seconds);
     crowd.send(&WorkerCommand::Begin(window))?;
-    let texts = Texts::open(None)?;
-    let mut due = Arrivals::open(
+    let texts = MessageTexts::open(None)?;
+    let mut due = SendSchedule::open(
         rate.unwrap_or(MESSAGES_PER_SECOND_MAX).min(MESSAGES_PER_SECOND_MAX),
         0,
         1,
@@ -48,7 +48,7 @@ pub fn measure(group: &Group, rate: Option<f64>, seconds: f64, processes: usize)
         std::thread::sleep(Duration::from_nanos(next_ns.saturating_sub(monotonic_ns())));
         let Some(due_ns) = due.take(monotonic_ns()) else { continue };
         number += 1;
-        let bytes = encode_delivery_frame(group, Stamp { due_ns, number }, texts.of(number));
+        let bytes = encode_delivery_frame(group, MessageStamp { due_ns, number }, texts.of(number));
         sockets.iter_mut().try_for_each(|socket| socket.write_all(&bytes))?;
     }
     crowd.finish(number.into())
@@ -74,7 +74,7 @@ fn accept(listener: &TcpListener, members: usize) -> anyhow::Result<Vec<TcpStrea
 }
 
 /// Encodes the frame that a server would write to each member for one message.
-fn encode_delivery_frame(group: &Group, stamp: Stamp, text: &[u8]) -> BytesMut {
+fn encode_delivery_frame(group: &Group, stamp: MessageStamp, text: &[u8]) -> BytesMut {
     let unix = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let seq_id = group.head + u64::from(stamp.number);
     let record = proto::Record {

@@ -7,14 +7,14 @@ use clap::Args as ClapArgs;
 
 use super::group::Group;
 use super::report::print_report;
-use super::send::sender::Load;
+use super::send::sender::LoadParameters;
 use super::target::{Target, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::open_files::connections_max;
-use crate::common::output::Globals;
-use report::{Measured, Report};
+use crate::common::output::GlobalOptions;
+use report::{FanoutMeasurements, Report};
 use round::Round;
-use stalled::Stalled;
+use stalled::StalledMembers;
 
 mod baseline;
 mod report;
@@ -70,7 +70,7 @@ pub struct Args {
 }
 
 /// Runs the benchmark.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let load = args.load_parameters()?;
     let target = Target::open(&args.target, globals, 1, &args.server_settings())?;
     // Check the connection limit only for a server that the benchmark starts. An existing server has its own limits.
@@ -99,7 +99,7 @@ impl Args {
         settings
     }
 
-    fn load_parameters(&self) -> Result<Load, Failure> {
+    fn load_parameters(&self) -> Result<LoadParameters, Failure> {
         let usage = |what: &str| Err(Failure::Usage(what.into()));
         if !(self.seconds.is_finite() && self.seconds > 0.0 && self.warmup.is_finite() && self.warmup >= 0.0) {
             return usage("--seconds must be above 0, and --warmup must not be negative");
@@ -114,7 +114,7 @@ impl Args {
                 _ => return usage("--rate must be a number above 0, or max"),
             },
         };
-        Ok(Load {
+        Ok(LoadParameters {
             websocket: false,
             batch: 1,
             rate,
@@ -123,19 +123,19 @@ impl Args {
     }
 }
 
-fn measure(args: &Args, load: Load, target: &Target) -> Result<Report, Failure> {
+fn measure(args: &Args, load: LoadParameters, target: &Target) -> Result<Report, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     eprintln!("bench: creating a group of {} members", args.members);
     let mut group = runtime.block_on(Group::create(target, args.members as usize))?;
-    let log_bytes = runtime.block_on(group.log_bytes(target))?;
+    let log_bytes = runtime.block_on(group.measure_log_bytes(target))?;
     drop(runtime);
     let servers = target.servers(&group.server)?;
 
     eprintln!("bench: measuring the baseline, a bare loop that writes to the same number of sockets");
     let floor = baseline::measure(&group, load.rate, BASELINE_SECONDS, args.receivers)?;
     let once = |group: &mut Group| Round::run(args, load, target, group, &servers);
-    let stalled = args.stalled.map(|members| Stalled::beside(target, &mut group, members, once)).transpose()?;
+    let stalled = args.stalled.map(|members| StalledMembers::beside(target, &mut group, members, once)).transpose()?;
     let round = once(&mut group)?;
     let stalled = stalled.map(|stalled| stalled.report(&round));
-    Ok(Report::of(args, Measured { load, log_bytes, floor, round, stalled }))
+    Ok(Report::of(args, FanoutMeasurements { load, log_bytes, floor, round, stalled }))
 }

@@ -6,9 +6,9 @@ use super::Args;
 use super::round::Round;
 use super::stalled::StalledReport;
 use crate::lab::bench::crowd::CrowdReport;
-use crate::lab::bench::report::{Gate, Printable};
+use crate::lab::bench::report::{MeasurementTarget, Printable};
 use crate::lab::bench::send::plan::Window;
-use crate::lab::bench::send::sender::Load;
+use crate::lab::bench::send::sender::LoadParameters;
 use crate::lab::bench::side_load::SideLoadReport;
 use crate::lab::bench::verdict::Verdict;
 use crate::lab::load::latency::{Latency, Percentiles};
@@ -69,14 +69,14 @@ pub struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stalled: Option<StalledReport>,
     /// The performance targets, and whether each was met.
-    pub gates: Vec<Gate>,
+    pub gates: Vec<MeasurementTarget>,
     #[serde(skip)]
     floor_faults: u64,
 }
 
 /// The raw measurements of a run.
-pub struct Measured {
-    pub load: Load,
+pub struct FanoutMeasurements {
+    pub load: LoadParameters,
     /// The bytes written to the log per message: first for the group being measured, and second for a group with two
     /// members.
     pub log_bytes: (u64, u64),
@@ -87,8 +87,8 @@ pub struct Measured {
 
 impl Report {
     /// Computes the results from the measurements.
-    pub fn of(args: &Args, measured: Measured) -> Report {
-        let Measured { load, log_bytes: (log_bytes, log_bytes_of_two), floor, round, stalled } = measured;
+    pub fn of(args: &Args, measured: FanoutMeasurements) -> Report {
+        let FanoutMeasurements { load, log_bytes: (log_bytes, log_bytes_of_two), floor, round, stalled } = measured;
         let (receive_ms, verdict) = (round.receive_ms(), round.verdict());
         let Round { window, arrival, received, cpu, beside, senders } = round;
         let last_member_ms = last_member_latency(&received.last, window);
@@ -120,28 +120,40 @@ impl Report {
 
     /// Evaluates the performance targets that apply to this run. Latency to the last member is evaluated only at a
     /// fixed rate, and peak throughput only at the maximum rate.
-    fn evaluate_targets(&self) -> Vec<Gate> {
-        let mut gates =
-            vec![Gate::at_most("log bytes per message", self.log_bytes as f64, self.log_bytes_of_two as f64)];
+    fn evaluate_targets(&self) -> Vec<MeasurementTarget> {
+        let mut gates = vec![MeasurementTarget::at_most(
+            "log bytes per message",
+            self.log_bytes as f64,
+            self.log_bytes_of_two as f64,
+        )];
         match (self.rate, self.deliveries_per_server_cpu_s) {
-            (Some(_), _) => gates.push(Gate::at_most(
+            (Some(_), _) => gates.push(MeasurementTarget::at_most(
                 "p50 latency to the last member, as a multiple of the baseline",
                 self.over_floor,
                 TARGET_LATENCY_TO_BASELINE_RATIO,
             )),
-            (None, Some(each)) => {
-                gates.push(Gate::at_least("deliveries per server CPU second", each, TARGET_DELIVERIES_PER_CPU_SECOND))
-            }
+            (None, Some(each)) => gates.push(MeasurementTarget::at_least(
+                "deliveries per server CPU second",
+                each,
+                TARGET_DELIVERIES_PER_CPU_SECOND,
+            )),
             (None, None) => {}
         }
         gates.extend(self.beside.iter().map(|beside| {
-            Gate::at_most("other users' p99, loaded / unloaded", beside.ratio, TARGET_SIDE_LOAD_P99_RATIO)
+            MeasurementTarget::at_most("other users' p99, loaded / unloaded", beside.ratio, TARGET_SIDE_LOAD_P99_RATIO)
         }));
         if let Some(stalled) = &self.stalled {
-            let grown = stalled.grown_mib();
-            gates
-                .extend(grown.map(|mib| Gate::at_most("MiB used for stalled readers", mib, TARGET_STALLED_MEMORY_MIB)));
-            gates.push(Gate::at_most("p99 with / without stalled readers", stalled.ratio, TARGET_STALLED_P99_RATIO));
+            let grown = stalled.memory_growth_mib();
+            gates.extend(
+                grown.map(|mib| {
+                    MeasurementTarget::at_most("MiB used for stalled readers", mib, TARGET_STALLED_MEMORY_MIB)
+                }),
+            );
+            gates.push(MeasurementTarget::at_most(
+                "p99 with / without stalled readers",
+                stalled.ratio,
+                TARGET_STALLED_P99_RATIO,
+            ));
         }
         gates
     }
@@ -172,7 +184,7 @@ impl Printable for Report {
         rows
     }
 
-    fn gates(&self) -> &[Gate] {
+    fn gates(&self) -> &[MeasurementTarget] {
         &self.gates
     }
 

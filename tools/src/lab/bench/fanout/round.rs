@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use super::Args;
 use crate::common::exit::Failure;
-use crate::lab::bench::cpu::Cpu;
+use crate::lab::bench::cpu::CpuSecondsByThread;
 use crate::lab::bench::crowd::plan::WorkerCommand;
-use crate::lab::bench::crowd::{Arrival, Crowd, CrowdReport};
+use crate::lab::bench::crowd::{ClientWorkerPool, ConnectProgress, CrowdReport};
 use crate::lab::bench::group::Group;
-use crate::lab::bench::send::plan::{Texts, Window};
-use crate::lab::bench::send::sender::{Load, Senders};
+use crate::lab::bench::send::plan::{MessageTexts, Window};
+use crate::lab::bench::send::sender::{LoadParameters, Senders};
 use crate::lab::bench::side_load::{SideLoadReport, measure_alternating};
 use crate::lab::bench::target::Target;
 use crate::lab::bench::verdict::Verdict;
@@ -25,10 +25,10 @@ const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The measurements from one round of the fan-out benchmark.
 pub struct Round {
     pub window: Window,
-    pub arrival: Arrival,
+    pub arrival: ConnectProgress,
     pub received: CrowdReport,
     /// CPU time that the server used during the measurement window.
-    pub cpu: Option<Cpu>,
+    pub cpu: Option<CpuSecondsByThread>,
     pub beside: Option<SideLoadReport>,
     pub senders: Senders,
 }
@@ -37,22 +37,22 @@ impl Round {
     /// Runs the fan-out load once, and updates `group.head` to the seq_id of the last message sent.
     pub fn run(
         args: &Args,
-        load: Load,
+        load: LoadParameters,
         target: &Target,
         group: &mut Group,
         servers: &[SocketAddr],
     ) -> Result<Round, Failure> {
         eprintln!("bench: connecting {} members", args.members);
-        let mut crowd = Crowd::start(&group.plan(servers.to_vec()), args.receivers)?;
+        let mut crowd = ClientWorkerPool::start(&group.plan(servers.to_vec()), args.receivers)?;
         let arrival = crowd.connect(args.members as usize)?;
 
-        let (owner, texts) = (std::slice::from_ref(&group.owner), Texts::open(None)?);
+        let (owner, texts) = (std::slice::from_ref(&group.owner), MessageTexts::open(None)?);
         let mut senders = Senders::connect(servers, owner, vec![group.pair()], texts, load)?;
         let window = Window::after(args.warmup, args.seconds);
         eprintln!("bench: {} s of load after {} s of warm-up", args.seconds, args.warmup);
         crowd.send(&WorkerCommand::Begin(window))?;
         let mut edges = Vec::with_capacity(2);
-        let at_edges = || edges.push(Cpu::of_all(&target.pids));
+        let at_edges = || edges.push(CpuSecondsByThread::of_all(&target.pids));
         send_and_await_delivery(&mut senders, &mut crowd, load, window, at_edges)?;
         let beside = args.beside.map(|rate| {
             eprintln!("bench: {rate} messages/s between two users, alternately with and without the group's load");
@@ -89,8 +89,8 @@ impl Round {
 /// Sends messages to the group until the measurement window ends, then waits until every member has received them all.
 fn send_and_await_delivery(
     senders: &mut Senders,
-    crowd: &mut Crowd,
-    load: Load,
+    crowd: &mut ClientWorkerPool,
+    load: LoadParameters,
     window: Window,
     at_edges: impl FnMut(),
 ) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::round::Round;
 use crate::common::exit::Failure;
 use crate::lab::bench::crowd::plan::WorkerCommand;
-use crate::lab::bench::crowd::{Crowd, CrowdPlan};
+use crate::lab::bench::crowd::{ClientWorkerPool, CrowdPlan};
 use crate::lab::bench::group::Group;
 use crate::lab::bench::memory::resident_bytes;
 use crate::lab::bench::send::setup::greet;
@@ -30,9 +30,9 @@ const BACKLOG_TEXT_BYTES: usize = 4000;
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// The group members that have stopped reading their sockets.
-pub struct Stalled {
+pub struct StalledMembers {
     // Holds the connections of the group members that have stopped reading, so that they stay open.
-    _crowd: Crowd,
+    _crowd: ClientWorkerPool,
     members: usize,
     resident_bytes: Option<(u64, u64)>,
     /// The delivery latency and the number of faults, measured under load before the stalled members stopped reading.
@@ -56,7 +56,7 @@ pub struct StalledReport {
     pub faults: u64,
 }
 
-impl Stalled {
+impl StalledMembers {
     /// Sets up group members that do not read their sockets. Connects `members` extra users and runs the load once. The
     /// extra users then stop reading and join the group.
     pub fn beside(
@@ -64,13 +64,13 @@ impl Stalled {
         group: &mut Group,
         members: u32,
         load: impl FnOnce(&mut Group) -> Result<Round, Failure>,
-    ) -> Result<Stalled, Failure> {
+    ) -> Result<StalledMembers, Failure> {
         let members = members as usize;
         eprintln!("bench: connecting {members} more members");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let others = runtime.block_on(Group::create_of(target, "stalled", members))?;
+        let others = runtime.block_on(Group::create_with_label(target, "stalled", members))?;
         let plan = CrowdPlan { far: true, ..others.plan(target.servers(&others.server)?) };
-        let mut crowd = Crowd::start(&plan, 1)?;
+        let mut crowd = ClientWorkerPool::start(&plan, 1)?;
         crowd.connect(members)?;
         let before = load(group).map(|round| (round.receive_ms(), round.faults()))?;
 
@@ -82,12 +82,12 @@ impl Stalled {
         std::thread::sleep(SETTLE_TIME);
         let resident_bytes = reading.zip(total_resident_bytes(&target.pids));
         runtime.block_on(group.add(&others.members))?;
-        Ok(Stalled { _crowd: crowd, members, resident_bytes, before })
+        Ok(StalledMembers { _crowd: crowd, members, resident_bytes, before })
     }
 
     /// Builds the report. `after` is the benchmark round during which the stalled members were not reading.
     pub fn report(self, after: &Round) -> StalledReport {
-        let Stalled { members, resident_bytes, before: (receive_before_ms, faults), .. } = self;
+        let StalledMembers { members, resident_bytes, before: (receive_before_ms, faults), .. } = self;
         let ratio = after.receive_ms().p99 / receive_before_ms.p99;
         StalledReport { members, resident_bytes, receive_before_ms, ratio, faults }
     }
@@ -127,13 +127,13 @@ fn total_resident_bytes(pids: &[u32]) -> Option<u64> {
 
 impl StalledReport {
     /// Returns the server's memory growth in MiB.
-    pub fn grown_mib(&self) -> Option<f64> {
+    pub fn memory_growth_mib(&self) -> Option<f64> {
         self.resident_bytes.map(|(before, after)| (after as f64 - before as f64) / f64::from(1u32 << 20))
     }
 
     /// Formats the results as text.
     pub fn to_text(&self) -> String {
-        let grown = self.grown_mib().map_or("an unknown amount".into(), |mib| format!("{mib:.0} MiB"));
+        let grown = self.memory_growth_mib().map_or("an unknown amount".into(), |mib| format!("{mib:.0} MiB"));
         let StalledReport { members, receive_before_ms, ratio, .. } = self;
         format!(
             "{members} stalled members use {grown} of memory; p99 over all members is {ratio:.2} x the earlier \

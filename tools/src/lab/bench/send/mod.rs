@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use clap::Args as ClapArgs;
 
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Format, Globals};
+use crate::common::output::{Format, GlobalOptions};
 use crate::lab::bench::baselines::{BaselineFile, SyncBaseline, loopback_round_trip_us};
-use crate::lab::bench::cpu::{Cpu, StealTime};
+use crate::lab::bench::cpu::{CpuSecondsByThread, StealTime};
 use crate::lab::bench::machine::Machine;
 use crate::lab::bench::target::{Target, TargetArgs};
 use crate::lab::bench::verdict::Verdict;
@@ -22,8 +22,8 @@ use plan::Window;
 use receiver::ReceiverReport;
 pub use report::Report;
 use report::{Baselines, CpuReport, JournalReport, WebSocketReport};
-use sender::{Load, Senders};
-pub use traffic::Traffic;
+use sender::{LoadParameters, Senders};
+pub use traffic::SendersAndReceivers;
 
 pub mod plan;
 mod receiver;
@@ -51,7 +51,7 @@ const RECEIPT_INTERVAL_MS: u64 = 100;
 
 /// Parameters of an open-loop load: messages are sent at a fixed rate, however fast the server answers.
 #[derive(Clone, Debug)]
-pub struct OpenLoop {
+pub struct OpenLoopParams {
     /// Number of connections; half send and half receive.
     pub connections: usize,
     /// Messages per frame.
@@ -117,18 +117,19 @@ pub struct Args {
 }
 
 /// Runs the benchmark.
-pub fn run(args: &Args, globals: &Globals) -> Outcome {
+pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let load = args.load_parameters()?;
-    let measure_once = |load: Load| -> Result<Report, Failure> {
+    let measure_once = |load: LoadParameters| -> Result<Report, Failure> {
         let target = Target::open(&args.target, globals, args.nodes, &[])?;
         if args.with_websocket && target.http.is_empty() {
             return Err(Failure::Usage("--with-websocket needs the server's HTTP address: --http ADDR".into()));
         }
-        measure(args, load, &target)
+        measure_send_load(args, load, &target)
     };
     let mut report = measure_once(load)?;
     if args.with_websocket {
-        report.websocket = Some(WebSocketReport::compare(measure_once(Load { websocket: true, ..load })?, &report));
+        report.websocket =
+            Some(WebSocketReport::compare(measure_once(LoadParameters { websocket: true, ..load })?, &report));
     }
     print_send_report(&report, globals.output)?;
     if report.is_clean() {
@@ -139,26 +140,26 @@ pub fn run(args: &Args, globals: &Globals) -> Outcome {
 }
 
 /// Runs the send benchmark against a local node, and returns the report without printing it.
-pub fn on_node(args: &Args, globals: &Globals, node: &LocalNode) -> Result<Report, Failure> {
-    measure(args, args.load_parameters()?, &Target::of(globals, node))
+pub fn measure_on_local_node(args: &Args, globals: &GlobalOptions, node: &LocalNode) -> Result<Report, Failure> {
+    measure_send_load(args, args.load_parameters()?, &Target::of(globals, node))
 }
 
-/// Like `on_node`, but runs the send benchmark against a cluster on this machine.
-pub fn on_cluster(args: &Args, globals: &Globals, cluster: &LocalCluster) -> Result<Report, Failure> {
-    measure(args, args.load_parameters()?, &Target::of_all(globals, cluster))
+/// Like `measure_on_local_node`, but runs the send benchmark against a cluster on this machine.
+pub fn measure_on_cluster(args: &Args, globals: &GlobalOptions, cluster: &LocalCluster) -> Result<Report, Failure> {
+    measure_send_load(args, args.load_parameters()?, &Target::of_all(globals, cluster))
 }
 
 impl Args {
     /// Returns the arguments for a maximum-rate (closed-loop) load with 64 messages per frame and the default receipt
     /// interval.
     pub fn closed_loop(connections: usize, seconds: f64, conversations: usize) -> Args {
-        let of = OpenLoop { connections, batch: 64, rate: 0.0, seconds, warmup: 1.0, conversations, texts: None };
+        let of = OpenLoopParams { connections, batch: 64, rate: 0.0, seconds, warmup: 1.0, conversations, texts: None };
         Args { rate: "max".into(), ..Args::open_loop(of) }
     }
 
     /// Returns the arguments for a fixed-rate (open-loop) load with the default in-flight limit and receipt interval.
-    pub fn open_loop(of: OpenLoop) -> Args {
-        let OpenLoop { connections, batch, rate, seconds, warmup, conversations, texts } = of;
+    pub fn open_loop(of: OpenLoopParams) -> Args {
+        let OpenLoopParams { connections, batch, rate, seconds, warmup, conversations, texts } = of;
         Args {
             connections,
             batch,
@@ -175,7 +176,7 @@ impl Args {
         }
     }
 
-    fn load_parameters(&self) -> Result<Load, Failure> {
+    fn load_parameters(&self) -> Result<LoadParameters, Failure> {
         let usage = |what: &str| Err(Failure::Usage(what.into()));
         if self.connections < 2 || self.batch == 0 || self.window == Some(0) {
             return usage("--connections must be at least 2, and --batch and --window at least 1");
@@ -201,21 +202,21 @@ impl Args {
         } else {
             CLOSED_LOOP_FRAMES_IN_FLIGHT
         });
-        Ok(Load { batch: self.batch, rate, window_frames, websocket: false })
+        Ok(LoadParameters { batch: self.batch, rate, window_frames, websocket: false })
     }
 }
 
 /// A sample of CPU times and metrics at the start or end of the measurement window.
 struct CpuAndMetricsSample {
     /// The server's CPU time, or `None` if its process ids are unknown.
-    server: Option<Cpu>,
-    sender: Cpu,
-    receiver: Cpu,
+    server: Option<CpuSecondsByThread>,
+    sender: CpuSecondsByThread,
+    receiver: CpuSecondsByThread,
     stolen: StealTime,
     page: MetricsPage,
 }
 
-fn measure(args: &Args, load: Load, target: &Target) -> Result<Report, Failure> {
+fn measure_send_load(args: &Args, load: LoadParameters, target: &Target) -> Result<Report, Failure> {
     let floor = BaselineFile::create(&target.dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     eprintln!("bench: opening {} conversations", args.conversations);
@@ -228,9 +229,11 @@ fn measure(args: &Args, load: Load, target: &Target) -> Result<Report, Failure> 
     let machine = Machine::measure();
     let page_sync = floor.measure(1)?;
     let loopback_us = loopback_round_trip_us()?;
-    let lone_send_us = single::lone_send(servers[0], &participants.lone.0, &participants.lone.1)?.p50 * 1e3;
+    let lone_send_us =
+        single::measure_single_send_latency(servers[0], &participants.lone.0, &participants.lone.1)?.p50 * 1e3;
 
-    let mut traffic = Traffic::open(args, load, &participants, if load.websocket { &target.http } else { &servers })?;
+    let mut traffic =
+        SendersAndReceivers::open(args, load, &participants, if load.websocket { &target.http } else { &servers })?;
     let window = Window::after(args.warmup, args.seconds);
     eprintln!("bench: {} s of load after {} s of warm-up", args.seconds, args.warmup);
     let mut edges = Vec::with_capacity(2);
@@ -250,9 +253,9 @@ fn measure(args: &Args, load: Load, target: &Target) -> Result<Report, Failure> 
 
 fn sample_cpu_and_metrics(target: &Target, receiver: u32) -> CpuAndMetricsSample {
     CpuAndMetricsSample {
-        server: (!target.pids.is_empty()).then(|| Cpu::of_all(&target.pids)),
-        sender: Cpu::of(std::process::id()),
-        receiver: Cpu::of(receiver),
+        server: (!target.pids.is_empty()).then(|| CpuSecondsByThread::of_all(&target.pids)),
+        sender: CpuSecondsByThread::of(std::process::id()),
+        receiver: CpuSecondsByThread::of(receiver),
         stolen: StealTime::now(),
         page: MetricsPage::of_all(&target.http),
     }
@@ -296,7 +299,7 @@ fn journal_report(edges: &[CpuAndMetricsSample], window: Window, messages: u64) 
 fn build_report(
     args: &Args,
     nodes: usize,
-    load: Load,
+    load: LoadParameters,
     window: Window,
     senders: &Senders,
     received: &ReceiverReport,
@@ -331,13 +334,13 @@ fn build_report(
 
 fn cpu_report(edges: &[CpuAndMetricsSample], messages: u64) -> CpuReport {
     let [before, after] = edges else { return CpuReport::default() };
-    let each = |cpu: Cpu| if messages == 0 { 0.0 } else { cpu.seconds() * 1e6 / messages as f64 };
+    let each = |cpu: CpuSecondsByThread| if messages == 0 { 0.0 } else { cpu.seconds() * 1e6 / messages as f64 };
     let server = after.server.as_ref().zip(before.server.as_ref()).map(|(after, before)| after.since(before));
     CpuReport {
         server_us_per_msg: server.clone().map(each),
         sender_us_per_msg: each(after.sender.since(&before.sender)),
         receiver_us_per_msg: each(after.receiver.since(&before.receiver)),
-        server_threads_us_per_msg: server.map(|cpu| cpu.us_each(messages)).unwrap_or_default(),
+        server_threads_us_per_msg: server.map(|cpu| cpu.micros_per_message(messages)).unwrap_or_default(),
         server_stages_us_per_msg: stage_cpu_us_per_message(before, after, messages),
         stolen: after.stolen.share_since(before.stolen),
     }

@@ -87,20 +87,20 @@ pub enum ReceiverCommand {
 }
 
 /// The message texts of a run. Message `n` of a conversation uses the text at index `n % len`.
-pub struct Texts(Vec<Box<[u8]>>);
+pub struct MessageTexts(Vec<Box<[u8]>>);
 
-impl Texts {
+impl MessageTexts {
     /// Loads texts from a chat file, or generates deterministic ones of 200 printable bytes.
-    pub fn open(file: Option<&Path>) -> anyhow::Result<Texts> {
-        let Some(file) = file else { return Ok(Texts::generate_printable_ascii()) };
+    pub fn open(file: Option<&Path>) -> anyhow::Result<MessageTexts> {
+        let Some(file) = file else { return Ok(MessageTexts::generate_printable_ascii()) };
         let chat = Chat::open(file).with_context(|| file.display().to_string())?;
         let count = chat.messages.len().min(FILE_TEXTS_MAX) as u32;
-        Ok(Texts((0..count).map(|message| chat.text(message).as_bytes().into()).collect()))
+        Ok(MessageTexts((0..count).map(|message| chat.text(message).as_bytes().into()).collect()))
     }
 
-    fn generate_printable_ascii() -> Texts {
+    fn generate_printable_ascii() -> MessageTexts {
         let byte = |text: usize, at: usize| b' ' + ((text * 31 + at * 7 + at * at / 13) % 95) as u8;
-        Texts((0..GENERATED_TEXT_COUNT).map(|text| (0..TEXT_BYTES).map(|at| byte(text, at)).collect()).collect())
+        MessageTexts((0..GENERATED_TEXT_COUNT).map(|text| (0..TEXT_BYTES).map(|at| byte(text, at)).collect()).collect())
     }
 
     /// Returns the generated text to send as benchmark message number `n`.
@@ -117,7 +117,7 @@ impl Texts {
 /// Assigns a sender and a receiver to each conversation, and returns (sender, receiver, whether this pair was used
 /// before). Every pair is used once before any is reused. A reused pair already has a 1:1 conversation, so its next
 /// conversation must be a group.
-pub fn pairings(conversations: usize, senders: usize, receivers: usize) -> Vec<(u32, u32, bool)> {
+pub fn assign_sender_receiver_pairs(conversations: usize, senders: usize, receivers: usize) -> Vec<(u32, u32, bool)> {
     let pair = |at: usize| {
         let (sender, round) = (at % senders, at / senders);
         (sender as u32, ((sender + round) % receivers) as u32, round >= receivers)
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn every_sender_receiver_pair_is_used_once_before_any_is_reused() {
-        let pairs = pairings(1000, 20, 25);
+        let pairs = assign_sender_receiver_pairs(1000, 20, 25);
         let direct: Vec<_> = pairs.iter().filter(|(_, _, again)| !again).collect();
         assert_eq!(direct.len(), 500);
         assert_eq!(direct.iter().collect::<HashSet<_>>().len(), 500);
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn texts_are_printable_and_differ() {
-        let texts = Texts::open(None).unwrap();
+        let texts = MessageTexts::open(None).unwrap();
         assert_eq!(texts.bytes_max(), TEXT_BYTES);
         assert!((0..64).all(|n| texts.of(n).iter().all(|byte| (b' '..=b'~').contains(byte))));
         assert_eq!((0..64).map(|n| texts.of(n)).collect::<HashSet<_>>().len(), 64);

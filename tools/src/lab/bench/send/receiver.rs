@@ -13,14 +13,14 @@ use gateway::wire::proto;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
-use super::plan::{ReceiverCommand, ReceiverPlan, Texts, Window};
+use super::plan::{MessageTexts, ReceiverCommand, ReceiverPlan, Window};
 use crate::lab::bench::check::{Checker, Findings};
 use crate::lab::bench::helper::{listen, reply};
-use crate::lab::bench::stamp::Stamp;
+use crate::lab::bench::stamp::MessageStamp;
 use crate::lab::load::accounts::client_name;
 use crate::lab::load::latency::{Latency, Percentiles};
 use crate::lab::load::poll::{Poller, monotonic_ns};
-use crate::lab::load::wire::{Id, Link, RecordView, decode, each_record, error_of};
+use crate::lab::load::wire::{Id, Link, RecordView, decode, error_of, for_each_record};
 
 /// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,7 +88,7 @@ struct ReceiverProcess {
     /// For each conversation, the highest seq_id for which a receipt was sent.
     receipted: Vec<u64>,
     checker: Checker,
-    texts: Texts,
+    texts: MessageTexts,
     window: Option<Window>,
     latency: Latency,
     each: Option<Vec<(u64, u64)>>,
@@ -125,7 +125,7 @@ impl ReceiverProcess {
             conversations: plan.pairs.iter().enumerate().map(|(at, pair)| (pair.id, at as u32)).collect(),
             receipted: plan.pairs.iter().map(|pair| pair.base_seq).collect(),
             checker: Checker::new(plan.pairs.iter().map(|pair| pair.base_seq)),
-            texts: Texts::open(plan.texts.as_deref())?,
+            texts: MessageTexts::open(plan.texts.as_deref())?,
             window: None,
             latency: Latency::new(),
             each: None,
@@ -227,7 +227,7 @@ impl ReceiverProcess {
         match operation {
             Some(Operation::Deliver) if header.flags & FLAG_PUSH != 0 => {
                 self.frames += 1;
-                each_record(body, |record| {
+                for_each_record(body, |record| {
                     self.on_record(at, &record);
                     Ok::<(), crate::lab::load::wire::Malformed>(())
                 })?;
@@ -245,7 +245,7 @@ impl ReceiverProcess {
         if record.seq_id <= self.plan.pairs[conversation_at].base_seq {
             return;
         }
-        let stamp = Stamp::of_id(&record.client_msg_id);
+        let stamp = MessageStamp::of_id(&record.client_msg_id);
         let intact = record.content == self.texts.of(stamp.number);
         let before = self.checker.seq_id(conversation_at);
         if !self.checker.observe(conversation_at, record.seq_id, stamp.number, intact) {

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::lab::bench::baselines::SyncBaseline;
 use crate::lab::bench::machine::Machine;
-use crate::lab::bench::report::Gate;
+use crate::lab::bench::report::MeasurementTarget;
 use crate::lab::bench::verdict::Verdict;
 use crate::lab::harness::disk_syncs::{self, SyncBucket};
 use crate::lab::load::latency::Percentiles;
@@ -69,7 +69,7 @@ pub struct Report {
 #[derive(Clone, Debug, Serialize)]
 pub struct WebSocketReport {
     /// The throughput over WebSocket, as a fraction of the throughput over TCP.
-    pub share_of_tcp: Gate,
+    pub share_of_tcp: MeasurementTarget,
     /// All measurements of the run.
     pub run: Box<Report>,
 }
@@ -79,7 +79,7 @@ impl WebSocketReport {
     pub fn compare(run: Report, over_tcp: &Report) -> WebSocketReport {
         let share = run.sends_per_s / over_tcp.sends_per_s;
         WebSocketReport {
-            share_of_tcp: Gate::at_least("share of TCP", share, TARGET_WEBSOCKET_SHARE),
+            share_of_tcp: MeasurementTarget::at_least("share of TCP", share, TARGET_WEBSOCKET_SHARE),
             run: Box::new(run),
         }
     }

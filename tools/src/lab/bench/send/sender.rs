@@ -16,10 +16,10 @@ use gateway::wire::proto;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use super::plan::{Pair, Texts, Window};
+use super::plan::{MessageTexts, Pair, Window};
 use crate::common::time::now_ms;
-use crate::lab::bench::arrivals::Arrivals;
-use crate::lab::bench::stamp::{NUMBERS, Stamp};
+use crate::lab::bench::arrivals::SendSchedule;
+use crate::lab::bench::stamp::{MessageStamp, NUMBERS};
 use crate::lab::bench::zipf::Zipf;
 use crate::lab::load::accounts::{Account, client_name};
 use crate::lab::load::latency::Latency;
@@ -47,7 +47,7 @@ const OUTBOX_BYTES_MAX: usize = 512 << 10;
 
 /// Parameters of the message load that the send benchmark generates.
 #[derive(Clone, Copy, Debug)]
-pub struct Load {
+pub struct LoadParameters {
     /// Messages per frame.
     pub batch: usize,
     /// Messages per second across all connections, or `None` for a closed loop.
@@ -87,7 +87,7 @@ struct InFlightFrame {
 
 struct SenderConnection {
     link: Link,
-    arrivals: Arrivals,
+    arrivals: SendSchedule,
     zipf: Zipf,
     /// This sender's conversations. The `zipf` sampler picks one of them for each message.
     conversations: Vec<u32>,
@@ -106,8 +106,8 @@ pub struct Senders {
     ready: Vec<usize>,
     sockets: Vec<SenderConnection>,
     pairs: Vec<Pair>,
-    texts: Texts,
-    load: Load,
+    texts: MessageTexts,
+    load: LoadParameters,
     chance: SmallRng,
     /// For each conversation, the number that this sender assigned to the last message that it sent there.
     numbers: Vec<u32>,
@@ -128,8 +128,8 @@ impl Senders {
         servers: &[SocketAddr],
         parties: &[Account],
         pairs: Vec<Pair>,
-        texts: Texts,
-        load: Load,
+        texts: MessageTexts,
+        load: LoadParameters,
     ) -> anyhow::Result<Senders> {
         let mut senders = Senders {
             poller: Poller::new()?,
@@ -170,7 +170,7 @@ impl Senders {
         link.flush()?;
         Ok(SenderConnection {
             link,
-            arrivals: Arrivals::closed(0, 0),
+            arrivals: SendSchedule::closed(0, 0),
             zipf: Zipf::of_ranks(&ranks, ZIPF_EXPONENT),
             conversations,
             in_flight: VecDeque::new(),
@@ -219,8 +219,10 @@ impl Senders {
         let connections = self.sockets.len();
         for (at, connection) in self.sockets.iter_mut().enumerate() {
             connection.arrivals = match self.load.rate {
-                Some(rate) => Arrivals::open(rate / self.load.batch as f64, at, connections, begin_ns, window.to_ns),
-                None => Arrivals::closed(begin_ns, window.to_ns),
+                Some(rate) => {
+                    SendSchedule::open(rate / self.load.batch as f64, at, connections, begin_ns, window.to_ns)
+                }
+                None => SendSchedule::closed(begin_ns, window.to_ns),
             };
         }
         let mut edges = [window.from_ns, window.to_ns].into_iter().peekable();
@@ -304,7 +306,7 @@ impl Senders {
             let conversation = connection.conversations[connection.zipf.draw(&mut self.chance)];
             let number = &mut self.numbers[conversation as usize];
             *number = (*number + 1) % NUMBERS;
-            let id = Stamp { due_ns, number: *number }.to_id(self.unix_ms);
+            let id = MessageStamp { due_ns, number: *number }.to_id(self.unix_ms);
             frame.push(&self.pairs[conversation as usize].id, &id, self.texts.of(*number));
             conversations.push(conversation);
         }
@@ -430,7 +432,7 @@ impl Senders {
 }
 
 impl SenderConnection {
-    fn may_write(&self, load: &Load) -> bool {
+    fn may_write(&self, load: &LoadParameters) -> bool {
         !self.refused
             && self.in_flight.len() < load.window_frames
             && self.link.outbox.pending_bytes() < OUTBOX_BYTES_MAX

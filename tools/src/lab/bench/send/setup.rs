@@ -7,10 +7,10 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use gateway::client::{Connection, Error, Greeting, MessageClock, Options};
 use logstore::id::UserId;
 
-use super::plan::{Pair, pairings};
+use super::plan::{Pair, assign_sender_receiver_pairs};
 use crate::common::admin::AdminArgs;
 use crate::common::exit::Failure;
-use crate::common::output::Globals;
+use crate::common::output::GlobalOptions;
 use crate::lab::load::accounts::{self, Account};
 use crate::lab::load::wire::Id;
 
@@ -36,7 +36,7 @@ pub struct Participants {
 /// Creates any missing accounts and conversations.
 pub async fn prepare(
     admin: &AdminArgs,
-    globals: &Globals,
+    globals: &GlobalOptions,
     connections: usize,
     conversations: usize,
 ) -> Result<Participants, Failure> {
@@ -67,7 +67,7 @@ pub async fn open_pairs(
     for party in senders {
         connections.push(greet(server, party).await?);
     }
-    let plan = pairings(conversations, senders.len(), receivers.len());
+    let plan = assign_sender_receiver_pairs(conversations, senders.len(), receivers.len());
     let open = |(sender, receiver, again): (u32, u32, bool)| {
         let (connection, peer) = (connections[sender as usize].clone(), UserId(receivers[receiver as usize].user));
         async move {

@@ -21,7 +21,11 @@ const WARM_UP_SENDS: u32 = 50;
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Measures send-to-ack latency, one message at a time, in a conversation with no connected receivers.
-pub fn lone_send(server: SocketAddr, party: &Account, conversation: &Id) -> anyhow::Result<Percentiles> {
+pub fn measure_single_send_latency(
+    server: SocketAddr,
+    party: &Account,
+    conversation: &Id,
+) -> anyhow::Result<Percentiles> {
     let mut caller = SingleSender { link: Link::connect(server, NETWORK_TIMEOUT)?, poller: Poller::new()? };
     caller.poller.add(caller.link.stream(), 0)?;
     let hello = proto::Hello {

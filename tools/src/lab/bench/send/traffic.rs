@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 
-use super::plan::{ReceiverCommand, ReceiverPlan, Texts, Window};
+use super::plan::{MessageTexts, ReceiverCommand, ReceiverPlan, Window};
 use super::receiver::{ReceiverMessage, ReceiverReport};
-use super::sender::{Load, Senders};
+use super::sender::{LoadParameters, Senders};
 use super::setup::Participants;
 use super::{Args, setup};
 use crate::common::exit::Failure;
-use crate::lab::bench::helper::Helper;
+use crate::lab::bench::helper::HelperProcess;
 use crate::lab::bench::target::Target;
 
 /// Timeout for the receivers to connect and catch up, and at the end of the run to receive the messages still in
@@ -19,20 +19,20 @@ use crate::lab::bench::target::Target;
 const RECEIVERS_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The simulated senders and receivers that generate a benchmark's load.
-pub struct Traffic {
+pub struct SendersAndReceivers {
     /// The simulated clients that send the messages. They run in this process.
     pub senders: Senders,
-    other: Helper<ReceiverMessage>,
+    other: HelperProcess<ReceiverMessage>,
 }
 
-impl Traffic {
+impl SendersAndReceivers {
     /// Connects all senders and receivers, without sending yet.
     pub fn open(
         args: &Args,
-        load: Load,
+        load: LoadParameters,
         participants: &Participants,
         servers: &[SocketAddr],
-    ) -> anyhow::Result<Traffic> {
+    ) -> anyhow::Result<SendersAndReceivers> {
         let plan = ReceiverPlan {
             servers: servers.to_vec(),
             receivers: participants.receivers.clone(),
@@ -41,22 +41,22 @@ impl Traffic {
             receipts_ms: args.receipts_ms,
             websocket: load.websocket,
         };
-        let other = Helper::start("receive", &plan)?;
+        let other = HelperProcess::start("receive", &plan)?;
         let ReceiverMessage::Ready = other.receive(RECEIVERS_TIMEOUT)? else {
             bail!("the receiving process exited before the run began")
         };
-        let texts = Texts::open(args.texts.as_deref())?;
+        let texts = MessageTexts::open(args.texts.as_deref())?;
         let senders = Senders::connect(servers, &participants.senders, participants.pairs.clone(), texts, load)?;
-        Ok(Traffic { senders, other })
+        Ok(SendersAndReceivers { senders, other })
     }
 
     /// Like `open`, but first creates its own accounts and conversations, so that this traffic can run alongside
     /// another workload.
-    pub fn beside(args: &Args, target: &Target, servers: &[SocketAddr]) -> Result<Traffic, Failure> {
+    pub fn beside(args: &Args, target: &Target, servers: &[SocketAddr]) -> Result<SendersAndReceivers, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let participants =
             runtime.block_on(setup::prepare(&target.admin, &target.globals, args.connections, args.conversations))?;
-        Ok(Traffic::open(args, args.load_parameters()?, &participants, servers)?)
+        Ok(SendersAndReceivers::open(args, args.load_parameters()?, &participants, servers)?)
     }
 
     /// Returns the receiver's process id.
@@ -65,7 +65,7 @@ impl Traffic {
     }
 
     /// Asks the receiver process to include the latency of every message in its report.
-    pub fn keep_each(&mut self) -> anyhow::Result<()> {
+    pub fn record_every_latency(&mut self) -> anyhow::Result<()> {
         self.other.send(&ReceiverCommand::KeepEach)
     }
 

@@ -2,12 +2,12 @@
 
 use hashbrown::HashMap;
 
-use crate::lab::torture::conversation_history::{ConversationHistory, Pushed};
+use crate::lab::torture::conversation_history::{ConversationHistory, PushedRecord};
 use crate::lab::torture::finding::{Finding, Findings};
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     let mut previous = HashMap::new();
-    for &Pushed { user, replica, connection, seq } in &history.pushes {
+    for &PushedRecord { user, replica, connection, seq } in &history.pushes {
         // Compare with the previous seq_id, not the highest so far, so that a repeated range of records is reported as
         // one violation.
         if let Some(before) = previous.insert(connection, seq).filter(|before| seq <= *before) {

@@ -13,7 +13,7 @@ pub const AFTER_HEAL_MAX_NS: u64 = 10_000_000_000;
 
 /// One shard's recovery from one fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Recovery {
+pub struct ShardFaultRecovery {
     /// The index of the injected fault in the run history's list of faults.
     pub fault: usize,
     /// The shard.
@@ -57,13 +57,13 @@ impl<'a> Liveness<'a> {
 
     /// Returns how long each shard took to recover from each fault, if it was sent a message afterwards. A shard that
     /// recovered late or never is reported in `findings`.
-    pub fn evaluate(&self, findings: &mut Findings) -> Vec<Recovery> {
+    pub fn evaluate(&self, findings: &mut Findings) -> Vec<ShardFaultRecovery> {
         let mut recoveries = Vec::new();
         for (at, (fault, firsts)) in self.faults.iter().zip(&self.firsts).enumerate() {
             let tried = fault.shards.iter().zip(firsts).filter(|(_, (tried, _))| *tried);
             for (&shard, &(_, first)) in tried {
                 let took_ns = first.unwrap_or(self.end_ns).saturating_sub(fault.from_ns);
-                recoveries.push(Recovery { fault: at, shard, took_ns, came: first.is_some() });
+                recoveries.push(ShardFaultRecovery { fault: at, shard, took_ns, came: first.is_some() });
                 let limit_ns = self.overlapping_faults_end_ns(at) + AFTER_HEAL_MAX_NS;
                 if first.unwrap_or(self.end_ns.max(fault.from_ns)) > limit_ns
                     || (first.is_none() && fault.healed_ns.is_none())

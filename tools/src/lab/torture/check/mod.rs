@@ -26,7 +26,7 @@ use super::conversation_history::{self, ConversationHistory};
 use super::finding::{Finding, Findings};
 use super::history::History;
 use super::tally::SendCounts;
-pub use liveness::{Liveness, Recovery};
+pub use liveness::{Liveness, ShardFaultRecovery};
 
 /// The result of checking the events that a torture test recorded (its history).
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ pub struct Report {
     /// Violated guarantees.
     pub findings: Findings,
     /// Recovery times by fault and shard.
-    pub recoveries: Vec<Recovery>,
+    pub recoveries: Vec<ShardFaultRecovery>,
     /// Counts of sends.
     pub tally: SendCounts,
 }
@@ -65,7 +65,7 @@ pub fn check(history: &History) -> Report {
 
 /// Builds the report of an aborted run. The final read of all records did not happen, so the report contains only the
 /// send counts, the recovery times and the reason for aborting.
-pub fn given_up(history: &History, why: Finding) -> Report {
+pub fn aborted_run_report(history: &History, why: Finding) -> Report {
     let mut report = run_checks(history, &[]);
     report.findings.add(why);
     report
@@ -74,7 +74,7 @@ pub fn given_up(history: &History, why: Finding) -> Report {
 fn run_checks(history: &History, checks: &[ConversationCheck]) -> Report {
     let mut report = Report::default();
     let mut liveness = Liveness::of(history);
-    let observers = conversation_history::observers(history);
+    let observers = conversation_history::collect_observers(history);
     conversation_history::for_each_conversation(history, &observers, |observed| {
         checks.iter().for_each(|check| check(observed, &mut report.findings));
         liveness.add_conversation(history.shard_of(observed.conversation), observed);

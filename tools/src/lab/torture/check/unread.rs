@@ -2,7 +2,7 @@
 
 use logstore::id::SeqId;
 
-use crate::lab::torture::conversation_history::{ConversationHistory, Unread};
+use crate::lab::torture::conversation_history::{ConversationHistory, ObservedUnreadCount};
 use crate::lab::torture::finding::{Finding, Findings};
 
 /// The most unread records for which a replica's unread count is exact. Above this, the count also includes the user's
@@ -18,7 +18,7 @@ pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
         }
         let counted = count_unread_from_log(history, reported, first);
         if counted != reported.messages {
-            let &Unread { user, replica, messages, .. } = reported;
+            let &ObservedUnreadCount { user, replica, messages, .. } = reported;
             findings.add(Finding::Miscounted { conversation: history.conversation, user, replica, messages, counted });
         }
     }
@@ -26,7 +26,7 @@ pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
 
 /// Counts the messages that other users sent, starting at the seq_id `first`. Membership changes do not count. Neither
 /// do records that nobody sent, which a separate check reports.
-fn count_unread_from_log(history: &ConversationHistory<'_>, reported: &Unread, first: SeqId) -> u64 {
+fn count_unread_from_log(history: &ConversationHistory<'_>, reported: &ObservedUnreadCount, first: SeqId) -> u64 {
     let records = (first.0..=reported.head.0).filter_map(|seq| history.log.get(&SeqId(seq)));
     let is_others = |sender| sender != reported.user;
     records.filter(|seen| seen.change.is_none() && history.sender_of(seen.id).is_some_and(is_others)).count() as u64

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::namespace::Namespace;
 use crate::lab::harness::child::{free_port, get};
 use crate::lab::harness::nodes::{ClusterChild, GatewayChild, place_gateways, prepare_alone};
-use crate::lab::harness::ports::Ports;
+use crate::lab::harness::ports::PortAllocation;
 
 /// The network namespace and client address of one process under test.
 #[derive(Clone)]
@@ -60,7 +60,7 @@ impl Placement {
     /// Prepares a single node and its gateways, all in the test harness's own network namespace.
     pub fn single_node(dir: &Path, shards: u16, gateways: u16) -> anyhow::Result<Placement> {
         let mut nodes = vec![prepare_alone(dir, shards)?];
-        let gateways = place_gateways(dir, &mut nodes, gateways, Ports::Any)?;
+        let gateways = place_gateways(dir, &mut nodes, gateways, PortAllocation::Any)?;
         Placement::each(nodes, gateways, &|_, listen| Ok(Location::here(listen)))
     }
 

@@ -18,9 +18,9 @@ use sequencer::Level;
 
 use crate::lab::harness::child::free_port;
 use crate::lab::harness::nodes::{
-    ClusterChild, ClusterSpec, place_gateways, place_gateways_with, prepare, prepare_with, secure,
+    ClusterChild, ClusterSpec, enable_cluster_tls, place_gateways, place_gateways_with, prepare, prepare_with,
 };
-use crate::lab::harness::ports::Ports;
+use crate::lab::harness::ports::PortAllocation;
 pub use load_balancer::LoadBalancer;
 pub use location::{Location, Placement};
 use namespaces::Namespaces;
@@ -81,15 +81,15 @@ impl Network {
             Network::Namespaces(namespaces) => {
                 let mut nodes = prepare(dir, ClusterSpec { peers: Some(namespaces::address), ..wanted })?;
                 if has_spare {
-                    nodes.push(ClusterChild::outside_cluster(
+                    nodes.push(ClusterChild::prepare_joining_node(
                         dir,
                         wanted.nodes + 1,
                         namespaces::address(wanted.nodes),
                     )?);
                 }
-                let takes = |at| Ok(namespaces::gateways_address(at));
-                let mut gateways = place_gateways_with(dir, &mut nodes, gateways, Ports::Any, &takes)?;
-                secure(dir, &mut nodes, &mut gateways)?;
+                let takes = |at| Ok(namespaces::gateway_link_address(at));
+                let mut gateways = place_gateways_with(dir, &mut nodes, gateways, PortAllocation::Any, &takes)?;
+                enable_cluster_tls(dir, &mut nodes, &mut gateways)?;
                 Placement::each(nodes, gateways, &|number, listen| namespaces.location(number, listen))
             }
             Network::Proxy(proxy) => {
@@ -97,9 +97,9 @@ impl Network {
                     |from, to, listens| Ok(proxy.add_link((u16::try_from(from)?, u16::try_from(to)?), listens)?);
                 let mut nodes = prepare_with(dir, wanted, &add_link)?;
                 if has_spare {
-                    nodes.push(ClusterChild::outside_cluster(dir, wanted.nodes + 1, free_port(None)?)?);
+                    nodes.push(ClusterChild::prepare_joining_node(dir, wanted.nodes + 1, free_port(None)?)?);
                 }
-                let gateways = place_gateways(dir, &mut nodes, gateways, Ports::Any)?;
+                let gateways = place_gateways(dir, &mut nodes, gateways, PortAllocation::Any)?;
                 Placement::each(nodes, gateways, &|_, listen| Ok(Location::here(listen)))
             }
         }

@@ -45,16 +45,16 @@ pub struct Namespaces {
 
 /// Returns the peer address of the node at index `at`, counted from 0.
 pub fn address(at: u16) -> SocketAddr {
-    (ip(at + 1), PEER_PORT).into()
+    (node_ip(at + 1), PEER_PORT).into()
 }
 
 /// Returns the address at which the node at index `at` accepts connections from standalone gateways.
-pub fn gateways_address(at: u16) -> SocketAddr {
-    (ip(at + 1), GATEWAYS_PORT).into()
+pub fn gateway_link_address(at: u16) -> SocketAddr {
+    (node_ip(at + 1), GATEWAYS_PORT).into()
 }
 
 /// Returns the IP address of the node with this number.
-fn ip(node: u16) -> Ipv4Addr {
+fn node_ip(node: u16) -> Ipv4Addr {
     let [high, low] = node.to_be_bytes();
     Ipv4Addr::new(10, 213, high, low)
 }
@@ -82,7 +82,7 @@ impl Namespaces {
     pub fn cut(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
         self.nodes.iter().zip(1..).try_for_each(|(namespace, node)| {
             let unheard = links.iter().filter(|(_, to)| *to == node);
-            let add = unheard.map(|(from, _)| format!("add element inet torture cut {{ {} }}\n", ip(*from)));
+            let add = unheard.map(|(from, _)| format!("add element inet torture cut {{ {} }}\n", node_ip(*from)));
             namespace.nft(&format!("flush set inet torture cut\n{}", add.collect::<String>()))
         })
     }
@@ -91,7 +91,7 @@ impl Namespaces {
 /// Creates a node's namespace, with a veth link to the bridge.
 fn create_bridged_namespace(node: u16, bridge: &Namespace) -> anyhow::Result<Namespace> {
     let namespace = Namespace::create(node)?;
-    let (path, address) = (namespace.path(), ip(node));
+    let (path, address) = (namespace.path(), node_ip(node));
     bridge.ip(&format!(
         "link add node-{node} type veth peer name eth0 netns {}\nlink set node-{node} master bridge up\n",
         path.display()

@@ -36,7 +36,7 @@ const HISTORY_READS_MAX: usize = 5;
 /// A device with a local store. Clones share the device, which stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Client {
-    shared: Arc<Shared>,
+    shared: Arc<SharedClientState>,
     _stop_on_drop: Arc<DropGuard>,
 }
 
@@ -71,10 +71,10 @@ pub enum Update {
 }
 
 /// The state that the client's handles and its task share.
-struct Shared {
+struct SharedClientState {
     store: Store,
     /// The current link to the server. `None` while the client is offline.
-    link: watch::Sender<Option<Link>>,
+    link: watch::Sender<Option<SessionConnection>>,
     wake_send: Notify,
     wake_refresh: Notify,
     wake_expire: Notify,
@@ -84,14 +84,14 @@ struct Shared {
 
 /// The session and its current connection.
 #[derive(Clone)]
-struct Link {
+struct SessionConnection {
     sender: SessionSender,
     connection: Connection,
 }
 
 /// The client's background task.
 struct Worker {
-    shared: Arc<Shared>,
+    shared: Arc<SharedClientState>,
     updates: mpsc::Sender<Result<Update, StoreError>>,
 }
 
@@ -107,7 +107,7 @@ impl Client {
         tokens: Arc<dyn TokenSource>,
         store: Store,
     ) -> (Client, Updates) {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedClientState {
             store,
             link: watch::Sender::new(None),
             wake_send: Notify::new(),
@@ -216,7 +216,7 @@ impl Updates {
     }
 }
 
-impl Shared {
+impl SharedClientState {
     /// Runs a function that uses the local store, on a thread that may block.
     async fn with_store<T: Send + 'static>(
         &self,
@@ -227,7 +227,7 @@ impl Shared {
         joined.map_err(|error| StoreError::Database(error.to_string()))?
     }
 
-    async fn wait_for_link(&self) -> Link {
+    async fn wait_for_link(&self) -> SessionConnection {
         let mut changes = self.link.subscribe();
         loop {
             let current = changes.borrow_and_update().clone();

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use skein_ids::ConversationName;
 use tokio::time::Instant;
 
-use super::{Link, Store, StoreError, Update, Worker};
+use super::{SessionConnection, Store, StoreError, Update, Worker};
 use crate::session::is_retryable;
 use crate::{Backlog, Backoff, Event, Session, SessionOptions, SessionSender, TokenSource};
 
@@ -94,7 +94,7 @@ impl Worker {
         let mut link = None;
         if let Some((connection, clock)) = sender.current_connection() {
             self.shared.with_store(move |store| store.save_clock(clock)).await?;
-            link = Some(Link { sender: sender.clone(), connection });
+            link = Some(SessionConnection { sender: sender.clone(), connection });
         }
         self.shared.link.send_replace(link);
         Ok(())

@@ -9,7 +9,8 @@ use skein_protocol::convert::{group, member, message};
 use skein_protocol::proto;
 
 use crate::convert::{
-    client_msg_id, conversation_id, conversation_id_to_wire, record_kind, request_id_to_wire, user_ids_to_wire,
+    client_msg_id, conversation_id_to_wire, decode_conversation_id, decode_record_kind, request_id_to_wire,
+    user_ids_to_wire,
 };
 use crate::{Contact, Conversation, Error, Outgoing, Profile, Record};
 
@@ -114,9 +115,9 @@ pub(super) fn encode_profile(profile: &Profile) -> Vec<u8> {
 
 pub(super) fn outgoing_from_wire(wire: proto::Outgoing) -> Result<Outgoing, Error> {
     Ok(Outgoing {
-        conversation: conversation_id(&wire.conversation)?,
+        conversation: decode_conversation_id(&wire.conversation)?,
         client_msg_id: client_msg_id(&wire.client_msg_id)?,
-        kind: record_kind(wire.kind)?,
+        kind: decode_record_kind(wire.kind)?,
         content: wire.content,
         extras: wire.extras.unwrap_or_default(),
     })

@@ -58,7 +58,7 @@ impl Tables<'_> {
 }
 
 /// A sequence of consecutive letters and digits in a text, as split up for search.
-enum Run {
+enum TextRun {
     /// One word in a writing system that separates words with spaces, such as Latin.
     Word(String),
     /// Text in a script that does not separate words with spaces. It is searched by character, so a space is inserted
@@ -68,30 +68,30 @@ enum Run {
 
 fn build_index_tokens(text: &str) -> String {
     let tokens = split_into_runs(text.chars()).into_iter().map(|run| match run {
-        Run::Word(word) => word,
-        Run::Characters(characters) => format!("{characters} {PHRASE_BOUNDARY_MARKER}"),
+        TextRun::Word(word) => word,
+        TextRun::Characters(characters) => format!("{characters} {PHRASE_BOUNDARY_MARKER}"),
     });
     tokens.collect::<Vec<_>>().join(" ")
 }
 
 fn build_match_expression(query: &str) -> String {
     let phrases = split_into_runs(query.chars().take(QUERY_CHARS_MAX)).into_iter().map(|run| match run {
-        Run::Word(word) => format!("\"{word}\"*"),
-        Run::Characters(characters) => format!("\"{characters}\""),
+        TextRun::Word(word) => format!("\"{word}\"*"),
+        TextRun::Characters(characters) => format!("\"{characters}\""),
     });
     phrases.collect::<Vec<_>>().join(" ")
 }
 
-fn split_into_runs(text: impl Iterator<Item = char>) -> Vec<Run> {
+fn split_into_runs(text: impl Iterator<Item = char>) -> Vec<TextRun> {
     let mut runs = Vec::new();
     let mut is_in_run = false;
     for character in text.nfkc() {
         match (runs.last_mut().filter(|_| is_in_run), is_searched_by_character(character)) {
             _ if !character.is_alphanumeric() => {}
-            (Some(Run::Word(word)), false) => word.push(character),
-            (Some(Run::Characters(characters)), true) => characters.extend([' ', character]),
-            (_, false) => runs.push(Run::Word(character.into())),
-            (_, true) => runs.push(Run::Characters(character.into())),
+            (Some(TextRun::Word(word)), false) => word.push(character),
+            (Some(TextRun::Characters(characters)), true) => characters.extend([' ', character]),
+            (_, false) => runs.push(TextRun::Word(character.into())),
+            (_, true) => runs.push(TextRun::Characters(character.into())),
         }
         is_in_run = character.is_alphanumeric();
     }

@@ -288,7 +288,7 @@ fn the_cursor_does_not_pass_an_own_record_before_its_answer_is_written() {
     let _ = client.deliver_entry(0, 8, &[(2, 2), (1, 2)]);
     let told = [Deliver(vec![(2, 1)], Some((0, 5))), Deliver(vec![(2, 2), (1, 2)], Some((0, 5)))];
     assert_eq!((client.take_pushes(), client.max_cursor_position(0)), (told.into(), 5));
-    client.feed.send_answered(send, &mut client.out);
+    client.feed.on_send_answered(send, &mut client.out);
     assert_eq!((client.take_pushes(), client.max_cursor_position(0)), (vec![Deliver(vec![], Some((0, 8)))], 8));
     let _ = client.deliver_entry(0, 9, &[(2, 3)]);
     assert_eq!(client.take_pushes(), [Deliver(vec![(2, 3)], Some((0, 9)))]);
@@ -298,7 +298,7 @@ fn the_cursor_does_not_pass_an_own_record_before_its_answer_is_written() {
 fn a_response_that_precedes_its_record_delays_nothing() {
     let mut client = TestClient::caught_up_to(5);
     let send = client.feed.send_begun();
-    client.feed.send_answered(send, &mut client.out);
+    client.feed.on_send_answered(send, &mut client.out);
     let _ = client.deliver_entry_from(THIS_CONNECTION, 0, 6, &[(1, 1)], 10);
     let _ = client.deliver_entry(0, 7, &[(2, 1)]);
     assert_eq!(client.take_pushes(), [Deliver(vec![(2, 1)], Some((0, 7)))]);
@@ -315,7 +315,7 @@ fn an_unanswered_send_holds_back_only_the_cursor_of_its_own_shard() {
     let _ = client.deliver_entry_from(THIS_CONNECTION, 0, 6, &[(1, 1)], 10);
     let _ = client.deliver_entry(1, 6, &[(2, 1)]);
     assert_eq!(client.take_pushes(), [Deliver(vec![(2, 1)], Some((1, 6)))]);
-    client.feed.send_answered(send, &mut client.out);
+    client.feed.on_send_answered(send, &mut client.out);
     assert_eq!(client.take_pushes(), [], "of shard 0 nothing was told that a step is owed for");
 }
 
@@ -333,7 +333,7 @@ fn a_catch_up_does_not_move_the_cursor_past_an_own_record() {
     assert_eq!(client.take_pushes().pop(), Some(CaughtUp(0, 5, true)));
     let _ = client.deliver_entry(0, 9, &[(2, 7)]);
     assert_eq!(client.take_pushes(), [], "the answer had it");
-    client.feed.send_answered(send, &mut client.out);
+    client.feed.on_send_answered(send, &mut client.out);
     assert_eq!(client.take_pushes(), [Deliver(vec![], Some((0, 9)))]);
 }
 

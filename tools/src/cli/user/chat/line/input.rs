@@ -35,7 +35,7 @@ pub enum Input {
 impl Input {
     /// Starts reading standard input.
     pub fn open() -> io::Result<Input> {
-        if terminal::is_capable() && (io::stdout().is_terminal() || io::stderr().is_terminal()) {
+        if terminal::supports_escape_sequences() && (io::stdout().is_terminal() || io::stderr().is_terminal()) {
             return Ok(Input::Prompt(Box::new(Prompt::open()?)));
         }
         Ok(Input::Lines(TypedLines::of(io::stdin())))

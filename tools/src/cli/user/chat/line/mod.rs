@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::cli::user::expire::has_disappeared;
 use crate::cli::user::identity::Identity;
-use crate::cli::user::record::{Names, RecordRow};
+use crate::cli::user::record::{RecordRow, UserNameCache};
 use crate::cli::user::send::print_event;
 use crate::cli::user::stop::shutdown_signal;
 use crate::cli::user::tail::{SideConnection, head_of};
 use crate::cli::user::target::Target;
 use crate::common::exit::Failure;
-use crate::common::output::{Format, Globals, Printer, escape_controls};
+use crate::common::output::{Format, GlobalOptions, Printer, escape_controls};
 use input::Input;
 
 mod input;
@@ -31,7 +31,7 @@ const UNACKED_LINES_MAX: usize = 256;
 const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the chat in line mode (without the full-screen interface) until its input ends.
-pub async fn run(target: Target, globals: &Globals, printer: &mut Printer) -> Result<(), Failure> {
+pub async fn run(target: Target, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
     let conversation = target.open(&signed).await?;
@@ -45,7 +45,7 @@ pub async fn run(target: Target, globals: &Globals, printer: &mut Printer) -> Re
     let mut chat = Chat {
         conversation,
         printer,
-        names: Names::default(),
+        names: UserNameCache::default(),
         side: SideConnection { identity: &identity, signed: Some(signed), delivered: HashMap::new() },
         input: Some(Input::open()?),
         shows_own: !std::io::stdin().is_terminal(),
@@ -66,7 +66,7 @@ pub async fn run(target: Target, globals: &Globals, printer: &mut Printer) -> Re
 struct Chat<'a> {
     conversation: ConversationId,
     printer: &'a mut Printer,
-    names: Names,
+    names: UserNameCache,
     side: SideConnection<'a>,
     /// The lines that the user types. `None` once standard input has ended.
     input: Option<Input>,

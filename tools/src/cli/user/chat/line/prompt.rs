@@ -10,7 +10,7 @@ use terminput::{Event, KeyCode};
 
 use super::super::editor::Editor;
 use super::super::keys::NONE;
-use super::super::terminal::{self, Features, RawTerminal, is_control_key};
+use super::super::terminal::{self, RawTerminal, TerminalFeatures, is_control_key};
 
 const MARKER: &str = "> ";
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -26,7 +26,11 @@ pub struct Prompt {
 impl Prompt {
     /// Puts the terminal in raw mode. The prompt appears when a line is requested.
     pub fn open() -> io::Result<Prompt> {
-        Ok(Prompt { terminal: RawTerminal::open(Features::LINE)?, editor: Editor::default(), rows_above_cursor: None })
+        Ok(Prompt {
+            terminal: RawTerminal::open(TerminalFeatures::LINE)?,
+            editor: Editor::default(),
+            rows_above_cursor: None,
+        })
     }
 
     /// Lets the user edit until they press Enter. Returns `None` after Ctrl-D in an empty line. Cancel safe.

@@ -12,9 +12,9 @@ use ratatui_core::layout::Rect;
 use skein_client::store::{Store, StoreError, Update};
 
 use super::history::History;
-use super::message::Describer;
+use super::message::ChatTextFormatter;
 use super::overlay::{Overlay, TextPage};
-use super::request::Completion;
+use super::request::PostRequestAction;
 use crate::cli::user::chat::editor::Editor;
 
 /// Maximum number of conversations in the conversation list. Search still finds messages in older conversations that
@@ -24,7 +24,7 @@ const LISTED_CONVERSATIONS_MAX: u32 = 500;
 /// Everything that the screen shows.
 pub struct App {
     pub store: Store,
-    pub describer: Describer,
+    pub describer: ChatTextFormatter,
     /// The user who owns the local store. `None` before the first connection.
     pub user: Option<User>,
     pub status: Status,
@@ -98,7 +98,7 @@ impl App {
     /// Loads the chat's state from the local store, and opens the first conversation if there is one.
     pub fn new(store: Store) -> Result<App, StoreError> {
         let mut app = App {
-            describer: Describer::new(store.clone()),
+            describer: ChatTextFormatter::new(store.clone()),
             store,
             user: None,
             status: Status::Connecting,
@@ -136,13 +136,13 @@ impl App {
     }
 
     /// Shows the result of a request.
-    pub fn apply_completion(&mut self, completion: Completion) -> Result<(), StoreError> {
+    pub fn apply_completion(&mut self, completion: PostRequestAction) -> Result<(), StoreError> {
         self.note_store_change();
         match completion {
-            Completion::Done => {}
-            Completion::Notice(text) => self.notice = Some(Notice { text, is_error: false }),
-            Completion::Open(conversation) => self.open_conversation(conversation)?,
-            Completion::Page { title, lines } => self.overlay = Some(Overlay::Page(TextPage::new(title, lines))),
+            PostRequestAction::Done => {}
+            PostRequestAction::Notice(text) => self.notice = Some(Notice { text, is_error: false }),
+            PostRequestAction::Open(conversation) => self.open_conversation(conversation)?,
+            PostRequestAction::Page { title, lines } => self.overlay = Some(Overlay::Page(TextPage::new(title, lines))),
         }
         Ok(())
     }
@@ -157,13 +157,13 @@ impl App {
         if !std::mem::take(&mut self.is_outdated) {
             return Ok(());
         }
-        self.describer = Describer::new(self.store.clone());
+        self.describer = ChatTextFormatter::new(self.store.clone());
         self.user = self.store.user()?;
         let mut states = self.store.conversations(LISTED_CONVERSATIONS_MAX)?;
         states.extend(self.read_system_log()?);
         states.sort_by_key(|state| (state.marks.archived, !state.marks.pinned, Reverse(state.last_time)));
         self.entries = states.into_iter().map(|state| self.build_entry(state)).collect::<Result<_, _>>()?;
-        let open = self.open_id().map(|id| self.store.conversation(id)).transpose()?.flatten();
+        let open = self.open_conversation_id().map(|id| self.store.conversation(id)).transpose()?.flatten();
         self.open_entry = open.map(|state| self.build_entry(state)).transpose()?;
         let queued = self.store.queued(None)?;
         self.refused_count = queued.iter().filter(|queued| queued.refusal.is_some()).count();
@@ -211,7 +211,7 @@ impl App {
     /// Saves the editor's text as the open conversation's draft, and puts `replacement` in the editor.
     pub fn set_draft_aside(&mut self, replacement: String) {
         let draft = self.editor.replace(replacement);
-        if let Some(conversation) = self.open_id().filter(|_| !draft.is_empty()) {
+        if let Some(conversation) = self.open_conversation_id().filter(|_| !draft.is_empty()) {
             self.drafts.insert(conversation, draft);
         }
     }
@@ -220,7 +220,7 @@ impl App {
     /// left.
     pub fn return_to_composing(&mut self) -> Mode {
         if matches!(self.mode, Mode::Edit(_) | Mode::React(_)) {
-            let draft = self.open_id().and_then(|conversation| self.drafts.remove(&conversation));
+            let draft = self.open_conversation_id().and_then(|conversation| self.drafts.remove(&conversation));
             self.editor.replace(draft.unwrap_or_default());
         }
         if let Some(history) = &mut self.history {
@@ -248,13 +248,13 @@ impl App {
     }
 
     /// Returns the id of the open conversation.
-    pub fn open_id(&self) -> Option<ConversationId> {
+    pub fn open_conversation_id(&self) -> Option<ConversationId> {
         self.history.as_ref().map(|history| history.conversation)
     }
 
     /// Returns the position of the open conversation in the list.
     pub fn open_index(&self) -> Option<usize> {
-        self.entries.iter().position(|entry| Some(entry.state.conversation) == self.open_id())
+        self.entries.iter().position(|entry| Some(entry.state.conversation) == self.open_conversation_id())
     }
 
     /// Returns the id of the store's owner, or 0 before the first connection.

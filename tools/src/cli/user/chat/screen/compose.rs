@@ -82,7 +82,7 @@ impl App {
     }
 
     fn submit_message(&mut self, text: String) -> Handled {
-        if self.open_id().is_some_and(is_system_log) {
+        if self.open_conversation_id().is_some_and(is_system_log) {
             return Ok(self.reject("notifications cannot be answered here; Tab opens the next conversation"));
         }
         let Some(history) = &mut self.history else { return Ok(self.reject(NO_CONVERSATION)) };

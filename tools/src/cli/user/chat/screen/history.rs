@@ -9,7 +9,7 @@ use ratatui_core::layout::Size;
 use ratatui_core::text::Line;
 use skein_client::store::{Page, Store, StoreError};
 
-use super::message::{Describer, RowWriter};
+use super::message::{ChatTextFormatter, RowWriter};
 
 /// The number of rows that stay visible when the history scrolls by a page.
 const PAGE_OVERLAP_ROWS: u16 = 2;
@@ -50,7 +50,7 @@ pub struct Row {
 }
 
 /// The locally stored records just before and after a position in the conversation's history.
-struct Window {
+struct RecordWindow {
     records: Vec<Record>,
     includes_oldest: bool,
     includes_newest: bool,
@@ -153,7 +153,7 @@ impl History {
     pub fn lay_out(
         &mut self,
         store: &Store,
-        describer: &mut Describer,
+        describer: &mut ChatTextFormatter,
         user: UserId,
         size: Size,
     ) -> Result<&[Row], StoreError> {
@@ -174,7 +174,7 @@ impl History {
 
     /// Reads enough records to fill the screen once the pending scroll has been applied. Each record takes at least one
     /// screen row.
-    fn read_window(&self, store: &Store) -> Result<Window, StoreError> {
+    fn read_window(&self, store: &Store) -> Result<RecordWindow, StoreError> {
         let reach = usize::from(self.size.height) + self.pending_scroll.unsigned_abs() + 2;
         let read = |page| store.messages(self.conversation, page, u32::try_from(reach).unwrap_or(u32::MAX));
         let center = self.selected.filter(|_| self.reveals_selection).or(self.anchor.map(|anchor| anchor.seq));
@@ -184,10 +184,15 @@ impl History {
         };
         let (includes_oldest, includes_newest) = (records.len() < reach, newer.len() < reach);
         records.extend(newer);
-        Ok(Window { records, includes_oldest, includes_newest })
+        Ok(RecordWindow { records, includes_oldest, includes_newest })
     }
 
-    fn write_rows(&self, store: &Store, mut writer: RowWriter<'_>, window: &Window) -> Result<Vec<Row>, StoreError> {
+    fn write_rows(
+        &self,
+        store: &Store,
+        mut writer: RowWriter<'_>,
+        window: &RecordWindow,
+    ) -> Result<Vec<Row>, StoreError> {
         let records = &window.records;
         let first_unread = self.unread_after.and_then(|read| records.iter().find(|record| record.seq_id > read));
         let last_own = records.iter().rfind(|record| window.includes_newest && writer.is_own_message(record));

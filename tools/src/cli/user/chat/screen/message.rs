@@ -1,6 +1,6 @@
 //! Turns records into readable text, and into the screen rows of the message history.
 //!
-//! Invariants: [`Describer`] returns users' text as it is, and [`RowWriter`] makes it printable. Content is indented,
+//! Invariants: [`ChatTextFormatter`] returns users' text as it is, and [`RowWriter`] makes it printable. Content is indented,
 //! so a message cannot imitate another sender's heading.
 
 use chrono::{DateTime, Datelike, Local};
@@ -13,7 +13,7 @@ use skein_client::store::{QueuedMessage, Store, StoreError};
 
 use super::style::{self, ACCENT, ATTENTION, ERROR, MUTED, SELECTION_MARK};
 use crate::cli::user::chat::text::{measure, truncate, wrap};
-use crate::cli::user::record::{Names, RecordRow};
+use crate::cli::user::record::{RecordRow, UserNameCache};
 
 /// Messages from one sender share a heading if they are sent within this time of the heading's first message.
 const SHARED_HEADING_WINDOW_MS: u64 = 5 * 60 * 1000;
@@ -25,15 +25,15 @@ const SUMMARY_BYTES_MAX: usize = 1024;
 const MARGIN_CELLS: usize = 3;
 
 /// Describes users, conversations and records in words. It caches names, so replace it when the store changes.
-pub struct Describer {
+pub struct ChatTextFormatter {
     store: Store,
-    names: Names,
+    names: UserNameCache,
 }
 
-impl Describer {
-    /// Creates a `Describer` that reads from `store`, with an empty cache of user names.
-    pub fn new(store: Store) -> Describer {
-        Describer { store, names: Names::default() }
+impl ChatTextFormatter {
+    /// Creates a `ChatTextFormatter` that reads from `store`, with an empty cache of user names.
+    pub fn new(store: Store) -> ChatTextFormatter {
+        ChatTextFormatter { store, names: UserNameCache::default() }
     }
 
     /// Returns a user's name.
@@ -60,7 +60,7 @@ impl Describer {
         if let Some(text) = record.text() {
             return Ok(text.into());
         }
-        self.names.load_missing(Names::users_in(record), |user| self.store.display_name(user))?;
+        self.names.load_missing(UserNameCache::users_in(record), |user| self.store.display_name(user))?;
         let unchanged = Record { changes: Changes::default(), ..record.clone() };
         let description = RecordRow::new(&unchanged, &self.names).display_text();
         let is_opaque =
@@ -84,7 +84,7 @@ impl Describer {
 /// Formats consecutive chat records as screen rows of a given width.
 pub struct RowWriter<'a> {
     store: &'a Store,
-    describer: &'a mut Describer,
+    describer: &'a mut ChatTextFormatter,
     user: UserId,
     width: usize,
     rows: Vec<(SeqId, Line<'static>)>,
@@ -100,7 +100,7 @@ pub struct RowWriter<'a> {
 
 impl<'a> RowWriter<'a> {
     /// Creates a writer that renders the chat history, as `user` sees it, into screen rows.
-    pub fn new(store: &'a Store, describer: &'a mut Describer, user: UserId, width: u16) -> RowWriter<'a> {
+    pub fn new(store: &'a Store, describer: &'a mut ChatTextFormatter, user: UserId, width: u16) -> RowWriter<'a> {
         RowWriter {
             store,
             describer,

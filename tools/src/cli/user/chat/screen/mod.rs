@@ -21,13 +21,13 @@ use terminput::Event;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::terminal::{self, Features, RawTerminal};
+use super::terminal::{self, RawTerminal, TerminalFeatures};
 use crate::cli::user::identity::Identity;
 use crate::cli::user::stop::shutdown_signal;
 use crate::common::exit::Failure;
 use app::{App, Status};
 use input::Action;
-use request::{Completion, to_failure};
+use request::{PostRequestAction, to_failure};
 
 mod app;
 mod command;
@@ -80,9 +80,9 @@ struct Screen {
     client: Client,
     output: Terminal<TermionBackend<Stdout>>,
     input: RawTerminal,
-    requests: JoinSet<Result<Completion, Failure>>,
+    requests: JoinSet<Result<PostRequestAction, Failure>>,
     /// The task that is fetching older history from the server. At most one runs at a time.
-    history_request: JoinSet<Result<Completion, Failure>>,
+    history_request: JoinSet<Result<PostRequestAction, Failure>>,
     /// When to draw the next frame. `None` if the screen is up to date.
     draw_at: Option<Instant>,
     uses_color: bool,
@@ -96,7 +96,7 @@ impl Screen {
             app: App::new(client.store().clone())?,
             client,
             output: Terminal::with_options(TermionBackend::new(io::stdout()), options)?,
-            input: RawTerminal::open(Features::FULL_SCREEN)?,
+            input: RawTerminal::open(TerminalFeatures::FULL_SCREEN)?,
             requests: JoinSet::new(),
             history_request: JoinSet::new(),
             draw_at: Some(Instant::now()),
@@ -193,7 +193,7 @@ impl Screen {
         Ok(())
     }
 
-    fn handle_completion(&mut self, result: Result<Completion, Failure>) -> Result<(), Failure> {
+    fn handle_completion(&mut self, result: Result<PostRequestAction, Failure>) -> Result<(), Failure> {
         self.schedule_frame(Duration::ZERO);
         match result {
             Ok(completion) => self.app.apply_completion(completion)?,

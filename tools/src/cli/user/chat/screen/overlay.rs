@@ -5,8 +5,8 @@ use skein_client::store::{Store, StoreError};
 use terminput::Event;
 
 use super::app::Entry;
-use super::message::{Describer, format_list_time};
-use crate::cli::user::chat::editor::{Editor, TooLong};
+use super::message::{ChatTextFormatter, format_list_time};
+use crate::cli::user::chat::editor::{Editor, TextTooLong};
 
 /// Maximum number of search results.
 const RESULTS_MAX: u32 = 100;
@@ -23,7 +23,7 @@ pub enum Overlay {
 pub struct Picker {
     pub kind: PickerKind,
     pub query: Editor,
-    pub choices: Vec<Choice>,
+    pub choices: Vec<PickerItem>,
     /// The index of the selected choice.
     pub selected: usize,
 }
@@ -36,7 +36,7 @@ pub enum PickerKind {
 }
 
 /// One option in a picker, the pop-up list from which the user chooses.
-pub struct Choice {
+pub struct PickerItem {
     pub heading: String,
     /// A time or an unread count, shown opposite the heading.
     pub note: String,
@@ -89,7 +89,7 @@ impl Picker {
     }
 
     /// Applies an input event to the picker's query text. The next refresh selects the first choice.
-    pub fn edit_query(&mut self, event: &Event) -> Result<(), TooLong> {
+    pub fn edit_query(&mut self, event: &Event) -> Result<(), TextTooLong> {
         self.query.handle(event)?;
         self.choices.clear();
         Ok(())
@@ -97,14 +97,19 @@ impl Picker {
 
     /// Rebuilds the overlay's list of choices. The same choice stays selected, even if its position in the list has
     /// changed.
-    pub fn refresh(&mut self, entries: &[Entry], store: &Store, describer: &mut Describer) -> Result<(), StoreError> {
+    pub fn refresh(
+        &mut self,
+        entries: &[Entry],
+        store: &Store,
+        describer: &mut ChatTextFormatter,
+    ) -> Result<(), StoreError> {
         let previous = self.destination().cloned();
         let query = self.query.text().trim();
         self.choices = match self.kind {
             PickerKind::Conversations => find_conversations(entries, query),
             PickerKind::Messages => find_messages(store, describer, query)?,
         };
-        let is_previous = |choice: &Choice| Some(&choice.destination) == previous.as_ref();
+        let is_previous = |choice: &PickerItem| Some(&choice.destination) == previous.as_ref();
         self.selected = self.choices.iter().position(is_previous).unwrap_or(0);
         Ok(())
     }
@@ -117,19 +122,19 @@ impl TextPage {
     }
 }
 
-fn find_conversations(entries: &[Entry], query: &str) -> Vec<Choice> {
+fn find_conversations(entries: &[Entry], query: &str) -> Vec<PickerItem> {
     let wanted = query.to_lowercase();
     let mut found: Vec<_> = entries.iter().filter(|entry| entry.title.to_lowercase().contains(&wanted)).collect();
     let is_exact = |entry: &Entry| entry.title.to_lowercase() == wanted;
     found.sort_by_key(|entry| !is_exact(entry));
     let offers_user = !query.is_empty() && !found.iter().any(|entry| is_exact(entry));
-    let conversations = found.into_iter().map(|entry| Choice {
+    let conversations = found.into_iter().map(|entry| PickerItem {
         heading: entry.title.clone(),
         note: if entry.state.unread == 0 { String::new() } else { format!("{} unread", entry.state.unread) },
         detail: entry.preview.clone(),
         destination: Destination::Conversation(entry.state.conversation),
     });
-    let user = offers_user.then(|| Choice {
+    let user = offers_user.then(|| PickerItem {
         heading: format!("Chat with {query}"),
         note: String::new(),
         detail: "Looks up the user with this name".into(),
@@ -138,12 +143,12 @@ fn find_conversations(entries: &[Entry], query: &str) -> Vec<Choice> {
     conversations.chain(user).collect()
 }
 
-fn find_messages(store: &Store, describer: &mut Describer, query: &str) -> Result<Vec<Choice>, StoreError> {
+fn find_messages(store: &Store, describer: &mut ChatTextFormatter, query: &str) -> Result<Vec<PickerItem>, StoreError> {
     let mut choices = Vec::new();
     for record in store.search(query, None, RESULTS_MAX)? {
         let Some(conversation) = store.conversation(record.conversation)? else { continue };
         let (sender, content) = (describer.name(record.sender)?, describer.content(&record)?);
-        choices.push(Choice {
+        choices.push(PickerItem {
             heading: describer.title(&conversation)?,
             note: format_list_time(record.sent_at),
             detail: format!("{sender}: {}", excerpt_around_match(&content, query)),

@@ -9,8 +9,8 @@ use gateway::client::{Connection, NewMarks, Record};
 use logstore::id::{ClientMsgId, ConversationId};
 use skein_client::store::{Client, StoreError};
 
-use crate::cli::user::record::Names;
-use crate::cli::user::target::ids_of;
+use crate::cli::user::record::UserNameCache;
+use crate::cli::user::target::resolve_user_ids;
 use crate::common::exit::Failure;
 
 /// The number of records that one request for older history reads.
@@ -41,7 +41,7 @@ pub enum Request {
 }
 
 /// The action that the chat screen takes after a request has succeeded.
-pub enum Completion {
+pub enum PostRequestAction {
     Done,
     Notice(String),
     Open(ConversationId),
@@ -50,17 +50,17 @@ pub enum Completion {
 
 impl Request {
     /// Makes the request.
-    pub async fn run(self, client: Client) -> Result<Completion, Failure> {
+    pub async fn run(self, client: Client) -> Result<PostRequestAction, Failure> {
         let connection = client.connection()?;
         let id = client.store().clock()?.id();
         match self {
             Request::OpenDirect(name) => {
-                return Ok(Completion::Open(client.open_direct(&name).await.map_err(to_failure)?.conversation));
+                return Ok(PostRequestAction::Open(client.open_direct(&name).await.map_err(to_failure)?.conversation));
             }
             Request::CreateGroup(name) => {
-                return Ok(Completion::Open(connection.create_group(&name, &[], id).await?.conversation));
+                return Ok(PostRequestAction::Open(connection.create_group(&name, &[], id).await?.conversation));
             }
-            Request::Invite(group, names) => return invite(&connection, group, &names, id).await,
+            Request::Invite(group, names) => return invite_to_group(&connection, group, &names, id).await,
             Request::ListMembers(group) => return list_members(&connection, group).await,
             Request::Leave(group) => {
                 connection.leave_group(group, id).await?;
@@ -77,15 +77,15 @@ impl Request {
                 connection.recall(record.conversation, record.seq_id, id).await?;
             }
         }
-        Ok(Completion::Done)
+        Ok(PostRequestAction::Done)
     }
 }
 
 /// Fetches the page of history just before a conversation's oldest locally stored message, and saves it in the local
 /// store.
-pub async fn load_older(client: Client, conversation: ConversationId) -> Result<Completion, Failure> {
+pub async fn load_older(client: Client, conversation: ConversationId) -> Result<PostRequestAction, Failure> {
     match client.load_older(conversation, HISTORY_PAGE_RECORDS).await {
-        Ok(_) => Ok(Completion::Done),
+        Ok(_) => Ok(PostRequestAction::Done),
         Err(error) => {
             tokio::time::sleep(HISTORY_RETRY_DELAY).await;
             Err(to_failure(error))
@@ -102,20 +102,20 @@ pub fn to_failure(error: StoreError) -> Failure {
     }
 }
 
-async fn invite(
+async fn invite_to_group(
     connection: &Connection,
     group: ConversationId,
     names: &[String],
     id: ClientMsgId,
-) -> Result<Completion, Failure> {
-    let users = ids_of(connection, names).await?;
+) -> Result<PostRequestAction, Failure> {
+    let users = resolve_user_ids(connection, names).await?;
     let added = connection.add_members(group, &users, id).await?.changed.len();
-    Ok(Completion::Notice(format!("added {added} of {} users", users.len())))
+    Ok(PostRequestAction::Notice(format!("added {added} of {} users", users.len())))
 }
 
-async fn list_members(connection: &Connection, group: ConversationId) -> Result<Completion, Failure> {
+async fn list_members(connection: &Connection, group: ConversationId) -> Result<PostRequestAction, Failure> {
     let mut page = connection.list_members(group, 0, None, LISTED_MEMBERS_MAX).await?;
-    let mut names = Names::default();
+    let mut names = UserNameCache::default();
     names.fetch_ids(connection, page.members.iter().map(|member| member.user).collect()).await?;
     page.members.sort_by_cached_key(|member| (member.role, names.of(member.user)));
     let lines = page.members.iter().map(|member| match member.role {
@@ -124,5 +124,5 @@ async fn list_members(connection: &Connection, group: ConversationId) -> Result<
         _ => names.of(member.user),
     });
     let title = format!("Members: {} of {}", page.members.len(), page.member_count);
-    Ok(Completion::Page { title, lines: lines.collect() })
+    Ok(PostRequestAction::Page { title, lines: lines.collect() })
 }

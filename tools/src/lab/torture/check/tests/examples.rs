@@ -5,7 +5,7 @@ use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use super::violated_checks;
 use crate::lab::torture::check::check;
 use crate::lab::torture::fault::FaultKind;
-use crate::lab::torture::history::{Change, Event, Fault, History, Op, Replica};
+use crate::lab::torture::history::{Event, Fault, History, MembershipChange, Op, Replica};
 
 const ANN: u64 = 1;
 const BEN: u64 = 2;
@@ -18,9 +18,9 @@ type EventRow = (u64, u64, u128, u64, Op);
 const INVOKE_SEND: Op = Op::Invoke { pipeline: 1 };
 const INVOKE_MEMBERSHIP_CHANGE: Op = Op::Invoke { pipeline: 0 };
 
-fn membership_change(joined: &[u64], left: &[u64]) -> Option<Box<Change>> {
+fn membership_change(joined: &[u64], left: &[u64]) -> Option<Box<MembershipChange>> {
     let users = |numbers: &[u64]| numbers.iter().copied().map(UserId).collect();
-    Some(Box::new(Change { joined: users(joined), left: users(left) }))
+    Some(Box::new(MembershipChange { joined: users(joined), left: users(left) }))
 }
 
 fn read_op(since_ns: u64) -> Op {

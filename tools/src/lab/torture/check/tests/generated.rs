@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::lab::torture::fault::FaultKind;
-use crate::lab::torture::history::{Change, Event, Fault, History, Op, Replica};
+use crate::lab::torture::history::{Event, Fault, History, MembershipChange, Op, Replica};
 
 /// The user who creates the groups and never leaves them.
 pub const OWNER: UserId = UserId(1);
@@ -17,7 +17,7 @@ const USERS: u64 = 4;
 pub const GROUPS: [ConversationId; 2] = [ConversationId(2 << 126 | 7), ConversationId(2 << 126 | 8)];
 const SIMULATION_STEPS: usize = 250;
 
-type Record = (ClientMsgId, Option<Change>);
+type Record = (ClientMsgId, Option<MembershipChange>);
 
 /// A simulated system and its users.
 struct Simulation {
@@ -84,18 +84,23 @@ impl Simulation {
     fn create_group(&mut self, group: ConversationId) {
         self.logs.insert(group, Vec::new());
         let joined = vec![OWNER, UserId(2), UserId(3)];
-        self.change_membership(group, Change { joined, left: Vec::new() });
+        self.change_membership(group, MembershipChange { joined, left: Vec::new() });
     }
 
     /// Simulates a membership change by the group's owner.
-    fn change_membership(&mut self, group: ConversationId, change: Change) {
+    fn change_membership(&mut self, group: ConversationId, change: MembershipChange) {
         let id = self.next_message_id();
         self.record_event(OWNER, group, id, 0, Op::Invoke { pipeline: 0 });
         let seq = self.store_record(group, id, Some(change));
         self.record_event(OWNER, group, id, seq.0, Op::Ack);
     }
 
-    fn store_record(&mut self, conversation: ConversationId, id: ClientMsgId, change: Option<Change>) -> SeqId {
+    fn store_record(
+        &mut self,
+        conversation: ConversationId,
+        id: ClientMsgId,
+        change: Option<MembershipChange>,
+    ) -> SeqId {
         let log = self.logs.entry(conversation).or_default();
         log.push((id, change));
         SeqId(log.len() as u64)
@@ -168,8 +173,8 @@ impl Simulation {
 
     fn toggle_membership(&mut self, group: ConversationId, user: UserId) {
         let change = match self.is_member(group, user) {
-            true => Change { joined: Vec::new(), left: vec![user] },
-            false => Change { joined: vec![user], left: Vec::new() },
+            true => MembershipChange { joined: Vec::new(), left: vec![user] },
+            false => MembershipChange { joined: vec![user], left: Vec::new() },
         };
         self.change_membership(group, change);
     }
@@ -182,7 +187,7 @@ impl Simulation {
         }
     }
 
-    fn record_at(&self, conversation: ConversationId, seq: u64) -> (ClientMsgId, Option<Box<Change>>) {
+    fn record_at(&self, conversation: ConversationId, seq: u64) -> (ClientMsgId, Option<Box<MembershipChange>>) {
         let (id, change) = &self.logs[&conversation][seq as usize - 1];
         (*id, change.clone().map(Box::new))
     }

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{Report, check, given_up};
+use super::{Report, aborted_run_report, check};
 use crate::lab::torture::finding::Finding;
 use crate::lab::torture::history::{Event, History, Op, Replica};
 use generated::{GROUPS, OWNER, valid_history};
@@ -89,7 +89,7 @@ proptest! {
         let mut history = valid_history(seed);
         let whole = check(&history);
         history.events.retain(|event| !is_final_read(event));
-        let report = given_up(&history, Finding::Unanswered { quiet: 11, clients: 12, seconds: 60 });
+        let report = aborted_run_report(&history, Finding::Unanswered { quiet: 11, clients: 12, seconds: 60 });
         prop_assert_eq!((violated_checks(&report), report.tally.acked), (vec!["liveness"], whole.tally.acked));
     }
 

@@ -63,7 +63,10 @@ fn draw_history(frame: &mut Frame<'_>, area: Rect, app: &mut App) -> Result<(), 
 
 fn count_unread_elsewhere(app: &App) -> u64 {
     let states = app.entries.iter().map(|entry| &entry.state);
-    states.filter(|state| Some(state.conversation) != app.open_id() && !is_muted(state)).map(|state| state.unread).sum()
+    states
+        .filter(|state| Some(state.conversation) != app.open_conversation_id() && !is_muted(state))
+        .map(|state| state.unread)
+        .sum()
 }
 
 fn describe_conversation(app: &App) -> String {

@@ -11,7 +11,7 @@ use ratatui_widgets::borders::Borders;
 use super::super::app::{App, Entry};
 use super::super::message::format_list_time;
 use super::super::style::{ACCENT, ATTENTION, MUTED, STRONG};
-use super::parts::{draw_header, draw_lines, paginate, spread};
+use super::parts::{draw_header, draw_lines, left_right_row, paginate};
 use crate::common::time::now_ms;
 
 /// The highest unread count that is shown exactly.
@@ -51,8 +51,8 @@ fn build_rows(entry: &Entry, draft: Option<&String>, is_open: bool, width: usize
     let preview = draft.map_or_else(|| entry.preview.clone(), |draft| format!("draft: {draft}"));
     let time = Span::styled(format_list_time(state.last_time), MUTED);
     [
-        spread(is_open, Span::styled(title, title_style), time, width),
-        spread(is_open, Span::styled(format!(" {preview}"), MUTED), build_badge(state), width),
+        left_right_row(is_open, Span::styled(title, title_style), time, width),
+        left_right_row(is_open, Span::styled(format!(" {preview}"), MUTED), build_badge(state), width),
     ]
 }
 

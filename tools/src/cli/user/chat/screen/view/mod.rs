@@ -21,7 +21,7 @@ use super::app::{App, Mode, Status};
 use super::overlay::Overlay;
 use super::style::{ATTENTION, ERROR, MUTED, SUCCESS};
 use crate::cli::user::chat::text::{measure, wrap};
-use parts::{draw_lines, spread};
+use parts::{draw_lines, left_right_row};
 
 mod conversation;
 mod list;
@@ -91,7 +91,7 @@ fn build_status_bar(app: &App, width: usize) -> Line<'static> {
     if let Status::Offline(reason) = &app.status {
         text = format!("{text} · {reason}");
     }
-    spread(false, Span::styled(text, style), Span::styled(hint, MUTED), width)
+    left_right_row(false, Span::styled(text, style), Span::styled(hint, MUTED), width)
 }
 
 /// Returns hints about the keyboard shortcuts that apply now, in several versions from longest to shortest.

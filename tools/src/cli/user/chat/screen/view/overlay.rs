@@ -6,7 +6,9 @@ use ratatui_core::text::{Line, Span};
 
 use super::super::overlay::{Overlay, Picker, PickerKind, TextPage};
 use super::super::style::{ACCENT, MUTED, STRONG};
-use super::parts::{EDITOR_MARGIN_CELLS, draw_editor, draw_header, draw_lines, draw_placeholder, paginate, spread};
+use super::parts::{
+    EDITOR_MARGIN_CELLS, draw_editor, draw_header, draw_lines, draw_placeholder, left_right_row, paginate,
+};
 use crate::cli::user::chat::text::wrap;
 
 /// Draws an overlay.
@@ -35,8 +37,8 @@ fn draw_picker(frame: &mut Frame<'_>, area: Rect, picker: &Picker) {
         let (choice, is_selected, width) = (&picker.choices[index], index == picker.selected, usize::from(area.width));
         let heading = Span::styled(choice.heading.as_str(), if is_selected { ACCENT } else { STRONG });
         let rows = [
-            spread(is_selected, heading, Span::styled(choice.note.as_str(), MUTED), width),
-            spread(is_selected, Span::raw(format!("  {}", choice.detail)), Span::raw(""), width),
+            left_right_row(is_selected, heading, Span::styled(choice.note.as_str(), MUTED), width),
+            left_right_row(is_selected, Span::raw(format!("  {}", choice.detail)), Span::raw(""), width),
         ];
         draw_lines(frame, choice_area, rows);
     }

@@ -26,7 +26,7 @@ pub fn draw_lines<'a>(frame: &mut Frame<'_>, area: Rect, lines: impl IntoIterato
 pub fn draw_header(frame: &mut Frame<'_>, area: Rect, title: Span<'_>, note: Span<'_>) -> Rect {
     let height = area.height.min(2);
     frame.render_widget(Block::new().borders(Borders::BOTTOM).border_style(MUTED), Rect { height, ..area });
-    draw_lines(frame, area, [spread(false, title, note, area.width.into())]);
+    draw_lines(frame, area, [left_right_row(false, title, note, area.width.into())]);
     Rect { y: area.y + height, height: area.height - height, ..area }
 }
 
@@ -50,7 +50,7 @@ pub fn draw_editor(frame: &mut Frame<'_>, area: Rect, layout: EditorRows, has_cu
 }
 
 /// Returns a row of `width` cells with a text at each end. The left text is shortened first.
-pub fn spread(is_selected: bool, left: Span<'_>, right: Span<'_>, width: usize) -> Line<'static> {
+pub fn left_right_row(is_selected: bool, left: Span<'_>, right: Span<'_>, width: usize) -> Line<'static> {
     let inner_width = width.saturating_sub(2);
     let right_text = truncate(&right.content, inner_width);
     let room = inner_width.saturating_sub(measure(&right_text));
