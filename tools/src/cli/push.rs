@@ -4,7 +4,7 @@ use std::io::{IsTerminal, stderr};
 use std::time::Instant;
 
 use clap::{Args as ClapArgs, Subcommand};
-use fanout::push::{Notice, PushTarget, PushedRecord};
+use fanout::push::{Notice, PushTarget, Pushed};
 use logstore::id::{ConversationId, SeqId, UserId};
 use serde::Serialize;
 
@@ -96,14 +96,14 @@ async fn send_test_notification(args: TestArgs, globals: &GlobalOptions) -> Outc
     let pushed = provider.push(&notice).await;
     print_outcome(&args.provider, &pushed, began.elapsed().as_millis() as u64, globals)?;
     match pushed {
-        PushedRecord::Accepted => Ok(()),
-        PushedRecord::Unregistered => {
+        Pushed::Accepted => Ok(()),
+        Pushed::Unregistered => {
             Err(Failure::Refused(anyhow::anyhow!("the provider does not recognize this device token")))
         }
-        PushedRecord::Refused { .. } => {
+        Pushed::Refused { .. } => {
             Err(Failure::Refused(anyhow::anyhow!("the provider rejected the notification")))
         }
-        PushedRecord::Later { .. } => {
+        Pushed::Later { .. } => {
             Err(Failure::Unreachable(anyhow::anyhow!("the provider is temporarily unavailable")))
         }
     }
@@ -124,12 +124,12 @@ fn test_notification(args: &TestArgs) -> Notice {
     }
 }
 
-fn print_outcome(provider: &str, pushed: &PushedRecord, took_ms: u64, globals: &GlobalOptions) -> Outcome {
+fn print_outcome(provider: &str, pushed: &Pushed, took_ms: u64, globals: &GlobalOptions) -> Outcome {
     let (outcome, reason, after) = match pushed {
-        PushedRecord::Accepted => ("accepted", "", None),
-        PushedRecord::Unregistered => ("unregistered", "", None),
-        PushedRecord::Later { after } => ("later", "", Some(after)),
-        PushedRecord::Refused { reason } => ("refused", reason.as_str(), None),
+        Pushed::Accepted => ("accepted", "", None),
+        Pushed::Unregistered => ("unregistered", "", None),
+        Pushed::Later { after } => ("later", "", Some(after)),
+        Pushed::Refused { reason } => ("refused", reason.as_str(), None),
     };
     let after_ms = after.map(|after| after.as_millis() as u64);
     Printer::new(globals).one(&OutcomeRow { provider, outcome, reason, after_ms, took_ms })

@@ -27,7 +27,7 @@ pub struct Range {
 /// Splits backups into chains. Each backup in a chain, except the first, includes the log entries written since the
 /// previous backup.
 fn split_into_chains(saves: &[Save]) -> Vec<&[Save]> {
-    saves.chunk_by(follows).collect()
+    saves.chunk_by(continues_backup).collect()
 }
 
 /// Whether the backup `save` contains all log entries written since the backup `before`.

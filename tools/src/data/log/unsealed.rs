@@ -9,7 +9,7 @@ use hashbrown::{HashMap, HashSet};
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, LogId, LogIndex, ServerMsgId, ShardId, TimeMs, UserId};
 use logstore::{EntryKind, SegmentSet};
-use sequencer::{Batch, Command, EditArgs, Import, ImportedRecord, Send};
+use sequencer::{Batch, Command, Edit, Import, ImportedRecord, Send};
 
 use super::item::ItemRow;
 use super::offline::OfflineDataDir;
@@ -31,7 +31,7 @@ pub struct UnsealedMessage<'a> {
 pub enum Message<'a> {
     Sent(&'a Send),
     Imported(&'a ImportedRecord),
-    Edited(&'a EditArgs),
+    Edited(&'a Edit),
 }
 
 impl<'a> Message<'a> {
