@@ -100,12 +100,8 @@ async fn send_test_notification(args: TestArgs, globals: &GlobalOptions) -> Outc
         Pushed::Unregistered => {
             Err(Failure::Refused(anyhow::anyhow!("the provider does not recognize this device token")))
         }
-        Pushed::Refused { .. } => {
-            Err(Failure::Refused(anyhow::anyhow!("the provider rejected the notification")))
-        }
-        Pushed::Later { .. } => {
-            Err(Failure::Unreachable(anyhow::anyhow!("the provider is temporarily unavailable")))
-        }
+        Pushed::Refused { .. } => Err(Failure::Refused(anyhow::anyhow!("the provider rejected the notification"))),
+        Pushed::Later { .. } => Err(Failure::Unreachable(anyhow::anyhow!("the provider is temporarily unavailable"))),
     }
 }
 

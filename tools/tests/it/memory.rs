@@ -70,8 +70,8 @@ fn a_node_is_within_its_budget_after_a_burst_and_reports_its_use() {
 
 #[test]
 fn an_overloaded_node_refuses_messages_before_it_exceeds_its_budget_and_loses_none_that_it_acknowledged() {
-    // How long it takes to exhaust the budget depends on the speed of the machine.
-    let is_exhausted = [15, 40].into_iter().any(overload_new_node);
+    // A slow machine needs longer to exhaust the budget. Message ids stay in memory for two minutes.
+    let is_exhausted = [20, 120].into_iter().any(overload_new_node);
     assert!(is_exhausted, "no message was refused for lack of memory");
 }
 
