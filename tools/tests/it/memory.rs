@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::support::test_node::{TIMEOUT, TestNode};
 
 const MEMORY_BUDGET_BYTES: u64 = 128 << 20;
+const OVERLOAD_BUDGET_BYTES: u64 = 240 << 20;
 
 /// Writes a chat file of 64 MB in 40 conversations. Replaying it takes 230 MB on a node without a memory budget.
 fn write_chat(path: &Path) {
@@ -70,23 +71,22 @@ fn a_node_is_within_its_budget_after_a_burst_and_reports_its_use() {
 
 #[test]
 fn an_overloaded_node_refuses_messages_before_it_exceeds_its_budget_and_loses_none_that_it_acknowledged() {
-    // A slow machine needs longer to exhaust the budget. Message ids stay in memory for two minutes.
-    let is_exhausted = [20, 120].into_iter().any(overload_new_node);
+    let budget = format!("process.memory={OVERLOAD_BUDGET_BYTES}");
+    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", &budget]);
+    env.start();
+    // A slow machine needs several rounds to exhaust the budget. They add up, because ids are kept for two minutes.
+    let is_exhausted = (0..8).any(|_| overload(&env));
     assert!(is_exhausted, "no message was refused for lack of memory");
 }
 
-/// Sends to a new node at the maximum rate, and checks its peak memory and that every acknowledged message arrived.
-/// Returns whether the node refused messages for lack of memory.
-fn overload_new_node(seconds: u32) -> bool {
-    const BUDGET_BYTES: u64 = 240 << 20;
-    let budget = format!("process.memory={BUDGET_BYTES}");
-    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", &budget]);
-    env.start();
-    let load = format!("bench send --conversations 64 --batch 64 --window 32 --rate max --seconds {seconds}");
+/// Sends at the maximum rate for 15 s, and checks the node's peak memory and that every acknowledged message arrived.
+/// Returns whether the node has refused messages for lack of memory.
+fn overload(env: &TestNode) -> bool {
+    let load = "bench send --conversations 64 --batch 64 --window 32 --rate max --seconds 15";
     let report = env.admin(&load.split(' ').collect::<Vec<_>>()).remove(0);
     assert_eq!((&report["lost"], &report["received"]), (&json!(0), &report["acked"]), "{report}");
     let peak = process_bytes(env.pid().unwrap(), "VmHWM:");
-    assert!(peak <= BUDGET_BYTES, "the node peaked at {} MiB: {}", peak >> 20, get(&env.http, "/status"));
+    assert!(peak <= OVERLOAD_BUDGET_BYTES, "the node peaked at {} MiB: {}", peak >> 20, get(&env.http, "/status"));
     !get(&env.http, "/metrics").contains("skein_memory_refused_total 0\n")
 }
 
