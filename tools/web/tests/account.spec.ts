@@ -12,6 +12,7 @@ test("a user registers, stays signed in, and leaves nothing behind on signing ou
   await user.send("a private word");
   await user.composer.fill("a private draft");
   await expect(user.mark("a private word")).toHaveAccessibleName("Sent");
+  await expect.poll(async () => (await page.evaluate(storedValues)).join()).toContain("a private draft");
 
   await page.reload();
   await expect(user.texts).toHaveText(["a private word"]);
@@ -20,7 +21,7 @@ test("a user registers, stays signed in, and leaves nothing behind on signing ou
   await user.openTab("Settings");
   await user.button("Sign out").click();
   await user.submitDialog("Sign out");
-  await expect.poll(() => page.evaluate(countStoredValues)).toBe(0);
+  await expect.poll(() => page.evaluate(storedValues)).toEqual([]);
   await user.signIn("小明", "wrong password");
   await expect(page.getByRole("alert")).toHaveText("Wrong username or password.");
   await user.signIn("小明", "long enough");
@@ -103,17 +104,17 @@ test.describe("with a limit of one browser per user", () => {
   });
 });
 
-/** Runs in the page, and counts the values in all of its databases. */
-async function countStoredValues(): Promise<number> {
+/** Runs in the page, and returns the values in all of its databases as text. */
+async function storedValues(): Promise<string[]> {
   const finish = <T>(request: IDBRequest<T>) =>
     new Promise<T>((resolve) => (request.onsuccess = () => resolve(request.result)));
-  let count = 0;
+  const values: Uint8Array[] = [];
   for (const { name } of await indexedDB.databases()) {
     const database = await finish(indexedDB.open(name!));
     for (const table of database.objectStoreNames) {
-      count += await finish(database.transaction(table).objectStore(table).count());
+      values.push(...(await finish<Uint8Array[]>(database.transaction(table).objectStore(table).getAll())));
     }
     database.close();
   }
-  return count;
+  return values.map((value) => new TextDecoder().decode(value));
 }
