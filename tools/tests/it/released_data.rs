@@ -151,11 +151,12 @@ fn assert_fixture_exports_can_be_imported(fixture: &Path) {
     }
 }
 
-/// Replaces the peer addresses in the copied `cluster.toml` files, so that tests can run side by side.
+/// Replaces the peer addresses in the copied `cluster.toml` and `peers.toml` files, so that tests can run side by side.
 pub fn move_to_free_ports(cluster: &Path) {
-    let files = ["node-1", "node-2", "node-3"].map(|node| cluster.join(node).join("cluster.toml"));
+    let nodes = ["node-1", "node-2", "node-3"].map(|node| cluster.join(node));
+    let files = nodes.iter().flat_map(|node| ["cluster.toml", "peers.toml"].map(|name| node.join(name)));
     let free = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    for file in files {
+    for file in files.filter(|file| file.exists()) {
         let mut free = free.iter();
         let line = |line: &str| match line.starts_with("address") {
             true => format!("address = \"{}\"\n", free.next().unwrap().local_addr().unwrap()),
