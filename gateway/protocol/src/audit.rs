@@ -5,7 +5,7 @@
 //! - The audited operations and fields are derived from the operation table and `client.proto`. A new operation that is
 //!   not declared as `Reads` is audited without any change here.
 //! - Numbers, flags and conversation ids are recorded. Any other string or byte string is recorded only if
-//!   [`NAME_FIELDS`] lists its field. An audit entry therefore holds no secret, no message and no user's name.
+//!   `NAME_FIELDS` lists its field. An audit entry therefore holds no secret, no message and no user's name.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
 
