@@ -118,7 +118,7 @@ fn invalid_options_are_refused_before_anything_starts() {
     refused(&["--faults=kill-all", "--overlap"], "kill-all cannot overlap other faults");
     refused(&["--schedule=1 kill n2 1"], "there is no \"n2\" among 1 nodes");
     refused(&["--server-binary=/no/such/skein"], "no such file");
-    refused(&["--duration=3s"], "no fault fits into 3 s");
+    refused(&["--duration=3s"], "no fault fits into a run of 3 s");
     refused(&["--pause-min=6s"], "--pause-min is 6 s and --pause-max is 5 s");
     refused(&["--nodes=2"], "--nodes 2: use an odd number");
     refused(&["--faults=flood"], "invalid value 'flood'");

@@ -112,7 +112,8 @@ async function storedValues(): Promise<string[]> {
   for (const { name } of await indexedDB.databases()) {
     const database = await finish(indexedDB.open(name!));
     for (const table of database.objectStoreNames) {
-      values.push(...(await finish<Uint8Array[]>(database.transaction(table).objectStore(table).getAll())));
+      const request = database.transaction(table).objectStore(table).getAll() as IDBRequest<Uint8Array[]>;
+      values.push(...(await finish(request)));
     }
     database.close();
   }
