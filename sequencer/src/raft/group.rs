@@ -121,12 +121,13 @@ impl Group {
         let (behind, memory, owed) =
             (peers.catch_up_progress().clone(), peers.ack_tracker().clone(), log.lost_entries().clone());
         let (queued, transport) = (peers.queued_command_count().clone(), peers.transport().cloned());
+        let policy = peers.leader_policy().clone();
         let config = Arc::new(raft_config().validate().map_err(|e| raft_error(shard, &e))?);
         let raft = Raft::new(replica.0, config, peers, log, StateMachine::new(core.clone(), checkpoint)).await;
         let raft = raft.map_err(|e| raft_error(shard, &e))?;
         let receiving = catch_up::spawn_segment_receiver(core, journal.clone(), raft.clone());
         let heard = Arc::new(Mutex::new(Instant::runtime_now()));
-        let (server, policy) = (raft.server_metrics(), Arc::default());
+        let server = raft.server_metrics();
         Ok(Group {
             shard,
             replica,

@@ -7,10 +7,11 @@
 
 use std::collections::BTreeSet;
 
-use logstore::id::NodeId;
+use logstore::id::{NodeId, Term};
 
 use crate::raft::group::Group;
 use crate::raft::preferred_leader::preferred_leader_of;
+use crate::raft::transport::TransferCause;
 
 /// One replica's view of who should lead its shard.
 #[derive(Default)]
@@ -19,6 +20,20 @@ pub(super) struct LeaderPolicy {
     excluded: BTreeSet<NodeId>,
     /// Whether this node itself has declined leadership, for example because its disk is slow.
     is_vetoed: bool,
+    /// The term whose leader was last asked by an operator to transfer its leadership.
+    requested_transfer: Option<Term>,
+}
+
+impl LeaderPolicy {
+    /// Records why the leader of `term` transfers its leadership.
+    pub(super) fn record_transfer(&mut self, term: Term, cause: TransferCause) {
+        self.requested_transfer = (cause == TransferCause::Requested).then_some(term);
+    }
+
+    /// Why the leader of `term` transfers, or has transferred, its leadership.
+    pub(super) fn transfer_cause(&self, term: Term) -> TransferCause {
+        if self.requested_transfer == Some(term) { TransferCause::Requested } else { TransferCause::Automatic }
+    }
 }
 
 impl Group {
@@ -43,6 +58,12 @@ impl Group {
     pub(super) fn preferred_leader(&self) -> Option<NodeId> {
         let (voters, preferred) = (self.voters(), self.leader_policy().lock().preferred);
         preferred.filter(|node| voters.contains(node)).or_else(|| preferred_leader_of(&voters, self.shard()))
+    }
+
+    /// Whether this node leads the shard because an operator chose it.
+    pub(super) fn leads_by_request(&self) -> bool {
+        let previous_term = self.current_term_if_leader().map(|term| Term(term.saturating_sub(1)));
+        previous_term.is_some_and(|term| self.leader_policy().lock().transfer_cause(term) == TransferCause::Requested)
     }
 
     /// Whether `node`, which may be this node, should lead only if no other voter can.

@@ -25,10 +25,12 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::raft::acknowledged::{AckTracker, ReplicaAck};
 use crate::raft::catch_up::{self, CatchUpProgress};
+use crate::raft::leader_policy::LeaderPolicy;
 use crate::raft::state_machine::SnapshotContents;
 use crate::raft::transport::{
     AppendRequestStream, AppendResponseStream, Replica, RpcError, RpcFuture, Transport, unreachable,
@@ -51,12 +53,20 @@ pub(crate) struct Peers {
     behind: Arc<CatchUpProgress>,
     memory: Arc<AckTracker>,
     queued: Arc<AtomicUsize>,
+    policy: Arc<Mutex<LeaderPolicy>>,
 }
 
 impl Peers {
     /// Creates the network layer for a standalone node, which has no peers.
     pub(crate) fn without_transport(shard: ShardId) -> Peers {
-        Peers { shard, transport: None, behind: Arc::default(), memory: Arc::default(), queued: Arc::default() }
+        Peers {
+            shard,
+            transport: None,
+            behind: Arc::default(),
+            memory: Arc::default(),
+            queued: Arc::default(),
+            policy: Arc::default(),
+        }
     }
 
     /// Creates the network layer for a shard whose peers are reached through `transport`.
@@ -84,10 +94,23 @@ impl Peers {
         &self.queued
     }
 
+    /// Which nodes should lead the shard, and why its leadership is being transferred.
+    pub(super) fn leader_policy(&self) -> &Arc<Mutex<LeaderPolicy>> {
+        &self.policy
+    }
+
     fn new_peer_client(&self, target: u64, is_for_beats: bool) -> Peer {
         let to = Replica::new(ReplicaId(target), self.shard);
         let (behind, memory, queued) = (self.behind.clone(), self.memory.clone(), self.queued.clone());
-        Peer { to, transport: self.transport.clone(), is_for_beats, behind, memory, queued }
+        Peer {
+            to,
+            transport: self.transport.clone(),
+            is_for_beats,
+            behind,
+            memory,
+            queued,
+            policy: self.policy.clone(),
+        }
     }
 }
 
@@ -111,6 +134,7 @@ pub(crate) struct Peer {
     behind: Arc<CatchUpProgress>,
     memory: Arc<AckTracker>,
     queued: Arc<AtomicUsize>,
+    policy: Arc<Mutex<LeaderPolicy>>,
 }
 
 impl Peer {
@@ -242,7 +266,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        self.call(option, |transport, to| transport.transfer_leader(to, request)).await
+        let cause = self.policy.lock().transfer_cause(Term(request.from_leader().leader_id.term));
+        self.call(option, |transport, to| transport.transfer_leader(to, request, cause)).await
     }
 
     /// Sends the segments that the replica lacks. During the transfer, the journal keeps the log entries that follow

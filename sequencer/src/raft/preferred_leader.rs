@@ -1,9 +1,8 @@
 //! Preferred leaders. Each voter is the preferred leader (the "home") of its share of the shards, and leads them when
 //! it can.
 //!
-//! Invariant: a shard's leadership moves back to its preferred leader automatically only after that node has been
-//! unavailable, or has newly become the preferred leader. A requested transfer to another node is deliberate, so it is not undone while the preferred leader
-//! stays up.
+//! Invariant: a shard's leadership returns to its preferred leader, unless an operator chose the current leader. Such a
+//! choice lasts until the preferred leader has been unavailable, or another node has become the preferred leader.
 
 use std::time::Duration;
 
@@ -30,8 +29,7 @@ pub(super) struct PreferredLeader {
 }
 
 impl PreferredLeader {
-    /// Creates the initial state for a new leader. `by_itself` is true if this node won an election held because there
-    /// was no leader, and false if leadership was transferred to it.
+    /// Creates the initial state for a new leader. `by_itself` is false if an operator chose this node.
     pub(super) fn for_new_leader(by_itself: bool) -> PreferredLeader {
         PreferredLeader { was_away: by_itself, ready_since: None }
     }

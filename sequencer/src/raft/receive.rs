@@ -8,6 +8,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures::StreamExt;
+use logstore::id::Term;
 use logstore::{Journal, Refused};
 use openraft::alias::VoteOf;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -20,7 +21,7 @@ use openraft::raft::{
 
 use crate::raft::catch_up::{CatchUpRequest, CatchUpResponse};
 use crate::raft::group::{Group, LEASE};
-use crate::raft::transport::AppendRequestStream;
+use crate::raft::transport::{AppendRequestStream, TransferCause};
 use crate::raft::types::{RaftLogId, TypeConfig};
 use crate::runtime::{self, Instant};
 
@@ -97,11 +98,13 @@ impl Group {
     pub(crate) async fn receive_leadership_transfer(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
+        cause: TransferCause,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Fatal<TypeConfig>> {
         if self.has_lost_entries() {
             let expected = request.last_log_id().cloned();
             return Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual: None }));
         }
+        self.leader_policy().lock().record_transfer(Term(request.from_leader().leader_id.term), cause);
         self.raft().handle_transfer_leader(request).await
     }
 

@@ -91,8 +91,6 @@ struct TickedGroup {
     heard: Instant,
     /// No election starts before this time, because the previous one may still be in progress.
     retry_at: Instant,
-    /// Whether this node has stood for election since it last heard from a leader.
-    stood: bool,
     /// The shard's preferred leader, and whether it is ready to take over. Set only while this node is the leader.
     home: Option<(NodeId, PreferredLeader)>,
     unanswered: QuorumAckTracker,
@@ -151,7 +149,6 @@ impl Ticker {
             watched_since: now,
             heard: now,
             retry_at: now,
-            stood: false,
             home: None,
             unanswered: QuorumAckTracker::default(),
         });
@@ -280,14 +277,14 @@ impl TickedGroup {
         others.get(turn % others.len().max(1)).copied()
     }
 
-    /// The shard's preferred leader, if leadership should move to it now, because it is back after an absence or has
-    /// just become the preferred leader.
+    /// The shard's preferred leader, if leadership should move to it now, because it has been ready for a while.
     fn preferred_leader_if_due(&mut self, now: Instant, clock: &ClusterClock) -> Option<NodeId> {
         let Some(home) = self.group.current_term_if_leader().and_then(|_| self.group.preferred_leader()) else {
             self.home = None;
             return None;
         };
-        let (tracked, readiness) = self.home.get_or_insert((home, PreferredLeader::for_new_leader(self.stood)));
+        let (tracked, readiness) =
+            self.home.get_or_insert_with(|| (home, PreferredLeader::for_new_leader(!self.group.leads_by_request())));
         if *tracked != home {
             (*tracked, *readiness) = (home, PreferredLeader::for_new_leader(true));
         }
@@ -304,7 +301,6 @@ impl TickedGroup {
             self.heard = now;
             return if self.group.has_followers() { TickAction::Beat } else { TickAction::Nothing };
         }
-        self.stood &= self.group.leader().is_none();
         if now < self.retry_at || !self.group.may_stand_for_election() || self.group.has_lost_entries() {
             return TickAction::Nothing;
         }
@@ -332,7 +328,7 @@ impl TickedGroup {
             TickAction::Nothing => return,
             TickAction::Beat => trigger.heartbeat().now_or_never(),
             TickAction::Election => {
-                (self.retry_at, self.stood) = (now + ELECTION_RETRY, true);
+                self.retry_at = now + ELECTION_RETRY;
                 trigger.elect(true).now_or_never()
             }
             TickAction::Heir(heir) => {

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
-use logstore::id::{NodeId, ReplicaId};
+use logstore::id::{NodeId, ReplicaId, Term};
 use openraft::async_runtime::watch::WatchReceiver;
 use smallvec::SmallVec;
 
 use crate::raft::group::{FollowerStatus, Group, LEASE};
+use crate::raft::transport::TransferCause;
 use crate::runtime;
 
 /// A candidate for leadership transfer must have responded within this time, which is two and a half heartbeat
@@ -29,12 +30,12 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Group {
-    /// Transfers leadership and waits until `to` leads. On failure, returns the reason.
+    /// Transfers leadership at an operator's request, and waits until `to` leads. On failure, returns the reason.
     pub(crate) async fn hand_over(&self, to: NodeId) -> Result<(), String> {
         if self.should_not_lead(to) {
             return Err(format!("node {to} cannot become leader, because it is draining or unhealthy"));
         }
-        self.transfer_leadership(to).await
+        self.transfer_leadership(to, TransferCause::Requested).await
     }
 
     /// The followers that could take over from this leader: they responded recently and have all or nearly all entries.
@@ -68,8 +69,11 @@ impl Group {
         membership.replica_on(node).filter(|id| membership.is_voter(*id))
     }
 
-    async fn transfer_leadership(&self, to: NodeId) -> Result<(), String> {
+    async fn transfer_leadership(&self, to: NodeId, cause: TransferCause) -> Result<(), String> {
         let successor = self.check_successor(to)?;
+        if let Some(term) = self.current_term_if_leader() {
+            self.leader_policy().lock().record_transfer(Term(term), cause);
+        }
         self.raft().trigger().transfer_leader(successor.0).await.map_err(|fatal| fatal.to_string())?;
         let led = runtime::within(TRANSFER_TIMEOUT, self.wait_until_leader_is(to)).await;
         led.ok_or_else(|| format!("node {to} did not become leader within {TRANSFER_TIMEOUT:?}"))
@@ -88,7 +92,8 @@ impl Group {
             }
             // The leadership transfer can fail, for example if the node chosen as the next leader has also just shut
             // down.
-            if let Some(Err(why)) = runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, self.transfer_leadership(*heir)).await {
+            let transfer = self.transfer_leadership(*heir, TransferCause::Automatic);
+            if let Some(Err(why)) = runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, transfer).await {
                 tracing::info!(shard = self.shard().0, %why, "leadership transfer failed");
             }
         }

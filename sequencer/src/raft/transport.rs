@@ -37,6 +37,7 @@ pub(crate) trait Transport: Send + Sync + 'static {
         &self,
         to: Replica,
         request: TransferLeaderRequest<TypeConfig>,
+        cause: TransferCause,
     ) -> RpcFuture<TransferLeaderResponse<TypeConfig>>;
     /// Forwards an opaque proposal to a shard's leader and returns the response.
     ///
@@ -93,6 +94,15 @@ impl Replica {
     pub(crate) fn id(self) -> ReplicaId {
         ReplicaId::new(self.node, self.generation)
     }
+}
+
+/// Why a leader transfers its leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransferCause {
+    /// The leader decided to, for example because it is stopping or has lost contact with a majority.
+    Automatic,
+    /// An operator chose the new leader.
+    Requested,
 }
 
 /// The error of a failed call to a peer.

@@ -25,13 +25,14 @@ use super::tls::server_name;
 use super::{
     ACK_QUERY_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, ClusterIdentity,
     ELECTION_PATH, ERASURE_PROGRESS_PATH, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
-    MOVE_BYTES_PER_SECOND, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH, REPLICA_QUERY_PATH, STREAM_WINDOW_BYTES, diagnosis,
+    MOVE_BYTES_PER_SECOND, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH, REPLICA_QUERY_PATH, REQUESTED_TRANSFER_PATH,
+    STREAM_WINDOW_BYTES, diagnosis,
 };
 use crate::effect_gate::Hold;
 use crate::raft::catch_up::{CatchUpRequest, CatchUpResponse};
 use crate::raft::transport::{
-    AppendRequestStream, AppendResponseStream, ErasedUptoByShard, PendingReason, Replica, RpcFuture, Transport,
-    unreachable,
+    AppendRequestStream, AppendResponseStream, ErasedUptoByShard, PendingReason, Replica, RpcFuture, TransferCause,
+    Transport, unreachable,
 };
 use crate::raft::types::{
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, TypeConfig, VoteRequest, VoteResponse,
@@ -92,13 +93,19 @@ impl RpcClient {
     fn call_election_rpc<T: Send + 'static>(
         &self,
         to: Replica,
+        path: &'static str,
         ask: &ElectionRequest,
         decode: fn(&[u8]) -> Result<T, Malformed>,
     ) -> RpcFuture<T> {
         let Some(way) = self.ways.get(&to.node) else { return unknown_node_error(to) };
         let (line, ask) = (way.urgent.to_replica(to), ask.encode(to.shard));
         async move {
-            let answer = line.call(ELECTION_PATH, ask).await.map_err(|status| rpc_error_from_status(to, &status))?;
+            let answer = match line.call(path, ask.clone()).await {
+                // An older release has one method for all of these requests.
+                Err(status) if status.code() == Code::Unimplemented => line.call(ELECTION_PATH, ask).await,
+                answer => answer,
+            };
+            let answer = answer.map_err(|status| rpc_error_from_status(to, &status))?;
             decode(&answer).map_err(|malformed| unreachable(to, &format!("{malformed:?}")))
         }
         .boxed()
@@ -123,19 +130,21 @@ impl Transport for RpcClient {
     }
 
     fn vote(&self, to: Replica, request: VoteRequest<TypeConfig>) -> RpcFuture<VoteResponse<TypeConfig>> {
-        self.call_election_rpc(to, &ElectionRequest::Vote(request), decode_vote_response)
+        self.call_election_rpc(to, ELECTION_PATH, &ElectionRequest::Vote(request), decode_vote_response)
     }
 
     fn pre_vote(&self, to: Replica, request: VoteRequest<TypeConfig>) -> RpcFuture<VoteResponse<TypeConfig>> {
-        self.call_election_rpc(to, &ElectionRequest::PreVote(request), decode_vote_response)
+        self.call_election_rpc(to, ELECTION_PATH, &ElectionRequest::PreVote(request), decode_vote_response)
     }
 
     fn transfer_leader(
         &self,
         to: Replica,
         request: TransferLeaderRequest<TypeConfig>,
+        cause: TransferCause,
     ) -> RpcFuture<TransferLeaderResponse<TypeConfig>> {
-        self.call_election_rpc(to, &ElectionRequest::Transfer(request), decode_transfer_response)
+        let path = if cause == TransferCause::Requested { REQUESTED_TRANSFER_PATH } else { ELECTION_PATH };
+        self.call_election_rpc(to, path, &ElectionRequest::Transfer(request), decode_transfer_response)
     }
 
     fn propose(&self, to: Replica, proposal: Bytes) -> RpcFuture<Bytes> {

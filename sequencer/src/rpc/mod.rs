@@ -89,6 +89,7 @@ const STATUS_PATH: &str = "/skein.Peer/Status";
 const REPLICA_QUERY_PATH: &str = "/skein.Peer/Replica";
 const APPEND_PATH: &str = "/skein.Peer/Append";
 const ELECTION_PATH: &str = "/skein.Peer/Ask";
+const REQUESTED_TRANSFER_PATH: &str = "/skein.Peer/RequestedTransfer";
 const CLOCK_QUERY_PATH: &str = "/skein.Peer/Time";
 const HEARTBEATS_PATH: &str = "/skein.Peer/Beats";
 const PROPOSALS_PATH: &str = "/skein.Peer/Proposals";

@@ -33,9 +33,11 @@ use super::{
     ACK_QUERY_PATH, ADMISSION_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECTION_WINDOW_BYTES, ClusterIdentity,
     ELECTION_PATH, ERASURE_PROGRESS_PATH, HEARTBEATS_PATH, HELLO_PATH, JOIN_PATH, JoinRequest, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, MAINTENANCE_PATH, MESSAGE_BYTES_MAX, NodeIdAllocator, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH,
-    PROPOSALS_PATH, REPLICA_QUERY_PATH, RequestHandler, SEGMENTS_PATH, STATUS_PATH, STREAM_WINDOW_BYTES,
+    PROPOSALS_PATH, REPLICA_QUERY_PATH, REQUESTED_TRANSFER_PATH, RequestHandler, SEGMENTS_PATH, STATUS_PATH,
+    STREAM_WINDOW_BYTES,
 };
 use crate::raft::group::Group;
+use crate::raft::transport::TransferCause;
 use crate::raft::witness::ReplicaReport;
 use crate::rpc::Replicas;
 use crate::rpc::codec::acknowledged::{decode_ack_query, encode_ack_report, encode_replica_report};
@@ -190,6 +192,9 @@ impl Service<http::Request<Body>> for PeerService {
                 SEGMENTS_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_catch_up), request).await,
                 MAINTENANCE_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_maintenance), request).await,
                 ELECTION_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_election), request).await,
+                REQUESTED_TRANSFER_PATH => {
+                    grpc.unary(UnaryHandler(called, PeerService::handle_requested_transfer), request).await
+                }
                 CLOCK_QUERY_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_clock_query), request).await,
                 OPAQUE_REQUEST_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_request), request).await,
                 PAUSE_EFFECTS_PATH => {
@@ -392,7 +397,15 @@ impl PeerService {
     }
 
     async fn handle_election(self, bytes: Bytes) -> Result<Bytes, Status> {
-        let (shard, ask) = ElectionRequest::decode(&bytes).map_err(|wrong| malformed_status(&wrong))?;
+        self.answer_election_request(&bytes, TransferCause::Automatic).await
+    }
+
+    async fn handle_requested_transfer(self, bytes: Bytes) -> Result<Bytes, Status> {
+        self.answer_election_request(&bytes, TransferCause::Requested).await
+    }
+
+    async fn answer_election_request(&self, bytes: &[u8], cause: TransferCause) -> Result<Bytes, Status> {
+        let (shard, ask) = ElectionRequest::decode(bytes).map_err(|wrong| malformed_status(&wrong))?;
         let group = self.group(shard)?;
         match ask {
             ElectionRequest::Vote(request) => {
@@ -404,7 +417,7 @@ impl PeerService {
                 .map(|voted| encode_vote_response(&voted))
                 .map_err(unavailable_status),
             ElectionRequest::Transfer(request) => group
-                .receive_leadership_transfer(request)
+                .receive_leadership_transfer(request, cause)
                 .await
                 .map(|answer| encode_transfer_response(&answer))
                 .map_err(unavailable_status),

@@ -20,7 +20,7 @@ use crate::raft::catch_up::{self, CatchUpResponse};
 use crate::raft::group::Group;
 use crate::raft::transport::{
     AppendRequestStream, AppendResponseStream, ErasedUptoByShard, PendingReason, Replica, RpcError, RpcFuture,
-    Transport, unreachable,
+    TransferCause, Transport, unreachable,
 };
 use crate::raft::types::{
     AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, TypeConfig, VoteRequest,
@@ -255,8 +255,9 @@ impl Transport for SimulatedTransport {
         &self,
         to: Replica,
         request: TransferLeaderRequest<TypeConfig>,
+        cause: TransferCause,
     ) -> RpcFuture<TransferLeaderResponse<TypeConfig>> {
-        self.round_trip(to, async move |group: Group| group.receive_leadership_transfer(request).await)
+        self.round_trip(to, async move |group: Group| group.receive_leadership_transfer(request, cause).await)
     }
 
     fn other_nodes(&self) -> Vec<NodeId> {

@@ -345,6 +345,23 @@ fn leadership_follows_the_preferred_leader_and_avoids_excluded_and_unhealthy_nod
 }
 
 #[test]
+fn leadership_returns_to_the_preferred_leader_unless_an_operator_moved_it() {
+    Scenario::run(|scenario| async move {
+        let leads = |node: u64| scenario.group(node).is_some_and(|group| group.current_term_if_leader().is_some());
+        until("the preferred leader leads", || leads(1)).await;
+        Simulation::sleep(Duration::from_secs(1)).await;
+        scenario.group(1).unwrap().transfer_before_shutdown().await;
+        assert!(!leads(1));
+        until("leadership returns, although the preferred leader was never away", || leads(1)).await;
+
+        Simulation::sleep(Duration::from_secs(1)).await;
+        scenario.group(1).unwrap().hand_over(NodeId(2)).await.unwrap();
+        Simulation::sleep(PATIENCE).await;
+        assert!(leads(2));
+    });
+}
+
+#[test]
 fn a_removed_replica_may_hold_erased_data_until_its_node_is_removed() {
     Scenario::run(|scenario| async move {
         scenario.add_learners(&[joined(4)]).await;
