@@ -9,11 +9,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use gateway::client::{Connection, Error, Greeting, MessageClock, Options};
+use gateway::wire::json::{self, Body};
+use gateway::wire::operation::Operation;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::dev_cluster::DevCluster;
-use crate::support::test_node::{TestNode, run_to_exit};
+use crate::support::test_node::{TIMEOUT, TestNode, run_to_exit};
 
 /// One module of tests for each released format.
 macro_rules! fixture_tests {
@@ -201,16 +204,34 @@ fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skippe
         checks.retain(|check| check["until_ms"].is_null() && check["operation"] != "device.list");
     }
     assert!(checks.len() > 30, "{} checks", checks.len());
-    let mut tokens = HashMap::new();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let mut connections = HashMap::new();
     for check in &checks {
-        let (operation, request) = (check["operation"].as_str().unwrap(), check["request"].to_string());
-        let mut command = env.skein(&["call", operation, &request, "-o", "json"]);
-        if let Some(user) = check["user"].as_str() {
-            command.env("SKEIN_TOKEN", tokens.entry(user).or_insert_with(|| env.mint(user)));
-        }
-        let answer = run_to_exit(command, b"");
-        let is_same = answer.json().first().is_some_and(|now| contains(now, &check["answer"]));
-        assert!(is_same, "released: {check}\nnow: {answer}");
+        let user = check["user"].as_str();
+        let connection = connections.entry(user).or_insert_with(|| runtime.block_on(connect(env, user)));
+        let answer = runtime.block_on(call(connection, check["operation"].as_str().unwrap(), &check["request"]));
+        assert!(contains(&answer, &check["answer"]), "released: {check}\nnow: {answer}");
+    }
+}
+
+async fn connect(env: &TestNode, user: Option<&str>) -> Connection {
+    let options = Options { request_timeout: TIMEOUT, ..Options::default() };
+    let token = user.map(|user| env.mint(user));
+    let (connection, _) = Connection::connect(&env.listen, options).await.unwrap();
+    if let Some(token) = token {
+        connection.hello(Greeting { token, ..Greeting::default() }).await.unwrap();
+    }
+    connection
+}
+
+/// Returns the response or the refusal as JSON, as `skein call` printed it when the fixture was written.
+async fn call(connection: &Connection, name: &str, request: &Value) -> Value {
+    let operation = Operation::requests().find(|operation| operation.name() == name).unwrap();
+    let request = Body::request(operation, request, &|| MessageClock::default().id().0).unwrap();
+    match connection.call_any(operation, &request).await {
+        Ok(answer) => serde_json::to_value(&answer).unwrap(),
+        Err(Error::Refused(refusal)) => json::refusal(&(&refusal).into()),
+        Err(error) => panic!("{name}: {error}"),
     }
 }
 
