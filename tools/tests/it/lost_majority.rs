@@ -59,10 +59,11 @@ fn one_survivor_becomes_a_new_cluster_that_others_join_and_old_nodes_cannot_ente
 #[test]
 fn a_survivor_whose_logs_end_at_different_moments_repeats_erasures_and_delivers_effects_again() {
     let mut operator = Operator::with_cluster();
-    let names: Vec<String> = (0..24).map(|number| format!("user{number}")).collect();
+    let names: Vec<String> = (0..79).map(|number| format!("user{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let (early, rest) = names.split_at(6);
-    let (lost, late) = rest.split_at(9);
+    // An account's shard depends on the time. With this many, one is certain to cause an effect to or from shard 0.
+    let (lost, late) = rest.split_at(64);
     operator.create_users("data-2", early);
     let text = secret("erased");
     let bob = operator.as_user("bob", "data-2");
