@@ -105,6 +105,6 @@ async function scrollAndCheck(user: User, range: { from: number; to: number }): 
     return seen;
   }, range);
   expect(seen.gaps).toBe(0);
-  expect(seen.jumpMaxPx).toBeLessThanOrEqual(2);
+  expect(seen.jumpMaxPx).toBeLessThan(0.1);
   expect(seen.rowsMax).toBeLessThanOrEqual(240);
 }

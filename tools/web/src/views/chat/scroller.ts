@@ -6,6 +6,12 @@
 /** A row by its `seq_id`, or the end of the timeline. */
 export type ScrollTarget = bigint | "bottom";
 
+/** A visible row, and its distance from the top of the viewport. */
+interface Anchor {
+  row: HTMLElement;
+  offset: number;
+}
+
 /** Within this distance of the end, the timeline follows new messages. */
 const BOTTOM_SLACK_PX = 8;
 /** The next page loads this many viewport heights before the user reaches an end. */
@@ -14,9 +20,11 @@ const PRELOAD_SCREENS = 2;
 export class Scroller {
   element: HTMLElement | null = null;
   /** Undefined while the scroller follows the bottom. */
-  private anchor?: { row: HTMLElement; offset: number };
+  private anchor?: Anchor;
   private target?: ScrollTarget;
   private knownScrollTop = 0;
+  /** Rows have fractional heights, but a browser may scroll only by whole pixels. The content moves by the rest. */
+  private shiftPx = 0;
 
   get atBottom(): boolean {
     return this.anchor === undefined;
@@ -54,9 +62,8 @@ export class Scroller {
     if (!element?.clientHeight) return;
     if (this.target !== undefined) this.anchorAtTarget(this.target, element);
     if (this.anchor && !this.anchor.row.isConnected) this.anchorAt(this.findRowAt(element.scrollTop));
-    const top = this.anchor ? this.anchor.row.offsetTop - this.anchor.offset : element.scrollHeight;
-    // Assigning an unchanged position would still interrupt the browser's smooth scrolling.
-    if (Math.abs(top - element.scrollTop) >= 1) element.scrollTop = top;
+    if (this.anchor) this.restoreAnchor(this.anchor, element);
+    else element.scrollTop = element.scrollHeight;
     this.knownScrollTop = element.scrollTop;
   }
 
@@ -87,8 +94,18 @@ export class Scroller {
     return rows.find((row) => row.offsetTop + row.offsetHeight > top) ?? rows.at(-1);
   }
 
+  private restoreAnchor({ row, offset }: Anchor, element: HTMLElement): void {
+    const measureDrift = () => measureOffset(row, element) - this.shiftPx - offset;
+    // Assigning an unchanged position would still interrupt the browser's smooth scrolling.
+    if (Math.abs(measureDrift()) >= 1) element.scrollTop += Math.round(measureDrift());
+    // More than a pixel remains only at an end of the content, where the row cannot keep its position.
+    const remainder = measureDrift();
+    this.shiftPx = Math.abs(remainder) < 1 ? -remainder : 0;
+    (element.firstElementChild as HTMLElement).style.top = `${this.shiftPx}px`;
+  }
+
   private anchorAt(row: HTMLElement | undefined): void {
-    this.anchor = row && { row, offset: row.offsetTop - this.element!.scrollTop };
+    this.anchor = row && { row, offset: measureOffset(row, this.element!) };
   }
 
   private anchorAtTarget(target: ScrollTarget, element: HTMLElement): void {
@@ -98,6 +115,11 @@ export class Scroller {
     element.scrollTop = row.offsetTop - element.clientHeight / 3;
     this.anchorAt(row);
   }
+}
+
+/** Returns the exact distance of a row from the top of the viewport. `offsetTop` is rounded to whole pixels. */
+function measureOffset(row: HTMLElement, element: HTMLElement): number {
+  return row.getBoundingClientRect().top - element.getBoundingClientRect().top;
 }
 
 function measureBelow(element: HTMLElement): number {
