@@ -20,8 +20,10 @@ impl Level {
     pub const FOURTH: Level = Level(4);
     /// The format level that adds the audit log, and changes to the cluster's set of nodes.
     pub const FIFTH: Level = Level(5);
+    /// The format level at which a node may hold only some of the shards.
+    pub const SIXTH: Level = Level(6);
     /// The highest format level that this build reads and writes.
-    pub const NEWEST: Level = Level::FIFTH;
+    pub const NEWEST: Level = Level::SIXTH;
 
     /// Whether this build supports this format level.
     pub fn is_known(self) -> bool {
@@ -57,6 +59,10 @@ impl Level {
             Level::FIFTH => &[
                 "nodes can be added, drained, removed and replaced while the cluster serves",
                 "a replicated audit log of administrative actions",
+            ],
+            Level::SIXTH => &[
+                "each shard can be placed on three or five of the nodes, so that more nodes carry more load",
+                "an index of the shards on which each user has conversations",
             ],
             _ => &[],
         }
