@@ -100,8 +100,8 @@ pub use codec::Malformed;
 pub use command::{
     AccountSeed, BackendStep, Batch, BatchBuilder, Befriended, BotStep, Command, ContactChange, CountReactions,
     CursorMove, Edit, Effect, Follow, GroupChange, GroupEdit, Import, ImportedRecord, MapStep, MediaStep, People,
-    Personal, PersonalChange, React, Recall, Redaction, Send, Sessions, TokenChange, TokenHeld, TokenOf, Woken,
-    encoded_len,
+    Personal, PersonalChange, PlaceIndexStep, React, Recall, Redaction, Send, Sessions, TokenChange, TokenHeld,
+    TokenOf, Woken, encoded_len,
 };
 /// The former name of [`ProposalError`].
 pub use error::ProposalError as Capacity;

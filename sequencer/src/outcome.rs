@@ -200,6 +200,8 @@ pub struct Applied {
     /// Users for whom this log entry created a member row. A user is listed once for each conversation in which that
     /// happened.
     pub placed: Vec<UserId>,
+    /// The shards that this entry added to the place index, each with the user who now has a conversation there.
+    pub new_places: Vec<(UserId, ShardId)>,
     /// The delivered and read positions of members that this entry changed.
     pub cursors: Vec<CursorMoved>,
     /// Whether effects (cross-shard messages) were added to or removed from the shard's outbox.
@@ -221,6 +223,7 @@ impl Applied {
             imported: Vec::new(),
             opened: false,
             placed: Vec::new(),
+            new_places: Vec::new(),
             cursors: Vec::new(),
             outbox_changed: false,
             sealed: None,

@@ -53,6 +53,7 @@ impl TailBatch {
             + self.applied.outcomes.len() * size_of::<Outcome>()
             + self.applied.outcomes.iter().map(Outcome::heap_bytes).sum::<usize>()
             + size_of_val(&self.applied.placed[..])
+            + size_of_val(&self.applied.new_places[..])
             + self.applied.cursors.len() * size_of::<crate::CursorMoved>()
     }
 }

@@ -1,6 +1,6 @@
 //! Effects: the messages that one shard sends to another.
 
-use logstore::id::{ClientMsgId, ConversationId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, ShardId, UserId};
 
 use super::{AccountSeed, Befriended, TokenHeld};
 use crate::Level;
@@ -121,6 +121,13 @@ pub enum Effect {
         /// The bot's intended or former owner, whose account the receiving shard stores.
         owner: UserId,
     },
+    /// Adds a shard to a user's row of the place index. Sent to the shard that stores the user's account.
+    Placed {
+        /// The user.
+        user: UserId,
+        /// The shard on which the user has a member row.
+        shard: ShardId,
+    },
 }
 
 layouts! {
@@ -144,11 +151,14 @@ layouts! {
         40 => Effect::BotOwned { bot, owner, rests };
         41 => Effect::BotGone { bot, owner };
     }
+    since SIXTH {
+        166 => Effect::Placed { user, shard };
+    }
 }
 
 impl ListItem for Effect {
-    /// The minimum encoded size: a tag, an id and a string's length prefix.
-    const LEN_MIN: usize = 13;
+    /// The minimum encoded size: a tag, a user id and a shard id.
+    const LEN_MIN: usize = 11;
 }
 
 impl Effect {

@@ -31,6 +31,7 @@ mod import;
 mod media;
 mod member;
 mod message;
+mod place_index;
 mod push;
 mod redaction;
 
@@ -53,6 +54,7 @@ pub use import::{Import, ImportedRecord};
 pub use media::MediaStep;
 pub use member::{CursorMove, Personal, PersonalChange};
 pub use message::{CountReactions, Edit, React, Recall, Send};
+pub use place_index::PlaceIndexStep;
 pub use push::{TokenChange, TokenHeld, TokenOf};
 pub use redaction::Redaction;
 
@@ -288,6 +290,8 @@ pub enum Command {
     Bot(Box<BotStep>),
     /// A command of the backend API.
     Backend(Box<BackendStep>),
+    /// A step in building the place index, which lists the shards on which each user has a conversation.
+    PlaceIndex(PlaceIndexStep),
     /// A change to the cluster map, which lists the cluster's nodes and the shards' voters.
     Map(Box<MapStep>),
 }
@@ -338,6 +342,7 @@ layouts! {
     nested Map(Box<MapStep>);
     nested Media(Box<MediaStep>);
     nested People(Box<People>);
+    nested PlaceIndex(PlaceIndexStep);
     nested Token(Box<TokenChange>);
 }
 

@@ -69,6 +69,9 @@ pub enum Key {
     Redacted(Box<RedactionTarget>),
     /// The cluster map. Only the meta shard has this row.
     ClusterMap,
+    /// A user's row of the place index: the other shards on which they have a conversation. It is stored on the shard
+    /// that holds their account.
+    UserShards(UserId),
 }
 
 impl Key {

@@ -2,7 +2,7 @@
 
 use crate::row::{
     Changed, ChangesRow, ConversationRow, InboxRow, MediaRow, MemberRow, NameRow, PushTokensRow, ReactorsRow,
-    RelationRow, UploadsRow, UserRow,
+    RelationRow, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -84,6 +84,12 @@ impl Weigh for MediaRow {
 impl Weigh for UploadsRow {
     fn heap_bytes(&self) -> usize {
         size_of_val(&self.open[..])
+    }
+}
+
+impl Weigh for UserShardsRow {
+    fn heap_bytes(&self) -> usize {
+        if self.shards.spilled() { size_of_val(self.shards()) } else { 0 }
     }
 }
 

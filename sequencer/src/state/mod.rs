@@ -13,6 +13,7 @@
 //! | `member` | One member's cursors, settings and drafts |
 //! | `message` | Sends, edits, reactions, removals and signals |
 //! | `media` | Uploads, and the messages that refer to them |
+//! | `place_index` | The shards on which each user has a conversation |
 //! | `push` | Push tokens and log followers |
 //! | `import` | Accounts and conversations that keep their original ids, seq_ids and times |
 //! | `engine` | What they share: dispatch, deduplication, effects, read views, sealing and eviction of rows |
@@ -33,6 +34,7 @@ mod import;
 mod media;
 mod member;
 mod message;
+mod place_index;
 mod push;
 
 use std::collections::VecDeque;
@@ -57,10 +59,10 @@ pub use crate::row::{
     ClusterMetadata, Contact, ConversationRow, DirectRow, EditBody, EndedGeneration, ErasedRow, Erasure, Erasures,
     Figures, Floor, Follower, Followers, Friendship, GroupRow, GroupSettings, Importing, InGroup, InboxRow, Interval,
     JoinLink, Key, Layout, MEMBERS_MAX, MediaRow, MemberRow, MembershipBody, MergedSpan, NameRow, News, OutboxHead,
-    OwnRow, Peer, Pending, Person, PersonalRow, PhcMark, Pin, Profile, PushToken, PushTokensRow, Reacted, ReactedBody,
-    Reaction, Reactor, ReactorsRow, RecallBody, Recalled, RedactionTarget, RelationRow, Role, SYSTEM_SIGNAL_NAME,
-    SYSTEM_USER, ServiceKey, SessionRow, ShardRow, SignalBody, Silenced, Trimmed, Unfinished, Upkeep, UploadsRow,
-    UserRow, WhoMayWrite, WhoSees, name_home,
+    OwnRow, Peer, Pending, Person, PersonalRow, PhcMark, Pin, PlaceIndexStage, Profile, PushToken, PushTokensRow,
+    Reacted, ReactedBody, Reaction, Reactor, ReactorsRow, RecallBody, Recalled, RedactionTarget, RelationRow, Role,
+    SYSTEM_SIGNAL_NAME, SYSTEM_USER, ServiceKey, SessionRow, ShardRow, SignalBody, Silenced, Trimmed, Unfinished,
+    Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees, name_home,
 };
 use account::redaction::UnsealedRedactions;
 pub(crate) use account::redaction::{greeting_author, redacted_rows, text_hash};
@@ -102,6 +104,7 @@ pub struct ShardState {
     reactors: Table<(ConversationId, SeqId, u8), ReactorsRow>,
     media: Table<MediaId, MediaRow>,
     uploads: Table<UserId, UploadsRow>,
+    user_shards: Table<UserId, UserShardsRow>,
     outboxes: Table<ShardId, OutboxRow>,
     inboxes: Table<ShardId, InboxRow>,
     index: MemberIndex,
@@ -158,6 +161,7 @@ impl ShardState {
             reactors: Table::new(256),
             media: Table::new(256),
             uploads: Table::new(256),
+            user_shards: Table::new(256),
             outboxes: Table::new(1),
             inboxes: Table::new(1),
             index: MemberIndex::new(),

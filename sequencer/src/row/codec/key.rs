@@ -29,6 +29,7 @@
 //!        33 lifetimes      conversation u128
 //!        34 redacted       see `redaction.rs`
 //!        35 cluster map    none
+//!        37 user shards    user u64
 //! ```
 //!
 //! Invariants: keys sort as bytes exactly as they sort as [`Key`]s, so a conversation's members are adjacent. Decoding
@@ -65,6 +66,7 @@ const TABLE_UPLOADS: u8 = 22;
 const TABLE_MESSAGE_LIFETIMES: u8 = 33;
 pub(super) const TABLE_REDACTED: u8 = 34;
 const TABLE_CLUSTER_MAP: u8 = 35;
+const TABLE_USER_SHARDS: u8 = 37;
 
 /// Maximum encoded length of any state row key, except keys that contain an account name.
 const KEY_LEN_MAX: usize = 1 + 2 + 16 + 8;
@@ -172,6 +174,10 @@ impl Key {
                 out.put_u8(TABLE_UPLOADS);
                 out.put_u64(user.0);
             }
+            Key::UserShards(user) => {
+                out.put_u8(TABLE_USER_SHARDS);
+                out.put_u64(user.0);
+            }
             Key::Redacted(note) => {
                 out.put_u8(TABLE_REDACTED);
                 redaction::put_redaction_key(&mut out, note);
@@ -239,6 +245,7 @@ impl Key {
             }
             TABLE_MEDIA => Key::Media(f.array("a media id").map(|bytes| MediaId(u64::from_be_bytes(bytes)))?),
             TABLE_UPLOADS => Key::Uploads(read_user_id(&mut f)?),
+            TABLE_USER_SHARDS => Key::UserShards(read_user_id(&mut f)?),
             TABLE_MESSAGE_LIFETIMES => Key::Lifetimes(read_conversation_id(&mut f)?),
             TABLE_REDACTED => Key::Redacted(Box::new(redaction::read_redaction_key(&mut f)?)),
             _ => return Err(Malformed { offset: 0, what: "a known table tag at the start of the row key" }),

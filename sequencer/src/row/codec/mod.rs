@@ -11,6 +11,7 @@ mod key;
 mod media;
 mod member;
 mod message;
+mod place_index;
 mod push;
 mod redaction;
 mod shard;

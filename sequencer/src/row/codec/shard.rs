@@ -9,7 +9,7 @@ use super::StateRow;
 use crate::codec::{Fields, Malformed, Sink};
 use crate::row::{
     Begun, ClusterMetadata, EndedGeneration, ErasedRow, Erasure, Erasures, Figures, InboxRow, Layout, MergedSpan,
-    OutboxHead, OwnRow, ShardRow, Trimmed, Unfinished,
+    OutboxHead, OwnRow, PlaceIndexStage, ShardRow, Trimmed, Unfinished,
 };
 
 impl StateRow for OutboxHead {
@@ -88,6 +88,12 @@ impl StateRow for ShardRow {
 
     fn stated_level(&self) -> crate::Level {
         self.own.level
+    }
+
+    fn put_trailer(&self, out: &mut BytesMut) {
+        if self.own.place_index != PlaceIndexStage::Off {
+            out.field(&self.own.place_index);
+        }
     }
 
     fn has_version_2_fields(&self) -> bool {

@@ -22,7 +22,8 @@ pub(crate) const VERSION_WITH_IMPORT_PROGRESS: u8 = 3;
 /// - a shard's metadata row that lists unfinished operations.
 pub(crate) const ROW_VERSION_WITH_OPTIONAL_PARTS: u8 = 4;
 /// The encoding version of a shard's metadata row once the shard is upgraded beyond format level 1. This encoding is
-/// the format level, followed by the row's complete level 1 encoding.
+/// the format level, followed by the row's complete level 1 encoding, and by the stage of the place index unless that
+/// is off.
 pub(crate) const ROW_VERSION_WITH_FORMAT_LEVEL: u8 = 5;
 /// Initial buffer capacity, enough for most rows.
 const INITIAL_BUFFER_BYTES: usize = 128;
@@ -80,6 +81,9 @@ pub(crate) trait StateRow: Sized {
         Level::FIRST
     }
 
+    /// Writes the fields that follow the level 1 encoding in a row that records a format level.
+    fn put_trailer(&self, _out: &mut BytesMut) {}
+
     /// The value's bytes.
     fn encode(&self) -> Bytes {
         match self.stated_level() {
@@ -87,6 +91,7 @@ pub(crate) trait StateRow: Sized {
             level => value(ROW_VERSION_WITH_FORMAT_LEVEL, |out| {
                 out.u16(level.0);
                 out.put(&self.encode_without_format_level());
+                self.put_trailer(out);
             }),
         }
     }

@@ -5,7 +5,7 @@
 use logstore::id::{BodyHash, Bucket, HistoryId, SeqId, ServerMsgId, ShardId, TimeMs, UserId};
 
 use crate::Level;
-use crate::row::{Erasures, Layout, Trimmed, Unfinished};
+use crate::row::{Erasures, Layout, PlaceIndexStage, Trimmed, Unfinished};
 
 /// The state that describes a shard itself, such as its buckets, log time and id counters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,6 +41,8 @@ pub struct OwnRow {
     pub unfinished: Unfinished,
     /// The storage format version (level) that the shard uses.
     pub level: Level,
+    /// The shard's progress in building the place index, which lists the shards on which each user has a conversation.
+    pub place_index: PlaceIndexStage,
     /// A bitmap of the hash buckets (of conversations and users) that this shard owns.
     owned: Vec<u64>,
 }
@@ -73,6 +75,7 @@ impl OwnRow {
             trimmed: Trimmed::default(),
             unfinished: Unfinished::default(),
             level: Level::FIRST,
+            place_index: PlaceIndexStage::Off,
             owned: vec![0; Bucket::COUNT / 64],
         }
     }

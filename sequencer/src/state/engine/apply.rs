@@ -90,6 +90,7 @@ impl ShardState {
             };
             out.outcomes.push(outcome);
         }
+        self.report_new_members(out);
         if out.sealed.is_some() {
             self.seal();
         }
@@ -171,6 +172,7 @@ impl ShardState {
             Command::Bot(step) => self.apply_bot_command(*step, out),
             Command::Map(step) => self.apply_map_command(*step),
             Command::Backend(step) => self.apply_backend_command(*step, out),
+            Command::PlaceIndex(step) => self.apply_place_index_command(step, out),
         };
         done.unwrap_or_else(Outcome::Refused)
     }
@@ -218,6 +220,7 @@ impl ShardState {
         self.reactors.freeze();
         self.media.freeze();
         self.uploads.freeze();
+        self.user_shards.freeze();
         self.outboxes.freeze();
         self.inboxes.freeze();
         self.index.freeze();
@@ -235,6 +238,7 @@ impl ShardState {
         self.reactors.fold_step(kept);
         self.media.fold_step(kept);
         self.uploads.fold_step(kept);
+        self.user_shards.fold_step(kept);
         self.outboxes.fold_step(kept);
         self.inboxes.fold_step(kept);
         self.index.fold_step(kept);
@@ -341,6 +345,7 @@ mod tests {
             state.names.frozen_count(),
             state.relations.frozen_count(),
             state.tokens.frozen_count(),
+            state.user_shards.frozen_count(),
         ];
         conversations.into_iter().chain(messages).chain(people).max().unwrap_or_default()
     }

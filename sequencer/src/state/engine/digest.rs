@@ -32,6 +32,7 @@ impl ShardState {
             .wrapping_add(digest_rows(9, self.reactors.iter()))
             .wrapping_add(digest_rows(10, self.media.iter()))
             .wrapping_add(digest_rows(11, self.uploads.iter()))
+            .wrapping_add(digest_rows(12, self.user_shards.iter()))
     }
 
     /// Computes the digest of the whole state. This may read every state row that is on disk, and no log entry can be
@@ -51,7 +52,8 @@ impl ShardState {
             .wrapping_add(digest_rows(8, self.changes.unsealed()))
             .wrapping_add(digest_rows(9, self.reactors.unsealed()))
             .wrapping_add(digest_rows(10, self.media.unsealed()))
-            .wrapping_add(digest_rows(11, self.uploads.unsealed()));
+            .wrapping_add(digest_rows(11, self.uploads.unsealed()))
+            .wrapping_add(digest_rows(12, self.user_shards.unsealed()));
         let (mut sum, mut after) = (unsealed, None);
         loop {
             let run = self.below.scan(&[], after.as_deref(), ROWS_PER_BATCH)?;
@@ -103,6 +105,7 @@ impl ShardState {
             }
             (Key::Media(media), Row::Media(row)) => digest_unless_in_memory(10, &self.media, media, row),
             (Key::Uploads(user), Row::Uploads(row)) => digest_unless_in_memory(11, &self.uploads, user, row),
+            (Key::UserShards(user), Row::UserShards(row)) => digest_unless_in_memory(12, &self.user_shards, user, row),
             _ => 0,
         }
     }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use logstore::id::{ConversationId, HistoryId, ShardId};
 
-use crate::row::{InboxRow, OutboxHead};
+use crate::row::{InboxRow, OutboxHead, PlaceIndexStage};
 use crate::state::ShardState;
 use crate::table::Weigh;
 use crate::{Applied, Effect, Outcome, Refusal};
@@ -157,6 +157,7 @@ impl ShardState {
             return Err(Refusal::NotAllowed);
         }
         (self.own.history, self.own.incarnation) = (Some(history), incarnation);
+        self.own.place_index = PlaceIndexStage::Off;
         let known: Vec<(ShardId, InboxRow)> = self.inboxes.iter().map(|(from, row)| (*from, *row)).collect();
         for (from, InboxRow { last, .. }) in known {
             self.inboxes.insert(from, InboxRow { incarnation, last });
@@ -187,6 +188,7 @@ impl ShardState {
             Effect::TokenTaken(held) => self.on_push_token_reassigned(&held),
             Effect::BotOwned { bot, owner, rests } => self.record_bot_owner(bot, owner, rests, out),
             Effect::BotGone { bot, owner } => self.remove_owned_bot(bot, owner, out),
+            Effect::Placed { user, shard } => self.record_place(user, shard, out),
             Effect::OfGroup { news, user, by, group, name } => {
                 self.notify_of_invite_or_join_request(news, (user, by), group, name, out)
             }

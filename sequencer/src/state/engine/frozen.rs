@@ -16,6 +16,7 @@ use crate::row::codec::StateRow;
 use crate::row::{
     ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key, MediaRow,
     MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
+    UserShardsRow,
 };
 use crate::state::engine::row::Row;
 use crate::state::engine::row::codec::{
@@ -58,6 +59,7 @@ pub struct FrozenGeneration {
     reactors: Arc<Sharded<(ConversationId, SeqId, u8), ReactorsRow>>,
     media: Arc<Sharded<MediaId, MediaRow>>,
     uploads: Arc<Sharded<UserId, UploadsRow>>,
+    user_shards: Arc<Sharded<UserId, UserShardsRow>>,
     outboxes: Arc<Sharded<ShardId, OutboxRow>>,
     inboxes: Arc<Sharded<ShardId, InboxRow>>,
     index: Arc<Layer>,
@@ -112,6 +114,7 @@ impl FrozenGeneration {
         let changed = changes.chain(lazy_iterator(move || sorted_encoded_rows(&self.reactors, reactors)));
         let media = lazy_iterator(|| sorted_encoded_rows(&self.media, Key::Media));
         let uploads = lazy_iterator(|| sorted_encoded_rows(&self.uploads, Key::Uploads));
+        let user_shards = lazy_iterator(|| sorted_encoded_rows(&self.user_shards, Key::UserShards));
         let woken = tokens.chain(followers);
         let lifetimes = lazy_iterator(|| self.message_lifetime_rows());
         let files = media.chain(uploads);
@@ -121,7 +124,14 @@ impl FrozenGeneration {
         });
         let map = self.at.cluster_map.as_deref().map(|map| (Key::ClusterMap.encode(), Some(map.encode())));
         let notes = lifetimes.chain(redactions).chain(map);
-        ids.chain(heads).chain(pages).chain(own).chain(changed).chain(woken).chain(files).chain(notes)
+        ids.chain(heads)
+            .chain(pages)
+            .chain(own)
+            .chain(changed)
+            .chain(woken)
+            .chain(files)
+            .chain(notes)
+            .chain(user_shards)
     }
 
     fn membership_index_rows(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
@@ -230,6 +240,7 @@ impl ShardState {
             reactors: self.reactors.frozen(age)?,
             media: self.media.frozen(age)?,
             uploads: self.uploads.frozen(age)?,
+            user_shards: self.user_shards.frozen(age)?,
             outboxes: self.outboxes.frozen(age)?,
             inboxes: self.inboxes.frozen(age)?,
             index: self.index.frozen(age)?,

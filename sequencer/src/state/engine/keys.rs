@@ -110,6 +110,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         | Command::Seal
         | Command::Merge { .. }
         | Command::Probe
+        | Command::PlaceIndex(_)
         | Command::Tell { .. }
         | Command::Map(_)
         | Command::Erase { .. }
@@ -227,6 +228,7 @@ fn keys_of_effect(effect: &Effect, touch: &mut impl FnMut(Key)) {
             touch(Key::PushTokens(PushTokensRow::place(&held.token)));
         }
         Effect::TokenTaken(held) => touch(Key::PushTokens(ConversationId::system(held.user))),
+        Effect::Placed { user, .. } => touch(Key::UserShards(*user)),
         Effect::GrantDirect { conversation, .. } => {
             touch(Key::Conversation(*conversation));
             // Both users get a member row when the 1:1 opens.

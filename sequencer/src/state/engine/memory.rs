@@ -38,6 +38,7 @@ impl ShardState {
             self.reactors.memory_bytes(),
             self.media.memory_bytes(),
             self.uploads.memory_bytes(),
+            self.user_shards.memory_bytes(),
         ];
         let written: usize = tables.iter().map(|(written, _)| written).sum();
         let all: usize = tables.iter().map(|(_, all)| all).sum();
@@ -68,19 +69,20 @@ impl ShardState {
 
     /// Limits the rows cached from disk to about this many bytes, divided among the tables. The conversation and member
     /// tables get shares because sends read them (members only in groups). The remaining bytes go to accounts, the
-    /// membership index, relations, and message edits and reactions.
+    /// membership and place indexes, relations, and message edits and reactions.
     pub fn keep_at_most(&mut self, bytes: usize) {
         self.conversations.keep_at_most(bytes / 16 * 5);
         self.index.keep_at_most(bytes / 16);
         self.members.keep_at_most(bytes / 16 * 5);
         self.users.keep_at_most(bytes / 8);
-        self.names.keep_at_most(bytes / 16);
+        self.names.keep_at_most(bytes / 32);
         self.relations.keep_at_most(bytes / 32);
         self.tokens.keep_at_most(bytes / 64);
         self.changes.keep_at_most(bytes / 32);
         self.reactors.keep_at_most(bytes / 64);
         self.media.keep_at_most(bytes / 64);
         self.uploads.keep_at_most(bytes / 64);
+        self.user_shards.keep_at_most(bytes / 32);
     }
 
     /// Sets the source from which on-disk state rows are read. The source must have every row written up to the last
@@ -119,6 +121,7 @@ impl ShardState {
             || self.changes.has_evicted()
             || self.reactors.has_evicted()
             || self.media.has_evicted()
+            || self.user_shards.has_evicted()
             || self.uploads.has_evicted();
         if !self.is_whole || !evicted {
             return None;
@@ -138,6 +141,7 @@ impl ShardState {
             Key::PushTokens(place) => self.tokens.get_in_memory(place).is_some(),
             Key::Media(media) => self.media.get_in_memory(media).is_some(),
             Key::Uploads(user) => self.uploads.get_in_memory(user).is_some(),
+            Key::UserShards(user) => self.user_shards.get_in_memory(user).is_some(),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => true,
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => true,
             Key::Lifetimes(_) | Key::Redacted(_) | Key::ClusterMap => true,
@@ -179,6 +183,8 @@ impl ShardState {
             (Key::Media(media), Some(Row::Media(row))) => self.media.load(media, Some(row)),
             (Key::Uploads(user), None) => self.uploads.load(user, None),
             (Key::Uploads(user), Some(Row::Uploads(row))) => self.uploads.load(user, Some(row)),
+            (Key::UserShards(user), None) => self.user_shards.load(user, None),
+            (Key::UserShards(user), Some(Row::UserShards(row))) => self.user_shards.load(user, Some(row)),
             (
                 Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures,
                 None,
@@ -202,6 +208,7 @@ impl ShardState {
             Key::Reactors(conversation, seq, part) => self.reactors.unload(&(*conversation, *seq, *part)),
             Key::Media(media) => self.media.unload(media),
             Key::Uploads(user) => self.uploads.unload(user),
+            Key::UserShards(user) => self.user_shards.unload(user),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => {}
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => {}
             Key::Lifetimes(_) | Key::Redacted(_) | Key::ClusterMap => {}
@@ -223,6 +230,7 @@ impl ShardState {
                     self.members.cache_if_room((conversation, user), row)
                 }
                 (Key::User(id), Some(Row::User(row))) => self.users.cache_if_room(id, row),
+                (Key::UserShards(user), Some(Row::UserShards(row))) => self.user_shards.cache_if_room(user, row),
                 _ => {}
             }
         }

@@ -162,6 +162,7 @@ impl Rebuild {
             Key::Followers => self.followers.is_some(),
             Key::Media(media) => self.state.media.get_in_memory(media).is_some(),
             Key::Uploads(user) => self.state.uploads.get_in_memory(user).is_some(),
+            Key::UserShards(user) => self.state.user_shards.get_in_memory(user).is_some(),
         };
         is_held || self.gone.contains(key)
     }
@@ -212,6 +213,9 @@ impl Rebuild {
             }
             (Key::Uploads(user), Row::Uploads(row)) => {
                 state.uploads.insert_into_base(user, row);
+            }
+            (Key::UserShards(user), Row::UserShards(row)) => {
+                state.user_shards.insert_into_base(user, row);
             }
             (key, row) => unreachable!("a row's type must match its key: {key:?}, {row:?}"),
         }

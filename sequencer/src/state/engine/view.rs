@@ -15,13 +15,13 @@ use std::ops::Deref;
 use std::sync::LazyLock;
 
 use hashbrown::HashMap;
-use logstore::id::{BodyHash, ConversationId, LogIndex, MediaId, Ordinal, SeqId, UserId};
+use logstore::id::{BodyHash, ConversationId, LogIndex, MediaId, Ordinal, SeqId, ShardId, UserId};
 use smallvec::SmallVec;
 
 use super::member_index::direct_conversation_users;
 use crate::row::{
-    ChangesRow, ConversationRow, DirectRow, Key, MediaRow, MemberRow, NameRow, PushToken, ReactorsRow, RelationRow,
-    Role, SYSTEM_USER, UploadsRow, UserRow,
+    ChangesRow, ConversationRow, DirectRow, Key, MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, ReactorsRow,
+    RelationRow, Role, SYSTEM_USER, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -264,6 +264,28 @@ impl<'a> StateView<'a> {
             Some(row) => row,
             None => match self.loaded_row(Key::Uploads(user))? {
                 Row::Uploads(row) => Some(row),
+                _ => None,
+            },
+        }
+    }
+
+    /// The shards on which a user has or had a conversation, according to the place index, in ascending order. The list
+    /// always includes this shard. `None` unless this shard stores the user's account and the index is in use.
+    pub fn indexed_shards(&self, user: UserId) -> Option<Vec<ShardId>> {
+        if self.place_index() != PlaceIndexStage::InUse || !self.owns(ConversationId::system(user)) {
+            return None;
+        }
+        let mut shards = self.user_shards(user).map_or_else(Vec::new, |row| row.shards().to_vec());
+        shards.insert(shards.partition_point(|other| *other < self.shard()), self.shard());
+        Some(shards)
+    }
+
+    /// A user's row of the place index, even if the index is not in use yet.
+    pub(crate) fn user_shards(&self, user: UserId) -> Option<&'a UserShardsRow> {
+        match self.state.user_shards.get_in_memory(&user) {
+            Some(row) => row,
+            None => match self.loaded_row(Key::UserShards(user))? {
+                Row::UserShards(row) => Some(row),
                 _ => None,
             },
         }

@@ -52,6 +52,7 @@ impl ShardState {
         if added.len() > MEMBERS_MAX {
             return Err(Refusal::LimitReached);
         }
+        self.check_room_for_places(&added)?;
         let row = GroupRow { name, owner: creator, creator, request, asked, member_count: 0, created: self.own.time };
         self.conversations.insert(group, empty_group(row, out));
         self.figures.conversations += 1;
@@ -98,6 +99,7 @@ impl ShardState {
         let (told, name) = (signals_for_change(settings, &added, change.actor), row.name.clone());
         let told = conversation.drop_signals_to_former_inviters(told);
         self.check_outbox_capacity_for_signals(&told)?;
+        self.check_room_for_places(&added)?;
         let asked = hash_of_membership_change(&change.add, &change.remove);
         let owner = heir.unwrap_or_default();
         let body = MembershipBody { actor: change.actor, joined: added, left: removed, owner };

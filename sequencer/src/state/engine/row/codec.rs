@@ -74,6 +74,7 @@ impl Row {
             Row::Reactors(row) => row.encode(),
             Row::Media(row) => row.encode(),
             Row::Uploads(row) => row.encode(),
+            Row::UserShards(row) => row.encode(),
             Row::Lifetimes(lifetimes) => encode_lifetimes_row(lifetimes),
             Row::Redacted(index) => value(VERSION, |out| out.u64(index.0)),
         }
@@ -106,6 +107,9 @@ impl Row {
             Key::Shard => {
                 let mut row = ShardRow::decode(version, &mut f)?;
                 row.own.level = level;
+                if level >= Level::SIXTH && !f.is_at_end() {
+                    row.own.place_index = f.field()?;
+                }
                 Row::Shard(Box::new(row))
             }
             Key::Erased(_) => Row::Erased(StateRow::decode(version, &mut f)?),
@@ -126,6 +130,7 @@ impl Row {
             Key::Reactors(..) => Row::Reactors(StateRow::decode(version, &mut f)?),
             Key::Media(_) => Row::Media(StateRow::decode(version, &mut f)?),
             Key::Uploads(_) => Row::Uploads(StateRow::decode(version, &mut f)?),
+            Key::UserShards(_) => Row::UserShards(StateRow::decode(version, &mut f)?),
         };
         f.finish()?;
         Ok(row)

@@ -11,6 +11,7 @@ use crate::Effect;
 use crate::row::{
     ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, MediaRow,
     MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
+    UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -61,6 +62,8 @@ pub enum Row {
     Media(MediaRow),
     /// A user's upload quota row, which is stored under `Key::Uploads`.
     Uploads(UploadsRow),
+    /// The value of `Key::UserShards`: the other shards on which a user has a conversation.
+    UserShards(UserShardsRow),
     /// The value of `Key::Lifetimes`: the settings that determine when messages expire.
     Lifetimes(Vec<Lifetime>),
     /// The value of `Key::Redacted`: the index of the log entry that requested the removal of a copy of an erased
@@ -89,6 +92,7 @@ impl Row {
             Row::Trimmed(_) | Row::Recalled | Row::Erased(_) | Row::Redacted(_) => 0,
             Row::Media(row) => row.heap_bytes(),
             Row::Uploads(row) => row.heap_bytes(),
+            Row::UserShards(row) => row.heap_bytes(),
             Row::Lifetimes(lifetimes) => size_of_val(&lifetimes[..]),
         };
         size_of::<Row>() + heap

@@ -1,0 +1,24 @@
+//! The commands that build the place index, which lists the shards on which each user has a conversation.
+
+use logstore::id::UserId;
+
+use crate::codec::layouts;
+use crate::row::PlaceIndexStage;
+
+/// A step in building the place index on one shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PlaceIndexStep {
+    /// Moves the shard to this stage, which must not be `Off`. Ignored unless the shard is at the preceding stage.
+    Advance(PlaceIndexStage),
+    /// Tells the home shards of these users that each of them has a member row on this shard.
+    Backfill(Vec<UserId>),
+}
+
+layouts! {
+    PlaceIndexStep;
+    since SIXTH {
+        167 => PlaceIndexStep::Advance(stage);
+        168 => PlaceIndexStep::Backfill(users);
+    }
+}
