@@ -130,8 +130,9 @@ pub use rpc::codec::fuzz as peer_fuzz;
 /// The former name of [`request_node_id`].
 pub use rpc::request_node_id as ask_for_place;
 pub use rpc::{
-    Admission, Answers, ClusterNode, JoinError, JoinRequest, Joined, MOVE_BYTES_PER_SECOND, NodeLevel, PeerList,
-    PeerTls, Peering, Register, StorePeers, assign_node_ids, request_join, request_node_id,
+    Admission, Answers, ClusterNode, JoinError, JoinRequest, Joined, LinkCall, LinkChannel, LinkHandler,
+    MOVE_BYTES_PER_SECOND, NodeLevel, PeerList, PeerTls, Peering, Register, StorePeers, assign_node_ids, request_join,
+    request_node_id,
 };
 pub use runtime::{Machine, Simulation};
 /// The former name of [`ConsistentSnapshot`].

@@ -271,6 +271,10 @@ impl LazyChannel {
         diagnosis::diagnose_refusal(&self.address, server_name(self.to), self.us.tls()).await
     }
 
+    pub(super) fn into_channel(self) -> Channel {
+        self.channel
+    }
+
     pub(super) fn node(&self) -> NodeId {
         self.to
     }

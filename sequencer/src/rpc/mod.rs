@@ -8,6 +8,7 @@
 //!                peer lists
 //!   segments     catch-up data for replicas that are far behind     calls, one at a time
 //!                repairs and health reports                         calls
+//!   link         deliveries to the gateway of another node          streams that the `gateway` crate defines
 //! ```
 //!
 //! Invariants:
@@ -31,6 +32,7 @@ mod dialer;
 mod heartbeats;
 mod identity;
 mod join;
+mod link;
 mod node_level;
 mod node_list;
 mod peer_list;
@@ -54,6 +56,7 @@ pub(crate) use identity::ClusterIdentity;
 pub use identity::{ClusterNode, Peering};
 pub(crate) use join::NodeIdAllocator;
 pub use join::{JoinError, assign_node_ids, request_node_id};
+pub use link::{LinkCall, LinkChannel, LinkHandler};
 pub use node_level::NodeLevel;
 pub use node_list::{JoinRequest, Register};
 pub(crate) use peer_list::PeerDirectory;

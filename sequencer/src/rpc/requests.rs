@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tonic::Status;
 
-use super::JoinHandler;
+use super::{JoinHandler, LinkHandler};
 
 /// The error of a request that arrives before the handler is installed.
 pub(crate) const NODE_IS_STARTING: &str = "the node is starting";
@@ -21,6 +21,7 @@ pub type Answers = dyn Fn(Bytes) -> BoxFuture<'static, Result<Bytes, String>> + 
 pub(crate) struct RequestHandler {
     answers: Arc<OnceLock<Box<Answers>>>,
     joins: Arc<OnceLock<Box<JoinHandler>>>,
+    links: Arc<OnceLock<Box<LinkHandler>>>,
 }
 
 impl RequestHandler {
@@ -32,6 +33,15 @@ impl RequestHandler {
     /// Installs the handler for requests to join the running cluster. Only the first call has an effect.
     pub(crate) fn set_join_handler(&self, handler: Box<JoinHandler>) {
         let _ = self.joins.set(handler);
+    }
+
+    /// Installs the handler for the gateway links of other nodes. Only the first call has an effect.
+    pub(crate) fn set_link_handler(&self, handler: Box<LinkHandler>) {
+        let _ = self.links.set(handler);
+    }
+
+    pub(super) fn link_handler(&self) -> Option<&LinkHandler> {
+        self.links.get().map(|handler| &**handler)
     }
 
     pub(super) fn join_handler(&self) -> Option<&JoinHandler> {

@@ -26,6 +26,7 @@ use super::admission::handle_admission;
 use super::batching::stream_ready_batches;
 use super::coalescing::CoalescingSocket;
 use super::identity::read_target_generation;
+use super::link::{LINK_PATH_PREFIX, handle_link_call};
 use super::node_level::FormatLevelHeaders;
 use super::proposals::PROPOSALS_IN_FLIGHT_MAX;
 use super::raw::RawCodec;
@@ -207,6 +208,10 @@ impl Service<http::Request<Body>> for PeerService {
                     grpc.unary(UnaryHandler(called, PeerService::handle_replica_query), request).await
                 }
                 HELLO_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_hello), request).await,
+                path if path.starts_with(LINK_PATH_PREFIX) => {
+                    let stopped = wait_for_stop(called.stopping.clone()).boxed();
+                    handle_link_call(&called.us, &called.questions, request, stopped).await
+                }
                 _ => Status::unimplemented("unknown node-to-node method").into_http(),
             })
         }

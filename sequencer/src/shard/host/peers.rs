@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use logstore::id::NodeId;
 
-use crate::rpc::{Answers, ClusterIdentity, ClusterNode, RequestHandler, RpcClient};
+use crate::rpc::{Answers, ClusterIdentity, ClusterNode, LinkChannel, LinkHandler, RequestHandler, RpcClient};
 use crate::shard::Sequencer;
 use crate::state::ClusterMetadata;
 use crate::{Command, Error, Outcome, Result};
@@ -43,6 +43,18 @@ impl Sequencer {
         if let Some(nodes) = self.running_peer_connections() {
             nodes.questions.set_handler(answers);
         }
+    }
+
+    /// Installs the handler for the gateway links that other nodes open on the cluster port.
+    pub fn serve_links(&self, handler: Box<LinkHandler>) {
+        if let Some(nodes) = self.running_peer_connections() {
+            nodes.questions.set_link_handler(handler);
+        }
+    }
+
+    /// Prepares a connection for a gateway link to another node's cluster port. `None` if there is no such peer.
+    pub fn link_channel(&self, node: NodeId) -> Option<LinkChannel> {
+        self.running_peer_connections()?.tonic.link_channel(node)
     }
 
     /// Sets a named item of cluster metadata, which every node stores. `None` deletes it. Setting an unchanged value
