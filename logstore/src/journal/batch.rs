@@ -34,6 +34,8 @@ pub(crate) enum OperationKind {
     Vote(Vote),
     Truncate(Option<LogId>),
     Purge(LogId),
+    /// The deletion of the shard's replica with this generation.
+    Tombstone(u32),
 }
 
 impl OperationKind {
@@ -52,9 +54,15 @@ impl OperationKind {
             OperationKind::Vote(vote) => framed.add(&FrameHeader::vote(shard, vote.0.len()), &vote.0),
             OperationKind::Truncate(last) => framed.add(&FrameHeader::mark(FrameKind::Truncate, shard, *last), &[]),
             OperationKind::Purge(upto) => framed.add(&FrameHeader::mark(FrameKind::Purge, shard, Some(*upto)), &[]),
+            OperationKind::Tombstone(generation) => framed.add(&FrameHeader::tombstone(shard, *generation), &[]),
             OperationKind::Append { .. } | OperationKind::Nothing => {}
         }
         framed
+    }
+
+    /// Whether the operation removes entries from the log.
+    pub fn removes_entries(&self) -> bool {
+        matches!(self, OperationKind::Truncate(_) | OperationKind::Purge(_) | OperationKind::Tombstone(_))
     }
 }
 

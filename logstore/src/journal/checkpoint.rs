@@ -8,7 +8,7 @@
 //! the Raft vote; the id of the last committed entry; the id of the last purged entry, or else of the first entry; and
 //! the id of the last entry (encoded as a truncation after it). The first and last ids give the range of entries that
 //! earlier journal files hold. Before such a file is deleted, each of its entries must have been purged, truncated, or
-//! copied to a later file.
+//! copied to a later file. A shard whose replica was deleted has only its tombstone.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +35,8 @@ pub(crate) struct ShardCheckpoint {
     /// The index of the log's first entry. Set only if no entry has ever been purged from the log.
     pub first: Option<LogIndex>,
     pub last: Option<LogId>,
+    /// The generation of the deleted replica, until a vote begins the next one.
+    pub tombstone: Option<u32>,
 }
 
 impl Checkpoint {
@@ -49,9 +51,10 @@ impl Checkpoint {
         match &work.what {
             OperationKind::Append { first, last, .. } => marks.append(*first, *last),
             OperationKind::Nothing => {}
-            OperationKind::Vote(vote) => marks.vote = Some(vote.clone()),
+            OperationKind::Vote(vote) => marks.save_vote(vote.clone()),
             OperationKind::Truncate(last) => marks.truncate_after(*last),
             OperationKind::Purge(upto) => marks.purge_upto(*upto),
+            OperationKind::Tombstone(generation) => *marks = ShardCheckpoint::deleted(*generation),
         }
     }
 
@@ -64,6 +67,10 @@ impl Checkpoint {
     pub fn block(&self) -> BlockBuilder {
         let mut block = BlockBuilder::new(0);
         for (shard, marks) in &self.shards {
+            if let Some(generation) = marks.tombstone {
+                block.add(&FrameHeader::tombstone(*shard, generation), &[]);
+                continue;
+            }
             if let Some(vote) = &marks.vote {
                 block.add(&FrameHeader::vote(*shard, vote.0.len()), &vote.0);
             }
@@ -83,10 +90,27 @@ impl Checkpoint {
 impl ShardCheckpoint {
     /// Returns the checkpoint state (vote, committed id and log bounds) of a shard that has just been recovered.
     pub fn of(shard: &ShardState) -> ShardCheckpoint {
-        let ShardState { vote, committed, purged, last, index, .. } = shard;
+        let ShardState { vote, committed, purged, last, index, tombstone, .. } = shard;
         let held = index.range();
         let first = (!held.is_empty()).then_some(held.start);
-        ShardCheckpoint { vote: vote.clone(), committed: *committed, purged: *purged, first, last: *last }
+        ShardCheckpoint {
+            vote: vote.clone(),
+            committed: *committed,
+            purged: *purged,
+            first,
+            last: *last,
+            tombstone: *tombstone,
+        }
+    }
+
+    /// The state of a shard whose replica with this generation was deleted.
+    pub fn deleted(generation: u32) -> ShardCheckpoint {
+        ShardCheckpoint { tombstone: Some(generation), ..ShardCheckpoint::default() }
+    }
+
+    /// Records a vote. After a tombstone, the vote begins a new replica.
+    pub fn save_vote(&mut self, vote: Vote) {
+        (self.vote, self.tombstone) = (Some(vote), None);
     }
 
     /// Updates the shard's first and last entry after the entries from `first` to `last` were appended.

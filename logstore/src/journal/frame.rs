@@ -1,5 +1,5 @@
-//! Frames, the records inside a journal block. There is one frame for each log entry, vote, commit marker, truncation
-//! and purge.
+//! Frames, the records inside a journal block. There is one frame for each log entry, vote, commit marker, truncation,
+//! purge and tombstone.
 //!
 //! Invariant: a frame's CRC covers the whole frame except the CRC itself and depends on nothing outside the frame, so
 //! it stays valid wherever the entry's bytes are copied.
@@ -48,6 +48,9 @@ pub(crate) enum FrameKind {
     /// A frame used in checkpoints. It identifies the first entry of a shard's log, if nothing was ever purged from
     /// that log.
     First,
+    /// Removes the shard's whole log and its vote. The header's `index` field holds the generation of the deleted
+    /// replica.
+    Tombstone,
 }
 
 /// The frame header: everything except the payload.
@@ -94,6 +97,17 @@ impl FrameHeader {
     /// The header of a marker frame, which has no payload. `kind` is `Committed`, `Truncate`, `Purge` or `First`.
     pub fn mark(kind: FrameKind, shard: ShardId, id: Option<LogId>) -> FrameHeader {
         FrameHeader { kind, tag: u8::from(id.is_some()), shard, id: id.unwrap_or_default(), len: 0, copy: false }
+    }
+
+    /// The header of the frame that deletes a shard's replica with the given generation.
+    pub fn tombstone(shard: ShardId, generation: u32) -> FrameHeader {
+        let id = LogId { index: LogIndex(u64::from(generation)), ..LogId::default() };
+        FrameHeader::mark(FrameKind::Tombstone, shard, Some(id))
+    }
+
+    /// The generation of the replica that a tombstone frame deletes.
+    pub fn deleted_generation(&self) -> u32 {
+        u32::try_from(self.id.index.0).unwrap_or(u32::MAX)
     }
 
     /// The log id that a marker frame (such as a commit or truncation marker) refers to, if any.
@@ -234,6 +248,7 @@ fn kind_byte(kind: FrameKind) -> u8 {
         FrameKind::Truncate => 4,
         FrameKind::Purge => 5,
         FrameKind::First => 6,
+        FrameKind::Tombstone => 7,
     }
 }
 
@@ -246,6 +261,7 @@ fn frame_kind_from_byte(byte: u8) -> Option<FrameKind> {
         4 => Some(FrameKind::Truncate),
         5 => Some(FrameKind::Purge),
         6 => Some(FrameKind::First),
+        7 => Some(FrameKind::Tombstone),
         _ => None,
     }
 }
@@ -270,7 +286,8 @@ mod tests {
             Just(FrameKind::Committed),
             Just(FrameKind::Truncate),
             Just(FrameKind::Purge),
-            Just(FrameKind::First)
+            Just(FrameKind::First),
+            Just(FrameKind::Tombstone)
         ];
         let id = (any::<u64>(), any::<u64>(), any::<u64>());
         let payload = proptest::collection::vec(any::<u8>(), 0..200);

@@ -32,11 +32,11 @@ pub fn sample_block() -> Vec<u8> {
     frame::encode(&mut frames, &FrameHeader::entry(shard, id, EntryKind::Normal, 5), b"entry");
     frame::encode(&mut frames, &FrameHeader::copy(shard, id, EntryKind::Blank, 0), b"");
     frame::encode(&mut frames, &FrameHeader::vote(shard, 4), b"vote");
-    for kind in [FrameKind::Committed, FrameKind::Truncate, FrameKind::Purge, FrameKind::First] {
+    for kind in [FrameKind::Committed, FrameKind::Truncate, FrameKind::Purge, FrameKind::First, FrameKind::Tombstone] {
         frame::encode(&mut frames, &FrameHeader::mark(kind, shard, Some(id)), b"");
     }
     let (mut builder, position) = (BlockBuilder::new(0), JournalPosition { file: 1, offset: 4096 });
-    builder.add_frames(&frames, 7);
+    builder.add_frames(&frames, 8);
     let len = builder.len();
     builder.finish(BlockKind::Commit, position, position, 9)[..len].to_vec()
 }

@@ -77,7 +77,7 @@ pub struct JournalBlock<'a> {
 pub struct JournalFrame<'a> {
     /// The frame's byte offset in the file.
     pub offset: u64,
-    /// The frame's type: "entry", "copy", "vote", "committed", "truncate", "purge" or "first".
+    /// The frame's type: "entry", "copy", "vote", "committed", "truncate", "purge", "first" or "tombstone".
     pub kind: &'static str,
     /// The kind of entry, if the frame is an entry or a copy of one.
     pub entry: Option<EntryKind>,
@@ -93,7 +93,7 @@ pub struct JournalFrame<'a> {
 /// The result of replaying all journal files.
 #[derive(Clone, Debug)]
 pub struct JournalReplay {
-    /// The state of each shard's log after the journal has been replayed.
+    /// The state of each shard's log after the journal has been replayed. Deleted replicas are not listed.
     pub shards: BTreeMap<ShardId, ShardLog>,
     /// The partly written block at the end of the journal, if a write was interrupted.
     pub torn: Option<TornBlock>,
@@ -171,7 +171,8 @@ impl JournalInspection {
             offset: u64::from(tail.offset),
             bytes,
         });
-        let shards = replay.finish(&self.aside)?.into_iter().map(|(shard, state)| (shard, state.log())).collect();
+        let live = replay.finish(&self.aside)?.into_iter().filter(|(_, state)| state.tombstone.is_none());
+        let shards = live.map(|(shard, state)| (shard, state.log())).collect();
         Ok(JournalReplay { shards, torn })
     }
 
@@ -279,6 +280,7 @@ fn describe_frame<'a>(offset: u64, head: &FrameHeader, payload: &'a [u8]) -> Jou
         FrameKind::Truncate => "truncate",
         FrameKind::Purge => "purge",
         FrameKind::First => "first",
+        FrameKind::Tombstone => "tombstone",
     };
     let id = if is_entry { Some(head.id) } else { head.marker_log_id() };
     let entry = head.entry_kind().filter(|_| is_entry);

@@ -6,6 +6,7 @@
 //! - An entry is readable when `append` returns, and durable when its completion callback is called.
 //! - The operations of one shard are written in the order they were submitted.
 //! - After a failed write or sync, nothing more is acknowledged.
+//! - After a shard's tombstone, only a vote begins its log again.
 //!
 //! Modules:
 //!
@@ -192,11 +193,19 @@ impl Journal {
         }
     }
 
-    /// The shards that have anything in the journal.
+    /// The shards that have anything but a tombstone in the journal, ascending.
     pub fn shards(&self) -> Vec<ShardId> {
-        let mut shards: Vec<_> = self.shared.state.lock().shards.keys().copied().collect();
-        shards.sort_unstable();
-        shards
+        self.shards_where(|state| state.tombstone.is_none())
+    }
+
+    /// The shards that have only a tombstone in the journal, ascending.
+    pub fn deleted_shards(&self) -> Vec<ShardId> {
+        self.shards_where(|state| state.tombstone.is_some())
+    }
+
+    /// The generation that was passed to [`Journal::delete_shard`], unless the shard has saved a vote since then.
+    pub fn tombstone(&self, shard: ShardId) -> Option<u32> {
+        self.shared.state.lock().shards.get(&shard)?.tombstone
     }
 
     /// Returns a shard's vote and log bounds (all `None` if the shard is unknown).
@@ -256,7 +265,8 @@ impl Journal {
             return done(Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, what)));
         }
         self.submit_urgent(shard, OperationKind::Vote(vote.clone()), done, |state| {
-            state.shards.entry(shard).or_default().vote = Some(vote);
+            let known = state.shards.entry(shard).or_default();
+            (known.vote, known.tombstone) = (Some(vote), None);
         });
     }
 
@@ -265,7 +275,7 @@ impl Journal {
     pub fn save_committed(&self, shard: ShardId, committed: Option<LogId>) {
         let mut state = self.shared.state.lock();
         let known = state.shards.entry(shard).or_default();
-        if known.committed == committed {
+        if known.committed == committed || known.tombstone.is_some() {
             return;
         }
         known.committed = committed;
@@ -283,6 +293,16 @@ impl Journal {
     /// Removes the entries up to and including `upto`.
     pub fn purge(&self, shard: ShardId, upto: LogId, done: Completion) {
         self.submit_urgent(shard, OperationKind::Purge(upto), done, |state| state.purge_upto(shard, upto));
+    }
+
+    /// Removes a shard's entries and its vote, and writes a tombstone in their place. The tombstone records
+    /// `generation`, which identifies the deleted replica. The shard then refuses every operation until
+    /// [`Journal::save_vote`] begins a new, empty log.
+    ///
+    /// Releases before format level 6 cannot read a journal that has a tombstone.
+    pub fn delete_shard(&self, shard: ShardId, generation: u32, done: Completion) {
+        let what = OperationKind::Tombstone(generation);
+        self.submit_urgent(shard, what, done, |state| state.delete_shard(shard, generation));
     }
 
     /// Returns the entries at the start of `range` that are cached in memory, up to about `bytes_max` bytes (at least
@@ -334,10 +354,19 @@ impl Journal {
         state.shards.get(&shard).and_then(|shard| shard.last).map_or(LogIndex(0), |last| last.index)
     }
 
+    fn shards_where(&self, holds: impl Fn(&state::ShardState) -> bool) -> Vec<ShardId> {
+        let state = self.shared.state.lock();
+        let mut shards: Vec<_> = state.shards.iter().filter(|(_, shard)| holds(shard)).map(|(id, _)| *id).collect();
+        shards.sort_unstable();
+        shards
+    }
+
     fn submit_urgent(&self, shard: ShardId, what: OperationKind, done: Completion, change: impl FnOnce(&mut State)) {
         let framed = what.encode_frame(shard);
         let mut state = self.shared.state.lock();
-        if let Err(error) = state.running() {
+        let needs_log = matches!(what, OperationKind::Truncate(_) | OperationKind::Purge(_));
+        let accepted = state.running().and_then(|()| if needs_log { state.check_not_deleted(shard) } else { Ok(()) });
+        if let Err(error) = accepted {
             drop(state);
             return done(Err(error));
         }

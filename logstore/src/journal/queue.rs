@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use crate::id::ShardId;
 
-use super::batch::{Batch, OperationKind, QueuedOperation};
+use super::batch::{Batch, QueuedOperation};
 use super::block::BLOCK_HEADER_BYTES;
 
 /// The maximum number of batch buffers kept for reuse. It equals the number in use at one time: one is filled while
@@ -87,10 +87,10 @@ impl Queue {
         self.bytes -= bytes;
     }
 
-    /// Whether a truncation or purge is still queued.
-    pub fn has_truncation_or_purge(&self) -> bool {
+    /// Whether a truncation, purge or tombstone is still queued.
+    pub fn has_removal(&self) -> bool {
         let mut works = self.urgent.iter().flat_map(|batch| &batch.works);
-        works.any(|work| matches!(work.what, OperationKind::Truncate(_) | OperationKind::Purge(_)))
+        works.any(|work| work.what.removes_entries())
     }
 
     /// Moves a shard's queued appends to the urgent queue, which is written ahead of the ordinary appends.
@@ -138,7 +138,7 @@ fn add_to_last_batch(
 
 #[cfg(test)]
 mod tests {
-    use super::super::batch::EncodedFrames;
+    use super::super::batch::{EncodedFrames, OperationKind};
     use super::super::frame::FrameHeader;
     use super::super::{Entry, EntryKind, Vote};
     use super::*;

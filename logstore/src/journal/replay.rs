@@ -131,11 +131,15 @@ impl ReplayedShard {
         match head.kind {
             FrameKind::Entry if head.copy => self.copy(head, at)?,
             FrameKind::Entry => self.entry(head, at)?,
-            FrameKind::Vote => self.marks.vote = Some(Vote(Bytes::copy_from_slice(payload))),
+            FrameKind::Vote => self.marks.save_vote(Vote(Bytes::copy_from_slice(payload))),
             FrameKind::Committed => self.marks.committed = head.marker_log_id(),
             FrameKind::Truncate => self.truncate_after(head.marker_log_id()),
             FrameKind::Purge => self.purge_upto(head.id),
             FrameKind::First => self.marks.first = head.marker_log_id().map(|first| first.index),
+            FrameKind::Tombstone => {
+                let marks = ShardCheckpoint::deleted(head.deleted_generation());
+                *self = ReplayedShard { marks, ..ReplayedShard::default() };
+            }
         }
         Ok(())
     }
@@ -217,9 +221,18 @@ impl ReplayedShard {
 
     /// Converts the shard's state as rebuilt by replay into the form that a running journal uses.
     pub(super) fn into_state(self) -> ShardState {
-        let ShardCheckpoint { vote, committed, purged, last, .. } = self.marks;
+        let ShardCheckpoint { vote, committed, purged, last, tombstone, .. } = self.marks;
         let index = self.before_oldest.into_index(self.index);
-        ShardState { vote, committed, purged, last, index, memberships: self.memberships, ..Default::default() }
+        ShardState {
+            vote,
+            committed,
+            purged,
+            last,
+            index,
+            tombstone,
+            memberships: self.memberships,
+            ..Default::default()
+        }
     }
 
     /// Checks a later file's checkpoint against the replay so far. Both must give the same last entry for the shard.

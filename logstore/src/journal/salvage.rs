@@ -9,6 +9,7 @@
 //! - A checkpoint shows that none of the shard's entries were lost in the corrupt region.
 //! - A purge frame (the journal's record that a shard's oldest entries were dropped) shows that segment files hold all
 //!   entries up to the purged index.
+//! - A tombstone shows that the shard's replica was deleted, so none of its entries are needed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,7 +60,8 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: JournalOptions) -> Result<(
             let what = format!("shard {id} after entry {}", state.last.map_or(LogIndex(0), |last| last.index));
             damage.found.extend(aside.by_ref().map(|aside| aside.corruption(&what)));
         }
-        if !is_whole || trust.get(&id).is_some_and(|trust| *trust != LogContinuity::Whole) {
+        let is_doubted = trust.get(&id).is_some_and(|trust| *trust != LogContinuity::Whole);
+        if !is_whole || (is_doubted && state.tombstone.is_none()) {
             damage.ends.insert(id, state.last.map_or(LogIndex(0), |last| last.index));
         }
         states.insert(id, state);
@@ -276,6 +278,10 @@ impl SalvagedShard<'_> {
                 if *self.trust == LogContinuity::Doubted && is_ours {
                     *self.trust = LogContinuity::Whole;
                 }
+            }
+            FrameKind::Tombstone => {
+                let _ = self.replayed.frame(head, payload, at);
+                *self.trust = LogContinuity::Whole;
             }
             FrameKind::Vote | FrameKind::Committed | FrameKind::First => {
                 let _ = self.replayed.frame(head, payload, at);

@@ -76,6 +76,8 @@ pub(crate) struct ShardState {
     pub lost: BTreeMap<LogIndex, JournalPosition>,
     /// The number of truncations of the shard's log since startup.
     pub round: u32,
+    /// The generation of the deleted replica, until a vote begins the next one.
+    pub tombstone: Option<u32>,
 }
 
 impl State {
@@ -98,6 +100,7 @@ impl State {
     /// is changed.
     pub fn accept(&mut self, shard: ShardId, entries: &[Entry], frame_bytes_max: usize) -> io::Result<u32> {
         self.running()?;
+        self.check_not_deleted(shard)?;
         let state = self.shards.entry(shard).or_default();
         state.check_append(shard, entries, frame_bytes_max)?;
         for entry in entries {
@@ -151,11 +154,27 @@ impl State {
         self.cache.purge_upto(shard, upto.index);
     }
 
+    /// Removes a shard's entries and vote, and leaves a tombstone for its replica with this generation.
+    pub fn delete_shard(&mut self, shard: ShardId, generation: u32) {
+        let state = self.shards.entry(shard).or_default();
+        let (round, committed_unwritten) = (state.round + 1, state.committed_unwritten);
+        *state = ShardState { round, committed_unwritten, tombstone: Some(generation), ..ShardState::default() };
+        self.cache.truncate_from(shard, LogIndex(0));
+    }
+
+    /// Returns an error if the shard's replica was deleted, and no new one has begun.
+    pub fn check_not_deleted(&self, shard: ShardId) -> io::Result<()> {
+        match self.shards.get(&shard).and_then(|state| state.tombstone) {
+            Some(_) => Err(invalid_append_error(format!("shard {shard}: the replica was deleted from this journal"))),
+            None => Ok(()),
+        }
+    }
+
     /// Releases old journal files for reuse, oldest first. Stops at the file being written (`active`), or at the first
     /// file that holds a readable entry that is still needed.
     pub fn retire(&mut self, active: u32) {
-        // A truncation or purge must be on disk before the entries that it removes are discarded.
-        if !self.queue.has_truncation_or_purge() {
+        // A truncation, purge or tombstone must be on disk before the entries that it removes are discarded.
+        if !self.queue.has_removal() {
             let needed = self.shards.values().filter_map(|shard| shard.index.oldest_file()).min();
             let rotten = self.shards.values().flat_map(|shard| shard.lost.values()).map(|at| at.file).collect();
             self.files.retire_before(needed.unwrap_or(active).min(active), &rotten);

@@ -413,7 +413,7 @@ impl Writer {
             for work in &self.batch.works {
                 bytes += work.bytes();
                 index_synced_entries(&mut state, work, self.batch.block.at(&work.frames), block);
-                forgot |= matches!(work.what, OperationKind::Truncate(_) | OperationKind::Purge(_));
+                forgot |= work.what.removes_entries();
             }
             state.queue.written(bytes);
             for (copy, start) in self.copies.drain(..).zip(self.copy_starts.drain(..)) {

@@ -13,4 +13,5 @@ mod journal;
 mod segment;
 mod stepped;
 mod support;
+mod tombstone;
 mod written;
