@@ -2,52 +2,62 @@
 //! gateways.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use logstore::id::LogIndex;
+use hashbrown::HashMap;
+use logstore::id::{LogIndex, ShardId};
 use parking_lot::RwLock;
 use sequencer::{TailBatch, TailReader, TailStep};
-use smallvec::SmallVec;
 use tokio::sync::{mpsc, watch};
 
 use super::privacy::RecipientRestrictions;
 use super::resume::ResumingConnections;
 use super::{Deliveries, GatewayId, ShardTail, TailSink};
 
-type Sink = Arc<dyn TailSink>;
-
-/// The gateways that receive deliveries from this node. There are only a few, and just one in a single-node deployment.
+/// The gateways that receive deliveries from this node.
 #[derive(Default)]
-pub(super) struct GatewayDeliverySinks(RwLock<SmallVec<[(GatewayId, Sink); 1]>>);
+pub(super) struct GatewayDeliverySinks(RwLock<HashMap<GatewayId, Arc<RegisteredSink>>>);
+
+/// A gateway's sink. It is shared only with the calls to the sink that are in progress.
+pub(super) struct RegisteredSink {
+    /// The only shard that the sink receives, or `None` if it receives all shards.
+    shard: Option<ShardId>,
+    sink: Arc<dyn TailSink>,
+}
 
 impl GatewayDeliverySinks {
-    /// Adds a gateway, replacing any with the same id.
-    pub fn add(&self, gateway: GatewayId, sink: Sink) {
-        let mut sinks = self.0.write();
-        sinks.retain(|(id, _)| *id != gateway);
-        sinks.push((gateway, sink));
+    /// Adds a gateway for one shard or for all, replacing any with the same id.
+    pub fn add(&self, gateway: GatewayId, shard: Option<ShardId>, sink: Arc<dyn TailSink>) {
+        let replaced = self.0.write().insert(gateway, Arc::new(RegisteredSink { shard, sink }));
+        drop(replaced);
     }
 
     /// Whether a gateway is registered.
     pub fn has(&self, gateway: GatewayId) -> bool {
-        self.0.read().iter().any(|(id, _)| *id == gateway)
+        self.0.read().contains_key(&gateway)
     }
 
-    /// Removes a gateway.
-    pub fn remove(&self, gateway: GatewayId) {
-        self.0.write().retain(|(id, _)| *id != gateway);
+    /// Removes a gateway, and returns its sink.
+    pub fn remove(&self, gateway: GatewayId) -> Option<Arc<RegisteredSink>> {
+        self.0.write().remove(&gateway)
     }
 
     /// Calls `use_it` with a gateway's sink, if it is registered. No lock is held during the call.
     pub fn with(&self, gateway: GatewayId, use_it: impl FnOnce(&dyn TailSink)) {
-        let sink = self.0.read().iter().find(|(id, _)| *id == gateway).map(|(_, sink)| Arc::clone(sink));
-        if let Some(sink) = sink {
-            use_it(&*sink);
+        let registered = self.0.read().get(&gateway).cloned();
+        if let Some(registered) = registered {
+            use_it(&*registered.sink);
         }
     }
 
-    fn for_each_sink(&self, mut use_it: impl FnMut(&dyn TailSink)) {
-        let sinks = self.0.read().clone();
-        sinks.iter().for_each(|(_, sink)| use_it(&**sink));
+    /// Makes the gateways that receive all shards from this node subscribe to `shard` again.
+    pub fn reset_whole_node_gateways(&self, shard: ShardId, floor: LogIndex) {
+        self.reset_where(shard, floor, |only| only.is_none());
+    }
+
+    fn reset_where(&self, shard: ShardId, floor: LogIndex, is_affected: impl Fn(Option<ShardId>) -> bool) {
+        let affected: Vec<_> = self.0.read().values().filter(|one| is_affected(one.shard)).cloned().collect();
+        affected.into_iter().for_each(|registered| registered.sink.reset(shard, floor));
     }
 }
 
@@ -91,7 +101,7 @@ pub(super) async fn run_dispatcher(
                 tail.set_last_dispatched(floor);
             }
             Some(DispatcherWork::Join(joining)) => joining.merge_into_shard_subscribers(&tail, &sinks).await,
-            None => return,
+            None => return tail.closed.store(true, Ordering::Release),
         }
         // Yield so that a constantly busy shard does not starve the connection tasks on the same worker thread.
         tokio::task::yield_now().await;
@@ -123,5 +133,5 @@ pub(super) fn send_to_gateways(deliveries: Deliveries, sinks: &GatewayDeliverySi
 /// to their subscriber lists.
 fn resubscribe_all(tail: &ShardTail, index: LogIndex, sinks: &GatewayDeliverySinks) {
     tail.hub.lock().reset();
-    sinks.for_each_sink(|sink| sink.reset(tail.id, index));
+    sinks.reset_where(tail.id, index, |only| only.is_none_or(|shard| shard == tail.id));
 }

@@ -14,6 +14,7 @@ use sequencer::state::{StateView, ask_for_rows_of};
 use smallvec::SmallVec;
 
 use super::attach::{conversation_if_changed, current_group_membership, is_group};
+use super::replicas::find_tail;
 use super::{Hub, Listener, ShardTail, Tails};
 
 /// The maximum number of conversations examined per subscription, about 0.2 ms of work.
@@ -34,19 +35,16 @@ impl Tails {
     ) -> Vec<(ShardId, LogIndex)> {
         // Read the dispatched log indexes before the membership Bloom filters, so that the filters cover at least the
         // entries up to those indexes.
-        let mut answers = self.last_dispatched_indexes(cursors);
+        let tails = self.tails.all();
+        let local = || cursors.iter().filter_map(|&(shard, cursor)| Some((&**find_tail(&tails, shard)?, cursor)));
+        let mut answers = Vec::with_capacity(cursors.len());
+        answers.extend(local().map(|(tail, _)| (tail.id, tail.last_dispatched())));
         let nowhere = self.idle.park_connection(listener, user);
-        // The shards whose state must be read, each with its index in `answers`.
-        let (mut tails, mut open) =
-            (self.tails.iter(), SmallVec::<[(usize, &ShardTail); 2 * SHARDS_PER_PREFETCH]>::new());
-        for (at, (&(shard, as_of), &(_, cursor))) in answers.iter().zip(cursors).enumerate() {
+        // The shards whose state must be read, each with its index in `answers` and the device's cursor.
+        let mut open = SmallVec::<[(usize, &ShardTail, LogIndex); 2 * SHARDS_PER_PREFETCH]>::new();
+        for (at, (&(shard, as_of), (tail, cursor))) in answers.iter().zip(local()).enumerate() {
             if !nowhere.has(shard) || cursor > as_of {
-                open.push((
-                    at,
-                    tails.find(|tail| tail.id == shard).expect(
-                        "the shard's tail (its buffer of recent entries) must exist, because it was just found",
-                    ),
-                ));
+                open.push((at, tail, cursor));
             }
         }
         let mut looks = FAST_PATH_CONVERSATIONS_MAX;
@@ -54,10 +52,10 @@ impl Tails {
         // processed.
         for some in open.rchunks(SHARDS_PER_PREFETCH) {
             if looks > 0 {
-                prefetch_shards(some.iter().map(|(_, tail)| *tail), user);
+                prefetch_shards(some.iter().map(|(_, tail, _)| *tail), user);
             }
-            for &(at, ShardTail { shard, hub, .. }) in some.iter().rev() {
-                let (who, cursor) = ((listener, user), cursors[at].1);
+            for &(at, ShardTail { shard, hub, .. }, cursor) in some.iter().rev() {
+                let who = (listener, user);
                 let answer =
                     shard.look_in_memory(|state, _| subscribe_if_unchanged(state, hub, who, cursor, &mut looks));
                 match answer.flatten() {
@@ -67,15 +65,6 @@ impl Tails {
             }
         }
         answers
-    }
-
-    /// Returns the index of the last dispatched log entry for each shard in `cursors`, stopping at the first shard that
-    /// is not on this node.
-    fn last_dispatched_indexes(&self, cursors: &[(ShardId, LogIndex)]) -> Vec<(ShardId, LogIndex)> {
-        let (mut tails, mut dispatched) = (self.tails.iter(), Vec::with_capacity(cursors.len()));
-        let of = |&(shard, _): &_| Some((shard, tails.find(|tail| tail.id == shard)?.last_dispatched()));
-        dispatched.extend(cursors.iter().map_while(of));
-        dispatched
     }
 }
 

@@ -70,6 +70,13 @@ impl IncompleteMembershipFilters {
         }
     }
 
+    /// Forgets the gap of a shard whose replica has left this node.
+    pub fn forget(&self, shard: ShardId) {
+        let open = &mut *self.open.lock();
+        open.gaps.remove(&shard);
+        self.publish_incomplete_shards_mask(open);
+    }
+
     /// Returns a bitmask of the shards whose membership filters are incomplete.
     pub fn shard_mask(&self) -> ShardMask {
         ShardMask(self.lanes.load(Ordering::Acquire))
@@ -98,8 +105,8 @@ pub(super) async fn run_filter_repair_loop(sequencer: Arc<Sequencer>, idle: Arc<
     loop {
         let (gap, id) = idle.gaps.wait_for_next_gap(tried).await;
         tried = gap;
-        let Some(shard) = sequencer.shard(id) else { continue };
-        match fill_filter_from_members(shard, &idle.filters).await {
+        let Some(shard) = sequencer.handle(id).and_then(|handle| handle.local()) else { continue };
+        match fill_filter_from_members(&shard, &idle.filters).await {
             Ok(true) => idle.gaps.close(id, gap),
             Ok(false) => {
                 tracing::info!(

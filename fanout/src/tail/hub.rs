@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 
 use super::attach::is_group;
 use super::audience::{Listener, ShardSubscribers};
+use super::by_gateway::ByGateway;
 use super::privacy::RecipientRestrictions;
 use super::{Delivery, GatewayId, LargeGroupSubscribers, Target};
 use crate::read::blocks::BlockedUsers;
@@ -113,10 +114,10 @@ impl Hub {
         batch: &Arc<TailBatch>,
         privacy: &RecipientRestrictions,
     ) -> Deliveries {
-        let mut out = DeliveryBuilder { shard: self.shard, batch, deliveries: SmallVec::new() };
         if self.audience.is_empty() {
-            return out.deliveries;
+            return Deliveries::new();
         }
+        let mut out = DeliveryBuilder { shard: self.shard, batch, deliveries: ByGateway::default() };
         let mut previous = None;
         for (position, record) in batch.applied.records.iter().enumerate() {
             if privacy.sender_only.binary_search(&position).is_ok() {
@@ -148,7 +149,7 @@ impl Hub {
                 out.add_receipt_recipient(cursor, l)
             });
         }
-        out.deliveries
+        out.deliveries.into_list()
     }
 
     /// Undoes the group joins and leaves in the log entry `batch`, restoring the subscriber lists to their state before
@@ -180,25 +181,23 @@ impl Hub {
         cursors: &[CursorMoved],
         others: &[Option<BlockedUsers>],
     ) -> SmallVec<[(GatewayId, ReceiptsOut); 1]> {
-        let mut out: SmallVec<[(GatewayId, ReceiptsOut); 1]> = SmallVec::new();
+        let mut out = ByGateway::default();
         for (cursor, others) in cursors.iter().zip(others) {
             for_each_receipt_recipient(&mut self.audience, cursor, others.as_ref(), |l| {
-                let at = find_or_insert_gateway(&mut out, l.gateway, ReceiptsOut::default);
-                let out = &mut out[at].1;
+                let out: &mut ReceiptsOut = out.get_or_insert_with(l.gateway, ReceiptsOut::default);
                 push_receipt(&mut out.receipts, &mut out.connections, cursor, l.connection);
             });
         }
-        out
+        out.into_list()
     }
 
     /// The connections of a conversation's members, by gateway.
     pub fn listeners(&mut self, conversation: ConversationId) -> SmallVec<[(GatewayId, Vec<ConnectionId>); 1]> {
-        let mut listeners = SmallVec::new();
+        let mut listeners = ByGateway::<Vec<_>>::default();
         self.audience.for_each_member_connection(conversation, |listener| {
-            let at = find_or_insert_gateway(&mut listeners, listener.gateway, Vec::new);
-            listeners[at].1.push(listener.connection);
+            listeners.get_or_insert_with(listener.gateway, Vec::new).push(listener.connection);
         });
-        listeners
+        listeners.into_list()
     }
 
     /// Returns the connections of the group members who satisfy `is_wanted`, grouped by gateway.
@@ -207,13 +206,12 @@ impl Hub {
         group: ConversationId,
         is_wanted: impl Fn(UserId) -> bool,
     ) -> SmallVec<[(GatewayId, Vec<ConnectionId>); 1]> {
-        let mut listeners = SmallVec::new();
+        let mut listeners = ByGateway::<Vec<_>>::default();
         let wanted = self.audience.subscribers(group).iter().filter(|subscriber| is_wanted(subscriber.user));
         for listener in wanted.flat_map(|subscriber| &subscriber.listeners) {
-            let at = find_or_insert_gateway(&mut listeners, listener.gateway, Vec::new);
-            listeners[at].1.push(listener.connection);
+            listeners.get_or_insert_with(listener.gateway, Vec::new).push(listener.connection);
         }
-        listeners
+        listeners.into_list()
     }
 
     /// Dispatches a group message to two sets of recipients separately: the members who have blocked its sender, and
@@ -288,7 +286,7 @@ fn for_each_receipt_recipient(
 struct DeliveryBuilder<'a> {
     shard: ShardId,
     batch: &'a Arc<TailBatch>,
-    deliveries: Deliveries,
+    deliveries: ByGateway<Delivery>,
 }
 
 impl DeliveryBuilder<'_> {
@@ -322,7 +320,7 @@ impl DeliveryBuilder<'_> {
 
     /// Assigns the recipients of the previous record to the record at `position`.
     fn reuse_previous_recipients(&mut self, position: u32) {
-        for (_, delivery) in &mut self.deliveries {
+        for delivery in self.deliveries.values_mut() {
             let target = delivery.targets.len() as u32;
             if let Some(last) = delivery.targets.last().filter(|t| t.record + 1 == position) {
                 let to = last.to.clone();
@@ -341,15 +339,16 @@ impl DeliveryBuilder<'_> {
 
     fn delivery_for_gateway(&mut self, gateway: GatewayId) -> &mut Delivery {
         let (shard, batch) = (self.shard, self.batch);
-        let at = find_or_insert_gateway(&mut self.deliveries, gateway, || Delivery {
+        // Reserve room for the whole entry only for the first gateway. If there are more, they share its records.
+        let expected = if self.deliveries.is_empty() { batch.applied.records.len() } else { 0 };
+        self.deliveries.get_or_insert_with(gateway, || Delivery {
             shard,
             batch: Arc::clone(batch),
-            targets: Vec::with_capacity(batch.applied.records.len()),
-            connections: Vec::with_capacity(batch.applied.records.len()),
+            targets: Vec::with_capacity(expected),
+            connections: Vec::with_capacity(expected),
             crowds: Vec::new(),
             receipts: Vec::new(),
-        });
-        &mut self.deliveries[at].1
+        })
     }
 }
 
@@ -367,18 +366,4 @@ fn push_receipt(
         _ => receipts.push((cursor.clone(), end..end + 1)),
     }
     connections.push(connection);
-}
-
-/// Returns the index of a gateway's element in `parts`, adding an element if it has none. A linear search is enough:
-/// there are only a few gateways, and just one in a single-node deployment.
-fn find_or_insert_gateway<T>(
-    parts: &mut SmallVec<[(GatewayId, T); 1]>,
-    gateway: GatewayId,
-    new: impl FnOnce() -> T,
-) -> usize {
-    let at = parts.iter().position(|(g, _)| *g == gateway);
-    at.unwrap_or_else(|| {
-        parts.push((gateway, new()));
-        parts.len() - 1
-    })
 }

@@ -2,7 +2,7 @@
 //! the switch from catch-up to live delivery.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use crate::{Code, Limits, RequestError};
 mod attach;
 mod audience;
 mod blocked_mentions;
+mod by_gateway;
 mod dispatcher;
 mod fast_path;
 mod filter_gaps;
@@ -30,9 +31,11 @@ mod membership_filter;
 mod prefetch_map;
 mod presence;
 mod privacy;
+mod replicas;
 mod resume;
 #[cfg(test)]
 mod sim;
+mod source;
 mod typing;
 mod watches;
 
@@ -47,12 +50,14 @@ pub use large_group::LargeGroupSubscribers;
 pub use presence::PresenceStatus as Standing;
 pub use presence::{Device, DeviceClass, Presence, PresenceStatus, Presences};
 pub use resume::Resume;
+pub use source::{ShardSource, SourceHealth};
 pub use watches::Watches;
 
 use attach::{SubscriptionSnapshot, prefetch_subscription_state};
 use dispatcher::GatewayDeliverySinks;
 use idle_subscribers::IdleSubscribers;
 use membership_filter::ShardMask;
+use replicas::{Dispatchers, LocalTails};
 use resume::ResumingConnections;
 
 /// Identifies a gateway process in a shard's subscriber lists.
@@ -177,11 +182,11 @@ pub enum Hint {
     Leave(RequestError),
 }
 
-/// Live delivery for all shards of this node. Follows each shard's recently applied entries (its tail) and sends them
-/// to subscribers.
+/// Live delivery for the replicas on this node. Follows each replica's recently applied entries (its tail) and sends
+/// them to subscribers. A gateway either [registers](Tails::register) for all shards, or opens a [`ShardSource`] for each
+/// shard that it wants from this node.
 pub struct Tails {
-    /// The delivery state of each shard, in ascending order of shard id.
-    tails: Vec<Arc<ShardTail>>,
+    tails: Arc<LocalTails>,
     idle: Arc<IdleSubscribers>,
     sinks: Arc<GatewayDeliverySinks>,
     /// The channel for receipts that must be forwarded to connections on other nodes.
@@ -206,15 +211,14 @@ struct ShardTail {
     hub: Mutex<Hub>,
     /// The index of the last log entry that was dispatched, whether or not it had recipients.
     dispatched: AtomicU64,
+    /// Whether the dispatcher has ended.
+    closed: AtomicBool,
     /// Passes connections that are moving here from another replica to the shard's dispatcher task.
     joining: mpsc::Sender<ResumingConnections>,
 }
 
 /// How long a subscription waits for this replica to catch up to the device's cursor.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(200);
-/// The maximum number of gateways waiting in the queue to move their subscriptions here from another replica. Further
-/// gateways wait until the queue has room.
-const RESUMING_GATEWAYS_MAX: usize = 4;
 /// The number of users to remove between two yields to the async runtime while a gateway is being unregistered.
 /// Removing this many takes about 0.1 ms.
 const USERS_REMOVED_PER_YIELD: usize = 128;
@@ -223,34 +227,14 @@ const USERS_REMOVED_PER_YIELD: usize = 128;
 const FORWARDED_RECEIPTS_MAX: usize = 1 << 14;
 
 impl Tails {
-    /// Starts one dispatcher task per shard, and the member scan that fills the membership Bloom filters.
+    /// Starts one dispatcher task per local replica, and the member scan that fills the membership Bloom filters.
     pub fn start(sequencer: Arc<Sequencer>, limits: Arc<Limits>) -> Arc<Tails> {
         let (stop, mut stopped) = watch::channel(false);
         let (sinks, idle) = (Arc::new(GatewayDeliverySinks::default()), Arc::new(IdleSubscribers::new()));
-        let (mut tails, mut tasks) = (Vec::new(), Vec::new());
-        for shard in sequencer.shards() {
-            let ((joining, joins), id, from) = (mpsc::channel(RESUMING_GATEWAYS_MAX), shard.id(), shard.applied());
-            idle.gaps.open(id);
-            let (hub, dispatched, idle) = (Mutex::new(Hub::new(id)), from.0.into(), Arc::clone(&idle));
-            let tail = Arc::new(ShardTail {
-                id,
-                shard: Arc::clone(shard),
-                sequencer: Arc::clone(&sequencer),
-                idle,
-                hub,
-                dispatched,
-                joining,
-            });
-            let dispatcher = dispatcher::run_dispatcher(
-                Arc::clone(&tail),
-                shard.tail(from).with_priority(),
-                joins,
-                Arc::clone(&sinks),
-                stopped.clone(),
-            );
-            tasks.push(tokio::spawn(dispatcher));
-            tails.push(tail);
-        }
+        let tails = Arc::new(LocalTails::default());
+        let dispatchers =
+            Dispatchers::start(Arc::clone(&sequencer), Arc::clone(&tails), Arc::clone(&idle), Arc::clone(&sinks));
+        let mut tasks = vec![tokio::spawn(dispatchers.follow_replicas(stopped.clone()))];
         let clock = sequencer.clock();
         let surveys = filter_gaps::run_filter_repair_loop(sequencer, Arc::clone(&idle));
         tasks.push(tokio::spawn(async move {
@@ -269,24 +253,33 @@ impl Tails {
         self.idle.gaps.shard_mask() == ShardMask::default()
     }
 
-    /// Registers a gateway. Deliveries to it start with its first subscription.
+    /// Registers a gateway for all shards. Deliveries to it start with its first subscription.
     pub fn register(&self, gateway: GatewayId, sink: Arc<dyn TailSink>) {
-        self.sinks.add(gateway, sink);
+        self.sinks.add(gateway, None, sink);
+    }
+
+    /// Stops the deliveries to a gateway, and waits for those in progress. Its subscriptions remain until
+    /// [`Tails::unregister`] is called.
+    pub async fn stop_delivering_to(&self, gateway: GatewayId) {
+        let Some(removed) = self.sinks.remove(gateway) else { return };
+        while Arc::strong_count(&removed) > 1 {
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Removes a gateway and all of its subscribed connections. They are removed a few at a time, because message
     /// delivery needs the same locks. The id must not be registered again.
     pub async fn unregister(&self, gateway: GatewayId) {
         let gone = self.clock.now();
-        self.sinks.remove(gateway);
+        drop(self.sinks.remove(gateway));
         remove_users_in_batches(self.presences.users_at(gateway), |some| self.presences.forget(gateway, some, gone))
             .await;
         // Remove the gateway's idle connections first. As long as they are listed as idle, they can still be added to a
         // shard's subscribers.
         self.idle.forget(gateway).await;
-        for tail in &self.tails {
-            let users = tail.hub.lock().users_at(gateway);
-            remove_users_in_batches(users, |some| tail.hub.lock().forget(gateway, some)).await;
+        let tails = self.tails.all();
+        for tail in tails.iter() {
+            tail.forget(gateway).await;
         }
     }
 
@@ -305,10 +298,10 @@ impl Tails {
         self.sinks.with(device.gateway, |sink| sink.hint(hint, &[device.connection]));
     }
 
-    /// Returns, for each shard, the index of the last log entry that was dispatched for live delivery. Every subscriber
+    /// Returns, for each local replica, the index of the last log entry that was dispatched for live delivery. Every subscriber
     /// already has its records up to that index, or will get them in the response to its subscription.
     pub fn dispatched(&self) -> Vec<(ShardId, LogIndex)> {
-        self.tails.iter().map(|tail| (tail.id, tail.last_dispatched())).collect()
+        self.tails.all().iter().map(|tail| (tail.id, tail.last_dispatched())).collect()
     }
 
     /// Subscribes a connection to one shard and reads what it missed. The gateway may get deliveries for the connection
@@ -318,6 +311,11 @@ impl Tails {
         let tail = self
             .shard_tail(shard)
             .ok_or_else(|| RequestError::new(Code::BadField, format!("this node has no shard {shard}")))?;
+        self.announce_at(&tail, announcement).await
+    }
+
+    async fn announce_at(&self, tail: &ShardTail, announcement: Subscription) -> Result<Attachment, RequestError> {
+        let shard = tail.id;
         tail.wait_for_replica(announcement.cursor, CATCH_UP_WAIT).await?;
         prefetch_subscription_state(&tail.shard, announcement).await;
         let fence = tail.shard.look(|state, unsealed| {
@@ -352,7 +350,7 @@ impl Tails {
         // the same connection again, and that subscription must stay.
         let listener = Listener { gateway, connection };
         self.idle.detach(listener, user);
-        self.tails.iter().for_each(|tail| tail.hub.lock().detach(listener, user));
+        self.tails.all().iter().for_each(|tail| tail.hub.lock().detach(listener, user));
         self.presences.go(user, gateway, connection, self.clock.now());
     }
 
@@ -394,8 +392,8 @@ impl Tails {
         }
     }
 
-    fn shard_tail(&self, shard: ShardId) -> Option<&Arc<ShardTail>> {
-        self.tails.binary_search_by_key(&shard, |tail| tail.id).ok().map(|slot| &self.tails[slot])
+    fn shard_tail(&self, shard: ShardId) -> Option<Arc<ShardTail>> {
+        self.tails.get(shard)
     }
 }
 
@@ -407,6 +405,16 @@ async fn remove_users_in_batches(users: Vec<UserId>, forget: impl Fn(&[UserId]))
 }
 
 impl ShardTail {
+    /// Unsubscribes all connections of a gateway, a few at a time.
+    async fn forget(&self, gateway: GatewayId) {
+        let users = self.hub.lock().users_at(gateway);
+        remove_users_in_batches(users, |some| self.hub.lock().forget(gateway, some)).await;
+    }
+
+    fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
+    }
+
     fn last_dispatched(&self) -> LogIndex {
         LogIndex(self.dispatched.load(Ordering::Acquire))
     }

@@ -54,6 +54,12 @@ impl Resume {
     /// Maximum number of connections that a gateway moves to this node in one request. A gateway with more connections
     /// uses several requests.
     pub const TOGETHER: usize = 1 << 16;
+
+    /// Prepares connections that are known to be subscribed to the shard, so that none of them is treated as idle.
+    pub(super) fn of_subscribers(gateway: GatewayId, connections: &[(ConnectionId, UserId)]) -> Resume {
+        let connections = connections.iter().map(|&(connection, user)| (connection, user, ShardMask::default()));
+        Resume { gateway, connections: connections.collect() }
+    }
 }
 
 /// Connections of one gateway whose live delivery is moving here from another replica. They are waiting to be added to
@@ -94,17 +100,23 @@ impl Tails {
     /// have either received everything or been told to resubscribe.
     pub async fn resume(&self, resume: &Resume, shard: ShardId, after: LogIndex) -> LogIndex {
         let Some(tail) = self.shard_tail(shard) else { return LogIndex(0) };
-        match tail.resume(resume, after, &self.sinks).await {
-            Ok(upto) => upto,
-            Err(MissedEntries(floor)) => {
-                self.sinks.with(resume.gateway, |sink| sink.reset(shard, floor));
-                floor
-            }
-        }
+        tail.resume_or_reset(resume, after, &self.sinks).await
     }
 }
 
 impl ShardTail {
+    pub(super) async fn resume_or_reset(
+        &self,
+        resume: &Resume,
+        after: LogIndex,
+        sinks: &GatewayDeliverySinks,
+    ) -> LogIndex {
+        self.resume(resume, after, sinks).await.unwrap_or_else(|MissedEntries(floor)| {
+            sinks.with(resume.gateway, |sink| sink.reset(self.id, floor));
+            floor
+        })
+    }
+
     async fn resume(
         &self,
         resume: &Resume,

@@ -14,7 +14,7 @@ impl Tails {
     /// Sends a typing indicator to the conversation's members, except those who have blocked the user or are blocked by
     /// the user.
     pub async fn relay_typing(&self, shard: ShardId, conversation: ConversationId, user: UserId) {
-        let Some(tail) = self.shard_tail(shard) else { return };
+        let Some(tail) = &self.shard_tail(shard) else { return };
         let mut members = subscribed_members(tail, conversation);
         if !members.is_empty() {
             members.push(user);
@@ -25,7 +25,7 @@ impl Tails {
 
     /// Like [`Tails::relay_typing`], but does not wait. In a group, it skips users whose accounts are not in memory.
     pub fn typing(&self, shard: ShardId, conversation: ConversationId, user: UserId) {
-        let Some(tail) = self.shard_tail(shard) else { return };
+        let Some(tail) = &self.shard_tail(shard) else { return };
         self.send_typing(tail, conversation, user, |member| BlockedUsers::in_memory(&tail.sequencer, member));
     }
 
