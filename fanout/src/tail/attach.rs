@@ -55,6 +55,8 @@ pub(super) struct SubscriptionSnapshot {
     /// The conversations whose `last_time` is only an upper bound, so that the exact time must still be looked up. Each
     /// is paired with its index in `rows`.
     searches: Vec<(usize, SortTimeSearch)>,
+    /// The user's shards, if this shard lists them in the place index.
+    places: Option<Vec<ShardId>>,
     sealed: Arc<SegmentSet>,
     /// The maximum number of missed records to send per conversation. The newest records are chosen.
     backlog_records: u64,
@@ -96,6 +98,7 @@ impl SubscriptionSnapshot {
                 announcement.bodies.then(|| Backlog::from_log_cursor(state, held, id, cursor)),
             ));
         }
+        let places = state.indexed_shards(user);
         if !state.is_complete() {
             return None;
         }
@@ -110,6 +113,7 @@ impl SubscriptionSnapshot {
             rows,
             rest,
             searches,
+            places,
             sealed,
             backlog_records,
             backlog_bytes,
@@ -130,7 +134,7 @@ impl SubscriptionSnapshot {
     /// without records; the client gets the error when it reads that conversation's history.
     pub async fn read(mut self, source: &impl RecordSource) -> Result<Attachment, RequestError> {
         self.resolve_times_and_sort(source).await;
-        let mut attachment = Attachment { shard: self.shard, as_of: self.as_of, rows: self.rows, records: Vec::new() };
+        let mut attachment = Attachment { shard: self.shard, as_of: self.as_of, rows: self.rows, records: Vec::new(), places: self.places };
         let Subscription { user, cursor, .. } = self.announcement;
         let mut budget = ReadBudget { records: usize::MAX, bytes: self.backlog_bytes };
         let mut in_this_turn = attachment.rows.len();

@@ -149,6 +149,11 @@ impl Hub {
                 out.add_receipt_recipient(cursor, l)
             });
         }
+        for &(user, shard) in &batch.applied.new_places {
+            self.audience.for_each_user_connection(user, &mut |l| {
+                out.delivery_for_gateway(l.gateway).places.push((l.connection, shard))
+            });
+        }
         out.deliveries.into_list()
     }
 
@@ -348,6 +353,7 @@ impl DeliveryBuilder<'_> {
             connections: Vec::with_capacity(expected),
             crowds: Vec::new(),
             receipts: Vec::new(),
+            places: Vec::new(),
         })
     }
 }

@@ -98,6 +98,9 @@ pub struct Attachment {
     /// Missed records, in the order of `rows` and ascending within each conversation. Only the newest of each
     /// conversation are included, up to a limit.
     pub records: Vec<Record>,
+    /// The shards on which the user has or had a conversation as of `as_of`, in ascending order. Only the shard that
+    /// holds the user's account reports them, and only while the place index is in use.
+    pub places: Option<Vec<ShardId>>,
 }
 
 /// What one gateway must deliver for one applied log entry. The connection that sent a record (its `origin`) is listed
@@ -119,6 +122,9 @@ pub struct Delivery {
     pub crowds: Vec<(Range<u32>, Arc<LargeGroupSubscribers>)>,
     /// Delivery and read receipts, each with its recipients (a range of `connections`).
     pub receipts: Vec<(CursorMoved, Range<u32>)>,
+    /// The connections whose user has got a first conversation on another shard, each with that shard. The connection
+    /// must subscribe to it.
+    pub places: Vec<(ConnectionId, ShardId)>,
 }
 
 impl Delivery {

@@ -17,7 +17,8 @@
 //! - If this replica no longer has the missed log entries in memory, or has not caught up with the gateway, the gateway
 //!   gets a reset and its connections resubscribe.
 //! - A user with no conversation on the shard has missed nothing there. Their connections are only registered as idle
-//!   subscribers, which the shard need not track.
+//!   subscribers, which the shard need not track. The exception is the shard that lists the user's shards in the place
+//!   index, because it must tell the connections about new ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -138,7 +139,10 @@ impl ShardTail {
     /// Reconstructs which conversations the resuming connections were subscribed to just after the log entry with index
     /// `after`. Returns `None` if that is no longer possible.
     async fn rebuild_subscriptions_at_index(&self, resume: &Resume, after: LogIndex) -> Option<Hub> {
-        let here: Vec<_> = resume.connections.iter().filter(|(.., nowhere)| !nowhere.has(self.id)).collect();
+        let lists_places = self.sequencer.uses_place_index();
+        let is_home = |user| self.sequencer.handle_of(ConversationId::system(user)).id() == self.id;
+        let is_concerned = |user, nowhere: ShardMask| !nowhere.has(self.id) || (lists_places && is_home(user));
+        let here: Vec<_> = resume.connections.iter().filter(|(_, user, nowhere)| is_concerned(*user, *nowhere)).collect();
         let (mut hub, mut seen) = (Hub::new(self.id), after);
         for connections in here.chunks(USERS_PER_READ) {
             let subscribers =

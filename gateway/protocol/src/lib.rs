@@ -32,6 +32,7 @@
 
 pub mod audit;
 pub mod bounds;
+pub mod capability;
 pub mod convert;
 pub mod frame;
 pub mod json;

@@ -74,6 +74,10 @@ pub(crate) trait Core: Send + Sync + 'static {
     /// The cluster's shard ids, in ascending order.
     fn shards(&self) -> Arc<[ShardId]>;
 
+    /// The shard whose subscription response lists the user's other shards ([`Missed::places`]) once the place index is
+    /// in use. `None` if the cluster is not known to build that index: the connection then subscribes to all shards.
+    fn place_index_shard(&self, user: UserId) -> Option<ShardId>;
+
     /// Whether the core node verifies each caller's token and returns a proof of that, so that the gateway need not
     /// verify the token.
     fn verifies_tokens(&self) -> bool;

@@ -70,6 +70,9 @@ pub(crate) trait GatewayHandle: TailSink {
     /// Delivers a log entry's records to the gateway's connections. A shard's entries must be passed one at a time.
     fn deliver_encoded(&self, shard: ShardId, index: LogIndex, records: EncodedEntry<'_>);
 
+    /// Subscribes each connection to a shard on which its user has got a first conversation.
+    fn add_places(&self, places: &[(ConnectionId, ShardId)]);
+
     /// Flushes the pending deliveries of all shards.
     fn flush_deliveries(&self);
 

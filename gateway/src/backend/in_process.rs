@@ -8,7 +8,7 @@ use fanout::service::{Done, Outgoing};
 use fanout::tail::{Device, GatewayId, Listener, Subscription};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use logstore::id::{ConnectionId, HistoryId, ShardId, UserId};
+use logstore::id::{ConnectionId, ConversationId, HistoryId, ShardId, UserId};
 use sequencer::state::SYSTEM_USER;
 
 use super::caller::Caller;
@@ -26,6 +26,10 @@ impl Core for LocalCore {
 
     fn shards(&self) -> Arc<[ShardId]> {
         self.sequencer.shards().iter().map(|shard| shard.id()).collect()
+    }
+
+    fn place_index_shard(&self, user: UserId) -> Option<ShardId> {
+        self.sequencer.uses_place_index().then(|| self.sequencer.handle_of(ConversationId::system(user)).id())
     }
 
     /// Always false, because a gateway in the same process has the same keys as the core node and verifies tokens

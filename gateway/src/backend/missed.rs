@@ -1,7 +1,7 @@
 //! The gateway's view of a subscription response: the data that a connection has missed on a shard.
 
 use fanout::tail::Attachment;
-use logstore::id::LogIndex;
+use logstore::id::{LogIndex, ShardId};
 use sequencer::Record;
 
 use crate::wire::row::Row;
@@ -16,10 +16,12 @@ pub struct Missed {
     /// The records that the connection missed. They are grouped by conversation in the order of `rows`, and each
     /// conversation's records are in ascending order.
     pub records: Vec<Record>,
+    /// The shards on which the user has conversations, if this shard lists them in the place index.
+    pub places: Option<Vec<ShardId>>,
 }
 
 impl From<Attachment> for Missed {
     fn from(attachment: Attachment) -> Missed {
-        Missed { as_of: attachment.as_of, rows: Row::all_of(&attachment.rows), records: attachment.records }
+        Missed { as_of: attachment.as_of, rows: Row::all_of(&attachment.rows), records: attachment.records, places: attachment.places }
     }
 }

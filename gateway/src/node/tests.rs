@@ -130,6 +130,7 @@ fn record(gateway: &Gateway, seq: u64, kind: RecordKind, members: &[ConnectionGu
         connections: Vec::new(),
         crowds: vec![(0..1, Arc::<LargeGroupSubscribers>::default().after(come))],
         receipts: Vec::new(),
+        places: Vec::new(),
     }
 }
 

@@ -26,6 +26,7 @@ use super::core_address::{CoreAddress, decode_cores};
 use super::leaders::BucketRangeLeaders;
 use super::proto::{self, answer, news, question};
 use super::request_stream::{NoResponseReason, RequestStream};
+use super::shard_ranges::ShardRanges;
 use super::subscribers::SubscriberDecoder;
 use super::watermarks::Watermarks;
 use super::{
@@ -56,6 +57,10 @@ pub(crate) struct Handshake {
     pub(crate) keys: PublicKeys,
     /// Whether connections can fail over to this core node without resubscribing.
     pub(crate) resumes: bool,
+    /// Whether the cluster builds the place index, which lists the shards on which each user has conversations.
+    pub(crate) has_place_index: bool,
+    /// The shard that owns each range of hash buckets.
+    pub(crate) ranges: ShardRanges,
     /// Whether the core node is stopping or drained, so that the gateway must switch to another core node.
     pub(crate) is_leaving: bool,
     /// The cluster's core nodes. Empty if the core is standalone or does not report them.
@@ -153,6 +158,8 @@ impl Handshake {
             shards,
             keys,
             resumes: greeted.resumes,
+            has_place_index: greeted.place_index,
+            ranges: ShardRanges::decode(&greeted.ranges)?,
             is_leaving: greeted.leaving,
             cores,
         })
@@ -451,6 +458,7 @@ impl CoreLink {
                 crowds.expand_deltas(&mut entry)?;
                 let entry = entry::decode_entry(entry)?;
                 gateway.deliver_encoded(entry.shard, entry.index, entry.encoded());
+                gateway.add_places(&entry.places);
                 watermarks.advance(entry.shard, entry.index);
             }
             Some(news::What::Reset(reset)) => {

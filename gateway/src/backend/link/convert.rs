@@ -180,17 +180,20 @@ pub(super) fn encode_subscription_response(missed: Missed) -> Vec<proto::Attache
         current.records.push(encode_record(record));
         close(&mut current, &mut bytes, added);
     }
-    pieces.push(proto::Attached { more: false, ..current });
+    let places = missed.places.into_iter().flatten().map(|shard| u32::from(shard.0)).collect();
+    pieces.push(proto::Attached { more: false, places, ..current });
     pieces
 }
 
 /// Decodes a reassembled subscription response.
 pub(super) fn decode_subscription_response(attached: proto::Attached) -> DecodeResult<Missed> {
     let row = |bytes| Row::read(bytes).ok_or(MalformedMessage("row"));
+    let places = attached.places.into_iter().map(decode_shard_id).collect::<DecodeResult<Vec<_>>>()?;
     Ok(Missed {
         as_of: LogIndex(attached.as_of),
         rows: attached.rows.into_iter().map(row).collect::<DecodeResult<_>>()?,
         records: attached.records.into_iter().map(decode_record).collect::<DecodeResult<_>>()?,
+        places: Some(places).filter(|places| !places.is_empty()),
     })
 }
 
@@ -328,7 +331,7 @@ mod tests {
         #[test]
         fn a_subscription_response_is_reassembled_from_its_pieces(sizes in prop::collection::vec(0usize..70_000, 0..40)) {
             let records: Vec<Record> = sizes.iter().map(|&bytes| record_with_body_size(bytes)).collect();
-            let whole = Missed { as_of: LogIndex(8), rows: Vec::new(), records: records.clone() };
+            let whole = Missed { as_of: LogIndex(8), rows: Vec::new(), records: records.clone(), places: Some(vec![ShardId(3)]) };
             let pieces = encode_subscription_response(whole);
             prop_assert!(pieces.iter().rev().skip(1).all(|piece| piece.more) && !pieces.last().unwrap().more);
             prop_assert!(pieces.iter().all(|piece| piece.encoded_len() < RESPONSE_PART_BYTES + 100_000));

@@ -12,6 +12,8 @@ use crate::backend::{EncodedEntry, RecordSpan};
 pub(super) struct DecodedEntry {
     pub(super) shard: ShardId,
     pub(super) index: LogIndex,
+    /// The connections that must subscribe to another shard, each with that shard.
+    pub(super) places: Vec<(ConnectionId, ShardId)>,
     bytes: bytes::Bytes,
     spans: Vec<RecordSpan>,
     pairs: Vec<(ConnectionId, u32)>,
@@ -35,6 +37,16 @@ pub(super) fn encode_entry(shard: ShardId, index: LogIndex, of: EncodedEntry<'_>
     }
 }
 
+/// Encodes the connections that must subscribe to another shard, each with that shard.
+pub(super) fn encode_places(places: &[(ConnectionId, ShardId)]) -> Vec<proto::NewPlace> {
+    let encode = |(connection, shard): &(ConnectionId, ShardId)| proto::NewPlace { connection: connection.0, shard: u32::from(shard.0) };
+    places.iter().map(encode).collect()
+}
+
+fn decode_place(place: &proto::NewPlace) -> Result<(ConnectionId, ShardId), MalformedMessage> {
+    Ok((ConnectionId(place.connection), convert::decode_shard_id(place.shard)?))
+}
+
 /// Decodes and validates an entry. All offsets and indexes in the result are in bounds.
 pub(super) fn decode_entry(entry: proto::Entry) -> Result<DecodedEntry, MalformedMessage> {
     let records = entry.seqs.len();
@@ -54,6 +66,7 @@ pub(super) fn decode_entry(entry: proto::Entry) -> Result<DecodedEntry, Malforme
     Ok(DecodedEntry {
         shard: convert::decode_shard_id(entry.shard)?,
         index: LogIndex(entry.index),
+        places: entry.places.iter().map(decode_place).collect::<Result<_, _>>()?,
         bytes: entry.records,
         spans,
         pairs,

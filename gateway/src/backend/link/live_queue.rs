@@ -153,11 +153,12 @@ impl TailSink for LiveQueue {
     fn deliver(&self, delivery: Delivery) {
         let Ok(slot) = self.shards.binary_search(&delivery.shard) else { return };
         let mut scratch = self.scratch[slot].lock();
-        if !delivery.targets.is_empty() {
+        if !delivery.targets.is_empty() || !delivery.places.is_empty() {
             let knows_crowds = self.knows_crowds.load(Ordering::SeqCst);
             let (told, named) = delivery.crowds.split_at(if knows_crowds { delivery.crowds.len() } else { 0 });
             scratch.load(&delivery, named);
-            let entry = entry::encode_entry(delivery.shard, delivery.batch.applied.index, scratch.encoded());
+            let mut entry = entry::encode_entry(delivery.shard, delivery.batch.applied.index, scratch.encoded());
+            entry.places = entry::encode_places(&delivery.places);
             scratch.shrink();
             self.queue.lock().push_entry(entry, told);
             self.fresh.notify_one();

@@ -41,6 +41,7 @@ mod progress;
 mod request_stream;
 mod requests;
 mod server;
+mod shard_ranges;
 mod status_report;
 mod subscribers;
 mod transport;
@@ -53,6 +54,7 @@ pub(crate) use core_address::CoreAddress;
 pub(crate) use leaders::BucketRangeLeaders;
 pub(crate) use request_stream::NoResponseReason;
 pub(crate) use server::LinkServer;
+pub(crate) use shard_ranges::ShardRanges;
 pub(crate) use watermarks::Watermarks;
 
 /// The protobuf messages of the link between a gateway and a core node, generated from `proto/core.proto`.

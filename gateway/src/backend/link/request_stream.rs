@@ -233,6 +233,7 @@ impl RequestStreamState {
             Some(mut before) => {
                 before.rows.extend(piece.rows);
                 before.records.extend(piece.records);
+                before.places.extend(piece.places);
                 before
             }
         };

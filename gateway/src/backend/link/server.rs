@@ -238,6 +238,7 @@ impl UnaryService<proto::Greeting> for HelloMethod {
         let served = &self.0.served;
         let keys = served.core.tokens().public_keys();
         let bytes = |keys: Vec<[u8; 32]>| keys.into_iter().map(|key| key.to_vec().into()).collect();
+        let ranges = served.core.sequencer().handle_ranges();
         future::ready(Ok(Response::new(proto::Greeted {
             node: served.node.0,
             history: convert::id_bytes(served.core.history().0),
@@ -246,6 +247,8 @@ impl UnaryService<proto::Greeting> for HelloMethod {
             admin_keys: bytes(keys.admin),
             leaving: served.is_leaving(),
             resumes: true,
+            place_index: served.core.sequencer().uses_place_index(),
+            ranges: super::shard_ranges::encode_ranges(ranges.iter().map(|(begin, shard)| (*begin, shard.id()))),
             cores: encode_cores(served.core.sequencer()),
         })))
     }

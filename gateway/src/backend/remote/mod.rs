@@ -39,7 +39,7 @@ use super::caller::Caller;
 use super::core::{Answer, Core, Positions, SubscribeError};
 use super::handles::{ConnectionHandle, GatewayHandle};
 use super::link::{
-    CoreAddress, CoreLink, Handshake, LiveStream, NoResponseReason, Sender, StreamEnd, Watermarks, handshake,
+    CoreAddress, CoreLink, Handshake, LiveStream, NoResponseReason, Sender, ShardRanges, StreamEnd, Watermarks, handshake,
 };
 use super::missed::Missed;
 use crate::auth::ClusterKeys;
@@ -61,6 +61,9 @@ pub(crate) struct RemoteCore<G> {
     listen: SocketAddr,
     history: HistoryId,
     shards: Arc<[ShardId]>,
+    /// Whether the cluster was building the place index when the gateway started.
+    has_place_index: bool,
+    ranges: ShardRanges,
     keys: Arc<ClusterKeys>,
     link: watch::Sender<Option<Arc<CoreLink>>>,
     routes: Arc<Routes>,
@@ -105,6 +108,8 @@ impl<G: GatewayHandle> RemoteCore<G> {
             listen,
             history: greeted.history,
             shards: greeted.shards,
+            has_place_index: greeted.has_place_index,
+            ranges: greeted.ranges,
             keys: Arc::new(ClusterKeys::new(&greeted.keys)),
             link,
             followed: Mutex::new(UpstreamCoreNode::Nobody("no core node has been tried yet".into())),
@@ -304,6 +309,10 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
 
     fn shards(&self) -> Arc<[ShardId]> {
         self.shards.clone()
+    }
+
+    fn place_index_shard(&self, user: UserId) -> Option<ShardId> {
+        self.ranges.home_shard_of(user).filter(|_| self.has_place_index)
     }
 
     fn verifies_tokens(&self) -> bool {

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use fanout::tail::Device;
 use fanout::{Code, RequestError};
-use logstore::id::{HistoryId, LogIndex};
+use logstore::id::{ConnectionId, HistoryId, LogIndex, UserId};
+use skein_protocol::capability;
 use skein_protocol::limits::{CLIENT_CHARS_MAX, CURSOR_STEPS_MAX, DEVICE_BYTES_MAX};
 
 use super::state_machine::Timeouts;
 use crate::auth::Claims;
 use crate::backend::RequestId;
-use crate::edge::connection::feed::{Bounds, Feed, Interest};
+use crate::edge::connection::feed::{Bounds, ClientCursor, Feed, Interest};
 use crate::edge::connection::{Connection, ConnectionIdentity};
 use crate::edge::session::{Gateway, count_admin_refusal, is_admin_token};
 use crate::wire::body::{encode, parse};
@@ -26,10 +27,8 @@ pub(super) const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client is told to wait before retrying when this node refuses it because the node is drained (out of
 /// service).
 const DRAINED_RETRY_AFTER: Duration = Duration::from_millis(500);
-/// The capability with which a client opts out of `receipts` pushes.
-const CAPABILITY_WITHOUT_RECEIPTS: &str = "without_receipts";
 /// The capabilities this server supports. The `hello` reply lists those that both sides support.
-const CAPABILITIES: &[&str] = &[CAPABILITY_WITHOUT_RECEIPTS];
+const CAPABILITIES: &[&str] = &[capability::WITHOUT_RECEIPTS, capability::SPARSE_CURSOR];
 
 /// Answers a `hello` request. Returns the claims of the caller's token, or `None` if the request is refused.
 pub(super) async fn answer(
@@ -87,7 +86,7 @@ pub(super) async fn greet(
     let cursors = if request.attach {
         position_from_cursor(gateway, request.cursor.as_ref())?
     } else {
-        DevicePosition::Cursors(Vec::new())
+        DevicePosition::Cursor(ClientCursor::default())
     };
     let Claims { user, session, sign_outs, .. } = claims;
     let who = ConnectionIdentity { user, session, sign_outs, attached: request.attach, bodies: request.bodies };
@@ -96,16 +95,18 @@ pub(super) async fn greet(
         client.sign_in(&claims, Instant::now());
     }
     let reply = reply(gateway, connection, &request, &claims);
+    let has = |capability: &str| reply.capabilities.iter().any(|name| name == capability);
     connection.update(|shared| {
-        shared.without_receipts = reply.capabilities.iter().any(|name| name == CAPABILITY_WITHOUT_RECEIPTS);
+        shared.without_receipts = has(capability::WITHOUT_RECEIPTS);
         frame::encode(&mut shared.out, FLAG_RESPONSE, header.operation, header.request_id, &reply);
         if let DevicePosition::Otherwise(reset) = &cursors {
             frame::encode(&mut shared.out, FLAG_PUSH, Operation::CursorReset.number(), 0, reset);
         }
         if request.attach {
-            let told = cursors.from(gateway.shards().len());
-            let bounds = Bounds::new(gateway.limits());
-            let mut feed = Feed::new(connection.id(), gateway.shards(), &told, bounds);
+            let mut feed = new_feed(gateway, connection.id(), user, cursors);
+            if has(capability::SPARSE_CURSOR) {
+                feed.use_sparse_cursor();
+            }
             feed.set_interest(interest, &mut shared.out);
             shared.feed = Some(Box::new(feed));
         }
@@ -120,6 +121,22 @@ pub(super) async fn greet(
         gateway.close_if_session_ended(connection);
     }
     Ok(claims)
+}
+
+/// Creates a connection's delivery state. It starts with the user's home shard alone if that shard can list the others.
+fn new_feed(gateway: &Gateway, connection: ConnectionId, user: UserId, position: DevicePosition) -> Feed {
+    let cursor = match position {
+        DevicePosition::Cursor(cursor) => cursor,
+        DevicePosition::Otherwise(_) => ClientCursor::default(),
+    };
+    let (shards, bounds) = (gateway.shards(), Bounds::new(gateway.limits()));
+    match gateway.core().place_index_shard(user).and_then(|home| gateway.slot(convert::slot(home))) {
+        Some(home_slot) => Feed::starting_at_home(connection, shards, home_slot, cursor, bounds),
+        None => {
+            let positions: Vec<LogIndex> = (0..shards.len()).map(|slot| cursor.position(slot)).collect();
+            Feed::new(connection, shards, &positions, bounds)
+        }
+    }
 }
 
 fn device_from_hello(gateway: &Gateway, connection: &Connection, request: proto::Hello) -> Device {
@@ -174,27 +191,17 @@ fn reply(gateway: &Gateway, connection: &Connection, request: &proto::Hello, cla
 
 /// A device's sync position, according to the cursor that it sent in `hello`.
 enum DevicePosition {
-    /// The device's position in each shard's log, as one log index per shard.
-    Cursors(Vec<LogIndex>),
+    /// The device's position in each shard's log.
+    Cursor(ClientCursor),
     /// The device's sync cursor has another history id, so it comes from a different timeline of the data, for example
     /// from before a restore. The device must keep only the data that the `CursorReset` push lists, and the server
     /// sends it everything again.
     Otherwise(proto::CursorReset),
 }
 
-impl DevicePosition {
-    fn from(self, shards: usize) -> Vec<LogIndex> {
-        match self {
-            DevicePosition::Cursors(cursors) => cursors,
-            DevicePosition::Otherwise(_) => vec![LogIndex(0); shards],
-        }
-    }
-}
-
 fn position_from_cursor(gateway: &Gateway, cursor: Option<&proto::Cursor>) -> Result<DevicePosition, RequestError> {
-    let mut told = vec![LogIndex(0); gateway.shards().len()];
     let Some(cursor) = cursor.filter(|cursor| !cursor.history.is_empty()) else {
-        return Ok(DevicePosition::Cursors(told));
+        return Ok(DevicePosition::Cursor(ClientCursor::default()));
     };
     if cursor.steps.len() > CURSOR_STEPS_MAX {
         return Err(RequestError::new(
@@ -210,12 +217,8 @@ fn position_from_cursor(gateway: &Gateway, cursor: Option<&proto::Cursor>) -> Re
     }
     // Ignore sync cursor positions for unknown shards instead of rejecting the device. At worst, the device is sent
     // more data than it needs.
-    for step in &cursor.steps {
-        if let Some(slot) = gateway.slot(step.slot) {
-            told[slot] = told[slot].max(LogIndex(step.value));
-        }
-    }
-    Ok(DevicePosition::Cursors(told))
+    let steps = cursor.steps.iter().filter_map(|step| Some((gateway.slot(step.slot)?, LogIndex(step.value))));
+    Ok(DevicePosition::Cursor(ClientCursor::new(steps.collect())))
 }
 
 pub(super) fn answer_ping(gateway: &Gateway, body: &Bytes) -> Result<BytesMut, RequestError> {

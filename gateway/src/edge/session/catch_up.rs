@@ -72,19 +72,26 @@ impl CatchUpTask<'_> {
 }
 
 /// Subscribes to several shards with one call; `slots` holds their indexes. Shards with no new data are then caught up.
-/// Returns the shards that still need a catch-up.
+/// Returns the shards that still need a catch-up, which always include the one that lists the user's shards.
 async fn shards_with_updates(gateway: &Gateway, follower: &CatchUpTask<'_>, slots: Vec<usize>) -> Vec<usize> {
     let connection = follower.connection;
-    let announce = |feed: &mut Feed| slots.iter().filter_map(|slot| feed.subscribe(*slot)).collect();
-    let subscriptions: Vec<PendingSubscription> =
+    let announce = |feed: &mut Feed| {
+        let (home, others): (Vec<usize>, Vec<usize>) = slots.iter().partition(|slot| feed.reads_places_from(**slot));
+        (home, others.into_iter().filter_map(|slot| feed.subscribe(slot)).collect::<Vec<PendingSubscription>>())
+    };
+    let (mut remaining, subscriptions) =
         connection.update(|s| s.feed.as_deref_mut().map(announce)).flatten().unwrap_or_default();
+    if subscriptions.is_empty() {
+        return remaining;
+    }
     let listener = Listener { gateway: gateway.id(), connection: connection.id() };
     let cursors = subscriptions.iter().map(|subscription| (subscription.shard, subscription.taken)).collect();
     let unchanged = gateway.core().subscribe_to_all(listener, follower.who.user, cursors).await;
     counter!("skein_attaches_total").increment(unchanged.len() as u64);
     let others =
         connection.update(|s| s.feed.as_mut().map(|feed| feed.unchanged(&subscriptions, &unchanged, &mut s.out)));
-    others.flatten().unwrap_or_default()
+    remaining.extend(others.flatten().unwrap_or_default());
+    remaining
 }
 
 /// Makes one attempt to catch the connection up on one shard. After any failure, the caller's loop retries the shard.
@@ -126,7 +133,7 @@ async fn subscribe_to_shard<'a>(
         connection: follower.connection.id(),
         user: follower.who.user,
         cursor: subscription.taken,
-        bodies: follower.who.bodies,
+        bodies: follower.who.bodies || subscription.is_new_place,
     };
     for _ in 0..CURSOR_AHEAD_ATTEMPTS_MAX {
         match gateway.core().subscribe(subscription.shard, announcement).await {
@@ -172,6 +179,8 @@ async fn write(
     place: &mut CatchUpPermit<'_>,
 ) -> Option<()> {
     let connection = follower.connection;
+    let places = answer.places.as_deref();
+    connection.update(|s| s.feed.as_mut().map(|feed| feed.follow_places(subscription, places, &mut s.out)));
     let mut rows = answer.rows.as_slice();
     while !rows.is_empty() {
         rows = &rows[write_when_queue_has_room(connection, place, |feed, out| {

@@ -51,6 +51,14 @@ impl GatewayHandle for Gateway {
         }
     }
 
+    fn add_places(&self, places: &[(ConnectionId, ShardId)]) {
+        for &(id, shard) in places {
+            let Some((connection, slot)) = self.registry.get(id).zip(self.slot(convert::slot(shard))) else { continue };
+            let then = connection.update(|shared| shared.feed.as_mut().map(|feed| feed.add_place(slot))).flatten();
+            self.run_follow_up(&connection, then.unwrap_or(FollowUp::Nothing));
+        }
+    }
+
     fn change_core(&self, upto: &[Option<LogIndex>]) -> Vec<(ConnectionId, UserId)> {
         let (mut go_on, nowhere) = (Vec::new(), vec![None; upto.len()]);
         for connection in self.registry.all() {
@@ -119,6 +127,7 @@ impl TailSink for Gateway {
         self.deliver_entry(slot, delivery.batch.applied.index, scratch.encoded());
         scratch.shrink();
         drop(scratch);
+        self.add_places(&delivery.places);
         if !delivery.receipts.is_empty() {
             deliver_receipts(self, &delivery.receipts, &delivery.connections);
         }

@@ -36,7 +36,8 @@ pub struct Welcome {
     pub connection: ConnectionId,
     /// The cluster's history id, which changes when the cluster is restored from a backup.
     pub history: Bytes,
-    /// Number of shards, which the client protocol calls slots. The server sends one `caught_up` push for each.
+    /// Number of shards, which the client protocol calls slots. The server sends one `caught_up` push for each,
+    /// unless the client asked for the capability `sparse_cursor`.
     pub slots: u32,
     /// Maximum number of messages in one send.
     pub batch_messages_max: usize,
@@ -51,9 +52,15 @@ pub struct Welcome {
 impl Connection {
     /// Authenticates the connection. Must be the first request of a connection that acts for a user.
     pub async fn hello(&self, greeting: Greeting) -> Result<Welcome, Error> {
+        self.hello_with_capabilities(greeting, &[]).await
+    }
+
+    /// Like [`Connection::hello`], and asks for optional protocol features, which [`skein_protocol::capability`] lists.
+    /// A server ignores those that it does not know.
+    pub async fn hello_with_capabilities(&self, greeting: Greeting, capabilities: &[&str]) -> Result<Welcome, Error> {
         let body = proto::Hello {
             version: u32::from(frame::VERSION),
-            capabilities: Vec::new(),
+            capabilities: capabilities.iter().map(|name| name.to_string()).collect(),
             token: greeting.token,
             device: greeting.device,
             cursor: greeting.cursor,

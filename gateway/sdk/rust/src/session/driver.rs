@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use skein_model::Code;
+use skein_protocol::capability;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::DropGuard;
@@ -151,7 +152,7 @@ impl Driver {
             attach: self.options.attach,
             bodies: self.options.attach && self.options.backlog != Backlog::Skip,
         };
-        let welcome = connection.hello(greeting).await?;
+        let welcome = connection.hello_with_capabilities(greeting, &[capability::SPARSE_CURSOR]).await?;
         self.channels.observer.connected();
         self.inbox.connected(welcome.user.id, &welcome.history);
         let (user, clock) = (welcome.user.clone(), welcome.clock);

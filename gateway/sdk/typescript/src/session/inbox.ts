@@ -264,7 +264,8 @@ export class Inbox {
   }
 
   #receiveStep({ slot, value }: proto.CursorStep): void {
-    this.#receivedSteps.set(slot, max(value, this.#receivedSteps.get(slot) ?? 0n));
+    // Step 0 is the same as no step. Leaving it out keeps the cursor to the slots in which the user has conversations.
+    if (value > 0n) this.#receivedSteps.set(slot, max(value, this.#receivedSteps.get(slot) ?? 0n));
   }
 
   #dropHeld(): void {

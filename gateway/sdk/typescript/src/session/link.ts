@@ -197,6 +197,7 @@ export class Link {
     try {
       const hello = await connection.call("hello", {
         version: VERSION,
+        capabilities: ["sparse_cursor"],
         token: tokens.accessToken,
         device: this.options.device,
         deviceClass: "document" in globalThis ? WEB_DEVICE_CLASS : 0,

@@ -29,11 +29,15 @@
 //!   response exclude any that may have been pushed already ([`positions`]). The response gives each conversation's
 //!   latest seq_id, so the client can fetch any missing records from the history.
 //!
+//! A connection follows either all shards, or only those on which its user has conversations ([`places`]). It ignores
+//! the entries and resets of other shards.
+//!
 //! Nothing here waits or reads a clock. Output goes into a buffer that the driver writes to the socket.
 
-use self::held::BufferedLiveEntries;
 use self::own_records::UnacknowledgedOwnRecords;
+use self::places::PlaceTracking;
 use self::positions::ConversationPositions;
+use self::shards::{DeliveryStage, FollowedShards, ShardContent, ShardFeedState};
 use crate::backend::RecordSpan;
 use std::sync::Arc;
 
@@ -44,11 +48,14 @@ use logstore::id::{ConnectionId, LogIndex, ShardId};
 mod held;
 mod interest;
 mod own_records;
+mod places;
 mod positions;
 mod round;
+mod shards;
 
 pub(crate) use interest::Interest;
 pub(crate) use own_records::SendNumber;
+pub(crate) use places::ClientCursor;
 pub(crate) use round::PendingSubscription;
 
 use crate::wire::convert;
@@ -99,33 +106,16 @@ impl Bounds {
     }
 }
 
-enum DeliveryStage {
-    Wanted,
-    Holding(Box<BufferedLiveEntries>),
-    Live,
-}
-
-struct ShardFeedState {
-    taken: LogIndex,
-    /// The index of the newest log entry from which any record was written to the client. It never decreases, and is
-    /// never taken from the sync cursor that the client supplies.
-    reached: LogIndex,
-    stage: DeliveryStage,
-    round: u32,
-    holes: u8,
-}
-
-impl ShardFeedState {
-    fn advance_reached_index(&mut self, index: LogIndex) {
-        self.reached = self.reached.max(index);
-    }
-}
-
-/// Tracks, for every shard, what has been delivered to one connection that receives live messages.
+/// Tracks, shard by shard, what has been delivered to one connection that receives live messages.
 pub struct Feed {
     connection: ConnectionId,
+    /// All shards of the cluster. A slot is an index into this list.
     shards: Arc<[ShardId]>,
-    slots: Box<[ShardFeedState]>,
+    slots: FollowedShards,
+    /// `None` if the connection follows all shards.
+    places: Option<PlaceTracking>,
+    /// Whether the client has the capability `sparse_cursor`.
+    has_sparse_cursor: bool,
     positions: ConversationPositions,
     own: UnacknowledgedOwnRecords,
     interest: Interest,
@@ -141,21 +131,21 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// Creates a connection's delivery state. `cursors` holds the client's sync position (a log index) for each shard.
-    /// The caller must immediately start catching the connection up from those positions.
+    /// Creates the delivery state of a connection that follows all shards. `cursors` holds the client's sync position
+    /// (a log index) for each. The caller must immediately start catching the connection up from those positions.
     pub fn new(connection: ConnectionId, shards: Arc<[ShardId]>, cursors: &[LogIndex], bounds: Bounds) -> Feed {
         debug_assert_eq!(shards.len(), cursors.len());
-        let slot = |&taken: &LogIndex| ShardFeedState {
-            taken,
-            reached: LogIndex(0),
-            stage: DeliveryStage::Wanted,
-            round: 0,
-            holes: 0,
-        };
+        let slots = cursors.iter().enumerate().map(|(slot, taken)| ShardFeedState::new(slot, *taken));
+        Feed { slots: FollowedShards::new(slots), ..Feed::without_shards(connection, shards, bounds) }
+    }
+
+    fn without_shards(connection: ConnectionId, shards: Arc<[ShardId]>, bounds: Bounds) -> Feed {
         Feed {
             connection,
             shards,
-            slots: cursors.iter().map(slot).collect(),
+            slots: FollowedShards::new([]),
+            places: None,
+            has_sparse_cursor: false,
             positions: ConversationPositions::default(),
             own: UnacknowledgedOwnRecords::default(),
             interest: Interest::default(),
@@ -203,8 +193,9 @@ impl Feed {
         bytes: &[u8],
         out: &mut BytesMut,
     ) -> FollowUp {
-        let taken = self.slots[slot].taken;
-        match self.slots[slot].stage {
+        let Some(shard) = self.slots.get(slot) else { return FollowUp::Nothing };
+        let taken = shard.taken;
+        match shard.stage {
             DeliveryStage::Wanted => FollowUp::Nothing,
             DeliveryStage::Holding(_) => {
                 self.buffer_entry(slot, index, spans, bytes);
@@ -299,7 +290,7 @@ impl Feed {
     /// response still in flight could arrive after it and overwrite it with older settings. To correct that, another
     /// catch-up round follows that response.
     pub fn settings_changed(&mut self) {
-        for slot in &mut self.slots {
+        for slot in self.slots.iter_mut() {
             if let DeliveryStage::Holding(held) = &mut slot.stage {
                 held.discard_entries();
             }
@@ -309,7 +300,8 @@ impl Feed {
     /// Handles a reset of a shard's in-memory buffer of recent log entries (its tail). Earlier entries are now
     /// available only from the log, so the connection must catch up on that shard.
     pub fn reset(&mut self, slot: usize) -> FollowUp {
-        self.slots[slot].stage = DeliveryStage::Wanted;
+        let Some(shard) = self.slots.get_mut(slot) else { return FollowUp::Nothing };
+        shard.stage = DeliveryStage::Wanted;
         self.request_catch_up()
     }
 
@@ -317,12 +309,11 @@ impl Feed {
     /// resume delivery, or `None` if it cannot. The connection resumes only if it was receiving live deliveries on
     /// every shard that can be resumed. Otherwise it resubscribes. Returns whether it resumes.
     pub fn change_core(&mut self, upto: &[Option<LogIndex>]) -> (bool, FollowUp) {
-        let is_live = |(slot, upto): (&ShardFeedState, &Option<LogIndex>)| {
-            upto.is_none() || matches!(slot.stage, DeliveryStage::Live)
-        };
-        let goes_on = upto.iter().any(Option::is_some) && self.slots.iter().zip(upto).all(is_live);
-        let announced = (0..self.slots.len()).filter(|&slot| !goes_on || upto[slot].is_none());
-        (goes_on, announced.map(|slot| self.reset(slot)).fold(FollowUp::Nothing, FollowUp::or))
+        let resumable = || self.slots.iter().filter(|shard| upto[shard.slot()].is_some());
+        let goes_on = resumable().next().is_some() && resumable().all(ShardFeedState::is_live);
+        let slots = self.slots.iter().map(ShardFeedState::slot);
+        let announced: Vec<usize> = slots.filter(|&slot| !goes_on || upto[slot].is_none()).collect();
+        (goes_on, announced.into_iter().map(|slot| self.reset(slot)).fold(FollowUp::Nothing, FollowUp::or))
     }
 
     /// Called when the output queue has shrunk to `queued` bytes, which may let a lagging client start catching up.
@@ -349,6 +340,7 @@ impl Feed {
         let mut start = frame::begin(out, FLAG_PUSH, Operation::Deliver.number(), 0);
         let mut then = FollowUp::Nothing;
         self.slots[slot].advance_reached_index(index);
+        self.slots[slot].content = ShardContent::Conversations;
         for span in spans {
             match self.check_sequence(slot, index, span) {
                 RecordDeliveryDecision::Skip => {}

@@ -11,7 +11,8 @@ use logstore::id::{LogIndex, ShardId};
 use prost::Message;
 use sequencer::Record;
 
-use super::{DeliveryStage, Feed, finish_frame_or_drop_if_empty};
+use super::shards::{DeliveryStage, ShardContent, ShardFeedState};
+use super::{Feed, finish_frame_or_drop_if_empty};
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 use crate::wire::row::Row;
@@ -26,7 +27,7 @@ const CONVERSATIONS_FIELD_NUMBER: u32 = 1;
 /// A pending subscription to a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PendingSubscription {
-    /// The shard's index in the connection's list of shards.
+    /// The shard's index in the gateway's list of shards.
     pub slot: usize,
     /// The shard's id.
     pub shard: ShardId,
@@ -35,6 +36,9 @@ pub struct PendingSubscription {
     /// The index of the last log entry processed for the connection. The subscription response covers the entries after
     /// it.
     pub taken: LogIndex,
+    /// Whether the user got their first conversation on the shard while the connection was open. The response then
+    /// replaces live delivery, so it must include the records even if the client asked for no missed records.
+    pub is_new_place: bool,
     /// The highest log index of any record that was sent to the client before this subscription.
     reached: LogIndex,
 }
@@ -61,8 +65,8 @@ impl Feed {
     /// Returns the shards that need a catch-up now. The caller subscribes to each with [`Feed::subscribe`]. If there
     /// are none, catch-up ends until the next [`super::FollowUp::CatchUp`].
     pub fn begin_round(&mut self) -> Vec<usize> {
-        let wanted = |slot: &usize| !self.lagging && matches!(self.slots[*slot].stage, DeliveryStage::Wanted);
-        let slots: Vec<usize> = (0..self.slots.len()).filter(wanted).collect();
+        let wanted = |shard: &&ShardFeedState| !self.lagging && matches!(shard.stage, DeliveryStage::Wanted);
+        let slots: Vec<usize> = self.slots.iter().filter(wanted).map(ShardFeedState::slot).collect();
         self.catching_up = !slots.is_empty();
         slots
     }
@@ -81,6 +85,7 @@ impl Feed {
             shard: self.shards[slot],
             round: of_shard.round,
             taken: of_shard.taken,
+            is_new_place: of_shard.content == ShardContent::NewPlace,
             reached: of_shard.reached,
         })
     }
@@ -195,6 +200,9 @@ impl Feed {
         let slot = &mut self.slots[subscription.slot];
         slot.taken = slot.taken.max(as_of);
         slot.advance_reached_index(as_of);
+        if !rows.is_empty() || slot.content == ShardContent::NewPlace {
+            slot.content = ShardContent::Conversations;
+        }
         let DeliveryStage::Holding(held) = std::mem::replace(&mut slot.stage, DeliveryStage::Wanted) else { return };
         if held.is_given_up {
             return;
@@ -238,10 +246,20 @@ impl Feed {
 
     fn write_caught_up_frame(&mut self, subscription: PendingSubscription, out: &mut BytesMut) {
         self.interest.write_heads(out);
-        let all = self.slots.iter().all(|slot| matches!(slot.stage, DeliveryStage::Live));
-        let step =
-            convert::step(subscription.shard, self.own.step(subscription.slot, self.slots[subscription.slot].taken));
-        let caught_up = proto::CaughtUp { step: Some(step), all };
-        frame::encode(out, FLAG_PUSH, Operation::CaughtUp.number(), 0, &caught_up);
+        // Shards usually catch up in ascending order, so a search from the end stops at once.
+        let all = self.slots.iter().rev().all(ShardFeedState::is_live);
+        let shard = &self.slots[subscription.slot];
+        if !self.has_sparse_cursor || shard.content == ShardContent::Conversations {
+            put_caught_up(out, subscription.shard, self.own.step(subscription.slot, shard.taken), all);
+        } else if all {
+            // Position 0 keeps a shard on which the client has nothing out of its cursor.
+            put_caught_up(out, subscription.shard, LogIndex(0), all);
+        }
     }
+}
+
+/// Appends a `caught_up` frame, which sets the client's position in `shard`. `all` says that every shard has caught up.
+pub(super) fn put_caught_up(out: &mut BytesMut, shard: ShardId, position: LogIndex, all: bool) {
+    let caught_up = proto::CaughtUp { step: Some(convert::step(shard, position)), all };
+    frame::encode(out, FLAG_PUSH, Operation::CaughtUp.number(), 0, &caught_up);
 }

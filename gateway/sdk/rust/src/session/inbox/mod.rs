@@ -170,7 +170,8 @@ impl Inbox {
             return None;
         }
         let step = |(&slot, at): (&u32, &ShardCursorState)| proto::CursorStep { slot, value: at.delivered };
-        Some(proto::Cursor { history: self.history.clone(), steps: self.slots.iter().map(step).collect() })
+        let steps = self.slots.iter().filter(|(_, at)| at.delivered > 0).map(step).collect();
+        Some(proto::Cursor { history: self.history.clone(), steps })
     }
 
     /// Handles a new connection. Buffered out-of-order records are dropped, because the server resends everything after

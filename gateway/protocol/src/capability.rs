@@ -1,0 +1,7 @@
+//! The names of the optional protocol features that a client can ask for in `Hello.capabilities`.
+
+/// The client does not want `receipts` pushes.
+pub const WITHOUT_RECEIPTS: &str = "without_receipts";
+/// The client does not expect a `caught_up` push for every slot (shard). The server leaves out the slots on which the
+/// user has no conversation, so the client's cursor does not grow with the cluster.
+pub const SPARSE_CURSOR: &str = "sparse_cursor";

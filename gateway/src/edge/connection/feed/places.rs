@@ -1,0 +1,125 @@
+//! Limits a connection to its user's places: the shards on which the user has a conversation. The user's home shard,
+//! which holds their account, lists them in the place index.
+//!
+//! ```text
+//!   subscribe to the home shard ──▶ its response lists the places ──▶ subscribe to each place
+//!                               └─▶ its live entries name later places ──┘
+//! ```
+//!
+//! Invariants (the model in `tests/model` loses a message without any one of them):
+//!
+//! - The places come with the response to the home shard's subscription, so they are as of the log index after which
+//!   live delivery begins. They are read again with every later subscription to that shard.
+//! - A new place is added whatever the delivery stage of the home shard is.
+//! - A new place is caught up from the client's own position, or from the beginning. So learning of it late delays its
+//!   messages, but does not lose them.
+//! - The client's position in a shard moves only by that shard's responses and entries. For a shard that the connection
+//!   does not follow, a `caught_up` frame repeats the position that the client sent.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use logstore::id::{ConnectionId, LogIndex, ShardId};
+
+use super::round::put_caught_up;
+use super::shards::{FollowedShards, ShardContent, ShardFeedState};
+use super::{Bounds, Feed, FollowUp, PendingSubscription};
+
+/// The positions of a client's sync cursor, by slot. A slot without a position is at the beginning of its log.
+#[derive(Clone, Debug, Default)]
+pub struct ClientCursor(Vec<(usize, LogIndex)>);
+
+impl ClientCursor {
+    /// Collects the positions, which may be in any order. If a slot is repeated, its highest position is used.
+    pub fn new(mut steps: Vec<(usize, LogIndex)>) -> ClientCursor {
+        steps.sort_unstable_by_key(|&(slot, index)| (slot, std::cmp::Reverse(index)));
+        steps.dedup_by_key(|(slot, _)| *slot);
+        ClientCursor(steps)
+    }
+
+    /// The client's position in one shard's log.
+    pub fn position(&self, slot: usize) -> LogIndex {
+        self.0.binary_search_by_key(&slot, |(slot, _)| *slot).map_or(LogIndex(0), |found| self.0[found].1)
+    }
+}
+
+/// The state of a connection that follows only its user's places.
+pub(super) struct PlaceTracking {
+    home_slot: usize,
+    /// The client's cursor, kept until the home shard has listed the places for the first time.
+    cursor: Option<ClientCursor>,
+}
+
+impl Feed {
+    /// Creates the delivery state of a connection that follows only its user's places, starting with their home shard.
+    /// The caller must immediately start catching the connection up.
+    pub fn starting_at_home(
+        connection: ConnectionId,
+        shards: Arc<[ShardId]>,
+        home_slot: usize,
+        cursor: ClientCursor,
+        bounds: Bounds,
+    ) -> Feed {
+        let slots = FollowedShards::new([ShardFeedState::new(home_slot, cursor.position(home_slot))]);
+        let places = Some(PlaceTracking { home_slot, cursor: Some(cursor) });
+        Feed { slots, places, ..Feed::without_shards(connection, shards, bounds) }
+    }
+
+    /// Omits the `caught_up` frames of shards on which the client has nothing, as the capability `sparse_cursor` allows.
+    pub fn use_sparse_cursor(&mut self) {
+        self.has_sparse_cursor = true;
+    }
+
+    /// Whether the connection learns its user's places from this shard. A subscription to that shard needs the full
+    /// response even if the client has missed nothing there.
+    pub fn reads_places_from(&self, slot: usize) -> bool {
+        self.places.as_ref().is_some_and(|places| places.home_slot == slot)
+    }
+
+    /// Handles the list of places in a subscription response. Call it before writing that response. If the home shard
+    /// gives no list, the place index is not in use, and the connection follows all shards from now on.
+    pub fn follow_places(&mut self, subscription: PendingSubscription, places: Option<&[ShardId]>, out: &mut BytesMut) {
+        if !self.reads_places_from(subscription.slot) {
+            return;
+        }
+        let shards = Arc::clone(&self.shards);
+        let slots = places.unwrap_or(&shards[..]).iter().filter_map(|shard| shards.binary_search(shard).ok());
+        for slot in slots {
+            self.follow(slot);
+        }
+        self.slots.shrink_to_fit();
+        let first_cursor = self.places.as_mut().and_then(|tracking| tracking.cursor.take());
+        if let Some(cursor) = first_cursor.filter(|_| !self.has_sparse_cursor) {
+            self.report_unfollowed_shards(&cursor, out);
+        }
+        if places.is_none() {
+            self.places = None;
+        }
+    }
+
+    /// Handles the home shard's live notice that the user has got a first conversation on the shard in `slot`.
+    pub fn add_place(&mut self, slot: usize) -> FollowUp {
+        if self.follow(slot) { self.request_catch_up() } else { FollowUp::Nothing }
+    }
+
+    /// Starts following a shard. Returns `false` if the connection follows it already.
+    fn follow(&mut self, slot: usize) -> bool {
+        let shard = match self.places.as_ref().and_then(|places| places.cursor.as_ref()) {
+            Some(cursor) => ShardFeedState::new(slot, cursor.position(slot)),
+            None => {
+                let mut shard = ShardFeedState::new(slot, LogIndex(0));
+                shard.content = ShardContent::NewPlace;
+                shard
+            }
+        };
+        self.slots.add(shard)
+    }
+
+    /// Writes a `caught_up` frame for each shard that the connection does not follow, because a client without the
+    /// capability `sparse_cursor` may wait for one from every shard.
+    fn report_unfollowed_shards(&self, cursor: &ClientCursor, out: &mut BytesMut) {
+        for (slot, shard) in self.shards.iter().enumerate().filter(|(slot, _)| self.slots.get(*slot).is_none()) {
+            put_caught_up(out, *shard, cursor.position(slot), false);
+        }
+    }
+}
