@@ -34,6 +34,7 @@ pub mod issuers;
 pub mod media_store;
 mod outbound;
 mod outgoing;
+mod place_index;
 pub mod push;
 mod read;
 mod scheduling;
@@ -43,6 +44,7 @@ pub mod text;
 
 pub use extras::{Extras, Quote};
 pub use outbound::{before_send, webhook as hook};
+pub use place_index::shards_of_user;
 pub use scheduling::idle_pool::run_when_idle;
 /// The former name of [`yield_now`].
 pub use scheduling::yielding::yield_now as give_way;

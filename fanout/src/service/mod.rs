@@ -110,6 +110,7 @@ impl Services {
         let confirmations = confirm::RecheckSchedule::default();
         let core = Arc::new(ServiceContext { sequencer, limits, clock, signals, additions, confirmations });
         tokio::spawn(recovery::resume_unfinished_operations_loop(Arc::downgrade(&core)));
+        tokio::spawn(crate::place_index::build_place_index(Arc::downgrade(&core.sequencer)));
         let opens = Arc::new(OpenDirectCache::new());
         let media = Arc::new(Media::new(Arc::clone(&core)));
         let messages = Messages::new(Arc::clone(&core), Arc::clone(&opens), Arc::clone(&media));

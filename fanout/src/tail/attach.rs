@@ -134,7 +134,13 @@ impl SubscriptionSnapshot {
     /// without records; the client gets the error when it reads that conversation's history.
     pub async fn read(mut self, source: &impl RecordSource) -> Result<Attachment, RequestError> {
         self.resolve_times_and_sort(source).await;
-        let mut attachment = Attachment { shard: self.shard, as_of: self.as_of, rows: self.rows, records: Vec::new(), places: self.places };
+        let mut attachment = Attachment {
+            shard: self.shard,
+            as_of: self.as_of,
+            rows: self.rows,
+            records: Vec::new(),
+            places: self.places,
+        };
         let Subscription { user, cursor, .. } = self.announcement;
         let mut budget = ReadBudget { records: usize::MAX, bytes: self.backlog_bytes };
         let mut in_this_turn = attachment.rows.len();

@@ -142,7 +142,8 @@ impl ShardTail {
         let lists_places = self.sequencer.uses_place_index();
         let is_home = |user| self.sequencer.handle_of(ConversationId::system(user)).id() == self.id;
         let is_concerned = |user, nowhere: ShardMask| !nowhere.has(self.id) || (lists_places && is_home(user));
-        let here: Vec<_> = resume.connections.iter().filter(|(_, user, nowhere)| is_concerned(*user, *nowhere)).collect();
+        let here: Vec<_> =
+            resume.connections.iter().filter(|(_, user, nowhere)| is_concerned(*user, *nowhere)).collect();
         let (mut hub, mut seen) = (Hub::new(self.id), after);
         for connections in here.chunks(USERS_PER_READ) {
             let subscribers =

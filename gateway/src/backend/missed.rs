@@ -22,6 +22,11 @@ pub struct Missed {
 
 impl From<Attachment> for Missed {
     fn from(attachment: Attachment) -> Missed {
-        Missed { as_of: attachment.as_of, rows: Row::all_of(&attachment.rows), records: attachment.records, places: attachment.places }
+        Missed {
+            as_of: attachment.as_of,
+            rows: Row::all_of(&attachment.rows),
+            records: attachment.records,
+            places: attachment.places,
+        }
     }
 }

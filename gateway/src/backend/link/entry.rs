@@ -39,7 +39,10 @@ pub(super) fn encode_entry(shard: ShardId, index: LogIndex, of: EncodedEntry<'_>
 
 /// Encodes the connections that must subscribe to another shard, each with that shard.
 pub(super) fn encode_places(places: &[(ConnectionId, ShardId)]) -> Vec<proto::NewPlace> {
-    let encode = |(connection, shard): &(ConnectionId, ShardId)| proto::NewPlace { connection: connection.0, shard: u32::from(shard.0) };
+    let encode = |(connection, shard): &(ConnectionId, ShardId)| proto::NewPlace {
+        connection: connection.0,
+        shard: u32::from(shard.0),
+    };
     places.iter().map(encode).collect()
 }
 

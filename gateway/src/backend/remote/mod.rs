@@ -39,7 +39,8 @@ use super::caller::Caller;
 use super::core::{Answer, Core, Positions, SubscribeError};
 use super::handles::{ConnectionHandle, GatewayHandle};
 use super::link::{
-    CoreAddress, CoreLink, Handshake, LiveStream, NoResponseReason, Sender, ShardRanges, StreamEnd, Watermarks, handshake,
+    CoreAddress, CoreLink, Handshake, LiveStream, NoResponseReason, Sender, ShardRanges, StreamEnd, Watermarks,
+    handshake,
 };
 use super::missed::Missed;
 use crate::auth::ClusterKeys;

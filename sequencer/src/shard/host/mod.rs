@@ -8,6 +8,7 @@ pub(crate) mod member;
 pub(crate) mod membership;
 pub(crate) mod opening;
 mod peers;
+mod place_index;
 mod recovery_mode;
 pub(super) mod snapshot;
 pub(super) mod startup;

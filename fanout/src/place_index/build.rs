@@ -1,0 +1,146 @@
+//! The background job that fills the place index with the member rows that are older than it, and then puts it to use.
+//!
+//! ```text
+//!   each shard's leader:       Off ──▶ Filling ──reports its members, waits for their home shards──▶ Filled
+//!   the first shard's leader:  all shards are Filled ──▶ sets every shard to InUse, its own last
+//! ```
+//!
+//! Invariants:
+//!
+//! - The scan of a shard's members begins after the shard has started to report new ones, so no member is missed.
+//! - The only progress that is kept is each shard's stage. Every step can be repeated, so a new leader starts its
+//!   shard's stage over.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use logstore::id::ShardId;
+use sequencer::state::{PlaceIndexStage, StateView};
+use sequencer::{Command, Level, Outcome, PlaceIndexStep, ProposalError, Sequencer, Shard, ShardHandle};
+
+use crate::{RequestError, yield_now};
+
+/// How often a node checks whether it has work to do on the index.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while the index is being built.
+const BUSY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The number of shards that a node works on at once. They share the journal's syncs.
+const CONCURRENT_SHARDS: usize = 32;
+/// The number of users per command. The command takes 8 KiB.
+const USERS_PER_COMMAND: usize = 1024;
+/// The number of users that a shard reports before it waits for their home shards. This keeps the shard's outboxes far
+/// below their limit, at which clients' requests would be refused.
+const USERS_IN_FLIGHT_MAX: usize = 16 * USERS_PER_COMMAND;
+
+/// Does this node's part in building the index, until the sequencer is dropped.
+pub(crate) async fn build_place_index(sequencer: Weak<Sequencer>) {
+    loop {
+        let Some(sequencer) = sequencer.upgrade() else { return };
+        let is_busy = sequencer.uses_place_index() && work_on_led_shards(&sequencer).await;
+        drop(sequencer);
+        tokio::time::sleep(if is_busy { BUSY_CHECK_INTERVAL } else { IDLE_CHECK_INTERVAL }).await;
+    }
+}
+
+/// Takes the next steps on the shards that this node leads. Returns whether any of them was not using the index yet.
+async fn work_on_led_shards(sequencer: &Sequencer) -> bool {
+    let mut unfinished = sequencer.local_replicas();
+    unfinished
+        .retain(|shard| shard.leads() && shard.level() >= Level::SIXTH && stage_of(shard) < PlaceIndexStage::InUse);
+    let is_busy = !unfinished.is_empty();
+    let work = |shard: Arc<Shard>| async move {
+        if let Err(error) = work_on_shard(sequencer, &shard).await {
+            tracing::debug!(shard = %shard.id(), %error, "cannot build the place index now; will retry");
+        }
+    };
+    stream::iter(unfinished).for_each_concurrent(CONCURRENT_SHARDS, work).await;
+    is_busy
+}
+
+async fn work_on_shard(sequencer: &Sequencer, shard: &Shard) -> Result<(), RequestError> {
+    if stage_of(shard) == PlaceIndexStage::Off {
+        accepted(shard.execute(advance_to(PlaceIndexStage::Filling)).await)?;
+    }
+    if stage_of(shard) == PlaceIndexStage::Filling {
+        report_members(shard).await?;
+        accepted(shard.execute(advance_to(PlaceIndexStage::Filled)).await)?;
+    }
+    match sequencer.handles() {
+        [first, others @ ..] if first.id() == shard.id() && stage_of(shard) == PlaceIndexStage::Filled => {
+            put_to_use_if_filled(first, others).await
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reports every user who has a member row on the shard, and waits until their home shards have recorded that.
+async fn report_members(shard: &Shard) -> Result<(), RequestError> {
+    let (mut scan, mut in_flight) = (shard.survey(), 0);
+    while let Some(mut users) = scan.next().await? {
+        users.sort_unstable();
+        users.dedup();
+        for some in users.chunks(USERS_PER_COMMAND) {
+            accepted(shard.execute(Command::PlaceIndex(PlaceIndexStep::Backfill(some.to_vec()))).await)?;
+        }
+        in_flight += users.len();
+        if in_flight >= USERS_IN_FLIGHT_MAX {
+            wait_for_queued_effects(shard).await?;
+            in_flight = 0;
+        }
+        yield_now().await;
+    }
+    wait_for_queued_effects(shard).await
+}
+
+/// Waits until the effects (messages to other shards) that the shard has queued so far are applied. The wait lasts as
+/// long as this node leads the shard, because starting the scan over would only queue more.
+async fn wait_for_queued_effects(shard: &Shard) -> Result<(), RequestError> {
+    shard.read_barrier().await?;
+    let queued: Vec<(ShardId, u64)> =
+        shard.read(|state, _| state.outbox_targets().into_iter().map(|to| (to, state.last_effect_for(to))).collect());
+    let are_applied =
+        |state: &StateView<'_>| queued.iter().all(|&(to, last)| state.has_carried(to, last)).then_some(());
+    while shard.wait_for(IDLE_CHECK_INTERVAL, &are_applied).await.is_none() {
+        if !shard.leads() || shard.is_stopped() {
+            return Err(ProposalError::NotLeading.into());
+        }
+    }
+    Ok(())
+}
+
+/// Puts the index to use if all shards have filled it. The first shard comes last, so that its leader repeats this until
+/// every other shard is done.
+async fn put_to_use_if_filled(first: &ShardHandle, others: &[Arc<ShardHandle>]) -> Result<(), RequestError> {
+    let mut filled = Vec::new();
+    for shard in others {
+        match shard.look(|state| state.place_index()).await? {
+            PlaceIndexStage::Filled => filled.push(Arc::clone(shard)),
+            PlaceIndexStage::InUse => {}
+            _ => return Ok(()),
+        }
+    }
+    let put_to_use =
+        |shard: Arc<ShardHandle>| async move { accepted(shard.execute(advance_to(PlaceIndexStage::InUse)).await) };
+    let results: Vec<_> = stream::iter(filled).map(put_to_use).buffer_unordered(CONCURRENT_SHARDS).collect().await;
+    results.into_iter().collect::<Result<(), RequestError>>()?;
+    accepted(first.execute(advance_to(PlaceIndexStage::InUse)).await)?;
+    tracing::info!("the place index is complete: connections now subscribe only to their users' shards");
+    Ok(())
+}
+
+fn stage_of(shard: &Shard) -> PlaceIndexStage {
+    shard.read(|state, _| state.place_index())
+}
+
+fn advance_to(stage: PlaceIndexStage) -> Command {
+    Command::PlaceIndex(PlaceIndexStep::Advance(stage))
+}
+
+/// Turns the state machine's refusal of a command into an error.
+fn accepted(outcome: Result<Outcome, ProposalError>) -> Result<(), RequestError> {
+    match outcome? {
+        Outcome::Refused(refusal) => Err(refusal.into()),
+        _ => Ok(()),
+    }
+}
