@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use logstore::id::{Bucket, ConversationId, LogIndex, NodeId, SeqId, ShardId};
+use skein_model::{Code, RequestError};
 
 use crate::Level;
 
@@ -121,6 +122,22 @@ pub enum Error {
         to: NodeId,
         /// The reason.
         what: String,
+    },
+    /// No replica of the shard could answer a read.
+    #[error("shard {shard} is unavailable: {why}")]
+    Unreachable {
+        /// The shard.
+        shard: ShardId,
+        /// Why the last attempt failed.
+        why: String,
+    },
+    /// A replica ran a query, and the query failed.
+    #[error("shard {shard}: {error}")]
+    Query {
+        /// The shard.
+        shard: ShardId,
+        /// The error that the query's handler returned.
+        error: RequestError,
     },
     /// The shard is not hosted here.
     #[error("shard {0} is not on this node")]
@@ -270,6 +287,7 @@ impl Error {
     pub fn is_damage(&self) -> bool {
         match self {
             Error::Log(error) => error.is_damage(),
+            Error::Query { error, .. } => error.code == Code::Damaged,
             Error::Unreadable { .. } | Error::Malformed { .. } | Error::Row { .. } | Error::Rows { .. } => true,
             _ => false,
         }

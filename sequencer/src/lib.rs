@@ -9,7 +9,8 @@
 //! | Type | Purpose |
 //! |---|---|
 //! | [`Sequencer`] | All shards of a node, opened and stopped together |
-//! | [`Shard`] | One shard: propose commands, read state and history, follow the log |
+//! | [`ShardHandle`] | One shard of the cluster, on this node or on others: propose commands, read state and history |
+//! | [`Shard`] | A replica on this node: propose commands, read state and history, follow the log |
 //! | [`Command`], [`Outcome`] | A requested state change, and the result of applying it |
 //! | [`Refusal`], [`ProposalError`] | Why apply refused a command; why a command did not reach the log |
 //! | [`TailReader`] | A shard's applied entries, in order |
@@ -127,6 +128,7 @@ pub use rpc::JoinRequest as Applicant;
 pub use rpc::assign_node_ids as give_places;
 #[doc(hidden)]
 pub use rpc::codec::fuzz as peer_fuzz;
+pub use rpc::codec::query::Freshness;
 /// The former name of [`request_node_id`].
 pub use rpc::request_node_id as ask_for_place;
 pub use rpc::{
@@ -141,7 +143,8 @@ pub use shard::ConsistentSnapshot as Cut;
 pub use shard::MemberScan as Survey;
 pub use shard::{
     AccountIds, CacheLimit, CompactPlan, ConsistentSnapshot, MemberOptions, MemberScan, MemoryBudget, MemoryUsage,
-    Pause, PendingReplica, Pressure, Record, Sequencer, SequencerOptions, Shard, ShardStatus, Startup,
+    Pause, PendingReplica, Pressure, Record, ReplicaTasks, Sequencer, SequencerOptions, Shard, ShardHandle,
+    ShardStatus, Startup,
 };
 pub use skein_model::{
     FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks, Retention,

@@ -84,8 +84,16 @@ impl From<ProposalError> for RequestError {
 
 impl From<Error> for RequestError {
     fn from(error: Error) -> RequestError {
-        if let Error::Refused { why, .. } = error {
-            return why.into();
+        match error {
+            Error::Refused { why, .. } => return why.into(),
+            Error::Query { error, .. } => return error,
+            // The reason may name a node's address, which a client should not see.
+            Error::Unreachable { shard, why } => {
+                tracing::debug!(shard = shard.0, why, "cannot reach a shard");
+                let message = format!("shard {shard} is unavailable: none of its replicas can answer");
+                return RequestError::later(Code::Unavailable, message, ProposalError::NotLeading.retry_after());
+            }
+            _ => {}
         }
         tracing::error!(%error, "a request failed");
         match &error {

@@ -43,6 +43,11 @@ pub(crate) trait Sink: Sized {
         self.count(text.len());
         self.put(text.as_bytes());
     }
+    /// Writes bytes, prefixed by their length.
+    fn sized_bytes(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        self.put(bytes);
+    }
     fn option<T>(&mut self, value: Option<&T>, put: impl FnOnce(&mut Self, &T)) {
         self.bool(value.is_some());
         if let Some(value) = value {
@@ -157,6 +162,11 @@ impl<'a> Fields<'a> {
     /// Reads a presence byte, then the value if it is present.
     pub fn option<T>(&mut self, value: impl FnOnce(&mut Self) -> Result<T, Malformed>) -> Result<Option<T>, Malformed> {
         if self.bool()? { value(self).map(Some) } else { Ok(None) }
+    }
+    /// Reads bytes that are prefixed by their length.
+    pub fn sized_bytes(&mut self) -> Result<&'a [u8], Malformed> {
+        let len = self.u32()? as usize;
+        self.take(len, "as many bytes as their length prefix states")
     }
     pub fn text(&mut self) -> Result<String, Malformed> {
         let len = self.u32()? as usize;

@@ -127,3 +127,16 @@ impl Format<Option<Bytes>> for RemainingBytes {
         f.option(|f| Ok(Bytes::copy_from_slice(f.rest())))
     }
 }
+
+/// An encoding for bytes that are prefixed by their length.
+pub(crate) struct SizedBytes;
+
+impl Format<Bytes> for SizedBytes {
+    fn write(self, value: &Bytes, out: &mut impl Sink) {
+        out.sized_bytes(value);
+    }
+
+    fn read(self, f: &mut Fields<'_>) -> Result<Bytes, Malformed> {
+        f.sized_bytes().map(Bytes::copy_from_slice)
+    }
+}

@@ -14,7 +14,7 @@ use logstore::id::{LogIndex, ShardId};
 
 pub(crate) use field::{ByteCounter, Fields, Sink};
 pub(crate) use format::{
-    AlwaysSome, DefaultEncoding, Format, ImpliedValue, IncrementableSeqId, NonDefaultFormat, RemainingBytes,
+    AlwaysSome, DefaultEncoding, Format, ImpliedValue, IncrementableSeqId, NonDefaultFormat, RemainingBytes, SizedBytes,
 };
 pub(crate) use macros::{TagSet, Tagged, format_of, layout, layouts};
 pub(crate) use value::{Field, ListItem, newtypes};

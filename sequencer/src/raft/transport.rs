@@ -44,6 +44,9 @@ pub(crate) trait Transport: Send + Sync + 'static {
     /// Proposals to one node arrive in call order, whether or not the futures are polled. Responses come in any order.
     /// After an error, the proposal's outcome is unknown. Fails at once if too many are awaiting a response.
     fn propose(&self, to: Replica, proposal: Bytes) -> RpcFuture<Bytes>;
+    /// Sends encoded queries to the replicas on another node, and returns their encoded answers. On failure, returns a
+    /// human-readable reason.
+    fn query_shards(&self, to: NodeId, queries: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
     /// Offers segment files to a lagging replica, or sends it a chunk of a segment. The response says what the replica
     /// needs next. This is bulk traffic with the lowest priority.
     fn catch_up(&self, to: Replica, sent: CatchUpRequest) -> RpcFuture<CatchUpResponse>;

@@ -26,7 +26,7 @@ use super::{
     ACK_QUERY_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, ClusterIdentity,
     ELECTION_PATH, ERASURE_PROGRESS_PATH, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
     MOVE_BYTES_PER_SECOND, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH, REPLICA_QUERY_PATH, REQUESTED_TRANSFER_PATH,
-    STREAM_WINDOW_BYTES, diagnosis,
+    SHARD_QUERIES_PATH, STREAM_WINDOW_BYTES, diagnosis,
 };
 use crate::effect_gate::Hold;
 use crate::raft::catch_up::{CatchUpRequest, CatchUpResponse};
@@ -46,6 +46,8 @@ use crate::{Error, Malformed};
 
 /// Fallback timeout for a call to a peer. It is longer than any timeout that callers set themselves.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for queries to a peer's replicas, which may read many files. Keep-alive pings detect a dead peer sooner.
+const SHARD_QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes calls to the cluster's other nodes.
 pub(crate) struct RpcClient {
@@ -152,6 +154,15 @@ impl Transport for RpcClient {
             Some(way) => way.proposals.propose(to, proposal),
             None => unknown_node_error(to),
         }
+    }
+
+    fn query_shards(&self, to: NodeId, queries: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let way = self.ways.get(&to).ok_or("it is not a peer of this node");
+        async move {
+            let answers = way?.queries.call_within(SHARD_QUERY_TIMEOUT, SHARD_QUERIES_PATH, queries).await;
+            answers.map_err(|status| status.message().to_owned())
+        }
+        .boxed()
     }
 
     fn query_replica(&self, to: Replica, by: ReplicaId) -> RpcFuture<ReplicaReport> {
@@ -296,13 +307,17 @@ impl LazyChannel {
 
     /// Makes a unary call.
     pub(super) async fn call(&self, path: &'static str, message: Bytes) -> Result<Bytes, Status> {
+        self.call_within(CALL_TIMEOUT, path, message).await
+    }
+
+    async fn call_within(&self, limit: Duration, path: &'static str, message: Bytes) -> Result<Bytes, Status> {
         let answered = async {
             let mut grpc = self.ready().await?;
             let answer =
                 grpc.unary(self.request_with_identity(message), PathAndQuery::from_static(path), RawCodec).await?;
             Ok(answer.into_inner())
         };
-        let answered = tokio::time::timeout(CALL_TIMEOUT, answered).await;
+        let answered = tokio::time::timeout(limit, answered).await;
         answered.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer from the peer before the call timed out")))
     }
 

@@ -36,6 +36,7 @@ pub(super) struct PeerConnections {
     pub(super) peer: ClusterNode,
     pub(super) bulk: LazyChannel,
     pub(super) urgent: LazyChannel,
+    pub(super) queries: LazyChannel,
     pub(super) segments: SegmentSender,
     pub(super) proposals: ProposalSender,
     pub(super) beats: HeartbeatSender,
@@ -95,6 +96,6 @@ impl PeerConnections {
         let line = || LazyChannel::for_peer(us, peer.node, &peer.address);
         let (bulk, urgent, segments) = (line()?, line()?, SegmentSender::new(line()?, segment_rate.clone()));
         let (proposals, beats) = (ProposalSender::new(bulk.clone()), HeartbeatSender::over(urgent.clone()));
-        Ok(Arc::new(PeerConnections { peer, bulk, urgent, segments, proposals, beats }))
+        Ok(Arc::new(PeerConnections { peer, bulk, urgent, queries: line()?, segments, proposals, beats }))
     }
 }

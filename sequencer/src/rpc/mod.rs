@@ -6,6 +6,7 @@
 //!                requests of higher layers                          calls
 //!   urgent       votes, leadership transfers, heartbeats, time,     calls, one stream for all shards' heartbeats
 //!                peer lists
+//!   queries      reads of shards of which the caller has no replica calls
 //!   segments     catch-up data for replicas that are far behind     calls, one at a time
 //!                repairs and health reports                         calls
 //!   link         deliveries to the gateway of another node          streams that the `gateway` crate defines
@@ -97,6 +98,7 @@ const CLOCK_QUERY_PATH: &str = "/skein.Peer/Time";
 const HEARTBEATS_PATH: &str = "/skein.Peer/Beats";
 const PROPOSALS_PATH: &str = "/skein.Peer/Proposals";
 const OPAQUE_REQUEST_PATH: &str = "/skein.Peer/Question";
+const SHARD_QUERIES_PATH: &str = "/skein.Peer/Queries";
 const ACK_QUERY_PATH: &str = "/skein.Peer/Acknowledged";
 const ERASURE_PROGRESS_PATH: &str = "/skein.Peer/CleanShards";
 const MAINTENANCE_PATH: &str = "/skein.Peer/Maintenance";

@@ -27,6 +27,7 @@ pub(crate) struct Replicas {
     journal: Option<Journal>,
     effect_gate: Arc<CrossShardDeliveryGate>,
     maintenance_requests: super::RequestHandler,
+    shard_queries: super::RequestHandler,
     /// The reasons for which this node avoids leading any shard.
     vetoes: Arc<Mutex<BTreeSet<&'static str>>>,
 }
@@ -61,6 +62,11 @@ impl Replicas {
     /// The handler for other nodes' requests for repairs and health reports.
     pub(crate) fn maintenance_requests(&self) -> &super::RequestHandler {
         &self.maintenance_requests
+    }
+
+    /// The handler for other nodes' queries to the local replicas.
+    pub(crate) fn shard_queries(&self) -> &super::RequestHandler {
+        &self.shard_queries
     }
 
     /// Registers a replica whose Raft group has started.

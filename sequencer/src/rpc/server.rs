@@ -34,8 +34,8 @@ use super::{
     ACK_QUERY_PATH, ADMISSION_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECTION_WINDOW_BYTES, ClusterIdentity,
     ELECTION_PATH, ERASURE_PROGRESS_PATH, HEARTBEATS_PATH, HELLO_PATH, JOIN_PATH, JoinRequest, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, MAINTENANCE_PATH, MESSAGE_BYTES_MAX, NodeIdAllocator, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH,
-    PROPOSALS_PATH, REPLICA_QUERY_PATH, REQUESTED_TRANSFER_PATH, RequestHandler, SEGMENTS_PATH, STATUS_PATH,
-    STREAM_WINDOW_BYTES,
+    PROPOSALS_PATH, REPLICA_QUERY_PATH, REQUESTED_TRANSFER_PATH, RequestHandler, SEGMENTS_PATH, SHARD_QUERIES_PATH,
+    STATUS_PATH, STREAM_WINDOW_BYTES,
 };
 use crate::raft::group::Group;
 use crate::raft::transport::TransferCause;
@@ -192,6 +192,9 @@ impl Service<http::Request<Body>> for PeerService {
                 }
                 SEGMENTS_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_catch_up), request).await,
                 MAINTENANCE_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_maintenance), request).await,
+                SHARD_QUERIES_PATH => {
+                    grpc.unary(UnaryHandler(called, PeerService::handle_shard_queries), request).await
+                }
                 ELECTION_PATH => grpc.unary(UnaryHandler(called, PeerService::handle_election), request).await,
                 REQUESTED_TRANSFER_PATH => {
                     grpc.unary(UnaryHandler(called, PeerService::handle_requested_transfer), request).await
@@ -395,6 +398,10 @@ impl PeerService {
 
     async fn handle_request(self, question: Bytes) -> Result<Bytes, Status> {
         self.questions.handle(question).await
+    }
+
+    async fn handle_shard_queries(self, queries: Bytes) -> Result<Bytes, Status> {
+        self.replicas.shard_queries().handle(queries).await
     }
 
     async fn handle_maintenance(self, request: Bytes) -> Result<Bytes, Status> {

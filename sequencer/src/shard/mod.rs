@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `host` | The [`Sequencer`]: opens and stops all shards of a node, takes consistent snapshots of them, and changes their members |
 //! | `handle`, `leadership`, `levels` | The public [`Shard`] |
+//! | `route` | The public [`ShardHandle`], which reaches a shard with or without a local replica |
 //! | `proposer` | Batches commands into entries on the leader |
 //! | `forward` | Sends proposals to the leader when that is another node |
 //! | `core`, `application`, `prefetch` | Applies committed entries, after loading their rows |
@@ -26,6 +27,7 @@ mod outbox;
 mod prefetch;
 mod proposer;
 mod read;
+pub(crate) mod route;
 mod sealing;
 #[cfg(test)]
 mod tests;
@@ -48,6 +50,7 @@ pub use memory::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 pub use proposer::Pause;
 pub use read::account_scan::AccountIds;
 pub use read::member_scan::MemberScan;
+pub use route::{ReplicaTasks, ShardHandle};
 pub use sealing::PendingReplica;
 pub(crate) use sealing::ReplayedShard;
 pub use sealing::compaction::manual::CompactPlan;

@@ -9,17 +9,17 @@
 //!   message between shards has a sequence number and is applied only once.
 //! - Only the sending shard's Raft leader delivers the messages in its outbox.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use hashbrown::HashSet;
 use logstore::id::ShardId;
 
 use crate::effect_gate::CrossShardDeliveryGate;
 use crate::shard::Shard;
+use crate::shard::route::ShardRouter;
 use crate::{Command, Outcome, ProposalError, runtime};
 
 /// Maximum effects (messages to another shard) delivered in one command.
@@ -30,67 +30,26 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF_INITIAL: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
-/// Delivers effects (messages between shards) to the target shard's proposer. `Ok` holds the number of the last effect
-/// that the target has applied.
-pub(crate) trait CrossShardTransport: Send + Sync + 'static {
-    /// Proposes `effects`, a [`Command::Effects`] with cross-shard messages, to the shard `to`, and waits until the
-    /// command is applied. Delivering the same command twice is harmless.
-    fn deliver_effects(&self, to: ShardId, effects: Command) -> BoxFuture<'_, Result<u64, DeliveryError>>;
-}
-
 /// The reason why effects (messages between shards) were not delivered. Delivery is retried after each of these errors.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DeliveryError {
     #[error("the proposal was refused: {0:?}")]
     Refused(ProposalError),
-    #[error("target shard {0} is not known on this node")]
+    #[error("the cluster has no shard {0}")]
     Unknown(ShardId),
     #[error("the target shard returned an unexpected outcome: {0:?}")]
     Outcome(Outcome),
 }
 
-/// Delivers effects (messages between shards) to the shards in this process. The list of shards is set once they have
-/// all been opened.
-#[derive(Default)]
-pub(crate) struct LocalEffectDelivery {
-    shards: OnceLock<Vec<Arc<Shard>>>,
-}
-
-impl LocalEffectDelivery {
-    /// Sets the local shards to which cross-shard messages are delivered. Call it only once.
-    pub(crate) fn set_shards(&self, shards: Vec<Arc<Shard>>) {
-        let connected = self.shards.set(shards);
-        debug_assert!(connected.is_ok(), "the list of local shards must be set only once");
-    }
-}
-
-impl CrossShardTransport for LocalEffectDelivery {
-    fn deliver_effects(&self, to: ShardId, effects: Command) -> BoxFuture<'_, Result<u64, DeliveryError>> {
-        let shard = self.shards.get().and_then(|shards| shards.iter().find(|shard| shard.id() == to));
-        Box::pin(async move {
-            let shard = shard.ok_or(DeliveryError::Unknown(to))?;
-            match shard.execute(effects).await {
-                Ok(Outcome::Effects { last }) => Ok(last),
-                Ok(other) => Err(DeliveryError::Outcome(other)),
-                Err(why) => Err(DeliveryError::Refused(why)),
-            }
-        })
-    }
-}
-
 /// Delivers the contents of one shard's outbox to other shards until the shard stops.
-pub(crate) async fn run_delivery(
-    shard: Arc<Shard>,
-    carrier: Arc<dyn CrossShardTransport>,
-    gate: Arc<CrossShardDeliveryGate>,
-) {
+pub(crate) async fn run_delivery(shard: Arc<Shard>, router: Arc<ShardRouter>, gate: Arc<CrossShardDeliveryGate>) {
     let mut under_way = HashSet::new();
     let mut pairs = FuturesUnordered::new();
     while !shard.core.is_stopped() {
         if shard.leads() {
             let targets = shard.read(|state, _| state.outbox_targets());
             for to in targets.into_iter().filter(|to| under_way.insert(*to)) {
-                pairs.push(deliver_all_to_shard(shard.clone(), carrier.clone(), gate.clone(), to));
+                pairs.push(deliver_all_to_shard(shard.clone(), router.clone(), gate.clone(), to));
             }
         }
         // Polling the branches in a fixed order keeps simulations deterministic. Deliveries in flight come first,
@@ -109,13 +68,13 @@ pub(crate) async fn run_delivery(
 /// Delivers all effects (messages between shards) in this shard's outbox that are addressed to the shard `to`.
 async fn deliver_all_to_shard(
     shard: Arc<Shard>,
-    carrier: Arc<dyn CrossShardTransport>,
+    router: Arc<ShardRouter>,
     gate: Arc<CrossShardDeliveryGate>,
     to: ShardId,
 ) -> ShardId {
     let mut wait = BACKOFF_INITIAL;
     while !shard.core.is_stopped() && shard.leads() {
-        match deliver_batch(&shard, &*carrier, &gate, to).await {
+        match deliver_batch(&shard, &router, &gate, to).await {
             Ok(true) => wait = BACKOFF_INITIAL,
             Ok(false) => break,
             Err(stuck) => {
@@ -137,7 +96,7 @@ async fn deliver_all_to_shard(
 /// the sending shard's log. Returns whether there was anything to deliver.
 async fn deliver_batch(
     shard: &Shard,
-    carrier: &dyn CrossShardTransport,
+    router: &ShardRouter,
     gate: &CrossShardDeliveryGate,
     to: ShardId,
 ) -> Result<bool, DeliveryError> {
@@ -149,7 +108,7 @@ async fn deliver_batch(
     }
     let from = shard.id();
     let _in_flight = gate.begin_delivery().await;
-    let upto = carrier.deliver_effects(to, Command::Effects { from, incarnation, first, effects }).await?;
+    let upto = propose_effects(router, to, Command::Effects { from, incarnation, first, effects }).await?;
     if upto < first {
         // The target shard applied none of the batch. Return an error, so that the retry is delayed. If this were
         // treated as an acknowledgement, the same batch would be retried at once.
@@ -158,6 +117,16 @@ async fn deliver_batch(
     match shard.execute(Command::AckEffects { to, incarnation, upto }).await {
         Ok(Outcome::Refused(why)) => Err(DeliveryError::Outcome(Outcome::Refused(why))),
         Ok(_) => Ok(true),
+        Err(why) => Err(DeliveryError::Refused(why)),
+    }
+}
+
+/// Proposes `effects` to the shard `to`, on whichever node leads it, and waits until they are applied. Returns the number
+/// of the last effect that the target has applied. Proposing the same effects twice is harmless.
+async fn propose_effects(router: &ShardRouter, to: ShardId, effects: Command) -> Result<u64, DeliveryError> {
+    match router.handle(to).ok_or(DeliveryError::Unknown(to))?.execute(effects).await {
+        Ok(Outcome::Effects { last }) => Ok(last),
+        Ok(other) => Err(DeliveryError::Outcome(other)),
         Err(why) => Err(DeliveryError::Refused(why)),
     }
 }

@@ -300,6 +300,16 @@ impl Transport for SimulatedTransport {
         asked.map(|response| response.unwrap_or_else(|error| Err(error.to_string()))).boxed()
     }
 
+    fn query_shards(&self, to: NodeId, queries: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let (wires, to) = (self.clone(), Replica::on_node(to, ShardId(0)));
+        let asked = async move {
+            wires.net.transmit(wires.from, to).await?;
+            let response = wires.net.replicas(to)?.shard_queries().handle(queries).await;
+            wires.deliver_response(to).await.map(|()| response.map_err(|status| status.message().to_string()))
+        };
+        asked.map(|response| response.unwrap_or_else(|error| Err(error.to_string()))).boxed()
+    }
+
     fn catch_up(&self, to: Replica, sent: catch_up::CatchUpRequest) -> RpcFuture<CatchUpResponse> {
         self.round_trip(to, async move |group: Group| {
             Ok::<_, std::convert::Infallible>(group.receive_segments(sent).await)

@@ -70,6 +70,7 @@ pub(crate) use engine::apply::keys_of_entry;
 use engine::dedup::Dedup;
 pub use engine::dedup::SKEW_MS;
 pub use engine::effect::OutboxRow;
+pub(crate) use engine::excerpt::{ExcerptRequest, StateExcerpt};
 pub use engine::frozen::FrozenGeneration;
 use engine::frozen::NonTableStateSnapshot;
 pub use engine::keys::keys;

@@ -93,6 +93,14 @@ impl OwnRow {
         }
     }
 
+    /// Marks the buckets `first..=last` as owned, in a copy of the row that has no bucket table.
+    pub(crate) fn mark_owned(&mut self, first: Bucket, last: Bucket) {
+        for word in first.0 / 64..=last.0 / 64 {
+            let (low, high) = (first.0.max(word * 64) % 64, last.0.min(word * 64 + 63) % 64);
+            self.owned[usize::from(word)] |= (u64::MAX << low) & (u64::MAX >> (63 - high));
+        }
+    }
+
     /// Returns the shard that owns a bucket (a hash range of conversations and users), according to this shard's copy
     /// of the bucket table.
     pub fn shard_of(&self, bucket: Bucket) -> Option<ShardId> {

@@ -13,6 +13,7 @@ mod join;
 pub(crate) mod maintenance;
 pub(super) mod peers;
 pub(super) mod proposals;
+pub(crate) mod query;
 pub(super) mod raft;
 
 pub(crate) use forward::{Forwarded, ForwardedAnswer};

@@ -3,8 +3,6 @@
 //! Invariant: once a shard has applied its `Init` command, the assignment of hash ranges to shards is read from the
 //! shards' replicated state, never from configuration.
 
-use std::sync::Arc;
-
 use logstore::id::{Bucket, HistoryId, ShardId};
 
 use crate::shard::Shard;
@@ -51,6 +49,11 @@ impl ShardLayout {
         self.history
     }
 
+    /// The first and last bucket of each range, with the shard that owns the range.
+    pub(crate) fn ranges(&self) -> &[(Bucket, Bucket, ShardId)] {
+        &self.table
+    }
+
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> {
         self.table.iter().map(|(.., shard)| *shard)
     }
@@ -90,37 +93,6 @@ pub(crate) fn divide_buckets_evenly(shards: u16) -> Vec<(Bucket, Bucket, ShardId
     (0..shards)
         .map(|shard| (Bucket(bound(shard) as u16), Bucket((bound(shard + 1) - 1) as u16), ShardId(shard as u16)))
         .collect()
-}
-
-/// Maps each bucket (hash range) to an index in `shards`. It uses only the table in `plan` and does not consult the
-/// shards' own state, which may be unreadable.
-pub(in crate::shard) fn bucket_table_from_layout(plan: &ShardLayout, shards: &[Arc<Shard>]) -> Result<Box<[u16]>> {
-    let mut table = vec![u16::MAX; Bucket::COUNT].into_boxed_slice();
-    for (first, last, owner) in &plan.table {
-        let place = shards.binary_search_by_key(owner, |shard| shard.id());
-        let place = place.map_err(|_| Error::NoSuchShard(*owner))?;
-        table[usize::from(first.0)..=usize::from(last.0)].fill(place as u16);
-    }
-    check_every_bucket_has_owner(table)
-}
-
-/// Maps each bucket (hash range) to an index in `shards`, using the buckets that each shard's state says it owns.
-pub(in crate::shard) fn bucket_table(shards: &[Arc<Shard>]) -> Result<Box<[u16]>> {
-    let mut table = vec![u16::MAX; Bucket::COUNT].into_boxed_slice();
-    for (place, shard) in shards.iter().enumerate() {
-        let ranges = shard.read(|state, _| state.table().1.to_vec());
-        for (first, last, _) in ranges.into_iter().filter(|(.., owner)| *owner == shard.id()) {
-            table[usize::from(first.0)..=usize::from(last.0)].fill(place as u16);
-        }
-    }
-    check_every_bucket_has_owner(table)
-}
-
-fn check_every_bucket_has_owner(table: Box<[u16]>) -> Result<Box<[u16]>> {
-    match table.iter().position(|place| *place == u16::MAX) {
-        Some(bucket) => Err(Error::NoOwner(Bucket(bucket as u16))),
-        None => Ok(table),
-    }
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ mod recovery_mode;
 pub(super) mod snapshot;
 pub(super) mod startup;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture, join, join_all};
@@ -26,12 +26,14 @@ use crate::raft::clock::ClusterClock;
 use crate::raft::group::Group;
 use crate::rpc::{NodeLevel, Peering, Replicas, RpcServer};
 use crate::runtime::{self, Task};
+use crate::shard::host::bucket_table::ShardLayout;
 use crate::shard::host::member::MemberOptions;
 use crate::shard::host::membership::{Membership, MembershipTasks};
 use crate::shard::host::opening::{RemoteReplicas, ShardOpener};
 use crate::shard::host::peers::PeerConnections;
 use crate::shard::host::snapshot::Snapshotter;
 use crate::shard::memory::MemoryBudgetState;
+use crate::shard::route::{ForwardLimits, RouterOptions, ShardRouter};
 use crate::shard::{SequencerOptions, Shard, Startup};
 use crate::{Clock, Result, SystemClock};
 
@@ -42,8 +44,10 @@ const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// All shards of this node.
 pub struct Sequencer {
     pub(super) shards: Vec<Arc<Shard>>,
-    /// Maps each bucket (a hash range of conversations and users) to an index in `shards`.
-    pub(super) table: Box<[u16]>,
+    pub(super) router: Arc<ShardRouter>,
+    /// The replicas that [`Sequencer::shards`] returns. It is filled on first use, because it keeps them in memory even
+    /// after they have closed.
+    pub(super) pinned_replicas: OnceLock<Vec<Arc<Shard>>>,
     pub(super) history: HistoryId,
     pub(super) clock: Arc<ClusterClock>,
     pub(super) running: Mutex<RunningTasks>,
@@ -155,15 +159,19 @@ impl Sequencer {
 
     /// Builds a sequencer in read-only recovery mode.
     pub(super) fn in_recovery_mode(
+        node: NodeId,
         shards: Vec<Arc<Shard>>,
-        table: Box<[u16]>,
-        history: HistoryId,
+        layout: &ShardLayout,
         damage: Vec<String>,
-    ) -> Sequencer {
+    ) -> Result<Sequencer> {
         let running = Mutex::new(RunningTasks::default());
         let cutter = Arc::new(Snapshotter::new(NodeId(0), shards.clone(), &RemoteReplicas::standalone()));
         let clock = ClusterClock::new(Arc::new(SystemClock));
-        Sequencer { shards, table, history, clock, running, cutter, damage: Some(damage), membership: None }
+        let limits = ForwardLimits { commands_max: 0, bytes_max: 0 };
+        let options = RouterOptions { node, transport: None, clock: clock.clone(), limits };
+        let router = ShardRouter::new(options, layout.ranges(), &shards)?;
+        let (pinned_replicas, history, damage) = (OnceLock::new(), layout.history(), Some(damage));
+        Ok(Sequencer { shards, router, pinned_replicas, history, clock, running, cutter, damage, membership: None })
     }
 
     /// Whether the node is in read-only recovery mode.
@@ -177,37 +185,39 @@ impl Sequencer {
         self.damage.as_deref().unwrap_or_default()
     }
 
-    /// All shards on this node, in order of shard id.
+    /// The replicas that served on this node when this method was first called, in order of shard id.
+    ///
+    /// This method and the next four suit only a node that has a replica of every shard. [`Sequencer::handles`] works on
+    /// any node.
     pub fn shards(&self) -> &[Arc<Shard>] {
-        &self.shards
+        self.pinned_replicas.get_or_init(|| self.local_replicas())
     }
 
-    /// The shard that stores a conversation.
+    /// The local replica of the shard that stores a conversation. Panics if there is none; see [`Sequencer::handle_of`].
     pub fn shard_of(&self, conversation: ConversationId) -> &Arc<Shard> {
-        let place = self.table[usize::from(conversation.bucket().0)];
-        &self.shards[usize::from(place)]
+        self.expect_replica(self.handle_of(conversation).id())
     }
 
-    /// The shard that stores a media file's metadata.
+    /// The local replica of the shard that stores a media file's metadata. Panics if there is none; see
+    /// [`Sequencer::handle_of_media`].
     pub fn shard_of_media(&self, media: MediaId) -> &Arc<Shard> {
-        &self.shards[usize::from(self.table[usize::from(media.home().0)])]
+        self.expect_replica(self.handle_of_media(media).id())
     }
 
-    /// The first bucket (hash range) of each contiguous run of buckets, with the shard that owns the run, in ascending
-    /// order. Ownership does not change while the sequencer runs.
+    /// Like [`Sequencer::handle_ranges`], with the local replicas. Panics if a shard has none.
     pub fn ranges(&self) -> Vec<(Bucket, Arc<Shard>)> {
-        let begins = (0..self.table.len()).filter(|&at| at == 0 || self.table[at] != self.table[at - 1]);
-        begins.map(|at| (Bucket(at as u16), self.shards[usize::from(self.table[at])].clone())).collect()
+        let ranges = self.handle_ranges().into_iter();
+        ranges.map(|(first, handle)| (first, self.expect_replica(handle.id()).clone())).collect()
     }
 
-    /// A shard by its id.
+    /// One of [`Sequencer::shards`] by its id.
     pub fn shard(&self, id: ShardId) -> Option<&Arc<Shard>> {
-        self.shards.binary_search_by_key(&id, |shard| shard.id()).ok().map(|place| &self.shards[place])
+        let shards = self.shards();
+        shards.binary_search_by_key(&id, |shard| shard.id()).ok().map(|place| &shards[place])
     }
 
-    /// Drops a closed connection's pipeline state (the next messages expected from it) on every shard.
-    pub fn forget_connection(&self, connection: logstore::id::ConnectionId) {
-        self.shards.iter().for_each(|shard| shard.forget_connection(connection));
+    fn expect_replica(&self, id: ShardId) -> &Arc<Shard> {
+        self.shard(id).unwrap_or_else(|| panic!("this node has no replica of shard {id}; use the shard's handle"))
     }
 
     /// The cluster's history id, which identifies one timeline of its data. A restore starts a new timeline.
@@ -238,6 +248,7 @@ impl Sequencer {
             let mut running = self.running.lock();
             (std::mem::take(&mut running.proposers), std::mem::take(&mut running.others))
         };
+        self.router.close();
         self.shards.iter().for_each(|shard| shard.close());
         for task in proposers {
             task.done().await;

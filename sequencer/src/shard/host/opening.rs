@@ -25,12 +25,13 @@ use crate::rpc::Replicas;
 use crate::shard::core::{CoreOptions, ShardCore};
 use crate::shard::forward::{self, Forwarder, LeaderEndpoint};
 use crate::shard::host::RunningTasks;
-use crate::shard::host::bucket_table::{ShardLayout, bucket_table};
+use crate::shard::host::bucket_table::ShardLayout;
 use crate::shard::host::snapshot::Snapshotter;
 use crate::shard::host::startup::{Startup, StartupStage};
 use crate::shard::maintenance::Maintenance;
-use crate::shard::outbox::{self, LocalEffectDelivery};
+use crate::shard::outbox;
 use crate::shard::proposer::{Proposer, ProposerLimits, ProposerTask};
+use crate::shard::route::{RouterOptions, ShardRouter};
 use crate::shard::sealing::{self, BuildPermits, CompactionPolicy, RestoredShard, SealPolicy, SealingOptions};
 use crate::shard::{Sequencer, SequencerOptions, Shard};
 use crate::{Clock, Command, Error, Outcome, Result, runtime};
@@ -178,16 +179,17 @@ impl ShardOpener {
             plan.initialize(shard).await?;
         }
         let history = self.switch_to_new_history_id(plan.history(), &recovered.shards).await?;
-        let table = bucket_table(&recovered.shards)?;
+        let router = self.start_router(&plan, &recovered.shards)?;
         let (shards, mut running) = (std::mem::take(&mut recovered.shards), std::mem::take(&mut recovered.running));
         (running.replicas, running.opener) = (self.others.replicas.clone(), Some(self.clone()));
         running.memory.blocks = Some(self.cache.clone());
-        self.spawn_background_tasks(&shards, &mut running);
+        self.spawn_background_tasks(&shards, &router, &mut running);
         let cutter = Arc::new(Snapshotter::new(self.options.node, shards.clone(), &self.others));
         let running = Mutex::new(running);
         Ok(Sequencer {
             shards,
-            table,
+            router,
+            pinned_replicas: OnceLock::new(),
             history,
             clock: self.clock.clone(),
             running,
@@ -195,6 +197,26 @@ impl ShardOpener {
             damage: None,
             membership: None,
         })
+    }
+
+    /// Creates the handles of all shards, and starts to answer the queries of other nodes from `replicas`.
+    fn start_router(&self, layout: &ShardLayout, replicas: &[Arc<Shard>]) -> Result<Arc<ShardRouter>> {
+        let options = RouterOptions {
+            node: self.options.node,
+            transport: self.others.transport.clone(),
+            clock: self.clock.clone(),
+            limits: self.forward_limits(),
+        };
+        let router = ShardRouter::new(options, layout.ranges(), replicas)?;
+        router.serve_peers(&self.others.replicas);
+        Ok(router)
+    }
+
+    fn forward_limits(&self) -> forward::ForwardLimits {
+        forward::ForwardLimits {
+            commands_max: self.options.queue_commands_max,
+            bytes_max: self.options.queue_bytes_max,
+        }
     }
 
     /// Starts the local replica of the meta shard with its background tasks. Does not wait for a leader.
@@ -208,14 +230,12 @@ impl ShardOpener {
     }
 
     /// Starts the background tasks of the data shards.
-    fn spawn_background_tasks(&self, shards: &[Arc<Shard>], running: &mut RunningTasks) {
+    fn spawn_background_tasks(&self, shards: &[Arc<Shard>], router: &Arc<ShardRouter>, running: &mut RunningTasks) {
         self.maintenance.start(shards.first().map(Arc::downgrade).unwrap_or_default(), self.others.replicas.clone());
         running.maintenance = Some(self.maintenance.clone());
-        let carrier = Arc::new(LocalEffectDelivery::default());
-        carrier.set_shards(shards.to_vec());
         let gate = self.others.replicas.effect_gate();
         for shard in shards {
-            running.others.push(runtime::spawn(outbox::run_delivery(shard.clone(), carrier.clone(), gate.clone())));
+            running.others.push(runtime::spawn(outbox::run_delivery(shard.clone(), router.clone(), gate.clone())));
             self.spawn_sealing_triggers(shard, running);
         }
         let (journal, transport) = (self.journal.clone(), self.others.transport.clone());
@@ -383,11 +403,7 @@ impl ShardOpener {
         let forward = self.others.transport.clone().map(|transport| {
             let leader = LeaderEndpoint::new(core.clone(), group.clone(), proposer.clone());
             self.others.replicas.set_proposal_handler(leader.clone());
-            let limits = forward::ForwardLimits {
-                commands_max: self.options.queue_commands_max,
-                bytes_max: self.options.queue_bytes_max,
-            };
-            let forward = Forwarder::new(leader, transport, limits);
+            let forward = Forwarder::new(leader, transport, self.forward_limits());
             running.proposers.push(runtime::spawn(forward.clone().run()));
             forward
         });

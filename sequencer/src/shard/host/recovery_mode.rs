@@ -13,7 +13,7 @@ use logstore::segment::BlockCache;
 use logstore::{EntryKind, Journal, JournalDamage};
 
 use super::Sequencer;
-use super::bucket_table::{ShardLayout, bucket_table_from_layout};
+use super::bucket_table::ShardLayout;
 use crate::raft::clock::ClusterClock;
 use crate::shard::core::{CoreOptions, ShardCore};
 use crate::shard::proposer::Proposer;
@@ -49,9 +49,8 @@ pub(crate) async fn open(options: SequencerOptions, journal: Journal, damage: Jo
     }
     shards.sort_by_key(|shard| shard.id());
     let shards: Vec<_> = shards.into_iter().map(Arc::new).collect();
-    let table = bucket_table_from_layout(&plan, &shards)?;
     let found = opening.damage.found.iter().map(ToString::to_string).collect();
-    Ok(Sequencer::in_recovery_mode(shards, table, plan.history(), found))
+    Sequencer::in_recovery_mode(opening.options.node, shards, &plan, found)
 }
 
 struct RecoveryModeShardOpener {

@@ -8,6 +8,7 @@
 //! | `effect` | Outboxes and inboxes, which apply each cross-shard message once and in order |
 //! | `memory`, `source` | Which rows are in memory, and the interface to those that are only in files |
 //! | `view`, `member_index` | Reads of a state whose rows may be in files; the index of memberships |
+//! | `excerpt` | The rows that a replica sends to a reader on another node |
 //! | `prefetch_sends`, `prefetch_user` | CPU cache prefetching for applying sends and for subscribing a user |
 //! | `frozen`, `rebuild` | The changed rows that a `Seal` command writes to a segment; rebuilding a state from segments |
 //! | `digest` | A hash of the state that is equal on all replicas |
@@ -16,6 +17,7 @@ pub(super) mod apply;
 pub(super) mod dedup;
 mod digest;
 pub(super) mod effect;
+pub(super) mod excerpt;
 pub(super) mod frozen;
 pub(super) mod keys;
 pub(super) mod member_index;

@@ -20,8 +20,9 @@ use smallvec::SmallVec;
 
 use super::member_index::direct_conversation_users;
 use crate::row::{
-    ChangesRow, ConversationRow, DirectRow, Key, MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, ReactorsRow,
-    RelationRow, Role, SYSTEM_USER, UploadsRow, UserRow, UserShardsRow,
+    ChangesRow, ClusterMetadata, ConversationRow, DirectRow, InboxRow, Key, MediaRow, MemberRow, NameRow,
+    PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, Role, SYSTEM_USER, UploadsRow, UserRow,
+    UserShardsRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -49,7 +50,7 @@ impl Brought {
 }
 
 /// A request to read a range of a group's members from disk, in user id order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct MemberRangeRequest {
     pub(crate) group: ConversationId,
     /// Only users with a greater id are returned.
@@ -95,6 +96,8 @@ pub struct StateView<'a> {
     state: &'a ShardState,
     brought: &'a Brought,
     missing: RefCell<Missing>,
+    /// `None` for a local replica. For an excerpt of a remote shard, the shards for which it has undelivered effects.
+    remote_outbox_targets: Option<&'a [ShardId]>,
 }
 
 impl Deref for StateView<'_> {
@@ -112,7 +115,16 @@ impl<'a> StateView<'a> {
         if brought.as_of < state.released() {
             *brought = Brought::default();
         }
-        StateView { state, brought, missing: RefCell::default() }
+        StateView { state, brought, missing: RefCell::default(), remote_outbox_targets: None }
+    }
+
+    /// Creates a view of an excerpt of a shard on another node. All rows of its tables are in `brought`.
+    pub(super) fn of_remote_shard(
+        state: &'a ShardState,
+        brought: &'a Brought,
+        outbox_targets: &'a [ShardId],
+    ) -> StateView<'a> {
+        StateView { state, brought, missing: RefCell::default(), remote_outbox_targets: Some(outbox_targets) }
     }
 
     /// Whether all the data requested from this view so far was in memory.
@@ -212,16 +224,19 @@ impl<'a> StateView<'a> {
 
     /// The user's currently active push tokens, oldest first, if this shard stores the user's account.
     pub fn push_tokens(&self, user: UserId) -> Vec<&'a PushToken> {
-        let (account, place) = (self.user(user), ConversationId::system(user));
-        let row = match self.state.tokens.get_in_memory(&place) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::PushTokens(place)) {
-                Some(Row::PushTokens(row)) => Some(row),
-                _ => None,
-            },
-        };
+        let (account, row) = (self.user(user), self.push_tokens_row(ConversationId::system(user)));
         let Some((account, row)) = account.zip(row) else { return Vec::new() };
         row.0.iter().filter(|one| one.is_awake(account, self.state.time())).collect()
+    }
+
+    pub(super) fn push_tokens_row(&self, place: ConversationId) -> Option<&'a PushTokensRow> {
+        match self.state.tokens.get_in_memory(&place) {
+            Some(row) => row,
+            None => match self.loaded_row(Key::PushTokens(place))? {
+                Row::PushTokens(row) => Some(row),
+                _ => None,
+            },
+        }
     }
 
     /// Returns the edit and reaction state of one page (a fixed range of consecutive seq_ids) of a conversation's
@@ -293,7 +308,7 @@ impl<'a> StateView<'a> {
 
     /// Whether the in-memory membership index lists any conversation for this user on this shard.
     pub fn is_somewhere(&self, user: UserId) -> bool {
-        self.state.index.conversations_of(user).next().is_some()
+        self.state.index.conversations_of(user).next().is_some() || self.is_remote() && !self.places_of(user).is_empty()
     }
 
     /// Returns, in no order, the conversations on this shard that a user belongs to or has left. Only the membership
@@ -377,6 +392,58 @@ impl<'a> StateView<'a> {
         retried_change_outcome(change, seq, asked, |user| self.member(change.group, user))
     }
 
+    /// See [`ShardState::facts`].
+    pub fn facts(&self) -> &'a ClusterMetadata {
+        match self.remote_row(Key::Facts) {
+            Some(Row::Facts(facts)) => facts,
+            _ => self.state.facts(),
+        }
+    }
+
+    /// See [`ShardState::inbox`].
+    pub fn inbox(&self, from: ShardId) -> Option<InboxRow> {
+        match self.remote_row(Key::Inbox(from)) {
+            Some(Row::Inbox(inbox)) => Some(*inbox),
+            _ => self.state.inbox(from),
+        }
+    }
+
+    /// See [`ShardState::has_carried`].
+    pub fn has_carried(&self, to: ShardId, upto: u64) -> bool {
+        match self.remote_row(Key::Outbox(to)) {
+            Some(Row::Outbox(head)) => head.first > upto,
+            _ => self.state.has_carried(to, upto),
+        }
+    }
+
+    /// See [`ShardState::last_effect_for`].
+    pub fn last_effect_for(&self, to: ShardId) -> u64 {
+        match self.remote_row(Key::Outbox(to)) {
+            Some(Row::Outbox(head)) => head.first + head.count - 1,
+            _ => self.state.last_effect_for(to),
+        }
+    }
+
+    /// See [`ShardState::outbox_targets`].
+    pub fn outbox_targets(&self) -> Vec<ShardId> {
+        self.remote_outbox_targets.map_or_else(|| self.state.outbox_targets(), <[ShardId]>::to_vec)
+    }
+
+    /// Makes the view incomplete, because it lacks the row of `key`.
+    pub(super) fn list_as_missing(&self, key: Key) {
+        self.missing.borrow_mut().rows.push(key);
+    }
+
+    fn is_remote(&self) -> bool {
+        self.remote_outbox_targets.is_some()
+    }
+
+    /// Looks up a row that a local replica always has in memory, but that must be fetched from a remote shard. `None`
+    /// for a local replica.
+    fn remote_row(&self, key: Key) -> Option<&'a Row> {
+        if self.is_remote() { self.loaded_row(key) } else { None }
+    }
+
     /// Looks up a key among the rows that were loaded from disk for this read. If the row has not been loaded yet, adds
     /// its key to the list of missing rows.
     fn loaded_row(&self, key: Key) -> Option<&'a Row> {
@@ -387,7 +454,7 @@ impl<'a> StateView<'a> {
             Some(row) => row.as_ref(),
             None => {
                 if self.state.below.may_contain(&key) {
-                    self.missing.borrow_mut().rows.push(key);
+                    self.list_as_missing(key);
                 }
                 None
             }

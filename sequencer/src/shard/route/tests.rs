@@ -1,0 +1,1 @@
+//! Tests of shard handles on a simulated cluster.
