@@ -124,6 +124,8 @@ pub use row::{MessageName, Token, UploadTerms};
 pub use rpc::JoinError as NoPlace;
 /// The former name of [`JoinRequest`].
 pub use rpc::JoinRequest as Applicant;
+#[doc(hidden)]
+pub use rpc::TrafficCounter;
 /// The former name of [`assign_node_ids`].
 pub use rpc::assign_node_ids as give_places;
 #[doc(hidden)]

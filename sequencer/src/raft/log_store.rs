@@ -39,6 +39,7 @@ pub(crate) struct LogStore {
     /// The replica's generation, which distinguishes it from earlier replicas with the same node id. It is stored with
     /// every vote.
     generation: u32,
+    appended_bytes: metrics::Counter,
 }
 
 impl LogStore {
@@ -47,7 +48,8 @@ impl LogStore {
         let owed = LostEntries::load(&journal, core.shard());
         core.on_synced(journal.last_index(core.shard()));
         let generation = stored_generation(&journal.shard_log(core.shard())).unwrap_or(0);
-        LogStore { journal, core, owed, generation }
+        let appended_bytes = metrics::counter!("skein_journal_entry_bytes_total");
+        LogStore { journal, core, owed, generation, appended_bytes }
     }
 
     /// The tracker of entries that this replica acknowledged and has since lost.
@@ -205,6 +207,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().map(journal_entry).collect();
+        self.appended_bytes.increment(entries.iter().map(|entry| entry.payload.len() as u64).sum());
         self.core.clone().on_appended(&entries);
         let (core, last) = (self.core.clone(), entries.last().map(|last| last.id.index));
         let synced = move |result: io::Result<()>| {

@@ -47,6 +47,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod traffic;
 
 use std::time::Duration;
 
@@ -68,6 +69,7 @@ pub(crate) use requests::{NODE_IS_STARTING, RequestHandler};
 pub use segments::MOVE_BYTES_PER_SECOND;
 pub(crate) use server::RpcServer;
 pub use tls::PeerTls;
+pub use traffic::TrafficCounter;
 
 /// Maximum RPC message size. A Raft append carries about 1 MiB of entries, or a single larger entry, and every entry is
 /// smaller than this limit.

@@ -4,40 +4,47 @@ use bytes::{Buf, BufMut, Bytes};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
+use super::TrafficCounter;
+
 /// A tonic codec that sends and receives raw bytes unchanged.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RawCodec;
 
+/// The encoder or the decoder of one call or stream.
+pub(super) struct RawHalf(TrafficCounter);
+
 impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
-    type Encoder = RawCodec;
-    type Decoder = RawCodec;
+    type Encoder = RawHalf;
+    type Decoder = RawHalf;
 
-    fn encoder(&mut self) -> RawCodec {
-        RawCodec
+    fn encoder(&mut self) -> RawHalf {
+        RawHalf(TrafficCounter::sent("node"))
     }
 
-    fn decoder(&mut self) -> RawCodec {
-        RawCodec
+    fn decoder(&mut self) -> RawHalf {
+        RawHalf(TrafficCounter::received("node"))
     }
 }
 
-impl Encoder for RawCodec {
+impl Encoder for RawHalf {
     type Item = Bytes;
     type Error = Status;
 
     fn encode(&mut self, item: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        self.0.count(item.len());
         out.put(item);
         Ok(())
     }
 }
 
-impl Decoder for RawCodec {
+impl Decoder for RawHalf {
     type Item = Bytes;
     type Error = Status;
 
     fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        self.0.count(bytes.remaining());
         Ok(Some(bytes.copy_to_bytes(bytes.remaining())))
     }
 }

@@ -9,6 +9,7 @@ pub(super) fn register_descriptions() {
     describe_request_metrics();
     describe_abuse_metrics();
     describe_shard_metrics();
+    describe_peer_metrics();
     describe_storage_metrics();
     describe_memory_metrics();
     describe_outbound_metrics();
@@ -157,10 +158,26 @@ fn describe_shard_metrics() {
     );
 }
 
+fn describe_peer_metrics() {
+    describe_counter!(
+        "skein_peer_messages_total",
+        "Messages sent to and received from the other processes of the cluster, by link: node (between nodes) or \
+             gateway (between a gateway and a node)"
+    );
+    describe_counter!(
+        "skein_peer_bytes_total",
+        "Bytes of the messages in `skein_peer_messages_total`, without HTTP/2 and TLS framing"
+    );
+}
+
 fn describe_storage_metrics() {
     describe_gauge!("skein_disk_size_bytes", "Size of the file system that holds the data directory");
     describe_gauge!("skein_disk_available_bytes", "Free space on the file system that holds the data directory");
     describe_counter!("skein_journal_bytes_total", "Bytes of blocks written to the journal and synced");
+    describe_counter!(
+        "skein_journal_entry_bytes_total",
+        "Bytes of log entries appended to the journal, without headers, padding and durability markers"
+    );
     describe_counter!(
         "skein_journal_copied_bytes_total",
         "Bytes of live entries copied forward so that old journal files can be recycled"
