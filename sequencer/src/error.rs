@@ -146,6 +146,17 @@ pub enum Error {
     /// readable.
     #[error("no shard on this node has readable state: nothing can be served")]
     NothingSound,
+    /// None of the data directories given to a recovery from a lost majority has a replica of some shards.
+    #[error(
+        "no data of shard {first} was found ({count} shards are missing in all): add the data directories of other \
+         surviving nodes with --with, or restore a backup"
+    )]
+    NoSurvivingReplica {
+        /// The missing shard with the lowest id.
+        first: ShardId,
+        /// The number of missing shards.
+        count: usize,
+    },
     /// No local shard owns this hash bucket, because some of the cluster's shards are missing from this node's journal.
     #[error("no shard on this node owns bucket {0} (a hash range of conversations and users)")]
     NoOwner(Bucket),

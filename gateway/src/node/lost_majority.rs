@@ -1,4 +1,5 @@
 //! The last resort after a cluster has lost its majority: makes one stopped survivor the only node of a new cluster.
+//! Shards that it lacks, or of which it has an older replica, are copied from other survivors' data directories.
 //!
 //! ```text
 //! recovery.toml --> logs sealed, new history --> old journal and map removed --> new journal, cluster.toml, node.toml
@@ -8,17 +9,18 @@
 //! Invariants:
 //!
 //! - The new cluster has a new history id, so it refuses the old nodes and they refuse it.
-//! - No node starts while `recovery.toml` exists. That file fixes the new history id and key, so an interrupted recovery
-//!   continues where it stopped.
+//! - No node starts while `recovery.toml` exists. That file fixes the new history id, the key and the other survivors,
+//!   so an interrupted recovery continues where it stopped.
 //! - The old journal is removed only after all its entries are in segments.
 
 use std::fs::File;
 use std::net::{TcpStream, ToSocketAddrs};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use logstore::id::{HistoryId, ShardId};
-use logstore::io::{private, volume};
+use logstore::id::{HistoryId, NodeId, ShardId};
+use logstore::io::{Disk, private, volume};
 use sequencer::ClusterNode;
 use sequencer::restore::survivor::{self, SurvivorReport};
 use sequencer::restore::{bootstrap, new_history::NewHistory};
@@ -44,6 +46,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Survivor {
     config: Config,
     held: HeldDataDir,
+    others: Vec<OtherSurvivor>,
+}
+
+/// The data directory of another surviving node, which is only read.
+#[derive(Debug)]
+struct OtherSurvivor {
+    /// An absolute path.
+    dir: PathBuf,
+    held: HeldDataDir,
 }
 
 /// The contents of `recovery.toml`.
@@ -52,6 +63,9 @@ pub struct Survivor {
 struct RecoveryFile {
     history: String,
     key: String,
+    /// The data directories of the other survivors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    with: Vec<PathBuf>,
 }
 
 impl Survivor {
@@ -65,7 +79,20 @@ impl Survivor {
             let what = format!("{} belongs to a standalone node, which needs no majority", config.data_dir.display());
             return Err(StartError::new(what, "start it with: skein server"));
         }
-        Ok(Survivor { config: config.clone(), held })
+        Ok(Survivor { config: config.clone(), held, others: Vec::new() })
+    }
+
+    /// Adds the data directory of another stopped node of the cluster, or a copy of it. The recovery uses the newest
+    /// replica of each shard, and does not change that directory.
+    pub fn add_directory(&mut self, dir: &Path) -> Result<(), StartError> {
+        let other = OtherSurvivor::open(dir, self.identity().history)?;
+        let node = other.held.identity().node;
+        if node == self.identity().node || self.others.iter().any(|known| known.held.identity().node == node) {
+            let what = format!("{} belongs to node {node}, whose data directory was already given", dir.display());
+            return Err(StartError::new(what, "name each surviving node's directory once"));
+        }
+        self.others.push(other);
+        Ok(())
     }
 
     /// The node's identity in the old cluster.
@@ -92,16 +119,16 @@ impl Survivor {
     /// repaired. Reads from disk.
     pub fn inspect(&self) -> Result<SurvivorReport, StartError> {
         let dir = &self.config.data_dir;
-        survivor::inspect(&logstore::io::read_only(dir)).map_err(|error| {
+        survivor::inspect_with(&logstore::io::read_only(dir), &disks_of(&self.others)).map_err(|error| {
             let what = format!("cannot recover from {}: {error}", dir.display());
             StartError::new(what, "nothing was changed")
         })
     }
 
-    /// Makes this node the only node of a new cluster, with the same node id. Any data that only the other nodes had is
+    /// Makes this node the only node of a new cluster, with the same node id. Any data that only the lost nodes had is
     /// lost. Call [`Survivor::inspect`] first, because a failed recovery leaves a directory in which no node can start.
     pub fn recover(self, now: &str) -> Result<ClusterFile, StartError> {
-        let Survivor { config, held } = self;
+        let Survivor { config, held, others } = self;
         let old = held.identity().clone();
         drop(held);
         let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, now))?;
@@ -109,8 +136,11 @@ impl Survivor {
         if lock.known_identity()?.as_ref() != Some(&old) {
             return Err(StartError::new(format!("another process has changed {}", dir.display()), "try again"));
         }
-        let (history, key) = load_or_create_recovery_file(dir)?;
-        let recovered = survivor::recover(&logstore::io::real(dir), history, old.node);
+        let (history, key, other_dirs) = load_or_create_recovery_file(dir, &others)?;
+        // The identity is written last: if it is already the new one, every shard has been copied.
+        let needed = other_dirs.iter().filter(|_| old.history != history);
+        let others = needed.map(|dir| OtherSurvivor::open(dir, old.history)).collect::<Result<Vec<_>, _>>()?;
+        let recovered = survivor::recover_with(&logstore::io::real(dir), &disks_of(&others), history, old.node);
         let recovered = recovered.map_err(|error| from_sequencer(error, dir))?;
         remove_old_cluster_state(dir)?;
         create_journal(&config, &old, &recovered)?;
@@ -124,6 +154,27 @@ impl Survivor {
         sync_dir(dir)?;
         Ok(file)
     }
+}
+
+impl OtherSurvivor {
+    /// Locks the directory for reading, and checks that it belongs to the cluster with the id `history`.
+    fn open(dir: &Path, history: HistoryId) -> Result<OtherSurvivor, StartError> {
+        let held = HeldDataDir::hold(dir)?;
+        if held.identity().history != history {
+            let what = format!("{} belongs to another cluster", dir.display());
+            return Err(StartError::new(what, "name only directories of the cluster that is being recovered"));
+        }
+        let dir = dir.canonicalize().map_err(io("open", dir))?;
+        if dir.to_str().is_none() {
+            return Err(StartError::new(format!("the path {} is not UTF-8", dir.display()), "rename the directory"));
+        }
+        require_no_unfinished_recovery(&dir)?;
+        Ok(OtherSurvivor { dir, held })
+    }
+}
+
+fn disks_of(others: &[OtherSurvivor]) -> Vec<(NodeId, Arc<dyn Disk>)> {
+    others.iter().map(|other| (other.held.identity().node, logstore::io::read_only(&other.dir))).collect()
 }
 
 fn is_listening(address: &str) -> bool {
@@ -140,12 +191,17 @@ pub(super) fn require_no_unfinished_recovery(dir: &Path) -> Result<(), StartErro
     Err(StartError::new(what, "run `skein cluster recover` again"))
 }
 
-/// Returns the new cluster's history id and this node's key in it, generating them on first use.
-fn load_or_create_recovery_file(dir: &Path) -> Result<(HistoryId, u128), StartError> {
+/// Returns the new cluster's history id, this node's key in it, and the directories of the other survivors. All are fixed
+/// on first use.
+fn load_or_create_recovery_file(
+    dir: &Path,
+    others: &[OtherSurvivor],
+) -> Result<(HistoryId, u128, Vec<PathBuf>), StartError> {
     let path = dir.join(RECOVERY_FILE);
     if !path.exists() {
         let hex = |number: u128| format!("{number:032x}");
-        let file = RecoveryFile { history: hex(new_history().0), key: hex(rand::random()) };
+        let with = others.iter().map(|other| other.dir.clone()).collect();
+        let file = RecoveryFile { history: hex(new_history().0), key: hex(rand::random()), with };
         let body = toml::to_string(&file).expect("the contents of recovery.toml serialize to TOML");
         let text = format!("# `skein cluster recover` has not finished: run it again. Do not edit or remove.\n{body}");
         write_synced(&path, text.as_bytes()).map_err(io("write", &path))?;
@@ -153,7 +209,7 @@ fn load_or_create_recovery_file(dir: &Path) -> Result<(HistoryId, u128), StartEr
     let text = skein_input::read_file(&path, RECOVERY_FILE_BYTES_MAX).map_err(io("read", &path))?;
     let number = |text: &str| u128::from_str_radix(text, 16).ok();
     let file = toml::from_str::<RecoveryFile>(&text).ok();
-    let parsed = file.and_then(|file| Some((HistoryId(number(&file.history)?), number(&file.key)?)));
+    let parsed = file.and_then(|file| Some((HistoryId(number(&file.history)?), number(&file.key)?, file.with)));
     let remedy = "recover from a copy of the directory, or restore a backup";
     parsed.ok_or_else(|| StartError::new(format!("cannot parse {}", path.display()), remedy))
 }

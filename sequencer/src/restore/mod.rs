@@ -8,7 +8,7 @@
 //! | [`erasure`] | Repeats later erasures on restored segments |
 //! | [`causality`] | Checks that the restored shards' outboxes and inboxes match, and repairs them if not |
 //! | [`new_history`] | Makes one node the only voter of restored shards, under a new history id |
-//! | [`survivor`] | Recovers from a lost majority, using the replicas of one node |
+//! | [`survivor`] | Recovers from a lost majority, using the replicas of the surviving nodes |
 //!
 //! All of these operations block on file I/O, so none may run on an async worker.
 

@@ -1,8 +1,8 @@
-//! Recovery from a lost majority: turns the replicas of one surviving node into the shards of a new history (data
-//! timeline).
+//! Recovery from a lost majority: turns the replicas of surviving nodes into the shards of a new history (data
+//! timeline) on one node.
 //!
 //! ```text
-//! apply each shard's whole log, write it to segments --> repeat erasures that a shard lacks --> start new history
+//! newest replica of each shard --> its whole log in segments --> repeat erasures that a shard lacks --> new history
 //! ```
 //!
 //! Invariants:
@@ -10,31 +10,31 @@
 //! - Every readable entry is applied, even if the node does not know it to be committed, because a lost node may have
 //!   acknowledged it to a client.
 //! - The shards' logs may end at different times. An erasure that any shard records is carried out on all of them.
-//! - The journal is only read. It is no longer needed once [`recover`] has returned.
+//! - The journals are only read. They are no longer needed once [`recover`] has returned.
 //! - An interrupted [`recover`] can be repeated with the same arguments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use logstore::id::{HistoryId, LogId, LogIndex, NodeId, ReplicaId, ShardId, TimeMs, UserId};
+use logstore::SegmentSet;
+use logstore::id::{HistoryId, LogId, LogIndex, NodeId, ShardId, TimeMs, UserId};
 use logstore::io::Disk;
-use logstore::{Journal, JournalOptions, SegmentSet};
 
+use self::replicas::{NewestReplica, StoredReplicas};
 use super::causality::{self, OutboxInboxMismatch};
 use super::erasure::{self, Erased};
 use super::inspect::SEGMENTS_DIR;
-use super::new_history::{self, NewHistory, open_all_segments};
-use crate::shard::ReplayedShard;
+use super::new_history::{self, NewHistory, open_all_segments, open_segments};
+use crate::Result;
 use crate::state::ErasedRow;
-use crate::{Error, Result};
 
-/// Bytes of log entries that are read and applied per batch.
-const REPLAY_BATCH_BYTES: usize = 4 << 20;
+mod replicas;
+
 /// An upper bound, with a wide margin, on the time that an erasure request takes to reach all shards. It reaches them
 /// one after another.
 const ERASURE_REQUEST_MS_MAX: u64 = 60_000;
 
-/// The data of a surviving node, and what a recovery from it would change.
+/// The data of the surviving nodes, and what a recovery from them would change.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SurvivorReport {
@@ -47,6 +47,8 @@ pub struct SurvivorReport {
     pub erasures: BTreeSet<UserId>,
     /// Descriptions of the corruption found in the journal. The logs end before it.
     pub damage: Vec<String>,
+    /// Descriptions of the corrupt replicas that are passed over for another node's, which may be older.
+    pub unreadable: Vec<String>,
 }
 
 /// The end of one shard's log on a surviving node.
@@ -62,28 +64,56 @@ pub struct LogEnd {
     pub time: TimeMs,
     /// The nodes that vote in the shard's last Raft membership; during a change, the old and the new ones.
     pub voters: BTreeSet<NodeId>,
+    /// The other surviving node that has this log. `None` if the node that is being recovered has it.
+    pub taken_from: Option<NodeId>,
 }
 
 /// Does a dry run, in memory, of recovering a cluster from this one surviving node, and reports the result. Nothing is
 /// written to `disk`.
 pub fn inspect(disk: &Arc<dyn Disk>) -> Result<SurvivorReport> {
-    let disk = logstore::io::scratch(disk.clone());
-    let (logs, damage) = flush_shard_logs_to_segments(&disk)?;
-    let sets = open_all_segments(&disk, &logs.iter().map(|log| log.shard).collect::<Vec<_>>())?;
+    inspect_with(disk, &[])
+}
+
+/// Like [`inspect`], for [`recover_with`].
+pub fn inspect_with(disk: &Arc<dyn Disk>, others: &[(NodeId, Arc<dyn Disk>)]) -> Result<SurvivorReport> {
+    let sources = open_sources(logstore::io::scratch(disk.clone()), others)?;
+    let newest = replicas::find_newest(&sources)?;
+    let seal_in_memory = |NewestReplica { source, end, .. }: &NewestReplica<'_>| {
+        source.seal_log(&source.disk, end.shard)?;
+        open_segments(&source.disk, end.shard)
+    };
+    let sets = newest.iter().map(seal_in_memory).collect::<Result<Vec<_>>>()?;
     let mut erasures = BTreeSet::new();
     for (set, missing) in sets.iter().zip(missing_erasures(&sets)?).filter(|(_, missing)| !missing.is_empty()) {
         // Verify the shard now, because the recovery will read all of it and must not fail halfway.
         set.verify()?;
         erasures.extend(missing.into_keys());
     }
-    Ok(SurvivorReport { logs, mismatches: causality::check(&sets)?, erasures, damage })
+    Ok(SurvivorReport {
+        logs: newest.iter().map(|replica| replica.end.clone()).collect(),
+        mismatches: causality::check(&sets)?,
+        erasures,
+        damage: sources.iter().flat_map(|source| source.damage.clone()).collect(),
+        unreadable: newest.iter().flat_map(|replica| replica.unreadable.clone()).collect(),
+    })
 }
 
 /// Assigns the new history id (data timeline) `history` to all data shards on `disk`, with `node` as their only voter.
 /// The caller then removes the state stores, and replaces the journal.
 pub fn recover(disk: &Arc<dyn Disk>, history: HistoryId, node: NodeId) -> Result<NewHistory> {
+    recover_with(disk, &[], history, node)
+}
+
+/// Like [`recover`], but first copies to `disk` each shard of which one of the `others` has a newer replica, or the only
+/// one. The disks of the `others` must be from the same cluster, and are not changed.
+pub fn recover_with(
+    disk: &Arc<dyn Disk>,
+    others: &[(NodeId, Arc<dyn Disk>)],
+    history: HistoryId,
+    node: NodeId,
+) -> Result<NewHistory> {
     if !new_history::has_begun(disk, &shards_with_segments(disk)?, history) {
-        flush_shard_logs_to_segments(disk)?;
+        gather_logs_in_segments(disk, others)?;
         apply_missing_erasures(&open_all_segments(disk, &shards_with_segments(disk)?)?, disk)?;
     }
     new_history::begin(disk, &shards_with_segments(disk)?, history, node)
@@ -95,51 +125,20 @@ fn shards_with_segments(disk: &Arc<dyn Disk>) -> Result<Vec<ShardId>> {
     Ok(dirs.iter().filter_map(|name| name.parse().ok()).map(ShardId).filter(|id| *id != ShardId::META).collect())
 }
 
-/// Moves every data shard's log into segment files. Returns where each log ends, and descriptions of the corruption
-/// found in the journal.
-fn flush_shard_logs_to_segments(disk: &Arc<dyn Disk>) -> Result<(Vec<LogEnd>, Vec<String>)> {
-    let (journal, damage) = Journal::open_around_damage(disk.clone(), JournalOptions::default())?;
-    let mut pending: BTreeSet<ShardId> = journal.shards().into_iter().chain(shards_with_segments(disk)?).collect();
-    pending.remove(&ShardId::META);
-    let mut logs = BTreeMap::new();
-    while let Some(shard) = pending.pop_first() {
-        let (end, all_shards) = seal_log(disk, &journal, shard)?;
-        logs.insert(shard, end);
-        pending.extend(all_shards.into_iter().filter(|other| !logs.contains_key(other)));
-    }
-    if logs.is_empty() {
-        return Err(Error::NothingSound);
-    }
-    Ok((logs.into_values().collect(), damage.found.iter().map(ToString::to_string).collect()))
+/// Opens the replicas on `disk`, and those of the other nodes behind an overlay that keeps all writes in memory.
+fn open_sources(disk: Arc<dyn Disk>, others: &[(NodeId, Arc<dyn Disk>)]) -> Result<Vec<StoredReplicas>> {
+    let others = others.iter().map(|(node, disk)| (Some(*node), logstore::io::scratch(disk.clone())));
+    [(None, disk)].into_iter().chain(others).map(|(node, disk)| StoredReplicas::open(node, disk)).collect()
 }
 
-/// Applies the rest of one shard's log and writes it to a segment file. Also returns the shards named in that shard's
-/// routing table, which assigns hash buckets to shards.
-fn seal_log(disk: &Arc<dyn Disk>, journal: &Journal, shard: ShardId) -> Result<(LogEnd, Vec<ShardId>)> {
-    let mut replica = ReplayedShard::open(disk, shard)?;
-    apply_journal(&mut replica, journal, shard)?;
-    if replica.read_state(|state| state.history()).is_none() {
-        let what = "this node has no data of the shard; recover from another node, or restore a backup".into();
-        return Err(Error::Rows { shard, what });
-    }
-    let (time, all_shards) = replica
-        .read_state(|state| (state.time(), state.table().1.iter().map(|(.., shard)| *shard).collect::<Vec<_>>()));
-    let voters = replica.membership().membership().voter_ids().map(|id| ReplicaId(id).node()).collect();
-    let end = LogEnd { shard, last: replica.last(), time, voters };
-    replica.seal()?;
-    Ok((end, all_shards))
-}
-
-fn apply_journal(replica: &mut ReplayedShard, journal: &Journal, shard: ShardId) -> Result<()> {
-    let end: LogIndex = journal.last_index(shard).next();
-    while replica.last().index.next() < end {
-        let entries = journal.read(shard, replica.last().index.next()..end, REPLAY_BATCH_BYTES)?;
-        // Stop at entries whose Raft term is older than that of the replica's last entry. They were left in the journal
-        // before this replica installed another replica's segments, and are stale.
-        if entries.first().is_none_or(|first| first.id.term < replica.last().term) {
-            break;
+/// Puts the whole log of every data shard's newest replica into segment files on `disk`.
+fn gather_logs_in_segments(disk: &Arc<dyn Disk>, others: &[(NodeId, Arc<dyn Disk>)]) -> Result<()> {
+    let sources = open_sources(disk.clone(), others)?;
+    for NewestReplica { source, end, .. } in replicas::find_newest(&sources)? {
+        if source.node.is_some() {
+            source.copy_segments(&**disk, end.shard)?;
         }
-        entries.iter().try_for_each(|entry| replica.apply(entry))?;
+        source.seal_log(disk, end.shard)?;
     }
     Ok(())
 }

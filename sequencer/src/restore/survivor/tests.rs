@@ -1,15 +1,16 @@
 //! Recoveries of a node whose two shards' logs end at different moments, in the middle of a membership change.
 
-use logstore::id::Term;
+use logstore::id::{ReplicaId, Term};
 use logstore::io::faulty::{FaultyDisk, Survives};
-use logstore::{Entry, EntryKind};
+use logstore::{Entry, EntryKind, Journal, JournalOptions};
 use openraft::BasicNode;
 
 use super::*;
 use crate::raft::membership::encode_membership;
 use crate::raft::types::RaftMembership;
 use crate::restore::bootstrap::{self, NewShards, wait_until_durable};
-use crate::{Batch, Command, Effect};
+use crate::shard::ReplayedShard;
+use crate::{Batch, Command, Effect, Error};
 
 const SURVIVOR: NodeId = NodeId(2);
 const NEW_HISTORY: HistoryId = HistoryId(8);
@@ -20,6 +21,11 @@ const SHARDS: [ShardId; 2] = [ShardId(0), ShardId(1)];
 /// Shard 0 has an erasure that shard 1 lacks, and shard 1 has applied an effect that shard 0 has not sent. None of
 /// these entries is known to be committed.
 fn survivor_disk() -> FaultyDisk {
+    disk_with_replicas(&SHARDS, Term(2), 0)
+}
+
+/// Like [`survivor_disk`], but with only the shards in `held`. The logs end with `blanks` empty entries.
+fn disk_with_replicas(held: &[ShardId], term: Term, blanks: u64) -> FaultyDisk {
     let disk = FaultyDisk::new();
     let (last_record, last_user) = (logstore::id::ServerMsgId(0), UserId(0));
     let new = NewShards {
@@ -31,7 +37,13 @@ fn survivor_disk() -> FaultyDisk {
         last_record,
         last_user,
     };
-    let planted = bootstrap::found::<Error>(&disk.handle(), &new, |_| Ok(())).unwrap();
+    let mut planted = bootstrap::found::<Error>(&disk.handle(), &new, |_| Ok(())).unwrap();
+    planted.retain(|one| held.contains(&one.shard));
+    for dir in SHARDS.into_iter().filter(|shard| !held.contains(shard)).map(logstore::segment::shard_dir) {
+        let disk = disk.handle();
+        disk.list(&dir).unwrap().iter().for_each(|name| disk.remove(&format!("{dir}/{name}")).unwrap());
+        disk.sync_dir(&dir).unwrap();
+    }
     let options = || JournalOptions { file_bytes: 64 << 10, ..JournalOptions::default() };
     bootstrap::plant(&disk.handle(), options(), SURVIVOR, &planted).unwrap();
 
@@ -42,12 +54,14 @@ fn survivor_disk() -> FaultyDisk {
         vec![Command::Effects { from: ShardId(0), incarnation: 1, first: 1, effects }],
     ];
     let journal = Journal::open(disk.handle(), options(), Box::new(|_| {})).unwrap();
-    for (shard, commands) in SHARDS.into_iter().zip(commands) {
-        let id = |index| LogId { term: Term(2), leader: NodeId(0), index: LogIndex(index) };
-        let entries = vec![
+    for (shard, commands) in SHARDS.into_iter().zip(commands).filter(|(shard, _)| held.contains(shard)) {
+        let id = |index| LogId { term, leader: NodeId(0), index: LogIndex(index) };
+        let mut entries = vec![
             Entry { id: id(3), kind: EntryKind::Membership, payload: encode_membership(&joint_membership()) },
             Entry { id: id(4), kind: EntryKind::Normal, payload: Batch { time: NOW, commands }.encode() },
         ];
+        let blank = |index| Entry { id: id(index), kind: EntryKind::Blank, payload: bytes::Bytes::new() };
+        entries.extend((5..5 + blanks).map(blank));
         wait_until_durable(|done| journal.append(shard, entries, done)).unwrap();
     }
     journal.close();
@@ -104,6 +118,48 @@ fn a_recovery_can_be_repeated_after_a_crash_at_any_step() {
         if is_complete {
             assert!(steps > 0);
             return;
+        }
+    }
+}
+
+#[test]
+fn a_shard_without_a_surviving_replica_is_named_and_nothing_is_written() {
+    let disk = disk_with_replicas(&SHARDS[..1], Term(2), 0);
+    let steps = disk.steps();
+    let error = recover(&disk.handle(), NEW_HISTORY, SURVIVOR).unwrap_err();
+    assert!(matches!(error, Error::NoSurvivingReplica { first: ShardId(1), count: 1 }), "{error}");
+    assert_eq!(disk.steps(), steps);
+}
+
+#[test]
+fn each_shard_is_taken_from_the_node_with_the_highest_term_and_then_the_highest_index() {
+    let own = disk_with_replicas(&SHARDS, Term(2), 3).handle();
+    let choices = |others: &[(u64, &[ShardId], u64, u64)]| {
+        let other = |&(node, held, term, blanks): &(u64, &[ShardId], u64, u64)| {
+            (NodeId(node), disk_with_replicas(held, Term(term), blanks).handle())
+        };
+        let report = inspect_with(&own, &others.iter().map(other).collect::<Vec<_>>()).unwrap();
+        report.logs.iter().map(|log| (log.taken_from.map(|node| node.0), log.last.index.0)).collect::<Vec<_>>()
+    };
+    assert_eq!(choices(&[(4, &SHARDS[..], 2, 3)]), [(None, 7), (None, 7)]);
+    assert_eq!(choices(&[(4, &SHARDS[..], 2, 4), (5, &SHARDS[1..], 3, 0)]), [(Some(4), 8), (Some(5), 4)]);
+}
+
+#[test]
+fn a_recovery_from_two_nodes_can_be_repeated_after_a_crash_at_any_step_and_changes_only_one() {
+    let (before, other) = (disk_with_replicas(&SHARDS[..1], Term(2), 0), disk_with_replicas(&SHARDS, Term(3), 1));
+    let (others, other_steps) = ([(NodeId(4), other.handle())], other.steps());
+    for steps in 0.. {
+        let disk = before.crash(Survives::Everything);
+        disk.power_off_after(steps);
+        let is_complete = recover_with(&disk.handle(), &others, NEW_HISTORY, SURVIVOR).is_ok();
+        let disk = disk.crash(if steps % 2 == 0 { Survives::Everything } else { Survives::Nothing }).handle();
+        let recovered = recover_with(&disk, &others, NEW_HISTORY, SURVIVOR);
+        let recovered = recovered.unwrap_or_else(|error| panic!("after {steps} steps: {error}"));
+        assert!(recovered.planted.iter().all(|shard| shard.sealed.term == Term(3)), "after {steps} steps");
+        assert_recovered(&disk);
+        if is_complete {
+            return assert_eq!(other.steps(), other_steps);
         }
     }
 }

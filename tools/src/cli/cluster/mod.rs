@@ -109,6 +109,7 @@ it again. The exit code is 3 if it is refused. See docs/operations/upgrade.md fo
 Examples:
   skein cluster recover --config skein.toml --dry-run  # on each surviving node, to find the newest logs
   skein cluster recover --config skein.toml            # on that node only
+  skein cluster recover --config skein.toml --with /mnt/data-4 --with /mnt/data-5  # if no node has every shard
 
 The command states what may be lost, and asks for a typed confirmation. If it is interrupted, run it again.
 See docs/operations/lost-majority.md for all steps.")]

@@ -2,6 +2,7 @@
 //!
 //! Invariant: nothing is changed until the operator has seen what may be lost, and has typed the confirmation.
 
+use std::path::PathBuf;
 use std::time::SystemTime;
 
 use anyhow::anyhow;
@@ -24,6 +25,12 @@ pub struct Args {
     /// Show where each shard's log ends and what may be lost, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Data directory of another surviving node, or a copy of it; may be repeated
+    ///
+    /// The newest replica of each shard is used. This is required if a node has only some of the shards. The directory
+    /// is not changed.
+    #[arg(long, value_name = "DIR")]
+    with: Vec<PathBuf>,
     #[command(flatten)]
     sources: SourceArgs,
 }
@@ -36,28 +43,31 @@ struct LogRow {
     index: u64,
     log_time_ms: u64,
     voters: Vec<u64>,
+    /// The surviving node that has this log.
+    node: u64,
 }
 
 impl Row for LogRow {
-    const COLUMNS: &'static [&'static str] = &["shard", "term", "index", "last entry", "voters"];
+    const COLUMNS: &'static [&'static str] = &["shard", "term", "index", "last entry", "voters", "node"];
 
     fn cells(&self) -> Vec<String> {
         let voters = self.voters.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
         let time = log_time(TimeMs(self.log_time_ms));
-        vec![self.shard.to_string(), self.term.to_string(), self.index.to_string(), time, voters]
+        vec![self.shard.to_string(), self.term.to_string(), self.index.to_string(), time, voters, self.node.to_string()]
     }
 }
 
-impl From<&LogEnd> for LogRow {
-    fn from(log: &LogEnd) -> LogRow {
+impl LogRow {
+    fn new(log: &LogEnd, recovered: NodeId) -> LogRow {
+        let node = log.taken_from.unwrap_or(recovered).0;
         let voters = log.voters.iter().map(|node| node.0).collect();
-        LogRow { shard: log.shard.0, term: log.last.term.0, index: log.last.index.0, log_time_ms: log.time.0, voters }
+        LogRow { shard: log.shard.0, term: log.last.term.0, index: log.last.index.0, log_time_ms: log.time.0, voters, node }
     }
 }
 
 /// Runs `skein cluster recover`.
 pub fn run(args: Args, printer: &mut Printer) -> Outcome {
-    let survivor = Survivor::open(&args.sources.load()?)?;
+    let mut survivor = Survivor::open(&args.sources.load()?)?;
     let node = survivor.identity().node;
     if survivor.is_interrupted() {
         if args.dry_run {
@@ -66,9 +76,11 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
         eprintln!("skein: continuing the interrupted recovery of node {node}");
         return recover(survivor);
     }
+    args.with.iter().try_for_each(|dir| survivor.add_directory(dir))?;
     let report = survivor.inspect()?;
-    printer.list(&report.logs.iter().map(LogRow::from).collect::<Vec<_>>())?;
-    if report.damage.is_empty() && report.logs.iter().all(|log| log.voters.iter().eq([&node])) {
+    printer.list(&report.logs.iter().map(|log| LogRow::new(log, node)).collect::<Vec<_>>())?;
+    let is_own_alone = |log: &LogEnd| log.taken_from.is_none() && log.voters.iter().eq([&node]);
+    if report.damage.is_empty() && report.logs.iter().all(is_own_alone) {
         eprintln!("skein: nothing to recover: node {node} is the only voter of every shard; start it");
         return Ok(());
     }
@@ -113,6 +125,9 @@ fn describe_consequences(node: NodeId, report: &SurvivorReport) -> String {
     lines.extend(
         report.damage.iter().map(|what| format!("- A log ends early at corruption: {}", escape_controls(what))),
     );
+    lines.extend(report.unreadable.iter().map(|what| {
+        format!("- A corrupt replica is not used, although it may be the newest: {}", escape_controls(what))
+    }));
     lines.extend(report.mismatches.iter().map(|mismatch| {
         format!("- Skipped, so that some registrations, friend requests or invitations stay half done: {mismatch}")
     }));
