@@ -19,9 +19,10 @@ use std::sync::Arc;
 use logstore::SegmentSet;
 use logstore::id::ShardId;
 
+use crate::codec::{Fields, Sink};
 use crate::state::{InboxRow, Key, OutboxHead};
 use crate::store::{Row, SealedRows};
-use crate::{Error, Result};
+use crate::{Error, Malformed, Result};
 
 /// The number of rows read per scan. For its cross-shard messages, a shard has at most two rows (an outbox and an
 /// inbox) per other shard.
@@ -43,8 +44,8 @@ pub struct OutboxInboxMismatch {
 }
 
 /// One shard's outboxes and inboxes for the messages (effects) that it exchanges with other shards.
-#[derive(Default)]
-struct ShardEffectMailboxes {
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct ShardEffectMailboxes {
     incarnation: u64,
     outboxes: BTreeMap<ShardId, OutboxHead>,
     inboxes: BTreeMap<ShardId, InboxRow>,
@@ -58,7 +59,8 @@ pub fn check(sets: &[Arc<SegmentSet>]) -> Result<Vec<OutboxInboxMismatch>> {
     Ok(find_mismatches(&shards.collect::<Result<_>>()?))
 }
 
-fn find_mismatches(shards: &BTreeMap<ShardId, ShardEffectMailboxes>) -> Vec<OutboxInboxMismatch> {
+/// Like [`check`], for outboxes and inboxes that have already been read.
+pub(crate) fn find_mismatches(shards: &BTreeMap<ShardId, ShardEffectMailboxes>) -> Vec<OutboxInboxMismatch> {
     let pairs = shards.iter().flat_map(|source| shards.iter().map(move |target| (source, target)));
     pairs.filter_map(|(source, target)| compare_outbox_with_inbox(source, target)).collect()
 }
@@ -79,7 +81,7 @@ fn compare_outbox_with_inbox(
 }
 
 impl ShardEffectMailboxes {
-    fn read(set: &Arc<SegmentSet>) -> Result<ShardEffectMailboxes> {
+    pub(crate) fn read(set: &Arc<SegmentSet>) -> Result<ShardEffectMailboxes> {
         let (shard, rows) = (set.manifest().shard(), SealedRows::new(set.clone(), 0));
         let mut mailboxes = ShardEffectMailboxes::default();
         for prefix in Key::CROSS_SHARD_DELIVERY_KEY_PREFIXES {
@@ -94,6 +96,32 @@ impl ShardEffectMailboxes {
             }
         }
         Ok(mailboxes)
+    }
+
+    /// Encodes the positions for another node.
+    pub(crate) fn encode(&self, out: &mut impl Sink) {
+        let outboxes = self.outboxes.iter().map(|(to, head)| (to.0, head.first, head.count)).collect();
+        let inboxes = self.inboxes.iter().map(|(from, row)| (from.0, row.incarnation, row.last)).collect();
+        let lists: [Vec<(u16, u64, u64)>; 2] = [outboxes, inboxes];
+        out.u64(self.incarnation);
+        for list in &lists {
+            out.list(list, |out, (shard, one, other)| {
+                out.u16(*shard);
+                out.u64(*one);
+                out.u64(*other);
+            });
+        }
+    }
+
+    pub(crate) fn decode(fields: &mut Fields<'_>) -> std::result::Result<ShardEffectMailboxes, Malformed> {
+        const ITEM_BYTES: usize = 2 + 8 + 8;
+        let incarnation = fields.u64()?;
+        let outboxes =
+            fields.list(ITEM_BYTES, |f| Ok((ShardId(f.u16()?), OutboxHead { first: f.u64()?, count: f.u64()? })))?;
+        let inboxes =
+            fields.list(ITEM_BYTES, |f| Ok((ShardId(f.u16()?), InboxRow { incarnation: f.u64()?, last: f.u64()? })))?;
+        let (outboxes, inboxes) = (BTreeMap::from_iter(outboxes), BTreeMap::from_iter(inboxes));
+        Ok(ShardEffectMailboxes { incarnation, outboxes, inboxes })
     }
 
     fn add(&mut self, shard: ShardId, key: &[u8], value: &[u8]) -> Result<()> {
@@ -140,6 +168,15 @@ mod tests {
     fn an_inbox_position_must_lie_between_the_senders_last_acked_and_last_emitted_effect() {
         let at = |last| expected_inbox_position(Some((5, 2)), Some((2, last)));
         assert_eq!([3, 4, 5, 6, 7].map(at), [Some(4), None, None, None, Some(6)]);
+    }
+
+    #[test]
+    fn outboxes_and_inboxes_round_trip() {
+        let outboxes = [(ShardId(1), OutboxHead { first: 2, count: 3 })].into();
+        let inboxes = [(ShardId(4), InboxRow { incarnation: 5, last: 6 })].into();
+        let (mailboxes, mut bytes) = (ShardEffectMailboxes { incarnation: 7, outboxes, inboxes }, bytes::BytesMut::new());
+        mailboxes.encode(&mut bytes);
+        assert_eq!(ShardEffectMailboxes::decode(&mut Fields::new(&bytes, 0)), Ok(mailboxes));
     }
 
     #[test]
