@@ -680,7 +680,7 @@ operations! {
         /// Transfers shard leadership. Responds once each transfer has completed or been refused.
         TransferLeads = 941, "admin.transfer_leads", TransferLeads => TransferredLeads, Admin, Once,
             frame_bounds TransferLeads.shards,
-            handler cluster::transfer;
+            handler admin::leadership::transfer;
         /// Raises the cluster's format level. Responds once every shard is at the new level.
         UpgradeCluster = 942, "admin.upgrade_cluster", UpgradeCluster => UpgradedCluster, Admin, Repeats,
             frame_bounds UpgradeCluster.without,

@@ -24,11 +24,11 @@ pub(super) fn directory_level_handle(dir: &Path, identity: &Identity) -> NodeLev
 pub(super) async fn reconcile_format_levels(node: &NodeLevel, sequencer: &Sequencer) -> Result<(), StartError> {
     // A node that was down during a cluster upgrade learns the new format level from the shard leader. If the leader
     // does not respond, the node continues with the level it already has.
-    if let Some(shard) = sequencer.shards().first().filter(|_| node.get() < Level::NEWEST) {
-        let _ = shard.fresh().await;
+    if let Some(shard) = sequencer.local_replicas().into_iter().next().filter(|_| node.get() < Level::NEWEST) {
+        let _ = shard.read_barrier().await;
     }
     // The log has a higher format level than `node.toml` if the operator restored an older copy of that file.
-    let logged = sequencer.shards().iter().map(|shard| shard.level()).max().unwrap_or_default();
+    let logged = sequencer.local_replicas().iter().map(|shard| shard.level()).max().unwrap_or_default();
     let raised = node.raise(logged).await;
     raised.map_err(|error| StartError::new(error.to_string(), "make the data directory writable"))?;
     if let Err(error) = sequencer.upgrade_shard_formats(node.get()).await {

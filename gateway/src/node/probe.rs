@@ -1,29 +1,43 @@
-//! Readiness probes that commit an entry on every shard.
+//! Readiness probes that commit an entry on every shard of this node.
+//!
+//! A node does not probe all shards of the cluster: that would cost more as the cluster grows, and one shard without a
+//! quorum would make every node unready.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use sequencer::{Sequencer, Shard};
+use sequencer::{Sequencer, ShardHandle};
 
 use crate::edge::http::{ProbeShardsFn, ShardProbe};
 
 /// A shard that takes longer than this to commit a readiness probe is reported as not ready.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node with fewer replicas than this also probes shards on other nodes. Of three, one that fails is a minority.
+const PROBED_SHARDS_MIN: usize = 3;
 
-/// Returns a function that probes all shards concurrently.
+/// Returns a function that probes the shards concurrently.
 pub(super) fn readiness_probes(sequencer: Arc<Sequencer>) -> ProbeShardsFn {
     Arc::new(move || {
-        let shards: Vec<_> = sequencer.shards().to_vec();
-        async move { futures::future::join_all(shards.into_iter().map(probe)).await }.boxed()
+        let probes: Vec<_> = shards_to_probe(&sequencer).into_iter().map(probe).collect();
+        futures::future::join_all(probes).boxed()
     })
 }
 
-async fn probe(shard: Arc<Shard>) -> ShardProbe {
+fn shards_to_probe(sequencer: &Sequencer) -> Vec<Arc<ShardHandle>> {
+    let (mut probed, remote): (Vec<_>, Vec<_>) =
+        sequencer.handles().iter().cloned().partition(|shard| shard.local().is_some());
+    let lacking = PROBED_SHARDS_MIN.saturating_sub(probed.len());
+    probed.extend(remote.into_iter().take(lacking));
+    probed
+}
+
+async fn probe(shard: Arc<ShardHandle>) -> ShardProbe {
     let (took_ms, reason) = match tokio::time::timeout(PROBE_TIMEOUT, shard.probe()).await {
         Ok(Ok(took)) => (Some(took.as_secs_f64() * 1e3), None),
         Ok(Err(error)) => (None, Some(error.to_string())),
         Err(_) => (None, Some(format!("no answer within {} ms", PROBE_TIMEOUT.as_millis()))),
     };
-    ShardProbe { shard: shard.id().0, ready: reason.is_none(), took_ms, reason, troubles: shard.troubles() }
+    let troubles = shard.local().map(|replica| replica.troubles()).unwrap_or_default();
+    ShardProbe { shard: shard.id().0, ready: reason.is_none(), took_ms, reason, troubles }
 }

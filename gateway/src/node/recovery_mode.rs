@@ -63,12 +63,13 @@ fn log_corruption(sequencer: &Sequencer, data_dir: &Path) {
     for what in sequencer.damage() {
         tracing::error!(what, "the journal is damaged");
     }
-    for shard in sequencer.shards() {
+    let shards = sequencer.local_replicas();
+    for shard in &shards {
         for what in shard.troubles() {
             tracing::error!(shard = shard.id().0, what, "a shard is damaged");
         }
     }
-    let is_sound = sequencer.damage().is_empty() && !sequencer.shards().iter().any(|shard| shard.is_damaged());
+    let is_sound = sequencer.damage().is_empty() && !shards.iter().any(|shard| shard.is_damaged());
     if is_sound {
         tracing::warn!(
             data_dir = %data_dir.display(),

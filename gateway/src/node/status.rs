@@ -49,6 +49,7 @@ impl StatusSource {
             memory: MemoryStatus::from_plan(plan),
             written_bytes: Default::default(),
             clock_off_ms: None,
+            cluster_shards: 0,
             shards: Vec::new(),
         };
         StatusSource { words, began: Instant::now(), components: OnceLock::new() }
@@ -69,9 +70,10 @@ impl StatusSource {
             status.gateways = components.gateways.as_ref().map_or(0, LinkServer::count);
             status.written_bytes =
                 Part::ALL.into_iter().map(|part| (part.name(), components.written.bytes(part))).collect();
+            status.cluster_shards = components.sequencer.handles().len();
             status.clock_off_ms = components.sequencer.clock_off_ms();
             status.shards =
-                components.sequencer.shards().iter().map(|shard| shard_status(shard, query).into()).collect();
+                components.sequencer.local_replicas().iter().map(|shard| shard_status(shard, query).into()).collect();
         }
         status
     }

@@ -19,7 +19,7 @@ groups:
           runbook: docs/operations/runbook.md#skeinnotready
 
       - alert: SkeinShardsWithoutLeader
-        expr: sum by (cluster) (skein_shards_led) < max by (cluster) (skein_shards)
+        expr: sum by (cluster) (skein_shards_led) < max by (cluster) (skein_cluster_shards or skein_shards)
         for: 1m
         labels: { severity: critical }
         annotations:

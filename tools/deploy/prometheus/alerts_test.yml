@@ -38,12 +38,25 @@ tests:
         values: 4x20 3x40
       - series: 'skein_shards{job="skein",cluster="main",instance="a"}'
         values: 4x20 4x40
+      # A cluster in which no node has every shard.
+      - series: 'skein_shards_led{job="skein",cluster="placed",instance="b"}'
+        values: 3x20 3x40
+      - series: 'skein_shards_led{job="skein",cluster="placed",instance="c"}'
+        values: 3x20 2x40
+      - series: 'skein_shards{job="skein",cluster="placed",instance="b"}'
+        values: 3x20 3x40
+      - series: 'skein_cluster_shards{job="skein",cluster="placed",instance="b"}'
+        values: 6x20 6x40
     alert_rule_test:
       - { alertname: SkeinShardsWithoutLeader, eval_time: 20m }
       - alertname: SkeinShardsWithoutLeader
         eval_time: 50m
         exp_alerts:
           - exp_labels: { cluster: main, severity: critical }
+            exp_annotations:
+              summary: Some shards have no leader
+              runbook: docs/operations/runbook.md#skeinshardswithoutleader
+          - exp_labels: { cluster: placed, severity: critical }
             exp_annotations:
               summary: Some shards have no leader
               runbook: docs/operations/runbook.md#skeinshardswithoutleader

@@ -257,7 +257,8 @@ fn gateway_start_message(gateway: &GatewayNode, config: &Config, cores: &str) ->
 fn read_only_start_message(node: &Node, config: &Config) -> String {
     let (scheme, http) = node.admin_addr().map_or((config.http_scheme(), node.http_addr()), |admin| ("http", admin));
     let data = node.data_dir().display();
-    let damaged = node.sequencer().shards().iter().filter(|shard| shard.is_damaged()).count();
+    let shards = node.sequencer().local_replicas();
+    let damaged = shards.iter().filter(|shard| shard.is_damaged()).count();
     [
         format!(
             "skein {} is in read-only recovery mode: NOTHING IS WRITTEN, and all write requests are refused",
@@ -265,7 +266,7 @@ fn read_only_start_message(node: &Node, config: &Config) -> String {
         ),
         format!("  clients     {}", node.client_addr()),
         format!("  http        {scheme}://{http}  /readyz and /status list the damaged data"),
-        format!("  data        {data}: {damaged} of {} shards are damaged", node.sequencer().shards().len()),
+        format!("  data        {data}: {damaged} of {} shards are damaged", shards.len()),
         format!("  next        skein log verify --data-dir {data}"),
     ]
     .join("\n")

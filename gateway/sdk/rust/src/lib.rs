@@ -90,7 +90,7 @@ pub use error::{Error, Refusal, TlsProblem};
 pub use request::{
     BegunErasure, Bot, BotKey, BotWebhook, CompactPlan, ConversationPage, Erasure, GatewayReport, Group, GroupInfo,
     GroupLink, GroupPending, GroupPin, Member, MemberPage, NodeAction, NodeChange, NodeHealth, NodeLevels, NodeMedia,
-    NodeReport, PendingNode, Probe, Profile, Reactor, SealedShard, SendReply, Shard, SweptShard, TransferredLead,
+    ClusterOverview, ShardNodes, NodeReport, PendingNode, Probe, Profile, Reactor, SealedShard, SendReply, Shard, SweptShard, TransferredLead,
     Upgrade, Webhook, WokenDevice, avatar_media,
 };
 #[cfg(feature = "admin")]

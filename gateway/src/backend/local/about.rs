@@ -115,7 +115,7 @@ impl NodeInfo {
             now_ms: now.0,
             level: sequencer.level().0.into(),
             known_level: Level::NEWEST.0.into(),
-            shards: sequencer.shards().iter().map(|shard| convert::shard_info(&shard.status())).collect(),
+            shards: sequencer.local_replicas().iter().map(|shard| convert::shard_info(&shard.status())).collect(),
             health: Some(convert::node_health(&sequencer.health())),
             ..proto::NodeReport::default()
         }

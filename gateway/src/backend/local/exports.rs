@@ -9,13 +9,12 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use fanout::{Code, RequestError};
 use hashbrown::HashMap;
-use logstore::id::TimeMs;
-use logstore::segment::Segment;
-use logstore::{Manifest, SegmentSet};
+use logstore::Manifest;
 use parking_lot::Mutex;
-use sequencer::ConsistentSnapshot;
+use sequencer::{ConsistentSnapshot, ShardFiles};
 use tokio::time::Instant;
 
 use skein_protocol::limits::EXPORTS_MAX;
@@ -43,7 +42,7 @@ struct Export {
 /// The files of one snapshot.
 pub struct Content {
     /// The segment files of each shard.
-    pub sets: Vec<Arc<SegmentSet>>,
+    pub shards: Vec<ShardFiles>,
     files: Vec<ExportedFile>,
     places: HashMap<String, usize>,
 }
@@ -58,8 +57,9 @@ pub struct ExportedFile {
 }
 
 enum ExportedFileSource {
-    Manifest(Vec<u8>),
-    Segment(Arc<Segment>),
+    Manifest(Bytes),
+    /// The segment at `position` in the manifest of the export's shard at `shard`.
+    Segment { shard: usize, position: usize },
 }
 
 impl Exports {
@@ -82,8 +82,7 @@ impl Exports {
     /// Waits until the snapshot's segment files are written, then attaches them to the export with this `id` so that
     /// they can be read.
     pub async fn fill(&self, id: u64, cut: ConsistentSnapshot) {
-        let sets = cut.sealed().await;
-        let content = sets.map(|sets| Arc::new(Content::new(sets))).map_err(RequestError::from);
+        let content = cut.files().await.map(|shards| Arc::new(Content::new(shards))).map_err(RequestError::from);
         if let Some(export) = self.held.lock().get_mut(&id) {
             (export.used, export.content) = (Instant::now(), Some(content));
         }
@@ -126,20 +125,19 @@ async fn close_when_idle(exports: Weak<Exports>, id: u64) {
 }
 
 impl Content {
-    fn new(sets: Vec<Arc<SegmentSet>>) -> Content {
+    fn new(shards: Vec<ShardFiles>) -> Content {
         let mut files = Vec::new();
-        for set in &sets {
-            let segments = set.segments().iter().map(|segment| ExportedFile {
-                path: segment.path().to_owned(),
-                bytes: segment.info().file_bytes,
-                source: ExportedFileSource::Segment(segment.clone()),
-            });
-            files.extend(segments);
-            let (path, bytes) = (Manifest::path(set.manifest().shard()), set.manifest().to_bytes());
+        for (shard, manifest) in shards.iter().map(ShardFiles::manifest).enumerate() {
+            files.extend(manifest.segments().iter().enumerate().map(|(position, info)| ExportedFile {
+                path: info.path(),
+                bytes: info.file_bytes,
+                source: ExportedFileSource::Segment { shard, position },
+            }));
+            let (path, bytes) = (Manifest::path(manifest.shard()), Bytes::from(manifest.to_bytes()));
             files.push(ExportedFile { path, bytes: bytes.len() as u64, source: ExportedFileSource::Manifest(bytes) });
         }
         let places = files.iter().enumerate().map(|(place, file)| (file.path.clone(), place)).collect();
-        Content { sets, files, places }
+        Content { shards, files, places }
     }
 
     /// All files of the export.
@@ -147,31 +145,28 @@ impl Content {
         &self.files
     }
 
-    /// Reads a file at `offset`. The result is short only at the end of the file. Blocks the thread.
-    pub fn read(&self, path: &str, offset: u64, bytes: usize) -> Result<Vec<u8>, RequestError> {
+    /// Reads a file at `offset`. The result is short only at the end of the file.
+    pub async fn read(&self, path: &str, offset: u64, bytes: usize) -> Result<Bytes, RequestError> {
         let place = self.places.get(path);
         let place = place.ok_or_else(|| RequestError::new(Code::BadField, format!("{path} is not in this export")))?;
-        let file = &self.files[*place];
-        let left = usize::try_from(file.bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut buffer = vec![0; bytes.min(left)];
-        match &file.source {
+        match &self.files[*place].source {
             ExportedFileSource::Manifest(whole) => {
-                let wanted = whole[offset.min(file.bytes) as usize..].iter();
-                buffer.iter_mut().zip(wanted).for_each(|(to, from)| *to = *from);
+                let rest = whole.slice(offset.min(whole.len() as u64) as usize..);
+                Ok(rest.slice(..bytes.min(rest.len())))
             }
-            ExportedFileSource::Segment(segment) => {
-                let read = segment.read_file(offset, &mut buffer);
-                let read = read.map_err(|error| RequestError::new(Code::Internal, error.to_string()))?;
-                buffer.truncate(read);
+            ExportedFileSource::Segment { shard, position } => {
+                self.shards[*shard].read_segment(*position, offset, bytes).await.map_err(read_error)
             }
         }
-        Ok(buffer)
     }
 }
 
-/// The timestamp of the last log entry that a shard's segment files cover.
-pub fn log_time(set: &SegmentSet) -> TimeMs {
-    set.manifest().segments().last().map_or(TimeMs(0), |info| info.log_time)
+/// Keeps the details of a failed read of a local file, since the caller is an administrator.
+fn read_error(error: sequencer::Error) -> RequestError {
+    match error {
+        sequencer::Error::Log(error) => RequestError::new(Code::Internal, error.to_string()),
+        error => error.into(),
+    }
 }
 
 #[cfg(test)]

@@ -12,13 +12,13 @@ pub(crate) mod gateway_status;
 
 use std::sync::{Arc, OnceLock};
 
-use fanout::Limits;
 use fanout::hook::Hooks;
 use fanout::issuers::Issuers;
 use fanout::service::Services;
 use fanout::tail::Tails;
-use logstore::id::{HistoryId, TimeMs};
-use sequencer::{Clock, NodeLevel, Sequencer};
+use fanout::{Code, Limits, RequestError};
+use logstore::id::{HistoryId, ShardId, TimeMs};
+use sequencer::{Clock, NodeLevel, Sequencer, ShardHandle};
 
 use self::about::NodeInfo;
 use self::auditor::LastAuditTimeByOperation;
@@ -29,7 +29,6 @@ use super::ipconf::GatewayDirectory;
 use crate::auth::{RegistrationPolicy, Tokens};
 use crate::config::Deletion;
 use crate::media::LocalStore;
-use crate::wire::convert;
 
 /// This process's storage, ordering and delivery components, and its signing keys.
 pub(crate) struct LocalCore {
@@ -134,8 +133,9 @@ impl LocalCore {
         self.sequencer.history()
     }
 
-    /// Whether a shard exists with this number, as used in the client protocol.
-    pub(crate) fn has_shard(&self, number: u32) -> bool {
-        self.sequencer.shards().iter().any(|shard| convert::slot(shard.id()) == number)
+    /// The shard with this number, as used in the client protocol.
+    pub(crate) fn shard_by_number(&self, number: u32) -> Result<&Arc<ShardHandle>, RequestError> {
+        let shard = u16::try_from(number).ok().and_then(|number| self.sequencer.handle(ShardId(number)));
+        shard.ok_or_else(|| RequestError::new(Code::BadField, format!("no shard {number}")))
     }
 }

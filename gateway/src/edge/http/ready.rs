@@ -1,11 +1,12 @@
 //! Readiness: a node is ready when every shard can commit. This is checked by committing an entry on each shard, at
-//! most twice a second.
+//! most twice a second. In a cluster with a replica count, a node checks its own shards, and more than half of them must
+//! commit: it can still serve the users of all other shards, and no other node could serve those of a failed one.
 //!
 //! A process that is not ready reports what it is waiting for, in the same words on `/readyz` and in its log (see
 //! `unready`).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -54,6 +55,7 @@ const PHASE_DRAINED: u8 = 3;
 /// Tracks whether this node is ready to receive traffic, as reported by `/readyz`.
 pub(crate) struct Readiness {
     phase: AtomicU8,
+    needs_every_shard: AtomicBool,
     last: Mutex<ProbeState>,
     waits: parking_lot::Mutex<WaitReasonFn>,
     /// Whether the last readiness probe passed. It is stored separately from `last`, because `last` stays locked while
@@ -73,7 +75,8 @@ impl Readiness {
     pub fn starting() -> Readiness {
         let waits = parking_lot::Mutex::new(Box::new(|| None) as WaitReasonFn);
         let last_probe_passed = parking_lot::Mutex::new(None);
-        Readiness { phase: AtomicU8::new(PHASE_STARTING), last: Mutex::default(), waits, last_probe_passed }
+        let (phase, needs_every_shard) = (AtomicU8::new(PHASE_STARTING), AtomicBool::new(true));
+        Readiness { phase, needs_every_shard, last: Mutex::default(), waits, last_probe_passed }
     }
 
     /// Sets a fixed description of what the process is waiting for.
@@ -106,7 +109,8 @@ impl Readiness {
             None => self.report().await.ready,
         };
         let is_serving = self.phase.load(Ordering::Acquire) == PHASE_SERVING;
-        let is_ready = passed && is_serving && self.current_wait_reason().is_none();
+        let lacks_shard = self.needs_every_shard.load(Ordering::Relaxed) && self.current_wait_reason().is_some();
+        let is_ready = passed && is_serving && !lacks_shard;
         metrics::gauge!("skein_ready").set(f64::from(u8::from(is_ready)));
     }
 
@@ -134,6 +138,11 @@ impl Readiness {
         if self.phase.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok() && is_drained {
             metrics::gauge!("skein_ready").set(0.0);
         }
+    }
+
+    /// Sets whether every probed shard must commit, as it must at first, or only more than half of them.
+    pub fn set_needs_every_shard(&self, needs_every_shard: bool) {
+        self.needs_every_shard.store(needs_every_shard, Ordering::Relaxed);
     }
 
     /// Returns the readiness report. It may be cached for up to half a second.
@@ -165,9 +174,14 @@ impl Readiness {
             Some(probes) => probes().await,
             None => Vec::new(),
         };
-        let ready = !shards.is_empty() && shards.iter().all(|shard| shard.ready);
+        let failed = shards.iter().filter(|shard| !shard.ready).count();
+        let ready = 2 * failed < shards.len() && (failed == 0 || !self.needs_every_shard.load(Ordering::Relaxed));
         *self.last_probe_passed.lock() = Some(ready);
-        let state = if ready { "ready" } else { last.otherwise };
+        let state = match (ready, failed) {
+            (true, 0) => "ready",
+            (true, _) => "degraded",
+            (false, _) => last.otherwise,
+        };
         let waiting_for = if ready { None } else { self.current_wait_reason().or_else(|| first_failure(&shards)) };
         let answer = Arc::new(ReadinessReport { ready, state, waiting_for, shards });
         last.answer = Some((now, answer.clone()));
@@ -236,6 +250,17 @@ mod tests {
         assert_eq!((readiness.waiting_for().await, asked.load(Ordering::Relaxed)), (None, 0));
         assert_eq!(readiness.report().await.waiting_for.as_deref(), Some("shard 2 to commit: no space"));
         assert_eq!(readiness.waiting_for().await, readiness.report().await.waiting_for);
+    }
+
+    #[tokio::test]
+    async fn with_a_replica_count_a_node_is_ready_while_more_than_half_of_its_shards_commit() {
+        for (committing, expected) in [(4, (true, "ready")), (3, (true, "degraded")), (2, (false, "no"))] {
+            let (readiness, shards) = (Readiness::starting(), (0..4).map(|shard| probe(shard, shard < committing)));
+            readiness.set_needs_every_shard(false);
+            readiness.serve(mock_probe_with_call_counter(Arc::default(), shards.collect()), "no").await;
+            let report = readiness.report().await;
+            assert_eq!((report.ready, report.state), expected);
+        }
     }
 
     #[tokio::test]

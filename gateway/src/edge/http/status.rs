@@ -75,7 +75,9 @@ pub(crate) struct Status {
     /// Milliseconds by which the node's clock is ahead of the median of all nodes' clocks. Requires three nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_off_ms: Option<i64>,
-    /// The status of each shard.
+    /// The number of shards in the cluster, or 0 while the node is starting.
+    pub cluster_shards: usize,
+    /// The status of each shard that has a replica on this node.
     pub shards: Vec<ShardSummary>,
 }
 

@@ -52,6 +52,7 @@ async fn drain_or_resume_as_map_changes(
         let map = components.sequencer.cluster_map();
         let is_drained = map.as_deref().is_some_and(|map| is_out_of_service(map, node));
         readiness.set_drained(is_drained);
+        readiness.set_needs_every_shard(map.as_deref().is_none_or(|map| map.replica_count().is_none()));
         if let Some((gateways, map)) = components.gateways.as_ref().zip(map) {
             gateways.set_drained(is_drained && has_core_in_service(&components.sequencer, &map));
         }
@@ -111,7 +112,7 @@ async fn run_membership_maintenance_loop(
 /// Deletes the cluster metadata that removed nodes had published about themselves. Only the leader of the shard that
 /// stores the metadata does this.
 async fn forget_removed_nodes(sequencer: &Sequencer, map: &ClusterMap) {
-    if !sequencer.shards().first().is_some_and(|shard| shard.leads()) {
+    if !sequencer.handles().first().is_some_and(|shard| shard.leads()) {
         return;
     }
     for node in map.removed().iter().map(|removed| removed.node) {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::Args as ClapArgs;
-use gateway::client::{GatewayReport, NodeChange, NodeReport, Shard};
+use gateway::client::{ClusterOverview, GatewayReport, NodeChange, NodeReport, Shard, ShardNodes};
+use logstore::id::NodeId;
 use sequencer::Sequencer;
 use serde::Serialize;
 
@@ -47,6 +48,8 @@ struct NodeRow {
     directory_level: Option<u16>,
     /// The highest format level that the node's build supports.
     known_level: Option<u16>,
+    /// The number of shards that have a serving replica on the node.
+    shards: usize,
     leads: usize,
     connections: Option<u64>,
     disk_free_bytes: Option<u64>,
@@ -62,6 +65,7 @@ impl Row for NodeRow {
         "roles",
         "version",
         "level",
+        "shards",
         "leads",
         "connections",
         "disk free",
@@ -79,6 +83,7 @@ impl Row for NodeRow {
             known(self.roles.join(", ")),
             known(self.version.clone()),
             self.describe_level(),
+            if self.reachable { self.shards.to_string() } else { "?".into() },
             if self.reachable { self.leads.to_string() } else { "?".into() },
             self.connections.map_or("?".into(), |connections| connections.to_string()),
             disk,
@@ -166,6 +171,9 @@ struct ShardRow {
     term: u64,
     last_index: u64,
     replicas: Vec<ReplicaRow>,
+    /// The nodes on which the shard is placed, but which report no serving replica of it. Always empty in a cluster
+    /// without a replica count.
+    missing: Vec<u64>,
     troubles: Vec<String>,
 }
 
@@ -186,12 +194,13 @@ impl Row for ShardRow {
             0 => format!("{}: {}", one.node, one.applied_index),
             lag => format!("{}: {} (-{lag})", one.node, one.applied_index),
         };
+        let missing = self.missing.iter().map(|node| format!("{node}: ?"));
         vec![
             self.shard.to_string(),
             self.leader.map_or("NOBODY".into(), |node| node.to_string()),
             self.term.to_string(),
             self.last_index.to_string(),
-            self.replicas.iter().map(replica).collect::<Vec<_>>().join("  "),
+            self.replicas.iter().map(replica).chain(missing).collect::<Vec<_>>().join("  "),
             self.troubles.join("; "),
         ]
     }
@@ -203,6 +212,8 @@ struct ClusterStatus {
     /// The data format level of the cluster. It is the highest level that any node reports, because a node applies a
     /// level only after it is committed.
     level: Option<u16>,
+    /// The number of voting replicas that a shard should have. `None` if every node has every shard.
+    replicas: Option<u32>,
     nodes: Vec<NodeRow>,
     /// The membership changes in progress.
     changes: Vec<ChangeRow>,
@@ -213,15 +224,17 @@ struct ClusterStatus {
 /// Requests the cluster status from one node, which collects it from the other nodes, and prints it.
 pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
-    let (mut reports, mut gateways) = connection.look_at_cluster().await?;
-    while args.wait && !change_rows(&reports).is_empty() {
+    let mut overview = connection.cluster_overview().await?;
+    while args.wait && !change_rows(&overview.nodes).is_empty() {
         tokio::time::sleep(POLL_INTERVAL).await;
         // Open a new connection, because the administrator's token may expire before the membership change ends.
-        (reports, gateways) = connect(&args.admin, globals).await?.0.look_at_cluster().await?;
+        overview = connect(&args.admin, globals).await?.0.cluster_overview().await?;
     }
+    let ClusterOverview { nodes: reports, gateways, replicas, placement, .. } = overview;
     let status = ClusterStatus {
         level: reports.iter().filter_map(|report| report.levels).map(|levels| levels.applied.0).max(),
-        shards: shard_rows(&reports),
+        replicas,
+        shards: shard_rows(&reports, &placement),
         changes: change_rows(&reports),
         nodes: reports.into_iter().map(node_row).collect(),
         gateways: gateways.into_iter().map(gateway_row).collect(),
@@ -261,6 +274,7 @@ fn node_row(report: NodeReport) -> NodeRow {
         level: report.levels.map(|levels| levels.applied.0),
         directory_level: report.levels.map(|levels| levels.directory.0),
         known_level: report.levels.map(|levels| levels.known.0),
+        shards: report.shards.len(),
         leads: report.shards.iter().filter(|shard| shard.leading).count(),
         connections: reachable.then_some(report.connections),
         disk_free_bytes: report.disk_free_bytes,
@@ -289,17 +303,20 @@ fn gateway_row(report: GatewayReport) -> GatewayRow {
     }
 }
 
-fn shard_rows(reports: &[NodeReport]) -> Vec<ShardRow> {
-    let mut shards: BTreeMap<u16, Vec<(u64, &Shard)>> = BTreeMap::new();
+/// Builds a row for every shard that a node reports or that is placed, so also for one whose nodes are all down.
+fn shard_rows(reports: &[NodeReport], placement: &[ShardNodes]) -> Vec<ShardRow> {
+    let placed: BTreeMap<u16, &[NodeId]> = placement.iter().map(|one| (one.shard.0, &one.nodes[..])).collect();
+    let mut shards: BTreeMap<u16, Vec<(u64, &Shard)>> = placed.keys().map(|shard| (*shard, Vec::new())).collect();
     for report in reports {
         for shard in &report.shards {
             shards.entry(shard.shard.0).or_default().push((report.node.0, shard));
         }
     }
-    shards.into_iter().map(|(shard, replicas)| shard_row(shard, &replicas)).collect()
+    let nodes_of = |shard: u16| placed.get(&shard).copied().unwrap_or_default();
+    shards.into_iter().map(|(shard, replicas)| shard_row(shard, &replicas, nodes_of(shard))).collect()
 }
 
-fn shard_row(shard: u16, replicas: &[(u64, &Shard)]) -> ShardRow {
+fn shard_row(shard: u16, replicas: &[(u64, &Shard)], placed: &[NodeId]) -> ShardRow {
     // A partitioned replica may still believe it is the leader. The real leader has the highest term.
     let leader = replicas.iter().filter(|(_, replica)| replica.leading).max_by_key(|(_, replica)| replica.term);
     let last = replicas.iter().map(|(_, replica)| replica.last_index).max().unwrap_or(0);
@@ -317,6 +334,7 @@ fn shard_row(shard: u16, replicas: &[(u64, &Shard)]) -> ShardRow {
         term: replicas.iter().map(|(_, replica)| replica.term).max().unwrap_or(0),
         last_index: last,
         replicas: replicas.iter().map(row).collect(),
+        missing: placed.iter().map(|node| node.0).filter(|node| replicas.iter().all(|(has, _)| has != node)).collect(),
         troubles: troubles.collect(),
     }
 }
@@ -350,9 +368,17 @@ mod tests {
     }
 
     #[test]
+    fn a_placed_replica_that_does_not_answer_is_shown_as_missing() {
+        let (follower, placed) = (replica(false, 5, 99), [2, 4, 6].map(NodeId));
+        assert_eq!(shard_row(3, &[(4, &follower)], &placed).cells()[4], "4: 99  2: ?  6: ?");
+        let lost = shard_row(3, &[], &placed);
+        assert_eq!((lost.leader, lost.missing), (None, vec![2, 4, 6]));
+    }
+
+    #[test]
     fn of_two_replicas_that_claim_leadership_the_higher_term_is_shown() {
         let (old, new, third) = (replica(true, 4, 90), replica(true, 5, 100), replica(false, 5, 99));
-        let row = shard_row(3, &[(1, &old), (2, &new), (3, &third)]);
+        let row = shard_row(3, &[(1, &old), (2, &new), (3, &third)], &[]);
         assert_eq!((row.leader, row.term), (Some(2), 5));
         assert_eq!(row.replicas.iter().map(|one| one.lag).collect::<Vec<_>>(), [10, 0, 1]);
         assert_eq!(row.cells()[4], "1: 90 (-10)  2: 100  3: 99 (-1)");

@@ -19,6 +19,8 @@ export interface Replies {
 export interface ClusterReport {
   nodes: NodeReport[];
   gateways: { address: string; version: string; node: number; connections: number; messages_per_second: number }[];
+  /** The nodes of each shard. Empty if every node has every shard. */
+  placement: { shard: number; nodes: number[] }[];
 }
 
 export interface NodeReport {

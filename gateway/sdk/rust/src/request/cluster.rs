@@ -125,6 +125,41 @@ impl From<proto::GatewayReport> for GatewayReport {
     }
 }
 
+/// The state of a cluster, as its nodes report it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClusterOverview {
+    /// A report for each node.
+    pub nodes: Vec<NodeReport>,
+    /// A report for each known standalone gateway.
+    pub gateways: Vec<GatewayReport>,
+    /// The number of voting replicas that a shard should have. `None` if every node has every shard.
+    pub replicas: Option<u32>,
+    /// The nodes of every shard, whether or not they answer. Empty if every node has every shard.
+    pub placement: Vec<ShardNodes>,
+}
+
+/// The nodes on which the cluster map places a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShardNodes {
+    /// The shard.
+    pub shard: ShardId,
+    /// The nodes with a replica, including those that the shard is moving to or from.
+    pub nodes: Vec<NodeId>,
+    /// The nodes that vote, or will once a move has ended.
+    pub voters: Vec<NodeId>,
+}
+
+impl TryFrom<proto::ShardNodes> for ShardNodes {
+    type Error = Error;
+
+    fn try_from(placed: proto::ShardNodes) -> Result<ShardNodes, Error> {
+        let [nodes, voters] = [placed.nodes, placed.voters].map(|nodes| nodes.into_iter().map(NodeId).collect());
+        Ok(ShardNodes { shard: shard_id(placed.shard)?, nodes, voters })
+    }
+}
+
 /// The result of a leadership transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferredLead {
@@ -151,9 +186,20 @@ impl TryFrom<proto::TransferredLead> for TransferredLead {
 impl Connection {
     /// Returns a report for each node and each known gateway. The node that receives the request queries the others.
     pub async fn look_at_cluster(&self) -> Result<(Vec<NodeReport>, Vec<GatewayReport>), Error> {
+        let ClusterOverview { nodes, gateways, .. } = self.cluster_overview().await?;
+        Ok((nodes, gateways))
+    }
+
+    /// Like [`Connection::look_at_cluster`], but also returns where the shards are placed.
+    pub async fn cluster_overview(&self) -> Result<ClusterOverview, Error> {
         let body = proto::LookAtCluster::default();
         let report = self.call::<proto::ClusterReport>(Operation::LookAtCluster, &body).await?;
-        Ok((try_convert_all(report.nodes)?, report.gateways.into_iter().map(GatewayReport::from).collect()))
+        Ok(ClusterOverview {
+            nodes: try_convert_all(report.nodes)?,
+            gateways: report.gateways.into_iter().map(GatewayReport::from).collect(),
+            replicas: Some(report.replicas).filter(|count| *count > 0),
+            placement: try_convert_all(report.placement)?,
+        })
     }
 
     /// Raises the cluster, or a single node, to the newest storage format level. The nodes in `without` are left out of

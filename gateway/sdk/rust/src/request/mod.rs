@@ -26,7 +26,7 @@ mod webhook;
 
 pub use account::{BegunErasure, Erasure, PendingNode};
 pub use bot::{Bot, BotKey, BotWebhook};
-pub use cluster::{GatewayReport, NodeLevels, NodeReport, TransferredLead, Upgrade};
+pub use cluster::{ClusterOverview, GatewayReport, NodeLevels, NodeReport, ShardNodes, TransferredLead, Upgrade};
 pub use conversation::{ConversationPage, SweptShard};
 #[cfg(feature = "admin")]
 pub use export::{ExportFile, ExportShard, Exported};

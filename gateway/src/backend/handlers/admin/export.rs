@@ -1,18 +1,17 @@
-//! Admin handlers for exports: a consistent snapshot of all shards, whose files are read in chunks.
-
-use std::sync::Arc;
+//! Admin handlers for exports: a consistent snapshot of all shards, whose files are read in chunks. The
+//! client talks to one node, which fetches the files of the shards that it lacks from other nodes.
 
 use bytes::Bytes;
 use fanout::{Code, RequestError};
-use logstore::id::{LogIndex, ShardId};
-use logstore::{Entry, EntryKind};
+use sequencer::{ShardFiles, ShardHandle};
 use skein_protocol::limits::ANSWER_BYTES_MAX;
 
+use super::replica_queries::ENTRIES;
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
 use crate::backend::handlers::paging::page_size;
 use crate::backend::local::LocalCore;
-use crate::backend::local::exports::{Content, log_time};
+use crate::backend::local::exports::Content;
 use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 
@@ -58,12 +57,12 @@ pub(crate) async fn list(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 }
 
 fn export_shards_to_proto(content: &Content) -> Vec<proto::ExportShard> {
-    let of = |set: &Arc<logstore::SegmentSet>| proto::ExportShard {
-        shard: convert::slot(set.manifest().shard()),
-        upto_index: set.manifest().checkpoint().map_or(0, |checkpoint| checkpoint.seal.index.0),
-        log_time_ms: log_time(set).0,
+    let describe = |manifest: &logstore::Manifest| proto::ExportShard {
+        shard: convert::slot(manifest.shard()),
+        upto_index: manifest.checkpoint().map_or(0, |checkpoint| checkpoint.seal.index.0),
+        log_time_ms: manifest.segments().last().map_or(0, |info| info.log_time.0),
     };
-    content.sets.iter().map(of).collect()
+    content.shards.iter().map(ShardFiles::manifest).map(describe).collect()
 }
 
 /// Reads a chunk of a file.
@@ -72,41 +71,42 @@ pub(crate) async fn read(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let content = core.exports().content(request.export)?;
     let content =
         content.ok_or_else(|| RequestError::new(Code::BadState, "the export's segments are not ready yet"))?;
-    let bytes = response_byte_limit(request.bytes);
-    let read = tokio::task::spawn_blocking(move || content.read(&request.path, request.offset, bytes)).await;
-    let bytes = read.map_err(|_| RequestError::new(Code::Internal, "the node is stopping"))??;
-    Ok(encode(&proto::ExportPiece { bytes: bytes.into() }))
+    let bytes = content.read(&request.path, request.offset, response_byte_limit(request.bytes)).await?;
+    Ok(encode(&proto::ExportPiece { bytes }))
 }
 
-/// Reads entries of a shard's log, if the journal still has them.
+/// Reads entries of a shard's log, if a journal still has them.
 pub(crate) async fn entries(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let request: proto::ReadEntries = parse(body)?;
-    let id = u16::try_from(request.shard).ok().map(ShardId);
-    let shard = id.and_then(|id| core.sequencer().shard(id));
-    let shard =
-        shard.ok_or_else(|| RequestError::new(Code::BadField, format!("there is no shard {}", request.shard)))?;
-    let after = LogIndex(request.after_index);
-    let upto = if request.upto_index == 0 { shard.applied() } else { LogIndex(request.upto_index) };
-    if after.0 == u64::MAX || upto > shard.applied() {
-        return Err(RequestError::new(Code::BadField, format!("shard {} has no entry {upto} yet", shard.id())));
+    let mut request: proto::ReadEntries = parse(body)?;
+    request.bytes = response_byte_limit(request.bytes) as u32;
+    let absent = |_| RequestError::new(Code::BadField, format!("there is no shard {}", request.shard));
+    let shard = core.shard_by_number(request.shard).map_err(absent)?;
+    let Some(replica) = shard.local() else { return Ok(encode(&entries_from_any_node(shard, request).await?)) };
+    let read = ENTRIES.ask_local(replica, request).await?;
+    let is_placed = core.sequencer().cluster_map().is_some_and(|map| map.replica_count().is_some());
+    if read.entries.is_empty() && is_placed {
+        return Ok(encode(&entries_from_any_node(shard, request).await?));
     }
-    let entries = shard.entries(after, upto, response_byte_limit(request.bytes)).await?;
-    Ok(encode(&proto::LogEntries { entries: entries.into_iter().map(log_entry_to_proto).collect() }))
+    Ok(encode(&read))
+}
+
+/// Asks the shard's replicas in turn until one has the entries. A replica that has recently moved has only the newest.
+async fn entries_from_any_node(shard: &ShardHandle, request: proto::ReadEntries) -> Result<proto::LogEntries, RequestError> {
+    let mut outcome = Err(RequestError::new(Code::Unavailable, format!("no node serves shard {}", shard.id())));
+    for node in shard.nodes().to_vec() {
+        match ENTRIES.ask_node(shard, node, request).await {
+            Ok(read) if !read.entries.is_empty() => return Ok(read),
+            Err(_) if outcome.is_ok() => {}
+            other => outcome = other,
+        }
+    }
+    outcome
 }
 
 /// Returns the maximum number of bytes to put in one response. That is the number the client asked for, or the largest
 /// allowed number if the client asked for 0.
 fn response_byte_limit(asked: u32) -> usize {
     page_size(asked, CHUNK_BYTES_MAX, CHUNK_BYTES_MAX as u64)
-}
-
-fn log_entry_to_proto(entry: Entry) -> proto::LogEntry {
-    let kind = match entry.kind {
-        EntryKind::Blank => 0,
-        EntryKind::Normal => 1,
-        EntryKind::Membership => 2,
-    };
-    proto::LogEntry { term: entry.id.term.0, kind, payload: entry.payload }
 }
 
 /// Releases an export.

@@ -3,21 +3,22 @@
 //! signed-in user may run the probe.
 
 pub(crate) mod export;
+pub(crate) mod leadership;
 pub(crate) mod media_heir;
 pub(crate) mod membership;
+pub(crate) mod replica_queries;
 pub(crate) mod scrub;
 pub(crate) mod storage;
 pub(crate) mod upgrade;
 pub(crate) mod webhook;
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::{Code, RequestError};
 use futures::future::join_all;
 use logstore::id::UserId;
-use sequencer::Shard;
+use sequencer::ShardHandle;
 use skein_protocol::limits::MINT_NAMES_MAX;
 
 use super::conversation::no_such_user;
@@ -79,65 +80,49 @@ pub(super) async fn mint_tokens(core: &LocalCore, _: Caller, body: Bytes) -> Ans
     Ok(encode(&proto::MintedTokens { tokens }))
 }
 
+/// Lists every shard. One that this node lacks is described by another node's replica.
 pub(super) async fn list_shards(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let request: proto::ListShards = parse(body)?;
-    let listed = core.sequencer().shards().to_vec();
-    let figures = move |shard: &Arc<Shard>| {
-        let figures = if request.digest { shard.status_with_digest()? } else { shard.status() };
-        Ok(convert::shard_info(&figures))
-    };
-    // Computing a shard's state digest takes seconds on a large node, so keep it off the threads that serve
-    // connections.
-    let infos = move || listed.iter().map(figures).collect::<Result<_, sequencer::Error>>();
-    let shards = tokio::task::spawn_blocking(infos).await;
-    let shards = shards.map_err(|_| RequestError::new(Code::Internal, "the node is stopping"))??;
+    let (request, sequencer): (proto::ListShards, _) = (parse(body)?, core.sequencer());
+    let mut shards = replica_queries::STATUS.ask_each(sequencer, sequencer.handles(), request).await?;
+    for (info, handle) in shards.iter_mut().zip(sequencer.handles()) {
+        // The field says whether the node that answers the request leads the shard.
+        info.leading &= handle.local().is_some();
+    }
     Ok(encode(&proto::ShardList { shards }))
 }
 
 pub(super) async fn seal_shards(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let request: proto::SealShards = parse(body)?;
     for &number in &request.shards {
-        if !core.has_shard(number) {
-            return Err(RequestError::new(Code::BadField, format!("no shard {number}")));
-        }
+        core.shard_by_number(number)?;
     }
-    let wanted = |shard: &&Arc<Shard>| request.shards.is_empty() || request.shards.contains(&convert::slot(shard.id()));
-    let shards: Vec<_> = core.sequencer().shards().iter().filter(wanted).collect();
-    let sealed = join_all(shards.into_iter().map(|shard| seal_shard(shard))).await;
-    Ok(encode(&proto::SealedShards { shards: sealed.into_iter().collect::<Result<_, RequestError>>()? }))
+    let mut shards = core.sequencer().handles().to_vec();
+    shards.retain(|shard| request.shards.is_empty() || request.shards.contains(&convert::slot(shard.id())));
+    Ok(encode(&proto::SealedShards { shards: replica_queries::SEAL.ask_each(core.sequencer(), &shards, ()).await? }))
 }
 
-/// Writes one shard's journal entries to a segment file (a seal), and returns a summary of its segments.
-async fn seal_shard(shard: &Shard) -> Result<proto::SealedShard, RequestError> {
-    let began = Instant::now();
-    let seals = shard.seal().await.map_err(seal_error)?;
-    let sealed = shard.read(|_, records| records.sealed().clone());
-    Ok(convert::sealed_shard(sealed.manifest(), seals, began.elapsed()))
-}
-
-/// Converts an error from writing a segment file into a request error. Keeps details such as the file name, since the
-/// caller is an administrator.
-pub(super) fn seal_error(error: sequencer::Error) -> RequestError {
-    match error {
-        sequencer::Error::CannotSeal { .. } => RequestError::new(Code::Internal, error.to_string()),
-        error => error.into(),
-    }
-}
-
-/// Measures commit latency on all shards concurrently, and then on one shard alone. The second figure is the latency of
-/// an isolated send.
+/// Measures commit latency on all shards of the cluster concurrently, and then on one shard alone. The second figure is
+/// the latency of an isolated send.
 pub(super) async fn probe(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
-    let shards = core.sequencer().shards();
+    let (sequencer, shards) = (core.sequencer(), core.sequencer().handles());
     let took = join_all(shards.iter().map(|shard| measure_commit_latency(shard))).await;
     let took_us = took.into_iter().collect::<Result<Vec<u64>, RequestError>>()?;
-    let troubles = shards.iter().filter_map(|shard| convert::shard_troubles(shard.id(), shard.troubles()));
+    let infos = replica_queries::STATUS.ask_each(sequencer, shards, proto::ListShards::default()).await?;
+    let troubles = shards.iter().zip(infos).filter_map(|(shard, info)| convert::shard_troubles(shard.id(), info.troubles));
     let troubles = troubles.collect();
     let lone = shards.first().ok_or_else(|| RequestError::new(Code::Internal, "this node has no shards"))?;
-    let (durable_us, health) = (measure_commit_latency(lone).await?, convert::node_health(&core.sequencer().health()));
+    let (durable_us, health) = (measure_commit_latency(lone).await?, convert::node_health(&sequencer.health()));
     Ok(encode(&proto::ProbeReply { took_us, durable_us, troubles, health: Some(health) }))
 }
 
-async fn measure_commit_latency(shard: &Shard) -> Result<u64, RequestError> {
-    let took = shard.probe().await?;
+/// Commits a probe. If that fails, the error names the shard.
+async fn measure_commit_latency(shard: &ShardHandle) -> Result<u64, RequestError> {
+    let took = shard.probe().await.map_err(|error| {
+        let (mut error, name) = (RequestError::from(error), format!("shard {}", shard.id()));
+        if !error.message.contains(&name) {
+            error.message = format!("{name}: {}", error.message);
+        }
+        error
+    })?;
     Ok(took.as_micros() as u64)
 }

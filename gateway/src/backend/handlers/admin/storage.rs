@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::try_join_all;
 
-use super::seal_error;
+use super::replica_queries;
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
 use crate::backend::local::LocalCore;
@@ -26,14 +25,7 @@ pub(crate) async fn sweep(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 }
 
 pub(crate) async fn compact(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let request: proto::Compact = parse(body)?;
-    let shards = core.sequencer().shards();
-    if request.begin {
-        try_join_all(shards.iter().map(|shard| shard.seal_and_compact())).await.map_err(seal_error)?;
-    }
-    let mut plans = Vec::new();
-    for shard in shards {
-        plans.extend(shard.compact_plans().await?.iter().map(convert::compact_plan));
-    }
-    Ok(encode(&proto::CompactPlans { plans }))
+    let (request, sequencer): (proto::Compact, _) = (parse(body)?, core.sequencer());
+    let answers = replica_queries::COMPACT.ask_each(sequencer, sequencer.handles(), request).await?;
+    Ok(encode(&proto::CompactPlans { plans: answers.into_iter().flat_map(|answer| answer.plans).collect() }))
 }

@@ -19,7 +19,8 @@ fn describe_process_metrics() {
     describe_gauge!("skein_build_info", "Always 1, with the version as a label");
     describe_gauge!(
         "skein_ready",
-        "1 if the process is serving, is in contact with every shard's leader, and passed its last readiness check"
+        "1 if the process is serving and passed its last readiness check. Without a replica count, it must also be in \
+         contact with every shard's leader"
     );
     describe_gauge!(
         "skein_certificate_expiry_timestamp_seconds",
@@ -112,6 +113,7 @@ fn describe_abuse_metrics() {
 }
 
 fn describe_shard_metrics() {
+    describe_gauge!("skein_cluster_shards", "Shards in the cluster");
     describe_gauge!("skein_shards", "Shards on this node");
     describe_gauge!("skein_shards_led", "Shards that this node leads");
     describe_gauge!("skein_shards_with_problems", "Shards that report a problem in the `troubles` of `/status`");
@@ -121,7 +123,8 @@ fn describe_shard_metrics() {
     );
     describe_gauge!(
         "skein_shard_applied_index",
-        "Index of the last log entry that this node has applied. The difference from other nodes is its lag"
+        "Index of the last log entry that this node has applied. The difference from other nodes is its lag. \
+         NaN after the shard has moved to another node"
     );
     describe_gauge!("skein_moves_in_progress", "Shards whose members are being changed to match the cluster map");
     describe_counter!("skein_messages_stored_total", "Messages in this node's log, including those found at startup");

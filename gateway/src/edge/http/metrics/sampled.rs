@@ -1,6 +1,9 @@
 //! The gauges that are measured when `/metrics` is requested, so that they are current and cost nothing in between.
 
+use std::collections::BTreeSet;
+
 use metrics::gauge;
+use parking_lot::Mutex;
 
 use crate::edge::http::status::{ShardSummary, StatusPage};
 
@@ -9,7 +12,9 @@ pub(crate) fn sample_gauges(status: &StatusPage) {
     let memory = match status {
         StatusPage::Gateway(gateway) => &gateway.memory,
         StatusPage::Node(node) => {
+            gauge!("skein_cluster_shards").set(node.cluster_shards as f64);
             update_shard_count_gauges(&node.shards);
+            clear_gauges_of_departed_shards(&node.shards);
             update_disk_space_gauges(&node.data_dir);
             &node.memory
         }
@@ -28,6 +33,20 @@ fn update_shard_count_gauges(shards: &[ShardSummary]) {
     gauge!("skein_unapplied_entries").set(unapplied as f64);
     for shard in shards {
         gauge!("skein_shard_applied_index", "shard" => shard.shard.to_string()).set(shard.applied as f64);
+    }
+}
+
+/// Resets the gauges of shards that have moved to another node. A series cannot be removed, and its last value would
+/// raise alerts forever.
+fn clear_gauges_of_departed_shards(shards: &[ShardSummary]) {
+    static REPORTED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    let present: BTreeSet<u16> = shards.iter().map(|shard| shard.shard).collect();
+    let before = std::mem::replace(&mut *REPORTED.lock(), present.clone());
+    for shard in before.difference(&present) {
+        gauge!("skein_shard_applied_index", "shard" => shard.to_string()).set(f64::NAN);
+        gauge!("skein_seal_stuck", "shard" => shard.to_string()).set(0.0);
+        gauge!("skein_merge_stuck", "shard" => shard.to_string()).set(0.0);
+        gauge!("skein_log_time_ahead_seconds", "shard" => shard.to_string()).set(0.0);
     }
 }
 

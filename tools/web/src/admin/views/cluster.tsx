@@ -14,8 +14,8 @@ interface Shard {
   number: number;
   replicas: (Replica & { node: number })[];
   leader?: Replica & { node: number };
-  /** The number of nodes, each of which should have a replica. */
-  nodeCount: number;
+  /** The nodes that should have a replica. */
+  nodes: number[];
 }
 
 export function ClusterScreen() {
@@ -26,7 +26,7 @@ export function ClusterScreen() {
       {data && <Nodes nodes={data.nodes} />}
       {data && <Moves memberships={data.nodes.flatMap((node) => node.membership ?? [])} />}
       {data && data.gateways.length > 0 && <Gateways gateways={data.gateways} />}
-      {data && <Shards shards={collectShards(data.nodes)} />}
+      {data && <Shards shards={collectShards(data)} />}
     </>
   );
 }
@@ -117,12 +117,13 @@ function Shards({ shards }: { shards: Shard[] }) {
         Shard: (shard) => shard.number,
         Status: (shard) => <ShardStatus shard={shard} />,
         Leader: ({ leader }) => (leader ? `node ${leader.node}` : "–"),
-        Replicas: (shard) => `${shard.replicas.length} of ${shard.nodeCount}`,
+        Replicas: (shard) => `${shard.replicas.length} of ${shard.nodes.length}`,
+        Nodes: (shard) => shard.nodes.join(", "),
         Term: ofLeader((leader) => leader.term),
         "Applied entries": ofLeader((leader) => leader.applied_index),
         "Largest lag": ({ replicas }) => {
           const applied = replicas.map((replica) => replica.applied_index);
-          return formatCount(Math.max(...applied) - Math.min(...applied));
+          return applied.length > 0 ? formatCount(Math.max(...applied) - Math.min(...applied)) : "–";
         },
         Conversations: ofLeader((leader) => leader.conversations),
         "Unsealed records": ofLeader((leader) => leader.unsealed_records),
@@ -133,7 +134,7 @@ function Shards({ shards }: { shards: Shard[] }) {
 
 function ShardStatus({ shard }: { shard: Shard }) {
   const troubles = shard.replicas.flatMap(({ node, troubles }) => troubles.map((text) => `node ${node}: ${text}`));
-  const isDegraded = troubles.length > 0 || shard.replicas.length < shard.nodeCount;
+  const isDegraded = troubles.length > 0 || shard.replicas.length < shard.nodes.length;
   return (
     <>
       {!shard.leader && <Status tone="bad">no leader</Status>}
@@ -145,12 +146,15 @@ function ShardStatus({ shard }: { shard: Shard }) {
   );
 }
 
-function collectShards(nodes: NodeReport[]): Shard[] {
+function collectShards({ nodes, placement }: ClusterReport): Shard[] {
+  const placed = new Map(placement.map((one) => [one.shard, one.nodes]));
+  const everyNode = nodes.map(({ node }) => node);
   const all = nodes.flatMap(({ node, shards }) => shards.map((replica) => ({ ...replica, node })));
-  const numbers = [...new Set(all.map((replica) => replica.shard))].sort((a, b) => a - b);
+  const numbers = [...new Set([...placed.keys(), ...all.map((replica) => replica.shard)])].sort((a, b) => a - b);
   return numbers.map((number) => {
     // A deposed leader may not know it yet, so the highest term decides.
     const replicas = all.filter((replica) => replica.shard === number).sort((a, b) => b.term - a.term);
-    return { number, replicas, nodeCount: nodes.length, leader: replicas.find((replica) => replica.leading) };
+    const leader = replicas.find((replica) => replica.leading);
+    return { number, replicas, nodes: placed.get(number) ?? everyNode, leader };
   });
 }
