@@ -145,7 +145,7 @@ pub use shard::ConsistentSnapshot as Cut;
 pub use shard::MemberScan as Survey;
 pub use shard::{
     AccountIds, CacheLimit, CompactPlan, ConsistentSnapshot, MemberOptions, MemberScan, MemoryBudget, MemoryUsage,
-    Pause, PendingReplica, Pressure, Record, ReplicaTasks, Sequencer, SequencerOptions, Shard, ShardHandle,
+    Pause, PendingReplica, Pressure, Record, ReplicaTasks, Sequencer, SequencerOptions, Shard, ShardFiles, ShardHandle,
     ShardStatus, Startup,
 };
 pub use skein_model::{

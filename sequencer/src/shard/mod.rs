@@ -44,7 +44,7 @@ pub(crate) use host::bucket_table::divide_buckets_evenly;
 pub use host::member::MemberOptions;
 #[cfg(test)]
 pub(crate) use host::opening::RemoteReplicas;
-pub use host::snapshot::ConsistentSnapshot;
+pub use host::snapshot::{ConsistentSnapshot, ShardFiles};
 pub use host::startup::Startup;
 pub use memory::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 pub use proposer::Pause;

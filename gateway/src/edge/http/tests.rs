@@ -35,6 +35,7 @@ async fn start() -> Server {
             uptime_seconds: 0,
             written_bytes: Default::default(),
             clock_off_ms: None,
+            cluster_shards: 1,
             shards: vec![
                 sequencer::ShardStatus { digest: query.digest.then_some(0xfeed), ..Default::default() }.into(),
             ],

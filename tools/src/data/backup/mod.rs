@@ -14,7 +14,7 @@ use crate::common::admin::AdminArgs;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::progress::Progress;
-use crate::data::export;
+use crate::data::export::{self, SnapshotOptions};
 
 pub mod bucket;
 mod entries;
@@ -224,15 +224,16 @@ pub fn save(
     // In an S3 bucket, a concurrent backup with a higher number may have finished already. Consider only the earlier
     // backups.
     saves.retain(|save| save.save < number);
-    let runtime = export::runtime()?;
-    let (remote, sets) = export::cut(admin, globals, runtime.handle(), points == RestorePoints::Between, limit)?;
-    let made = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-    let mut save = Save::new(number, made, remote.exported().history, remote.exported().dev, &sets);
-    let before = saves.last().filter(|before| points == RestorePoints::Between && before.history == save.history);
-    // Fetch the log entries before the segments: the open export keeps the segments from being deleted, but the journal
-    // continues to discard old entries.
-    let between = before.map(|before| entries::fetch(&remote, store, before, &mut save)).transpose()?;
-    let fetched = fetch::fetch(&remote, &sets, store, link.as_deref())?;
+    let options = SnapshotOptions { every_shard: points == RestorePoints::Between, limit, can_restart: true };
+    let (save, between, fetched) = export::read_snapshot(admin, globals, options, |remote, sets| {
+        let made = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        let mut save = Save::new(number, made, remote.exported().history, remote.exported().dev, sets);
+        let before = saves.last().filter(|before| points == RestorePoints::Between && before.history == save.history);
+        // Fetch the log entries before the segments: the open export keeps the segments from being deleted, but the
+        // journal continues to discard old entries.
+        let between = before.map(|before| entries::fetch(remote, store, before, &mut save)).transpose()?;
+        Ok((save, between, fetch::fetch(remote, sets, store, link.as_deref())?))
+    })?;
     store.put(&save)?;
     saves.push(save.clone());
     let no_points = match between {

@@ -35,9 +35,19 @@ pub use remote::Remote;
 /// The size of the block cache. A small one suffices, because scans bypass it and there are few lookups.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 
-/// Maximum number of attempts to get a consistent snapshot from a node of an older release, which does not check the
-/// consistency of its snapshots itself.
+/// Maximum number of snapshots that one command takes.
 const SNAPSHOT_ATTEMPTS_MAX: u32 = 5;
+
+/// How a command takes its snapshot.
+#[derive(Clone, Copy)]
+pub struct SnapshotOptions {
+    /// Whether even shards without any activity are written to segment files.
+    pub every_shard: bool,
+    /// Maximum time to wait for the snapshot's segment files.
+    pub limit: Duration,
+    /// Whether the command can start again after it has read part of a snapshot.
+    pub can_restart: bool,
+}
 
 /// Arguments of `skein export`.
 #[derive(ClapArgs)]
@@ -139,18 +149,21 @@ fn export_native(args: Args, globals: &GlobalOptions) -> Outcome {
 
 fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
     let mut printer = Printer::new(globals);
-    let runtime = runtime()?;
-    let (remote, sets) = cut(&args.admin, globals, runtime.handle(), false, args.timeout)?;
     let selection = match args.conversations.is_empty() {
         true => ExportScope::All,
         false => ExportScope::Some(args.conversations.iter().copied().collect::<HashSet<_>>()),
     };
-    let written = write_jsonl_file(&args.out, &sets, &selection)?;
-    jsonl::warn_about_left_out(&sets, &selection)?;
-    let cut = remote.exported().shards.iter();
-    let cut = cut
-        .map(|at| ShardSnapshotPosition { shard: at.shard.0, upto_index: at.upto.0, log_time_ms: at.log_time.0 })
-        .collect();
+    let options = SnapshotOptions { every_shard: false, limit: args.timeout, can_restart: args.out != Path::new("-") };
+    let (written, cut) = read_snapshot(&args.admin, globals, options, |remote, sets| {
+        let written = write_jsonl_file(&args.out, sets, &selection)?;
+        jsonl::warn_about_left_out(sets, &selection)?;
+        let position = |at: &gateway::client::ExportShard| ShardSnapshotPosition {
+            shard: at.shard.0,
+            upto_index: at.upto.0,
+            log_time_ms: at.log_time.0,
+        };
+        Ok((written, remote.exported().shards.iter().map(position).collect()))
+    })?;
     let ExportTotals { end, bytes } = written;
     let summary = ExportSummary {
         path: args.out.display().to_string(),
@@ -171,28 +184,36 @@ fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
 
 /// Creates an async runtime for the tasks of the connection to the node. They run apart from the thread that reads the
 /// snapshot and writes the output.
-pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
+fn runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()
 }
 
-/// Takes a consistent snapshot of a running node and opens its segments. With `every_shard`, even shards without any
-/// activity are written to segment files.
+/// Takes a consistent snapshot of a running node, and calls `read` with its segments. If a shard's files become
+/// unavailable meanwhile, starts again with a new snapshot.
 ///
 /// This function checks the snapshot's consistency itself, because nodes that run the first release do not.
-pub fn cut(
+pub fn read_snapshot<T>(
     admin: &AdminArgs,
     globals: &GlobalOptions,
-    runtime: &tokio::runtime::Handle,
-    every_shard: bool,
-    limit: Duration,
-) -> Result<(Arc<Remote>, Vec<Arc<SegmentSet>>), Failure> {
-    let mut why = String::new();
-    for _ in 0..SNAPSHOT_ATTEMPTS_MAX {
-        let remote = open_remote_snapshot(admin, globals, runtime, every_shard, limit)?;
-        let sets = open_segment_sets(&remote, &remote.disk())?;
-        match causality::check(&sets).context("cannot check the snapshot's consistency")?.first() {
-            Some(mismatch) => why = mismatch.to_string(),
-            None => return Ok((remote, sets)),
+    options: SnapshotOptions,
+    mut read: impl FnMut(&Remote, &[Arc<SegmentSet>]) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let (runtime, mut why) = (runtime()?, String::new());
+    for attempt in 1..=SNAPSHOT_ATTEMPTS_MAX {
+        let remote = open_remote_snapshot(admin, globals, runtime.handle(), options.every_shard, options.limit)?;
+        let outcome = open_segment_sets(&remote, &remote.disk()).and_then(|sets| {
+            match causality::check(&sets).context("cannot check the snapshot's consistency")?.first() {
+                Some(mismatch) => Ok(Err(mismatch.to_string())),
+                None => read(&remote, &sets).map(Ok),
+            }
+        });
+        match outcome {
+            Ok(Ok(value)) => return Ok(value),
+            Ok(Err(mismatch)) => why = mismatch,
+            Err(failure) if remote.has_lost_shard() && options.can_restart && attempt < SNAPSHOT_ATTEMPTS_MAX => {
+                eprintln!("skein: {}; taking a new snapshot", fanout::text::escape_output(&failure.into_message()));
+            }
+            Err(failure) => return Err(failure),
         }
     }
     Err(anyhow!(

@@ -5,9 +5,11 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fanout::Code;
 use gateway::client::{Connection, Error, Exported};
 use hashbrown::HashMap;
 use logstore::Entry;
@@ -28,6 +30,7 @@ pub struct Remote {
     runtime: Handle,
     exported: Exported,
     lengths: HashMap<String, u64>,
+    has_lost_shard: AtomicBool,
 }
 
 impl Remote {
@@ -40,7 +43,8 @@ impl Remote {
     ) -> Result<Arc<Remote>, Error> {
         let exported = runtime.block_on(connection.open_export(every_shard, limit))?;
         let lengths = exported.files.iter().map(|file| (file.path.clone(), file.bytes)).collect();
-        Ok(Arc::new(Remote { connection, runtime: runtime.clone(), exported, lengths }))
+        let has_lost_shard = AtomicBool::new(false);
+        Ok(Arc::new(Remote { connection, runtime: runtime.clone(), exported, lengths, has_lost_shard }))
     }
 
     /// Returns the snapshot's description.
@@ -50,7 +54,17 @@ impl Remote {
 
     /// Reads from a file at `offset`. Returns at least one byte, except at the end of the file.
     pub fn read(&self, path: &str, offset: u64, bytes: usize) -> Result<Bytes, Error> {
-        self.runtime.block_on(self.connection.read_export(self.exported.export, path, offset, bytes))
+        let read = self.runtime.block_on(self.connection.read_export(self.exported.export, path, offset, bytes));
+        if matches!(&read, Err(Error::Refused(refusal)) if refusal.code() == Some(Code::Unavailable)) {
+            self.has_lost_shard.store(true, Ordering::Relaxed);
+        }
+        read
+    }
+
+    /// Whether a read has failed because its shard was on another node, which has stopped or no longer has the shard. A
+    /// new snapshot would use another replica.
+    pub fn has_lost_shard(&self) -> bool {
+        self.has_lost_shard.load(Ordering::Relaxed)
     }
 
     /// Reads as many of a shard's log entries in `(after, upto]` as fit in one response. Returns an empty list if the

@@ -93,7 +93,7 @@ pub(crate) async fn entries(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
 /// Asks the shard's replicas in turn until one has the entries. A replica that has recently moved has only the newest.
 async fn entries_from_any_node(shard: &ShardHandle, request: proto::ReadEntries) -> Result<proto::LogEntries, RequestError> {
     let mut outcome = Err(RequestError::new(Code::Unavailable, format!("no node serves shard {}", shard.id())));
-    for node in shard.nodes().to_vec() {
+    for node in shard.nodes().iter().copied() {
         match ENTRIES.ask_node(shard, node, request).await {
             Ok(read) if !read.entries.is_empty() => return Ok(read),
             Err(_) if outcome.is_ok() => {}

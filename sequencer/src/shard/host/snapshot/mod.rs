@@ -76,10 +76,15 @@ enum ChosenReplica {
     Remote(RemoteReplica),
 }
 
+/// The outcome of a part of an attempt: a value, or the reason why another attempt is needed.
+type OrRetry<T> = std::result::Result<T, String>;
+
 /// A shard that has been sealed for a snapshot.
 enum PendingShard {
     Local(ShardId, PendingSegments),
     Remote(RemoteShard),
+    /// The chosen node failed, or its replica moved away. The next attempt chooses again.
+    Failed(Error),
 }
 
 /// Takes the consistent snapshots of one node.
@@ -208,52 +213,54 @@ impl ChosenReplica {
     async fn seal(self, in_any_case: bool, lease: Lease) -> Result<PendingShard> {
         Ok(match self {
             ChosenReplica::Local(shard) => PendingShard::Local(shard.id(), local::seal(&shard, in_any_case).await?),
-            ChosenReplica::Remote(replica) => PendingShard::Remote(replica.seal(in_any_case, lease).await?),
+            ChosenReplica::Remote(replica) => {
+ replica.seal(in_any_case, lease).await.map_or_else(PendingShard::Failed, PendingShard::Remote)
+}
         })
     }
 }
 
 impl PendingShard {
-    fn id(&self) -> ShardId {
+    /// Waits until the shard's segments are durable.
+    async fn written(self) -> Result<OrRetry<(ShardFiles, ShardEffectMailboxes)>> {
         match self {
-            PendingShard::Local(shard, _) => *shard,
-            PendingShard::Remote(remote) => remote.id(),
-        }
-    }
-
-    /// Waits until the shard's segments are durable. `None` if the replica will not write them.
-    async fn written(self) -> Result<Option<(ShardFiles, ShardEffectMailboxes)>> {
-        match self {
-            PendingShard::Local(_, segments) => {
-                let Some(set) = segments.await else { return Ok(None) };
+            PendingShard::Local(shard, segments) => {
+                let Some(set) = segments.await else { return Ok(Err(abandoned(shard))) };
                 let mailboxes = local::read_mailboxes(set.clone()).await?;
-                Ok(Some((ShardFiles { manifest: set.manifest().clone(), source: FileSource::Local(set) }, mailboxes)))
+                Ok(Ok((ShardFiles { manifest: set.manifest().clone(), source: FileSource::Local(set) }, mailboxes)))
             }
-            PendingShard::Remote(remote) => loop {
-                match remote.describe().await? {
-                    Description::BeingWritten => {}
-                    Description::Abandoned => return Ok(None),
-                    Description::Written(manifest, mailboxes) => {
-                        let files = ShardFiles { manifest: *manifest, source: FileSource::Remote(remote) };
-                        return Ok(Some((files, mailboxes)));
-                    }
-                }
-            },
+            PendingShard::Remote(remote) => Ok(written_on_other_node(remote).await),
+            PendingShard::Failed(error) => Ok(Err(error.to_string())),
         }
     }
 }
 
-/// Checks whether one attempt at a snapshot is consistent across shards. Returns its files if so, and otherwise the
-/// reason why another attempt is needed.
-async fn check_snapshot_consistency(shards: Vec<PendingShard>) -> Result<std::result::Result<Vec<ShardFiles>, String>> {
+async fn written_on_other_node(remote: RemoteShard) -> OrRetry<(ShardFiles, ShardEffectMailboxes)> {
+    loop {
+        match remote.describe().await.map_err(|error| error.to_string())? {
+            Description::BeingWritten => {}
+            Description::Abandoned => return Err(abandoned(remote.id())),
+            Description::Written(manifest, mailboxes) => {
+                return Ok((ShardFiles { manifest: *manifest, source: FileSource::Remote(remote) }, mailboxes));
+            }
+        }
+    }
+}
+
+fn abandoned(shard: ShardId) -> String {
+    format!("shard {shard} stopped, or its state was replaced by segments copied from its leader")
+}
+
+/// Checks whether one attempt at a snapshot is consistent across shards, and returns its files if so.
+async fn check_snapshot_consistency(shards: Vec<PendingShard>) -> Result<OrRetry<Vec<ShardFiles>>> {
     let (mut all_files, mut all_mailboxes) = (Vec::with_capacity(shards.len()), BTreeMap::new());
     for pending in shards {
-        let shard = pending.id();
-        let Some((files, mailboxes)) = pending.written().await? else {
-            return Ok(Err(format!("shard {shard} stopped, or its state was replaced by segments copied from its leader")));
+        let (files, mailboxes) = match pending.written().await? {
+            Ok(written) => written,
+            Err(why) => return Ok(Err(why)),
         };
+        all_mailboxes.insert(files.manifest.shard(), mailboxes);
         all_files.push(files);
-        all_mailboxes.insert(shard, mailboxes);
     }
     let mismatches = local::run_blocking(move || causality::find_mismatches(&all_mailboxes)).await?;
     Ok(mismatches.first().map_or(Ok(all_files), |mismatch| Err(mismatch.to_string())))
