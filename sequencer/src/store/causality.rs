@@ -174,7 +174,8 @@ mod tests {
     fn outboxes_and_inboxes_round_trip() {
         let outboxes = [(ShardId(1), OutboxHead { first: 2, count: 3 })].into();
         let inboxes = [(ShardId(4), InboxRow { incarnation: 5, last: 6 })].into();
-        let (mailboxes, mut bytes) = (ShardEffectMailboxes { incarnation: 7, outboxes, inboxes }, bytes::BytesMut::new());
+        let (mailboxes, mut bytes) =
+            (ShardEffectMailboxes { incarnation: 7, outboxes, inboxes }, bytes::BytesMut::new());
         mailboxes.encode(&mut bytes);
         assert_eq!(ShardEffectMailboxes::decode(&mut Fields::new(&bytes, 0)), Ok(mailboxes));
     }

@@ -88,10 +88,10 @@ pub use clock::MessageClock;
 pub use connection::{Connection, Greeting, Options, Push, Pushes, Reply, Welcome, ipconf};
 pub use error::{Error, Refusal, TlsProblem};
 pub use request::{
-    BegunErasure, Bot, BotKey, BotWebhook, CompactPlan, ConversationPage, Erasure, GatewayReport, Group, GroupInfo,
-    GroupLink, GroupPending, GroupPin, Member, MemberPage, NodeAction, NodeChange, NodeHealth, NodeLevels, NodeMedia,
-    ClusterOverview, ShardNodes, NodeReport, PendingNode, Probe, Profile, Reactor, SealedShard, SendReply, Shard, SweptShard, TransferredLead,
-    Upgrade, Webhook, WokenDevice, avatar_media,
+    BegunErasure, Bot, BotKey, BotWebhook, ClusterOverview, CompactPlan, ConversationPage, Erasure, GatewayReport,
+    Group, GroupInfo, GroupLink, GroupPending, GroupPin, Member, MemberPage, NodeAction, NodeChange, NodeHealth,
+    NodeLevels, NodeMedia, NodeReport, PendingNode, Probe, Profile, Reactor, SealedShard, SendReply, Shard, ShardNodes,
+    SweptShard, TransferredLead, Upgrade, Webhook, WokenDevice, avatar_media,
 };
 #[cfg(feature = "admin")]
 pub use request::{ExportFile, ExportShard, Exported, IMPORT_BYTES_MAX, ImportLook, ImportPlace, LogFormat};

@@ -147,7 +147,10 @@ fn local_node_report(core: &LocalCore) -> proto::NodeReport {
     }
 }
 
-pub(super) async fn fetch_node_report(core: &LocalCore, ClusterNode { node, address, .. }: ClusterNode) -> proto::NodeReport {
+pub(super) async fn fetch_node_report(
+    core: &LocalCore,
+    ClusterNode { node, address, .. }: ClusterNode,
+) -> proto::NodeReport {
     let (began, began_ms) = (Instant::now(), core.now().0);
     let question = proto::LookAtCluster { here_only: true };
     let answer = request_from_node::<proto::ClusterReport>(core, node, Operation::LookAtCluster, &question);

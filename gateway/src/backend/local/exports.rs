@@ -59,7 +59,10 @@ pub struct ExportedFile {
 enum ExportedFileSource {
     Manifest(Bytes),
     /// The segment at `position` in the manifest of the export's shard at `shard`.
-    Segment { shard: usize, position: usize },
+    Segment {
+        shard: usize,
+        position: usize,
+    },
 }
 
 impl Exports {

@@ -66,7 +66,10 @@ pub(super) fn find_newest(sources: &[StoredReplicas]) -> Result<Vec<NewestReplic
 
 /// Returns the newest replica of a shard, and all shards of the cluster according to it. Of equal logs, the first wins.
 /// A corrupt replica is an error only if there is no other.
-fn find_newest_of(sources: &[StoredReplicas], shard: ShardId) -> Result<Option<(NewestReplica<'_>, BTreeSet<ShardId>)>> {
+fn find_newest_of(
+    sources: &[StoredReplicas],
+    shard: ShardId,
+) -> Result<Option<(NewestReplica<'_>, BTreeSet<ShardId>)>> {
     let (mut readable, mut corrupt) = (Vec::new(), Vec::new());
     for source in sources.iter().filter(|source| source.shards.contains(&shard)) {
         match source.read_log_end(shard) {

@@ -165,11 +165,11 @@ impl Sequencer {
         damage: Vec<String>,
     ) -> Result<Sequencer> {
         let running = Mutex::new(RunningTasks::default());
-        let cutter = Arc::new(Snapshotter::new(NodeId(0), shards.clone(), &RemoteReplicas::standalone()));
         let clock = ClusterClock::new(Arc::new(SystemClock));
         let limits = ForwardLimits { commands_max: 0, bytes_max: 0 };
         let options = RouterOptions { node, transport: None, clock: clock.clone(), limits };
         let router = ShardRouter::new(options, layout.ranges(), &shards)?;
+        let cutter = Snapshotter::start(node, &router, &RemoteReplicas::standalone());
         let (pinned_replicas, history, damage) = (OnceLock::new(), layout.history(), Some(damage));
         Ok(Sequencer { shards, router, pinned_replicas, history, clock, running, cutter, damage, membership: None })
     }

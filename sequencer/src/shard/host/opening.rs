@@ -184,7 +184,7 @@ impl ShardOpener {
         (running.replicas, running.opener) = (self.others.replicas.clone(), Some(self.clone()));
         running.memory.blocks = Some(self.cache.clone());
         self.spawn_background_tasks(&shards, &router, &mut running);
-        let cutter = Arc::new(Snapshotter::new(self.options.node, shards.clone(), &self.others));
+        let cutter = Snapshotter::start(self.options.node, &router, &self.others);
         let running = Mutex::new(running);
         Ok(Sequencer {
             shards,

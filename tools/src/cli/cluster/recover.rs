@@ -61,7 +61,14 @@ impl LogRow {
     fn new(log: &LogEnd, recovered: NodeId) -> LogRow {
         let node = log.taken_from.unwrap_or(recovered).0;
         let voters = log.voters.iter().map(|node| node.0).collect();
-        LogRow { shard: log.shard.0, term: log.last.term.0, index: log.last.index.0, log_time_ms: log.time.0, voters, node }
+        LogRow {
+            shard: log.shard.0,
+            term: log.last.term.0,
+            index: log.last.index.0,
+            log_time_ms: log.time.0,
+            voters,
+            node,
+        }
     }
 }
 

@@ -91,7 +91,10 @@ pub(crate) async fn entries(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
 }
 
 /// Asks the shard's replicas in turn until one has the entries. A replica that has recently moved has only the newest.
-async fn entries_from_any_node(shard: &ShardHandle, request: proto::ReadEntries) -> Result<proto::LogEntries, RequestError> {
+async fn entries_from_any_node(
+    shard: &ShardHandle,
+    request: proto::ReadEntries,
+) -> Result<proto::LogEntries, RequestError> {
     let mut outcome = Err(RequestError::new(Code::Unavailable, format!("no node serves shard {}", shard.id())));
     for node in shard.nodes().iter().copied() {
         match ENTRIES.ask_node(shard, node, request).await {

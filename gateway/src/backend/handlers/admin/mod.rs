@@ -108,7 +108,8 @@ pub(super) async fn probe(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
     let took = join_all(shards.iter().map(|shard| measure_commit_latency(shard))).await;
     let took_us = took.into_iter().collect::<Result<Vec<u64>, RequestError>>()?;
     let infos = replica_queries::STATUS.ask_each(sequencer, shards, proto::ListShards::default()).await?;
-    let troubles = shards.iter().zip(infos).filter_map(|(shard, info)| convert::shard_troubles(shard.id(), info.troubles));
+    let troubles =
+        shards.iter().zip(infos).filter_map(|(shard, info)| convert::shard_troubles(shard.id(), info.troubles));
     let troubles = troubles.collect();
     let lone = shards.first().ok_or_else(|| RequestError::new(Code::Internal, "this node has no shards"))?;
     let (durable_us, health) = (measure_commit_latency(lone).await?, convert::node_health(&sequencer.health()));

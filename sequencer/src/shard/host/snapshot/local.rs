@@ -48,7 +48,8 @@ pub(super) async fn read_mailboxes(set: Arc<SegmentSet>) -> Result<ShardEffectMa
 
 /// Reads the file of the segment at `position` in the manifest. The result is short only at the end of the file.
 pub(super) async fn read_segment(set: &SegmentSet, position: usize, offset: u64, bytes: usize) -> Result<Bytes> {
-    let absent = || Error::Raft { shard: set.manifest().shard(), what: format!("the snapshot has no segment {position}") };
+    let absent =
+        || Error::Raft { shard: set.manifest().shard(), what: format!("the snapshot has no segment {position}") };
     let segment = set.segments().get(position).ok_or_else(absent)?.clone();
     let left = usize::try_from(segment.info().file_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
     let read = move || -> Result<Bytes> {

@@ -131,7 +131,8 @@ mod tests {
     fn every_request_round_trips_and_a_truncated_one_is_refused() {
         let attempt = AttemptId { node: NodeId(4), number: 9 };
         let read = Step::Read { position: 1, offset: 2, bytes: 3 };
-        for step in [Step::CatchUp, Step::Seal { in_any_case: true }, Step::Describe, read, Step::Renew, Step::Release] {
+        for step in [Step::CatchUp, Step::Seal { in_any_case: true }, Step::Describe, read, Step::Renew, Step::Release]
+        {
             let bytes = encode_request(attempt, step);
             assert_eq!(decode_request(&bytes), Ok((attempt, step)));
             assert!(decode_request(&bytes[..bytes.len() - 1]).is_err());

@@ -214,8 +214,8 @@ impl ChosenReplica {
         Ok(match self {
             ChosenReplica::Local(shard) => PendingShard::Local(shard.id(), local::seal(&shard, in_any_case).await?),
             ChosenReplica::Remote(replica) => {
- replica.seal(in_any_case, lease).await.map_or_else(PendingShard::Failed, PendingShard::Remote)
-}
+                replica.seal(in_any_case, lease).await.map_or_else(PendingShard::Failed, PendingShard::Remote)
+            }
         })
     }
 }

@@ -113,7 +113,8 @@ async fn describe(segments: PendingSegments) -> crate::Result<Description> {
 }
 
 fn no_pin_error((shard, _): PinKey) -> RequestError {
-    let what = format!("the snapshot of shard {shard} is gone, because its replica has restarted or moved: start again");
+    let what =
+        format!("the snapshot of shard {shard} is gone, because its replica has restarted or moved: start again");
     RequestError::later(Code::Unavailable, what, RETRY_AFTER)
 }
 

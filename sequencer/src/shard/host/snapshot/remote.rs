@@ -93,7 +93,8 @@ impl RemoteShard {
     /// Asks for the state of the shard's segments. The other node waits a little for them before it answers.
     pub(super) async fn describe(&self) -> Result<Description> {
         let (shard, node) = (self.id(), self.replica.node);
-        let malformed = |why| Error::Raft { shard, what: format!("cannot decode the snapshot of node {node}: {why:?}") };
+        let malformed =
+            |why| Error::Raft { shard, what: format!("cannot decode the snapshot of node {node}: {why:?}") };
         Description::decode(shard, &self.replica.request(Step::Describe).await?).map_err(malformed)
     }
 
