@@ -36,6 +36,7 @@ mod outbound;
 mod outgoing;
 mod place_index;
 pub mod push;
+mod query;
 mod read;
 mod scheduling;
 pub mod service;

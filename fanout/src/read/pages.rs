@@ -6,11 +6,11 @@
 use std::future::Future;
 
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
-use sequencer::{Record, Result, Shard};
+use sequencer::{Record, Result, Shard, ShardHandle};
 
 use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
 
-/// A source of records: a shard, or a list in tests.
+/// A source of records: a local replica, a shard on any node, or a list in tests.
 pub(crate) trait RecordSource: Sync {
     /// Reads records `from..=to` in ascending order, up to `records_max` records and about `bytes_max` bytes of bodies.
     /// Returns at least one record if the range has any.
@@ -103,6 +103,32 @@ impl RecordSource for Shard {
         self.read(|state, held| {
             state.erasures().list().is_empty() && held.are_plain(conversation, span.first, span.last, reader)
         })
+    }
+}
+
+impl RecordSource for ShardHandle {
+    async fn records(
+        &self,
+        conversation: ConversationId,
+        from: SeqId,
+        to: SeqId,
+        records_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<Record>> {
+        self.history(conversation, from, to, records_max, bytes_max).await
+    }
+
+    async fn count_own_or_removed(
+        &self,
+        conversation: ConversationId,
+        span: VisibleSeqRange,
+        reader: UserId,
+    ) -> Result<u64> {
+        self.own_or_removed(conversation, (span.first, span.last), reader).await
+    }
+
+    fn now(&self) -> TimeMs {
+        ShardHandle::now(self)
     }
 }
 

@@ -14,7 +14,7 @@ use hashbrown::HashSet;
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
 use logstore::{BodyPlace, Lifetime, RecordHead, RecordKind};
 use sequencer::state::{EditBody, MemberRow, Upkeep};
-use sequencer::{Record, Sequencer};
+use sequencer::{Record, Sequencer, Shard};
 
 use crate::Extras;
 use crate::read::blocks::BlockedUsers;
@@ -83,13 +83,21 @@ impl UnreadSpan {
         self.blocks = blocks.clone();
     }
 
-    /// Counts the unread messages. Mentions by users whom `user` has blocked do not count as mentions. If the account
-    /// of `user` cannot be read, all mentions count.
-    pub async fn count_with_blocks(mut self, user: UserId, id: ConversationId, sequencer: &Sequencer) -> UnreadCounts {
-        if self.countable > 0 {
-            self.blocks = BlockedUsers::load(sequencer, user).await.unwrap_or_default();
+    /// Counts the unread messages. Mentions by users whom `user` has blocked do not count as mentions. The account of
+    /// `user` may be on another node, so it is read only if there are mentions. If it cannot be read, they all count.
+    pub async fn count_with_blocks(
+        mut self,
+        user: UserId,
+        id: ConversationId,
+        shard: &Shard,
+        sequencer: &Sequencer,
+    ) -> UnreadCounts {
+        let counts = self.count(user, id, shard).await;
+        if counts.mentions == 0 {
+            return counts;
         }
-        self.count(user, id, &**sequencer.shard_of(id)).await
+        self.blocks = BlockedUsers::load(sequencer, user).await.unwrap_or_default();
+        if self.blocks.is_empty() { counts } else { self.count(user, id, shard).await }
     }
 
     /// Returns this range of unread messages, without the messages that have been removed from the conversation.

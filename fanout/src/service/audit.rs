@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use logstore::id::{ClientMsgId, SeqId, TimeMs};
 use sequencer::state::{AuditLog, SignalBody};
-use sequencer::{BackendStep, Command, Level, Outcome, Record, Shard};
+use sequencer::{BackendStep, Command, Level, Outcome, Record, ShardHandle};
 use tokio::sync::Semaphore;
 
 use super::{ServiceContext, catch_up};
@@ -78,7 +78,7 @@ impl Audit {
     /// Reads up to `count` entries whose numbers are below `before`, newest first.
     pub async fn entries_before(&self, before: u64, count: usize) -> Result<Vec<StoredAuditEntry>, RequestError> {
         let (shard, log) = (self.shard(), AuditLog::conversation());
-        let kept = shard.look(|state, _| state.conversation(log).map(|row| (row.floor().before, row.last_seq))).await?;
+        let kept = shard.look(|state| state.conversation(log).map(|row| (row.floor().before, row.last_seq))).await?;
         let Some((oldest, newest)) = kept else { return Ok(Vec::new()) };
         let end = before.min(newest.0 + 1);
         let first = end.saturating_sub(count as u64).max(oldest.0).max(1);
@@ -89,14 +89,14 @@ impl Audit {
         Ok(records.iter().rev().filter_map(decode_audit_entry).collect())
     }
 
-    fn shard(&self) -> &Arc<Shard> {
+    fn shard(&self) -> &Arc<ShardHandle> {
         self.core.shard_of(AuditLog::conversation())
     }
 }
 
 /// Proposes an audit entry, retrying until it is stored or can no longer be stored. Returns the metrics label for the
 /// result.
-async fn store(shard: &Arc<Shard>, command: Command) -> &'static str {
+async fn store(shard: &Arc<ShardHandle>, command: Command) -> &'static str {
     // Check the format level first: the leader may run an older release, which must not be sent a command that it
     // cannot decode.
     if shard.level() < Level::FIFTH {

@@ -147,7 +147,7 @@ impl Bots {
             let key = row.person().bots.bot()?.keys.iter().find(|key| key.key == shown.key && key.hash == hash)?;
             Some(KeyGrant { user: shown.bot, name: row.name.clone(), key: key.key, scopes: key.scopes })
         };
-        home.read_linearizable(|state, _| grant(state)).await?.ok_or_else(no_such_key)
+        home.read_linearizable(grant).await?.ok_or_else(no_such_key)
     }
 
     /// The bots that a user owns.
@@ -157,7 +157,7 @@ impl Bots {
         }
         let home = self.core.home_shard_of(owner);
         let owned = |state: &StateView<'_>| Some(state.user(owner)?.person().bots.owned().to_vec());
-        home.read_linearizable(|state, _| owned(state)).await?.ok_or_else(no_such_user)
+        home.read_linearizable(owned).await?.ok_or_else(no_such_user)
     }
 
     async fn read_bot(&self, bot: UserId) -> Result<Option<BotView>, RequestError> {
@@ -169,7 +169,7 @@ impl Bots {
             let row = state.user(bot)?;
             Some(BotView { user: bot, name: row.name.clone(), bot: row.person().bots.bot()?.clone() })
         };
-        Ok(home.read_linearizable(|state, _| view(state)).await?)
+        Ok(home.read_linearizable(view).await?)
     }
 
     /// Maximum number of bots per user.

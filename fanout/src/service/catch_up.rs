@@ -1,4 +1,4 @@
-//! Brings this node's replicas up to date before a read, so that it includes what other nodes have acknowledged.
+//! Brings the replicas that this node reads up to date before a read, so that it includes what other nodes have acknowledged.
 //!
 //! Reads that use this module stay available on a partitioned node: they wait for a bounded time, and then continue
 //! with local state. In contrast, a read of the caller's own data fails if no leader answers.
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use logstore::id::{ConversationId, ShardId, UserId};
-use sequencer::Shard;
+use sequencer::ShardHandle;
 
-use super::{Services, is_user_id};
+use super::{ServiceContext, Services, is_user_id};
 
 /// How long a read waits for a replica to catch up. Most elections finish sooner.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ impl Services {
     /// Waits briefly until this node has applied every write that was acknowledged before the call. If a shard's leader
     /// does not answer, this node's replica of that shard may remain stale.
     pub async fn catch_up(&self) {
-        catch_up(self.removals.core().sequencer.shards().iter().collect()).await;
+        catch_up(self.removals.core().sequencer.handles().iter().collect()).await;
     }
 
     /// Like [`Services::catch_up`], but waits only for the shards that hold the accounts of `users`.
@@ -34,16 +34,30 @@ impl Services {
     }
 }
 
-/// Waits briefly for this node's replicas of `shards` to apply everything that has been committed. Returns the shards
+impl ServiceContext {
+    /// The shards on which the user may have conversations, in ascending order. They include every conversation that
+    /// was acknowledged before the call: if the user's home shard cannot confirm that, all shards are returned.
+    pub(super) async fn current_shards_of_user(&self, user: UserId) -> Vec<ShardId> {
+        if !self.sequencer.uses_place_index() || !catch_up(vec![self.home_shard_of(user)]).await.is_empty() {
+            return self.all_shards();
+        }
+        crate::shards_of_user(&self.sequencer, user).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "cannot read a user's place index; reading all shards instead");
+            self.all_shards()
+        })
+    }
+}
+
+/// Waits briefly for the replicas of `shards` to apply everything that has been committed. Returns the shards
 /// that did not catch up in time.
-pub(super) async fn catch_up(mut shards: Vec<&Arc<Shard>>) -> BTreeSet<ShardId> {
+pub(super) async fn catch_up(mut shards: Vec<&Arc<ShardHandle>>) -> BTreeSet<ShardId> {
     shards.retain(|shard| shard.is_replicated());
     let waits: Vec<_> = shards.iter().map(|shard| has_caught_up(shard)).collect();
     let results = join_all(waits).await;
     shards.iter().zip(results).filter(|(_, is_current)| !is_current).map(|(shard, _)| shard.id()).collect()
 }
 
-async fn has_caught_up(shard: &Shard) -> bool {
+async fn has_caught_up(shard: &ShardHandle) -> bool {
     let limit = if shard.is_current() { CATCH_UP_TIMEOUT } else { CATCH_UP_TIMEOUT_WITHOUT_LEADER };
     matches!(tokio::time::timeout(limit, shard.read_barrier()).await, Ok(Ok(())))
 }

@@ -1,7 +1,7 @@
 //! Rechecks request rejections against up-to-date state, because this replica may lag behind the leader.
 //!
 //! A validation check that passes costs nothing extra. A check that fails with a permanent error is run again after a
-//! linearizable read ([`Shard::fresh`]), and the second result is final. If no leader confirms the read, the response
+//! linearizable read ([`ShardHandle::read_barrier`]), and the second result is final. If no leader confirms the read, the response
 //! is `unavailable`, which clients retry.
 //!
 //! Invariants:
@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use logstore::id::ShardId;
 use parking_lot::Mutex;
-use sequencer::Shard;
+use sequencer::ShardHandle;
 use sequencer::state::StateView;
 use tokio::time::Instant;
 
@@ -49,25 +49,12 @@ impl RecheckSchedule {
 }
 
 impl ServiceContext {
-    /// Runs a validation check on the local replica of `shard`, which may be out of date. After a permanent error, it
+    /// Runs a validation check on a replica of `shard`, which may be out of date. After a permanent error, it
     /// catches up with the leader (a linearizable read) and checks again. The error is returned only if that check
     /// fails too.
     pub(super) async fn check_locally_then_linearizably<T, F>(
         &self,
-        shard: &Arc<Shard>,
-        check: impl Fn() -> F,
-    ) -> Result<T, RequestError>
-    where
-        F: Future<Output = Result<T, RequestError>>,
-    {
-        self.check_shards_with_recheck(std::slice::from_ref(shard), check).await
-    }
-
-    /// Like `check_locally_then_linearizably`, but for a `check` that reads the state of all the given `shards` rather
-    /// than of one shard.
-    pub(super) async fn check_shards_with_recheck<T, F>(
-        &self,
-        shards: &[Arc<Shard>],
+        shard: &Arc<ShardHandle>,
         check: impl Fn() -> F,
     ) -> Result<T, RequestError>
     where
@@ -77,7 +64,7 @@ impl ServiceContext {
             Err(fault) if needs_confirmation(&fault) => {}
             result => return result,
         }
-        self.catch_up_shards(shards.iter().collect()).await?;
+        self.catch_up_shards(vec![shard]).await?;
         check().await
     }
 
@@ -85,35 +72,35 @@ impl ServiceContext {
     /// state if it fails with a permanent error.
     pub(super) async fn check_state_with_fresh_retry<T>(
         &self,
-        shard: &Arc<Shard>,
+        shard: &Arc<ShardHandle>,
         look: impl Fn(&StateView<'_>) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
-        self.check_locally_then_linearizably(shard, || async { shard.look(|state, _| look(state)).await? }).await
+        self.check_locally_then_linearizably(shard, || async { shard.look(&look).await? }).await
     }
 
     /// Looks something up in this replica's state. If it is not found, waits for the replica to catch up with the
     /// leader and looks again.
     pub(super) async fn find_with_retry_after_catch_up<T>(
         &self,
-        shard: &Arc<Shard>,
+        shard: &Arc<ShardHandle>,
         mut look: impl FnMut(&StateView<'_>) -> Option<T>,
     ) -> Result<Option<T>, RequestError> {
-        let found = shard.look(|state, _| look(state)).await?;
+        let found = shard.look(&mut look).await?;
         if found.is_some() {
             return Ok(found);
         }
         self.catch_up_shards(vec![shard]).await?;
-        Ok(shard.look(|state, _| look(state)).await?)
+        Ok(shard.look(look).await?)
     }
 
     /// Waits until these shards have caught up with their leaders. Fails if any of them cannot.
-    pub(super) async fn catch_up_shards(&self, shards: Vec<&Arc<Shard>>) -> Result<(), RequestError> {
+    pub(super) async fn catch_up_shards(&self, shards: Vec<&Arc<ShardHandle>>) -> Result<(), RequestError> {
         self.catch_up_each_shard(shards).await.into_values().next().map_or(Ok(()), Err)
     }
 
     /// Like `catch_up_shards`, but returns a separate error for each shard that failed, so that a batch request can
     /// fail only the affected items. `shards` may contain duplicates.
-    pub(super) async fn catch_up_each_shard(&self, mut shards: Vec<&Arc<Shard>>) -> BTreeMap<ShardId, RequestError> {
+    pub(super) async fn catch_up_each_shard(&self, mut shards: Vec<&Arc<ShardHandle>>) -> BTreeMap<ShardId, RequestError> {
         shards.retain(|shard| shard.is_replicated());
         if shards.is_empty() {
             return BTreeMap::new();
@@ -121,7 +108,7 @@ impl ServiceContext {
         shards.sort_unstable_by_key(|shard| shard.id());
         shards.dedup_by_key(|shard| shard.id());
         tokio::time::sleep_until(self.confirmations.schedule_batched_recheck(Instant::now())).await;
-        let reads: Vec<_> = shards.iter().map(|shard| shard.fresh()).collect();
+        let reads: Vec<_> = shards.iter().map(|shard| shard.read_barrier()).collect();
         let results = join_all(reads).await;
         shards.iter().zip(results).filter_map(|(shard, result)| Some((shard.id(), result.err()?.into()))).collect()
     }

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use logstore::id::{ClientMsgId, ConversationId, ConversationName, LogIndex, SeqId, ShardId, TimeMs, UserId};
+use logstore::id::{ClientMsgId, ConversationId, ConversationName, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::{AccountStatus, Contact, Friendship, Profile, StateView, WhoMayWrite, WhoSees};
 use sequencer::{Command, ContactChange, FriendStep, Outcome, People};
 pub use skein_model::{ContactView, WantedContacts};
@@ -17,6 +17,7 @@ use super::media::avatar;
 use super::tags::{TagFilter, normalize_tags};
 use super::{ServiceContext, check_request_id, is_user_id, name, no_such_user};
 use crate::read::summary::peer_of;
+use crate::scheduling::concurrent::try_concurrently;
 use crate::{Code, RequestError};
 
 /// The service for relationships between users.
@@ -107,12 +108,12 @@ impl Relations {
             let person = state.user(user).and_then(|row| row.person.as_ref());
             person.and_then(|person| person.contacts.get(&other)).is_some_and(|contact| contact.is_blocked)
         };
-        Ok(self.core.home_shard_of(user).look(|state, _| has_blocked(state)).await?)
+        Ok(self.core.home_shard_of(user).look(has_blocked).await?)
     }
 
     /// Returns a user's settings for who may message them and who may see their presence.
     pub async fn policy(&self, user: UserId) -> Result<(WhoMayWrite, WhoSees), RequestError> {
-        let policy = self.core.home_shard_of(user).read_linearizable(|state, _| {
+        let policy = self.core.home_shard_of(user).read_linearizable(|state| {
             let person = state.user(user)?.person();
             Some((person.policy, person.seen_by))
         });
@@ -232,14 +233,14 @@ impl Relations {
         let home = self.core.home_shard_of(user);
         let now = home.now();
         let found = home
-            .read_linearizable(|state, _| build_contact_page(state, (user, now), (since, after), limit, wanted))
+            .read_linearizable(|state| build_contact_page(state, (user, now), (since, after), limit, wanted))
             .await?;
         found.ok_or_else(no_such_user)
     }
 
     async fn read_contact(&self, user: UserId, peer: UserId) -> Result<ContactView, RequestError> {
         let home = self.core.home_shard_of(user);
-        let seen = home.read_linearizable(|state, _| {
+        let seen = home.read_linearizable(|state| {
             let contact = state.user(user)?.person().contacts.get(&peer).cloned().unwrap_or_default();
             Some(build_contact_view(peer, &contact, state.time()))
         });
@@ -279,7 +280,7 @@ impl Relations {
     pub async fn first_unread(&self, user: UserId) -> Result<SeqId, RequestError> {
         let read =
             |state: &StateView<'_>| state.member(ConversationId::system(user), user).map(|member| member.read.next());
-        Ok(self.core.home_shard_of(user).read_linearizable(|state, _| read(state)).await?.unwrap_or_default())
+        Ok(self.core.home_shard_of(user).read_linearizable(read).await?.unwrap_or_default())
     }
 
     /// Returns the number of unanswered friend requests a user has received.
@@ -290,7 +291,7 @@ impl Relations {
             let waits = |contact: &&Contact| !contact.is_blocked && contact.friendship_at(now) == Friendship::Invited;
             Some(row.person().contacts.values().filter(waits).count() as u32)
         };
-        Ok(self.core.home_shard_of(user).read_linearizable(|state, _| open(state)).await?.unwrap_or_default())
+        Ok(self.core.home_shard_of(user).read_linearizable(open).await?.unwrap_or_default())
     }
 
     fn check_peer(&self, user: UserId, peer: UserId) -> Result<(), RequestError> {
@@ -305,7 +306,7 @@ impl Relations {
     async fn check_pending_request_limit(&self, user: UserId, peer: UserId) -> Result<(), RequestError> {
         let has_place =
             |state: &StateView<'_>| state.user(peer).is_none_or(|row| row.person().has_place_for(user, state.time()));
-        let has_place = self.core.home_shard_of(peer).look(|state, _| has_place(state)).await?;
+        let has_place = self.core.home_shard_of(peer).look(has_place).await?;
         let full = || RequestError::new(Code::LimitReached, "this user has too many pending friend requests");
         has_place.then_some(()).ok_or_else(full)
     }
@@ -313,7 +314,7 @@ impl Relations {
     /// Checks that adding this peer keeps the user within the friend limit.
     async fn check_friend_limit(&self, user: UserId, peer: UserId) -> Result<(), RequestError> {
         let most = self.core.limits.friends as usize;
-        let friends = self.core.home_shard_of(user).look(|state, _| {
+        let friends = self.core.home_shard_of(user).look(|state| {
             let (row, now) = (state.user(user)?, state.time());
             let others = row.person().contacts.iter().filter(|(other, _)| **other != peer);
             let wanted =
@@ -338,23 +339,21 @@ impl Relations {
 /// conversation that is being opened: one that has received the old permissions but is not yet listed among the user's
 /// conversations. It waits twice, because opening a 1:1 takes two cross-shard hops.
 pub(super) async fn refresh_write_permissions(core: &ServiceContext, user: UserId) -> Result<(), RequestError> {
-    let shards = core.sequencer.shards();
-    let all: Vec<ShardId> = shards.iter().map(|shard| shard.id()).collect();
-    for shard in shards.iter().chain(shards) {
-        core.wait_for_effects(shard, &all).await?;
-    }
-    let begun = core.home_shard_of(user).read(|state, _| state.unfinished().begun_at(ConversationId::system(user)));
-    let mut peers = Vec::new();
-    for shard in shards {
-        peers.extend(shard.read_linearizable(|state, _| direct_conversation_peers(state, user)).await?);
-    }
+    core.wait_for_all_effects(core.all_shards()).await?;
+    core.wait_for_all_effects(core.all_shards()).await?;
+    let home = core.home_shard_of(user);
+    let begun = home.look(|state| state.unfinished().begun_at(ConversationId::system(user))).await?;
+    // Read every shard, because the place index may lag and a conversation that is missed would keep old permissions.
+    let peers_of_user = |state: &StateView<'_>| direct_conversation_peers(state, user);
+    let reads: Vec<_> = core.sequencer.handles().iter().map(|shard| shard.read_linearizable(peers_of_user)).collect();
+    let peers = try_concurrently(reads).await?.concat();
     for peers in peers.chunks(PERMISSION_UPDATES_PER_COMMAND) {
         core.propose_user_change(user, People::Grant { user, peers: peers.to_vec() }).await?;
     }
     if let Some(upto) = begun {
         core.propose_user_change(user, People::Granted { user, upto }).await?;
     }
-    core.wait_for_effects(core.home_shard_of(user), &all).await
+    core.wait_for_all_effects(vec![home.id()]).await
 }
 
 /// Returns the users with whom `user` has a 1:1 conversation.

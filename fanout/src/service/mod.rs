@@ -4,6 +4,9 @@
 //! A service checks a request in order to refuse it early and with a reason. The final decision is made by the shard's
 //! state machine, in log order. This replica's state may lag behind the leader's, so a check that can refuse a request
 //! either uses a linearizable read or confirms the refusal through `confirm.rs`.
+//!
+//! The services reach every shard through its [`ShardHandle`], so a request gets the same answer on a node that has no
+//! replica of the shard. Background jobs work on the replicas that this node leads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +14,12 @@ use std::time::Duration;
 
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, ShardId, UserId};
 use sequencer::state::{AuditLog, SYSTEM_USER, StateView};
-use sequencer::{Clock, Command, Outcome, People, Sequencer, Shard, SystemClock};
+use sequencer::{Clock, Command, Outcome, People, Sequencer, ShardHandle, SystemClock};
 
 use crate::outbound::before_send::BeforeSend;
+use crate::scheduling::concurrent::try_concurrently;
 use crate::tail::Tails;
-use crate::{Code, Limits, RequestError};
+use crate::{Code, Limits, RequestError, query};
 
 mod account;
 mod audit;
@@ -25,6 +29,7 @@ mod catch_up;
 mod confirm;
 mod contact;
 mod conversation;
+mod effects;
 mod explain;
 mod fixed_limits;
 mod group;
@@ -48,7 +53,8 @@ pub use audit::{Audit, StoredAuditEntry};
 pub use backend::{Backend, BroadcastStatus, GroupSummary, UserPage, UserSummary, is_service_key};
 pub use bot::{BotView, Bots, KeyGrant, is_api_key};
 pub use contact::{Card, ContactPage, ContactView, Relations, WantedContacts};
-pub use conversation::removal::{ErasureStatus, Removals, TrimDone};
+pub use conversation::erasure::{ErasureStatus, PendingErasure};
+pub use conversation::removal::{Removals, TrimDone};
 pub use conversation::retention::{RetentionPolicy, Swept};
 pub use conversation::{Conversations, Page};
 pub use explain::{Explanation, ExplanationScope, Finding, MessageState, Recipient};
@@ -108,7 +114,9 @@ impl Services {
     pub fn with_clock(sequencer: Arc<Sequencer>, limits: Arc<Limits>, clock: Arc<dyn Clock>) -> Services {
         let (signals, additions) = (RateLimiter::new(limits.user_signals), RateLimiter::new(limits.user_group_adds));
         let confirmations = confirm::RecheckSchedule::default();
-        let core = Arc::new(ServiceContext { sequencer, limits, clock, signals, additions, confirmations });
+        let list_order = conversation::order::ListOrder::default();
+        let core = Arc::new(ServiceContext { sequencer, limits, clock, signals, additions, confirmations, list_order });
+        serve_queries(&core);
         tokio::spawn(recovery::resume_unfinished_operations_loop(Arc::downgrade(&core)));
         tokio::spawn(crate::place_index::build_place_index(Arc::downgrade(&core.sequencer)));
         let opens = Arc::new(OpenDirectCache::new());
@@ -148,8 +156,26 @@ impl Services {
     }
 }
 
+/// Answers the queries that other nodes send for the replicas on this node.
+fn serve_queries(core: &Arc<ServiceContext>) {
+    let sequencer = &core.sequencer;
+    query::serve::<conversation::badge::CountBadge>(sequencer, core);
+    query::serve::<conversation::erasure::ListErasures>(sequencer, sequencer);
+    query::serve::<conversation::order::ListSortKeys>(sequencer, core);
+    query::serve::<conversation::retention::SweepShard>(sequencer, core);
+    query::serve::<conversation::summaries::ReadSummaries>(sequencer, core);
+    query::serve::<effects::AwaitEffects>(sequencer, sequencer);
+    query::serve::<explain::FindSegment>(sequencer, sequencer);
+    query::serve::<group::CountGroups>(sequencer, sequencer);
+    query::serve::<media::ListAbandonedMedia>(sequencer, sequencer);
+    query::serve::<member::receipt_check::CheckReceipts>(sequencer, sequencer);
+}
+
 /// How long a request waits for other shards to apply the cross-shard messages (effects) that it caused.
 const CROSS_SHARD_EFFECTS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum number of items that one read of a shard looks up. No entry can be applied during a read.
+const ITEMS_PER_READ: usize = 256;
 
 /// State shared by all services.
 struct ServiceContext {
@@ -162,15 +188,32 @@ struct ServiceContext {
     /// Per-user rate limit on creating groups and adding members.
     additions: RateLimiter<UserId>,
     confirmations: confirm::RecheckSchedule,
+    list_order: conversation::order::ListOrder,
 }
 
 impl ServiceContext {
-    fn shard_of(&self, conversation: ConversationId) -> &Arc<Shard> {
-        self.sequencer.shard_of(conversation)
+    fn shard_of(&self, conversation: ConversationId) -> &Arc<ShardHandle> {
+        self.sequencer.handle_of(conversation)
+    }
+
+    /// The shard with an id that a replica or the place index has supplied.
+    fn shard(&self, id: ShardId) -> &Arc<ShardHandle> {
+        self.sequencer.handle(id).expect("every data shard has a handle")
+    }
+
+    /// The ids of all data shards.
+    fn all_shards(&self) -> Vec<ShardId> {
+        self.sequencer.handles().iter().map(|shard| shard.id()).collect()
+    }
+
+    /// Reads every shard's state with `look`, concurrently. Returns the results in order of shard id.
+    async fn look_at_all_shards<T>(&self, look: impl Fn(&StateView<'_>) -> T) -> Result<Vec<T>, RequestError> {
+        let reads: Vec<_> = self.sequencer.handles().iter().map(|shard| shard.look(&look)).collect();
+        Ok(try_concurrently(reads).await?)
     }
 
     /// A user's home shard, which holds their account.
-    fn home_shard_of(&self, user: UserId) -> &Arc<Shard> {
+    fn home_shard_of(&self, user: UserId) -> &Arc<ShardHandle> {
         self.shard_of(ConversationId::system(user))
     }
 
@@ -206,13 +249,36 @@ impl ServiceContext {
         home: impl Fn(&T) -> ConversationId,
         is_so: impl Fn(&StateView<'_>, T) -> bool,
     ) -> Result<Vec<T>, RequestError> {
-        let mut those = Vec::new();
-        for (shard, here) in self.group_by_shard(all, home) {
-            let found =
-                |state: &StateView<'_>| here.iter().copied().filter(|one| is_so(state, *one)).collect::<Vec<_>>();
-            those.extend(shard.read_linearizable(|state, _| found(state)).await?);
+        let (groups, is_so) = (self.group_by_shard(all, home), &is_so);
+        let mut reads = Vec::with_capacity(groups.len());
+        for (shard, here) in &groups {
+            reads.push(shard.read_linearizable(move |state| {
+                here.iter().copied().filter(|one| is_so(state, *one)).collect::<Vec<_>>()
+            }));
         }
-        Ok(those)
+        Ok(try_concurrently(reads).await?.into_iter().flatten().collect())
+    }
+
+    /// Calls `map` for each item on its shard, reading the shards concurrently. Returns the results in the order of
+    /// `items`.
+    async fn map_on_shards<I, T>(
+        &self,
+        items: &[I],
+        home: impl Fn(&I) -> ConversationId,
+        map: impl Fn(&StateView<'_>, &I) -> T,
+    ) -> Result<Vec<T>, RequestError> {
+        let (groups, map) = (self.group_by_shard(0..items.len(), |position| home(&items[*position])), &map);
+        let mut reads = Vec::with_capacity(groups.len());
+        for (shard, positions) in &groups {
+            for positions in positions.chunks(ITEMS_PER_READ) {
+                reads.push(shard.look(move |state| {
+                    positions.iter().map(|&position| (position, map(state, &items[position]))).collect::<Vec<_>>()
+                }));
+            }
+        }
+        let mut results: Vec<(usize, T)> = try_concurrently(reads).await?.into_iter().flatten().collect();
+        results.sort_unstable_by_key(|(position, _)| *position);
+        Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 
     /// Calls `map` for each user on the shard that holds their account, with one read per shard. Returns the results in
@@ -222,20 +288,18 @@ impl ServiceContext {
         users: &[UserId],
         map: impl Fn(&StateView<'_>, UserId) -> Option<T>,
     ) -> Result<Vec<T>, RequestError> {
-        let mut results: Vec<Option<T>> = users.iter().map(|_| None).collect();
-        let places = users.iter().copied().enumerate().filter(|(_, user)| is_user_id(*user));
-        let mut stale = Vec::new();
-        for (shard, here) in self.group_by_shard(places, |(_, user)| ConversationId::system(*user)) {
-            if !map_users_on_shard(shard, &here, &map, &mut results).await? {
-                stale.push((shard, here));
-            }
-        }
-        // An account that is missing locally may have just been created, so catch up with the leaders and read again.
-        self.catch_up_shards(stale.iter().map(|(shard, _)| *shard).collect::<Vec<_>>()).await?;
-        for (shard, here) in stale {
-            map_users_on_shard(shard, &here, &map, &mut results).await?;
-        }
-        Ok(results.into_iter().flatten().collect())
+        let users: Vec<UserId> = users.iter().copied().filter(|user| is_user_id(*user)).collect();
+        let home = |user: &UserId| ConversationId::system(*user);
+        let read = |state: &StateView<'_>, user: &UserId| (state.user(*user).is_some(), map(state, *user));
+        let mut results = self.map_on_shards(&users, home, read).await?;
+        // An account that a replica lacks may have just been created, so catch up with the leaders and read again.
+        let unknown: Vec<usize> = (0..users.len()).filter(|&position| !results[position].0).collect();
+        let users: Vec<UserId> = unknown.iter().map(|&position| users[position]).collect();
+        let stale: Vec<_> = users.iter().map(|user| self.home_shard_of(*user)).collect();
+        self.catch_up_shards(stale).await?;
+        let again = self.map_on_shards(&users, home, read).await?;
+        unknown.into_iter().zip(again).for_each(|(position, result)| results[position] = result);
+        Ok(results.into_iter().filter_map(|(_, result)| result).collect())
     }
 
     /// Groups items by shard, in ascending shard order. The callback `home` maps each item to a conversation, and the
@@ -244,8 +308,8 @@ impl ServiceContext {
         &self,
         all: impl IntoIterator<Item = T>,
         home: impl Fn(&T) -> ConversationId,
-    ) -> Vec<(&Arc<Shard>, Vec<T>)> {
-        let mut places: BTreeMap<ShardId, (&Arc<Shard>, Vec<T>)> = BTreeMap::new();
+    ) -> Vec<(&Arc<ShardHandle>, Vec<T>)> {
+        let mut places: BTreeMap<ShardId, (&Arc<ShardHandle>, Vec<T>)> = BTreeMap::new();
         for one in all {
             let shard = self.shard_of(home(&one));
             places.entry(shard.id()).or_insert_with(|| (shard, Vec::new())).1.push(one);
@@ -254,7 +318,7 @@ impl ServiceContext {
     }
 
     /// Proposes one command and waits for its outcome. A refusal by the state machine is returned as an error.
-    async fn execute(&self, shard: &Shard, command: Command) -> Result<Outcome, RequestError> {
+    async fn execute(&self, shard: &ShardHandle, command: Command) -> Result<Outcome, RequestError> {
         match shard.execute(command).await {
             Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
             Ok(outcome) => Ok(outcome),
@@ -289,31 +353,6 @@ impl ServiceContext {
         }
         self.execute(self.home_shard_of(user), Command::People(Box::new(change))).await.map(drop)
     }
-
-    /// Waits until the shards in `to` have applied all cross-shard messages (effects) that shard `from` has sent them
-    /// so far.
-    async fn wait_for_effects(&self, from: &Shard, to: &[ShardId]) -> Result<(), RequestError> {
-        from.fresh().await?;
-        let last: Vec<u64> = from.read(|state, _| to.iter().map(|to| state.last_effect_for(*to)).collect());
-        let is_done = |state: &StateView<'_>| to.iter().zip(&last).all(|(to, last)| state.has_carried(*to, *last));
-        let done = from.wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, |state| is_done(state).then_some(())).await;
-        done.ok_or_else(|| timeout("updating the conversation"))
-    }
-}
-
-/// Calls `map` for each (position, user) pair and stores the result in `results` at that position. Returns whether the
-/// shard has an account for every one of the users.
-async fn map_users_on_shard<T>(
-    shard: &Shard,
-    users: &[(usize, UserId)],
-    map: &impl Fn(&StateView<'_>, UserId) -> Option<T>,
-    results: &mut [Option<T>],
-) -> Result<bool, RequestError> {
-    let knows_all = shard.look(|state, _| {
-        users.iter().for_each(|&(position, user)| results[position] = map(state, user));
-        users.iter().all(|&(_, user)| state.user(user).is_some())
-    });
-    Ok(knows_all.await?)
 }
 
 /// Whether the user has an account that has not been deleted.

@@ -45,7 +45,7 @@ pub(super) async fn resume_unfinished_operations_loop(core: Weak<ServiceContext>
 
 /// Returns the unfinished operations of all shards this node leads.
 fn unfinished_operations(core: &ServiceContext) -> HashSet<Begun> {
-    let led = core.sequencer.shards().iter().filter(|shard| shard.leads());
+    let led = core.sequencer.local_replicas().into_iter().filter(|shard| shard.leads());
     led.flat_map(|shard| shard.read(|state, _| state.unfinished().list().to_vec())).collect()
 }
 

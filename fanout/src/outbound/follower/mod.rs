@@ -15,9 +15,10 @@ use std::sync::Arc;
 
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::Follower;
-use sequencer::{Command, Follow, Outcome, Record, Shard, TailBatch, TailReader, TailStep};
+use sequencer::{Command, Follow, Outcome, Record, Sequencer, Shard, ShardHandle, TailBatch, TailReader, TailStep};
 
 use crate::RequestError;
+use crate::scheduling::concurrent::try_concurrently;
 use catch_up::CatchUp;
 
 /// A batch of records, and the log position that the follower has reached after processing them.
@@ -151,8 +152,31 @@ impl LogReader {
     }
 }
 
+/// What one shard stores about a log follower.
+pub(crate) struct FollowerOnShard<'a> {
+    pub shard: &'a ShardHandle,
+    /// The follower's position, or `None` if the shard has no such follower.
+    pub position: Option<LogIndex>,
+    /// The shard's last applied entry, which is where a new follower starts.
+    pub applied: LogIndex,
+}
+
+/// Looks up a log follower on every shard of the cluster.
+pub(crate) async fn find_on_all_shards<'a>(
+    sequencer: &'a Sequencer,
+    name: &str,
+) -> Result<Vec<FollowerOnShard<'a>>, RequestError> {
+    let reads: Vec<_> = sequencer.handles().iter().map(|shard| find(shard, name)).collect();
+    try_concurrently(reads).await
+}
+
+async fn find<'a>(shard: &'a ShardHandle, name: &str) -> Result<FollowerOnShard<'a>, RequestError> {
+    let (follower, applied) = shard.look(|state| (state.follower(name), state.applied())).await?;
+    Ok(FollowerOnShard { shard, position: follower.map(|follower| follower.upto), applied })
+}
+
 /// Creates a log follower at log index `after`, or moves an existing follower there, even if that rewinds it.
-pub(crate) async fn set_position(shard: &Shard, name: &str, after: LogIndex) -> Result<(), RequestError> {
+pub(crate) async fn set_position(shard: &ShardHandle, name: &str, after: LogIndex) -> Result<(), RequestError> {
     let from = Follow::From { name: name.to_owned(), after: Some(after) };
     match shard.execute(Command::Follow(from)).await? {
         Outcome::Refused(refusal) => Err(refusal.into()),
@@ -161,7 +185,7 @@ pub(crate) async fn set_position(shard: &Shard, name: &str, after: LogIndex) -> 
 }
 
 /// Removes a log consumer (follower) and its stored position.
-pub(crate) async fn remove(shard: &Shard, name: &str) -> Result<(), RequestError> {
+pub(crate) async fn remove(shard: &ShardHandle, name: &str) -> Result<(), RequestError> {
     let gone = Follow::From { name: name.to_owned(), after: None };
     Ok(shard.execute(Command::Follow(gone)).await.map(drop)?)
 }

@@ -14,7 +14,7 @@ use hashbrown::HashSet;
 use logstore::RecordKind;
 use logstore::id::{ConversationId, ConversationName, Ordinal, UserId};
 use sequencer::state::{MembershipBody, StateView, changed_by};
-use sequencer::{Record, Shard};
+use sequencer::{Record, Shard, ShardHandle};
 
 use crate::RequestError;
 use crate::read::changes::strip_content;
@@ -24,7 +24,7 @@ use crate::read::unwritten::is_shown_to;
 #[derive(Clone)]
 pub(super) struct BotAccount {
     pub bot: UserId,
-    pub home: Arc<Shard>,
+    pub home: Arc<ShardHandle>,
 }
 
 /// A bot's event filter for one shard.
@@ -38,7 +38,7 @@ impl BotAccount {
     /// Whether the bot may currently receive events.
     pub async fn is_active(&self) -> Result<bool, RequestError> {
         let is_active = |state: &StateView<'_>| state.user(self.bot).is_some_and(|row| row.acts_as_bot());
-        Ok(self.home.look(|state, _| is_active(state)).await?)
+        Ok(self.home.look(is_active).await?)
     }
 
     /// Builds the bot's event filter for a shard. The filter is valid for all records that the shard has applied so

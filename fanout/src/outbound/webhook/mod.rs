@@ -25,24 +25,26 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either};
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, LogIndex, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::state::{Followers, StateView};
-use sequencer::{Record, Sequencer};
+use sequencer::{Record, ReplicaTasks, Sequencer};
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 /// The former name of [`WebhookEvent`].
 pub use self::WebhookEvent as Told;
 pub use position::Position;
 
-use crate::outbound::follower;
+use crate::outbound::follower::{self, FollowerOnShard};
 use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::http::signed::Webhook;
 use crate::outbound::settings::{NAME_BYTES_MAX, is_valid_name};
+use crate::scheduling::concurrent::try_concurrently;
 use crate::tail::Presence;
-use crate::{Code, RequestError};
+use crate::{Code, RequestError, query};
 use bot_filter::BotAccount;
 use disabled::DisabledFlag;
 use presence_changes::PresenceChanges;
@@ -54,7 +56,7 @@ pub(crate) const PREFIX: &str = "webhook/";
 /// The name prefix of bots' webhooks, which cannot occur in the name of any other webhook. Retention deletes old
 /// records without waiting for bots' webhooks to deliver them.
 const BOT_PREFIX: &str = "bot/";
-/// Maximum number of webhooks created by administrators. Each webhook runs one task per shard and reads every stored
+/// Maximum number of webhooks created by administrators. Each webhook runs one task per replica and reads every stored
 /// record.
 pub(crate) const HOOKS_MAX: usize = 16;
 /// Maximum total number of bot webhooks, even if the configured limit is higher.
@@ -163,12 +165,18 @@ pub struct Hooks {
 struct RunningHook {
     hook: Hook,
     presence_changes: Arc<PresenceChanges>,
-    tasks: Vec<JoinHandle<()>>,
+    /// The task that delivers presence changes.
+    presence: Option<JoinHandle<()>>,
+    /// The tasks that deliver the logs of this node's replicas.
+    logs: Option<ReplicaTasks>,
 }
 
 impl Drop for RunningHook {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
+        self.presence.iter().for_each(JoinHandle::abort);
+        if let (Some(logs), Ok(runtime)) = (self.logs.take(), Handle::try_current()) {
+            runtime.spawn(logs.stop());
+        }
     }
 }
 
@@ -176,6 +184,7 @@ impl Hooks {
     /// Starts delivering events to all current and future webhooks, for the shards that this node leads. Delivery stops
     /// when the result is dropped. Must be called inside a Tokio runtime.
     pub fn start(sequencer: Arc<Sequencer>, outside: Arc<dyn Outside>) -> Arc<Hooks> {
+        query::serve::<position::FindReplayStart>(&sequencer, &sequencer);
         let is_read_only = sequencer.is_read_only();
         let hooks = Arc::new(Hooks { sequencer, outside, running: Mutex::default(), making: Default::default() });
         if !is_read_only {
@@ -203,9 +212,15 @@ impl Hooks {
     }
 
     /// Returns a hook's log position on each shard. The receiver has accepted all events up to that position.
+    pub async fn positions(&self, name: &str) -> Result<Vec<(ShardId, LogIndex)>, RequestError> {
+        let found = follower::find_on_all_shards(&self.sequencer, &follower(name)).await?;
+        Ok(found.into_iter().filter_map(|found| Some((found.shard.id(), found.position?))).collect())
+    }
+
+    /// Like [`Hooks::positions`], but only for the shards that have a replica on this node.
     pub fn reached(&self, name: &str) -> Vec<(ShardId, LogIndex)> {
         let name = follower(name);
-        let reached = self.sequencer.shards().iter().filter_map(|shard| {
+        let reached = self.sequencer.local_replicas().into_iter().filter_map(|shard| {
             let follower = shard.read(|state, _| state.follower(&name))?;
             Some((shard.id(), follower.upto))
         });
@@ -259,17 +274,20 @@ impl Hooks {
 
     async fn store_hook(&self, hook: Hook) -> Result<(), RequestError> {
         let name = follower(&hook.name);
-        let is_new = self.sequencer.facts().get(&name).is_none();
-        for shard in self.sequencer.shards() {
-            let follows = shard.read(|state, _| state.follower(&name)).is_some();
+        let is_new = self.sequencer.current_facts().await?.get(&name).is_none();
+        let mut changes = Vec::new();
+        for FollowerOnShard { shard, position, applied } in follower::find_on_all_shards(&self.sequencer, &name).await? {
             match hook.wanted.includes_events_from_shard_logs() {
                 // A removed webhook with this name may have left its log position on this shard, if the shard was
                 // unreachable during the removal. A new webhook must not resume from that position.
-                true if is_new || !follows => follower::set_position(shard, &name, shard.applied()).await?,
-                false if follows => follower::remove(shard, &name).await?,
+                true if is_new || position.is_none() => {
+                    changes.push(Either::Left(follower::set_position(shard, &name, applied)));
+                }
+                false if position.is_some() => changes.push(Either::Right(follower::remove(shard, &name))),
                 _ => {}
             }
         }
+        try_concurrently(changes).await?;
         self.sequencer.tell(&name, Some(&hook.to_metadata_value())).await?;
         DisabledFlag::of(&self.sequencer, &hook).clear().await?;
         // Start the webhook's delivery tasks now, so that events right after this call returns are reported. Other
@@ -284,10 +302,8 @@ impl Hooks {
         let name = follower(name);
         self.sequencer.tell(&name, None).await?;
         DisabledFlag::of(&self.sequencer, &hook).clear().await?;
-        for shard in self.sequencer.shards() {
-            follower::remove(shard, &name).await?;
-        }
-        Ok(())
+        let removals: Vec<_> = self.sequencer.handles().iter().map(|shard| follower::remove(shard, &name)).collect();
+        try_concurrently(removals).await.map(drop)
     }
 
     /// Redelivers all events from the log position `from` onwards, and enables the webhook.
@@ -299,14 +315,12 @@ impl Hooks {
                 format!("webhook {name:?} receives only presence events, which are not stored and cannot be replayed"),
             ));
         }
-        let shards = self.sequencer.shards().iter();
-        let begins: Vec<_> = shards.filter_map(|shard| Some((shard, from.replay_start_index(shard)?))).collect();
-        if begins.is_empty() {
-            return Err(RequestError::new(Code::BadField, "position: there is no such shard"));
+        let (name, mut rewinds) = (follower(name), Vec::new());
+        for (shard, after) in from.replay_starts(&self.sequencer).await? {
+            let unknown = || RequestError::new(Code::BadField, "position: there is no such shard");
+            rewinds.push(follower::set_position(self.sequencer.handle(shard).ok_or_else(unknown)?, &name, after));
         }
-        for (shard, after) in begins {
-            follower::set_position(shard, &follower(name), after).await?;
-        }
+        try_concurrently(rewinds).await?;
         DisabledFlag::of(&self.sequencer, &hook).clear().await
     }
 
@@ -378,12 +392,12 @@ impl Hooks {
     async fn remove_hooks_of_deleted_bots(&self) {
         for hook in self.all_hooks() {
             let Some(bot) = hook.bot() else { continue };
-            let home = self.sequencer.shard_of(ConversationId::system(bot));
+            let home = self.sequencer.handle_of(ConversationId::system(bot));
             // The bot's account is read from this replica, which may be stale. That is safe, because a deleted bot can
             // never be restored.
             let is_gone = |state: &StateView<'_>| state.user(bot).is_some_and(|row| !row.is_there());
             if home.leads()
-                && matches!(home.look(|state, _| is_gone(state)).await, Ok(true))
+                && matches!(home.look(is_gone).await, Ok(true))
                 && let Err(fault) = self.remove(&hook.name).await
             {
                 tracing::warn!(hook = hook.name, %fault, "cannot remove a deleted bot's webhook; will retry");
@@ -407,7 +421,7 @@ impl Hooks {
                     // node restarts.
                     tracing::warn!(hook = hook.name, why, "cannot start a webhook on this node");
                     let presence_changes = Arc::new(PresenceChanges::new(Wanted::default()));
-                    running.insert(hook.name.clone(), RunningHook { hook, presence_changes, tasks: Vec::new() });
+                    running.insert(hook.name.clone(), RunningHook { hook, presence_changes, presence: None, logs: None });
                 }
             }
         }
@@ -416,16 +430,15 @@ impl Hooks {
     fn start_delivery_tasks(&self, hook: &Hook) -> Result<RunningHook, String> {
         let receiver = self.create_receiver_client(hook)?;
         let (outside, clock) = (Arc::clone(&self.outside), self.sequencer.clock());
-        let home = |bot| Arc::clone(self.sequencer.shard_of(ConversationId::system(bot)));
+        let home = |bot| Arc::clone(self.sequencer.handle_of(ConversationId::system(bot)));
         let listener = hook.bot().map(|bot| BotAccount { bot, home: home(bot) });
         let disabled = DisabledFlag::of(&self.sequencer, hook);
         let sending = HookSender::new(hook, disabled, listener, receiver, outside, clock);
         let presence_changes = Arc::new(PresenceChanges::new(hook.wanted));
-        let shards = self.sequencer.shards().iter().filter(|_| hook.wanted.includes_events_from_shard_logs());
-        let mut tasks: Vec<_> =
-            shards.map(|shard| tokio::spawn(Arc::clone(&sending).follow(Arc::clone(shard)))).collect();
-        tasks.push(tokio::spawn(Arc::clone(&sending).deliver_presence(Arc::clone(&presence_changes))));
-        Ok(RunningHook { hook: hook.clone(), presence_changes, tasks })
+        let presence = tokio::spawn(Arc::clone(&sending).deliver_presence(Arc::clone(&presence_changes)));
+        let follow = move |shard| Arc::clone(&sending).follow(shard);
+        let logs = hook.wanted.includes_events_from_shard_logs().then(|| self.sequencer.for_each_replica(follow));
+        Ok(RunningHook { hook: hook.clone(), presence_changes, presence: Some(presence), logs })
     }
 }
 

@@ -2,9 +2,15 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
+use futures::FutureExt;
 use logstore::id::{LogIndex, ShardId, TimeMs};
-use sequencer::Shard;
+use prost::Message;
+use sequencer::{Sequencer, Shard};
+
+use crate::RequestError;
+use crate::query::{self, Answer, Query, QueryKind};
 
 /// The log position from which a webhook's events are sent again (replayed).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,16 +24,38 @@ pub enum Position {
 }
 
 impl Position {
-    /// Returns the log index after which the replay starts on `shard`. `None` if this shard is not replayed.
-    pub(super) fn replay_start_index(self, shard: &Shard) -> Option<LogIndex> {
-        match self {
-            Position::At(of, index) => (of == shard.id()).then(|| LogIndex(index.0.saturating_sub(1))),
-            Position::Since(time) => Some(shard.read(|_, records| {
-                let segments = records.sealed().segments().iter().map(|segment| segment.info());
-                let before = segments.take_while(|info| info.log_time < time).last();
-                before.map_or(LogIndex(0), |info| info.span.upto)
-            })),
-        }
+    /// Returns the shards that are replayed, each with the log index after which its replay starts.
+    pub(super) async fn replay_starts(self, sequencer: &Arc<Sequencer>) -> Result<Vec<(ShardId, LogIndex)>, RequestError> {
+        let time = match self {
+            Position::At(shard, index) => return Ok(vec![(shard, LogIndex(index.0.saturating_sub(1)))]),
+            Position::Since(time) => time,
+        };
+        let shards: Vec<ShardId> = sequencer.handles().iter().map(|shard| shard.id()).collect();
+        let queries = query::for_shards(shards, &FindReplayStart { since: time.0 });
+        let replies = query::ask_each(sequencer, sequencer, queries).await;
+        replies.into_iter().map(|(shard, index)| Ok((shard, LogIndex(index?)))).collect()
+    }
+}
+
+/// Finds the log index of a shard's last segment boundary before a point in time.
+#[derive(Clone, Message)]
+pub(super) struct FindReplayStart {
+    #[prost(uint64, tag = "1")]
+    since: u64,
+}
+
+impl Query for FindReplayStart {
+    const KIND: QueryKind = QueryKind::ReplayStart;
+    type Context = Sequencer;
+    type Reply = u64;
+
+    fn answer<'a>(self, _: &'a Arc<Sequencer>, shard: &'a Shard) -> Answer<'a, u64> {
+        let index = shard.read(|_, records| {
+            let segments = records.sealed().segments().iter().map(|segment| segment.info());
+            let before = segments.take_while(|info| info.log_time < TimeMs(self.since)).last();
+            before.map_or(0, |info| info.span.upto.0)
+        });
+        std::future::ready(Ok(index)).boxed()
     }
 }
 

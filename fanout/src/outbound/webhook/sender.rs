@@ -60,6 +60,19 @@ struct FailedAttempts {
     last: &'static str,
 }
 
+/// Resets a shard's lag metric to zero when this node stops delivering its events, also if the task is dropped because
+/// the replica has closed. The shard's current leader reports the lag.
+struct LagReset<'a> {
+    sender: &'a HookSender,
+    shard: &'a Shard,
+}
+
+impl Drop for LagReset<'_> {
+    fn drop(&mut self) {
+        self.sender.report_lag(self.shard, 0);
+    }
+}
+
 impl HookSender {
     pub fn new(
         hook: &Hook,
@@ -83,15 +96,14 @@ impl HookSender {
     /// Sends a shard's events to the webhook whenever this node is the shard's leader. Runs until the shard stops.
     pub async fn follow(self: Arc<Self>, shard: Arc<Shard>) {
         while !shard.is_stopped() {
+            let lag = LagReset { sender: &self, shard: &shard };
             if shard.leads()
                 && let Err(fault) = self.deliver_while_leader(&shard).await
             {
                 let (hook, shard) = (&self.name, shard.id().0);
                 tracing::warn!(hook, shard, %fault, "webhook delivery failed; resuming from the saved position");
             }
-            // This node no longer delivers this shard's events, so reset its lag metric to zero. The shard's current
-            // leader reports the lag.
-            self.report_lag(&shard, 0);
+            drop(lag);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

@@ -22,7 +22,7 @@ use sequencer::state::{AccountStatus, StateView, WhoMayWrite};
 use sequencer::{People, Shard};
 
 use crate::service::contact::refresh_write_permissions;
-use crate::service::conversation::removal;
+use crate::service::conversation::erasure;
 use crate::service::group::Groups;
 use crate::service::{ServiceContext, Services};
 use crate::{Code, RequestError};
@@ -59,7 +59,7 @@ impl Services {
 async fn leave_groups_and_erase(core: &Arc<ServiceContext>, user: UserId, erase: bool) -> Result<(), RequestError> {
     Groups::new(Arc::clone(core)).leave_all_groups(user).await?;
     if erase {
-        removal::erase(core, user).await?;
+        erasure::erase_on_all_shards(core, user).await?;
     }
     Ok(())
 }
@@ -102,7 +102,7 @@ fn suspended_bot_and_owner_of_log(state: &StateView<'_>, log: ConversationId) ->
 /// Starts deleting a bot that was created while its owner was being deleted.
 async fn delete_orphaned_bot(core: &ServiceContext, bot: UserId, owner: UserId) -> Result<(), RequestError> {
     let standing =
-        match core.home_shard_of(owner).look(|state, _| state.user(owner).map(|row| row.person().standing)).await? {
+        match core.home_shard_of(owner).look(|state| state.user(owner).map(|row| row.person().standing)).await? {
             Some(leaving @ AccountStatus::Leaving { .. }) => leaving,
             Some(AccountStatus::Deleted) => AccountStatus::Leaving { erase: false },
             _ => return Ok(()),

@@ -11,9 +11,6 @@ use super::skeleton::{NameMatch, name_keys};
 use crate::service::{ServiceContext, name};
 use crate::{Limits, RequestError};
 
-/// Number of state rows requested from a shard in one read.
-const ROWS_PER_READ: usize = 256;
-
 /// Returns the keys to try when looking up an account name in the table of names. They are the keys of the normalized
 /// name, and the name exactly as given. The oldest accounts were stored under their exact names.
 pub(in crate::service) fn name_lookup_keys(name: &str, limits: &Limits) -> Vec<String> {
@@ -29,17 +26,13 @@ pub(in crate::service) async fn find_accounts_by_name_keys(
     core: &ServiceContext,
     claims: &[Vec<String>],
 ) -> Result<Vec<Vec<UserId>>, RequestError> {
-    let mut holders = vec![Vec::new(); claims.len()];
-    let all = claims.iter().enumerate().flat_map(|(at, claims)| claims.iter().map(move |claim| (at, claim)));
-    for (shard, asked) in core.group_by_shard(all, |(_, claim)| name_home(claim)) {
-        for some in asked.chunks(ROWS_PER_READ) {
-            let users = |state: &StateView<'_>| {
-                some.iter().map(|(_, claim)| owner_of_name_key(state, claim)).collect::<Vec<_>>()
-            };
-            let users = shard.look(|state, _| users(state)).await?;
-            some.iter().zip(users).for_each(|((at, _), user)| holders[*at].extend(user));
-        }
+    let mut keys: Vec<(usize, String)> = Vec::new();
+    for (at, claims) in claims.iter().enumerate() {
+        keys.extend(claims.iter().map(|claim| (at, claim.clone())));
     }
+    let owners = core.map_on_shards(&keys, |key| name_home(&key.1), |state, key| owner_of_name_key(state, &key.1)).await?;
+    let mut holders = vec![Vec::new(); claims.len()];
+    keys.iter().zip(owners).for_each(|((at, _), owner)| holders[*at].extend(owner));
     Ok(holders)
 }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 use sequencer::state::{PhcMark, StateView, claimed, name_home};
-use sequencer::{AccountSeed, Command, Level, Outcome, People, Refusal, Sessions, Shard};
+use sequencer::{AccountSeed, Command, Level, Outcome, People, Refusal, Sessions, ShardHandle};
 
 use super::import::accounts;
 use super::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, is_user_id, name, timeout};
+use crate::scheduling::concurrent::try_concurrently;
 use crate::text::normalize_password;
 use crate::{Code, RequestError};
 use lookup::{find_accounts_by_name_keys, find_by_name, name_lookup_keys};
@@ -132,7 +133,7 @@ impl Accounts {
     /// Verifies a password and opens a session.
     pub async fn login(&self, name: &str, password: &str) -> Result<SessionGrant, RequestError> {
         self.passwords.check_room()?;
-        let reads: Vec<_> = self.shards_holding_name(name).into_iter().map(|shard| shard.fresh()).collect();
+        let reads: Vec<_> = self.shards_holding_name(name).into_iter().map(|shard| shard.read_barrier()).collect();
         try_join_all(reads).await?;
         // Continue even if the name is unknown, so that rejecting it takes as long as rejecting a wrong password.
         let user = self.find_created_account(name).await?.unwrap_or_default();
@@ -271,36 +272,30 @@ impl Accounts {
     /// Looks up the account of each name. Names that are not found locally are looked up again after one shared wait
     /// for the replicas to catch up.
     async fn find_all_by_name(&self, names: &[String]) -> Result<Vec<Option<Named>>, RequestError> {
-        let (mut accounts, mut shards) = (Vec::with_capacity(names.len()), Vec::new());
-        for name in names {
-            let account = self.find_account_in_local_state(name).await?;
-            if account.is_none() {
-                shards.extend(self.shards_holding_name(name));
-            }
-            accounts.push(account);
-        }
+        let lookups: Vec<_> = names.iter().map(|name| self.find_account_without_barrier(name)).collect();
+        let mut accounts = try_concurrently(lookups).await?;
+        let unknown: Vec<usize> = (0..names.len()).filter(|&at| accounts[at].is_none()).collect();
+        let shards: Vec<_> = unknown.iter().flat_map(|&at| self.shards_holding_name(&names[at])).collect();
         self.core.catch_up_shards(shards).await?;
-        for (name, account) in names.iter().zip(&mut accounts) {
-            if account.is_none() {
-                *account = self.find_account_in_local_state(name).await?;
-            }
-        }
+        let lookups: Vec<_> = unknown.iter().map(|&at| self.find_account_without_barrier(&names[at])).collect();
+        let found = try_concurrently(lookups).await?;
+        unknown.into_iter().zip(found).for_each(|(at, account)| accounts[at] = account);
         Ok(accounts)
     }
 
     /// Returns the shards that may store the row that reserves this account name.
-    fn shards_holding_name(&self, name: &str) -> Vec<&Arc<Shard>> {
+    fn shards_holding_name(&self, name: &str) -> Vec<&Arc<ShardHandle>> {
         name_lookup_keys(name, &self.core.limits).iter().map(|claim| self.shard_owning_name(claim)).collect()
     }
 
-    /// Looks up a name's account in this node's local state, which may be stale.
-    async fn find_account_in_local_state(&self, name: &str) -> Result<Option<Named>, RequestError> {
+    /// Looks up a name's account on replicas that may be stale.
+    async fn find_account_without_barrier(&self, name: &str) -> Result<Option<Named>, RequestError> {
         let Some(user) = self.find_created_account(name).await? else { return Ok(None) };
         let named = |state: &StateView<'_>| {
             let row = state.user(user).filter(|row| row.is_there())?;
             Some(Named { user, name: row.name.clone(), sign_outs: row.sign_outs })
         };
-        Ok(self.core.home_shard_of(user).look(|state, _| named(state)).await?)
+        Ok(self.core.home_shard_of(user).look(named).await?)
     }
 
     /// Looks up accounts by id, omitting unknown ones. Fails with `TooMany` above `limits.find_users`.
@@ -328,7 +323,7 @@ impl Accounts {
             let shard = self.shard_owning_name(&claim);
             // A name has several lookup keys. The command that reserves the name enforces uniqueness only for the first
             // key, so the other keys must be checked here.
-            match shard.read_linearizable(|state, _| state.name(&claim).cloned()).await? {
+            match shard.read_linearizable(|state| state.name(&claim).cloned()).await? {
                 // This is a retry. Reuse the name lookup key that the first attempt reserved, since the rules for
                 // deriving keys from names may have changed meanwhile.
                 Some(row) if row.request == request => return Ok(if claim == name { Vec::new() } else { vec![claim] }),
@@ -387,7 +382,7 @@ impl Accounts {
         TimeMs(self.core.clock.now().0 + SESSION_LIFETIME.as_millis() as u64)
     }
 
-    fn shard_owning_name(&self, claim: &str) -> &Arc<Shard> {
+    fn shard_owning_name(&self, claim: &str) -> &Arc<ShardHandle> {
         self.core.shard_of(name_home(claim))
     }
 
@@ -402,14 +397,14 @@ impl Accounts {
         if !is_user_id(user) {
             return Ok(None);
         }
-        Ok(self.core.home_shard_of(user).look(|state, _| account_name(state, user)).await?)
+        Ok(self.core.home_shard_of(user).look(|state| account_name(state, user)).await?)
     }
 
     /// Reads the password hash with a linearizable read, so that on every node a new password works at once and the old
     /// one does not.
     async fn read_password_hash(&self, user: UserId) -> Result<Option<String>, RequestError> {
         let home = self.core.home_shard_of(user);
-        Ok(home.read_linearizable(|state, _| state.user(user).map(|row| row.password_phc.clone())).await?)
+        Ok(home.read_linearizable(|state| state.user(user).map(|row| row.password_phc.clone())).await?)
     }
 }
 

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use logstore::id::{ClientMsgId, UserId};
 use sequencer::state::{Broadcast, BroadcastPosition};
-use sequencer::{BackendStep, Shard};
+use sequencer::{BackendStep, Command, Shard};
 
-use super::{Backend, check_text, propose_backend_step};
+use super::{Backend, check_text};
 use crate::service::{ServiceContext, catch_up, check_request_id, timeout};
 use crate::{Code, RequestError};
 
@@ -52,7 +52,7 @@ impl Backend {
         let finished = self.list_broadcasts().await?.into_iter().filter(BroadcastStatus::is_done);
         let finished_upto = finished.map(|status| status.broadcast.id).max().unwrap_or(0);
         let step = BackendStep::BeginBroadcast { request, finished_upto, text };
-        propose_backend_step(&self.core, self.cluster_metadata_shard(), step).await.map_err(|fault| {
+        self.change_metadata(step).await.map_err(|fault| {
             match fault.code {
                 Code::LimitReached => {
                     RequestError::new(fault.code, format!("too many unfinished broadcasts: at most {}", Broadcast::MAX))
@@ -66,10 +66,9 @@ impl Backend {
 
     /// Lists the newest broadcasts, oldest first.
     pub async fn list_broadcasts(&self) -> Result<Vec<BroadcastStatus>, RequestError> {
-        let metadata = self.cluster_metadata_shard().read_linearizable(|state, _| state.facts().clone()).await?;
-        let shards = self.core.sequencer.shards();
-        catch_up::catch_up(shards.iter().collect()).await;
-        let positions: Vec<BroadcastPosition> = shards.iter().map(|shard| broadcast_position_of(shard)).collect();
+        let metadata = self.core.sequencer.current_facts().await?;
+        catch_up::catch_up(self.core.sequencer.handles().iter().collect()).await;
+        let positions = self.core.look_at_all_shards(|state| state.facts().broadcast_position()).await?;
         let status = |broadcast: Broadcast| {
             let shards_done = positions.iter().filter(|position| **position >= broadcast.end()).count();
             BroadcastStatus { broadcast, shards: positions.len(), shards_done }
@@ -96,12 +95,12 @@ async fn send_one_batch_per_shard(core: &ServiceContext) -> bool {
         return false;
     }
     let mut has_sent = false;
-    for shard in core.sequencer.shards() {
-        let position = broadcast_position_of(shard);
+    for shard in core.sequencer.local_replicas() {
+        let position = broadcast_position_of(&shard);
         let unfinished = broadcasts.iter().find(|broadcast| position < broadcast.end());
         let Some(broadcast) = unfinished.filter(|_| shard.leads()) else { continue };
         let after = if position.broadcast == broadcast.id { position.user } else { UserId(0) };
-        match send_batch(core, shard, broadcast, after).await {
+        match send_batch(core, &shard, broadcast, after).await {
             Ok(()) => has_sent = true,
             Err(fault) => tracing::warn!(shard = shard.id().0, %fault, "cannot continue a broadcast; will retry"),
         }
@@ -121,7 +120,7 @@ async fn send_batch(
     let page = shard.accounts_after(after, USERS_PER_BATCH).await?;
     let (text, is_last) = (broadcast.text.clone(), page.next_after.is_none());
     let step = BackendStep::ContinueBroadcast { broadcast: broadcast.id, text, users: page.users, is_last };
-    propose_backend_step(core, shard, step).await
+    core.execute(core.shard(shard.id()), Command::Backend(Box::new(step))).await.map(drop)
 }
 
 fn broadcast_position_of(shard: &Shard) -> BroadcastPosition {

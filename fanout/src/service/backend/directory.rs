@@ -6,6 +6,7 @@ use sequencer::state::StateView;
 use super::users::summarize_account;
 use super::{Backend, UserSummary};
 use crate::RequestError;
+use crate::scheduling::concurrent::try_concurrently;
 use crate::service::{catch_up, is_user_id, no_such_user};
 
 /// A group, as an operator sees it.
@@ -35,24 +36,16 @@ impl Backend {
         after: ConversationId,
         limit: usize,
     ) -> Result<(Vec<GroupSummary>, Option<ConversationId>), RequestError> {
-        let shards = self.core.sequencer.shards();
+        let shards = self.core.sequencer.handles();
         catch_up::catch_up(shards.iter().collect()).await;
-        let mut ids = Vec::new();
-        for shard in shards {
-            ids.extend(shard.groups_after(after, limit + 1).await?);
-        }
+        let scans: Vec<_> = shards.iter().map(|shard| shard.groups_after(after, limit + 1)).collect();
+        let mut ids = try_concurrently(scans).await?.concat();
         ids.sort_unstable();
         let has_more = ids.len() > limit;
         ids.truncate(limit);
         let next_after = ids.last().copied().filter(|_| has_more);
-        let mut groups = Vec::new();
-        for (shard, here) in self.core.group_by_shard(ids, |id| *id) {
-            let summarize =
-                |state: &StateView<'_>| here.iter().filter_map(|id| summarize_group(state, *id)).collect::<Vec<_>>();
-            groups.extend(shard.look(|state, _| summarize(state)).await?);
-        }
-        groups.sort_unstable_by_key(|summary: &GroupSummary| summary.group);
-        Ok((groups, next_after))
+        let groups = self.core.map_on_shards(&ids, |id| *id, |state, id| summarize_group(state, *id)).await?;
+        Ok((groups.into_iter().flatten().collect(), next_after))
     }
 
     /// Returns an account, and the number and expiry time of each of its open sessions.
@@ -67,7 +60,7 @@ impl Backend {
             let sessions: Vec<_> = open.map(|session| (session.session, session.expires)).collect();
             Some((summarize_account(state, user)?, sessions))
         };
-        home.look(|state, _| inspect(state)).await?.ok_or_else(no_such_user)
+        home.look(inspect).await?.ok_or_else(no_such_user)
     }
 }
 

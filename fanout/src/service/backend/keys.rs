@@ -10,7 +10,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use sequencer::BackendStep;
 use sequencer::state::ServiceKey;
 
-use super::{Backend, propose_backend_step};
+use super::Backend;
 use crate::outbound::settings::{NAME_BYTES_MAX, is_valid_name};
 use crate::{Code, RequestError};
 
@@ -31,7 +31,7 @@ impl Backend {
         }
         let secret = format!("{KEY_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
         let step = BackendStep::AddServiceKey { name: name.to_owned(), scopes, hash: hash_secret(&secret) };
-        propose_backend_step(&self.core, self.cluster_metadata_shard(), step).await.map_err(|fault| {
+        self.change_metadata(step).await.map_err(|fault| {
             match fault.code {
                 Code::NameTaken => {
                     RequestError::new(fault.code, format!("a service key named {name:?} already exists"))
@@ -47,7 +47,7 @@ impl Backend {
 
     /// Lists the service keys in order of name.
     pub async fn list_keys(&self) -> Result<Vec<ServiceKey>, RequestError> {
-        let metadata = self.cluster_metadata_shard().read_linearizable(|state, _| state.facts().clone()).await?;
+        let metadata = self.core.sequencer.current_facts().await?;
         Ok(metadata.service_keys().collect())
     }
 

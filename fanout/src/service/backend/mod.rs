@@ -14,7 +14,7 @@ mod users;
 
 use std::sync::Arc;
 
-use sequencer::{BackendStep, Command, Shard};
+use sequencer::{BackendStep, Command, Outcome};
 
 use super::ServiceContext;
 use crate::{Code, RequestError};
@@ -37,14 +37,13 @@ impl Backend {
         Backend { core }
     }
 
-    /// The shard that stores the cluster metadata.
-    fn cluster_metadata_shard(&self) -> &Shard {
-        &self.core.sequencer.shards()[0]
+    /// Proposes a command that changes the cluster metadata.
+    async fn change_metadata(&self, step: BackendStep) -> Result<(), RequestError> {
+        match self.core.sequencer.execute_on_metadata_shard(Command::Backend(Box::new(step))).await? {
+            Outcome::Refused(refusal) => Err(refusal.into()),
+            _ => Ok(()),
+        }
     }
-}
-
-async fn propose_backend_step(core: &ServiceContext, shard: &Shard, step: BackendStep) -> Result<(), RequestError> {
-    core.execute(shard, Command::Backend(Box::new(step))).await.map(drop)
 }
 
 /// Checks the text of a system message.

@@ -8,6 +8,7 @@ use sequencer::AccountIds;
 use sequencer::state::{AccountStatus, StateView};
 
 use super::Backend;
+use crate::scheduling::concurrent::try_concurrently;
 use crate::service::{Named, Services, catch_up, is_user_id};
 use crate::text::fold_name;
 use crate::{Code, RequestError};
@@ -60,7 +61,7 @@ impl Backend {
         }
         let limit = if limit == 0 { PAGE_USERS_DEFAULT } else { limit.min(PAGE_USERS_MAX) };
         let query = fold_name(query);
-        let per_shard = if query.is_empty() { limit } else { ACCOUNTS_PER_SEARCH / self.core.sequencer.shards().len() };
+        let per_shard = if query.is_empty() { limit } else { ACCOUNTS_PER_SEARCH / self.core.sequencer.handles().len() };
         let candidates = self.account_ids_after(after, per_shard.max(1)).await?;
         let mut users = Vec::new();
         for batch in candidates.users.chunks(ACCOUNTS_PER_READ) {
@@ -77,13 +78,10 @@ impl Backend {
     /// Returns the lowest account ids in the whole cluster that are greater than `after`. Reads at most `per_shard` ids
     /// from each shard.
     async fn account_ids_after(&self, after: UserId, per_shard: usize) -> Result<AccountIds, RequestError> {
-        let shards = self.core.sequencer.shards();
+        let shards = self.core.sequencer.handles();
         catch_up::catch_up(shards.iter().collect()).await;
-        let mut ids = AccountIds::default();
-        for shard in shards {
-            ids = ids.merge(shard.accounts_after(after, per_shard).await?);
-        }
-        Ok(ids)
+        let scans: Vec<_> = shards.iter().map(|shard| shard.accounts_after(after, per_shard)).collect();
+        Ok(try_concurrently(scans).await?.into_iter().fold(AccountIds::default(), AccountIds::merge))
     }
 }
 
@@ -121,7 +119,7 @@ impl Services {
             Some((account, row.is_signed_in(0, row.sign_outs, now)))
         };
         let (account, is_enabled) =
-            core.home_shard_of(user).read_linearizable(|state, _| read(state)).await?.ok_or_else(unknown)?;
+            core.home_shard_of(user).read_linearizable(read).await?.ok_or_else(unknown)?;
         if !is_enabled {
             let why = format!("cannot act as {reference:?}: the account is disabled");
             return Err(RequestError::new(Code::AccountDisabled, why));

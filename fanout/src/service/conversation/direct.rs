@@ -29,11 +29,11 @@ impl OpenDirectCache {
         OpenDirectCache { places: RwLock::new(vec![0; CACHE_CAPACITY]) }
     }
 
-    /// Whether all of these 1:1 conversations are known to be open, without reading from disk.
+    /// Whether all of these 1:1 conversations are known to be open, without reading from disk or another node.
     pub fn all_open(&self, core: &ServiceContext, directs: impl Iterator<Item = ConversationId>) -> bool {
         let unknown = self.conversations_not_cached_as_open(directs);
         let is_open = |id: &ConversationId| {
-            let row = core.shard_of(*id).look_in_memory(|state, _| state.direct_state(*id)).flatten();
+            let row = core.shard_of(*id).look_in_memory(|state| state.direct_state(*id)).flatten();
             row.is_some_and(|row| row.is_open())
         };
         let (open, other): (Vec<_>, Vec<_>) = unknown.into_iter().partition(is_open);
@@ -48,8 +48,9 @@ impl OpenDirectCache {
         directs: impl Iterator<Item = ConversationId>,
     ) -> Result<Vec<ConversationId>, RequestError> {
         let (mut open, mut closed) = (Vec::new(), Vec::new());
-        for id in self.conversations_not_cached_as_open(directs) {
-            let row = core.shard_of(id).look(|state, _| state.direct_state(id)).await?;
+        let unknown = self.conversations_not_cached_as_open(directs);
+        let rows = core.map_on_shards(&unknown, |id| *id, |state, id| state.direct_state(*id)).await?;
+        for (id, row) in unknown.into_iter().zip(rows) {
             if row.is_some_and(|row| row.is_open()) { open.push(id) } else { closed.push(id) }
         }
         self.cache_as_open(&open);
@@ -77,6 +78,7 @@ impl OpenDirectCache {
                 .ok_or_else(|| timeout("opening the conversation"))?
         };
         core.check_locally_then_linearizably(shard, is_open).await?;
+        core.wait_until_indexed(id, &[user, peer]).await;
         self.cache_as_open(&[id]);
         Ok(())
     }
@@ -117,7 +119,7 @@ pub(super) async fn add_to_openers_conversation_list(
         state.level() >= Level::THIRD && is_unwritten && state.member(conversation, user).is_some_and(|row| !row.opened)
     };
     let shard = core.shard_of(conversation);
-    if user != peer && shard.look(|state, _| is_needed(state)).await? {
+    if user != peer && shard.look(is_needed).await? {
         core.execute(shard, Command::Personal(Personal { conversation, user, what: PersonalChange::Open })).await?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Removal of messages from the log: recall, trimming, retention and erasure.
+//! Removal of messages from the log: recall, trimming and retention. Erasure is in `erasure.rs`.
 //!
 //! Invariants:
 //!
@@ -8,17 +8,16 @@
 use std::sync::{Arc, OnceLock};
 
 use logstore::BodyPlace;
-use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, ShardId, TimeMs, UserId};
-use sequencer::state::{Erasure, Role, StateView};
-use sequencer::{Command, Outcome, PendingReplica, Recall, Record, Retention, Shard};
+use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, TimeMs, UserId};
+use sequencer::state::{Role, StateView};
+use sequencer::{Command, Outcome, Recall, Record, Retention};
 
 use super::retention::{self, RetentionPolicy};
+use crate::read::pages::RecordSource;
 use crate::service::account::unexpected_outcome_error;
 use crate::service::media::Media;
 use crate::service::message::send::Sender;
-use crate::service::{
-    ServiceContext, check_request_id, is_user_id, no_such_conversation, no_such_user, parse_conversation_id,
-};
+use crate::service::{ServiceContext, check_request_id, no_such_conversation, parse_conversation_id};
 use crate::{Code, RequestError};
 
 /// The removal service.
@@ -38,17 +37,6 @@ pub struct TrimDone {
     /// The number of messages that this trim removed, or 0 if they had already been removed. Other records are not
     /// counted.
     pub messages: u64,
-}
-
-/// An erasure that is still in progress on one shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ErasureStatus {
-    /// The shard.
-    pub shard: ShardId,
-    /// The user whose messages are being erased, and the log index up to which they are erased.
-    pub erasure: Erasure,
-    /// A human-readable description of what the erasure is waiting for.
-    pub waits_for: &'static str,
 }
 
 impl Removals {
@@ -103,7 +91,7 @@ impl Removals {
             let row = state.member(conversation, user)?;
             Some((row.is_active() && row.role != Role::Member, row.sees(seq), state.time()))
         };
-        let looked = self.core.shard_of(conversation).look(|state, _| member(state)).await?;
+        let looked = self.core.shard_of(conversation).look(member).await?;
         let (is_admin, is_seen, now) = looked.ok_or_else(no_such_conversation)?;
         let found = self.read_message_record(conversation, seq).await;
         let record = if is_admin || is_seen { found? } else { not_found_unless_sender(found, user)? };
@@ -197,7 +185,7 @@ impl Removals {
         if before <= floor.before.max(SeqId(1)) {
             return Ok(TrimDone { before: floor.before, messages: 0 });
         }
-        let (ordinal, time) = last_trimmed_ordinal_and_time(shard, conversation, before).await?;
+        let (ordinal, time) = last_trimmed_ordinal_and_time(&**shard, conversation, before).await?;
         match self.core.execute(shard, Command::Trim { conversation, before, ordinal, time }).await? {
             Outcome::Done => Ok(TrimDone { before, messages: ordinal.0.saturating_sub(floor.ordinal.0) }),
             other => Err(unexpected_outcome_error(&other)),
@@ -211,53 +199,14 @@ impl Removals {
         self.core.execute(self.core.shard_of(conversation), retain).await.map(drop)
     }
 
-    /// Starts erasing all of a user's messages on every shard. They are invisible to readers when this returns. The
-    /// files are cleaned up later, and [`Removals::erasures`] shows when that is done.
-    pub async fn erase(&self, user: UserId) -> Result<Vec<ErasureStatus>, RequestError> {
-        if !is_user_id(user) {
-            return Err(no_such_user());
-        }
-        erase(&self.core, user).await?;
-        // Wait until the local replicas have caught up. A follower that has not applied the erase command yet would
-        // list no pending erasures, and the caller would conclude that the erasure is complete.
-        for shard in self.core.sequencer.shards() {
-            shard.fresh().await?;
-        }
-        Ok(self.erasures().into_iter().filter(|status| status.erasure.user == user).collect())
-    }
-
-    /// Returns the erasures that are still in progress.
-    pub fn erasures(&self) -> Vec<ErasureStatus> {
-        let of = |shard: &Arc<Shard>| {
-            let pending = shard.read(|state, _| state.erasures().list().to_vec());
-            let (shard, waits_for) = (shard.id(), shard.erasing_waits_for());
-            pending.into_iter().map(|erasure| ErasureStatus { shard, erasure, waits_for }).collect::<Vec<_>>()
-        };
-        self.core.sequencer.shards().iter().flat_map(of).collect()
-    }
-
-    /// Returns the replicas that have not finished an erasure yet.
-    pub fn replicas_pending(&self, status: &ErasureStatus) -> Vec<PendingReplica> {
-        let shard = self.core.sequencer.shard(status.shard);
-        shard.map(|shard| shard.replicas_pending(&status.erasure)).unwrap_or_default()
-    }
-
     /// Reads a record, and fails unless it is a message (a record that counts as unread).
     async fn read_message_record(&self, conversation: ConversationId, seq: SeqId) -> Result<Record, RequestError> {
-        let record = read_record(self.core.shard_of(conversation), conversation, seq).await?;
+        let record = read_record(&**self.core.shard_of(conversation), conversation, seq).await?;
         if record.head.kind.is_countable() {
             return Ok(record);
         }
         Err(RequestError::new(Code::NotAllowed, "that record is not a message"))
     }
-}
-
-/// Makes every shard hide this user's messages from all readers.
-pub(in crate::service) async fn erase(core: &ServiceContext, user: UserId) -> Result<(), RequestError> {
-    for shard in core.sequencer.shards() {
-        core.execute(shard, Command::Erase { user }).await?;
-    }
-    Ok(())
 }
 
 /// Takes the result of looking up a message that the user is not allowed to see. Returns the message if the user sent
@@ -270,14 +219,14 @@ fn not_found_unless_sender(found: Result<Record, RequestError>, user: UserId) ->
     }
 }
 
-async fn read_record(shard: &Shard, conversation: ConversationId, seq: SeqId) -> Result<Record, RequestError> {
-    let found = shard.history(conversation, seq, seq, 1, usize::MAX).await?;
+async fn read_record(shard: &impl RecordSource, conversation: ConversationId, seq: SeqId) -> Result<Record, RequestError> {
+    let found = shard.records(conversation, seq, seq, 1, usize::MAX).await?;
     found.into_iter().next().ok_or_else(|| RequestError::new(Code::BadRange, format!("there is no record {seq}")))
 }
 
 /// Returns the ordinal (running message count) and timestamp of the last record that a trim at `before` removes.
 pub(in crate::service) async fn last_trimmed_ordinal_and_time(
-    shard: &Shard,
+    shard: &impl RecordSource,
     conversation: ConversationId,
     before: SeqId,
 ) -> Result<(Ordinal, TimeMs), RequestError> {

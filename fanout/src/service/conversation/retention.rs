@@ -13,15 +13,19 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
+use futures::future::join;
 use logstore::SegmentSet;
 use logstore::id::{ConversationId, ConversationName, LogIndex, Ordinal, SeqId, ShardId, TimeMs};
 use logstore::segment::DirectoryRow;
-use sequencer::state::{ClusterMetadata, Floor, StateView};
+use prost::Message;
+use sequencer::state::{Floor, StateView};
 use sequencer::{Command, Outcome, Retention, Shard};
 
 use super::removal::{Removals, last_trimmed_ordinal_and_time};
 use crate::RequestError;
 use crate::outbound::webhook;
+use crate::query::{self, Answer, Query, QueryKind};
 use crate::read::directory;
 use crate::read::pages::find_first_record_since;
 use crate::service::account::deletion;
@@ -32,6 +36,8 @@ use crate::service::{ServiceContext, has_live_account};
 const DAILY_LIMIT_DIVISOR: u64 = 20;
 /// The time limit for one run of the retention job. Remaining work is left to the next run.
 const SWEEP_DURATION_MAX: Duration = Duration::from_secs(600);
+/// The time limit for a run on another node, which must answer before the call to that node times out.
+const REMOTE_SWEEP_DURATION_MAX: Duration = Duration::from_secs(8);
 
 /// The default retention for conversations without their own setting, and how often the job runs.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +71,8 @@ pub(in crate::service) async fn run_retention_job(removals: Weak<ServiceContext>
     loop {
         tick.tick().await;
         let Some(core) = removals.upgrade() else { return };
-        for swept in sweep(&core, policy.default, false, Instant::now() + SWEEP_DURATION_MAX).await {
+        let led = core.sequencer.local_replicas().into_iter().filter(|shard| shard.leads()).collect::<Vec<_>>();
+        for swept in sweep_replicas(&core, led, policy.default, false, Instant::now() + SWEEP_DURATION_MAX).await {
             match swept {
                 Ok(swept) => report_sweep(&swept),
                 Err(fault) => tracing::warn!(%fault, "a retention sweep failed; will retry"),
@@ -89,39 +96,94 @@ fn report_sweep(swept: &Swept) {
 impl Removals {
     /// Runs the retention job now, until everything has been scanned or `until` is reached. With `force`, the daily
     /// removal limit is ignored.
+    ///
+    /// If this node has a replica of every shard, a run without `force` covers only the shards that it leads. Every
+    /// other run covers all shards.
     pub async fn sweep(&self, force: bool, until: Instant) -> Result<Vec<Swept>, RequestError> {
-        sweep(self.core(), self.default_retention(), force, until).await.into_iter().collect()
+        let (core, default) = (self.core(), self.default_retention());
+        let (mut local, remote) = query::split_local(&core.sequencer, &core.all_shards());
+        local.retain(|shard| force || !remote.is_empty() || shard.leads());
+        let within = until.saturating_duration_since(Instant::now()).min(REMOTE_SWEEP_DURATION_MAX);
+        let Retention { age_ms, records } = default;
+        let queries = query::for_shards(remote, &SweepShard { age_ms, records, force, within_ms: within.as_millis() as u64 });
+        let (local, replies) =
+            join(sweep_replicas(core, local, default, force, until), query::ask_remote(&core.sequencer, queries)).await;
+        let mut swept = local.into_iter().collect::<Result<Vec<Swept>, RequestError>>()?;
+        for (shard, reply) in replies {
+            let SweepResult { trims, messages, held_back, complete } = reply?;
+            swept.push(Swept { shard, trims, messages, held_back, complete });
+        }
+        swept.sort_unstable_by_key(|swept| swept.shard);
+        Ok(swept)
     }
 }
 
-async fn sweep(
+async fn sweep_replicas(
     core: &Arc<ServiceContext>,
+    replicas: Vec<Arc<Shard>>,
     default: Retention,
     force: bool,
     until: Instant,
 ) -> Vec<Result<Swept, RequestError>> {
     let mut swept = Vec::new();
-    let facts = core.sequencer.facts();
-    // Normally the retention job for a shard runs on the shard's leader. A forced run covers all shards on the node
-    // that received the request.
-    for shard in core.sequencer.shards().iter().filter(|shard| force || shard.leads()) {
-        let webhook_age_ms = core.limits.webhook_age_seconds.saturating_mul(1000);
-        let sweep = ShardSweep { core, shard, default, force, until, webhook_age_ms, facts: &facts };
-        swept.push(sweep.run().await);
+    for shard in replicas {
+        swept.push(ShardSweep { core, shard: &shard, default, force, until }.run().await);
     }
     swept
+}
+
+/// Runs the retention job once on one shard.
+#[derive(Clone, Message)]
+pub(in crate::service) struct SweepShard {
+    /// The default retention's age limit.
+    #[prost(uint64, tag = "1")]
+    age_ms: u64,
+    /// The default retention's record limit.
+    #[prost(uint64, tag = "2")]
+    records: u64,
+    #[prost(bool, tag = "3")]
+    force: bool,
+    #[prost(uint64, tag = "4")]
+    within_ms: u64,
+}
+
+/// A [`Swept`], without its shard.
+#[derive(Message)]
+pub(in crate::service) struct SweepResult {
+    #[prost(uint64, tag = "1")]
+    trims: u64,
+    #[prost(uint64, tag = "2")]
+    messages: u64,
+    #[prost(bool, tag = "3")]
+    held_back: bool,
+    #[prost(bool, tag = "4")]
+    complete: bool,
+}
+
+impl Query for SweepShard {
+    const KIND: QueryKind = QueryKind::RetentionSweep;
+    type Context = ServiceContext;
+    type Reply = SweepResult;
+
+    fn answer<'a>(self, core: &'a Arc<ServiceContext>, shard: &'a Shard) -> Answer<'a, SweepResult> {
+        let default = Retention { age_ms: self.age_ms, records: self.records };
+        let until = Instant::now() + Duration::from_millis(self.within_ms);
+        let sweep = ShardSweep { core, shard, default, force: self.force, until };
+        async move {
+            let Swept { trims, messages, held_back, complete, .. } = sweep.run().await?;
+            Ok(SweepResult { trims, messages, held_back, complete })
+        }
+        .boxed()
+    }
 }
 
 /// One run of the retention job over one shard.
 struct ShardSweep<'a> {
     core: &'a Arc<ServiceContext>,
-    shard: &'a Arc<Shard>,
+    shard: &'a Shard,
     default: Retention,
     force: bool,
     until: Instant,
-    webhook_age_ms: u64,
-    /// The cluster metadata, which lists the webhooks.
-    facts: &'a ClusterMetadata,
 }
 
 /// The stored state of a conversation that may have records to trim.
@@ -139,7 +201,7 @@ impl ShardSweep<'_> {
         // is idle.
         self.shard.execute(Command::Probe).await?;
         let (set, now) = self.shard.read(|state, records| (records.sealed().clone(), state.time()));
-        let untold = self.oldest_undelivered_webhook_time(&set, now);
+        let untold = self.oldest_undelivered_webhook_time(&set, now).await?;
         let mut rows = directory::stream_segment_directory_rows(set, LogIndex(0));
         while let Some(rows) = rows.recv().await {
             let rows = rows?;
@@ -186,19 +248,32 @@ impl ShardSweep<'_> {
 
     /// Returns the earliest time of a record that some webhook may not have received yet. The result is never further
     /// back than the maximum webhook age. Returns `None` if all webhooks are caught up.
-    fn oldest_undelivered_webhook_time(&self, sealed: &SegmentSet, now: TimeMs) -> Option<TimeMs> {
-        // Ignore the log positions of deleted webhooks. This shard may still store such a position, if it could not be
-        // informed of the webhook's deletion.
-        let told = self.shard.read(|state, _| {
-            let hooks = state
-                .followers()
-                .filter(|(name, _)| name.starts_with(webhook::PREFIX) && self.facts.get(name).is_some());
-            hooks.map(|(_, follower)| follower.upto).min()
-        })?;
+    async fn oldest_undelivered_webhook_time(
+        &self,
+        sealed: &SegmentSet,
+        now: TimeMs,
+    ) -> Result<Option<TimeMs>, RequestError> {
+        let Some(told) = self.slowest_webhook_position().await? else { return Ok(None) };
         let segments = sealed.segments();
-        let first = segments.iter().position(|segment| segment.span().upto > told)?;
+        let Some(first) = segments.iter().position(|segment| segment.span().upto > told) else { return Ok(None) };
         let before = first.checked_sub(1).map_or(TimeMs(0), |last| segments[last].info().log_time);
-        Some(before.max(TimeMs(now.0.saturating_sub(self.webhook_age_ms))))
+        let age_ms_max = self.core.limits.webhook_age_seconds.saturating_mul(1000);
+        Ok(Some(before.max(TimeMs(now.0.saturating_sub(age_ms_max)))))
+    }
+
+    /// The lowest log position among the webhooks of administrators, or `None` if there is no such webhook.
+    async fn slowest_webhook_position(&self) -> Result<Option<LogIndex>, RequestError> {
+        let positions: Vec<(String, LogIndex)> = self.shard.read(|state, _| {
+            let hooks = state.followers().filter(|(name, _)| name.starts_with(webhook::PREFIX));
+            hooks.map(|(name, follower)| (name.to_owned(), follower.upto)).collect()
+        });
+        if positions.is_empty() {
+            return Ok(None);
+        }
+        // Ignore the log positions of deleted webhooks. This shard may still store such a position, if it could not be
+        // informed of the webhook's deletion. The metadata must be current, or a new webhook would count as deleted.
+        let metadata = self.core.sequencer.current_facts().await?;
+        Ok(positions.into_iter().filter(|(name, _)| metadata.get(name).is_some()).map(|(_, upto)| upto).min())
     }
 
     async fn trim(
@@ -303,7 +378,7 @@ impl ShardSweep<'_> {
         if row.first_time >= since || low > row.last {
             return Ok(begin.min(low));
         }
-        Ok(find_first_record_since(&**self.shard, row.conversation, (low, row.last), since).await?)
+        Ok(find_first_record_since(self.shard, row.conversation, (low, row.last), since).await?)
     }
 }
 

@@ -19,7 +19,7 @@ impl Conversations {
             let is_friend = |other: UserId| state.user(user).is_some_and(|row| row.person().is_friend(other));
             others.iter().copied().filter(|other| *other != user && !is_friend(*other)).collect()
         };
-        let not_friends = self.core.home_shard_of(user).read_linearizable(|state, _| not_friends(state)).await?;
+        let not_friends = self.core.home_shard_of(user).read_linearizable(not_friends).await?;
         let strangers = self.filter_never_messaged(user, not_friends).await?;
         // A user may look like a stranger only because this replica has not yet applied the first message of their 1:1
         // conversation. Catch up with the leader and check again.
@@ -32,15 +32,13 @@ impl Conversations {
     /// Returns the users in `others` who have never exchanged a 1:1 message with `user`, in the same order.
     async fn filter_never_messaged(&self, user: UserId, mut others: Vec<UserId>) -> Result<Vec<UserId>, RequestError> {
         let direct = |other: &UserId| ConversationId::direct(user, *other);
-        let by_shard = self.core.group_by_shard(others.iter().copied().filter(|other| is_user_id(*other)), direct);
-        let mut correspondents = Vec::new();
-        for (shard, here) in by_shard {
-            let written = |state: &StateView<'_>| -> Vec<UserId> {
-                let has_message = |id| state.conversation(id).is_some_and(|row| !row.is_unwritten_direct(id));
-                here.iter().copied().filter(|other| has_message(direct(other))).collect()
-            };
-            correspondents.extend(shard.look(|state, _| written(state)).await?);
-        }
+        let written = |state: &StateView<'_>, other: &UserId| {
+            let id = direct(other);
+            state.conversation(id).is_some_and(|row| !row.is_unwritten_direct(id)).then_some(*other)
+        };
+        let valid: Vec<UserId> = others.iter().copied().filter(|other| is_user_id(*other)).collect();
+        let found = self.core.map_on_shards(&valid, direct, written).await?;
+        let mut correspondents: Vec<UserId> = found.into_iter().flatten().collect();
         correspondents.sort_unstable();
         others.retain(|other| correspondents.binary_search(other).is_err());
         Ok(others)

@@ -2,17 +2,19 @@
 //!
 //! This module collects the facts, and `findings` draws the conclusions.
 //!
-//! Invariants: an explanation never includes a message's content. It is built from this node's replicas even if they
-//! cannot reach their leaders, and then says so.
+//! Invariants: an explanation never includes a message's content. It is built even if the replicas that it reads cannot
+//! reach their leaders, and then says so.
 
 mod findings;
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use logstore::id::{ConversationId, LogIndex, SeqId, ShardId, UserId};
-use logstore::{BodyPlace, RecordHead, Records};
-use sequencer::Shard;
+use logstore::{BodyPlace, RecordHead};
+use prost::Message;
 use sequencer::state::{AccountStatus, ConversationRow, MemberRow, StateView};
+use sequencer::{Sequencer, Shard, ShardHandle};
 
 use self::findings::{AccountFacts, MessageFacts, UserFacts};
 pub use self::findings::{Finding, MessageState, Recipient};
@@ -20,6 +22,7 @@ use super::push::worker::PUSH_FOLLOWER_NAME;
 use super::{
     ServiceContext, Services, catch_up, is_user_id, no_such_conversation, no_such_user, parse_conversation_id,
 };
+use crate::query::{self, Answer, Query, QueryKind};
 use crate::read::blocks::BlockedUsers;
 use crate::tail::Presence;
 use crate::{Code, Extras, RequestError};
@@ -55,8 +58,8 @@ pub struct Explanation {
     pub sender_name: String,
     /// The shard that stores the conversation.
     pub shard: ShardId,
-    /// The segment file that holds the record on this node. `None` if the record is still in the journal, or was
-    /// trimmed.
+    /// The segment file that holds the record on the replica that was read. `None` if the record is still in the
+    /// journal, or was trimmed.
     pub segment: Option<String>,
     /// The cursor of the next page of members, if there is one.
     pub next_after: Option<UserId>,
@@ -84,7 +87,6 @@ impl Explanation {
 struct ConversationView {
     row: ConversationRow,
     seq: SeqId,
-    is_in_journal: bool,
     pushed_upto: Option<LogIndex>,
     members: Vec<(UserId, Option<MemberRow>)>,
     next_after: Option<UserId>,
@@ -106,16 +108,21 @@ impl Services {
         let core = self.removals.core();
         let shard = core.shard_of(conversation);
         let is_stale = !catch_up::catch_up(vec![shard]).await.is_empty();
-        let view = shard.look(|state, records| view_conversation(state, records, conversation, seq, users)).await??;
+        let view = shard.look(|state| view_conversation(state, conversation, seq, users)).await??;
         let message = message_facts(core, shard, conversation, &view, self.devices.has_providers()).await?;
         let (head, sender) = (message.head, message.sender());
-        let segment = head.filter(|_| !view.is_in_journal).and_then(|head| segment_holding(shard, head.index));
-        let sender_name = account_facts(core, sender, sender).await?.map(|account| account.name).unwrap_or_default();
-        self.catch_up_on(&view.members.iter().map(|(user, _)| *user).collect::<Vec<_>>()).await;
-        let mut users = Vec::with_capacity(view.members.len());
-        for (user, member) in view.members {
-            users.push(UserFacts { user, member, account: account_facts(core, user, sender).await? });
-        }
+        let segment = match head {
+            Some(head) => query::ask(&core.sequencer, shard, FindSegment { index: head.index.0 }).await?.path,
+            None => None,
+        };
+        let account = core.home_shard_of(sender).look(|state| account_facts(state, sender, sender)).await?;
+        let sender_name = account.map(|account| account.name).unwrap_or_default();
+        let ids: Vec<UserId> = view.members.iter().map(|(user, _)| *user).collect();
+        self.catch_up_on(&ids).await;
+        let facts = |state: &StateView<'_>, user: &UserId| account_facts(state, *user, sender);
+        let accounts = core.map_on_shards(&ids, |user| ConversationId::system(*user), facts).await?;
+        let users = view.members.into_iter().zip(accounts);
+        let users = users.map(|((user, member), account)| UserFacts { user, member, account }).collect();
         Ok(Explanation {
             seq: view.seq,
             newest: view.row.last_seq,
@@ -134,7 +141,6 @@ impl Services {
 
 fn view_conversation(
     state: &StateView<'_>,
-    records: &Records,
     conversation: ConversationId,
     seq: SeqId,
     users: ExplanationScope,
@@ -159,7 +165,6 @@ fn view_conversation(
     Ok(ConversationView {
         row: row.clone(),
         seq,
-        is_in_journal: records.get(conversation, seq).is_some(),
         pushed_upto: state.follower(PUSH_FOLLOWER_NAME).map(|follower| follower.upto),
         members: users.into_iter().map(|user| (user, state.member(conversation, user).cloned())).collect(),
         next_after,
@@ -168,7 +173,7 @@ fn view_conversation(
 
 async fn message_facts(
     core: &ServiceContext,
-    shard: &Shard,
+    shard: &ShardHandle,
     conversation: ConversationId,
     view: &ConversationView,
     has_providers: bool,
@@ -200,28 +205,40 @@ async fn message_facts(
     })
 }
 
-/// The segment file that holds the records of a log entry, or `None` if the entry has not been written to a segment
-/// yet.
-fn segment_holding(shard: &Shard, index: LogIndex) -> Option<String> {
-    let sealed = shard.read(|_, records| Arc::clone(records.sealed()));
-    sealed.segments().iter().find(|segment| segment.span().upto >= index).map(|segment| segment.path().to_owned())
+/// Finds the segment file that holds the records of a log entry.
+#[derive(Message)]
+pub(super) struct FindSegment {
+    #[prost(uint64, tag = "1")]
+    index: u64,
+}
+
+#[derive(Message)]
+pub(super) struct FoundSegment {
+    /// `None` if the entry has not been written to a segment yet.
+    #[prost(string, optional, tag = "1")]
+    path: Option<String>,
+}
+
+impl Query for FindSegment {
+    const KIND: QueryKind = QueryKind::SegmentOfEntry;
+    type Context = Sequencer;
+    type Reply = FoundSegment;
+
+    fn answer<'a>(self, _: &'a Arc<Sequencer>, shard: &'a Shard) -> Answer<'a, FoundSegment> {
+        let sealed = shard.read(|_, records| Arc::clone(records.sealed()));
+        let segment = sealed.segments().iter().find(|segment| segment.span().upto >= LogIndex(self.index));
+        std::future::ready(Ok(FoundSegment { path: segment.map(|segment| segment.path().to_owned()) })).boxed()
+    }
 }
 
 /// Reads the facts in a user's account that affect the delivery of a message from `sender`. `None` if there is no such
 /// account.
-async fn account_facts(
-    core: &ServiceContext,
-    user: UserId,
-    sender: UserId,
-) -> Result<Option<AccountFacts>, RequestError> {
-    let read = |state: &StateView<'_>| {
-        let row = state.user(user).filter(|row| row.is_there())?;
-        Some(AccountFacts {
-            name: row.name.clone(),
-            is_disabled: row.person().standing == AccountStatus::Disabled,
-            blocks_sender: BlockedUsers::of(state, user).has(sender),
-            first_token: state.push_tokens(user).iter().map(|token| token.since).min(),
-        })
-    };
-    Ok(core.home_shard_of(user).look(|state, _| read(state)).await?)
+fn account_facts(state: &StateView<'_>, user: UserId, sender: UserId) -> Option<AccountFacts> {
+    let row = state.user(user).filter(|row| row.is_there())?;
+    Some(AccountFacts {
+        name: row.name.clone(),
+        is_disabled: row.person().standing == AccountStatus::Disabled,
+        blocks_sender: BlockedUsers::of(state, user).has(sender),
+        first_token: state.push_tokens(user).iter().map(|token| token.since).min(),
+    })
 }

@@ -9,7 +9,7 @@
 
 use logstore::id::{ConversationId, SeqId, UserId};
 use sequencer::state::{GroupSettings, Pending, Role, StateView};
-use sequencer::{GroupEdit, GroupEdited, Shard};
+use sequencer::{GroupEdit, GroupEdited, ShardHandle};
 
 use super::{Groups, server_request_id};
 use crate::service::has_live_account;
@@ -51,7 +51,7 @@ impl Groups {
     async fn remove_deleted_users_entries(&self, group: ConversationId) -> Result<usize, RequestError> {
         let shard = self.core.shard_of(group);
         let users = |state: &StateView<'_>| pending_joins(state, group).iter().map(|pending| pending.user).collect();
-        let users: Vec<UserId> = shard.look(|state, _| users(state)).await?;
+        let users: Vec<UserId> = shard.look(users).await?;
         let deleted = self.select_deleted_users(users).await?;
         for &user in &deleted {
             self.cancel_pending_joins(group, user, vec![user]).await?;
@@ -60,12 +60,12 @@ impl Groups {
     }
 
     /// Withdraws the invitations that a user sent to the groups of one shard, including groups that they have left.
-    pub(super) async fn withdraw_invitations(&self, shard: &Shard, user: UserId) -> Result<(), RequestError> {
+    pub(super) async fn withdraw_invitations(&self, shard: &ShardHandle, user: UserId) -> Result<(), RequestError> {
         let sent = |state: &StateView<'_>| {
             let groups = state.places_of(user).into_iter();
             groups.filter_map(|group| pending_invitations_sent_by(state, group, user)).collect::<Vec<_>>()
         };
-        for (group, actor, invited) in shard.look(|state, _| sent(state)).await? {
+        for (group, actor, invited) in shard.look(sent).await? {
             self.cancel_pending_joins(group, actor, invited).await?;
         }
         Ok(())

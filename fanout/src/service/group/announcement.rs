@@ -51,10 +51,10 @@ impl Groups {
         check_is_group_id(group)?;
         let limit = if limit == 0 { PAGE_MEMBERS_DEFAULT } else { limit.min(PAGE_MEMBERS_MAX) };
         let shard = self.core.shard_of(group);
-        let mut page = shard.read_linearizable(|state, _| confirmation_counts(state, reader, group)).await??;
+        let mut page = shard.read_linearizable(|state| confirmation_counts(state, reader, group)).await??;
         let (seq, mut next) = (page.seq, (page.seq > SeqId(0)).then_some(after));
         while let Some(after) = next.filter(|_| page.users.len() <= limit) {
-            let run = shard.look(|state, _| {
+            let run = shard.look(|state| {
                 let MembersAfter { users, next_after } = state.members_after(group, after, ROWS_PER_READ);
                 let is_asked_for = |row: &MemberRow| row.is_active() && (row.confirmed() == seq) != without;
                 let found = users.into_iter().filter(|user| state.member(group, *user).is_some_and(is_asked_for));

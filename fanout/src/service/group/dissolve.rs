@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use sequencer::state::StateView;
-use sequencer::{Command, GroupChange, GroupEdited, Outcome, Refusal, Shard};
+use sequencer::{Command, GroupChange, GroupEdited, Outcome, Refusal, ShardHandle};
 
 use super::{Groups, current_members_after, server_request_id};
 use crate::service::account::unexpected_outcome_error;
@@ -43,10 +43,10 @@ struct RemovalBatch {
 }
 
 /// Removes the members of a dissolved group. Does nothing to any other group.
-pub(in crate::service) async fn finish_dissolution(shard: &Shard, group: ConversationId) -> Result<(), RequestError> {
+pub(in crate::service) async fn finish_dissolution(shard: &ShardHandle, group: ConversationId) -> Result<(), RequestError> {
     let mut after = Some(UserId(0));
     while let Some(from) = after {
-        let Some(rest) = shard.look(|state, _| next_removal_batch(state, group, from)).await? else { return Ok(()) };
+        let Some(rest) = shard.look(|state| next_removal_batch(state, group, from)).await? else { return Ok(()) };
         after = rest.next_after;
         if !rest.leaving.is_empty() {
             let change = GroupChange::new(group, rest.owner, rest.request, Vec::new(), rest.leaving);

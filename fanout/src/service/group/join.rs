@@ -53,7 +53,7 @@ impl Groups {
     async fn admins_to_notify(&self, group: ConversationId, member_count: u32) -> Result<Vec<UserId>, RequestError> {
         let (mut admins, mut next) = (Vec::new(), (member_count <= ADMIN_SEARCH_MEMBERS_MAX).then_some(UserId(0)));
         while let Some(after) = next.filter(|_| admins.len() < ADMINS_NOTIFIED_MAX) {
-            let run = self.core.shard_of(group).look(|state, _| current_members_after(state, group, after)).await?;
+            let run = self.core.shard_of(group).look(|state| current_members_after(state, group, after)).await?;
             let found = run.members.into_iter().filter(|(_, role, _)| *role == Role::Admin);
             admins.extend(found.map(|(user, ..)| user));
             next = run.next_after;
@@ -95,7 +95,7 @@ impl Groups {
         check_is_group_id(group)?;
         self.check_users_per_change(users.len())?;
         let shard = self.core.shard_of(group);
-        shard.read_linearizable(|state, _| check_join_requests(state, actor, group, &users)).await??;
+        shard.read_linearizable(|state| check_join_requests(state, actor, group, &users)).await??;
         if let Some(user) =
             self.core.filter_users_by_account_state(&users, |state, user| !has_live_account(state, user)).await?.first()
         {

@@ -2,28 +2,34 @@
 
 use logstore::id::UserId;
 use sequencer::state::StateView;
-use sequencer::{Command, GroupChange};
+use sequencer::{Command, GroupChange, ShardHandle};
 
 use super::quota::current_groups_of_user;
 use super::{Groups, server_request_id};
+use crate::scheduling::concurrent::try_concurrently;
 use crate::{Code, RequestError};
 
 impl Groups {
     /// Removes a user from all groups, and withdraws their invitations. A group that they owned gets a new owner, or
     /// becomes empty.
     pub(in crate::service) async fn leave_all_groups(&self, user: UserId) -> Result<(), RequestError> {
-        for shard in self.core.sequencer.shards() {
-            // Advance the shard's log time (the latest timestamp in its log), which does not change while the shard is
-            // idle. The request ids below are derived from that time and must differ from earlier ids.
-            self.core.execute(shard, Command::Probe).await?;
-            self.withdraw_invitations(shard, user).await?;
-            let leaves = shard.look(|state, _| changes_to_leave_groups(state, user)).await?;
-            for leave in leaves {
-                match self.propose_membership_change(leave).await {
-                    // The user was removed in the meantime.
-                    Err(fault) if fault.code == Code::NotMember => {}
-                    left => drop(left?),
-                }
+        // Visit every shard, because the place index may lag and a group that is missed would keep the user.
+        let shards = self.core.sequencer.handles();
+        let leaves: Vec<_> = shards.iter().map(|shard| self.leave_groups_on_shard(shard, user)).collect();
+        try_concurrently(leaves).await.map(drop)
+    }
+
+    async fn leave_groups_on_shard(&self, shard: &ShardHandle, user: UserId) -> Result<(), RequestError> {
+        // Advance the shard's log time (the latest timestamp in its log), which does not change while the shard is
+        // idle. The request ids below are derived from that time and must differ from earlier ids.
+        self.core.execute(shard, Command::Probe).await?;
+        self.withdraw_invitations(shard, user).await?;
+        let leaves = shard.look(|state| changes_to_leave_groups(state, user)).await?;
+        for leave in leaves {
+            match self.propose_membership_change(leave).await {
+                // The user was removed in the meantime.
+                Err(fault) if fault.code == Code::NotMember => {}
+                left => drop(left?),
             }
         }
         Ok(())

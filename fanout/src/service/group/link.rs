@@ -64,7 +64,7 @@ impl Groups {
             let is_good = settings.is_some_and(|settings| settings.link(link, state.time()).is_some());
             (state.member(group, user).is_some_and(MemberRow::is_active), is_good)
         };
-        match shard.read_linearizable(|state, _| standing(state)).await? {
+        match shard.read_linearizable(standing).await? {
             (true, _) => return Ok((group, SeqId(0))),
             (false, false) => return Err(Refusal::NoSuchLink.into()),
             (false, true) => {}

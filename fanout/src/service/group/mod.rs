@@ -30,6 +30,7 @@ pub(super) use dissolve::finish_dissolution;
 pub(super) use lifetime::LIFETIME_SECONDS_MAX;
 pub use link::NewLink;
 pub use pending::Unanswered;
+pub(super) use quota::CountGroups;
 pub use settings::GroupInfo;
 pub(super) use settings::info;
 
@@ -78,7 +79,10 @@ impl Groups {
         self.check_group_quota(group, &[&members[..], &[creator]].concat()).await?;
         let create = Command::GroupCreate { group, creator, request, name: name.to_owned(), members };
         match self.core.execute(self.core.shard_of(group), create).await? {
-            Outcome::Group { seq, added, .. } => Ok((group, seq, added)),
+            Outcome::Group { seq, added, .. } => {
+                self.core.wait_until_indexed(group, &[&added[..], &[creator]].concat()).await;
+                Ok((group, seq, added))
+            }
             other => Err(unexpected_outcome_error(&other)),
         }
     }
@@ -123,7 +127,9 @@ impl Groups {
         // Other requests may be adding members concurrently, so the state machine checks the limit again when it
         // applies the change.
         let members_max = u32::try_from(self.core.limits.group_members).unwrap_or(u32::MAX);
-        self.change(GroupChange { members_max, ..change }).await.map(|(seq, added, _)| (seq, added))
+        let (seq, added, _) = self.change(GroupChange { members_max, ..change }).await?;
+        self.core.wait_until_indexed(group, &added).await;
+        Ok((seq, added))
     }
 
     /// Removes members.
@@ -169,15 +175,15 @@ impl Groups {
         check_is_group_id(group)?;
         let limit = if limit == 0 { PAGE_MEMBERS_DEFAULT } else { limit.min(PAGE_MEMBERS_MAX) };
         let shard = self.core.shard_of(group);
-        let member_count = shard.read_linearizable(|state, _| visible_member_count(state, reader, group)).await??;
+        let member_count = shard.read_linearizable(|state| visible_member_count(state, reader, group)).await??;
         let (mut members, mut next) = (Vec::new(), Some(after.unwrap_or_default()));
         while let Some(after) = next.filter(|_| members.len() <= limit) {
-            let run = shard.look(|state, _| current_members_after(state, group, after)).await?;
+            let run = shard.look(|state| current_members_after(state, group, after)).await?;
             members.extend(run.members.into_iter().filter(|(_, has, _)| role.is_none_or(|role| role == *has)));
             next = run.next_after;
         }
         let mut page = build_members_page(members, limit, member_count);
-        page.nicknames = shard.look(|state, _| nicknames(state, group, &page.members)).await?;
+        page.nicknames = shard.look(|state| nicknames(state, group, &page.members)).await?;
         Ok(page)
     }
 

@@ -81,7 +81,7 @@ impl Groups {
         check_is_group_id(group)?;
         let shard = self.core.shard_of(group);
         let now = shard.now();
-        shard.read_linearizable(|state, _| info(state, reader, group, now)).await?.ok_or_else(no_such_conversation)
+        shard.read_linearizable(|state| info(state, reader, group, now)).await?.ok_or_else(no_such_conversation)
     }
 
     async fn check_edit(&self, actor: UserId, what: &GroupEdited) -> Result<(), RequestError> {

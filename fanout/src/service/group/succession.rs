@@ -63,10 +63,10 @@ impl Groups {
     async fn successor_candidates(&self, change: &GroupChange) -> Result<Vec<UserId>, RequestError> {
         let (shard, group) = (self.core.shard_of(change.group), change.group);
         let owns = |state: &StateView<'_>| state.member(group, change.actor).is_some_and(|row| row.role == Role::Owner);
-        let mut next = shard.look(|state, _| owns(state)).await?.then_some(UserId(0));
+        let mut next = shard.look(owns).await?.then_some(UserId(0));
         let (mut members, removed) = (Vec::new(), BTreeSet::from_iter(&change.remove));
         while let Some(after) = next {
-            let run = shard.look(|state, _| current_members_after(state, group, after)).await?;
+            let run = shard.look(|state| current_members_after(state, group, after)).await?;
             members.extend(run.members.into_iter().filter(|(user, ..)| !removed.contains(user)));
             next = run.next_after;
         }

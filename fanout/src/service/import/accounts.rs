@@ -3,15 +3,17 @@
 //!
 //! Invariants: there is one result per input, in order. `Ok` means that the account exists.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logstore::id::{ClientMsgId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, ShardId, UserId};
 use sequencer::state::{StateView, claimed, name_home};
-use sequencer::{AccountSeed, Command, Outcome, Proposal, ProposalError, ProposalResult, Shard};
+use sequencer::{AccountSeed, Command, Outcome, Proposal, ProposalError, ProposalResult, ShardHandle};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::scheduling::concurrent::run_concurrently;
 use crate::service::account::lookup::{find_accounts_by_name_keys, find_by_name, name_lookup_keys};
 use crate::service::account::password;
 use crate::service::account::skeleton::{is_same_name, lookalike_keys_to_claim};
@@ -47,21 +49,21 @@ pub(in crate::service) async fn import_accounts(
     accounts: Vec<(String, String)>,
 ) -> Vec<Result<UserId, RequestError>> {
     let mut answers: Vec<Result<UserId, RequestError>> = Vec::with_capacity(accounts.len());
-    let mut claims: Vec<Vec<NameClaim>> = core.sequencer.shards().iter().map(|_| Vec::new()).collect();
+    let mut claims: BTreeMap<ShardId, Vec<NameClaim>> = BTreeMap::new();
     let level = core.sequencer.level();
     for (position, (name, phc)) in accounts.into_iter().enumerate() {
         match validate_account(core, &name, &phc) {
             Ok(name) => {
                 let claim = NameClaim { position, looks: lookalike_keys_to_claim(&name, level), name, phc };
-                claims[name_shard_index(core, claim.name_key())].push(claim);
+                claims.entry(core.shard_of(name_home(claim.name_key())).id()).or_default().push(claim);
                 answers.push(Err(timeout("creating the account")));
             }
             Err(fault) => answers.push(Err(fault)),
         }
     }
-    let shards = core.sequencer.shards().iter().zip(claims).filter(|(_, claims)| !claims.is_empty());
-    let tasks: Vec<_> = shards
-        .map(|(shard, claims)| tokio::spawn(import_on_shard(Arc::clone(core), Arc::clone(shard), claims)))
+    let tasks: Vec<_> = claims
+        .into_iter()
+        .map(|(shard, claims)| tokio::spawn(import_on_shard(Arc::clone(core), Arc::clone(core.shard(shard)), claims)))
         .collect();
     for task in tasks {
         match task.await {
@@ -81,14 +83,8 @@ pub(super) fn validate_account(core: &ServiceContext, name: &str, phc: &str) -> 
     Err(RequestError::new(Code::BadField, "password_phc is not an argon2id PHC string within the cost limits"))
 }
 
-fn name_shard_index(core: &ServiceContext, claimed: &str) -> usize {
-    let id = core.shard_of(name_home(claimed)).id();
-    let position = core.sequencer.shards().iter().position(|shard| shard.id() == id);
-    position.expect("shard_of must return one of shards()")
-}
-
 /// Imports the accounts whose names are stored on one shard: reserves the names, and waits until the accounts exist.
-async fn import_on_shard(core: Arc<ServiceContext>, shard: Arc<Shard>, claims: Vec<NameClaim>) -> Vec<ClaimResponse> {
+async fn import_on_shard(core: Arc<ServiceContext>, shard: Arc<ShardHandle>, claims: Vec<NameClaim>) -> Vec<ClaimResponse> {
     let (mut answers, wanted) = split_off_taken_names(&core, claims).await;
     let deadline = Instant::now() + QUEUE_WAIT;
     let proposals: Vec<_> = wanted
@@ -105,13 +101,12 @@ async fn import_on_shard(core: Arc<ServiceContext>, shard: Arc<Shard>, claims: V
         }
     }
     wait_until_accounts_created(&core, &shard, &users).await;
-    for (claim, user) in users {
-        let answer = match user {
-            Ok(user) => check_account_created(&core, &shard, &claim, user).await,
-            Err(fault) => Err(fault),
-        };
-        answers.push((claim.position, answer));
+    let mut checks = Vec::with_capacity(users.len());
+    for (claim, user) in &users {
+        checks.push(check_account_created(&core, &shard, claim, user.clone()));
     }
+    let checked = run_concurrently(checks).await;
+    answers.extend(users.iter().map(|(claim, _)| claim.position).zip(checked));
     answers
 }
 
@@ -154,7 +149,7 @@ pub(super) async fn find_existing_account(
         .ok_or_else(|| sequencer::Refusal::NameTaken.into())
 }
 
-fn propose_commands(shard: &Shard, commands: Vec<Command>) -> oneshot::Receiver<ProposalResult> {
+fn propose_commands(shard: &ShardHandle, commands: Vec<Command>) -> oneshot::Receiver<ProposalResult> {
     let (done, reply) = oneshot::channel();
     // Ignore a failed send, because the caller may have stopped waiting for the result.
     let reply_to = move |results| drop(done.send(results));
@@ -164,7 +159,7 @@ fn propose_commands(shard: &Shard, commands: Vec<Command>) -> oneshot::Receiver<
 
 /// Returns the final outcome of reserving an imported account's name, retrying while the shard's queue is full.
 async fn resolve_claim(
-    shard: &Shard,
+    shard: &ShardHandle,
     claim: &NameClaim,
     first: Result<Outcome, ProposalError>,
     deadline: Instant,
@@ -178,7 +173,7 @@ async fn resolve_claim(
         Ok(Outcome::Claimed { user, .. }) => Ok(user),
         // The name was registered in the meantime, so treat it as an existing name.
         Ok(Outcome::Refused(sequencer::Refusal::NameTaken)) => {
-            let row = shard.look(|state, _| state.name(claim.name_key()).map(|row| row.user)).await?;
+            let row = shard.look(|state| state.name(claim.name_key()).map(|row| row.user)).await?;
             row.ok_or_else(|| sequencer::Refusal::NameTaken.into())
         }
         Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
@@ -195,42 +190,43 @@ fn is_backpressure(result: &Result<Outcome, ProposalError>) -> bool {
 
 /// Waits until every user name reservation is confirmed and every imported account exists on its shard. A timeout is
 /// not an error here, because [`check_account_created`] checks each account afterwards.
-async fn wait_until_accounts_created(core: &ServiceContext, shard: &Shard, users: &[ClaimWithResult]) {
-    let mut confirmed = 0;
-    let look = |state: &StateView<'_>| {
-        // Name reservations are confirmed roughly in order. To keep the check cheap, each time this task wakes up it
-        // resumes at the first reservation that is still unconfirmed.
-        let is_there = |(claim, user): &ClaimWithResult| {
-            user.is_err() || state.name(claim.name_key()).is_some_and(|row| row.confirmed)
+async fn wait_until_accounts_created(core: &ServiceContext, shard: &ShardHandle, users: &[ClaimWithResult]) {
+    let claimed: Vec<(&NameClaim, UserId)> =
+        users.iter().filter_map(|(claim, user)| Some((claim, *user.as_ref().ok()?))).collect();
+    for some in claimed.chunks(CLAIMS_PER_PROPOSAL) {
+        // Count instead of stopping at the first unconfirmed name, so that one round trip to a remote shard loads all
+        // the rows.
+        let are_confirmed = |state: &StateView<'_>| {
+            let confirmed = some.iter().filter(|(claim, _)| state.name(claim.name_key()).is_some_and(|row| row.confirmed));
+            (confirmed.count() == some.len()).then_some(())
         };
-        while users.get(confirmed).is_some_and(is_there) {
-            confirmed += 1;
-        }
-        (confirmed == users.len() && state.is_complete()).then_some(())
-    };
-    if shard.wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, look).await.is_none() {
-        return;
-    }
-    for user in users.iter().filter_map(|(_, user)| user.as_ref().ok()) {
-        let there = |state: &StateView<'_>| state.user(*user).map(|_| ());
-        if core.home_shard_of(*user).wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, there).await.is_none() {
+        if shard.wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, are_confirmed).await.is_none() {
             return;
         }
     }
+    let created: Vec<UserId> = claimed.iter().map(|(_, user)| *user).collect();
+    let mut waits = Vec::new();
+    for (home, users) in core.group_by_shard(created, |user| ConversationId::system(*user)) {
+        waits.push(home.wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, move |state| {
+            (users.iter().filter_map(|user| state.user(*user)).count() == users.len()).then_some(())
+        }));
+    }
+    run_concurrently(waits).await;
 }
 
-/// Checks that the account exists and has the requested name. If a competing registration reserved the name first, the
-/// stored name may differ.
+/// Checks that the account for which a name was reserved exists and has that name. If a competing registration reserved
+/// the name first, the stored name may differ.
 async fn check_account_created(
     core: &ServiceContext,
-    shard: &Shard,
+    shard: &ShardHandle,
     claim: &NameClaim,
-    user: UserId,
+    user: Result<UserId, RequestError>,
 ) -> Result<UserId, RequestError> {
-    let confirmed = shard.look(|state, _| state.name(claim.name_key()).is_some_and(|row| row.confirmed)).await?;
+    let user = user?;
+    let confirmed = shard.look(|state| state.name(claim.name_key()).is_some_and(|row| row.confirmed)).await?;
     let is_it =
         |state: &StateView<'_>| state.user(user).map(|row| row.is_there() && is_same_name(&row.name, &claim.name));
-    let is_it = core.home_shard_of(user).look(|state, _| is_it(state)).await?;
+    let is_it = core.home_shard_of(user).look(is_it).await?;
     match is_it.filter(|_| confirmed) {
         Some(true) => Ok(user),
         Some(false) => Err(sequencer::Refusal::NameTaken.into()),

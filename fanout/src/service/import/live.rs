@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{ConversationId, SeqId, UserId};
-use sequencer::state::Importing;
-use sequencer::{Command, Import, Outcome, Proposal, ProposalError, ProposalResult, Shard};
+use sequencer::state::{Importing, StateView, name_home};
+use sequencer::{Command, Import, Outcome, Proposal, ProposalError, ProposalResult, ShardHandle};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -57,7 +57,7 @@ impl Imports {
     pub async fn take(&self, steps: Vec<Import>) -> Vec<Result<(), RequestError>> {
         // For each import step: whether any shard accepted it, or the error that a shard returned for it.
         let mut answers: Vec<Result<bool, RequestError>> = vec![Ok(false); steps.len()];
-        let shards = self.core.sequencer.shards();
+        let shards = self.core.sequencer.handles();
         let mut of_shards: Vec<Vec<(usize, Import)>> = shards.iter().map(|_| Vec::new()).collect();
         for (position, step) in steps.into_iter().enumerate() {
             let owner = step.place().map(|place| self.core.shard_of(place).id());
@@ -93,34 +93,33 @@ impl Imports {
         names: &[String],
         conversations: &[ConversationId],
     ) -> Result<Found, RequestError> {
-        let mut found = Found::default();
-        for &user in users {
-            let name =
-                self.core.home_shard_of(user).look(|state, _| state.user(user).map(|row| row.name.clone())).await?;
-            found.users.extend(name.map(|name| (user, name)));
-        }
-        for name in names {
-            let shard = self.core.shard_of(sequencer::state::name_home(name));
-            let user = shard.look(|state, _| state.name(name).map(|row| row.user)).await?;
-            found.names.extend(user.map(|user| (user, name.clone())));
-        }
-        for &conversation in conversations {
-            let shard = self.core.shard_of(conversation);
-            let row = shard.look(|state, _| state.any_conversation(conversation).cloned()).await?;
-            found.conversations.extend(row.map(|row| FoundConversation {
-                conversation,
-                last_seq: row.last_seq,
-                is_empty: row.last_seq == SeqId(0) && row.group.is_none() && !row.is_importing(),
-                import: row.import(),
-            }));
-        }
-        Ok(found)
+        let core = &self.core;
+        let account = |state: &StateView<'_>, user: &UserId| Some((*user, state.user(*user)?.name.clone()));
+        let users = core.map_on_shards(users, |user| ConversationId::system(*user), account).await?;
+        let holder = |state: &StateView<'_>, name: &String| Some((state.name(name)?.user, name.clone()));
+        let names = core.map_on_shards(names, |name| name_home(name), holder).await?;
+        let conversations = core.map_on_shards(conversations, |id| *id, |state, id| find_conversation(state, *id)).await?;
+        Ok(Found {
+            users: users.into_iter().flatten().collect(),
+            names: names.into_iter().flatten().collect(),
+            conversations: conversations.into_iter().flatten().collect(),
+        })
     }
+}
+
+fn find_conversation(state: &StateView<'_>, conversation: ConversationId) -> Option<FoundConversation> {
+    let row = state.any_conversation(conversation)?;
+    Some(FoundConversation {
+        conversation,
+        last_seq: row.last_seq,
+        is_empty: row.last_seq == SeqId(0) && row.group.is_none() && !row.is_importing(),
+        import: row.import(),
+    })
 }
 
 /// Proposes the import commands for one shard, retrying until each is accepted or refused, or the deadline passes.
 async fn propose_steps_with_retry(
-    shard: Arc<Shard>,
+    shard: Arc<ShardHandle>,
     mut steps: Vec<(usize, Import)>,
     deadline: Instant,
 ) -> Vec<(usize, Result<(), RequestError>)> {
@@ -153,7 +152,7 @@ fn to_request_result(result: Result<Outcome, ProposalError>) -> Result<(), Reque
     }
 }
 
-async fn propose_commands(shard: &Shard, commands: Vec<Command>) -> ProposalResult {
+async fn propose_commands(shard: &ShardHandle, commands: Vec<Command>) -> ProposalResult {
     let (done, reply) = oneshot::channel();
     // Ignore a send error, which only means that the caller has stopped waiting.
     let reply_to = move |results| drop(done.send(results));

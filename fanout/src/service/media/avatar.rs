@@ -148,7 +148,7 @@ async fn record_avatar_reference(
 
 async fn is_current_avatar(core: &ServiceContext, media: MediaId, of: ConversationId) -> Result<bool, RequestError> {
     let text = media.0.to_string();
-    Ok(core.shard_of(of).read_linearizable(|state, _| current_avatar(state, of) == Some(text.as_str())).await?)
+    Ok(core.shard_of(of).read_linearizable(|state| current_avatar(state, of) == Some(text.as_str())).await?)
 }
 
 /// Returns the current avatar of a user or group. `None` if the account does not exist or the group has no members.

@@ -36,6 +36,7 @@ use crate::media_store::MediaStore;
 use crate::{Code, RequestError, extras};
 
 pub(super) use metadata::{MIME_BYTES_MAX, NAME_BYTES_MAX};
+pub(super) use sweep::ListAbandonedMedia;
 pub use sweep::MediaSwept;
 
 /// Retry delay after a store failure.
@@ -136,8 +137,8 @@ impl Media {
         let store = &self.policy()?.store;
         let place = store.place();
         self.execute_media_command(MediaStep::Bytes { media, place, are_there: true }).await?;
-        let shard = self.core.sequencer.shard_of_media(media);
-        let is_here = shard.look(|state, _| state.media(media).is_none_or(|row| store.holds(row.place))).await?;
+        let shard = self.core.sequencer.handle_of_media(media);
+        let is_here = shard.look(|state| state.media(media).is_none_or(|row| store.holds(row.place))).await?;
         if is_here { Ok(()) } else { store.remove(media).await.map_err(store_error) }
     }
 
@@ -248,7 +249,7 @@ impl Media {
     /// Checks the user's upload quotas before the command is proposed, so that the error can say which quota was
     /// exceeded.
     async fn check_upload_quotas(&self, user: UserId, media: MediaId, size: u64) -> Result<(), RequestError> {
-        let look = self.core.home_shard_of(user).look(|state, _| {
+        let look = self.core.home_shard_of(user).look(|state| {
             let is_new = state.media(media).is_none();
             (state.uploads(user).filter(|_| is_new).cloned(), state.time())
         });
@@ -281,12 +282,12 @@ impl Media {
 
 /// Returns the row of a file that exists and is not being deleted.
 async fn undeleted_media_row(core: &ServiceContext, media: MediaId) -> Result<Option<MediaRow>, RequestError> {
-    let shard = core.sequencer.shard_of_media(media);
-    Ok(shard.read_linearizable(|state, _| state.media(media).filter(|row| row.is_there()).cloned()).await?)
+    let shard = core.sequencer.handle_of_media(media);
+    Ok(shard.read_linearizable(|state| state.media(media).filter(|row| row.is_there()).cloned()).await?)
 }
 
 async fn propose_media_step(core: &ServiceContext, step: MediaStep) -> Result<(), RequestError> {
-    let shard = core.sequencer.shard_of_media(step.media());
+    let shard = core.sequencer.handle_of_media(step.media());
     match shard.execute(Command::Media(Box::new(step))).await? {
         Outcome::Refused(Refusal::NoSuchRecord) => Err(no_such_media()),
         Outcome::Refused(refusal) => Err(refusal.into()),

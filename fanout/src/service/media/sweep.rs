@@ -5,22 +5,26 @@
 //! - The sweep reads the log to learn whether a message still refers to a file. This one check handles trimmed, erased
 //!   and recalled messages.
 //! - Media is marked as abandoned in the log before any of its bytes are removed. The shard's leader decides that, and
-//!   the node that holds the bytes removes them.
+//!   the node that holds the bytes removes them. That node need not have a replica of the shard.
 //! - Media rows are examined in small batches. If a sweep runs out of time, the next sweep continues where it stopped.
 //! - One failure does not stop the rest of the sweep.
 //! - The sweep skips media created since the shard last wrote a segment file.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use hashbrown::HashMap;
-use logstore::id::{ConversationId, MediaId, SeqId, ShardId, TimeMs};
+use logstore::id::{ConversationId, MediaId, NodeId, SeqId, ShardId, TimeMs};
 use parking_lot::Mutex;
-use sequencer::state::MediaRow;
-use sequencer::{Command, MediaStep, Shard};
+use prost::Message;
+use sequencer::state::{MediaRow, StateView};
+use sequencer::{Command, MediaStep, Sequencer, Shard, ShardHandle};
 
 use super::{Media, avatar};
 use crate::media_store::UPLOAD_TAKES;
+use crate::query::{self, Answer, Query, QueryKind};
 use crate::{Code, RequestError, extras};
 
 /// The number of media rows that garbage collection fetches per batch.
@@ -45,6 +49,20 @@ pub struct MediaSwept {
     pub failed: u64,
 }
 
+impl MediaSwept {
+    /// Counts a file that was examined, given whether it was removed.
+    fn count(&mut self, media: MediaId, is_removed: Result<bool, RequestError>) {
+        self.seen += 1;
+        match is_removed {
+            Ok(is_removed) => self.removed += u64::from(is_removed),
+            Err(fault) => {
+                tracing::info!(%fault, %media, "cannot check a media file; will retry");
+                self.failed += 1;
+            }
+        }
+    }
+}
+
 /// Periodically deletes unreferenced media files, until the services are dropped.
 pub(super) async fn run_periodic_sweeps(media: Weak<Media>, every: Duration) {
     let mut tick = tokio::time::interval(every);
@@ -66,11 +84,15 @@ impl Media {
     /// remaining time.
     pub async fn sweep(self: &Arc<Self>, until: Instant) -> MediaSwept {
         let mut swept = MediaSwept::default();
-        let shards = self.core.sequencer.shards();
+        let shards = self.core.sequencer.handles();
         for (shard, left) in shards.iter().zip((1..=shards.len() as u32).rev()) {
             let now = Instant::now();
             let share = until.saturating_duration_since(now) / left;
-            if let Err(fault) = self.sweep_shard(shard, now + share, &mut swept).await {
+            let result = match shard.local() {
+                Some(replica) => self.sweep_shard(&replica, now + share, &mut swept).await,
+                None => self.sweep_remote_shard(shard, now + share, &mut swept).await,
+            };
+            if let Err(fault) = result {
                 tracing::info!(%fault, shard = %shard.id(), "cannot sweep a shard's media for unreferenced files; will retry");
                 swept.failed += 1;
             }
@@ -95,14 +117,7 @@ impl Media {
                     self.sweeps.lock().insert(shard.id(), after);
                     return Ok(());
                 }
-                swept.seen += 1;
-                match self.remove_media_if_unreferenced(shard, media).await {
-                    Ok(is_removed) => swept.removed += u64::from(is_removed),
-                    Err(fault) => {
-                        tracing::info!(%fault, %media, "cannot check a media file; will retry");
-                        swept.failed += 1;
-                    }
-                }
+                swept.count(media, self.remove_media_if_unreferenced(shard, media).await);
                 after = media;
             }
             match next {
@@ -110,6 +125,32 @@ impl Media {
                 None => return Ok(()),
             }
         }
+    }
+
+    /// Removes the files on this node that belong to a shard without a local replica and are marked for deletion.
+    async fn sweep_remote_shard(
+        &self,
+        shard: &ShardHandle,
+        until: Instant,
+        swept: &mut MediaSwept,
+    ) -> Result<(), RequestError> {
+        // The shard's replicas remove the files of a store that all nodes share.
+        let Some(policy) = self.policy.get().filter(|policy| policy.store.place() != NodeId(0)) else { return Ok(()) };
+        let mut next = Some(self.sweeps.lock().remove(&shard.id()).unwrap_or_default());
+        while let Some(after) = next {
+            if Instant::now() >= until {
+                self.sweeps.lock().insert(shard.id(), after);
+                break;
+            }
+            let page = query::ask(&self.core.sequencer, shard, ListAbandonedMedia { after: after.0 }).await?;
+            for (media, place) in page.places_by_media {
+                if policy.store.holds(NodeId(place)) {
+                    swept.count(MediaId(media), self.remove(MediaId(media)).await);
+                }
+            }
+            next = page.next_after.map(MediaId);
+        }
+        Ok(())
     }
 
     /// Updates a file's references, and removes the file if none remain. Returns whether it was removed.
@@ -164,7 +205,7 @@ impl Media {
         let mut gone = Vec::new();
         for &(conversation, seq) in &row.messages {
             let shard = self.core.shard_of(conversation);
-            shard.fresh().await?;
+            shard.read_barrier().await?;
             match shard.history(conversation, seq, seq, 1, usize::MAX).await.map_err(RequestError::from) {
                 Ok(found) if found.iter().any(|record| extras::references_media(record, media)) => {}
                 Ok(_) => gone.push((conversation, seq)),
@@ -187,9 +228,9 @@ impl Media {
     /// Deletes a file's bytes if the file is marked for deletion. A signed upload URL could recreate the file, so later
     /// garbage collection runs check it again for as long as such a URL may be valid.
     async fn remove(&self, media: MediaId) -> Result<bool, RequestError> {
-        let shard = self.core.sequencer.shard_of_media(media);
-        shard.fresh().await?;
-        let look = shard.look(|state, _| (state.media(media).cloned(), state.time()));
+        let shard = self.core.sequencer.handle_of_media(media);
+        shard.read_barrier().await?;
+        let look = shard.look(|state| (state.media(media).cloned(), state.time()));
         let (Some(row), now) = look.await? else { return Ok(false) };
         let store = &self.policy()?.store;
         if !row.is_leaving || !store.holds(row.place) {
@@ -201,4 +242,41 @@ impl Media {
         }
         Ok(true)
     }
+}
+
+/// Scans one batch of a shard's media rows for the files that are marked for deletion.
+#[derive(Message)]
+pub(in crate::service) struct ListAbandonedMedia {
+    #[prost(uint64, tag = "1")]
+    after: u64,
+}
+
+#[derive(Message)]
+pub(in crate::service) struct AbandonedMedia {
+    /// For each file, the node that stores its bytes.
+    #[prost(btree_map = "uint64, uint64", tag = "1")]
+    places_by_media: BTreeMap<u64, u64>,
+    /// The cursor of the next batch, if there is one.
+    #[prost(uint64, optional, tag = "2")]
+    next_after: Option<u64>,
+}
+
+impl Query for ListAbandonedMedia {
+    const KIND: QueryKind = QueryKind::AbandonedMedia;
+    type Context = Sequencer;
+    type Reply = AbandonedMedia;
+
+    fn answer<'a>(self, _: &'a Arc<Sequencer>, shard: &'a Shard) -> Answer<'a, AbandonedMedia> {
+        list_abandoned_media(shard, MediaId(self.after)).boxed()
+    }
+}
+
+async fn list_abandoned_media(shard: &Shard, after: MediaId) -> Result<AbandonedMedia, RequestError> {
+    let (found, next) = shard.sealed_media(after, BATCH_ROWS).await?;
+    let abandoned = |state: &StateView<'_>| -> BTreeMap<u64, u64> {
+        let rows = found.iter().filter_map(|media| Some((media.0, state.media(*media)?)));
+        rows.filter(|(_, row)| row.is_leaving).map(|(media, row)| (media, row.place.0)).collect()
+    };
+    let places_by_media = shard.look(|state, _| abandoned(state)).await?;
+    Ok(AbandonedMedia { places_by_media, next_after: next.map(|next| next.0) })
 }

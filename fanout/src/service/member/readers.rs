@@ -56,11 +56,11 @@ pub(in crate::service) async fn list_message_readers(
     query: ReadersQuery,
 ) -> Result<ReadersPage, RequestError> {
     let shard = core.shard_of(query.conversation);
-    shard.read_linearizable(|state, _| check_message_visible(state, reader, &query)).await??;
+    shard.read_linearizable(|state| check_message_visible(state, reader, &query)).await??;
     let limit = if query.limit == 0 { PAGE_SIZE_DEFAULT } else { query.limit.min(PAGE_SIZE_MAX) };
     let (mut page, mut next) = (ReadersPage::default(), Some(UserId(0)));
     while let Some(after) = next {
-        let run = shard.look(|state, _| {
+        let run = shard.look(|state| {
             let run = state.members_after(query.conversation, after, ROWS_PER_READ);
             let others = run.users.into_iter().filter(|user| *user != reader);
             let seen = others.filter_map(|user| {
@@ -87,20 +87,16 @@ async fn hide_receipts_of_blockers(
     reader: UserId,
     members: &mut [(UserId, ReceiptStatus)],
 ) -> Result<(), RequestError> {
-    let reached = members.iter().filter(|(_, cursors)| cursors.has_received).map(|(user, _)| *user);
-    let homes = core.group_by_shard(reached, |user| ConversationId::system(*user));
+    let reached: Vec<UserId> = members.iter().filter(|(_, cursors)| cursors.has_received).map(|(user, _)| *user).collect();
     // Catch up with the shards' leaders first, so that no stale block list is read. A user's block must apply on every
     // node as soon as it is acknowledged.
-    let shards = homes.iter().map(|(home, _)| *home).collect();
-    core.catch_up_shards(shards).await?;
-    for (home, users) in homes {
-        let blockers = |state: &StateView<'_>| -> Vec<UserId> {
-            users.iter().copied().filter(|user| BlockedUsers::of(state, *user).has(reader)).collect()
-        };
-        for blocker in home.look(|state, _| blockers(state)).await? {
-            if let Ok(at) = members.binary_search_by_key(&blocker, |(user, _)| *user) {
-                members[at].1 = ReceiptStatus::default();
-            }
+    let homes: Vec<_> = reached.iter().map(|user| core.home_shard_of(*user)).collect();
+    core.catch_up_shards(homes).await?;
+    let blocker = |state: &StateView<'_>, user: &UserId| BlockedUsers::of(state, *user).has(reader).then_some(*user);
+    let blockers = core.map_on_shards(&reached, |user| ConversationId::system(*user), blocker).await?;
+    for blocker in blockers.into_iter().flatten() {
+        if let Ok(at) = members.binary_search_by_key(&blocker, |(user, _)| *user) {
+            members[at].1 = ReceiptStatus::default();
         }
     }
     Ok(())

@@ -16,18 +16,16 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use logstore::Records;
 use logstore::id::{ConversationId, Ordinal, SeqId, ShardId, UserId};
 use parking_lot::Mutex;
 use sequencer::state::StateView;
-use sequencer::{Command, CursorMove, CursorMoved, Proposal, ProposalError, Refusal, Shard};
+use sequencer::{Command, CursorMove, CursorMoved, Proposal, ProposalError, ShardHandle};
 use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::readers::{self, ReadersPage, ReadersQuery};
-use crate::read::activity::is_activity_pushed;
-use crate::read::visibility::VisibleRecords;
-use crate::service::confirm::needs_confirmation;
+use super::receipt_check::{self, BufferedCursors, CheckedCursorUpdate, CursorKind, ordinal_at};
+use crate::scheduling::concurrent::run_concurrently;
 use crate::service::push::badge::BadgeTracker;
 use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, parse_conversation_id, timeout};
 use crate::tail::Tails;
@@ -57,6 +55,7 @@ pub struct Receipts {
 
 struct ReceiptsInner {
     core: Arc<ServiceContext>,
+    /// One buffer for each shard of the cluster, in order of shard id.
     buffers: Vec<(ShardId, Arc<CursorBuffer>)>,
     tails: OnceLock<Arc<Tails>>,
     badges: OnceLock<Arc<Mutex<BadgeTracker>>>,
@@ -86,33 +85,16 @@ type BatchOutcome = Option<Result<(), ProposalError>>;
 
 /// A buffered update of a delivered or read position: its index in the request, its shard, and the channel that reports
 /// whether its batch was stored.
-type BufferedUpdate<'a> = (u32, &'a Arc<Shard>, watch::Receiver<BatchOutcome>);
-
-#[derive(Clone, Copy, Default)]
-struct BufferedCursors {
-    delivered: SeqId,
-    read: SeqId,
-    /// The conversation's running count of messages that can be unread, as of the member's read position. `None` if the
-    /// record at that position is already in a segment file. The count is then read from that file before the new
-    /// position is proposed to Raft.
-    read_ordinal: Option<Ordinal>,
-}
+type BufferedUpdate<'a> = (u32, &'a Arc<ShardHandle>, watch::Receiver<BatchOutcome>);
 
 /// A member of a conversation.
 type MemberKey = (ConversationId, UserId);
-
-/// The cursor that a user is moving.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum CursorKind {
-    Delivered,
-    Read,
-}
 
 impl Receipts {
     /// Starts the tasks that replicate receipts through the Raft log. They end when the last `Receipts` handle is
     /// dropped.
     pub(in crate::service) fn start(core: Arc<ServiceContext>) -> Receipts {
-        let buffers = core.sequencer.shards().iter().map(|shard| (shard.id(), Arc::default())).collect();
+        let buffers = core.sequencer.handles().iter().map(|shard| (shard.id(), Arc::default())).collect();
         let inner = Arc::new(ReceiptsInner { core, buffers, tails: OnceLock::new(), badges: OnceLock::new() });
         for (position, (_, buffer)) in inner.buffers.iter().enumerate() {
             tokio::spawn(run_replication_loop(Arc::downgrade(&inner), position, Arc::clone(buffer)));
@@ -160,7 +142,7 @@ impl Receipts {
         let mut refused = Vec::new();
         for (position, &(conversation, seq)) in moves.iter().enumerate() {
             let first = (conversation, SeqId(1));
-            if seq == SeqId(0) && self.inner.validate_receipt_update(user, first, CursorKind::Read).await.is_ok() {
+            if seq == SeqId(0) && receipt_check::may_read(&self.inner.core, user, first).await {
                 let fault = RequestError::new(Code::BadField, "seq_id: must be at least 1 in a receipt");
                 refused.push((position as u32, fault));
             }
@@ -191,7 +173,7 @@ impl ReceiptsInner {
         mut news: impl FnMut(ShardId, CursorMoved),
     ) -> (Vec<BufferedUpdate<'_>>, Vec<(u32, RequestError)>) {
         let (mut waiting, mut refused) = (Vec::new(), Vec::new());
-        let checked = self.validate_updates(user, moves, which).await;
+        let checked = receipt_check::check_updates(&self.core, user, moves, which).await;
         for ((position, &(conversation, _)), checked) in (0..).zip(moves).zip(checked) {
             let Some(checked) = checked.transpose() else { continue };
             match checked.and_then(|checked| self.buffer_update(user, conversation, checked)) {
@@ -206,56 +188,6 @@ impl ReceiptsInner {
             }
         }
         (waiting, refused)
-    }
-
-    /// Validates every update of a delivered or read position. Rejected updates are checked again after a single
-    /// linearizable read, in case this replica was behind.
-    async fn validate_updates(
-        &self,
-        user: UserId,
-        moves: &[(ConversationId, SeqId)],
-        which: CursorKind,
-    ) -> SmallVec<[CheckResult; 4]> {
-        let (mut verdicts, mut refused) = (SmallVec::<[CheckResult; 4]>::new(), Vec::new());
-        for (position, &(conversation, seq)) in moves.iter().enumerate() {
-            if let Err(fault) =
-                self.check_cursors_per_request(position).and_then(|()| parse_conversation_id(conversation))
-            {
-                verdicts.push(Err(fault));
-                continue;
-            }
-            let verdict = self.validate_receipt_update(user, (conversation, seq), which).await;
-            if verdict.as_ref().is_err_and(needs_confirmation) {
-                refused.push((position, self.core.shard_of(conversation)));
-            }
-            verdicts.push(verdict);
-        }
-        let shards = refused.iter().map(|(_, shard)| *shard).collect();
-        let failed = self.core.catch_up_each_shard(shards).await;
-        for (position, shard) in refused {
-            verdicts[position] = match failed.get(&shard.id()) {
-                Some(fault) => Err(fault.clone()),
-                None => self.validate_receipt_update(user, moves[position], which).await,
-            };
-        }
-        verdicts
-    }
-
-    async fn validate_receipt_update(
-        &self,
-        user: UserId,
-        (conversation, seq): (ConversationId, SeqId),
-        which: CursorKind,
-    ) -> CheckResult {
-        let shard = self.core.shard_of(conversation);
-        shard.look(|state, held| check_cursor_update(state, held, user, conversation, seq, which)).await?
-    }
-
-    fn check_cursors_per_request(&self, position: usize) -> Result<(), RequestError> {
-        let most = self.core.limits.cursor_moves;
-        let fits = (position as u64) < most;
-        fits.then_some(())
-            .ok_or_else(|| RequestError::new(Code::TooMany, format!("too many cursors: at most {most} per request")))
     }
 
     /// Buffers one update of a delivered or read position. Returns the channel that will report whether its batch was
@@ -279,19 +211,18 @@ impl ReceiptsInner {
     }
 
     fn buffer_of(&self, shard: ShardId) -> &CursorBuffer {
-        let found = self.buffers.iter().find(|(id, _)| *id == shard);
-        &found.expect("every local shard must have a buffer of receipt cursors").1
+        let found = self.buffers.binary_search_by_key(&shard, |(id, _)| *id);
+        &self.buffers[found.expect("every shard must have a buffer of receipt cursors")].1
     }
 
     async fn flush(&self) {
-        for shard in self.core.sequencer.shards() {
-            self.store_batch(shard).await;
-        }
+        let batches: Vec<_> = self.core.sequencer.handles().iter().map(|shard| self.store_batch(shard)).collect();
+        run_concurrently(batches).await;
     }
 
     /// Stores a shard's pending receipt cursors (how far members have received and read) as one batch, and returns how
     /// long to wait before the next batch. Cursors that the shard cannot accept now are kept for the next batch.
-    async fn store_batch(&self, shard: &Shard) -> Duration {
+    async fn store_batch(&self, shard: &ShardHandle) -> Duration {
         let pending = &self.buffer_of(shard.id()).pending;
         let (cursors, outcome) = pending.lock().take_batch();
         let mut stored = Ok(());
@@ -308,7 +239,7 @@ impl ReceiptsInner {
         stored.map_or(BATCH_PAUSE_MAX, |()| pause_after_batch(cursors.len(), self.buffers.len()))
     }
 
-    async fn store(&self, shard: &Shard, cursors: &[(MemberKey, BufferedCursors)]) -> Result<(), ProposalError> {
+    async fn store(&self, shard: &ShardHandle, cursors: &[(MemberKey, BufferedCursors)]) -> Result<(), ProposalError> {
         self.mark_badges_stale(shard, cursors).await;
         let mut moves = Vec::with_capacity(cursors.len());
         for &(reader, noted) in cursors {
@@ -319,14 +250,14 @@ impl ReceiptsInner {
 
     /// Marks users' badges (the unread counts on their phones) as stale if they have read messages that triggered, or
     /// may have triggered, a push notification. Must be called before their read positions are advanced.
-    async fn mark_badges_stale(&self, shard: &Shard, cursors: &[(MemberKey, BufferedCursors)]) {
+    async fn mark_badges_stale(&self, shard: &ShardHandle, cursors: &[(MemberKey, BufferedCursors)]) {
         let (Some(badges), Some(tails)) = (self.badges.get(), self.tails.get()) else { return };
         let reads = cursors.iter().filter(|(_, noted)| noted.read > SeqId(0));
         let look = |state: &StateView<'_>, (conversation, user): MemberKey| {
             let was_woken = state.member(conversation, user).is_some_and(|row| row.woken > row.read);
             (user, was_woken)
         };
-        let looked = shard.look(|state, _| reads.clone().map(|(reader, _)| look(state, *reader)).collect::<Vec<_>>());
+        let looked = shard.look(|state| reads.clone().map(|(reader, _)| look(state, *reader)).collect::<Vec<_>>());
         // If the read fails, skip these users. Their next push notification updates their app icon badge.
         let Ok(readers) = looked.await else { return };
         let now = self.core.sequencer.clock().now();
@@ -345,14 +276,14 @@ async fn run_replication_loop(inner: Weak<ReceiptsInner>, position: usize, buffe
         if buffer.pending.lock().cursors.is_empty() {
             continue;
         }
-        let pause = inner.store_batch(&inner.core.sequencer.shards()[position]).await;
+        let pause = inner.store_batch(&inner.core.sequencer.handles()[position]).await;
         drop(inner);
         let _ = tokio::time::timeout(pause, buffer.crowded.notified()).await;
     }
 }
 
 /// Returns how long to pause after storing a batch of delivered and read positions. `moves` is the number of updates in
-/// the batch, and `shards` is the node's number of shards.
+/// the batch, and `shards` is the cluster's number of shards.
 fn pause_after_batch(moves: usize, shards: usize) -> Duration {
     BATCH_PAUSE_PER_UPDATE
         .saturating_mul(u32::try_from(moves * shards).unwrap_or(u32::MAX))
@@ -381,12 +312,12 @@ async fn wait_until_stored(
 }
 
 /// Whether this node has lost contact with the shard's leader but keeps serving. Its conversation lists then report the
-/// shard as possibly stale.
-fn has_lost_leader(shard: &Shard) -> bool {
-    !shard.is_current() && !shard.is_stopping() && !shard.is_stopped()
+/// shard as possibly stale. Without a local replica, a receipt is acknowledged only once it is stored.
+fn has_lost_leader(shard: &ShardHandle) -> bool {
+    shard.local().is_some_and(|replica| !replica.is_current() && !replica.is_stopping() && !replica.is_stopped())
 }
 
-async fn propose_cursor_moves(shard: &Shard, moves: Vec<CursorMove>) -> Result<(), ProposalError> {
+async fn propose_cursor_moves(shard: &ShardHandle, moves: Vec<CursorMove>) -> Result<(), ProposalError> {
     let (done, reply) = oneshot::channel();
     let proposal = Proposal {
         commands: vec![Command::MoveCursors(moves)],
@@ -398,51 +329,9 @@ async fn propose_cursor_moves(shard: &Shard, moves: Vec<CursorMove>) -> Result<(
     results.into_iter().next().unwrap_or(Err(ProposalError::NotLeading)).map(drop)
 }
 
-/// The result of validating a cursor update: `Ok(None)` if the cursor is already at or past that position.
-type CheckResult = Result<Option<CheckedCursorUpdate>, RequestError>;
-
-/// An update of a member's delivered or read position that has passed validation.
-struct CheckedCursorUpdate {
-    noted: BufferedCursors,
-    /// The member's read position, as stored in the replicated state. It is included in the notifications that report a
-    /// new delivered position.
-    read: SeqId,
-    read_ordinal: Ordinal,
-    /// Whether the other members are notified of the cursor update.
-    is_told: bool,
-}
-
-/// Checks that a member may move their delivered or read position (their cursor) to `seq`. Returns `None` if the cursor
-/// is already at or past `seq`.
-fn check_cursor_update(
-    state: &StateView<'_>,
-    held: &Records,
-    user: UserId,
-    conversation: ConversationId,
-    seq: SeqId,
-    which: CursorKind,
-) -> Result<Option<CheckedCursorUpdate>, RequestError> {
-    let member = state.member(conversation, user).ok_or(Refusal::NotMember)?;
-    let row = state.conversation(conversation).ok_or(Refusal::NoSuchConversation)?;
-    if seq > VisibleRecords::newest_known_seq(member, row.last_seq) {
-        return Err(Refusal::CursorAhead.into());
-    }
-    let noted = match which {
-        CursorKind::Delivered if seq <= member.delivered => return Ok(None),
-        CursorKind::Read if seq <= member.read => return Ok(None),
-        CursorKind::Delivered => BufferedCursors { delivered: seq, ..BufferedCursors::default() },
-        CursorKind::Read => {
-            let read_ordinal = held.get(conversation, seq).map(|slot| slot.ordinal);
-            BufferedCursors { delivered: SeqId(0), read: seq, read_ordinal }
-        }
-    };
-    let is_told = is_activity_pushed(state, conversation, user);
-    Ok(Some(CheckedCursorUpdate { noted, read: member.read, read_ordinal: member.read_ordinal, is_told }))
-}
-
 /// Builds the update to propose from a member's buffered delivered and read positions. The read position is left out if
 /// its record cannot be loaded right now. The device will report that position again.
-async fn build_cursor_update(shard: &Shard, (conversation, user): MemberKey, noted: BufferedCursors) -> CursorMove {
+async fn build_cursor_update(shard: &ShardHandle, (conversation, user): MemberKey, noted: BufferedCursors) -> CursorMove {
     let ordinal = match noted.read_ordinal {
         Some(ordinal) => Some(ordinal),
         None if noted.read == SeqId(0) => Some(Ordinal(0)),
@@ -450,24 +339,6 @@ async fn build_cursor_update(shard: &Shard, (conversation, user): MemberKey, not
     };
     let read = if ordinal.is_some() { noted.read } else { SeqId(0) };
     CursorMove { conversation, user, delivered: noted.delivered, read, read_ordinal: ordinal.unwrap_or_default() }
-}
-
-/// Reads the ordinal (running message count) of a record that is in a segment file.
-async fn ordinal_at(shard: &Shard, conversation: ConversationId, seq: SeqId) -> Option<Ordinal> {
-    match shard.history(conversation, seq, seq, 1, usize::MAX).await {
-        // If the record was trimmed, use the conversation's message count at the end of the trimmed range instead. That
-        // count is at least as high as the count at the record itself.
-        Ok(records) => Some(records.first().map_or(Ordinal(0), |record| record.head.ordinal)),
-        Err(error) => {
-            tracing::warn!(
-                %conversation,
-                %seq,
-                %error,
-                "cannot read the record at a read cursor; the update is postponed"
-            );
-            None
-        }
-    }
 }
 
 impl PendingCursors {

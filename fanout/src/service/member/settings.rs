@@ -26,7 +26,7 @@ impl Conversations {
                 state.conversation(conversation)?.last_seq,
             ))
         };
-        let head = shard.read_linearizable(|state, _| head(state)).await?;
+        let head = shard.read_linearizable(head).await?;
         let upto = if upto == SeqId(0) { head.unwrap_or_default() } else { upto };
         let last = shard.history(conversation, upto, upto, 1, usize::MAX).await?;
         // A record's ordinal is the running count, up to that record, of the messages that can count as unread. If the

@@ -93,10 +93,9 @@ impl Messages {
         self.sender.check_rate(conversation)?;
         let react = React { conversation, actor: user, request, checked_upto: 0, seq, text, is_added };
         let told = self.change(conversation, Command::React(Box::new(react))).await?;
-        // Reading the local replica is enough, because a command is applied on this node before its outcome is
-        // returned.
+        // No read barrier is needed, because a read through a shard's handle includes the commands executed through it.
         let shard = self.core.shard_of(conversation);
-        if told == SeqId(0) && shard.look(|state, _| has_unpublished_reactions(state, conversation, seq)).await? {
+        if told == SeqId(0) && shard.look(|state| has_unpublished_reactions(state, conversation, seq)).await? {
             self.reaction_batcher.publish((conversation, seq), user).await?;
         }
         Ok(told)
@@ -114,7 +113,7 @@ impl Messages {
         let looked = self
             .core
             .shard_of(conversation)
-            .look(|state, _| (visible_edit_seq_ids(state, conversation, seq, user), upkeep(state)));
+            .look(|state| (visible_edit_seq_ids(state, conversation, seq, user), upkeep(state)));
         let (edits, upkeep) = looked.await?;
         let (mut versions, mut bytes) = (Vec::new(), 0);
         for place in std::iter::once(seq).chain(edits).filter(|place| *place >= from) {
@@ -146,7 +145,7 @@ impl Messages {
         self.read_visible_message(user, conversation, seq).await?;
         let limit = if limit == 0 { REACTING_USERS_PER_PAGE_MAX } else { limit.min(REACTING_USERS_PER_PAGE_MAX) };
         let text: String = text.nfc().collect();
-        let looked = self.core.shard_of(conversation).look(|state, _| {
+        let looked = self.core.shard_of(conversation).look(|state| {
             state
                 .member(conversation, user)
                 .filter(|member| member.is_active())
@@ -163,7 +162,7 @@ impl Messages {
         seq: SeqId,
     ) -> Result<(Record, TimeMs), RequestError> {
         let message = self.read_visible_message(user, conversation, seq).await?;
-        let until = self.edit_deadline(user, &message)?;
+        let until = self.edit_deadline(user, &message).await?;
         Ok((message, until))
     }
 
@@ -199,14 +198,14 @@ impl Messages {
             Some(VisibleRecords::of(member, row.last_seq).from(row.floor().before).holds(seq))
         };
         let no_such = || no_such_message(seq);
-        if !shard.read_linearizable(|state, _| sees(state)).await?.ok_or_else(no_such_conversation)? {
+        if !shard.read_linearizable(sees).await?.ok_or_else(no_such_conversation)? {
             return Err(no_such());
         }
         as_message(shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop().ok_or_else(no_such)?)
     }
 
     /// The deadline for editing a message, by the timestamps of the shard's log. 0 means no deadline.
-    fn edit_deadline(&self, user: UserId, message: &Record) -> Result<TimeMs, RequestError> {
+    async fn edit_deadline(&self, user: UserId, message: &Record) -> Result<TimeMs, RequestError> {
         if message.head.sender != user {
             return Err(RequestError::new(Code::NotAllowed, "only the sender can edit a message"));
         }
@@ -220,7 +219,7 @@ impl Messages {
             return Ok(end);
         }
         let until = TimeMs(message.head.time.0.saturating_add(within.saturating_mul(1000)));
-        let now = self.core.shard_of(message.head.conversation).read(|state, _| state.time());
+        let now = self.core.shard_of(message.head.conversation).look(|state| state.time()).await?;
         if now > until {
             return Err(RequestError::new(
                 Code::NotAllowed,

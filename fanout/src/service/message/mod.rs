@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use logstore::RecordKind;
 use logstore::id::{ConnectionId, ConversationId, ConversationName, SeqId, UserId};
-use sequencer::{Record, Shard, Stored};
+use sequencer::{Record, ShardHandle, Stored};
 
 use super::conversation::direct::OpenDirectCache;
 use super::media::Media;
@@ -121,7 +121,7 @@ pub(super) async fn unedited_history(
 ) -> Result<HistoryPage, RequestError> {
     parse_conversation_id(query.conversation)?;
     let shard = core.shard_of(query.conversation);
-    let seen = shard.read_linearizable(|state, _| {
+    let seen = shard.read_linearizable(|state| {
         let row = state.reader(query.conversation, reader).ok_or_else(no_such_conversation)?;
         let conversation = state.conversation(query.conversation).ok_or_else(no_such_conversation)?;
         let seen =
@@ -155,7 +155,7 @@ fn page_record_limit(limits: &Limits, asked: usize) -> usize {
 
 /// Applies edits to a page's messages. Records that no longer fit are left for the next page.
 pub(super) async fn apply_edits_to_history_page(
-    shard: &Shard,
+    shard: &ShardHandle,
     conversation: ConversationId,
     reader: UserId,
     records: &mut Vec<Record>,
@@ -164,7 +164,7 @@ pub(super) async fn apply_edits_to_history_page(
         return Ok(BTreeMap::new());
     }
     let page: &[Record] = records;
-    let known = shard.look(|state, _| ChangeSet::look(state, conversation, reader, page)).await?;
+    let known = shard.look(|state| ChangeSet::look(state, conversation, reader, page)).await?;
     Ok(known.fold(shard, conversation, records, PAGE_BYTES).await?)
 }
 

@@ -21,10 +21,10 @@ use crate::outbound::push::{Notification, PushTarget};
 /// Maximum number of users whose badges are updated concurrently.
 const CONCURRENT_BADGE_UPDATES_MAX: usize = 16;
 
-/// Sends badge updates until all shards have stopped.
+/// Sends badge updates until the node stops.
 pub(crate) async fn run_badge_updates(pushes: Arc<PushContext>) {
     let (mut look, mut in_flight) = (tokio::time::interval(POLL_INTERVAL), FuturesUnordered::new());
-    while !pushes.decider.sequencer.shards().iter().all(|shard| shard.is_stopped()) {
+    while !pushes.decider.sequencer.handles().iter().all(|shard| shard.is_stopped()) {
         while in_flight.len() < CONCURRENT_BADGE_UPDATES_MAX
             && let Some(reader) = pushes.next_stale_badge()
         {

@@ -128,8 +128,8 @@ impl PushDecider {
         with_edits_applied(shard, call.place, &mut records).await?;
         records.retain(|record| record.head.body != BodyPlace::Removed);
         let why = if records.is_empty() { SkipReason::Removed } else { SkipReason::NotHis };
-        let home = self.sequencer.shard_of(ConversationId::system(user));
-        let blocks = home.look(|state, _| BlockedUsers::of(state, user)).await?;
+        let home = self.sequencer.handle_of(ConversationId::system(user));
+        let blocks = home.look(|state| BlockedUsers::of(state, user)).await?;
         records.retain(|record| !blocks.has(record.head.sender));
         while let Some(record) = records.pop() {
             let extras = Extras::of(record.head.kind, &record.body);
@@ -180,7 +180,7 @@ impl PushDecider {
     async fn sender_display_name(&self, record: &Record) -> Result<String, RequestError> {
         let (conversation, sender) = (record.head.conversation, record.head.sender);
         let here = |state: &StateView<'_>| Some(state.member(conversation, sender)?.nickname().to_owned());
-        let nickname = self.sequencer.shard_of(conversation).look(|state, _| here(state)).await?;
+        let nickname = self.sequencer.handle_of(conversation).look(here).await?;
         if let Some(nickname) = nickname.filter(|nickname| !nickname.is_empty()) {
             return Ok(nickname);
         }

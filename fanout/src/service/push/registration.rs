@@ -1,5 +1,6 @@
 //! Registration of users' devices for push notifications.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use logstore::id::UserId;
@@ -15,11 +16,13 @@ use crate::{Code, RequestError};
 pub struct Devices {
     core: Arc<ServiceContext>,
     providers: OnceLock<Providers>,
+    /// Set once every shard is known to have the push worker's log position, which is never removed.
+    followers_registered: AtomicBool,
 }
 
 impl Devices {
     pub(in crate::service) fn new(core: Arc<ServiceContext>) -> Devices {
-        Devices { core, providers: OnceLock::new() }
+        Devices { core, providers: OnceLock::new(), followers_registered: AtomicBool::new(false) }
     }
 
     /// Sets the providers that devices may register with. Only the first call has an effect. Until then, registration
@@ -37,7 +40,10 @@ impl Devices {
     /// device's previous token, and unregisters any other user of this token.
     pub async fn register(&self, user: UserId, session: u64, device: String, token: Token) -> Result<(), RequestError> {
         self.check_registration(&device, &token)?;
-        worker::register_log_followers(&self.core.sequencer).await?;
+        if !self.followers_registered.load(Ordering::Acquire) {
+            worker::register_log_followers(&self.core.sequencer).await?;
+            self.followers_registered.store(true, Ordering::Release);
+        }
         self.propose_token_change(TokenChange::Register { user, session, device, token }).await
     }
 
@@ -50,7 +56,7 @@ impl Devices {
     /// Lists a user's registered devices, oldest first.
     pub async fn list(&self, user: UserId) -> Result<Vec<PushToken>, RequestError> {
         let home = self.core.home_shard_of(user);
-        Ok(home.look(|state, _| state.push_tokens(user).into_iter().cloned().collect()).await?)
+        Ok(home.look(|state| state.push_tokens(user).into_iter().cloned().collect()).await?)
     }
 
     async fn propose_token_change(&self, change: TokenChange) -> Result<(), RequestError> {

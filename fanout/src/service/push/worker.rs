@@ -31,6 +31,7 @@ use crate::outbound::follower;
 use crate::outbound::follower::{LogBatch, LogReader};
 use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::push::{Notification, Providers, PushTarget};
+use crate::scheduling::concurrent::try_concurrently;
 use crate::service::Services;
 use crate::tail::{Presence, Tails};
 use crate::{Limits, RequestError};
@@ -78,18 +79,19 @@ impl Default for PushOptions {
 /// Registers the push worker as a log follower (a consumer with a stored position) on every shard where it is not one
 /// yet. Until the first device is registered, the log is not read for notifications.
 pub(crate) async fn register_log_followers(sequencer: &Sequencer) -> Result<(), RequestError> {
-    for shard in sequencer.shards().iter().filter(|shard| !has_push_follower(shard)) {
-        follower::set_position(shard, PUSH_FOLLOWER_NAME, shard.applied()).await?;
-    }
-    Ok(())
+    let mut found = follower::find_on_all_shards(sequencer, PUSH_FOLLOWER_NAME).await?;
+    found.retain(|found| found.position.is_none());
+    let creations: Vec<_> =
+        found.iter().map(|found| follower::set_position(found.shard, PUSH_FOLLOWER_NAME, found.applied)).collect();
+    try_concurrently(creations).await.map(drop)
 }
 
 fn has_push_follower(shard: &Shard) -> bool {
     shard.read(|state, _| state.follower(PUSH_FOLLOWER_NAME).is_some())
 }
 
-/// Starts push workers for the shards that this node leads now or later. They run until the shards stop. Must be called
-/// inside a runtime.
+/// Starts push workers for the shards that this node leads now or later. Each runs until its replica closes. Must be
+/// called inside a runtime.
 pub fn start(
     services: Arc<Services>,
     sequencer: &Arc<Sequencer>,
@@ -109,9 +111,7 @@ pub fn start(
         pushes.decider.services.receipts.set_badge_tracker(Arc::clone(&pushes.badges));
         tokio::spawn(badge_update::run_badge_updates(Arc::clone(&pushes)));
     }
-    for shard in sequencer.shards() {
-        tokio::spawn(run_while_leader(Arc::clone(shard), Arc::clone(&pushes), options));
-    }
+    sequencer.for_each_replica(move |shard| run_while_leader(shard, Arc::clone(&pushes), options));
 }
 
 /// State shared by all shards' push workers.
@@ -154,6 +154,13 @@ async fn run_while_leader(shard: Arc<Shard>, pushes: Arc<PushContext>, options: 
     }
 }
 
+/// Whether the recipient has already received or read the newest message of a pending push.
+async fn has_reached_recipient(shard: &Shard, call: &PendingPush) -> Result<bool, RequestError> {
+    let (user, conversation) = call.place;
+    let reached = shard.look(|state, _| state.member(conversation, user).map(|row| row.read.max(row.delivered)));
+    Ok(reached.await?.is_some_and(|reached| reached >= call.seq))
+}
+
 /// The state of a shard's push notification worker during one period in which this node leads the shard.
 struct LeaderPushWorker<'a> {
     shard: &'a Arc<Shard>,
@@ -190,7 +197,6 @@ impl<'a> LeaderPushWorker<'a> {
                 _ = look.tick() => self.save_progress().await?,
             }
         }
-        self.update_gauges(0, 0);
         // Before stopping, store which members were notified. The next leader will see this write, because it does not
         // start notifying until the gateways have reported presence.
         self.record_notified().await
@@ -267,6 +273,13 @@ impl<'a> LeaderPushWorker<'a> {
     }
 }
 
+/// Resets the gauges however the worker ends, also if its replica moves to another node.
+impl Drop for LeaderPushWorker<'_> {
+    fn drop(&mut self) {
+        self.update_gauges(0, 0);
+    }
+}
+
 impl PushContext {
     pub(crate) fn now(&self) -> TimeMs {
         self.decider.clock.now()
@@ -290,6 +303,11 @@ impl PushContext {
         let (now, user) = (self.now(), call.place.0);
         if call.time < self.oldest_notifiable_time() {
             return Ok(PushResult::Left(SkipReason::Old.name()));
+        }
+        // Most users have received the message by now. Check that first if their devices are stored on another node.
+        let is_home_remote = self.decider.sequencer.handle_of(ConversationId::system(user)).local().is_none();
+        if is_home_remote && has_reached_recipient(shard, call).await? {
+            return Ok(PushResult::Left(SkipReason::Reached.name()));
         }
         let tokens = self.decider.services.devices.list(user).await?;
         // If delivery to all of the user's devices is paused after failures, skip the other checks, since thousands of
@@ -406,7 +424,7 @@ impl PushContext {
     async fn drop_token(&self, notice: &Notification, since: TimeMs) {
         let token = Token { provider: notice.target.provider.clone(), token: notice.target.token.clone() };
         let which = TokenOf::Gone { token, upto: since };
-        let home = self.decider.sequencer.shard_of(ConversationId::system(notice.user));
+        let home = self.decider.sequencer.handle_of(ConversationId::system(notice.user));
         let drop = Command::Token(Box::new(TokenChange::Drop { user: notice.user, which }));
         let (provider, user) = (&notice.target.provider, notice.user.0);
         match home.execute(drop).await {

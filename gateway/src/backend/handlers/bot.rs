@@ -80,8 +80,12 @@ pub(super) async fn set_webhook(core: &LocalCore, caller: Caller, body: Bytes) -
         _ => core.hooks().set_of_bot(bot, url, secret, core.limits().bot_webhooks).await?,
     };
     let hook = core.hooks().of_bot(bot);
+    let positions = match &hook {
+        Some(hook) => webhook::delivery_positions(core, hook).await?,
+        None => Vec::new(),
+    };
     Ok(encode(&proto::BotWebhook {
-        positions: hook.as_ref().map_or_else(Vec::new, |hook| webhook::delivery_positions(core, hook)),
+        positions,
         url: hook.map_or_else(String::new, |hook| hook.url),
         secret: secret.unwrap_or_default(),
     }))

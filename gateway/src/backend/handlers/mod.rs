@@ -40,10 +40,10 @@ pub(crate) use presence::{ClusterPresence, maintain_watches, publish_presence_ch
 
 type Answer = Result<BytesMut, RequestError>;
 
-/// Waits until this node has applied every acknowledged change to the user's account. Fails if the shard that stores
+/// Waits until reads on this node include every acknowledged change to the user's account. Fails if the shard that stores
 /// the account has no reachable leader.
 async fn wait_for_account_read_barrier(core: &LocalCore, user: UserId) -> Result<(), RequestError> {
-    Ok(core.sequencer().shard_of(ConversationId::system(user)).read_barrier().await?)
+    Ok(core.sequencer().handle_of(ConversationId::system(user)).read_barrier().await?)
 }
 
 /// Answers a request synchronously if possible. This runs on the connection's task, so such requests are answered in
@@ -76,7 +76,7 @@ pub(crate) async fn answer(core: &LocalCore, caller: Caller, operation: Operatio
 /// Converts an error to `draining` if this node is stopping, which makes gateways and clients retry on another node.
 /// Without this, a stopping node fails requests as if its shards had no leader.
 fn to_draining_error_if_stopping(core: &LocalCore, fault: RequestError) -> RequestError {
-    if fault.code == Code::Unavailable && core.sequencer().shards().iter().any(|shard| shard.is_stopping()) {
+    if fault.code == Code::Unavailable && core.sequencer().handles().iter().any(|shard| shard.is_stopping()) {
         return RequestError::later(Code::Draining, "this node is stopping: reconnect", fault.retry_after);
     }
     fault

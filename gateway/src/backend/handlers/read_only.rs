@@ -31,5 +31,5 @@ pub(super) fn report_not_found_as_damaged(core: &LocalCore, answer: Answer) -> A
 }
 
 fn is_damaged(core: &LocalCore) -> bool {
-    core.sequencer().is_read_only() && core.sequencer().shards().iter().any(|shard| shard.is_damaged())
+    core.sequencer().is_read_only() && core.sequencer().local_replicas().iter().any(|shard| shard.is_damaged())
 }

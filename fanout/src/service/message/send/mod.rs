@@ -23,7 +23,7 @@ use hashbrown::hash_map::Entry;
 use logstore::RecordKind;
 use logstore::id::{BodyHash, ConnectionId, ConversationId, ConversationName, UserId};
 use parking_lot::Mutex;
-use sequencer::{Command, Outcome, PipelineSlot, Proposal, ProposalResult, Shard};
+use sequencer::{Command, Outcome, PipelineSlot, Proposal, ProposalResult, ShardHandle};
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
@@ -293,14 +293,14 @@ fn direct_conversations_of(messages: &[Outgoing]) -> impl Iterator<Item = Conver
 
 /// The messages of one request that go to one shard.
 struct ShardBatch<'a> {
-    shard: &'a Arc<Shard>,
+    shard: &'a Arc<ShardHandle>,
     commands: Vec<Command>,
     pipeline: Vec<PipelineSlot>,
     positions: Vec<u32>,
 }
 
 impl<'a> ShardBatch<'a> {
-    fn new(shard: &'a Arc<Shard>, capacity: usize) -> ShardBatch<'a> {
+    fn new(shard: &'a Arc<ShardHandle>, capacity: usize) -> ShardBatch<'a> {
         ShardBatch {
             shard,
             commands: Vec::with_capacity(capacity),

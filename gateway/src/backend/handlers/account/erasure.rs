@@ -1,10 +1,10 @@
 //! Admin handlers that erase a user's messages, and report the progress of erasures.
 
 use bytes::Bytes;
-use fanout::service::ErasureStatus;
+use fanout::service::PendingErasure;
 use fanout::{Code, RequestError};
-use logstore::id::UserId;
-use sequencer::{Level, PendingReplica};
+use logstore::id::{NodeId, UserId};
+use sequencer::Level;
 
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
@@ -26,22 +26,21 @@ pub(crate) async fn erase_user(core: &LocalCore, _: Caller, body: Bytes) -> Answ
     // Whether copies of the user's text are erased too depends on the cluster's format version. Read it before erasing,
     // because a concurrent upgrade may reach some shards only after the erasure.
     let erases_copies = erases_copies(core);
-    let pending = core.services().removals.erase(user).await?;
+    let pending = core.services().removals.begin_erasure(user).await?;
     Ok(encode(&proto::Erasures { erases_copies, ..erasures_to_proto(core, &pending) }))
 }
 
 pub(crate) async fn list_erasures(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
     core.services().catch_up().await;
-    let pending = core.services().removals.erasures();
+    let pending = core.services().removals.pending_erasures().await?;
     Ok(encode(&erasures_to_proto(core, &pending)))
 }
 
-fn erasures_to_proto(core: &LocalCore, pending: &[ErasureStatus]) -> proto::Erasures {
-    let node =
-        |replica: PendingReplica| proto::PendingNode { node: replica.node.0, reason: replica.reason.to_string() };
-    let erasure = |status: &ErasureStatus| proto::Erasure {
-        pending_nodes: core.services().removals.replicas_pending(status).into_iter().map(node).collect(),
-        ..convert::erasure(status)
+fn erasures_to_proto(core: &LocalCore, pending: &[PendingErasure]) -> proto::Erasures {
+    let node = |(node, reason): &(NodeId, String)| proto::PendingNode { node: node.0, reason: reason.clone() };
+    let erasure = |pending: &PendingErasure| proto::Erasure {
+        pending_nodes: pending.nodes.iter().map(node).collect(),
+        ..convert::erasure(&pending.status)
     };
     proto::Erasures { erasures: pending.iter().map(erasure).collect(), erases_copies: erases_copies(core) }
 }

@@ -27,12 +27,13 @@ pub(crate) async fn set(core: &LocalCore, caller: Caller, body: Bytes) -> Answer
 /// Lists the webhooks, without their secrets.
 pub(crate) async fn list(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
     wait_for_current_webhooks(core).await?;
-    let webhook = |hook: Hook| {
-        let (positions, disabled) = (delivery_positions(core, &hook), core.hooks().is_disabled(&hook));
+    let mut webhooks = Vec::new();
+    for hook in core.hooks().list() {
+        let (positions, disabled) = (delivery_positions(core, &hook).await?, core.hooks().is_disabled(&hook));
         let Wanted { messages, groups, presence } = hook.wanted;
-        proto::Webhook { name: hook.name, url: hook.url, messages, groups, presence, positions, disabled }
-    };
-    Ok(encode(&proto::WebhookList { webhooks: core.hooks().list().into_iter().map(webhook).collect() }))
+        webhooks.push(proto::Webhook { name: hook.name, url: hook.url, messages, groups, presence, positions, disabled });
+    }
+    Ok(encode(&proto::WebhookList { webhooks }))
 }
 
 pub(crate) async fn replay(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
@@ -43,9 +44,9 @@ pub(crate) async fn replay(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 }
 
 /// A webhook's delivery progress, as one position per shard.
-pub(crate) fn delivery_positions(core: &LocalCore, hook: &Hook) -> Vec<String> {
-    let reached = core.hooks().reached(&hook.name).into_iter();
-    reached.map(|(shard, upto)| Position::At(shard, upto).to_string()).collect()
+pub(crate) async fn delivery_positions(core: &LocalCore, hook: &Hook) -> Result<Vec<String>, RequestError> {
+    let reached = core.hooks().positions(&hook.name).await?.into_iter();
+    Ok(reached.map(|(shard, upto)| Position::At(shard, upto).to_string()).collect())
 }
 
 /// Parses where a webhook replay starts: at a log position copied from an event, or else at a time.
@@ -56,8 +57,9 @@ pub(crate) fn parse_replay_start(position: &str, since_ms: u64) -> Result<Positi
     }
 }
 
-/// Waits until this node's list of webhooks, which is stored in the first shard, is up to date. Changing a webhook
+/// Waits until this node's list of webhooks, which is part of the cluster metadata, is up to date. Changing a webhook
 /// requires this, because the change is validated against that list and then applied to it.
 pub(crate) async fn wait_for_current_webhooks(core: &LocalCore) -> Result<(), RequestError> {
-    Ok(core.sequencer().shards()[0].fresh().await?)
+    core.sequencer().current_facts().await?;
+    Ok(())
 }
