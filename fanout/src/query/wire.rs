@@ -318,7 +318,8 @@ mod tests {
 
     #[test]
     fn a_summary_survives_encoding() {
-        let places = [BodyPlace::InEntry { offset: 28, len: 29 }, BodyPlace::Made, BodyPlace::Sealed, BodyPlace::Removed];
+        let places =
+            [BodyPlace::InEntry { offset: 28, len: 29 }, BodyPlace::Made, BodyPlace::Sealed, BodyPlace::Removed];
         let bare = ConversationSummary { last: None, draft: None, ..summary(BodyPlace::Made) };
         for summary in places.map(summary).into_iter().chain([bare]) {
             let bytes = WireSummary::from(summary.clone()).encode_to_vec();

@@ -65,8 +65,7 @@ impl BlockedUsers {
 }
 
 async fn load_blocks_from_shard(home: &ShardHandle, users: Vec<UserId>) -> Vec<(UserId, BlockedUsers)> {
-    let found =
-        home.look(|state| users.iter().map(|&user| (user, BlockedUsers::of(state, user))).collect::<Vec<_>>());
+    let found = home.look(|state| users.iter().map(|&user| (user, BlockedUsers::of(state, user))).collect::<Vec<_>>());
     found.await.inspect_err(log_unreadable_account).unwrap_or_default()
 }
 

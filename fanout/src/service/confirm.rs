@@ -100,7 +100,10 @@ impl ServiceContext {
 
     /// Like `catch_up_shards`, but returns a separate error for each shard that failed, so that a batch request can
     /// fail only the affected items. `shards` may contain duplicates.
-    pub(super) async fn catch_up_each_shard(&self, mut shards: Vec<&Arc<ShardHandle>>) -> BTreeMap<ShardId, RequestError> {
+    pub(super) async fn catch_up_each_shard(
+        &self,
+        mut shards: Vec<&Arc<ShardHandle>>,
+    ) -> BTreeMap<ShardId, RequestError> {
         shards.retain(|shard| shard.is_replicated());
         if shards.is_empty() {
             return BTreeMap::new();

@@ -276,7 +276,8 @@ impl Hooks {
         let name = follower(&hook.name);
         let is_new = self.sequencer.current_facts().await?.get(&name).is_none();
         let mut changes = Vec::new();
-        for FollowerOnShard { shard, position, applied } in follower::find_on_all_shards(&self.sequencer, &name).await? {
+        for FollowerOnShard { shard, position, applied } in follower::find_on_all_shards(&self.sequencer, &name).await?
+        {
             match hook.wanted.includes_events_from_shard_logs() {
                 // A removed webhook with this name may have left its log position on this shard, if the shard was
                 // unreachable during the removal. A new webhook must not resume from that position.
@@ -421,7 +422,8 @@ impl Hooks {
                     // node restarts.
                     tracing::warn!(hook = hook.name, why, "cannot start a webhook on this node");
                     let presence_changes = Arc::new(PresenceChanges::new(Wanted::default()));
-                    running.insert(hook.name.clone(), RunningHook { hook, presence_changes, presence: None, logs: None });
+                    running
+                        .insert(hook.name.clone(), RunningHook { hook, presence_changes, presence: None, logs: None });
                 }
             }
         }

@@ -25,7 +25,10 @@ pub enum Position {
 
 impl Position {
     /// Returns the shards that are replayed, each with the log index after which its replay starts.
-    pub(super) async fn replay_starts(self, sequencer: &Arc<Sequencer>) -> Result<Vec<(ShardId, LogIndex)>, RequestError> {
+    pub(super) async fn replay_starts(
+        self,
+        sequencer: &Arc<Sequencer>,
+    ) -> Result<Vec<(ShardId, LogIndex)>, RequestError> {
         let time = match self {
             Position::At(shard, index) => return Ok(vec![(shard, LogIndex(index.0.saturating_sub(1)))]),
             Position::Since(time) => time,

@@ -30,7 +30,8 @@ pub(in crate::service) async fn find_accounts_by_name_keys(
     for (at, claims) in claims.iter().enumerate() {
         keys.extend(claims.iter().map(|claim| (at, claim.clone())));
     }
-    let owners = core.map_on_shards(&keys, |key| name_home(&key.1), |state, key| owner_of_name_key(state, &key.1)).await?;
+    let owners =
+        core.map_on_shards(&keys, |key| name_home(&key.1), |state, key| owner_of_name_key(state, &key.1)).await?;
     let mut holders = vec![Vec::new(); claims.len()];
     keys.iter().zip(owners).for_each(|((at, _), owner)| holders[*at].extend(owner));
     Ok(holders)

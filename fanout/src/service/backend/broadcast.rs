@@ -52,13 +52,11 @@ impl Backend {
         let finished = self.list_broadcasts().await?.into_iter().filter(BroadcastStatus::is_done);
         let finished_upto = finished.map(|status| status.broadcast.id).max().unwrap_or(0);
         let step = BackendStep::BeginBroadcast { request, finished_upto, text };
-        self.change_metadata(step).await.map_err(|fault| {
-            match fault.code {
-                Code::LimitReached => {
-                    RequestError::new(fault.code, format!("too many unfinished broadcasts: at most {}", Broadcast::MAX))
-                }
-                _ => fault,
+        self.change_metadata(step).await.map_err(|fault| match fault.code {
+            Code::LimitReached => {
+                RequestError::new(fault.code, format!("too many unfinished broadcasts: at most {}", Broadcast::MAX))
             }
+            _ => fault,
         })?;
         let begun = self.list_broadcasts().await?.into_iter().find(|status| status.broadcast.request == request);
         begun.ok_or_else(|| timeout("starting the broadcast"))

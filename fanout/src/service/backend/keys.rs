@@ -31,16 +31,12 @@ impl Backend {
         }
         let secret = format!("{KEY_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
         let step = BackendStep::AddServiceKey { name: name.to_owned(), scopes, hash: hash_secret(&secret) };
-        self.change_metadata(step).await.map_err(|fault| {
-            match fault.code {
-                Code::NameTaken => {
-                    RequestError::new(fault.code, format!("a service key named {name:?} already exists"))
-                }
-                Code::LimitReached => {
-                    RequestError::new(fault.code, format!("too many service keys: at most {}", ServiceKey::MAX))
-                }
-                _ => fault,
+        self.change_metadata(step).await.map_err(|fault| match fault.code {
+            Code::NameTaken => RequestError::new(fault.code, format!("a service key named {name:?} already exists")),
+            Code::LimitReached => {
+                RequestError::new(fault.code, format!("too many service keys: at most {}", ServiceKey::MAX))
             }
+            _ => fault,
         })?;
         Ok(secret)
     }

@@ -61,7 +61,8 @@ impl Backend {
         }
         let limit = if limit == 0 { PAGE_USERS_DEFAULT } else { limit.min(PAGE_USERS_MAX) };
         let query = fold_name(query);
-        let per_shard = if query.is_empty() { limit } else { ACCOUNTS_PER_SEARCH / self.core.sequencer.handles().len() };
+        let per_shard =
+            if query.is_empty() { limit } else { ACCOUNTS_PER_SEARCH / self.core.sequencer.handles().len() };
         let candidates = self.account_ids_after(after, per_shard.max(1)).await?;
         let mut users = Vec::new();
         for batch in candidates.users.chunks(ACCOUNTS_PER_READ) {
@@ -118,8 +119,7 @@ impl Services {
             let account = Named { user, name: row.name.clone(), sign_outs: row.sign_outs };
             Some((account, row.is_signed_in(0, row.sign_outs, now)))
         };
-        let (account, is_enabled) =
-            core.home_shard_of(user).read_linearizable(read).await?.ok_or_else(unknown)?;
+        let (account, is_enabled) = core.home_shard_of(user).read_linearizable(read).await?.ok_or_else(unknown)?;
         if !is_enabled {
             let why = format!("cannot act as {reference:?}: the account is disabled");
             return Err(RequestError::new(Code::AccountDisabled, why));

@@ -219,7 +219,11 @@ fn not_found_unless_sender(found: Result<Record, RequestError>, user: UserId) ->
     }
 }
 
-async fn read_record(shard: &impl RecordSource, conversation: ConversationId, seq: SeqId) -> Result<Record, RequestError> {
+async fn read_record(
+    shard: &impl RecordSource,
+    conversation: ConversationId,
+    seq: SeqId,
+) -> Result<Record, RequestError> {
     let found = shard.records(conversation, seq, seq, 1, usize::MAX).await?;
     found.into_iter().next().ok_or_else(|| RequestError::new(Code::BadRange, format!("there is no record {seq}")))
 }

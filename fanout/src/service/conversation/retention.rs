@@ -105,7 +105,8 @@ impl Removals {
         local.retain(|shard| force || !remote.is_empty() || shard.leads());
         let within = until.saturating_duration_since(Instant::now()).min(REMOTE_SWEEP_DURATION_MAX);
         let Retention { age_ms, records } = default;
-        let queries = query::for_shards(remote, &SweepShard { age_ms, records, force, within_ms: within.as_millis() as u64 });
+        let queries =
+            query::for_shards(remote, &SweepShard { age_ms, records, force, within_ms: within.as_millis() as u64 });
         let (local, replies) =
             join(sweep_replicas(core, local, default, force, until), query::ask_remote(&core.sequencer, queries)).await;
         let mut swept = local.into_iter().collect::<Result<Vec<Swept>, RequestError>>()?;

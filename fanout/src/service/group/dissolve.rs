@@ -43,7 +43,10 @@ struct RemovalBatch {
 }
 
 /// Removes the members of a dissolved group. Does nothing to any other group.
-pub(in crate::service) async fn finish_dissolution(shard: &ShardHandle, group: ConversationId) -> Result<(), RequestError> {
+pub(in crate::service) async fn finish_dissolution(
+    shard: &ShardHandle,
+    group: ConversationId,
+) -> Result<(), RequestError> {
     let mut after = Some(UserId(0));
     while let Some(from) = after {
         let Some(rest) = shard.look(|state| next_removal_batch(state, group, from)).await? else { return Ok(()) };

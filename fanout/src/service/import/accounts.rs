@@ -84,7 +84,11 @@ pub(super) fn validate_account(core: &ServiceContext, name: &str, phc: &str) -> 
 }
 
 /// Imports the accounts whose names are stored on one shard: reserves the names, and waits until the accounts exist.
-async fn import_on_shard(core: Arc<ServiceContext>, shard: Arc<ShardHandle>, claims: Vec<NameClaim>) -> Vec<ClaimResponse> {
+async fn import_on_shard(
+    core: Arc<ServiceContext>,
+    shard: Arc<ShardHandle>,
+    claims: Vec<NameClaim>,
+) -> Vec<ClaimResponse> {
     let (mut answers, wanted) = split_off_taken_names(&core, claims).await;
     let deadline = Instant::now() + QUEUE_WAIT;
     let proposals: Vec<_> = wanted
@@ -197,7 +201,8 @@ async fn wait_until_accounts_created(core: &ServiceContext, shard: &ShardHandle,
         // Count instead of stopping at the first unconfirmed name, so that one round trip to a remote shard loads all
         // the rows.
         let are_confirmed = |state: &StateView<'_>| {
-            let confirmed = some.iter().filter(|(claim, _)| state.name(claim.name_key()).is_some_and(|row| row.confirmed));
+            let confirmed =
+                some.iter().filter(|(claim, _)| state.name(claim.name_key()).is_some_and(|row| row.confirmed));
             (confirmed.count() == some.len()).then_some(())
         };
         if shard.wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, are_confirmed).await.is_none() {

@@ -98,7 +98,8 @@ impl Imports {
         let users = core.map_on_shards(users, |user| ConversationId::system(*user), account).await?;
         let holder = |state: &StateView<'_>, name: &String| Some((state.name(name)?.user, name.clone()));
         let names = core.map_on_shards(names, |name| name_home(name), holder).await?;
-        let conversations = core.map_on_shards(conversations, |id| *id, |state, id| find_conversation(state, *id)).await?;
+        let conversations =
+            core.map_on_shards(conversations, |id| *id, |state, id| find_conversation(state, *id)).await?;
         Ok(Found {
             users: users.into_iter().flatten().collect(),
             names: names.into_iter().flatten().collect(),

@@ -87,7 +87,8 @@ async fn hide_receipts_of_blockers(
     reader: UserId,
     members: &mut [(UserId, ReceiptStatus)],
 ) -> Result<(), RequestError> {
-    let reached: Vec<UserId> = members.iter().filter(|(_, cursors)| cursors.has_received).map(|(user, _)| *user).collect();
+    let reached: Vec<UserId> =
+        members.iter().filter(|(_, cursors)| cursors.has_received).map(|(user, _)| *user).collect();
     // Catch up with the shards' leaders first, so that no stale block list is read. A user's block must apply on every
     // node as soon as it is acknowledged.
     let homes: Vec<_> = reached.iter().map(|user| core.home_shard_of(*user)).collect();

@@ -331,7 +331,11 @@ async fn propose_cursor_moves(shard: &ShardHandle, moves: Vec<CursorMove>) -> Re
 
 /// Builds the update to propose from a member's buffered delivered and read positions. The read position is left out if
 /// its record cannot be loaded right now. The device will report that position again.
-async fn build_cursor_update(shard: &ShardHandle, (conversation, user): MemberKey, noted: BufferedCursors) -> CursorMove {
+async fn build_cursor_update(
+    shard: &ShardHandle,
+    (conversation, user): MemberKey,
+    noted: BufferedCursors,
+) -> CursorMove {
     let ordinal = match noted.read_ordinal {
         Some(ordinal) => Some(ordinal),
         None if noted.read == SeqId(0) => Some(Ordinal(0)),

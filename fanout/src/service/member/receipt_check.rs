@@ -130,7 +130,9 @@ impl RequestCheck<'_> {
             let reply = replies.remove(&shard.id()).unwrap_or_else(|| Err(unanswered()));
             for (number, at) in positions.into_iter().enumerate() {
                 results[at] = match &reply {
-                    Ok(reply) => reply.results.get(number).cloned().map_or_else(|| Err(unanswered()), WireCheck::into_result),
+                    Ok(reply) => {
+                        reply.results.get(number).cloned().map_or_else(|| Err(unanswered()), WireCheck::into_result)
+                    }
                     Err(fault) => Err(fault.clone()),
                 };
             }
@@ -138,7 +140,8 @@ impl RequestCheck<'_> {
     }
 
     fn query(&self, positions: &[usize]) -> CheckReceipts {
-        let (conversations, seqs) = positions.iter().map(|&at| self.moves[at]).map(|(id, seq)| (Id128::new(id.0), seq.0)).unzip();
+        let (conversations, seqs) =
+            positions.iter().map(|&at| self.moves[at]).map(|(id, seq)| (Id128::new(id.0), seq.0)).unzip();
         CheckReceipts { user: self.user.0, is_read: self.which == CursorKind::Read, conversations, seqs }
     }
 }

@@ -8,7 +8,7 @@ use logstore::id::NodeId;
 use crate::rpc::{Answers, ClusterIdentity, ClusterNode, LinkChannel, LinkHandler, RequestHandler, RpcClient};
 use crate::shard::Sequencer;
 use crate::state::ClusterMetadata;
-use crate::{Command, Error, Outcome, Result};
+use crate::{Command, Error, Outcome, ProposalError, Result};
 
 /// The connections to peers, and the handler for their requests.
 pub(in crate::shard) struct PeerConnections {
@@ -75,6 +75,16 @@ impl Sequencer {
     /// The cluster metadata, as of the last log entry that this node has applied.
     pub fn facts(&self) -> ClusterMetadata {
         self.shards()[0].read(|state, _| state.facts().clone())
+    }
+
+    /// The cluster metadata, including every change that was acknowledged before this call.
+    pub async fn current_facts(&self) -> Result<ClusterMetadata> {
+        self.handles()[0].read_linearizable(|state| state.facts().clone()).await
+    }
+
+    /// Proposes a command on the shard that stores the cluster metadata, and waits for its outcome.
+    pub async fn execute_on_metadata_shard(&self, command: Command) -> std::result::Result<Outcome, ProposalError> {
+        self.handles()[0].execute(command).await
     }
 
     fn running_peer_connections(&self) -> Option<Arc<PeerConnections>> {

@@ -31,7 +31,15 @@ pub(crate) async fn list(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
     for hook in core.hooks().list() {
         let (positions, disabled) = (delivery_positions(core, &hook).await?, core.hooks().is_disabled(&hook));
         let Wanted { messages, groups, presence } = hook.wanted;
-        webhooks.push(proto::Webhook { name: hook.name, url: hook.url, messages, groups, presence, positions, disabled });
+        webhooks.push(proto::Webhook {
+            name: hook.name,
+            url: hook.url,
+            messages,
+            groups,
+            presence,
+            positions,
+            disabled,
+        });
     }
     Ok(encode(&proto::WebhookList { webhooks }))
 }
