@@ -13,7 +13,7 @@
 use logstore::id::NodeId;
 
 use super::plants::{InjectedBug, is_planted};
-use super::{ClusterHealth, ClusterMap, NODES_MAX, NodeRecord, NodeState, placement};
+use super::{ClusterHealth, ClusterMap, NODES_MAX, NodeRecord, NodeState, PLACED_NODES_MAX, placement};
 use crate::row::Successor;
 use crate::rpc::{JoinCall, JoinError};
 
@@ -110,8 +110,9 @@ fn readmit_node_with_next_generation(
             "node {node} has reached the limit on rejoining: remove it, and add a node with a new number"
         ));
     };
-    let next = map_with_node_record(map, joining_record(node, generation, call));
-    match health.check_quorums(map, &next) {
+    let mut next = map_with_node_record(map, joining_record(node, generation, call));
+    next.placement.plans.iter_mut().for_each(|plan| plan.discard_replicas_of(node));
+    match health.check_quorums(map, &next).and_then(|()| health.check_shard_quorums(map, node)) {
         Ok(()) => Ok(next),
         Err(why) => retryable_join_error(format!("the lost replicas of node {node} cannot be replaced: {why}")),
     }
@@ -122,8 +123,12 @@ fn admit_new_node(map: &ClusterMap, call: &JoinCall) -> Result<ClusterMap, JoinE
     let node = call.certified.unwrap_or_else(|| NodeId(used.max().map_or(1, |highest| highest.0 + 1)));
     check_identity(map, node, call)?;
     let is_replacement = map.removal.is_some_and(|removal| removal.successor == Successor::Awaited);
-    if map.nodes.len() >= NODES_MAX + usize::from(is_replacement) {
-        return refuse_join(format!("a cluster has at most {NODES_MAX} nodes: remove or replace one first"));
+    let (nodes_max, remedy) = match map.replica_count() {
+        Some(_) => (PLACED_NODES_MAX, ": remove or replace one first"),
+        None => (NODES_MAX, " while every node holds every shard: first run `skein cluster set-replicas`"),
+    };
+    if map.nodes.len() >= nodes_max + usize::from(is_replacement) {
+        return refuse_join(format!("a cluster has at most {nodes_max} nodes{remedy}"));
     }
     if !(1..=NODE_NUMBER_MAX).contains(&node.0) {
         return refuse_join(format!("node number {node} is not between 1 and {NODE_NUMBER_MAX}"));

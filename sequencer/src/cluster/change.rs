@@ -7,7 +7,7 @@ use std::fmt;
 
 use logstore::id::NodeId;
 
-use super::{ChangeRefused, ClusterHealth, ClusterMap, MediaDisposition, NodeState, placement};
+use super::{ChangeRefused, ClusterHealth, ClusterMap, MediaDisposition, NodeState, placement, targets};
 use crate::row::{NodeRemoval, Successor};
 
 /// A change to the cluster's nodes.
@@ -123,6 +123,9 @@ fn drain_node(
     }
     next.set_state(node, NodeState::Draining);
     check_another_voter_can_lead(&next, node, health)?;
+    if map.replica_count() == Some(1) && map.is_voter(node) {
+        return Err(ChangeRefused::NoOtherLeader(node));
+    }
     Ok(next)
 }
 
@@ -150,7 +153,9 @@ fn apply_node_removal(
     }
     if removal.successor == Successor::Awaited {
         health.check_quorums(map, map)?;
+        health.check_shard_quorums(map, node)?;
     } else {
+        targets::check_node_can_be_evacuated(map, node, health)?;
         check_node_can_leave_safely(map, &placement::recompute_replica_placement(outcome), node, health)?;
     }
     check_media_disposition(map, removal, health)?;
@@ -176,6 +181,9 @@ fn cancel_node_change(map: &ClusterMap, node: NodeId, state: NodeState) -> Resul
     let mut next = ClusterMap { removal: map.removal.filter(|removal| removal.node != node), ..map.clone() };
     if state.is_out_of_service() {
         next.set_state(node, NodeState::Active);
+    }
+    if next.removal != map.removal {
+        targets::keep_replicas_on(&mut next, node);
     }
     if next == *map { Err(ChangeRefused::NothingToCancel(node)) } else { Ok(next) }
 }
@@ -215,7 +223,7 @@ fn check_media_disposition(
 }
 
 /// Checks that `node` can take over work or data from another node.
-fn check_node_can_take_over(map: &ClusterMap, node: NodeId, health: &ClusterHealth) -> Result<(), ChangeRefused> {
+pub(super) fn check_node_can_take_over(map: &ClusterMap, node: NodeId, health: &ClusterHealth) -> Result<(), ChangeRefused> {
     match state_of_member(map, node)? {
         state if state.is_out_of_service() => Err(ChangeRefused::TargetOutOfService { node, state }),
         _ if health.full.contains(&node) => Err(ChangeRefused::TargetFull(node)),
@@ -224,7 +232,7 @@ fn check_node_can_take_over(map: &ClusterMap, node: NodeId, health: &ClusterHeal
     }
 }
 
-fn state_of_member(map: &ClusterMap, node: NodeId) -> Result<NodeState, ChangeRefused> {
+pub(super) fn state_of_member(map: &ClusterMap, node: NodeId) -> Result<NodeState, ChangeRefused> {
     let absent = if map.is_removed(node) { ChangeRefused::Removed(node) } else { ChangeRefused::UnknownNode(node) };
     map.state_of(node).ok_or(absent)
 }

@@ -58,6 +58,17 @@ pub(crate) fn change_address(map: &ClusterMap, replica: ReplicaId, address: &str
     next
 }
 
+/// Returns the cluster map as it is after the node that holds `replica` has reported its zone, which may be empty.
+pub(crate) fn change_zone(map: &ClusterMap, replica: ReplicaId, zone: &str) -> ClusterMap {
+    let (mut next, node) = (map.clone(), replica.node());
+    if map.node(node).is_some_and(|record| record.replica() == replica) {
+        next.placement.zones.retain(|(other, _)| *other != node);
+        next.placement.zones.extend((!zone.is_empty()).then(|| (node, zone.to_owned())));
+        next.placement.zones.sort();
+    }
+    placement::recompute_replica_placement(next)
+}
+
 /// Advances the removal of a node. Every write of the cluster map also stores the replica placement plan derived from
 /// it. So once a node is leaving, the current plan excludes it from the voters. Once it is retiring, the plan also
 /// excludes it from the replicas.
@@ -65,7 +76,9 @@ fn advance_removal(map: &mut ClusterMap, removal: NodeRemoval) {
     let node = removal.node;
     let is_leaving = placement::node_ready_to_leave(map) == Some(node);
     let has_new_disk = removal.successor == Successor::Node(node);
-    let is_reached = map.plan.is_applied_to_all_shards() || is_planted(InjectedBug::DeleteBeforeRemovalCommits);
+    let has_moves_left = if is_leaving { map.placement.depends_on(node) } else { map.placement.awaits_replica_on(node) };
+    let is_reached = (map.plan.is_applied_to_all_shards() && !has_moves_left)
+        || is_planted(InjectedBug::DeleteBeforeRemovalCommits);
     match map.state_of(node) {
         Some(NodeState::Joining) if is_leaving => map.set_state(node, NodeState::Retiring),
         Some(NodeState::Active) if is_leaving => map.set_state(node, NodeState::Draining),
@@ -81,4 +94,7 @@ fn finish_removal(map: &mut ClusterMap, NodeRemoval { node, media, .. }: NodeRem
     map.removed.push(RemovedNode { node, media });
     map.removed.sort_by_key(|removed| removed.node);
     map.removal = None;
+    map.placement.zones.retain(|(other, _)| *other != node);
+    map.placement.silent.retain(|other| *other != node);
+    map.placement.plans.iter_mut().for_each(|plan| plan.forget_retired(|id| id.node() == node));
 }

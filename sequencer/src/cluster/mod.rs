@@ -14,9 +14,24 @@
 //! | `placement` | The voters, learners and preferred leaders that follow from the nodes' states |
 //! | `moves` | The next Raft membership change that brings a shard closer to the plan |
 //! | `progress` | How far a change has come |
+//! | `lookup` | Where a shard's replicas are |
+//!
+//! In a cluster with a *replica count*, each shard lives on only that many nodes:
+//!
+//! ```text
+//!   map, load --> targets (balancer) --> schedule --> shard_plan --> moves (at the shard's leader)
+//! ```
+//!
+//! | Module | Decides |
+//! |---|---|
+//! | `founding` | The placement of a new cluster |
+//! | `targets`, `balancer`, `load` | The nodes that should hold and lead each shard |
+//! | `schedule` | Which moves run now, and which nodes are silent |
+//! | `shard_plan` | The roles of a shard's replicas at each step of a move |
+//! | `report` | What each node holds, and what has yet to move |
 //!
 //! Everything here is a pure function. The tasks that call them are in `shard/host/membership/`, and the reasons are in
-//! `docs/decisions/0016-membership-changes.md`.
+//! `docs/decisions/0016-membership-changes.md` and `docs/decisions/0017-placement.md`.
 //!
 //! Invariants:
 //!
@@ -26,13 +41,21 @@
 //! - Every step is derived from the map and a shard's membership alone, so any node can continue after a crash.
 
 pub(crate) mod admission;
+mod balancer;
 pub(crate) mod change;
+mod founding;
 pub(crate) mod lifecycle;
+mod load;
+mod lookup;
 pub(crate) mod moves;
 pub(crate) mod placement;
 pub(crate) mod plants;
 mod progress;
 mod refusal;
+mod report;
+pub(crate) mod schedule;
+mod shard_plan;
+pub(crate) mod targets;
 #[cfg(test)]
 mod tests;
 
@@ -40,13 +63,19 @@ use std::collections::BTreeSet;
 
 use logstore::id::{NodeId, ReplicaId};
 
-pub use crate::row::{ClusterMap, MediaDisposition, NodeRecord, NodeState, RemovedNode};
+pub use crate::row::{ClusterMap, MapUpdate, MediaDisposition, NodeRecord, NodeState, PlanUpdate, RemovedNode, ReplicaRole};
 pub use change::Change;
+pub use founding::{FoundingPlacement, REPLICA_COUNTS, ZONE_BYTES_MAX};
+pub(crate) use load::{ClusterLoad, ReplicaLoad};
 pub use progress::{ChangeProgress, ChangeStage};
 pub use refusal::ChangeRefused;
+pub use report::{NodeShare, PlacementProgress};
 
-/// Maximum number of nodes in a cluster. One extra node may join beyond this limit if it replaces an existing node.
+/// Maximum number of nodes in a cluster in which every node holds every shard. One extra node may join beyond this limit
+/// if it replaces an existing node.
 pub const NODES_MAX: usize = 9;
+/// Like [`NODES_MAX`], for a cluster with a replica count. Every node exchanges its status with every other node.
+pub const PLACED_NODES_MAX: usize = 256;
 
 /// The health of the cluster's nodes at the time when a membership change is decided.
 #[derive(Clone, Debug, Default)]
@@ -67,10 +96,20 @@ impl ClusterHealth {
         if silent.len() * 2 < voters.len() { Ok(()) } else { Err(ChangeRefused::WouldLoseQuorum { voters, silent }) }
     }
 
+    /// Fails unless a majority of the voters is responding in each shard that `node` serves.
+    fn check_shard_quorums(&self, map: &ClusterMap, node: NodeId) -> Result<(), ChangeRefused> {
+        map.shards_on(node).into_iter().try_for_each(|shard| self.check_majority(&map.voters_of(shard)))
+    }
+
     /// Fails unless a majority of every shard's voters is responding, under the replica placement of both `before` and
-    /// `after`.
+    /// `after`. With a replica count, checks only the meta shard.
     fn check_quorums(&self, before: &ClusterMap, after: &ClusterMap) -> Result<(), ChangeRefused> {
-        let sets = [&before.plan.voters, &before.plan.meta_voters, &after.plan.voters, &after.plan.meta_voters];
-        sets.into_iter().try_for_each(|voters| self.check_majority(voters))
+        for map in [before, after] {
+            if map.replica_count().is_none() {
+                self.check_majority(&map.plan.voters)?;
+            }
+            self.check_majority(&map.plan.meta_voters)?;
+        }
+        Ok(())
     }
 }

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 
 use logstore::id::{ReplicaId, ShardId};
 
+use super::ReplicaRole;
 use crate::raft::change::MembershipView;
-use crate::row::Plan;
+use crate::row::{Plan, ShardPlan};
 
 /// The next step that a shard's leader takes in a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,4 +54,50 @@ pub(crate) fn next_move(plan: &Plan, shard: ShardId, view: &MembershipView, lead
     // same node still votes, so that older replica is demoted first.
     let members: BTreeSet<ReplicaId> = voters.into_iter().filter(|id| view.contains(*id)).collect();
     if members.is_empty() { MembershipStep::Wait } else { MembershipStep::SetVoters(members) }
+}
+
+/// Like [`next_move`], for a shard that has a plan of its own. `released` are the leaving replicas that need not stay
+/// learners any longer.
+pub(crate) fn next_move_of_shard(
+    plan: &ShardPlan,
+    view: &MembershipView,
+    leader: ReplicaId,
+    released: &BTreeSet<ReplicaId>,
+) -> MembershipStep {
+    if !view.is_committed {
+        return MembershipStep::Wait;
+    }
+    if view.is_joint() {
+        return MembershipStep::FinishJointChange;
+    }
+    let stays = |id: &ReplicaId| match plan.role_of(*id) {
+        Some(ReplicaRole::Joining | ReplicaRole::Voter | ReplicaRole::Outgoing) => true,
+        Some(ReplicaRole::Leaving) => !released.contains(id),
+        Some(ReplicaRole::Discarded | ReplicaRole::Retired) | None => false,
+    };
+    let strays: BTreeSet<ReplicaId> = view.learners.iter().copied().filter(|id| !stays(id)).collect();
+    if !strays.is_empty() {
+        return if strays.contains(&leader) { MembershipStep::Wait } else { MembershipStep::RemoveLearners(strays) };
+    }
+    let voters: BTreeSet<ReplicaId> = plan.replicas_where(ReplicaRole::is_wanted).collect();
+    if let Some(missing) = voters.iter().copied().find(|id| !view.contains(*id)) {
+        return add_or_make_room_for(missing, view);
+    }
+    if !plan.assigned.is_empty() || voters.is_empty() {
+        return MembershipStep::Wait;
+    }
+    if view.voters() != voters {
+        return MembershipStep::SetVoters(voters);
+    }
+    // A leader that no longer votes must hand over first, because the report lets its node stop the replica.
+    let mut reached = plan.clone();
+    reached.mark_reached(&view.members());
+    if voters.contains(&leader) && reached != *plan { MembershipStep::Report } else { MembershipStep::Wait }
+}
+
+/// Adds `missing` as a learner. If an older replica on its node still votes, demotes that one first.
+fn add_or_make_room_for(missing: ReplicaId, view: &MembershipView) -> MembershipStep {
+    let Some(older) = view.replica_on(missing.node()) else { return MembershipStep::AddLearner(missing) };
+    let mut voters = view.voters();
+    if voters.remove(&older) && !voters.is_empty() { MembershipStep::SetVoters(voters) } else { MembershipStep::Wait }
 }

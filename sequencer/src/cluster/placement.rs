@@ -2,22 +2,24 @@
 //!
 //! Invariants:
 //!
-//! - Every node holds a replica of every shard until the node is retired.
+//! - Every node holds a replica of the meta shard until the node is retired. Without a replica count, it also holds a
+//!   replica of every data shard.
 //! - A node votes once it has caught up, and until it leaves. A cluster with one voter never automatically grows to
 //!   exactly two, because a second voter would double the number of machines whose failure stops the cluster.
 
 use logstore::id::{NodeId, ReplicaId, ShardId};
 
 use super::plants::{InjectedBug, is_planted};
-use super::{ClusterMap, NodeRecord, NodeState};
+use super::{ClusterMap, FoundingPlacement, NodeRecord, NodeState, ReplicaRole};
 use crate::row::{Plan, Successor};
 use crate::rpc::ClusterNode;
 
 /// Maximum number of voters of the meta shard, which holds the cluster map. Five voters tolerate two failures.
 const META_VOTERS_MAX: usize = 5;
 
-/// Creates the initial cluster map of a new cluster, from its founding nodes.
-pub(crate) fn found(nodes: &[ClusterNode], shards: u16) -> ClusterMap {
+/// Creates the initial cluster map of a new cluster, from its founding nodes. Without `founding`, every node holds every
+/// shard.
+pub(crate) fn found_with(nodes: &[ClusterNode], shards: u16, founding: Option<&FoundingPlacement>) -> ClusterMap {
     let record = |founder: &ClusterNode| NodeRecord {
         node: founder.node,
         address: founder.address.clone(),
@@ -35,9 +37,10 @@ pub(crate) fn found(nodes: &[ClusterNode], shards: u16) -> ClusterMap {
         removed: Vec::new(),
         removal: None,
         plan: Plan::default(),
+        placement: founding.map(|founding| founding.placement(shards)).unwrap_or_default(),
     });
-    // Every shard starts with all of the cluster's initial nodes as voters. So only the meta shard, which may have to
-    // demote some of them, is pending.
+    // The data shards are founded with their planned voters. The meta shard is founded with all nodes as voters, and may
+    // have to demote some of them.
     map.plan.pending = vec![ShardId::META];
     map
 }
@@ -53,9 +56,10 @@ pub(crate) fn recompute_replica_placement(map: ClusterMap) -> ClusterMap {
 pub(super) fn replan_with_sole_voter(mut map: ClusterMap, sole_voter: Option<ReplicaId>) -> ClusterMap {
     let replicas = replicas_where(&map, |record| record.state != NodeState::Retiring);
     let voters = choose_voters(&map, sole_voter.as_ref().map_or(&map.plan.voters[..], std::slice::from_ref));
-    let meta_voters = meta_voters(&voters, &map.plan.meta_voters);
+    let meta_voters = meta_voters(&map, &voters);
     if (&replicas, &voters, &meta_voters) != (&map.plan.replicas, &map.plan.voters, &map.plan.meta_voters) {
-        let pending = (0..map.shards).map(ShardId).chain([ShardId::META]).collect();
+        let shards_without_own_plan = if map.replica_count().is_none() { map.shards } else { 0 };
+        let pending = (0..shards_without_own_plan).map(ShardId).chain([ShardId::META]).collect();
         map.plan = Plan { number: map.plan.number + 1, replicas, voters, meta_voters, pending };
     }
     map
@@ -76,6 +80,12 @@ pub(super) fn node_ready_to_leave(map: &ClusterMap) -> Option<NodeId> {
 /// The node that should lead `shard`. While a voter is drained, the shards that it would lead are divided among the
 /// other voters. The preferred leaders of all other shards stay the same.
 pub(crate) fn preferred_leader(map: &ClusterMap, shard: ShardId) -> Option<NodeId> {
+    if let Some(plan) = map.placement.plan(shard) {
+        let can_lead =
+            |node: &NodeId| map.is_in_service(*node) && plan.nodes_with(ReplicaRole::Voter).any(|voter| voter == *node);
+        let voters = plan.nodes_with(ReplicaRole::Voter);
+        return map.placement.target(shard).iter().copied().chain(voters).find(can_lead);
+    }
     let mut voters: Vec<NodeId> = map.plan.voters_of(shard).iter().map(|voter| voter.node()).collect();
     voters.sort_unstable();
     let (shard, count) = (usize::from(shard.0), voters.len().max(1));
@@ -85,9 +95,14 @@ pub(crate) fn preferred_leader(map: &ClusterMap, shard: ShardId) -> Option<NodeI
     usual.or_else(|| voters.get(shard / count % voters.len().max(1)).copied())
 }
 
-/// The nodes that should lead no shard.
-pub(crate) fn excluded_leaders(map: &ClusterMap) -> impl Iterator<Item = NodeId> {
-    map.nodes.iter().filter(|record| record.state.is_out_of_service()).map(|record| record.node)
+/// The nodes that should not lead `shard`: those that are out of service, and those that are giving up their replica.
+pub(crate) fn excluded_leaders(map: &ClusterMap, shard: ShardId) -> Vec<NodeId> {
+    let out_of_service = map.nodes.iter().filter(|record| record.state.is_out_of_service()).map(|record| record.node);
+    let mut nodes: Vec<NodeId> = out_of_service.collect();
+    if let Some(plan) = map.placement.plan(shard) {
+        nodes.extend(plan.replicas.iter().map(|(id, _)| id.node()).filter(|node| !plan.wants(*node)));
+    }
+    nodes
 }
 
 fn choose_voters(map: &ClusterMap, current: &[ReplicaId]) -> Vec<ReplicaId> {
@@ -101,11 +116,19 @@ fn choose_voters(map: &ClusterMap, current: &[ReplicaId]) -> Vec<ReplicaId> {
     }
 }
 
-/// Chooses the meta shard's voters from `choose_voters`, keeping as many of the `current` ones as possible.
-fn meta_voters(voters: &[ReplicaId], current: &[ReplicaId]) -> Vec<ReplicaId> {
-    let mut chosen = voters.to_vec();
-    chosen.sort_by_key(|voter| (!current.contains(voter), voter.node()));
-    chosen.truncate(META_VOTERS_MAX);
+/// Chooses the meta shard's voters from `candidates`. Avoids silent nodes, spreads the voters over the zones, and
+/// otherwise keeps the current ones.
+fn meta_voters(map: &ClusterMap, candidates: &[ReplicaId]) -> Vec<ReplicaId> {
+    let mut chosen: Vec<ReplicaId> = Vec::new();
+    while chosen.len() < META_VOTERS_MAX {
+        let rank = |id: &ReplicaId| {
+            let zone = map.zone_of(id.node());
+            let in_zone = chosen.iter().filter(|other| !zone.is_empty() && map.zone_of(other.node()) == zone).count();
+            (map.is_silent(id.node()), in_zone, !map.plan.meta_voters.contains(id), id.node())
+        };
+        let Some(next) = candidates.iter().copied().filter(|id| !chosen.contains(id)).min_by_key(rank) else { break };
+        chosen.push(next);
+    }
     chosen.sort_unstable();
     chosen
 }

@@ -74,7 +74,7 @@ impl ClusterMap {
     pub fn progress(&self, node: NodeId) -> Option<ChangeProgress> {
         let stage = if self.is_removed(node) { ChangeStage::Removed } else { self.stage(node, self.state_of(node)?) };
         let shards = u32::from(self.shards) + 1;
-        let shards_done = shards.saturating_sub(self.plan.pending.len() as u32);
+        let shards_done = shards.saturating_sub(self.moves_in_progress() as u32);
         let mut voters: Vec<NodeId> = self.plan.voters.iter().map(|voter| voter.node()).collect();
         voters.sort_unstable();
         Some(ChangeProgress { node, stage, shards_done, shards, voters, map_version: self.version })
@@ -84,6 +84,7 @@ impl ClusterMap {
         match (self.removal.filter(|removal| removal.node == node), state) {
             (Some(removal), _) => self.stage_of_removal(removal, state),
             (None, NodeState::Joining) => ChangeStage::CatchingUp(node),
+            (None, NodeState::Active) if self.placement.awaits_replica_on(node) => ChangeStage::CatchingUp(node),
             (None, NodeState::Active) if self.plan.is_applied_to_all_shards() => ChangeStage::Active,
             (None, NodeState::Active) => ChangeStage::ChangingMembers,
             (None, NodeState::Draining) => ChangeStage::Draining,

@@ -1,8 +1,8 @@
 //! The reasons for refusing a membership change.
 
-use logstore::id::NodeId;
+use logstore::id::{NodeId, ShardId};
 
-use super::{Change, NodeState};
+use super::{Change, NodeState, ZONE_BYTES_MAX};
 
 /// Why a membership change was refused. Except after [`ChangeRefused::Unavailable`], nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -73,6 +73,64 @@ pub enum ChangeRefused {
     /// The removal can no longer be cancelled, because the node's replicas are already being removed from their shards.
     #[error("the removal of node {0} can no longer be cancelled, because its replicas are being retired")]
     TooLateToCancel(NodeId),
+    /// The cluster's format level is too low for a replica count.
+    #[error("placing shards on some of the nodes needs format level 6: run `skein cluster upgrade`")]
+    PlacementNeedsUpgrade,
+    /// The replica count is not one of [`REPLICA_COUNTS`](super::REPLICA_COUNTS).
+    #[error("a shard can have 3 or 5 replicas (or 1, for development), not {0}")]
+    BadReplicaCount(u32),
+    /// The cluster would have fewer nodes than each shard has replicas.
+    #[error("{replicas} replicas of each shard need at least {replicas} nodes, but the cluster would have {nodes}")]
+    TooFewNodes {
+        /// The replica count.
+        replicas: u8,
+        /// The number of nodes that could hold replicas.
+        nodes: usize,
+    },
+    /// The cluster would have fewer zones than each shard has replicas.
+    #[error(
+        "{replicas} replicas of each shard need nodes in at least {replicas} zones (cluster.zone), but the cluster would \
+         have {zones}"
+    )]
+    TooFewZones {
+        /// The replica count.
+        replicas: u8,
+        /// The number of zones. A node without a zone counts as a zone of its own.
+        zones: usize,
+    },
+    /// The name of the node's zone is too long.
+    #[error("the zone of node {0} (cluster.zone) is longer than {ZONE_BYTES_MAX} bytes")]
+    ZoneTooLong(NodeId),
+    /// The replica count can change only while every node answers.
+    #[error("node {0} does not answer: start it or remove it, and try again")]
+    NodeDown(NodeId),
+    /// The shards have not finished an earlier change of their members.
+    #[error("the shards are still changing their members: wait for that to finish, and try again")]
+    MembersChanging,
+    /// Replicas cannot be moved, because every node holds every shard.
+    #[error("every node holds every shard: first run `skein cluster set-replicas`")]
+    NoReplicaCount,
+    /// The cluster has no data shard with this id.
+    #[error("the cluster has no shard {0}")]
+    UnknownShard(ShardId),
+    /// The replica that is to be moved does not exist.
+    #[error("shard {shard} is not placed on node {node}")]
+    NoReplicaOnNode {
+        /// The shard.
+        shard: ShardId,
+        /// The node.
+        node: NodeId,
+    },
+    /// The node, or another node of its zone, already has a replica of the shard.
+    #[error("node {node} cannot take shard {shard}, because its zone already has a replica of it, on node {holder}")]
+    ZoneOccupied {
+        /// The shard.
+        shard: ShardId,
+        /// The node that is to take the shard.
+        node: NodeId,
+        /// The node of that zone that has a replica.
+        holder: NodeId,
+    },
 }
 
 fn list(nodes: &[NodeId]) -> String {

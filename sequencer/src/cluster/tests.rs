@@ -16,7 +16,7 @@ const NO_FILES: MediaDisposition = MediaDisposition::NoFiles;
 
 fn cluster_of(nodes: u64) -> ClusterMap {
     let founder = |n| ClusterNode { node: NodeId(n), address: format!("n{n}:1"), key: u128::from(n) };
-    reach_plan(placement::found(&(1..=nodes).map(founder).collect::<Vec<_>>(), 6))
+    reach_plan(placement::found_with(&(1..=nodes).map(founder).collect::<Vec<_>>(), 6, None))
 }
 
 fn replica(node: u64, generation: u32) -> ReplicaId {

@@ -3,7 +3,7 @@
 use logstore::id::ShardId;
 
 use crate::codec::layouts;
-use crate::row::ClusterMap;
+use crate::row::{ClusterMap, MapUpdate, Placement, PlanUpdate};
 
 /// A change to the cluster map. Only the meta shard accepts it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,18 @@ pub enum MapStep {
         /// The plan's number.
         plan: u64,
     },
+    /// Like `Write`, for a map with zones or a replica count, which `Write` does not store. It is also refused if a
+    /// shard's plan that it replaces has changed in the meantime.
+    Update(MapUpdate),
+    /// Replaces one shard's plan, as a compare-and-swap on the plan's revision. The map's version stays the same.
+    UpdatePlan(PlanUpdate),
+}
+
+impl MapStep {
+    /// The command that stores the map `after`, in place of one with the placement `before`.
+    pub(crate) fn storing(before: &Placement, after: ClusterMap) -> MapStep {
+        if after.placement.is_empty() { MapStep::Write(after) } else { MapStep::Update(MapUpdate::between(before, after)) }
+    }
 }
 
 layouts! {
@@ -28,5 +40,9 @@ layouts! {
     since FIFTH {
         150 => MapStep::Write(map);
         151 => MapStep::Reached { shard, plan };
+    }
+    since SIXTH {
+        152 => MapStep::Update(update);
+        153 => MapStep::UpdatePlan(update);
     }
 }

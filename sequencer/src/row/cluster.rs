@@ -11,7 +11,8 @@ use std::fmt;
 
 use logstore::id::{NodeId, ReplicaId, ShardId};
 
-use crate::codec::{Field, Fields, ListItem, Malformed, Sink, layout, layouts};
+use super::Placement;
+use crate::codec::{Field, Fields, ImpliedValue, ListItem, Malformed, Sink, layout, layouts};
 
 /// The cluster map: the cluster's nodes, and the plan that says which replicas its shards should have.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -26,6 +27,7 @@ pub struct ClusterMap {
     /// The removal or replacement in progress.
     pub(crate) removal: Option<NodeRemoval>,
     pub(crate) plan: Plan,
+    pub(crate) placement: Placement,
 }
 
 /// A node of the cluster.
@@ -109,7 +111,8 @@ pub(crate) enum Successor {
     Node(NodeId),
 }
 
-/// The placement plan: the replicas that each shard should have.
+/// The placement plan: the replicas that each shard should have. In a cluster with a replica count it applies only to
+/// the meta shard, and `voters` are the nodes from which the meta shard's voters are chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Plan {
     /// The sequence number of this replica placement plan, starting at 1.
@@ -124,7 +127,8 @@ pub(crate) struct Plan {
     pub(crate) pending: Vec<ShardId>,
 }
 
-layout!(ClusterMap { version, shards, nodes, removed, removal, plan });
+// The row and `MapUpdate` store the placement after these fields.
+layout!(ClusterMap { version, shards, nodes, removed, removal, plan, placement: ImpliedValue(Placement::default()) });
 layout!(NodeRecord { node, address, has_moved, key, generation, state });
 layout!(RemovedNode { node, media });
 layout!(NodeRemoval { node, successor, media });
@@ -208,14 +212,17 @@ impl ClusterMap {
         self.removed.iter().any(|removed| removed.node == node)
     }
 
-    /// Whether the replica placement plan makes this node a Raft voter in the data shards.
+    /// Whether the replica placement plan makes this node a Raft voter in any data shard.
     pub fn is_voter(&self, node: NodeId) -> bool {
-        self.plan.voters.iter().any(|voter| voter.node() == node)
+        match self.placement.replica_count {
+            Some(_) => self.placement.plans.iter().any(|plan| plan.serving_nodes().any(|voter| voter == node)),
+            None => self.plan.voters.iter().any(|voter| voter.node() == node),
+        }
     }
 
     /// The number of shards, the meta shard included, whose membership is still changing.
     pub fn moves_in_progress(&self) -> usize {
-        self.plan.pending.len()
+        self.plan.pending.len() + self.moving_shards().count()
     }
 
     /// The node that serves the media files that were uploaded to `node`. That is `node` itself or, if it was removed,
@@ -245,7 +252,7 @@ impl ClusterMap {
 }
 
 impl NodeRecord {
-    /// The id of this node's replicas. It is the same in every shard.
+    /// The id of this node's replica of the meta shard. Without a replica count, it is the same in every shard.
     pub fn replica(&self) -> ReplicaId {
         ReplicaId::new(self.node, self.generation)
     }

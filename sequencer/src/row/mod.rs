@@ -16,6 +16,7 @@ mod key;
 mod media;
 mod member;
 mod message;
+mod placement;
 mod place_index;
 mod push;
 mod shard;
@@ -42,6 +43,7 @@ pub use message::body::{EditBody, MembershipBody, Reacted, ReactedBody, RecallBo
 pub use message::changes::{Changed, ChangesRow, Reaction, Reactor, ReactorsRow};
 pub use message::signal::{News, SignalBody};
 pub use place_index::{PlaceIndexStage, UserShardsRow};
+pub use placement::{MapUpdate, PlanUpdate, ReplicaRole};
 pub use push::{PushToken, PushTokensRow, Token};
 pub use shard::erasures::{ErasedRow, Erasure, Erasures};
 pub use shard::followers::{Follower, Followers};
@@ -57,5 +59,6 @@ pub(crate) use account::is_valid_user_id;
 pub(crate) use cluster::{NodeRemoval, Plan, Successor};
 pub(crate) use message::changes::user_reactions_row_key;
 pub(crate) use message::key::MessageKey;
+pub(crate) use placement::{Placement, ShardPlan};
 
 pub use skein_model::{Friendship, WhoMayWrite, WhoSees};

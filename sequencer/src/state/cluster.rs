@@ -8,7 +8,7 @@ use std::sync::Arc;
 use logstore::id::ShardId;
 
 use crate::command::MapStep;
-use crate::row::ClusterMap;
+use crate::row::{ClusterMap, MapUpdate, PlanUpdate};
 use crate::state::ShardState;
 use crate::{Outcome, Refusal};
 
@@ -25,8 +25,20 @@ impl ShardState {
         match step {
             MapStep::Write(map) => self.write_map(map)?,
             MapStep::Reached { shard, plan } => self.mark_shard_plan_completed(shard, plan),
+            MapStep::Update(update) => self.update_map(update)?,
+            MapStep::UpdatePlan(update) => self.update_shard_plan(update)?,
         }
         Ok(Outcome::Done)
+    }
+
+    fn update_map(&mut self, update: MapUpdate) -> Result<(), Refusal> {
+        let stored = self.cluster_map.as_ref().map(|map| map.placement.clone()).unwrap_or_default();
+        self.write_map(update.apply_to(stored).ok_or(Refusal::NotAllowed)?)
+    }
+
+    fn update_shard_plan(&mut self, PlanUpdate { shard, plan }: PlanUpdate) -> Result<(), Refusal> {
+        let map = self.cluster_map.as_mut().ok_or(Refusal::NotAllowed)?;
+        if Arc::make_mut(map).placement.swap_plan(shard, plan) { Ok(()) } else { Err(Refusal::NotAllowed) }
     }
 
     fn write_map(&mut self, mut map: ClusterMap) -> Result<(), Refusal> {
