@@ -135,8 +135,8 @@ pub use rpc::codec::query::Freshness;
 pub use rpc::request_node_id as ask_for_place;
 pub use rpc::{
     Admission, Answers, ClusterNode, JoinError, JoinRequest, Joined, LinkCall, LinkChannel, LinkHandler,
-    MOVE_BYTES_PER_SECOND, NodeLevel, PeerList, PeerTls, Peering, Register, StorePeers, assign_node_ids, request_join,
-    request_node_id,
+    MOVE_BYTES_PER_SECOND, NodeLevel, PeerList, PeerTls, Peering, Register, StorePeers, admit_founders,
+    assign_node_ids, request_join, request_join_in_zone, request_node_id,
 };
 pub use runtime::{Machine, Simulation};
 /// The former name of [`ConsistentSnapshot`].

@@ -158,7 +158,8 @@ impl Balancer {
         }
         let to_start = Threshold::to_start(self.mean_over_open_nodes(|node| led[node]));
         let all_shards = 0..self.shards.len();
-        let mut is_changing = is_forced || all_shards.clone().any(|shard| self.next_leader(shard, &led, to_start).is_some());
+        let mut is_changing =
+            is_forced || all_shards.clone().any(|shard| self.next_leader(shard, &led, to_start).is_some());
         while std::mem::take(&mut is_changing) {
             for index in all_shards.clone() {
                 let Some(position) = self.next_leader(index, &led, Threshold { gap: 0, margin: 0 }) else { continue };
@@ -173,7 +174,8 @@ impl Balancer {
 
     fn drop_surplus(&mut self, shard: usize, count: usize) {
         while self.shards[shard].members.len() > count {
-            let rank = |node: &usize| (self.is_evacuated(*node), self.shares_zone(shard, *node), self.nodes[*node].load);
+            let rank =
+                |node: &usize| (self.is_evacuated(*node), self.shares_zone(shard, *node), self.nodes[*node].load);
             let Some(node) = self.shards[shard].members.iter().copied().max_by_key(rank) else { return };
             self.remove(shard, node);
         }
@@ -221,8 +223,9 @@ impl Balancer {
     fn shard_to_move(&self, from: usize, to: usize, mean: u64, threshold: Threshold) -> Option<usize> {
         let (high, low) = (self.nodes[from].load, self.nodes[to].load);
         let ideal_weight = high.saturating_sub(mean).min(mean.saturating_sub(low));
-        let is_possible =
-            |shard: &usize| threshold.allows(high, low, self.shards[*shard].weight) && self.fits(*shard, to, Some(from));
+        let is_possible = |shard: &usize| {
+            threshold.allows(high, low, self.shards[*shard].weight) && self.fits(*shard, to, Some(from))
+        };
         let rank = |shard: &usize| {
             let Shard { weight, holders, .. } = &self.shards[*shard];
             let adds_a_copy = holders.contains(&from) && !holders.contains(&to);

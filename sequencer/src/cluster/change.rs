@@ -223,7 +223,11 @@ fn check_media_disposition(
 }
 
 /// Checks that `node` can take over work or data from another node.
-pub(super) fn check_node_can_take_over(map: &ClusterMap, node: NodeId, health: &ClusterHealth) -> Result<(), ChangeRefused> {
+pub(super) fn check_node_can_take_over(
+    map: &ClusterMap,
+    node: NodeId,
+    health: &ClusterHealth,
+) -> Result<(), ChangeRefused> {
     match state_of_member(map, node)? {
         state if state.is_out_of_service() => Err(ChangeRefused::TargetOutOfService { node, state }),
         _ if health.full.contains(&node) => Err(ChangeRefused::TargetFull(node)),

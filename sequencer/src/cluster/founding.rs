@@ -55,7 +55,8 @@ impl FoundingPlacement {
 
     /// For each of the cluster's `shards`, the nodes on which it is founded, with its preferred leader first.
     pub fn voters(&self, shards: u16) -> Vec<Vec<NodeId>> {
-        let founders = self.zones.iter().map(|(node, zone)| Candidate { node: *node, zone, availability: Availability::Open });
+        let founders =
+            self.zones.iter().map(|(node, zone)| Candidate { node: *node, zone, availability: Availability::Open });
         let unplaced = |_| WeightedShard { weight: IDLE_SHARD_WEIGHT, target: Vec::new(), holders: Vec::new() };
         let mut balancer = Balancer::new(&founders.collect::<Vec<_>>(), (0..shards).map(unplaced).collect());
         balancer.repair(usize::from(self.replicas));

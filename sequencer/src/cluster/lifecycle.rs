@@ -76,9 +76,10 @@ fn advance_removal(map: &mut ClusterMap, removal: NodeRemoval) {
     let node = removal.node;
     let is_leaving = placement::node_ready_to_leave(map) == Some(node);
     let has_new_disk = removal.successor == Successor::Node(node);
-    let has_moves_left = if is_leaving { map.placement.depends_on(node) } else { map.placement.awaits_replica_on(node) };
-    let is_reached = (map.plan.is_applied_to_all_shards() && !has_moves_left)
-        || is_planted(InjectedBug::DeleteBeforeRemovalCommits);
+    let has_moves_left =
+        if is_leaving { map.placement.depends_on(node) } else { map.placement.awaits_replica_on(node) };
+    let is_reached =
+        (map.plan.is_applied_to_all_shards() && !has_moves_left) || is_planted(InjectedBug::DeleteBeforeRemovalCommits);
     match map.state_of(node) {
         Some(NodeState::Joining) if is_leaving => map.set_state(node, NodeState::Retiring),
         Some(NodeState::Active) if is_leaving => map.set_state(node, NodeState::Draining),

@@ -1,6 +1,6 @@
 //! The measured load of the shards, by which they are placed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use logstore::id::{NodeId, ShardId};
 
@@ -26,13 +26,11 @@ pub(crate) struct ClusterLoad {
     rates: BTreeMap<ShardId, ReplicaLoad>,
     /// For each shard, the highest term that has a leader, and that leader.
     leaders: BTreeMap<ShardId, (u64, NodeId)>,
-    reporters: BTreeSet<NodeId>,
 }
 
 impl ClusterLoad {
     /// Adds the report of one node.
     pub(crate) fn add(&mut self, node: NodeId, report: impl IntoIterator<Item = (ShardId, ReplicaLoad)>) {
-        self.reporters.insert(node);
         for (shard, load) in report {
             if self.rates.get(&shard).is_none_or(|known| known.samples < load.samples) {
                 self.rates.insert(shard, load);
@@ -56,9 +54,5 @@ impl ClusterLoad {
 
     pub(super) fn leader(&self, shard: ShardId) -> Option<NodeId> {
         self.leaders.get(&shard).map(|(_, leader)| *leader)
-    }
-
-    pub(super) fn has_report_from(&self, node: NodeId) -> bool {
-        self.reporters.contains(&node)
     }
 }

@@ -60,10 +60,13 @@ pub(crate) mod targets;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use logstore::id::{NodeId, ReplicaId};
 
-pub use crate::row::{ClusterMap, MapUpdate, MediaDisposition, NodeRecord, NodeState, PlanUpdate, RemovedNode, ReplicaRole};
+pub use crate::row::{
+    ClusterMap, MapUpdate, MediaDisposition, NodeRecord, NodeState, PlanUpdate, RemovedNode, ReplicaRole,
+};
 pub use change::Change;
 pub use founding::{FoundingPlacement, REPLICA_COUNTS, ZONE_BYTES_MAX};
 pub(crate) use load::{ClusterLoad, ReplicaLoad};
@@ -76,6 +79,8 @@ pub use report::{NodeShare, PlacementProgress};
 pub const NODES_MAX: usize = 9;
 /// Like [`NODES_MAX`], for a cluster with a replica count. Every node exchanges its status with every other node.
 pub const PLACED_NODES_MAX: usize = 256;
+/// The default for how long a node may be down before its replicas are rebuilt on other nodes. It outlasts a reboot.
+pub const REBUILD_AFTER: Duration = Duration::from_secs(10 * 60);
 
 /// The health of the cluster's nodes at the time when a membership change is decided.
 #[derive(Clone, Debug, Default)]

@@ -14,7 +14,7 @@ pub struct PlacementProgress {
     pub replica_count: Option<u8>,
     /// The number of data shards.
     pub shards: u16,
-    /// The number of shards that have replicas to add, to drop, or to delete on a node that answers.
+    /// The number of shards that have replicas to add or to drop.
     pub shards_moving: u32,
     /// The number of replicas that have yet to be copied.
     pub replicas_to_copy: u32,
@@ -72,7 +72,7 @@ impl PlacementProgress {
             update(&mut nodes, &planned, |share| share.messages_per_second += load.messages_per_second(shard));
             update(&mut nodes, leader.as_slice(), |share| share.leaders += 1);
             update(&mut nodes, planned_leader.as_slice(), |share| share.planned_leaders += 1);
-            shards_moving += u32::from(is_moving(map, shard, load));
+            shards_moving += u32::from(is_moving(map, shard));
             replicas_to_copy += planned.iter().filter(|node| !serving.contains(node)).count() as u32;
             leaders_to_move += u32::from(leader != planned_leader);
         }
@@ -99,10 +99,9 @@ fn planned_nodes(map: &ClusterMap, shard: ShardId) -> Vec<NodeId> {
     nodes
 }
 
-fn is_moving(map: &ClusterMap, shard: ShardId, load: &ClusterLoad) -> bool {
+fn is_moving(map: &ClusterMap, shard: ShardId) -> bool {
     let Some(plan) = map.placement.plan(shard) else { return map.is_pending(shard) };
-    let is_deleting = map.retired_of(shard).iter().any(|id| load.has_report_from(id.node()));
-    is_deleting || !plan.has_reached(map.placement.target(shard))
+    !plan.has_reached(map.placement.target(shard))
 }
 
 fn update(shares: &mut BTreeMap<NodeId, NodeShare>, nodes: &[NodeId], change: impl Fn(&mut NodeShare)) {

@@ -26,7 +26,8 @@ pub(crate) fn start_moves(map: &ClusterMap, health: &ClusterHealth) -> ClusterMa
     for node in next.placement.plans.iter().flat_map(|plan| busy_nodes(plan, health)) {
         *running.entry(node).or_default() += 1;
     }
-    let answering = |shard: &ShardId| map.voters_of(*shard).iter().filter(|id| health.answering.contains(&id.node())).count();
+    let answering =
+        |shard: &ShardId| map.voters_of(*shard).iter().filter(|id| health.answering.contains(&id.node())).count();
     let mut waiting: Vec<ShardId> = next.moving_shards().collect();
     waiting.sort_by_cached_key(answering);
     for shard in waiting {
@@ -45,8 +46,8 @@ fn started_move(map: &ClusterMap, shard: ShardId, health: &ClusterHealth) -> Opt
     let (plan, target) = (map.placement.plan(shard)?, map.placement.target(shard));
     let added = plan.nodes_to_add(target);
     let is_needed = !added.is_empty() || !plan.nodes_to_drop(target).is_empty();
-    // A node holds one replica of a shard at a time, so it must have deleted its earlier one.
-    let is_ready = |node: &NodeId| health.answering.contains(node) && plan.replicas.iter().all(|(id, _)| id.node() != *node);
+    // A node has one member of a shard's Raft group at a time, so its earlier replica must have been retired.
+    let is_ready = |node: &NodeId| health.answering.contains(node) && !plan.involves(*node);
     let is_possible = plan.copying_nodes().next().is_none() && added.iter().all(is_ready);
     (is_needed && is_possible && health.check_majority(&map.voters_of(shard)).is_ok()).then(|| {
         let mut started = plan.clone();

@@ -145,7 +145,8 @@ fn move_replica(
         return Err(ChangeRefused::StillJoining(to));
     }
     let zone = map.zone_of(to);
-    let conflicts = |other: &NodeId| *other == to || (*other != from && !zone.is_empty() && map.zone_of(*other) == zone);
+    let conflicts =
+        |other: &NodeId| *other == to || (*other != from && !zone.is_empty() && map.zone_of(*other) == zone);
     if let Some(holder) = target.iter().copied().find(conflicts) {
         return Err(ChangeRefused::ZoneOccupied { shard, node: to, holder });
     }

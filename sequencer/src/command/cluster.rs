@@ -31,7 +31,11 @@ pub enum MapStep {
 impl MapStep {
     /// The command that stores the map `after`, in place of one with the placement `before`.
     pub(crate) fn storing(before: &Placement, after: ClusterMap) -> MapStep {
-        if after.placement.is_empty() { MapStep::Write(after) } else { MapStep::Update(MapUpdate::between(before, after)) }
+        if after.placement.is_empty() {
+            MapStep::Write(after)
+        } else {
+            MapStep::Update(MapUpdate::between(before, after))
+        }
     }
 }
 

@@ -12,14 +12,12 @@ use futures::future::BoxFuture;
 use logstore::id::{HistoryId, NodeId};
 use tonic::{Request, Status};
 
-use super::join::call_as_non_member;
+use super::join::{call_as_non_member, join_as_founder};
 use super::node_level::FormatLevelHeaders;
 use super::tls::node_of_certificate;
-use super::{
-    ADMISSION_PATH, ClusterIdentity, JoinError, JoinRequest, PeerList, PeerTls, Register, RequestHandler,
-    request_node_id,
-};
+use super::{ADMISSION_PATH, ClusterIdentity, JoinError, JoinRequest, PeerList, PeerTls, Register, RequestHandler};
 use crate::Level;
+use crate::cluster::FoundingPlacement;
 use crate::rpc::codec::peers::{
     decode_admission, decode_admission_request, encode_admission, encode_admission_request,
 };
@@ -37,6 +35,8 @@ pub enum Joined {
     Founding(Register),
     /// The node was added to a running cluster.
     Running(Admission),
+    /// Like `Founding`, in a cluster with a replica count. The placement is final once the node list is complete.
+    FoundingPlaced(Register, FoundingPlacement),
 }
 
 /// What a node needs to start as a new member of a running cluster.
@@ -85,7 +85,19 @@ pub async fn request_join(
     former_key: Option<u128>,
     tls: Option<&PeerTls>,
 ) -> Result<Joined, JoinError> {
-    let request = encode_admission_request(who, former_key);
+    request_join_in_zone(address, who, "", former_key, tls).await
+}
+
+/// Like [`request_join`], for a node in `zone`. A cluster that is founded with a replica count places its shards by the
+/// zones of its founders.
+pub async fn request_join_in_zone(
+    address: &str,
+    who: &JoinRequest,
+    zone: &str,
+    former_key: Option<u128>,
+    tls: Option<&PeerTls>,
+) -> Result<Joined, JoinError> {
+    let request = Request::new(encode_admission_request(who, former_key));
     match call_as_non_member(address, tls, ADMISSION_PATH, request, ADMISSION_TIMEOUT).await? {
         Some(answer) => decode_admission(answer.get_ref())
             .map(Joined::Running)
@@ -93,7 +105,10 @@ pub async fn request_join(
         None if former_key.is_some() => Err(JoinError::Refused(
             "the cluster cannot take back a node that has lost its data: first run `skein cluster upgrade`".to_string(),
         )),
-        None => request_node_id(address, who, tls).await.map(Joined::Founding),
+        None => Ok(match join_as_founder(address, who, zone, tls).await? {
+            (register, Some(placement)) => Joined::FoundingPlaced(register, placement),
+            (register, None) => Joined::Founding(register),
+        }),
     }
 }
 

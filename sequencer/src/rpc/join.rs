@@ -22,6 +22,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
@@ -33,21 +34,26 @@ use super::{
     CONNECT_TIMEOUT, ClusterIdentity, JOIN_PATH, JoinRequest, PeerTls, Peering, Register, RequestHandler, RpcServer,
     diagnosis,
 };
+use crate::cluster::FoundingPlacement;
 use crate::rpc::Replicas;
 use crate::{Level, Result, SystemClock, runtime};
 
-/// Maximum size of a join response, which only lists nodes and addresses.
-const JOIN_RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of a join response, which only lists nodes, addresses and zones.
+const JOIN_RESPONSE_BYTES_MAX: usize = 256 << 10;
+/// The header with the zone of a joining node. Absent if it has none.
+const ZONE_HEADER: &str = "skein-zone-bin";
 
+/// The nodes of a new cluster, and their zones if it has a replica count.
+type Founders = (Register, Option<FoundingPlacement>);
 /// Stores a changed node list durably.
-type StoreNodeList = dyn Fn(&Register) -> std::io::Result<()> + Send + Sync;
+type StoreNodeList = dyn Fn(&Register, Option<&FoundingPlacement>) -> std::io::Result<()> + Send + Sync;
 
 /// Assigns node ids to joining nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeIdAllocator(Arc<AllocatorState>);
 
 struct AllocatorState {
-    register: Mutex<Register>,
+    founders: Mutex<Founders>,
     common: String,
     keep: Box<StoreNodeList>,
     changed: Notify,
@@ -56,7 +62,7 @@ struct AllocatorState {
 impl NodeIdAllocator {
     fn from_node_list(register: Register, common: String, keep: Box<StoreNodeList>) -> NodeIdAllocator {
         NodeIdAllocator(Arc::new(AllocatorState {
-            register: Mutex::new(register),
+            founders: Mutex::new((register, None)),
             common,
             keep,
             changed: Notify::new(),
@@ -67,7 +73,13 @@ impl NodeIdAllocator {
     pub(crate) fn for_complete_cluster(peering: &Peering, shards: u16) -> NodeIdAllocator {
         let (cluster, nodes) = (peering.cluster, peering.nodes.clone());
         let register = Register { cluster, shards, wanted: nodes.len() as u16, nodes, level: Level::FIRST };
-        NodeIdAllocator::from_node_list(register, String::new(), Box::new(|_| Ok(())))
+        NodeIdAllocator::from_node_list(register, String::new(), Box::new(|_, _| Ok(())))
+    }
+
+    /// Sets the placement with which the cluster is, or was, founded.
+    pub(crate) fn with_placement(self, placement: Option<FoundingPlacement>) -> NodeIdAllocator {
+        self.0.founders.lock().1 = placement;
+        self
     }
 
     /// Handles a request to join the cluster. `known` is the highest data format version (level) that the joining
@@ -77,48 +89,67 @@ impl NodeIdAllocator {
         request: &Request<T>,
         who: JoinRequest,
         known: Level,
-    ) -> std::result::Result<Register, Status> {
+    ) -> std::result::Result<Founders, Status> {
+        let zone = zone_of_caller(request).ok_or_else(|| Status::invalid_argument("cannot decode the node's zone"))?;
         let (certificates, places) = (request.peer_certs(), self.clone());
         let may_be = move |node: NodeId| match certificates.as_ref().and_then(|chain| chain.first()) {
             Some(own) => is_certificate_of(own, node),
             None => true,
         };
-        let entered = runtime::blocking(move || places.register_node(&who, known, may_be)).await;
+        let entered = runtime::blocking(move || places.register_node(&who, &zone, known, may_be)).await;
         entered.map_err(|_| Status::unavailable("the node is stopping"))?
     }
 
     fn register_node(
         &self,
         who: &JoinRequest,
+        zone: &str,
         known: Level,
         may_be: impl Fn(NodeId) -> bool,
-    ) -> std::result::Result<Register, Status> {
-        let mut register = self.0.register.lock();
-        let mut next = register.clone();
+    ) -> std::result::Result<Founders, Status> {
+        let mut founders = self.0.founders.lock();
+        let (mut next, mut placement) = founders.clone();
         if !next.is_complete() && who.common != self.0.common {
             let what =
                 "the joining node's token keys differ from the first node's: copy the keys/ directory from that node";
             return Err(Status::failed_precondition(what));
         }
-        let is_lowered = next.cap_format_level(known).map_err(Status::failed_precondition)?;
-        if next.assign_id(who, may_be).map_err(Status::failed_precondition)? || is_lowered {
-            (self.0.keep)(&next)
+        if placement.is_some() && known < Level::SIXTH {
+            let what = "a cluster with a replica count needs format level 6: install a newer skein on this node";
+            return Err(Status::failed_precondition(what));
+        }
+        next.cap_format_level(known).map_err(Status::failed_precondition)?;
+        next.assign_id(who, may_be).map_err(Status::failed_precondition)?;
+        if let Some(placement) = placement.as_mut().filter(|_| !founders.0.is_complete()) {
+            *placement = next.place_founder(placement, who.key, zone).map_err(Status::failed_precondition)?;
+        }
+        let next = (next, placement);
+        if next != *founders {
+            (self.0.keep)(&next.0, next.1.as_ref())
                 .map_err(|error| Status::unavailable(format!("cannot store the node list: {error}")))?;
-            *register = next.clone();
+            *founders = next.clone();
             self.0.changed.notify_one();
         }
         Ok(next)
     }
 
-    async fn wait_until_all_nodes_joined(&self) -> Register {
+    async fn wait_until_all_nodes_joined(&self) -> Founders {
         loop {
-            let register = self.0.register.lock().clone();
+            let (register, placement) = self.0.founders.lock().clone();
             if register.is_complete() {
-                return register;
+                return (register, placement);
             }
             tracing::info!(there = register.nodes.len(), wanted = register.wanted, "waiting for nodes to join");
             self.0.changed.notified().await;
         }
+    }
+}
+
+/// The zone that a joining node has sent, which may be empty. `None` if it is not text.
+fn zone_of_caller<T>(request: &Request<T>) -> Option<String> {
+    match request.metadata().get_bin(ZONE_HEADER) {
+        Some(zone) => String::from_utf8(zone.to_bytes().ok()?.to_vec()).ok(),
+        None => Some(String::new()),
     }
 }
 
@@ -132,9 +163,24 @@ pub async fn assign_node_ids(
     tls: Option<PeerTls>,
     keep: impl Fn(&Register) -> std::io::Result<()> + Send + Sync + 'static,
 ) -> Result<Register> {
+    let keep = move |register: &Register, _: Option<&FoundingPlacement>| keep(register);
+    Ok(admit_founders(listener, register, None, node, common, tls, keep).await?.0)
+}
+
+/// Like [`assign_node_ids`], for a cluster that may have a replica count. `placement` then has the zones of the nodes
+/// that have joined so far. A node is refused if the cluster could not have enough zones with it.
+pub async fn admit_founders(
+    listener: TcpListener,
+    register: Register,
+    placement: Option<FoundingPlacement>,
+    node: NodeId,
+    common: String,
+    tls: Option<PeerTls>,
+    keep: impl Fn(&Register, Option<&FoundingPlacement>) -> std::io::Result<()> + Send + Sync + 'static,
+) -> Result<(Register, Option<FoundingPlacement>)> {
     tls.as_ref().map_or(Ok(()), |tls| tls.check_own(node))?;
     let us = ClusterIdentity::new(Peering { cluster: register.cluster, node, nodes: register.nodes.clone(), tls });
-    let places = NodeIdAllocator::from_node_list(register, common, Box::new(keep));
+    let places = NodeIdAllocator::from_node_list(register, common, Box::new(keep)).with_placement(placement);
     let (questions, clock) = (RequestHandler::default(), Arc::new(SystemClock));
     let answering = RpcServer::start(listener, Arc::new(us), Replicas::default(), questions, places.clone(), clock);
     let complete = places.wait_until_all_nodes_joined().await;
@@ -158,11 +204,31 @@ pub async fn request_node_id(
     who: &JoinRequest,
     tls: Option<&PeerTls>,
 ) -> std::result::Result<Register, JoinError> {
-    let answer = call_as_non_member(address, tls, JOIN_PATH, who.encode(), CONNECT_TIMEOUT * 3).await?;
+    match join_as_founder(address, who, "", tls).await? {
+        (register, None) => Ok(register),
+        (_, Some(_)) => {
+            Err(JoinError::Refused("the cluster has a replica count: join with `request_join`".to_string()))
+        }
+    }
+}
+
+/// Like [`request_node_id`], for a node in `zone`. Also returns the cluster's placement, if it has a replica count.
+pub(super) async fn join_as_founder(
+    address: &str,
+    who: &JoinRequest,
+    zone: &str,
+    tls: Option<&PeerTls>,
+) -> std::result::Result<Founders, JoinError> {
+    let mut request = Request::new(who.encode());
+    if !zone.is_empty() {
+        request.metadata_mut().insert_bin(ZONE_HEADER, MetadataValue::from_bytes(zone.as_bytes()));
+    }
+    let answer = call_as_non_member(address, tls, JOIN_PATH, request, CONNECT_TIMEOUT * 3).await?;
     let answer = answer.ok_or_else(|| JoinError::Refused(format!("{address} is not the cluster port of a node")))?;
     let undecodable = || JoinError::Refused("cannot decode the response to the join request".to_string());
     let level = FormatLevelHeaders::read_response_level(answer.metadata()).map_err(|_| undecodable())?;
-    Ok(Register { level, ..Register::decode(answer.get_ref()).map_err(|_| undecodable())? })
+    let (register, placement) = Register::decode(answer.get_ref()).map_err(|_| undecodable())?;
+    Ok((Register { level, ..register }, placement))
 }
 
 /// Calls the node at `address` before this node is a member of its cluster. Returns `None` if that node does not
@@ -171,14 +237,14 @@ pub(super) async fn call_as_non_member(
     address: &str,
     tls: Option<&PeerTls>,
     path: &'static str,
-    message: Bytes,
+    request: Request<Bytes>,
     timeout: Duration,
 ) -> std::result::Result<Option<Response<Bytes>>, JoinError> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host.trim_matches(['[', ']']));
     let name = ServerName::try_from(host.to_string())
         .map_err(|_| JoinError::Refused(format!("{host:?} is not a valid host name or IP address")))?;
     let channel = connect(address, host, tls).map_err(|error| JoinError::Refused(error.to_string()))?;
-    let answered = tokio::time::timeout(timeout, send(channel, path, message)).await;
+    let answered = tokio::time::timeout(timeout, send(channel, path, request)).await;
     match answered.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer to the join request"))) {
         Ok(answer) => Ok(Some(answer)),
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
@@ -198,10 +264,13 @@ fn connect(address: &str, host: &str, tls: Option<&PeerTls>) -> std::result::Res
     Ok(endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy())
 }
 
-async fn send(channel: Channel, path: &'static str, message: Bytes) -> std::result::Result<Response<Bytes>, Status> {
+async fn send(
+    channel: Channel,
+    path: &'static str,
+    mut request: Request<Bytes>,
+) -> std::result::Result<Response<Bytes>, Status> {
     let mut grpc = Grpc::new(channel).max_decoding_message_size(JOIN_RESPONSE_BYTES_MAX);
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let mut request = Request::new(message);
     FormatLevelHeaders::write(Level::FIRST, request.metadata_mut());
     grpc.unary(request, PathAndQuery::from_static(path), RawCodec).await
 }

@@ -51,13 +51,13 @@ mod traffic;
 
 use std::time::Duration;
 
-pub use admission::{Admission, Joined, request_join};
+pub use admission::{Admission, Joined, request_join, request_join_in_zone};
 pub(crate) use admission::{JoinCall, JoinHandler};
 pub(crate) use client::RpcClient;
 pub(crate) use identity::ClusterIdentity;
 pub use identity::{ClusterNode, Peering};
 pub(crate) use join::NodeIdAllocator;
-pub use join::{JoinError, assign_node_ids, request_node_id};
+pub use join::{JoinError, admit_founders, assign_node_ids, request_node_id};
 pub use link::{LinkCall, LinkChannel, LinkHandler};
 pub use node_level::NodeLevel;
 pub use node_list::{JoinRequest, Register};

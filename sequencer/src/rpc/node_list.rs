@@ -8,6 +8,7 @@ use logstore::id::{HistoryId, NodeId};
 
 use super::ClusterNode;
 use crate::Level;
+use crate::cluster::FoundingPlacement;
 
 /// A cluster's initial node list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +90,24 @@ impl Register {
         Ok(true)
     }
 
+    /// Returns `placement` with the `zone` of the listed node that has `key`, or the reason for refusing that node.
+    pub(crate) fn place_founder(
+        &self,
+        placement: &FoundingPlacement,
+        key: u128,
+        zone: &str,
+    ) -> Result<FoundingPlacement, String> {
+        let with_zone = |one: &ClusterNode| {
+            let recorded =
+                placement.zones.iter().find(|(node, _)| *node == one.node).map_or("", |(_, zone)| zone.as_str());
+            (one.node, if one.key == key { zone } else { recorded }.to_owned())
+        };
+        let missing = usize::from(self.wanted).saturating_sub(self.nodes.len());
+        let placed =
+            FoundingPlacement::awaiting(placement.replicas, self.nodes.iter().map(with_zone).collect(), missing);
+        placed.map_err(|why| format!("this node's zone is {zone:?}: {why}"))
+    }
+
     /// Finds an unassigned node id that satisfies the predicate `may_be`.
     fn find_unassigned_id(&self, may_be: impl Fn(NodeId) -> bool) -> Result<NodeId, String> {
         let possible: Vec<_> = (1..=u64::from(self.wanted)).map(NodeId).filter(|node| may_be(*node)).collect();
@@ -135,6 +154,22 @@ mod tests {
         assert!(Register { wanted: 1, ..register.clone() }.cap_format_level(Level::FIRST).is_err());
         assert_eq!(register.cap_format_level(Level::FIRST), Ok(true));
         assert_eq!((register.cap_format_level(Level::NEWEST), register.level), (Ok(false), Level::FIRST));
+    }
+
+    #[test]
+    fn a_founder_is_refused_as_soon_as_the_zones_cannot_suffice() {
+        let mut register = Register { wanted: 4, ..sample_node_list() };
+        let first = FoundingPlacement::awaiting(3, vec![(NodeId(1), "a".into())], 3).unwrap();
+        register.assign_id(&join_request(9, "b:1"), |_| true).unwrap();
+        let second = register.place_founder(&first, 9, "a").unwrap();
+        register.assign_id(&join_request(8, "c:1"), |_| true).unwrap();
+        let refused = register.place_founder(&second, 8, "a").unwrap_err();
+        assert!(refused.contains("at least 3 zones (cluster.zone), but the cluster would have 2"), "{refused}");
+        let zones = register.place_founder(&second, 8, "b").unwrap().zones;
+        assert_eq!(
+            zones.iter().map(|(node, zone)| (node.0, zone.as_str())).collect::<Vec<_>>(),
+            [(1, "a"), (2, "a"), (3, "b")]
+        );
     }
 
     #[test]

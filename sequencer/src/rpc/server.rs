@@ -261,8 +261,8 @@ impl UnaryService<Bytes> for JoinHandler {
         async move {
             let caller = FormatLevelHeaders::read_and_validate(own, request.metadata())?;
             let who = JoinRequest::decode(request.get_ref()).map_err(|wrong| malformed_status(&wrong))?;
-            let register = places.handle_join(&request, who, caller.known).await?;
-            let mut answer = Response::new(register.encode());
+            let (register, placement) = places.handle_join(&request, who, caller.known).await?;
+            let mut answer = Response::new(register.encode(placement.as_ref()));
             FormatLevelHeaders::write(register.level.max(own), answer.metadata_mut());
             Ok(answer)
         }

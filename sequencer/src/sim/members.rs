@@ -217,7 +217,17 @@ async fn establish_identity(
     };
     let peers = PeerDirectory::new(stored, Box::new(store));
     let (cluster, level) = (options(node).history, NodeLevel::new(Level::NEWEST, |_| Ok(())));
-    MemberIdentity { cluster, replica, level, peers, new_address: None, common: String::new() }
+    MemberIdentity {
+        cluster,
+        replica,
+        level,
+        peers,
+        new_address: None,
+        common: String::new(),
+        zone: String::new(),
+        founding: None,
+        rebuild_after: crate::cluster::REBUILD_AFTER,
+    }
 }
 
 /// Asks to join until a node admits this one. Returns the generation of its replicas.

@@ -44,7 +44,7 @@ pub const CODECS: &[Recode] = &[
     |bytes| peers::decode_admission(bytes).ok().map(|admission| peers::encode_admission(&admission)),
     |bytes| hold::decode_effect_pause_request(bytes).map(hold::encode_hold),
     |bytes| JoinRequest::decode(bytes).ok().map(|request| request.encode()),
-    |bytes| Register::decode(bytes).ok().map(|register| register.encode()),
+    |bytes| Register::decode(bytes).ok().map(|(register, placement)| register.encode(placement.as_ref())),
 ];
 
 /// Returns valid sample messages for the fuzzer, of the kinds that are too long for it to discover by itself.

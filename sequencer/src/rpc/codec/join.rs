@@ -4,14 +4,20 @@
 //! ```text
 //! request       version u8 | 0 u8 | key u128 | address text | common text
 //! node list     version u8 | 0 u8 | cluster u128 | shards u16 | wanted u16 | count u32 x (node u64 | key u128 | address text)
+//!               | [replicas u8 | count u32 x (node u64 | zone text)]
 //! ```
 //!
-//! The node list's format level is sent in a header, because the first release rejects unknown bytes in the body.
+//! The last part of the node list is present only if the cluster is founded with a replica count, which needs format
+//! level 6 on every founder.
+//!
+//! The node list's format level and the joining node's zone are sent in headers, because the first release rejects
+//! unknown bytes in the body.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::{HistoryId, NodeId};
 
 use crate::Level;
+use crate::cluster::FoundingPlacement;
 use crate::codec::Malformed;
 use crate::codec::field::{Fields, Sink};
 use crate::rpc::{ClusterNode, JoinRequest, Register};
@@ -38,21 +44,29 @@ impl JoinRequest {
 }
 
 impl Register {
-    pub(crate) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self, placement: Option<&FoundingPlacement>) -> Bytes {
         let mut out = BytesMut::new();
         out.put(&[VERSION, 0]);
         out.u128(self.cluster.0);
         out.u16(self.shards);
         out.u16(self.wanted);
         put_nodes(&mut out, &self.nodes);
+        if let Some(placement) = placement {
+            out.u8(placement.replicas);
+            out.field(&placement.zones);
+        }
         out.freeze()
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Register, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(Register, Option<FoundingPlacement>), Malformed> {
         let mut fields = Fields::of_version_1(bytes)?;
         let (cluster, shards, wanted) = (HistoryId(fields.u128()?), fields.u16()?, fields.u16()?);
         let nodes = read_nodes(&mut fields)?;
-        fields.finish().map(|()| Register { cluster, shards, wanted, nodes, level: Level::FIRST })
+        let placement = match fields.is_at_end() {
+            true => None,
+            false => Some(FoundingPlacement { replicas: fields.u8()?, zones: fields.field()? }),
+        };
+        fields.finish().map(|()| (Register { cluster, shards, wanted, nodes, level: Level::FIRST }, placement))
     }
 }
 
@@ -88,8 +102,11 @@ mod tests {
             nodes: vec![node(1), node(3)],
             level: Level::FIRST,
         };
-        let (one, other) = (applicant.encode(), register.encode());
-        assert_eq!((JoinRequest::decode(&one), Register::decode(&other)), (Ok(applicant), Ok(register)));
+        let (one, other) = (applicant.encode(), register.encode(None));
+        let placement =
+            FoundingPlacement { replicas: 3, zones: vec![(NodeId(1), "a".into()), (NodeId(3), String::new())] };
+        assert_eq!(Register::decode(&register.encode(Some(&placement))), Ok((register.clone(), Some(placement))));
+        assert_eq!((JoinRequest::decode(&one), Register::decode(&other)), (Ok(applicant), Ok((register, None))));
         assert!((0..one.len()).all(|cut| JoinRequest::decode(&one[..cut]).is_err()));
         assert!((0..other.len()).all(|cut| Register::decode(&other[..cut]).is_err()));
     }

@@ -6,6 +6,8 @@
 //!                               | identity 32 B | file bytes u64 | offset u64 | len u32  part of a segment file
 //!            version u16 | 3 u8                                                          the node's health
 //!            version u16 | 4 u8                                                          starts a scrub; the node's health
+//!            version u16 | 5 u8                                                          the load of the node's replicas
+//! load       version u16 | count u32 x (shard u16 | messages per second u32 | samples u8 | leads u8 | [term u64])
 //! health     version u16 | slow u8 | full u8 | scrubbing u8 | has sync time u8 | [sync time in us u64]
 //!            | corrupt u32 | unrepaired u32 | scrubbed u32 | found u32
 //! ```
@@ -21,6 +23,7 @@ use bytes::{Bytes, BytesMut};
 use logstore::id::{SegmentOrdinal, ShardId};
 use logstore::segment::{Identity, Level, SegmentId};
 
+use crate::cluster::ReplicaLoad;
 use crate::codec::Malformed;
 use crate::codec::field::{Fields, Sink};
 use crate::health::NodeHealth;
@@ -30,6 +33,7 @@ const REQUEST_MANIFEST: u8 = 1;
 const REQUEST_CHUNK: u8 = 2;
 const REQUEST_HEALTH: u8 = 3;
 const REQUEST_SCRUB: u8 = 4;
+const REQUEST_LOAD: u8 = 5;
 
 /// A request to another node, for a repair or a health report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +42,7 @@ pub(crate) enum MaintenanceRequest {
     Chunk(ChunkRequest),
     Health,
     Scrub,
+    Load,
 }
 
 /// A request for part of a segment file.
@@ -66,6 +71,7 @@ impl MaintenanceRequest {
             }
             MaintenanceRequest::Health => out.u8(REQUEST_HEALTH),
             MaintenanceRequest::Scrub => out.u8(REQUEST_SCRUB),
+            MaintenanceRequest::Load => out.u8(REQUEST_LOAD),
         }
         out.freeze()
     }
@@ -77,6 +83,7 @@ impl MaintenanceRequest {
             REQUEST_CHUNK => MaintenanceRequest::Chunk(read_chunk_request(&mut fields)?),
             REQUEST_HEALTH => MaintenanceRequest::Health,
             REQUEST_SCRUB => MaintenanceRequest::Scrub,
+            REQUEST_LOAD => MaintenanceRequest::Load,
             _ => return Err(Malformed { offset: 1, what: "a known maintenance request" }),
         };
         fields.finish().map(|()| request)
@@ -129,6 +136,25 @@ pub(crate) fn decode_health(bytes: &[u8]) -> Result<NodeHealth, Malformed> {
     })
 }
 
+pub(crate) fn encode_load(replicas: &[(ShardId, ReplicaLoad)]) -> Bytes {
+    let mut out = BytesMut::new();
+    out.u16(VERSION);
+    out.list(replicas, |out, (shard, load)| {
+        out.field(shard);
+        out.field(&(load.messages_per_second, load.samples, load.leader_term));
+    });
+    out.freeze()
+}
+
+/// Decodes a load report. Further bytes are ignored, so that a later release can add fields.
+pub(crate) fn decode_load(bytes: &[u8]) -> Result<Vec<(ShardId, ReplicaLoad)>, Malformed> {
+    Fields::of_version_1(bytes)?.list(2 + 4 + 1 + 1, |fields| {
+        let (shard, (messages_per_second, samples, leader_term)) =
+            fields.field::<(ShardId, (u32, u8, Option<u64>))>()?;
+        Ok((shard, ReplicaLoad { messages_per_second, samples, leader_term }))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -143,6 +169,7 @@ mod tests {
             MaintenanceRequest::Chunk(chunk),
             MaintenanceRequest::Health,
             MaintenanceRequest::Scrub,
+            MaintenanceRequest::Load,
         ] {
             let bytes = request.encode();
             assert_eq!(MaintenanceRequest::decode(&bytes), Ok(request));
@@ -161,5 +188,10 @@ mod tests {
         let bytes = encode_health(&health);
         assert_eq!(decode_health(&bytes), Ok(health));
         assert!((0..bytes.len()).all(|len| decode_health(&bytes[..len]).is_err()));
+        let leading = ReplicaLoad { messages_per_second: 900, samples: 3, leader_term: Some(7) };
+        let load = vec![(ShardId(1), leading), (ShardId(4), ReplicaLoad::default())];
+        let bytes = encode_load(&load);
+        assert_eq!(decode_load(&bytes), Ok(load));
+        assert!((0..bytes.len()).all(|len| decode_load(&bytes[..len]).is_err()));
     }
 }

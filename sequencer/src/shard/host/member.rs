@@ -8,6 +8,7 @@
 //!   node whose journal was wiped never recreates a replica under its old id.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
 use logstore::Journal;
@@ -17,6 +18,7 @@ use tokio::net::TcpListener;
 use super::membership::{MemberIdentity, Membership};
 use super::opening::{RemoteReplicas, ShardOpener};
 use super::peers::PeerConnections;
+use crate::cluster::{FoundingPlacement, REBUILD_AFTER};
 use crate::raft::replica_id::{create_replica, stored_replica_id};
 use crate::raft::transport::Transport;
 use crate::rpc::{
@@ -47,6 +49,13 @@ pub struct MemberOptions {
     pub move_bytes_per_second: u64,
     /// Receives reports of the node's startup progress.
     pub startup: Startup,
+    /// The node's zone. Empty if it has none.
+    pub zone: String,
+    /// The placement with which the cluster was founded. Set it on every founder of a cluster with a replica count, at
+    /// every start.
+    pub founding: Option<FoundingPlacement>,
+    /// How long a node may be down before its replicas are rebuilt on other nodes, in a cluster with a replica count.
+    pub rebuild_after: Duration,
 }
 
 impl MemberOptions {
@@ -61,6 +70,9 @@ impl MemberOptions {
             common: String::new(),
             move_bytes_per_second: MOVE_BYTES_PER_SECOND,
             startup: Startup::default(),
+            zone: String::new(),
+            founding: None,
+            rebuild_after: REBUILD_AFTER,
         }
     }
 }
@@ -93,8 +105,19 @@ async fn connect_and_open(
     clock: Arc<dyn Clock>,
     member: MemberOptions,
 ) -> Result<Arc<Sequencer>> {
-    let MemberOptions { level, peers, store_peers, joined, new_address, common, move_bytes_per_second, startup } =
-        member;
+    let MemberOptions {
+        level,
+        peers,
+        store_peers,
+        joined,
+        new_address,
+        common,
+        move_bytes_per_second,
+        startup,
+        zone,
+        founding,
+        rebuild_after,
+    } = member;
     peering.tls.as_ref().map_or(Ok(()), |tls| tls.check_own(peering.node))?;
     let (cluster, founders) = (peering.cluster, peering.nodes.iter().map(|founder| founder.node).collect());
     let stored = peers.unwrap_or_else(|| PeerList::new(0, peering.nodes.clone(), Vec::new()));
@@ -107,13 +130,14 @@ async fn connect_and_open(
     tonic.set_move_bytes_per_second(move_bytes_per_second);
     let transport: Arc<dyn Transport> = tonic.clone();
     let others = RemoteReplicas { voters: founders, transport: Some(transport), replicas: replicas.clone() };
-    let places = NodeIdAllocator::for_complete_cluster(us.peering(), options.shards);
+    let places = NodeIdAllocator::for_complete_cluster(us.peering(), options.shards).with_placement(founding.clone());
     // Start the RPC server before the replicas. Nodes that start together send each other `Hello`, so each must be able
     // to respond before it has replicas.
     let answering = RpcServer::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
     tonic.check_accepted_by_peers().await?;
     tonic.start_peer_status_exchange();
-    let identity = MemberIdentity { cluster, replica: replica?, level, peers, new_address, common };
+    let identity =
+        MemberIdentity { cluster, replica: replica?, level, peers, new_address, common, zone, founding, rebuild_after };
     let opener = ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup);
     let membership = Membership::new(identity, &opener);
     let admits = Arc::downgrade(&membership);

@@ -18,13 +18,14 @@ mod sync_times;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use logstore::Journal;
 use logstore::id::{NodeId, ShardId};
 use parking_lot::Mutex;
 
+use crate::cluster::ReplicaLoad;
 use crate::health::NodeHealth;
 use crate::raft::transport::Transport;
 use crate::rpc::RequestHandler;
@@ -38,6 +39,9 @@ use monitor::DiskHealth;
 use peers::MaintenancePeers;
 use scrub::Scrubber;
 
+/// Returns the load of this node's replicas, or `None` once the node has stopped.
+type LoadSource = dyn Fn() -> Option<Vec<(ShardId, ReplicaLoad)>> + Send + Sync;
+
 /// A node's maintenance work: repairs, scrubs and health monitoring.
 pub(crate) struct Maintenance {
     node: NodeId,
@@ -46,6 +50,7 @@ pub(crate) struct Maintenance {
     replicas: Mutex<BTreeMap<ShardId, Weak<ShardCore>>>,
     scrubber: Scrubber,
     disk: Mutex<DiskHealth>,
+    load_source: OnceLock<Box<LoadSource>>,
     is_stopping: AtomicBool,
     /// The tasks that write files, and must therefore end before the node stops.
     writers: Mutex<Vec<Task<()>>>,
@@ -67,6 +72,7 @@ impl Maintenance {
             replicas: Mutex::default(),
             scrubber: Scrubber::default(),
             disk: Mutex::default(),
+            load_source: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
             writers: Mutex::default(),
         });
@@ -117,6 +123,16 @@ impl Maintenance {
     /// The health of any node of the cluster. On failure, returns a human-readable reason.
     pub(crate) async fn health_of(&self, node: NodeId) -> std::result::Result<NodeHealth, String> {
         if node == self.node { Ok(self.health()) } else { self.peers.health(node, MaintenanceRequest::Health).await }
+    }
+
+    /// Installs the function that answers other nodes' requests for this node's load. Only the first call has an effect.
+    pub(crate) fn set_load_source(&self, source: Box<LoadSource>) {
+        let _ = self.load_source.set(source);
+    }
+
+    /// The load of another node's replicas. `None` if the node does not report it.
+    pub(crate) async fn load_of(&self, node: NodeId) -> Option<Vec<(ShardId, ReplicaLoad)>> {
+        self.peers.load(node).await
     }
 
     fn running_replicas(&self) -> Vec<Arc<ShardCore>> {

@@ -15,10 +15,13 @@ use logstore::segment::{SegmentId, SegmentInfo, Span, file_name, shard_dir};
 use logstore::{Manifest, SegmentSet};
 
 use super::Maintenance;
+use crate::cluster::ReplicaLoad;
 use crate::health::NodeHealth;
 use crate::raft::transport::Transport;
 use crate::rpc::Answers;
-use crate::rpc::codec::maintenance::{ChunkRequest, MaintenanceRequest, decode_health, encode_health};
+use crate::rpc::codec::maintenance::{
+    ChunkRequest, MaintenanceRequest, decode_health, decode_load, encode_health, encode_load,
+};
 use crate::runtime;
 
 /// The maximum number of bytes served for one request. It is half the size limit of a message between nodes.
@@ -71,6 +74,11 @@ impl MaintenancePeers {
         decode_health(&report).map_err(|_| format!("node {node} runs a release that does not report its health"))
     }
 
+    /// The load of a node's replicas. `None` if the node does not report it.
+    pub(super) async fn load(&self, node: NodeId) -> Option<Vec<(ShardId, ReplicaLoad)>> {
+        decode_load(&self.call(node, MaintenanceRequest::Load).await.ok()?).ok()
+    }
+
     async fn call(&self, node: NodeId, request: MaintenanceRequest) -> Result<Bytes, String> {
         let transport = self.0.as_ref().ok_or("this node is not part of a cluster")?;
         transport.maintenance_request(node, request.encode()).await
@@ -89,6 +97,10 @@ async fn handle_maintenance_request(maintenance: Weak<Maintenance>, request: Byt
     let disk = maintenance.journal.disk().clone();
     let read = match request {
         MaintenanceRequest::Health => return Ok(encode_health(&maintenance.health())),
+        MaintenanceRequest::Load => {
+            let load = maintenance.load_source.get().and_then(|measure| measure());
+            return load.map(|load| encode_load(&load)).ok_or_else(|| "the node is starting or stopping".to_string());
+        }
         MaintenanceRequest::Scrub => {
             maintenance.scrubber.request();
             return Ok(encode_health(&maintenance.health()));

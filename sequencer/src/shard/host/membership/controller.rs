@@ -3,6 +3,7 @@
 //! It runs at the leader of the meta shard. Two controllers at once would do no harm, because every write is a
 //! compare-and-swap.
 
+use futures::future::join;
 use logstore::id::NodeId;
 
 use super::requests::update_map_infallible;
@@ -12,9 +13,14 @@ use crate::runtime;
 use crate::shard::Shard;
 
 impl Membership {
+    /// Runs the tasks that work only while this node leads the meta shard. Runs forever.
+    pub(super) async fn control(&self, meta: &Shard) {
+        join(self.advance_node_changes(meta), self.place_shards(meta)).await;
+    }
+
     /// Drives the cluster's current membership change forward whenever this node leads the meta shard, which stores the
     /// cluster map. Runs forever.
-    pub(super) async fn control(&self, meta: &Shard) {
+    async fn advance_node_changes(&self, meta: &Shard) {
         loop {
             let map = self.wait_for_cluster_map(has_pending_controller_step).await;
             if meta.leads() {
@@ -44,5 +50,5 @@ impl Membership {
 /// Whether the controller can advance the cluster map to its next stage now, or could do so if a draining node went
 /// down.
 fn has_pending_controller_step(map: &ClusterMap) -> bool {
-    lifecycle::advance(map, |_| true) != *map
+    map.change_in_progress().is_some() && lifecycle::advance(map, |_| true) != *map
 }

@@ -113,9 +113,10 @@ impl Membership {
             return Ok(());
         }
         ShardLayout::without_buckets(history).initialize(meta).await?;
-        meta.raise_format_level(Level::FIFTH).await?;
-        let map = placement::found(&founders.nodes, shards.len() as u16);
-        let written = meta.execute(Command::Map(Box::new(MapStep::Write(map)))).await;
+        let founding = self.identity.founding.as_ref();
+        meta.raise_format_level(founding.map_or(Level::FIFTH, |_| Level::SIXTH)).await?;
+        let map = placement::found_with(&founders.nodes, shards.len() as u16, founding);
+        let written = meta.execute(Command::Map(Box::new(MapStep::storing(&Default::default(), map)))).await;
         written.map(drop).map_err(|why| Error::Refused { shard: ShardId::META, why })
     }
 

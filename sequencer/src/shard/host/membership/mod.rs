@@ -6,6 +6,9 @@
 //! | `requests` | any node | Checks and records operators' changes and joins |
 //! | `reporter` | every node | Reports that this node has caught up, is drained, or has a new address |
 //! | `controller` | the meta shard's leader | Advances a removal to its next stage |
+//! | `placer` | any node; the meta shard's leader | Decides which nodes should hold each shard, and starts the moves |
+//! | `load` | every node | Measures the load by which shards are placed |
+//! | `claims` | every node | Claims ids for new replicas, and confirms the deletion of retired ones |
 //! | `mover` | each shard's leader | Changes the shard's Raft membership until it matches the plan |
 //!
 //! Invariants:
@@ -14,9 +17,12 @@
 //! - Data shards never wait for the meta shard. Without its quorum, they keep their current members.
 //! - While no change is in progress, every task waits for the meta shard to apply an entry.
 
+mod claims;
 mod controller;
+mod load;
 mod meta;
 mod mover;
+mod placer;
 mod reporter;
 mod requests;
 
@@ -29,7 +35,7 @@ use logstore::id::{HistoryId, NodeId, ReplicaId};
 use tokio::sync::{Notify, oneshot, watch};
 
 use super::opening::ShardOpener;
-use crate::cluster::ClusterMap;
+use crate::cluster::{ClusterMap, FoundingPlacement};
 use crate::raft::clock::ClusterClock;
 use crate::rpc::{NodeLevel, PeerDirectory};
 use crate::runtime::{self, Task};
@@ -55,6 +61,12 @@ pub(crate) struct MemberIdentity {
     pub(crate) new_address: Option<String>,
     /// The fingerprint of the keys that sign tokens.
     pub(crate) common: String,
+    /// This node's zone. Empty if it has none.
+    pub(crate) zone: String,
+    /// The placement with which the cluster was founded, if it had a replica count and this node was a founder.
+    pub(crate) founding: Option<FoundingPlacement>,
+    /// How long a node may be down before its replicas are rebuilt on other nodes.
+    pub(crate) rebuild_after: Duration,
 }
 
 /// The state that the membership tasks of one node share.
@@ -72,6 +84,7 @@ pub(crate) struct Membership {
     /// channel, because that channel's receivers wake in an order that a simulation cannot reproduce.
     changed: Notify,
     clients: OnceLock<Box<ClientCount>>,
+    load_meters: parking_lot::Mutex<load::LoadMeters>,
 }
 
 /// The running membership tasks. They stop when this is dropped.
@@ -82,7 +95,7 @@ pub(crate) struct MembershipTasks {
 
 impl Membership {
     pub(crate) fn new(identity: MemberIdentity, opener: &ShardOpener) -> Arc<Membership> {
-        Arc::new(Membership {
+        let membership = Arc::new(Membership {
             identity,
             maintenance: opener.maintenance.clone(),
             clock: opener.clock.clone(),
@@ -91,7 +104,10 @@ impl Membership {
             map: watch::Sender::new(None),
             changed: Notify::new(),
             clients: OnceLock::new(),
-        })
+            load_meters: parking_lot::Mutex::default(),
+        });
+        membership.answer_load_requests();
+        membership
     }
 
     /// Starts the tasks that manage cluster membership. `is_new` is true if this process has just created the node's
@@ -137,6 +153,23 @@ impl Membership {
     pub(super) fn set_data_shards(&self, shards: Vec<Arc<Shard>>) {
         let _ = self.data_shards.set(shards);
         self.changed.notify_waiters();
+    }
+
+    /// This node's replicas of data shards.
+    fn open_shards(&self) -> Vec<Arc<Shard>> {
+        self.data_shards.get().cloned().unwrap_or_default()
+    }
+
+    /// Waits until this node has opened the data shards that it starts with.
+    async fn until_started(&self) {
+        self.until(|| self.data_shards.get()).await;
+    }
+
+    /// The cluster's history id, its format level and its number of data shards. `None` until this node has started.
+    fn cluster_facts(&self) -> Option<(HistoryId, crate::Level, u16)> {
+        let shards = self.data_shards.get()?;
+        let (history, level) = shards[0].read(|state, _| (state.history(), state.level()));
+        Some((history?, level, shards.len() as u16))
     }
 
     /// The id of this node's replica in every shard.

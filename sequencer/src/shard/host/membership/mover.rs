@@ -15,20 +15,27 @@
 //! - A learner becomes a voter only when it has caught up, and the voters change only if a majority of the new set
 //!   responds. A change therefore does not stall a shard that was serving.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures::future::{join, join_all};
-use logstore::id::ReplicaId;
+use logstore::id::{ReplicaId, ShardId};
 
+use super::claims::store_plan;
 use super::meta::current_map;
 use super::{Membership, RETRY_DELAY};
-use crate::cluster::moves::{MembershipStep, next_move};
-use crate::cluster::placement;
+use crate::cluster::moves::{MembershipStep, next_move, next_move_of_shard};
 use crate::cluster::plants::{InjectedBug, is_planted};
+use crate::cluster::{ClusterMap, ReplicaRole, placement};
 use crate::raft::change::{MembershipChangeError, MembershipView};
 use crate::raft::group::Group;
+use crate::row::ShardPlan;
+use crate::runtime::Instant;
 use crate::shard::Shard;
 use crate::{Command, MapStep, runtime};
+
+/// How long a leaving replica may stay a learner while its readers move to other replicas.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Membership {
     /// Keeps the Raft members and the leader of `shard` consistent with the cluster map. Runs forever.
@@ -40,19 +47,22 @@ impl Membership {
     /// Tells the replica which nodes should and should not lead. The Raft ticker then performs any leadership
     /// transfers.
     async fn sync_leader_policy_with_map(&self, group: &Group) {
-        let mut version = 0;
+        let shard = group.shard();
+        let version_of = |map: &ClusterMap| (map.version(), map.placement.plan(shard).map(|plan| plan.revision));
+        let mut version = (0, None);
         loop {
-            let map = self.wait_for_cluster_map(|map| map.version() != version).await;
-            version = map.version();
-            group.set_excluded_leaders(placement::excluded_leaders(&map));
-            group.set_preferred_leader(placement::preferred_leader(&map, group.shard()));
+            let map = self.wait_for_cluster_map(|map| version_of(map) != version).await;
+            version = version_of(&map);
+            group.set_excluded_leaders(placement::excluded_leaders(&map, shard));
+            group.set_preferred_leader(map.preferred_leader(shard));
         }
     }
 
     async fn run_membership_change_loop(&self, group: &Group, meta: &Shard) {
+        let mut leavers = Leavers::default();
         loop {
-            self.wait_for_cluster_map(|map| map.plan.is_pending(group.shard())).await;
-            match take_membership_change_step(group, meta).await {
+            self.wait_for_cluster_map(|map| map.is_pending(group.shard())).await;
+            match take_membership_change_step(group, meta, &mut leavers).await {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(error) => {
@@ -64,9 +74,33 @@ impl Membership {
     }
 }
 
+/// The leaving replicas of one shard, each with the time at which this leader first saw it leaving.
+#[derive(Default)]
+struct Leavers(BTreeMap<ReplicaId, Instant>);
+
+impl Leavers {
+    /// The leaving replicas that need no more entries, because they have stopped or their time is up.
+    async fn released(&mut self, group: &Group, plan: &ShardPlan) -> BTreeSet<ReplicaId> {
+        let now = Instant::runtime_now();
+        let leaving = plan.replicas_where(|role| role == ReplicaRole::Leaving);
+        self.0 = leaving.map(|id| (id, self.0.get(&id).copied().unwrap_or(now))).collect();
+        let mut released = BTreeSet::new();
+        for (&id, &since) in &self.0 {
+            if now - since >= LEAVE_TIMEOUT || group.query_applied_index(id).await.is_none() {
+                released.insert(id);
+            }
+        }
+        released
+    }
+}
+
 /// If this node leads the shard, makes the next change that brings the shard's Raft membership closer to the cluster's
 /// plan. Returns whether it changed the membership.
-async fn take_membership_change_step(group: &Group, meta: &Shard) -> Result<bool, MembershipChangeError> {
+async fn take_membership_change_step(
+    group: &Group,
+    meta: &Shard,
+    leavers: &mut Leavers,
+) -> Result<bool, MembershipChangeError> {
     let view = group.membership();
     if group.current_term_if_leader() != Some(view.term) {
         return Ok(false);
@@ -77,7 +111,13 @@ async fn take_membership_change_step(group: &Group, meta: &Shard) -> Result<bool
         return group.finish_joint_change(&view).await.map(|()| true);
     }
     let Some(map) = current_map(meta).await else { return Ok(false) };
-    let step = next_move(&map.plan, group.shard(), &view, group.replica());
+    let step = match map.placement.plan(group.shard()) {
+        Some(plan) => {
+            let released = leavers.released(group, plan).await;
+            next_move_of_shard(plan, &view, group.replica(), &released)
+        }
+        None => next_move(&map.plan, group.shard(), &view, group.replica()),
+    };
     match &step {
         MembershipStep::RemoveLearners(learners) => group.remove_learners(&view, learners.clone()).await?,
         MembershipStep::AddLearner(learner) => group.add_learner(&view, *learner).await?,
@@ -88,15 +128,26 @@ async fn take_membership_change_step(group: &Group, meta: &Shard) -> Result<bool
         MembershipStep::SetVoters(_) | MembershipStep::Wait => return Ok(false),
         MembershipStep::Report => {
             group.recommit_current_membership(&view).await?;
-            // Ignore a failure to report that this shard has reached its planned membership. The shard then stays
-            // listed as pending, so its leader reports again.
-            let report = MapStep::Reached { shard: group.shard(), plan: map.plan.number };
-            let _ = meta.execute(Command::Map(Box::new(report))).await;
+            report_plan_reached(meta, &map, group.shard(), &view).await;
             return Ok(false);
         }
     }
     tracing::debug!(shard = group.shard().0, ?step, "changed the members of a shard's Raft group");
     Ok(true)
+}
+
+/// Reports that the membership `view` of a shard matches its plan in `map`. If the report fails, the shard stays pending,
+/// so its leader reports again.
+async fn report_plan_reached(meta: &Shard, map: &ClusterMap, shard: ShardId, view: &MembershipView) {
+    match map.placement.plan(shard).cloned() {
+        Some(mut plan) => {
+            plan.mark_reached(&view.members());
+            store_plan(meta, shard, plan).await;
+        }
+        None => {
+            let _ = meta.execute(Command::Map(Box::new(MapStep::Reached { shard, plan: map.plan.number }))).await;
+        }
+    }
 }
 
 /// Whether every new voter has caught up, and a majority of all `voters` answers.

@@ -1,13 +1,14 @@
 //! Sends a node's reports about itself to the cluster: that it has caught up, that it is drained, or that it has a new
-//! address.
+//! address or zone.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, join3};
 
 use super::requests::update_map_infallible;
 use super::{Membership, RETRY_DELAY};
+use crate::Level;
 use crate::cluster::{ClusterMap, NodeRecord, NodeState, lifecycle};
 use crate::runtime::{self, Instant};
 use crate::shard::Shard;
@@ -16,10 +17,27 @@ use crate::shard::Shard;
 const CLIENT_MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Membership {
+    /// Reports this node's state and zone, and measures its load. Runs forever.
+    pub(super) async fn report_own_state(&self, meta: &Arc<Shard>) {
+        self.until_started().await;
+        join3(self.report_progress(meta), self.report_zone(meta), self.sample_load()).await;
+    }
+
+    /// Writes this node's zone to the cluster map, once the format level allows it.
+    async fn report_zone(&self, meta: &Shard) {
+        loop {
+            self.wait_for_cluster_map(|map| self.own_record(map).is_some() && !self.has_zone_in(map)).await;
+            if meta.level() >= Level::SIXTH {
+                let zone = &self.identity.zone;
+                update_map_infallible(meta, |map| lifecycle::change_zone(map, self.replica(), zone)).await;
+            }
+            runtime::sleep(RETRY_DELAY).await;
+        }
+    }
+
     /// Reports this node's state (caught up, drained, or at a new address) whenever the cluster map shows that a report
     /// is needed. Runs forever.
-    pub(super) async fn report_own_state(&self, meta: &Arc<Shard>) {
-        let shards = self.until(|| self.data_shards.get()).await;
+    async fn report_progress(&self, meta: &Shard) {
         loop {
             self.wait_for_cluster_map(|map| {
                 self.own_record(map).is_some_and(|record| self.needs_to_report_own_state(record))
@@ -29,7 +47,7 @@ impl Membership {
             while let Some(record) = self.last_applied_cluster_map().and_then(|map| self.own_record(&map).cloned())
                 && self.needs_to_report_own_state(&record)
             {
-                self.record_own_progress_in_cluster_map(&record, since, shards, meta).await;
+                self.record_own_progress_in_cluster_map(&record, since, &self.open_shards(), meta).await;
                 runtime::sleep(RETRY_DELAY).await;
             }
         }
@@ -46,7 +64,7 @@ impl Membership {
             return update_map_infallible(meta, |map| lifecycle::change_address(map, self.replica(), address)).await;
         }
         let is_ready = match record.state {
-            NodeState::Joining => has_caught_up(shards).await,
+            NodeState::Joining => self.may_be_given_shards() && has_caught_up(shards).await,
             _ => {
                 !meta.leads() && !shards.iter().any(|shard| shard.leads()) && self.are_clients_gone_or_timed_out(since)
             }
@@ -58,8 +76,17 @@ impl Membership {
 
     /// This node's record in the cluster map. `None` if the map is older than this node's admission to the cluster, or
     /// if the node has been removed.
-    fn own_record<'a>(&self, map: &'a ClusterMap) -> Option<&'a NodeRecord> {
+    pub(super) fn own_record<'a>(&self, map: &'a ClusterMap) -> Option<&'a NodeRecord> {
         map.node(self.node()).filter(|record| record.replica() == self.replica())
+    }
+
+    fn has_zone_in(&self, map: &ClusterMap) -> bool {
+        map.zone_of(self.node()) == self.identity.zone
+    }
+
+    /// Whether the map has what placement must know about this node: its zone, if the cluster has a replica count.
+    fn may_be_given_shards(&self) -> bool {
+        self.last_applied_cluster_map().is_some_and(|map| map.replica_count().is_none() || self.has_zone_in(&map))
     }
 
     fn needs_to_report_own_state(&self, record: &NodeRecord) -> bool {

@@ -19,7 +19,7 @@ use crate::{Command, Level, MapStep, NodeHealth, Outcome, PeerList, runtime};
 /// Maximum number of attempts to update the cluster map when concurrent updates conflict with this one.
 const WRITE_ATTEMPTS_MAX: usize = 16;
 /// When a membership change is validated, a node that does not answer within this time counts as down.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a membership change waits for the cluster map to be created, which happens shortly after an upgrade or a
 /// start.
 const FIRST_MAP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,7 +63,7 @@ impl Membership {
     /// Answers a request to join the cluster.
     pub(crate) async fn admit(&self, call: JoinCall) -> Result<Admission, JoinError> {
         if let Some(admission) = self.admit_returning_initial_node(&call) {
-            return Ok(admission);
+            return self.check_knows_founding_placement().map(|()| admission);
         }
         let meta = self.meta_shard_for_changes().await.map_err(join_error)?;
         if call.request.common != self.identity.common {
@@ -92,29 +92,34 @@ impl Membership {
         self.admission(node, 0, PeerList::clone(&peers)).filter(|_| is_founder && is_certified)
     }
 
-    /// Builds the response that admits a node to the cluster. Returns `None` while the data shards are still opening.
-    fn admission(&self, node: NodeId, generation: u32, peers: PeerList) -> Option<Admission> {
-        let shards = self.data_shards.get()?;
-        let (history, level) = shards[0].read(|state, _| (state.history(), state.level()));
-        let (cluster, shards) = (self.identity.cluster, shards.len() as u16);
-        Some(Admission { cluster, history: history?, node, generation, shards, level, peers })
+    /// Fails on a node that joined a cluster with a replica count. It cannot tell a founder where the shards were founded.
+    fn check_knows_founding_placement(&self) -> Result<(), JoinError> {
+        let is_placed = self.last_applied_cluster_map().is_some_and(|map| map.replica_count().is_some());
+        if is_placed && self.identity.founding.is_none() && self.replica().generation() > 0 {
+            return Err(JoinError::Unreachable("a founder must join through another of the cluster's founders".into()));
+        }
+        Ok(())
     }
 
-    async fn meta_shard_for_changes(&self) -> Result<&Arc<Shard>, ChangeRefused> {
-        let first = &self.data_shards.get().ok_or(ChangeRefused::Unavailable)?[0];
+    /// Builds the response that admits a node to the cluster. Returns `None` while the data shards are still opening.
+    fn admission(&self, node: NodeId, generation: u32, peers: PeerList) -> Option<Admission> {
+        let (history, level, shards) = self.cluster_facts()?;
+        Some(Admission { cluster: self.identity.cluster, history, node, generation, shards, level, peers })
+    }
+
+    pub(super) async fn meta_shard_for_changes(&self) -> Result<&Arc<Shard>, ChangeRefused> {
+        let level = || self.cluster_facts().map(|(_, level, _)| level).ok_or(ChangeRefused::Unavailable);
         // Use the higher of the node's and the shard's format level. The node's level can be ahead, because peers raise
         // it before they send the node a log entry of a higher level.
-        if self.identity.level.get().max(first.level()) < Level::FIFTH {
+        if self.identity.level.get().max(level()?) < Level::FIFTH {
             return Err(ChangeRefused::NeedsUpgrade);
         }
         let meta = runtime::within(FIRST_MAP_TIMEOUT, self.until(|| self.meta_shard())).await;
-        meta.ok_or_else(|| {
-            if first.level() < Level::FIFTH { ChangeRefused::NeedsUpgrade } else { ChangeRefused::Unavailable }
-        })
+        meta.ok_or(if level()? < Level::FIFTH { ChangeRefused::NeedsUpgrade } else { ChangeRefused::Unavailable })
     }
 
     /// Asks every node in the cluster map for its health: whether it responds, and whether its disk is full.
-    async fn check_health(&self, map: &ClusterMap) -> ClusterHealth {
+    pub(super) async fn check_health(&self, map: &ClusterMap) -> ClusterHealth {
         let ask = |node: NodeId| async move { Some((node, self.health_of(node).await?)) };
         let reports = join_all(map.nodes().iter().map(|record| ask(record.node))).await;
         let voters = self.meta_shard().and_then(|meta| meta.group.as_ref()).map(|group| group.membership().voters());
@@ -146,7 +151,8 @@ pub(super) async fn update_map<E>(
             Ok(after) if after != *before => ClusterMap { version: before.version + 1, ..after },
             unchanged_or_refused => return Some(unchanged_or_refused),
         };
-        if meta.execute(Command::Map(Box::new(MapStep::Write(after.clone())))).await.ok()? == Outcome::Done {
+        let write = MapStep::storing(&before.placement, after.clone());
+        if meta.execute(Command::Map(Box::new(write))).await.ok()? == Outcome::Done {
             return Some(Ok(after));
         }
     }

@@ -1,0 +1,177 @@
+//! Places the shards of a cluster that has a replica count: carries out operators' requests, notices silent nodes,
+//! repairs invalid targets, and starts moves.
+//!
+//! The background part runs at the leader of the meta shard. Its only state is how long each node has been down, which a
+//! new leader counts from the beginning.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join;
+use logstore::id::{NodeId, ShardId};
+
+use super::meta::current_map;
+use super::requests::{update_map, update_map_infallible};
+use super::{Membership, RETRY_DELAY};
+use crate::Level;
+use crate::cluster::targets::{self, PlacementChange};
+use crate::cluster::{ChangeRefused, ClusterHealth, ClusterLoad, ClusterMap, PlacementProgress, schedule};
+use crate::runtime::{self, Instant};
+use crate::shard::{Sequencer, Shard};
+
+/// Interval at which the placer looks for work while no shard is moving.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of times that a placement is computed, if the cluster's nodes keep changing meanwhile.
+const DECISION_ATTEMPTS_MAX: usize = 4;
+/// How long a new replica count waits for the meta shard to follow an upgrade of the data shards.
+const META_UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What the placer remembers between its rounds.
+#[derive(Default)]
+struct Observations {
+    down_since: BTreeMap<NodeId, Instant>,
+    /// The version of the map, and the responding nodes, for which the targets were last found to need no repair.
+    intact_for: Option<(u64, BTreeSet<NodeId>)>,
+}
+
+impl Sequencer {
+    /// The number of nodes that hold each shard. `None` if every node holds every shard. Makes no network call.
+    pub fn replica_count(&self) -> Option<u8> {
+        let founded_with = || Some(self.membership.as_ref()?.identity.founding.as_ref()?.replicas);
+        self.cluster_map().map_or_else(founded_with, |map| map.replica_count())
+    }
+
+    /// Places each shard on `count` nodes, or with `dry_run` only plans that. Returns once the plan is recorded. The
+    /// cluster then adds and drops replicas by itself. There is no way back to a replica on every node.
+    pub async fn set_replica_count(&self, count: u8, dry_run: bool) -> Result<PlacementProgress, ChangeRefused> {
+        self.change_placement(PlacementChange::SetReplicaCount(count), dry_run).await
+    }
+
+    /// Evens out replicas and leaders by their measured load, or with `dry_run` only plans that. Returns once the plan is
+    /// recorded. Does nothing if every node holds every shard.
+    pub async fn rebalance(&self, dry_run: bool) -> Result<PlacementProgress, ChangeRefused> {
+        self.change_placement(PlacementChange::Rebalance, dry_run).await
+    }
+
+    /// Moves one replica of a shard to another node, or with `dry_run` only checks that. Returns once the plan is
+    /// recorded.
+    pub async fn move_replica(
+        &self,
+        shard: ShardId,
+        from: NodeId,
+        to: NodeId,
+        dry_run: bool,
+    ) -> Result<PlacementProgress, ChangeRefused> {
+        self.change_placement(PlacementChange::Move { shard, from, to }, dry_run).await
+    }
+
+    /// What each node holds and leads, and what has yet to move, from a linearizable read of the cluster map.
+    pub async fn placement_progress(&self) -> Result<PlacementProgress, ChangeRefused> {
+        let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
+        let map = current_map(membership.meta_shard_for_changes().await?).await.ok_or(ChangeRefused::Unavailable)?;
+        Ok(PlacementProgress::of(&map, &membership.measure_load(&map).await))
+    }
+
+    async fn change_placement(
+        &self,
+        change: PlacementChange,
+        dry_run: bool,
+    ) -> Result<PlacementProgress, ChangeRefused> {
+        let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
+        let sets_count = matches!(change, PlacementChange::SetReplicaCount(_));
+        if sets_count && membership.identity.level.get() < Level::SIXTH {
+            return Err(ChangeRefused::PlacementNeedsUpgrade);
+        }
+        let meta = membership.meta_shard_for_changes().await?;
+        if sets_count {
+            let upgraded = meta.wait_for(META_UPGRADE_TIMEOUT, |state| (state.level() >= Level::SIXTH).then_some(()));
+            upgraded.await.ok_or(ChangeRefused::PlacementNeedsUpgrade)?;
+        }
+        membership.change_targets(meta, change, dry_run).await
+    }
+}
+
+impl Membership {
+    /// Moves the shards towards their targets whenever this node leads the meta shard. Runs forever.
+    pub(super) async fn place_shards(&self, meta: &Shard) {
+        let mut seen = Observations::default();
+        loop {
+            let map = self.wait_for_cluster_map(|map| map.replica_count().is_some()).await;
+            let leads = meta.leads();
+            if leads {
+                self.run_placement_round(meta, &map, &mut seen).await;
+            } else {
+                seen = Observations::default();
+            }
+            let is_busy = leads && (map.moves_in_progress() > 0 || map.change_in_progress().is_some());
+            runtime::sleep(if is_busy { RETRY_DELAY } else { IDLE_INTERVAL }).await;
+        }
+    }
+
+    async fn run_placement_round(&self, meta: &Shard, map: &ClusterMap, seen: &mut Observations) {
+        let answers = |node: &NodeId| *node == self.node() || self.clock.has_responded_recently(*node);
+        let answering = map.nodes().iter().map(|record| record.node).filter(answers).collect();
+        let health = ClusterHealth { answering, ..ClusterHealth::default() };
+        let overdue = seen.overdue_nodes(map, &health, self.identity.rebuild_after);
+        let next =
+            |map: &ClusterMap| schedule::start_moves(&schedule::mark_silent_nodes(map, &overdue, &health), &health);
+        if next(map) != *map {
+            update_map_infallible(meta, next).await;
+        }
+        if seen.needs_repair(map, &health) {
+            match self.change_targets(meta, PlacementChange::Repair, false).await {
+                Ok(progress) => tracing::info!(
+                    replicas = progress.replicas_to_copy,
+                    "placing replicas anew, because their nodes are silent, are being removed or share a zone"
+                ),
+                Err(why) => tracing::debug!(%why, "cannot repair the placement of the shards; will retry"),
+            }
+        }
+    }
+
+    /// Decides on `change` with the nodes' current health and load, and unless `dry_run` stores the new targets.
+    async fn change_targets(
+        &self,
+        meta: &Shard,
+        change: PlacementChange,
+        dry_run: bool,
+    ) -> Result<PlacementProgress, ChangeRefused> {
+        for _ in 0..DECISION_ATTEMPTS_MAX {
+            let before = current_map(meta).await.ok_or(ChangeRefused::Unavailable)?;
+            let (health, load) = join(self.check_health(&before), self.measure_load(&before)).await;
+            let (map, measured) = (before.clone(), load.clone());
+            let decided = runtime::blocking(move || targets::decide(&map, change, &health, &measured)).await;
+            let after = decided.map_err(|_| ChangeRefused::Unavailable)??;
+            if dry_run {
+                return Ok(PlacementProgress::of(&after, &load));
+            }
+            let stored = update_map(meta, |current| targets::carry_over(&before, &after, current).ok_or(())).await;
+            if let Ok(stored) = stored.ok_or(ChangeRefused::Unavailable)? {
+                return Ok(PlacementProgress::of(&stored, &load));
+            }
+        }
+        Err(ChangeRefused::Unavailable)
+    }
+}
+
+impl Observations {
+    /// Records which nodes are down, and returns those that have been down for at least `limit`.
+    fn overdue_nodes(&mut self, map: &ClusterMap, health: &ClusterHealth, limit: Duration) -> BTreeSet<NodeId> {
+        let now = Instant::runtime_now();
+        let down = map.nodes().iter().map(|record| record.node).filter(|node| !health.answering.contains(node));
+        self.down_since = down.map(|node| (node, self.down_since.get(&node).copied().unwrap_or(now))).collect();
+        self.down_since.iter().filter(|(_, since)| now - **since >= limit).map(|(node, _)| *node).collect()
+    }
+
+    /// Whether some target is invalid, and the responding nodes allow a better one.
+    fn needs_repair(&mut self, map: &ClusterMap, health: &ClusterHealth) -> bool {
+        let situation = Some((map.version(), health.answering.clone()));
+        if self.intact_for == situation {
+            return false;
+        }
+        let repaired = targets::decide(map, PlacementChange::Repair, health, &ClusterLoad::default());
+        let needs_repair = repaired.is_ok_and(|repaired| repaired.placement.targets != map.placement.targets);
+        self.intact_for = situation.filter(|_| !needs_repair);
+        needs_repair
+    }
+}
