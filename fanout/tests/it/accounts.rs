@@ -139,7 +139,7 @@ async fn a_name_that_resembles_another_in_its_original_case_is_refused() {
     let accounts = &world.services.accounts;
     for (name, alike) in [("Ian", "lan"), ("\u{391}\u{39d}\u{39d}\u{391}", "anna")] {
         accounts.register(name, "correct horse", id_now()).await.unwrap();
-        let held = world.sequencer.shard_of(name_home(alike)).wait_for(TIMEOUT, |state| state.name(alike).map(|_| ()));
+        let held = world.replica_of(name_home(alike)).wait_for(TIMEOUT, |state| state.name(alike).map(|_| ()));
         held.await.expect("it is held");
         let refused = accounts.register(alike, "correct horse", id_now()).await.unwrap_err();
         assert_eq!(refused.code, Code::NameTaken, "{alike}");
@@ -148,15 +148,15 @@ async fn a_name_that_resembles_another_in_its_original_case_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_account_created_before_the_lookalike_name_check_keeps_its_name() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let accounts = &world.services.accounts;
     let ben = accounts.register("ben", "correct horse", id_now()).await.unwrap().user;
-    let home = world.sequencer.shard_of(ConversationId::system(ben));
+    let home = world.replica_of(ConversationId::system(ben));
     let password_phc =
         home.look(|state, _| state.user(ben).map(|row| row.password_phc.clone())).await.unwrap().unwrap();
     let (seed, request) = (AccountSeed { password_phc }, id_now());
     let claim = Command::ClaimName { name: "Alice".into(), looks: Vec::new(), seed, request };
-    let outcome = world.sequencer.shard_of(name_home("Alice")).execute(claim).await.unwrap();
+    let outcome = world.replica_of(name_home("Alice")).execute(claim).await.unwrap();
     let Outcome::Claimed { user: alice, .. } = outcome else { panic!("{outcome:?}") };
 
     let again = accounts.register("Alice", "correct horse", request).await.unwrap();

@@ -28,11 +28,11 @@ async fn every_device_of_every_member_is_sent_each_message_once_and_in_order() {
         let got = eventually(|| Some(world.sink.of(connection)).filter(|got| got.last() == Some(&(group, last)))).await;
         assert_eq!(got, (2..=last.0).map(|seq| (group, SeqId(seq))).collect::<Vec<_>>());
     }
-    world.tails.detach(GATEWAY, devices[1].1, ben);
+    world.detach(devices[1].1, ben);
     let next = world.say(ann, group, "one more").await;
     eventually(|| world.sink.of(devices[2].1).contains(&(group, next)).then_some(())).await;
     assert!(!world.sink.of(devices[1].1).contains(&(group, next)));
-    world.tails.shutdown().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,7 +44,7 @@ async fn a_subscription_response_holds_the_missed_records_and_their_conversation
         world.say(ann, direct, &n.to_string()).await;
     }
     let attachments = world.attach(ben, world.connection()).await;
-    let of_shard = world.sequencer.shard_of(direct).id();
+    let of_shard = world.replica_of(direct).id();
     let attachment = attachments.iter().find(|a| a.shard == of_shard).unwrap();
     let texts: Vec<&[u8]> = attachment.records.iter().map(|r| r.body.as_ref()).collect();
     assert_eq!(texts, [b"1", b"2", b"3", b"4", b"5"]);
@@ -57,24 +57,24 @@ async fn a_subscription_response_holds_the_missed_records_and_their_conversation
 async fn a_subscription_with_a_cursor_ahead_of_the_log_waits_briefly_and_then_fails() {
     let world = World::new().await;
     let [ann] = world.users(["ann"]).await;
-    let shard = world.sequencer.shards()[0].id();
+    let shard = world.replicas()[0].id();
     let connection = world.connection();
     let ahead = Subscription { gateway: GATEWAY, connection, user: ann, cursor: LogIndex(1 << 40), bodies: true };
     let started = Instant::now();
-    assert_eq!(world.tails.announce(shard, ahead).await.unwrap_err().code, Code::Timeout);
+    assert_eq!(world.node_of(shard).tails.announce(shard, ahead).await.unwrap_err().code, Code::Timeout);
     assert!(started.elapsed() >= Duration::from_millis(200));
     assert!(world.tails.announce(ShardId(999), ahead).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscriber_who_missed_nothing_is_answered_at_once_and_receives_later_records() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let (direct, connection) = (ConversationId::direct(ann, ben), world.connection());
     world.say(ann, direct, "known").await;
     world.attach(ben, connection).await;
-    world.tails.detach(GATEWAY, connection, ben);
-    let shard = world.sequencer.shard_of(direct);
+    world.detach(connection, ben);
+    let shard = world.replica_of(direct);
     let is_answered = |user, cursor| !world.attach_unchanged(user, connection, &[(shard.id(), cursor)]).is_empty();
     assert!(!is_answered(ben, LogIndex(0)) && !is_answered(ben, LogIndex(1)), "there is something to tell");
     assert!(!is_answered(ben, LogIndex(1 << 40)), "this replica is behind");
@@ -84,7 +84,7 @@ async fn a_subscriber_who_missed_nothing_is_answered_at_once_and_receives_later_
     eventually(|| is_answered(ben, shard.applied()).then_some(())).await;
     let next = world.say(ann, direct, "news").await;
     eventually(|| world.sink.of(connection).contains(&(direct, next)).then_some(())).await;
-    world.tails.shutdown().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,14 +92,13 @@ async fn subscribing_to_all_shards_is_answered_at_once_for_unchanged_shards_and_
     let world = World::new().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let mut groups = std::collections::BTreeMap::new();
-    while groups.len() < world.sequencer.shards().len() {
+    while groups.len() < world.replicas().len() {
         let group = world.group(ann, &[ben]).await;
-        groups.insert(world.sequencer.shard_of(group).id(), group);
+        groups.insert(world.replica_of(group).id(), group);
     }
     let groups: Vec<_> = groups.into_iter().collect();
     // The user has missed the creation of every second group.
-    let cursor =
-        |n: usize, group| if n.is_multiple_of(2) { LogIndex(1) } else { world.sequencer.shard_of(group).applied() };
+    let cursor = |n: usize, group| if n.is_multiple_of(2) { LogIndex(1) } else { world.replica_of(group).applied() };
     let connection = world.connection();
     eventually(|| {
         let cursors: Vec<_> = groups.iter().enumerate().map(|(n, &(shard, group))| (shard, cursor(n, group))).collect();
@@ -110,12 +109,13 @@ async fn subscribing_to_all_shards_is_answered_at_once_for_unchanged_shards_and_
         let next = world.say(ann, group, "news").await;
         eventually(|| world.sink.of(connection).contains(&(group, next)).then_some(())).await;
     }
-    world.tails.shutdown().await;
+    world.stop().await;
 }
 
 /// Changes a byte of the first block of the only segment of a conversation's shard.
 fn corrupt_segment(world: &World, conversation: ConversationId) {
-    let dir = world.dir().join(format!("segments/{:05}", world.sequencer.shard_of(conversation).id().0));
+    let shard = world.replica_of(conversation).id();
+    let dir = world.node_of(shard).machine.dir.path().join(format!("segments/{:05}", shard.0));
     let names = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let path = names.into_iter().find(|path| path.extension().is_some_and(|end| end == "segment")).unwrap();
     // Write in place. Parts of the file are mapped, and truncating a mapped file would kill the process.
@@ -131,18 +131,18 @@ async fn a_corrupt_conversation_does_not_affect_others() {
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let rotten = world.group(ann, &[ben]).await;
     world.say(ann, rotten, "lost").await;
-    world.sequencer.shard_of(rotten).seal().await.unwrap();
+    world.replica_of(rotten).seal().await.unwrap();
     corrupt_segment(&world, rotten);
     let sound = loop {
         let group = world.group(ann, &[ben]).await;
-        if world.sequencer.shard_of(group).id() == world.sequencer.shard_of(rotten).id() {
+        if world.replica_of(group).id() == world.replica_of(rotten).id() {
             break group;
         }
     };
     world.say(ann, sound, "kept").await;
 
     let attachments = world.attach(ben, world.connection()).await;
-    let of_shard = world.sequencer.shard_of(rotten).id();
+    let of_shard = world.replica_of(rotten).id();
     let attachment = attachments.iter().find(|attachment| attachment.shard == of_shard).unwrap();
     let rows: Vec<_> = attachment.rows.iter().map(|row| row.conversation).collect();
     assert!(rows.contains(&rotten) && rows.contains(&sound), "both are listed");
@@ -158,7 +158,7 @@ async fn a_corrupt_conversation_does_not_affect_others() {
     assert_eq!(world.services.messages.history(ben, query(rotten)).await.unwrap_err().code, Code::Damaged);
     assert_eq!(world.services.messages.history(ben, query(sound)).await.unwrap().records.len(), 2);
     world.say(ann, rotten, "sends go on").await;
-    world.tails.shutdown().await;
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -168,7 +168,7 @@ async fn after_startup_only_a_users_first_subscription_reads_from_disk() {
     let group = world.group(ann, &[ben]).await;
     world.seal().await;
     let world = world.restarted().await;
-    let shard = world.sequencer.shard_of(group);
+    let shard = world.replica_of(group);
     let is_answered_at_once =
         |cursor| !world.attach_unchanged(ben, world.connection(), &[(shard.id(), cursor)]).is_empty();
     let cursor = shard.applied();
@@ -181,25 +181,25 @@ async fn after_startup_only_a_users_first_subscription_reads_from_disk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_startup_idle_subscribers_are_identified_and_receive_new_conversations() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
     let sealed = world.group(ann, &[ben]).await;
     world.seal().await;
     let unsealed = world.group(ann, &[cam]).await;
     let world = world.restarted().await;
     eventually(|| world.tails.is_surveyed().then_some(())).await;
-    let nothing: Vec<_> = world.sequencer.shards().iter().map(|shard| (shard.id(), LogIndex(0))).collect();
+    let nothing: Vec<_> = world.replicas().iter().map(|shard| (shard.id(), LogIndex(0))).collect();
     for (user, group) in [(cam, unsealed), (ben, sealed)] {
         let connection = world.connection();
         let answered = world.attach_unchanged(user, connection, &nothing);
-        let there = world.sequencer.shard_of(group).id();
+        let there = world.replica_of(group).id();
         assert!(
             answered.len() == nothing.len() - 1 && !answered.contains(&there),
             "{answered:?}, and the user is on {there}"
         );
         let elsewhere = loop {
             let group = world.group(ann, &[user]).await;
-            if world.sequencer.shard_of(group).id() != there {
+            if world.replica_of(group).id() != there {
                 break group;
             }
         };
@@ -207,5 +207,5 @@ async fn after_startup_idle_subscribers_are_identified_and_receive_new_conversat
         eventually(|| world.sink.of(connection).contains(&(elsewhere, first)).then_some(())).await;
         assert!(world.sink.of(connection).contains(&(elsewhere, SeqId(1))));
     }
-    world.tails.shutdown().await;
+    world.stop().await;
 }

@@ -70,7 +70,7 @@ async fn a_bot_is_deleted_with_its_owner() {
     world.services.delete_account(ann, false).await.unwrap();
     assert_eq!(world.services.bots.sign_in(&shown).await.unwrap_err().code, Code::Unauthenticated);
     assert_eq!(world.services.accounts.named("helper").await.unwrap(), None);
-    let members = world.sequencer.shard_of(group).look(|state, _| state.conversation(group).cloned()).await.unwrap();
+    let members = world.replica_of(group).look(|state, _| state.conversation(group).cloned()).await.unwrap();
     assert_eq!(members.unwrap().group.unwrap().member_count, 1);
 }
 
@@ -84,7 +84,7 @@ async fn a_bot_created_during_its_owners_deletion_is_deleted_but_a_disabled_owne
         let bot = world.services.create_bot(owner, name, id_now()).await.unwrap().user;
         world.services.relations.set_standing(owner, standing).await.unwrap();
         let rests = |state: &StateView<'_>| (!state.user(bot)?.acts_as_bot()).then_some(());
-        world.sequencer.shard_of(ConversationId::system(bot)).wait_for(TIMEOUT, rests).await.unwrap();
+        world.replica_of(ConversationId::system(bot)).wait_for(TIMEOUT, rests).await.unwrap();
         world.seal().await;
         world.services.removals.sweep(true, Instant::now() + TIMEOUT).await.unwrap();
         assert_eq!(world.services.accounts.named(name).await.unwrap().is_some(), standing.is_there());

@@ -223,7 +223,7 @@ impl Scenario {
             }
             Step::Move(user) => self.toggle_membership(self.users[user]).await,
             Step::Seal => {
-                for shard in self.world.sequencer.shards() {
+                for shard in self.world.replicas() {
                     shard.seal().await.unwrap();
                     shard.compact();
                 }
@@ -358,7 +358,7 @@ async fn each_member_sees_the_right_view_after_any_sends_edits_reactions_and_rec
     }
     let edits = story.model.records.iter().filter(|said| matches!(said, ModelRecord::Edit(_))).count();
     assert!(edits > 25, "something was edited: {edits}");
-    for shard in story.world.sequencer.shards() {
+    for shard in story.world.replicas() {
         shard.seal().await.unwrap();
     }
     let story = Scenario { world: story.world.restarted().await, ..story };
@@ -463,7 +463,7 @@ async fn reactions_in_a_large_group_are_batched() {
     assert!(join_all_futures(all).await.into_iter().all(|told| told == SeqId(0)));
     react(users[1], id_now(), false).await;
     react(users[1], first, true).await;
-    let shard = world.sequencer.shard_of(group);
+    let shard = world.replica_of(group);
     let last = shard.read(|state, _| state.conversation(group).unwrap().last_seq);
     assert!((4..8).contains(&last.0), "200 reactions are some records: {last}");
     eventually(|| world.sink.of(connection).contains(&(group, last)).then_some(())).await;

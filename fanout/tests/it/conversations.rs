@@ -41,13 +41,13 @@ async fn the_conversation_list_is_paged_and_sorted_newest_first_across_shards() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_conversation_list_reports_the_shards_on_which_this_node_may_be_stale() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let group = world.group(ann, &[ben]).await;
     world.sequencer.shutdown().await;
     let page = world.services.conversations.list(ben, 0, &[], false).await.unwrap();
     assert_eq!(page.items.iter().map(|row| row.conversation).collect::<Vec<_>>(), [group]);
-    assert!(page.missing.into_iter().eq(world.sequencer.shards().iter().map(|shard| shard.id())));
+    assert!(page.missing.into_iter().eq(world.replicas().iter().map(|shard| shard.id())));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

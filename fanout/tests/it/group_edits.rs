@@ -348,11 +348,11 @@ async fn assert_dissolution_resumes_after_restart(members: usize) {
     edit_group(&world.services.groups, owner, group, GroupEdited::Dissolved).await.unwrap();
     let out = world.services.groups.remove(owner, group, users[1..=1000].to_vec(), id_now()).await.unwrap().1;
     assert_eq!(out.len(), 1000);
-    world.sequencer.shard_of(group).seal().await.unwrap();
+    world.replica_of(group).seal().await.unwrap();
     let world = world.restarted().await;
     let groups = &world.services.groups;
     let has_left = |state: &StateView<'_>| (!state.member(group, owner)?.is_active()).then_some(());
-    world.sequencer.shard_of(group).wait_for(Duration::from_secs(60), has_left).await.unwrap();
+    world.replica_of(group).wait_for(Duration::from_secs(60), has_left).await.unwrap();
     for user in users {
         assert_eq!(error_code(groups.members(user, group, None, None, 0).await), Code::NotMember);
     }

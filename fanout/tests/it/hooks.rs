@@ -1,6 +1,7 @@
 //! Tests of webhooks, with mock receivers.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -18,7 +19,7 @@ use sequencer::state::{ConversationRow, GroupRow, Interval, MemberRow};
 use sequencer::{Clock, Import, ImportId, ImportedRecord, Record, Retention, SystemClock};
 use tokio::sync::mpsc;
 
-use crate::world::{TIMEOUT, World, id_now};
+use crate::world::{TIMEOUT, World, eventually, id_now};
 
 /// The URL of a mock webhook receiver that answers its first request with 410 Gone.
 const GONE_RECEIVER_URL: &str = "gone";
@@ -77,7 +78,7 @@ impl Outside for MockTransport {
     }
 }
 
-struct ReceivedRequests(mpsc::UnboundedReceiver<Bytes>);
+pub struct ReceivedRequests(mpsc::UnboundedReceiver<Bytes>);
 
 impl ReceivedRequests {
     async fn next_request(&mut self) -> ReceivedBody {
@@ -94,7 +95,7 @@ impl ReceivedRequests {
     }
 
     /// Collects webhook request bodies until one of them contains `text`.
-    async fn collect_until_text(&mut self, text: &str) -> String {
+    pub async fn collect_until_text(&mut self, text: &str) -> String {
         let mut told = String::new();
         while !told.contains(text) {
             let body = tokio::time::timeout(TIMEOUT, self.0.recv()).await.unwrap().unwrap();
@@ -120,14 +121,27 @@ impl ReceivedRequests {
     }
 }
 
-fn mock_webhook(name: &str, refuses: u64) -> Hook {
+pub fn mock_webhook(name: &str, refuses: u64) -> Hook {
     let wanted = Wanted { messages: true, groups: true, presence: false };
     Hook { name: name.into(), url: refuses.to_string(), secret: "secret".into(), wanted }
 }
 
-fn start_webhooks(world: &World) -> (Arc<Hooks>, ReceivedRequests) {
+/// The webhook service of every node. It dereferences to that of the node which the tests call.
+pub struct Webhooks(Vec<Arc<Hooks>>);
+
+impl Deref for Webhooks {
+    type Target = Hooks;
+
+    fn deref(&self) -> &Hooks {
+        &self.0[0]
+    }
+}
+
+pub fn start_webhooks(world: &World) -> (Webhooks, ReceivedRequests) {
     let (got, told) = mpsc::unbounded_channel();
-    (Hooks::start(Arc::clone(&world.sequencer), Arc::new(MockTransport(got))), ReceivedRequests(told))
+    let transport = Arc::new(MockTransport(got));
+    let hooks = world.nodes.iter().map(|node| Hooks::start(Arc::clone(&node.sequencer), transport.clone()));
+    (Webhooks(hooks.collect()), ReceivedRequests(told))
 }
 
 fn seq_ids(told: &[(u64, Position)]) -> Vec<u64> {
@@ -161,7 +175,7 @@ async fn a_replay_from_a_log_position_includes_records_in_segments_and_survives_
     }
     let first = told.collect_events_until("archive", group, 3).await;
     assert_eq!(seq_ids(&first), [1, 2, 3]);
-    world.sequencer.shard_of(group).seal().await.unwrap();
+    world.replica_of(group).seal().await.unwrap();
     drop(hooks);
 
     let world = world.restarted().await;
@@ -182,8 +196,7 @@ async fn a_webhook_whose_receiver_answers_410_gone_is_disabled_until_it_is_repla
     let gone = Hook { url: GONE_RECEIVER_URL.into(), ..mock_webhook("archive", 0) };
     let flag = async |is_set: bool| {
         let matches = |flag: Option<&str>| (flag.is_some() == is_set).then_some(());
-        let first = &world.sequencer.shards()[0];
-        first.wait_for(TIMEOUT, |state| matches(state.facts().get("disabled/webhook/archive"))).await.unwrap();
+        eventually(|| matches(world.sequencer.facts().get("disabled/webhook/archive"))).await;
     };
     hooks.set(gone.clone()).await.unwrap();
     let group = world.group(ann, &[ben]).await;
@@ -277,9 +290,8 @@ async fn a_receiver_gets_no_imported_records_even_in_a_full_replay() {
     let (hooks, _told) = start_webhooks(&world);
     hooks.set(mock_webhook("archive", 0)).await.unwrap();
     let group = ConversationId::group(1 << 40);
-    let shard = world.sequencer.shard_of(group);
-    let beside =
-        (1 << 40 | 1..).map(ConversationId::group).find(|one| world.sequencer.shard_of(*one).id() == shard.id());
+    let shard = world.replica_of(group);
+    let beside = (1 << 40 | 1..).map(ConversationId::group).find(|one| world.replica_of(*one).id() == shard.id());
     let mut steps = import_commands(group, ann);
     // Leave a second import on the same shard unfinished.
     let others = import_commands(beside.unwrap(), ann);
@@ -317,7 +329,9 @@ async fn hooks_are_validated_listed_and_removed() {
     }
     assert_eq!(refused(mock_webhook("one-more", 0)).await, Code::LimitReached);
     hooks.remove("h7").await.unwrap();
-    assert_eq!((hooks.list().len(), hooks.reached("h7").len(), hooks.reached("h8").len()), (15, 0, 4));
+    let shards_followed = async |name| hooks.positions(name).await.unwrap().len();
+    assert_eq!((hooks.list().len(), shards_followed("h7").await, shards_followed("h8").await), (15, 0, 4));
+    assert_eq!((hooks.reached("h7").len(), hooks.reached("h8").len()), (0, world.sequencer.local_replicas().len()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -333,7 +347,7 @@ async fn an_unresponsive_webhook_delays_retention_only_up_to_the_age_limit() {
         }
         let removals = &world.services.removals;
         removals.retain(group, Some(Retention { age_ms: 0, records: 2 })).await.unwrap();
-        world.sequencer.shard_of(group).seal().await.unwrap();
+        world.replica_of(group).seal().await.unwrap();
         let sweep = async || {
             let swept = removals.sweep(true, Instant::now() + TIMEOUT).await.unwrap();
             swept.iter().map(|swept| swept.messages).sum::<u64>()

@@ -14,7 +14,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use sequencer::Record;
 
-use crate::world::{GATEWAY, World, id_now};
+use crate::world::{World, id_now};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -141,7 +141,7 @@ impl Scenario {
             self.check_conversation_summaries(user).await;
         }
         for conversation in self.places {
-            let shard = self.world.sequencer.shard_of(conversation);
+            let shard = self.world.replica_of(conversation);
             let all = shard.history(conversation, SeqId(1), SeqId(u64::MAX), usize::MAX, usize::MAX).await.unwrap();
             self.check_none_expired(&all, "by whoever reads the log");
         }
@@ -152,7 +152,7 @@ impl Scenario {
         self.check_none_expired(listed.iter().filter_map(|row| row.last.as_deref()), "in a list");
         let connection = self.world.connection();
         let attached = self.world.attach(user, connection).await;
-        self.world.tails.detach(GATEWAY, connection, user);
+        self.world.detach(connection, user);
         self.check_none_expired(attached.iter().flat_map(|answer| &answer.records), "by who comes back");
         for row in listed.iter().chain(attached.iter().flat_map(|answer| &answer.rows)) {
             let place = self.places.iter().position(|conversation| *conversation == row.conversation);

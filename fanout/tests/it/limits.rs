@@ -75,7 +75,7 @@ async fn missed_records_are_limited_across_shards_and_include_each_shards_newest
         world.later(Duration::from_millis(2));
         let sent = world.send(ann, world.connection(), vec![(group, text.as_str()); 32]).await;
         assert!(sent.iter().all(Result::is_ok));
-        newest.insert(world.sequencer.shard_of(group).id(), group);
+        newest.insert(world.replica_of(group).id(), group);
     }
     let answers = world.attach(ben, world.connection()).await;
     let records = || answers.iter().flat_map(|answer| &answer.records);

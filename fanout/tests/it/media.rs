@@ -60,17 +60,50 @@ impl MediaStore for Store {
     }
 }
 
+/// The mock media store of a node to which nothing is uploaded.
+struct UnusedStore;
+
+impl MediaStore for UnusedStore {
+    fn place(&self) -> NodeId {
+        NodeId(u64::MAX)
+    }
+
+    fn upload(&self, media: MediaId, _: &MediaAbout, expires: TimeMs) -> Result<SignedRequest, RequestError> {
+        signed_request("PUT", media, expires)
+    }
+
+    fn download(
+        &self,
+        _: NodeId,
+        media: MediaId,
+        _: &MediaAbout,
+        expires: TimeMs,
+    ) -> Result<SignedRequest, RequestError> {
+        signed_request("GET", media, expires)
+    }
+
+    fn has<'a>(&'a self, _: MediaId, _: &'a MediaAbout) -> Busy<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
+
+    fn remove(&self, media: MediaId) -> Busy<'_, ()> {
+        panic!("file {media} is not stored on this node")
+    }
+}
+
 impl World {
-    /// Enables media storage.
+    /// Enables media storage. Files are stored on the node that the tests call.
     pub fn keep_media(&self) -> Arc<Store> {
         let store = Arc::new(Store::default());
-        self.services.media.keep_by(MediaPolicy {
-            store: store.clone(),
-            types: vec!["image/*".into()],
-            url_lifetime: Duration::from_secs(60),
-            unused_lifetime: DAY,
-            sweep_every: Duration::from_secs(3600),
-        });
+        for (position, node) in self.nodes.iter().enumerate() {
+            node.services.media.keep_by(MediaPolicy {
+                store: if position == 0 { store.clone() as Arc<dyn MediaStore> } else { Arc::new(UnusedStore) },
+                types: vec!["image/*".into()],
+                url_lifetime: Duration::from_secs(60),
+                unused_lifetime: DAY,
+                sweep_every: Duration::from_secs(3600),
+            });
+        }
         store
     }
 
@@ -98,7 +131,10 @@ impl Scenario {
     }
 
     async fn with_limits(limits: Limits) -> Scenario {
-        let world = World::with_limits(limits).await;
+        Scenario::in_world(World::with_limits(limits).await)
+    }
+
+    fn in_world(world: World) -> Scenario {
         let store = world.keep_media();
         Scenario { world, store }
     }
@@ -122,12 +158,17 @@ impl Scenario {
     }
 
     async fn collect_garbage(&self) -> u64 {
-        for shard in self.world.sequencer.shards() {
+        for shard in self.world.replicas() {
             shard.seal().await.unwrap();
         }
-        let swept = self.world.services.media.sweep(Instant::now() + Duration::from_secs(60)).await;
-        assert!(swept.seen > 0);
-        swept.removed
+        // The node that stores the files comes last, after the other nodes have marked the files of their shards.
+        let (mut seen, mut removed) = (0, 0);
+        for node in self.world.nodes.iter().rev() {
+            let swept = node.services.media.sweep(Instant::now() + Duration::from_secs(60)).await;
+            (seen, removed) = (seen + swept.seen, removed + swept.removed);
+        }
+        assert!(seen > 0);
+        removed
     }
 
     fn is_stored(&self, media: MediaId) -> bool {
@@ -265,7 +306,7 @@ async fn a_refused_message_with_several_files_leaves_no_pending_media_references
     let direct = ConversationId::direct(ann, ben);
     let there = story.upload(ann, direct).await;
     assert_eq!(story.send(ann, direct, &[there, MediaId(9)]).await.unwrap_err().code, Code::NoSuchMedia);
-    let shard = story.world.sequencer.shard_of_media(there);
+    let shard = story.world.replica_of_media(there);
     let is_idle = || shard.look_in_memory(|state, _| state.media(there).is_some_and(|row| row.is_idle()));
     eventually(|| is_idle().filter(|is_idle| *is_idle)).await;
     story.send(ann, direct, &[there]).await.unwrap();
@@ -301,7 +342,7 @@ async fn an_upload_that_reached_another_node_first_is_not_stored_twice() {
     let [ann, ben] = story.world.users(["ann", "ben"]).await;
     let (media, here) = (story.upload(ann, ConversationId::direct(ann, ben)).await, &story.world.services.media);
     let there = MediaStep::Bytes { media, place: NodeId(2), are_there: true };
-    story.world.sequencer.shard_of_media(media).execute(Command::Media(Box::new(there))).await.unwrap();
+    story.world.replica_of_media(media).execute(Command::Media(Box::new(there))).await.unwrap();
     here.uploaded(media).await.unwrap();
     assert!(!story.is_stored(media) && story.can_download(ann, media).await, "from there");
 }
@@ -320,7 +361,7 @@ async fn media_references_left_pending_by_a_crash_are_resolved_from_the_log() {
         let name = MessageName { conversation: group, sender: ann, id };
         let refer = MediaStep::Refer { media, owner: ann, message: name, messages_max: 10 };
         for step in [MediaStep::Bytes { media, place: NodeId(1), are_there: true }, refer] {
-            let shard = story.world.sequencer.shard_of_media(media);
+            let shard = story.world.replica_of_media(media);
             shard.execute(Command::Media(Box::new(step))).await.unwrap();
         }
     }
@@ -334,7 +375,7 @@ async fn media_references_left_pending_by_a_crash_are_resolved_from_the_log() {
         checked_upto: 0,
         body: message.body,
     };
-    story.world.sequencer.shard_of(group).execute(Command::Send(send)).await.unwrap();
+    story.world.replica_of(group).execute(Command::Send(send)).await.unwrap();
     assert!(story.can_download(ben, sent).await, "before anybody says so");
     assert!(!story.can_download(ben, lost).await);
     assert_eq!(story.collect_garbage().await, 0, "a message may be on its way");
@@ -411,4 +452,17 @@ async fn upload_limits_are_enforced() {
     let request = id_now();
     let again = async || story.world.services.media.create(ben, request, about(2)).await.unwrap().media;
     assert_eq!(again().await, again().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_removes_its_unused_files_of_shards_that_are_on_other_nodes() {
+    let story = Scenario::in_world(World::placed(Limits::default()).await);
+    let ann = story.world.user_on_another_node().await;
+    let notes = ConversationId::direct(ann, ann);
+    let (used, unused) = (story.upload(ann, notes).await, story.upload(ann, notes).await);
+    story.send(ann, notes, &[used]).await.unwrap();
+    story.world.later(2 * DAY);
+    assert_eq!(story.collect_garbage().await, 1);
+    assert_eq!((story.is_stored(used), story.is_stored(unused)), (true, false));
+    story.world.stop().await;
 }

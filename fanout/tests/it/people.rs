@@ -89,7 +89,7 @@ async fn a_policy_reaches_every_conversation_even_if_its_node_failed_midway() {
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let direct = ConversationId::direct(ann, ben);
     world.say(ben, direct, "hello").await;
-    let home = |world: &World| Arc::clone(world.sequencer.shard_of(ConversationId::system(ann)));
+    let home = |world: &World| Arc::clone(world.replica_of(ConversationId::system(ann)));
     // Recreate the state that `set_policy` leaves if its node stops after the first command.
     let friends = People::SetPolicy { user: ann, policy: WhoMayWrite::Friends };
     home(&world).execute(Command::People(Box::new(friends))).await.unwrap();
@@ -97,7 +97,7 @@ async fn a_policy_reaches_every_conversation_even_if_its_node_failed_midway() {
     home(&world).seal().await.unwrap();
     let world = world.restarted().await;
     let is_told = |state: &StateView<'_>| state.check_may_write(direct, ben).is_err().then_some(());
-    world.sequencer.shard_of(direct).wait_for(Duration::from_secs(60), is_told).await.unwrap();
+    world.replica_of(direct).wait_for(Duration::from_secs(60), is_told).await.unwrap();
     assert!(world.send(ben, world.connection(), vec![(direct, "and now?")]).await.remove(0).is_err());
     let nothing_left = || home(&world).read(|state, _| state.unfinished().list().is_empty().then_some(()));
     crate::world::eventually(nothing_left).await;
@@ -114,8 +114,7 @@ async fn no_message_is_stored_after_a_block_even_if_it_was_in_flight() {
         .map(|n| world.start_send(ben, connection, world.counted(connection, vec![(direct, &*format!("{n}"))])))
         .collect();
     world.services.relations.block(ann, ben, true).await.unwrap();
-    let head =
-        |world: &World| world.sequencer.shard_of(direct).read(|state, _| state.conversation(direct).unwrap().last_seq);
+    let head = |world: &World| world.replica_of(direct).read(|state, _| state.conversation(direct).unwrap().last_seq);
     let when_answered = head(&world);
     let late = world.send(ben, world.connection(), vec![(direct, "late")]).await.remove(0);
     assert_eq!(late.unwrap_err().code, Code::NotAllowed);
@@ -155,7 +154,7 @@ async fn the_system_log_is_restored_from_files() {
     let before = read_system_log(&world, ben).await;
     assert_eq!(signal_kinds(&before), [News::Asked, News::Custom, News::Changed]);
     assert_eq!(before.iter().map(|record| record.head.ordinal.0).collect::<Vec<_>>(), [1, 2, 2]);
-    for shard in world.sequencer.shards() {
+    for shard in world.replicas() {
         shard.seal().await.unwrap();
     }
     let world = world.restarted().await;
@@ -377,13 +376,13 @@ async fn an_unfinished_account_deletion_is_completed_in_the_background() {
     let said = world.say(ann, group, "goodbye").await;
     // Recreate the state that `delete_account` leaves if the user was just added to a group and the node then stops.
     world.services.relations.set_standing(ann, AccountStatus::Leaving { erase: true }).await.unwrap();
-    for shard in world.sequencer.shards() {
+    for shard in world.replicas() {
         shard.seal().await.unwrap();
     }
     let world = world.restarted().await;
     let left = async || {
         world.services.removals.sweep(true, Instant::now() + Duration::from_secs(60)).await.unwrap();
-        let home = world.sequencer.shard_of(ConversationId::system(ann));
+        let home = world.replica_of(ConversationId::system(ann));
         let standing = home.look(|state, _| state.user(ann).map(|row| row.person().standing)).await.unwrap();
         (world.services.groups.members(ben, group, None, None, 0).await.unwrap().member_count, standing)
     };

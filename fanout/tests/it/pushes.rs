@@ -56,7 +56,7 @@ impl Woken {
         std::iter::from_fn(|| self.0.try_recv().ok()).collect()
     }
 
-    async fn next_notification(&mut self) -> Notification {
+    pub async fn next_notification(&mut self) -> Notification {
         tokio::time::timeout(TIMEOUT, self.0.recv()).await.unwrap().unwrap()
     }
 }
@@ -118,7 +118,11 @@ impl World {
         limits: Limits,
         options: PushOptions,
     ) {
-        push::start(self.services.clone(), &self.sequencer, providers, there, Arc::new(limits), options);
+        let limits = Arc::new(limits);
+        for node in &self.nodes {
+            let (providers, there) = (providers.clone(), there.clone());
+            push::start(node.services.clone(), &node.sequencer, providers, there, limits.clone(), options);
+        }
     }
 
     async fn register_phone(&self, user: UserId) {
@@ -159,8 +163,8 @@ impl World {
     }
 
     /// Waits until the log records that all notifications for this record are done.
-    async fn wait_for_notifications(&self, conversation: ConversationId, seq: SeqId) {
-        let shard = self.sequencer.shard_of(conversation);
+    pub async fn wait_for_notifications(&self, conversation: ConversationId, seq: SeqId) {
+        let shard = self.replica_of(conversation);
         let index = shard.history(conversation, seq, seq, 1, usize::MAX).await.unwrap()[0].head.index;
         shard.wait_for(TIMEOUT, |state| (state.follower("push")?.upto >= index).then_some(())).await.unwrap();
     }
@@ -283,7 +287,7 @@ async fn log_reading_pauses_while_the_push_queue_is_full() {
         world.start_mock_pushes(Limits { push_waiting: 1, ..Limits::default() }, NO_STARTUP_DELAY, Vec::new());
     world.register_phone(ben).await;
     world.register_phone(cam).await;
-    let shard_of = |group| world.sequencer.shard_of(group).id();
+    let shard_of = |group| world.replica_of(group).id();
     let to_ben = world.group(ann, &[ben]).await;
     let mut to_cam = world.group(ann, &[cam]).await;
     while shard_of(to_cam) != shard_of(to_ben) {
@@ -308,7 +312,7 @@ async fn a_push_is_retried_until_accepted_and_an_unregistered_device_is_dropped(
     let direct = world.open_direct(ann, ben).await;
     world.say(ann, direct, "hello").await;
     assert_eq!(woken.next_notification().await, woken.next_notification().await, "the same again");
-    let home = world.sequencer.shard_of(ConversationId::system(ben));
+    let home = world.replica_of(ConversationId::system(ben));
     let dropped = home.wait_for(TIMEOUT, |state| state.push_tokens(ben).is_empty().then_some(())).await;
     assert!(dropped.is_some());
 }
@@ -330,7 +334,7 @@ async fn a_token_is_dropped_only_if_it_was_found_invalid_after_its_registration(
         world.say(ann, direct, text).await;
         assert_eq!(woken.next_notification().await.body, text);
     }
-    let home = world.sequencer.shard_of(ConversationId::system(ben));
+    let home = world.replica_of(ConversationId::system(ben));
     assert!(home.wait_for(TIMEOUT, |state| state.push_tokens(ben).is_empty().then_some(())).await.is_some());
 }
 
@@ -471,7 +475,7 @@ async fn a_failover_does_not_repeat_notifications() {
     world.say(members[0], group, "once").await;
     let asleep = woken.next_notification().await.user;
     let others = members[1..].iter().filter(|member| **member != asleep);
-    let noted = world.sequencer.shard_of(group).wait_for(TIMEOUT, |state| {
+    let noted = world.replica_of(group).wait_for(TIMEOUT, |state| {
         let is_noted = |user: &UserId| state.member(group, *user).is_some_and(|row| row.woken == SeqId(2));
         others.clone().all(is_noted).then_some(())
     });
@@ -533,12 +537,14 @@ async fn a_read_on_another_device_updates_the_badge_once_and_silently() {
         read.push((direct, world.say(sender, direct, "hello").await));
         assert_eq!(woken.next_notification().await.badge, badge);
     }
+    // A node learns of the notifications that another node has sent from the log.
+    world.wait_for_notifications(read[0].0, read[0].1).await;
     let desktop = world.connect_device(ben);
     assert_eq!(world.services.receipts.read(ben, &read).await, []);
     world.services.receipts.flush().await;
     for (direct, seq) in read {
         let has_read = |state: &StateView<'_>| (state.member(direct, ben)?.read == seq).then_some(());
-        world.sequencer.shard_of(direct).wait_for(TIMEOUT, has_read).await.unwrap();
+        world.replica_of(direct).wait_for(TIMEOUT, has_read).await.unwrap();
     }
     world.later(Duration::from_secs(5));
     let notice = woken.next_notification().await;

@@ -6,7 +6,7 @@ use crate::world::{World, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delivery_receipt_is_forwarded_immediately_and_replicated_at_the_next_flush() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let direct = ConversationId::direct(ann, ben);
     world.say(ann, direct, "hi").await;
@@ -23,7 +23,7 @@ async fn a_delivery_receipt_is_forwarded_immediately_and_replicated_at_the_next_
     assert_eq!(world.sink.passed_on.lock().len(), passed_on.len(), "said twice, passed on once");
 
     world.services.receipts.flush().await;
-    let shard = world.sequencer.shard_of(direct);
+    let shard = world.replica_of(direct);
     assert_eq!(shard.read(|state, _| state.member(direct, ben).unwrap().delivered), SeqId(1));
     eventually(|| world.sink.receipts.lock().iter().find(|(to, c)| *to == anns && c.user == ben).cloned()).await;
 }
@@ -98,7 +98,7 @@ async fn invalid_cursors_are_refused_individually() {
     assert_eq!(codes(world.services.receipts.delivered(ben, &moves).await), expected);
     assert_eq!(codes(world.services.receipts.read(ben, &moves).await), expected);
     world.services.receipts.flush().await;
-    let shard = world.sequencer.shard_of(group);
+    let shard = world.replica_of(group);
     let row = shard.read(|state, _| state.member(group, ben).unwrap().clone());
     assert_eq!((row.delivered, row.read, row.read_ordinal.0), (SeqId(2), SeqId(2), 1));
 }

@@ -107,7 +107,7 @@ impl Scenario {
                 records.filter(|(sender, counts, _)| *sender == user && *counts).for_each(|record| record.2 = true);
             }
             Step::Seal => {
-                for shard in self.world.sequencer.shards() {
+                for shard in self.world.replicas() {
                     shard.seal().await.unwrap();
                     shard.compact();
                 }
@@ -145,7 +145,7 @@ impl Scenario {
             let listed = self.world.services.conversations.list(user, 0, &[], false).await.unwrap().items;
             let connection = self.world.connection();
             let attached = self.world.attach(user, connection).await.into_iter().flat_map(|answer| answer.rows);
-            self.world.tails.detach(crate::world::GATEWAY, connection, user);
+            self.world.detach(connection, user);
             let rows: Vec<_> = listed.into_iter().chain(attached).collect();
             assert_eq!(rows.len(), 6, "each conversation in the list and in the answer");
             for row in rows {
@@ -203,7 +203,7 @@ async fn only_the_sender_recalls_and_an_online_recipient_receives_the_recall() {
     let by = removals.recall(ann, group, seq, request).await.unwrap();
     assert_eq!(removals.recall(ann, group, seq, request).await.unwrap(), by, "a retry is the same recall");
     crate::world::eventually(|| world.sink.of(connection).contains(&(group, by)).then_some(())).await;
-    let shard = world.sequencer.shard_of(group);
+    let shard = world.replica_of(group);
     let record = shard.history(group, by, by, 1, usize::MAX).await.unwrap().remove(0);
     assert_eq!((record.head.kind, record.head.sender), (RecordKind::RECALL, ann));
     let bens = world.say(ben, group, "mine").await;
@@ -241,7 +241,7 @@ impl Clock for FrozenClock {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recall_counts_toward_the_conversations_rate_limit() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let [ann] = world.users(["ann"]).await;
     let group = world.group(ann, &[]).await;
     let [one, other] = [world.say(ann, group, "one").await, world.say(ann, group, "other").await];
@@ -261,7 +261,7 @@ async fn senders_can_recall_until_the_deadline_and_admins_at_any_time() {
     let [early, late] = [world.say(ben, group, "early").await, world.say(ben, group, "late").await];
     let (removals, request) = (&world.services.removals, id_now());
     let by = removals.recall(ben, group, early, request).await.unwrap();
-    let shard = world.sequencer.shard_of(group);
+    let shard = world.replica_of(group);
     world.later(Duration::from_millis(1100));
     shard.probe().await.unwrap();
     assert_eq!(removals.recall(ben, group, late, id_now()).await.unwrap_err().code, Code::NotAllowed);
@@ -300,14 +300,14 @@ async fn retention_keeps_the_newest_records_and_removes_no_more_than_a_twentieth
     removals.retain(group, keep).await.unwrap();
     let sweep = async |force| {
         let swept = removals.sweep(force, Instant::now() + Duration::from_secs(60)).await.unwrap();
-        let of = world.sequencer.shard_of(group).id();
+        let of = world.replica_of(group).id();
         let swept = swept.into_iter().find(|swept| swept.shard == of).unwrap();
         (swept.messages, swept.held_back, swept.complete)
     };
-    let floor = || world.sequencer.shard_of(group).read(|state, _| state.conversation(group).unwrap().floor().before.0);
+    let floor = || world.replica_of(group).read(|state, _| state.conversation(group).unwrap().floor().before.0);
     assert_eq!(sweep(false).await, (0, false, true), "what is not sealed is left alone");
     world.seal().await;
-    let stored = world.sequencer.shard_of(group).read(|state, _| state.stored());
+    let stored = world.replica_of(group).read(|state, _| state.stored());
     assert_eq!(stored, 100);
     let (messages, held_back, _) = sweep(false).await;
     assert!(held_back && messages > 0 && messages <= 5, "{messages} of {stored}");
@@ -353,7 +353,7 @@ async fn retention_keeps_a_users_system_notifications_until_they_are_read() {
     world.seal().await;
     let floor = async || {
         removals.sweep(true, Instant::now() + Duration::from_secs(60)).await.unwrap();
-        world.sequencer.shard_of(log).read(|state, _| state.conversation(log).unwrap().floor().before)
+        world.replica_of(log).read(|state, _| state.conversation(log).unwrap().floor().before)
     };
     assert_eq!(floor().await, SeqId(0));
     assert_eq!(world.services.receipts.read(ben, &[(log, SeqId(3))]).await, vec![]);
@@ -370,7 +370,7 @@ async fn retention_by_age_uses_the_log_timestamps() {
     for n in 0..40 {
         let seq = world.say(ann, group, &n.to_string()).await;
         world.say(ann, other, "kept").await;
-        let shard = world.sequencer.shard_of(group);
+        let shard = world.replica_of(group);
         times.push(shard.history(group, seq, seq, 1, usize::MAX).await.unwrap()[0].head.time.0);
         // Log timestamps have millisecond resolution, so advance the clock by a few milliseconds.
         world.later(Duration::from_millis(5));
@@ -381,14 +381,13 @@ async fn retention_by_age_uses_the_log_timestamps() {
     removals.retain(group, Some(Retention { age_ms, records: 0 })).await.unwrap();
     removals.sweep(true, Instant::now() + Duration::from_secs(60)).await.unwrap();
     let row = |conversation| {
-        let shard = world.sequencer.shard_of(conversation);
+        let shard = world.replica_of(conversation);
         shard.read(|state, _| (state.conversation(conversation).unwrap().floor(), state.time().0))
     };
     let (floor, now) = row(group);
     assert!(floor.before.0 > 20, "{floor:?}");
     assert!(floor.time.0 < now - age_ms, "nothing younger went");
-    let oldest =
-        world.sequencer.shard_of(group).history(group, floor.before, floor.before, 1, usize::MAX).await.unwrap();
+    let oldest = world.replica_of(group).history(group, floor.before, floor.before, 1, usize::MAX).await.unwrap();
     assert!(oldest.first().is_none_or(|record| record.head.time.0 > floor.time.0));
     assert_eq!(row(other).0.before, SeqId(0));
 }

@@ -29,7 +29,7 @@ async fn create_pre_upgrade_account(world: &World, name: &str) -> UserId {
     let looks = confusable_skeletons(name);
     let key = claimed(name, &looks).to_owned();
     let seed = AccountSeed { password_phc: String::new() };
-    let shard = world.sequencer.shard_of(name_home(&key));
+    let shard = world.replica_of(name_home(&key));
     let outcome = shard.execute(Command::ClaimName { name: name.into(), looks, seed, request: id_now() }).await;
     let Ok(Outcome::Claimed { user, .. }) = outcome else { panic!("{outcome:?}") };
     shard.wait_for(TIMEOUT, |state| state.name(&key).filter(|row| row.confirmed).map(|_| ())).await.unwrap();
@@ -59,7 +59,7 @@ async fn a_password_works_in_any_encoding_but_only_in_its_own_case() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_password_hashed_without_unicode_normalization_keeps_working() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let accounts = &world.services.accounts;
     let mixed = "cafe\u{301}\u{a0}cr\u{e8}me";
     for (name, password) in [("ann", NFC_TEXT), ("ben", NFD_TEXT), ("cam", mixed)] {
@@ -96,7 +96,7 @@ async fn equivalent_spellings_of_a_name_refer_to_the_same_account() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pre_upgrade_accounts_keep_their_names_and_are_found_by_normalized_name() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let sharp = create_pre_upgrade_account(&world, "Straße").await;
     let plain = create_pre_upgrade_account(&world, "Strasse").await;
     let alone = create_pre_upgrade_account(&world, "Weiß").await;
@@ -112,7 +112,7 @@ async fn pre_upgrade_accounts_keep_their_names_and_are_found_by_normalized_name(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_registration_that_is_retried_across_the_upgrade_makes_one_account() {
-    let (world, request) = (World::new().await, id_now());
+    let (world, request) = (World::standalone().await, id_now());
     let first = world.services.accounts.register("Straße", NFD_TEXT, request).await.unwrap();
     upgrade_format_level(&world).await;
     assert_eq!(world.services.accounts.register("Straße", NFD_TEXT, request).await.unwrap().user, first.user);
@@ -160,6 +160,6 @@ async fn a_timestamp_meaning_forever_is_clamped_to_a_json_safe_integer() {
     assert_eq!((settings.silenced[0].until, settings.links[0].until), (stored, stored));
     let muted = NewMarks { muted_until: Some(forever), ..NewMarks::default() };
     world.services.conversations.mark(ann, group, muted).await.unwrap();
-    let marks = world.sequencer.shard_of(group).look(|state, _| state.member(group, ann).map(|row| row.marks()));
+    let marks = world.replica_of(group).look(|state, _| state.member(group, ann).map(|row| row.marks()));
     assert_eq!(marks.await.unwrap().unwrap().muted_until, stored);
 }

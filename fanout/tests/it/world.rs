@@ -1,4 +1,7 @@
-//! The test fixture: one node's shards, services and live delivery, and a mock gateway that records what it receives.
+//! The test fixture: shards, services and live delivery, and a mock gateway that records what it receives.
+//!
+//! With `SKEIN_TEST_PLACEMENT=1`, the fixture is a cluster instead of one node, and the tests call the services of a node
+//! that has no replica of most shards.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -10,25 +13,29 @@ use bytes::Bytes;
 use fanout::service::{Outgoing, SendOutcome, Services};
 use fanout::tail::{Attachment, Delivery, GatewayId, Hint, Listener, Subscription, TailSink, Tails};
 use fanout::{Extras, Limits, Quote, extras};
+use futures::future::join_all;
+use logstore::RecordKind;
 use logstore::id::*;
-use logstore::{Journal, JournalOptions, RecordKind};
 use parking_lot::Mutex;
 use prost::Message;
 use sequencer::state::StateView;
-use sequencer::{Clock, CursorMoved, Sequencer, SequencerOptions, SystemClock};
-use tempfile::TempDir;
+use sequencer::{Clock, CursorMoved, Sequencer, Shard, SystemClock};
 use tokio::sync::oneshot;
+
+use crate::node::{Machine, Node};
 
 /// A timeout long enough that only a hung operation reaches it.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 pub const GATEWAY: GatewayId = GatewayId(1);
 
 pub struct World {
-    dir: TempDir,
-    journal: Journal,
+    /// The first node is the one whose services the tests call. The next three fields are its parts.
+    pub nodes: Vec<Node>,
     pub sequencer: Arc<Sequencer>,
     pub services: Arc<Services>,
     pub tails: Arc<Tails>,
+    /// Each shard's replica at startup, on whichever node it is.
+    replicas: Vec<Arc<Shard>>,
     pub sink: Arc<Sink>,
     connections: AtomicU64,
     places: Mutex<HashMap<(ConnectionId, ConversationId), u64>>,
@@ -51,64 +58,72 @@ impl World {
     }
 
     pub async fn with_limits(limits: Limits) -> World {
-        World::start_in_dir(tempfile::tempdir().unwrap(), limits).await
+        let is_placed = std::env::var_os("SKEIN_TEST_PLACEMENT").is_some_and(|value| value == "1");
+        World::start(if is_placed { Machine::cluster() } else { Machine::standalone() }, limits).await
     }
 
-    /// Restarts the node, so that data already written to segment files is no longer in memory.
+    /// One node at the first format level, for tests of older levels and of what happens within one process.
+    pub async fn standalone() -> World {
+        World::start(Machine::standalone(), Limits::default()).await
+    }
+
+    /// A cluster in which each shard is on one node.
+    pub async fn placed(limits: Limits) -> World {
+        World::start(Machine::cluster(), limits).await
+    }
+
+    /// Restarts the nodes, so that data already written to segment files is no longer in memory.
     pub async fn restarted(self) -> World {
         self.stop().await;
-        World::start_in_dir(self.dir, Limits::default()).await
+        let mut machines: Vec<Machine> = self.nodes.into_iter().map(|node| node.machine).collect();
+        machines.sort_by_key(|machine| machine.id);
+        World::start(machines, Limits::default()).await
     }
 
-    /// Shuts the node down.
+    /// Shuts the nodes down.
     pub async fn stop(&self) {
-        self.tails.shutdown().await;
-        self.sequencer.shutdown().await;
-        self.journal.close();
+        join_all(self.nodes.iter().map(Node::stop)).await;
     }
 
-    async fn start_in_dir(dir: TempDir, limits: Limits) -> World {
-        let journal_options = JournalOptions { file_bytes: 8 << 20, ..JournalOptions::default() };
-        let disk = logstore::io::real(dir.path());
-        let journal = Journal::open(disk, journal_options, Box::new(|error| panic!("{error}"))).unwrap();
-        let options = SequencerOptions {
-            node: NodeId(1),
-            shards: 4,
-            history: HistoryId(7),
-            entry_bytes_max: 64 << 10,
-            entries_in_flight: 2,
-            queue_commands_max: 100_000,
-            queue_bytes_max: 64 << 20,
-            tail_bytes: 16 << 20,
-            seal_bytes: 64 << 20,
-            seal_age: Duration::from_secs(600),
-            unsealed_bytes_max: 256 << 20,
-            seal_bytes_per_second: 1 << 30,
-            keeps_sealed: false,
-            merge_inputs: 16,
-            drop_within: Duration::from_secs(24 * 3600),
-            row_cache_bytes: 8 << 20,
-            block_cache_bytes: 8 << 20,
-        };
-        let clock = Arc::<OffsetClock>::default();
-        let sequencer = Sequencer::open(options, journal.clone(), clock.clone()).await.unwrap();
-        let limits = Arc::new(limits);
-        let services = Arc::new(Services::new(Arc::clone(&sequencer), Arc::clone(&limits)));
-        let tails = Tails::start(Arc::clone(&sequencer), limits);
-        let sink = Arc::new(Sink::default());
-        tails.register(GATEWAY, Arc::clone(&sink) as Arc<dyn TailSink>);
-        services.pass_receipts_to(Arc::clone(&tails));
+    async fn start(machines: Vec<Machine>, limits: Limits) -> World {
+        let (clock, sink) = (Arc::<OffsetClock>::default(), Arc::new(Sink::default()));
+        let mut nodes = Node::start_all(machines, limits, clock.clone()).await;
+        // Call a node with few replicas, and without the shard that stores the cluster metadata.
+        nodes.sort_by_key(|node| (node.sequencer.handles()[0].leads(), node.sequencer.local_replicas().len()));
+        let mut replicas: Vec<_> = nodes.iter().flat_map(|node| node.sequencer.local_replicas()).collect();
+        replicas.sort_by_key(|shard| shard.id());
+        for node in &nodes {
+            node.tails.register(GATEWAY, Arc::clone(&sink) as Arc<dyn TailSink>);
+        }
         World {
-            dir,
-            journal,
-            sequencer,
-            services,
-            tails,
+            sequencer: Arc::clone(&nodes[0].sequencer),
+            services: Arc::clone(&nodes[0].services),
+            tails: Arc::clone(&nodes[0].tails),
+            nodes,
+            replicas,
             sink,
             connections: AtomicU64::new(1),
             places: Mutex::default(),
             clock,
         }
+    }
+
+    /// One replica of each shard, in order of shard id.
+    pub fn replicas(&self) -> &[Arc<Shard>] {
+        &self.replicas
+    }
+
+    pub fn replica_of(&self, conversation: ConversationId) -> &Arc<Shard> {
+        &self.replicas[usize::from(self.sequencer.handle_of(conversation).id().0)]
+    }
+
+    pub fn replica_of_media(&self, media: MediaId) -> &Arc<Shard> {
+        &self.replicas[usize::from(self.sequencer.handle_of_media(media).id().0)]
+    }
+
+    /// The node that has a replica of the shard.
+    pub fn node_of(&self, shard: ShardId) -> &Node {
+        self.nodes.iter().find(|node| node.sequencer.handle(shard).unwrap().local().is_some()).unwrap()
     }
 
     /// Advances the shards' clock.
@@ -118,14 +133,9 @@ impl World {
 
     /// Seals every shard, which moves its journal entries to segment files.
     pub async fn seal(&self) {
-        for shard in self.sequencer.shards() {
+        for shard in self.replicas() {
             shard.seal().await.unwrap();
         }
-    }
-
-    /// The data directory.
-    pub fn dir(&self) -> &std::path::Path {
-        self.dir.path()
     }
 
     /// Creates accounts with these names.
@@ -183,7 +193,7 @@ impl World {
     pub async fn wait_for_signals(&self, user: UserId, count: u64) {
         let log = ConversationId::system(user);
         let is_told = |state: &StateView<'_>| (state.conversation(log)?.last_seq.0 >= count).then_some(());
-        self.sequencer.shard_of(log).wait_for(TIMEOUT, is_told).await.expect("the signal arrives");
+        self.replica_of(log).wait_for(TIMEOUT, is_told).await.expect("the signal arrives");
     }
 
     /// Returns the users in `others` who may see `user`'s presence.
@@ -215,13 +225,18 @@ impl World {
     /// Subscribes a connection on every shard.
     pub async fn attach(&self, user: UserId, connection: ConnectionId) -> Vec<Attachment> {
         let mut attachments = Vec::new();
-        for shard in self.sequencer.shards() {
+        for shard in self.replicas() {
             let announcement = Subscription { gateway: GATEWAY, connection, user, cursor: LogIndex(0), bodies: true };
-            let attachment = self.tails.announce(shard.id(), announcement).await.unwrap();
+            let attachment = self.node_of(shard.id()).tails.announce(shard.id(), announcement).await.unwrap();
             self.sink.fences.lock().insert((connection, shard.id()), attachment.as_of);
             attachments.push(attachment);
         }
         attachments
+    }
+
+    /// Ends a connection's subscriptions.
+    pub fn detach(&self, connection: ConnectionId, user: UserId) {
+        self.nodes.iter().for_each(|node| node.tails.detach(GATEWAY, connection, user));
     }
 
     /// Subscribes a connection to the shards on which this can complete without waiting, and returns those shards.
@@ -231,7 +246,13 @@ impl World {
         connection: ConnectionId,
         cursors: &[(ShardId, LogIndex)],
     ) -> Vec<ShardId> {
-        let answers = self.tails.announce_to_all(Listener { gateway: GATEWAY, connection }, user, cursors);
+        let mut answers = Vec::new();
+        for node in &self.nodes {
+            let here = cursors.iter().filter(|(shard, _)| self.node_of(*shard).machine.id == node.machine.id);
+            let here: Vec<_> = here.copied().collect();
+            answers.extend(node.tails.announce_to_all(Listener { gateway: GATEWAY, connection }, user, &here));
+        }
+        answers.sort_unstable();
         self.sink.fences.lock().extend(answers.iter().map(|(shard, as_of)| ((connection, *shard), *as_of)));
         answers.into_iter().map(|(shard, _)| shard).collect()
     }

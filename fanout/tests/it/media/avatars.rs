@@ -156,7 +156,8 @@ async fn avatars_are_deleted_with_an_erased_user_or_a_deleted_account() {
     let kept = story.new_avatar(ben).await;
     services.delete_account(cam, false).await.unwrap();
     services.removals.erase(ann).await.unwrap();
-    eventually(|| services.removals.erasures().is_empty().then_some(())).await;
+    let is_erased = || story.world.nodes.iter().all(|node| node.services.removals.erasures().is_empty());
+    eventually(|| is_erased().then_some(())).await;
     for media in gone {
         assert!(!story.can_download(ben, media).await);
     }
@@ -169,7 +170,7 @@ async fn avatar_references_left_pending_by_a_crash_are_resolved_from_the_profile
     let story = Scenario::with_avatars(Limits::default()).await;
     let [ann] = story.world.users(["ann"]).await;
     let (set, lost) = (story.upload(ann, NO_CONVERSATION).await, story.upload(ann, NO_CONVERSATION).await);
-    let home = story.world.sequencer.shard_of_media(set);
+    let home = story.world.replica_of_media(set);
     for media in [set, lost] {
         let refer = MediaStep::ReferAvatar { media, of: ConversationId::system(ann), attempt: 1, avatars_max: 1 };
         home.execute(Command::Media(Box::new(refer))).await.unwrap();
@@ -202,7 +203,7 @@ async fn the_number_of_avatars_that_use_one_file_is_limited() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_profile_set_before_the_upgrade_gets_its_avatar_afterwards() {
-    let story = Scenario::new().await;
+    let story = Scenario::in_world(World::standalone().await);
     let [ann, eve] = story.world.users(["ann", "eve"]).await;
     story.world.sequencer.upgrade_shard_formats(Level::SECOND).await.unwrap();
     let refused = story.world.create_media(ann, NO_CONVERSATION).await.unwrap_err();

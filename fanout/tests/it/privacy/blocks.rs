@@ -11,8 +11,7 @@ use super::conversation_summary;
 use crate::world::{World, eventually, id_now};
 
 /// Ann, Ben and Cam in one group, each with a connection. Ann has blocked Ben.
-async fn shared_group() -> (World, ConversationId, [UserId; 3], [ConnectionId; 3]) {
-    let world = World::new().await;
+async fn shared_group(world: World) -> (World, ConversationId, [UserId; 3], [ConnectionId; 3]) {
     let users @ [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
     let group = world.group(cam, &[ann, ben]).await;
     world.services.relations.block(ann, ben, true).await.unwrap();
@@ -32,7 +31,8 @@ fn receipt_recipients(user: UserId, receipts: &[(ConnectionId, CursorMoved)]) ->
 }
 
 async fn typing_recipients(world: &World, conversation: ConversationId, user: UserId) -> Vec<ConnectionId> {
-    world.tails.relay_typing(world.sequencer.shard_of(conversation).id(), conversation, user).await;
+    let shard = world.replica_of(conversation).id();
+    world.node_of(shard).tails.relay_typing(shard, conversation, user).await;
     let hints = std::mem::take(&mut *world.sink.hints.lock());
     assert!(hints.iter().all(|(_, hint)| *hint == Hint::Typing { conversation, user }));
     let mut told: Vec<_> = hints.into_iter().map(|(to, _)| to).collect();
@@ -42,7 +42,7 @@ async fn typing_recipients(world: &World, conversation: ConversationId, user: Us
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn typing_indicators_are_sent_in_neither_direction_until_the_block_ends() {
-    let (world, group, [ann, ben, cam], [anns, bens, cams]) = shared_group().await;
+    let (world, group, [ann, ben, cam], [anns, bens, cams]) = shared_group(World::new().await).await;
     assert_eq!(typing_recipients(&world, group, ann).await, [anns, cams]);
     assert_eq!(typing_recipients(&world, group, ben).await, [bens, cams]);
     assert_eq!(typing_recipients(&world, group, cam).await, [anns, bens, cams]);
@@ -52,7 +52,7 @@ async fn typing_indicators_are_sent_in_neither_direction_until_the_block_ends() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_block_applies_even_when_the_accounts_are_not_in_memory() {
-    let (world, group, [ann, ben, cam], _) = shared_group().await;
+    let (world, group, [ann, ben, cam], _) = shared_group(World::new().await).await;
     world.seal().await;
     let world = world.restarted().await;
     let [bens, cams] = [world.connection(), world.connection()];
@@ -63,7 +63,7 @@ async fn a_block_applies_even_when_the_accounts_are_not_in_memory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_blockers_receipts_reach_everyone_but_the_blocked_user() {
-    let (world, group, [ann, ben, cam], [anns, bens, cams]) = shared_group().await;
+    let (world, group, [ann, ben, cam], [anns, bens, cams]) = shared_group(World::standalone().await).await;
     let (seq, receipts) = (world.say(cam, group, "hello").await, &world.services.receipts);
     for user in [ann, ben] {
         assert_eq!(receipts.delivered(user, &[(group, seq)]).await, []);
@@ -88,7 +88,7 @@ async fn the_blockers_receipts_reach_everyone_but_the_blocked_user() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mentions_by_a_blocked_user_are_not_counted() {
-    let (world, group, [ann, ben, cam], _) = shared_group().await;
+    let (world, group, [ann, ben, cam], _) = shared_group(World::new().await).await;
     world.send_mention(ben, group, ann).await;
     let plain: SeqId = world.say(ben, group, "nobody yet").await;
     let mention = Extras { mentions: vec![ann.0], ..Extras::default() }.encode_to_vec();

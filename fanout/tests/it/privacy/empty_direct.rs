@@ -40,7 +40,7 @@ async fn a_refused_first_message_does_not_reveal_the_conversation() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn below_format_level_3_a_draft_makes_an_empty_direct_conversation_visible_to_its_author() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let conversations = &world.services.conversations;
     let direct = conversations.open_direct(ann, ben).await.unwrap().conversation;

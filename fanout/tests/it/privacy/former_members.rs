@@ -17,7 +17,7 @@ async fn rename_group(world: &World, owner: UserId, group: ConversationId, name:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn former_members_see_the_old_group_name_and_message_lifetime_after_an_upgrade_and_a_restart() {
-    let world = World::new().await;
+    let world = World::standalone().await;
     let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
     let (group, groups) = (world.group(ann, &[ben, cam]).await, &world.services.groups);
     groups.remove(ann, group, vec![ben], id_now()).await.unwrap();
@@ -59,8 +59,8 @@ async fn an_inviter_is_notified_of_answers_to_invitations_only_while_they_are_a_
     groups.edit(ann, group, GroupEdited::Roles { admin: true, users: vec![ben] }, id_now()).await.unwrap();
     groups.edit(ben, group, GroupEdited::Invited(vec![cam, dan, eve]), id_now()).await.unwrap();
     let log = ConversationId::system(ben);
-    let home = world.sequencer.shard_of(log).id();
-    let sent = || world.sequencer.shard_of(group).read(|state, _| state.last_effect_for(home));
+    let home = world.replica_of(log).id();
+    let sent = || world.replica_of(group).read(|state, _| state.last_effect_for(home));
     let before = sent();
     groups.remove(ann, group, vec![ben], id_now()).await.unwrap();
     groups.answer(cam, group, true, id_now()).await.unwrap();
@@ -71,5 +71,5 @@ async fn an_inviter_is_notified_of_answers_to_invitations_only_while_they_are_a_
     groups.answer(eve, group, true, id_now()).await.unwrap();
     world.wait_for_signals(ben, 1).await;
     let has_upkeep = |state: &StateView<'_>| state.conversation(group).unwrap().upkeep.is_some();
-    assert!(!world.sequencer.shard_of(group).look(|state, _| has_upkeep(state)).await.unwrap());
+    assert!(!world.replica_of(group).look(|state, _| has_upkeep(state)).await.unwrap());
 }

@@ -13,7 +13,7 @@ use crate::world::World;
 
 /// Upgrades every shard to storage format level 3.
 async fn upgrade_to_format_level_3(world: &World) {
-    for shard in world.sequencer.shards() {
+    for shard in world.replicas() {
         for level in shard.read(|state, _| state.level()).steps_to(Level::THIRD) {
             assert_eq!(shard.execute(Command::Level(level)).await.unwrap(), Outcome::Done);
         }

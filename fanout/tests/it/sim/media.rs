@@ -62,7 +62,7 @@ impl Scenario {
     /// Only then may the test recall those messages.
     pub async fn wait_for_picture_references(&mut self) {
         let Some(picture) = self.pictures.in_hand.take() else { return };
-        let shard = self.world.sequencer.shard_of_media(picture.id);
+        let shard = self.world.replica_of_media(picture.id);
         let noted = shard.wait_for(TIMEOUT, |state| state.media(picture.id)?.sending.is_empty().then_some(())).await;
         noted.expect("it is noted what has become of each message");
         self.pictures.sent.push(picture);

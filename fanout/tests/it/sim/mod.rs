@@ -25,7 +25,7 @@ use rand::{RngExt, SeedableRng};
 use sequencer::state::Role;
 use sequencer::{GroupEdited, GroupSet, Joining};
 
-use crate::world::{GATEWAY, World, eventually, id_now, outgoing};
+use crate::world::{World, eventually, id_now, outgoing};
 use media::Pictures;
 use notifications::Phones;
 use rules::{Act, Blocks, Rules};
@@ -287,7 +287,7 @@ impl Scenario {
 
     fn disconnect_device(&mut self, user: UserId) {
         if let Some(connection) = self.devices.remove(&user) {
-            self.world.tails.detach(GATEWAY, connection, user);
+            self.world.detach(connection, user);
         }
     }
 }
