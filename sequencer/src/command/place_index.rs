@@ -9,7 +9,7 @@ use crate::row::PlaceIndexStage;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PlaceIndexStep {
-    /// Moves the shard to this stage, which must not be `Off`. Ignored unless the shard is at the preceding stage.
+    /// Moves the shard to this stage. Ignored unless the shard is at the preceding stage.
     Advance(PlaceIndexStage),
     /// Tells the home shards of these users that each of them has a member row on this shard.
     Backfill(Vec<UserId>),

@@ -21,7 +21,6 @@ impl StateRow for UserShardsRow {
     }
 }
 
-/// `Off` is never stored: no command returns to it, and a shard's metadata row omits it.
 impl Field for PlaceIndexStage {
     fn write_to(&self, out: &mut impl Sink) {
         out.u8(*self as u8);
@@ -29,8 +28,8 @@ impl Field for PlaceIndexStage {
 
     fn read_from(f: &mut Fields<'_>) -> Result<PlaceIndexStage, Malformed> {
         match PlaceIndexStage::ALL.get(usize::from(f.u8()?)) {
-            None | Some(PlaceIndexStage::Off) => f.expected("a place index stage from 1 to 3"),
             Some(stage) => Ok(*stage),
+            None => f.expected("a place index stage from 0 to 3"),
         }
     }
 }

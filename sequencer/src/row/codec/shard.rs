@@ -9,7 +9,7 @@ use super::StateRow;
 use crate::codec::{Fields, Malformed, Sink};
 use crate::row::{
     Begun, ClusterMetadata, EndedGeneration, ErasedRow, Erasure, Erasures, Figures, InboxRow, Layout, MergedSpan,
-    OutboxHead, OwnRow, PlaceIndexStage, ShardRow, Trimmed, Unfinished,
+    OutboxHead, OwnRow, ShardRow, Trimmed, Unfinished,
 };
 
 impl StateRow for OutboxHead {
@@ -91,7 +91,7 @@ impl StateRow for ShardRow {
     }
 
     fn put_trailer(&self, out: &mut BytesMut) {
-        if self.own.place_index != PlaceIndexStage::Off {
+        if self.own.level >= crate::Level::SIXTH {
             out.field(&self.own.place_index);
         }
     }

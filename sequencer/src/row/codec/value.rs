@@ -22,8 +22,8 @@ pub(crate) const VERSION_WITH_IMPORT_PROGRESS: u8 = 3;
 /// - a shard's metadata row that lists unfinished operations.
 pub(crate) const ROW_VERSION_WITH_OPTIONAL_PARTS: u8 = 4;
 /// The encoding version of a shard's metadata row once the shard is upgraded beyond format level 1. This encoding is
-/// the format level, followed by the row's complete level 1 encoding, and by the stage of the place index unless that
-/// is off.
+/// the format level, followed by the row's complete level 1 encoding, and from format level 6 on by the stage of the
+/// place index.
 pub(crate) const ROW_VERSION_WITH_FORMAT_LEVEL: u8 = 5;
 /// Initial buffer capacity, enough for most rows.
 const INITIAL_BUFFER_BYTES: usize = 128;

@@ -288,6 +288,10 @@ impl<'a> StateView<'a> {
     /// always includes this shard. `None` unless this shard stores the user's account and the index is in use.
     pub fn indexed_shards(&self, user: UserId) -> Option<Vec<ShardId>> {
         if self.place_index() != PlaceIndexStage::InUse || !self.owns(ConversationId::system(user)) {
+            if !self.is_complete() {
+                // The view of a remote shard does not know the stage yet. Fetch the row in the same round trip.
+                self.user_shards(user);
+            }
             return None;
         }
         let mut shards = self.user_shards(user).map_or_else(Vec::new, |row| row.shards().to_vec());

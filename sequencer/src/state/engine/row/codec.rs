@@ -107,7 +107,7 @@ impl Row {
             Key::Shard => {
                 let mut row = ShardRow::decode(version, &mut f)?;
                 row.own.level = level;
-                if level >= Level::SIXTH && !f.is_at_end() {
+                if level >= Level::SIXTH {
                     row.own.place_index = f.field()?;
                 }
                 Row::Shard(Box::new(row))
