@@ -35,6 +35,9 @@ use crate::yield_now;
 /// full client frames. Beyond it, conversation summaries are sent without records, and the client fetches what it wants
 /// to show. Each shard's share is proportional to the number of hash buckets it owns.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
+/// The smallest share of one shard, which is its share in a cluster of 64 shards. In a larger cluster, a user has
+/// conversations on only a few of the shards.
+const SHARD_BACKLOG_BYTES_MIN: usize = BACKLOG_BYTES_MAX / 64;
 /// The number of rows and records read between yields, about 0.1 ms of work. Reads from memory would not yield
 /// otherwise.
 const READS_PER_YIELD: usize = 64;
@@ -105,7 +108,7 @@ impl SubscriptionSnapshot {
         let subscribers = members.iter().filter_map(|(id, member)| current_group_membership(*id, member));
         let generation = hub.lock().announce(announcement.listener(), user, subscribers);
         let (as_of, sealed) = (state.applied(), held.sealed().clone());
-        let backlog_bytes = BACKLOG_BYTES_MAX / Bucket::COUNT * state.buckets_owned() as usize;
+        let backlog_bytes = (BACKLOG_BYTES_MAX / Bucket::COUNT * state.buckets_owned() as usize).max(SHARD_BACKLOG_BYTES_MIN);
         Some(SubscriptionSnapshot {
             announcement,
             shard,
