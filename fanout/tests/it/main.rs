@@ -21,6 +21,7 @@ mod messages;
 mod node;
 mod pending;
 mod people;
+mod place_index;
 mod placement;
 mod privacy;
 mod pushes;

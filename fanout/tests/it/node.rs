@@ -24,6 +24,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Machine {
     pub id: NodeId,
     pub dir: TempDir,
+    /// The number of shards of the whole cluster.
+    pub shards: u16,
     /// The port for peers. It stays bound while the node is stopped, so that no other test can take it.
     peer_port: Option<TcpListener>,
 }
@@ -39,13 +41,13 @@ pub struct Node {
 
 impl Machine {
     pub fn standalone() -> Vec<Machine> {
-        vec![Machine { id: NodeId(1), dir: tempfile::tempdir().unwrap(), peer_port: None }]
+        vec![Machine { id: NodeId(1), dir: tempfile::tempdir().unwrap(), shards: SHARDS, peer_port: None }]
     }
 
     pub fn cluster() -> Vec<Machine> {
         let machine = |id| {
             let peer_port = Some(TcpListener::bind("127.0.0.1:0").unwrap());
-            Machine { id: NodeId(id), dir: tempfile::tempdir().unwrap(), peer_port }
+            Machine { id: NodeId(id), dir: tempfile::tempdir().unwrap(), shards: SHARDS, peer_port }
         };
         (1..=CLUSTER_NODES).map(machine).collect()
     }
@@ -56,7 +58,7 @@ impl Machine {
     }
 
     async fn open_sequencer(&self, nodes: &[ClusterNode], journal: Journal, clock: Arc<dyn Clock>) -> Arc<Sequencer> {
-        let options = sequencer_options(self.id);
+        let options = sequencer_options(self.id, self.shards);
         let Some(port) = &self.peer_port else { return Sequencer::open(options, journal, clock).await.unwrap() };
         port.set_nonblocking(true).unwrap();
         let listener = tokio::net::TcpListener::from_std(port.try_clone().unwrap()).unwrap();
@@ -76,7 +78,7 @@ impl Node {
         let starts = machines.into_iter().map(|machine| Node::start(machine, &peers, &limits, clock.clone()));
         let started = async {
             let nodes = join_all(starts).await;
-            while nodes.iter().map(Node::shards_led).sum::<usize>() < usize::from(SHARDS) {
+            while nodes.iter().map(Node::shards_led).sum::<usize>() < usize::from(nodes[0].machine.shards) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             nodes
@@ -110,10 +112,10 @@ impl Node {
     }
 }
 
-fn sequencer_options(node: NodeId) -> SequencerOptions {
+fn sequencer_options(node: NodeId, shards: u16) -> SequencerOptions {
     SequencerOptions {
         node,
-        shards: SHARDS,
+        shards,
         history: HISTORY,
         entry_bytes_max: 64 << 10,
         entries_in_flight: 2,

@@ -67,6 +67,13 @@ impl World {
         World::start(Machine::standalone(), Limits::default()).await
     }
 
+    /// Like `standalone`, with this many shards.
+    pub async fn with_shards(shards: u16) -> World {
+        let mut machines = Machine::standalone();
+        machines[0].shards = shards;
+        World::start(machines, Limits::default()).await
+    }
+
     /// A cluster in which each shard is on one node.
     pub async fn placed(limits: Limits) -> World {
         World::start(Machine::cluster(), limits).await

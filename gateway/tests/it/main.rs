@@ -23,6 +23,7 @@ mod link_authentication;
 mod media;
 mod node;
 mod omitted_bounds;
+mod place_index;
 mod presence;
 mod protocol_page;
 mod raw;

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod abuse;
+mod attach_cost;
 mod audit;
 mod avatars;
 mod backend_api;

@@ -13,14 +13,14 @@ use logstore::id::{
 };
 use sequencer::cluster::{Change, MediaDisposition, NodeState};
 use sequencer::state::{
-    AccountStatus, BotKey, Changed, ConversationRow, Interval, Key, MemberRow, NameRow, News, Peer, PhcMark, Profile,
+    AccountStatus, BotKey, Changed, ConversationRow, Interval, Key, MemberRow, NameRow, News, Peer, PhcMark, PlaceIndexStage, Profile,
     Reaction, Reactor, RelationRow, Role, UserRow, WhoMayWrite, WhoSees,
 };
 use sequencer::store::Row;
 use sequencer::{
     AccountSeed, BackendStep, Batch, Befriended, BotStep, Command, ContactChange, CountReactions, CursorMove, Edit,
     Effect, Follow, FriendStep, GroupChange, GroupEdit, GroupEdited, GroupSet, Import, ImportId, ImportedRecord,
-    Joining, Level, LinkId, MapStep, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange,
+    Joining, Level, LinkId, MapStep, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange, PlaceIndexStep,
     React, Recall, Redaction, Retention, Send, Sessions, Token, TokenChange, TokenHeld, TokenOf, UploadTerms, Woken,
     encoded_len,
 };
@@ -119,6 +119,7 @@ fn a_value_that_the_encoder_never_writes_is_refused_after_its_last_byte() {
         (61, le![edit, 0u64, [2u8, 1, 0, 0]]),
         (66, le![102u64, 0u8]),
         (67, le![0u8]),
+        (167, le![4u8]),
         (26, le![0u8]),
     ];
     for (kind, fields) in ends_in_error {
@@ -136,6 +137,8 @@ fn every_command_requires_its_expected_format_level() {
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
+            167 | 168 => Level::SIXTH,
+            10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::Placed { .. })) => Level::SIXTH,
             60 if matches!(command, Command::Personal(Personal { what: PersonalChange::Open, .. })) => Level::THIRD,
             _ => Level::FIRST,
         };
@@ -163,6 +166,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         message_cases,
         media_cases,
         push_cases,
+        place_index_cases,
         import_cases,
     ];
     features.into_iter().flat_map(|cases: fn() -> Vec<GoldenCase>| cases())
@@ -221,6 +225,7 @@ fn effect_cases() -> Vec<GoldenCase> {
         (Effect::TokenTaken(held), le![34u8, 102u64, "apns", "t", 1u64]),
         (Effect::BotOwned { bot: BEN, owner: ANN, rests: true }, le![40u8, 103u64, 102u64, true]),
         (Effect::BotGone { bot: BEN, owner: ANN }, le![41u8, 103u64, 102u64]),
+        (Effect::Placed { user: ANN, shard: ShardId(4) }, le![166u8, 102u64, 4u16]),
     ];
     let carry = |effect| Command::Effects { from: ShardId(1), incarnation: 2, first: 3, effects: vec![effect] };
     effects.map(|(effect, bytes)| (carry(effect), 10, le![1u16, 2u64, 3u64, 1u32, bytes])).into()
@@ -338,6 +343,16 @@ fn cluster_map_cases() -> Vec<GoldenCase> {
         (MapStep::Reached { shard: ShardId(3), plan: 8 }, 151, le![3u16, 8u64]),
     ];
     steps.map(|(step, kind, fields)| (Command::Map(Box::new(step)), kind, fields)).into()
+}
+
+fn place_index_cases() -> Vec<GoldenCase> {
+    let steps = [
+        (PlaceIndexStep::Advance(PlaceIndexStage::Filling), 167, le![1u8]),
+        (PlaceIndexStep::Advance(PlaceIndexStage::Filled), 167, le![2u8]),
+        (PlaceIndexStep::Advance(PlaceIndexStage::InUse), 167, le![3u8]),
+        (PlaceIndexStep::Backfill(vec![ANN]), 168, le![1u32, 102u64]),
+    ];
+    steps.map(|(step, kind, fields)| (Command::PlaceIndex(step), kind, fields)).into()
 }
 
 fn group_cases() -> Vec<GoldenCase> {

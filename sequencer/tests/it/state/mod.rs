@@ -23,6 +23,7 @@ mod merges;
 mod metadata;
 mod people;
 mod personal;
+mod place_index;
 mod prefetch;
 mod properties;
 mod push_tokens;

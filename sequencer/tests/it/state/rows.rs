@@ -16,9 +16,9 @@ use sequencer::state::{
     AccountStatus, AvatarRef, Begun, Changed, ChangesRow, ClusterMetadata, Contact, ConversationRow, DirectRow,
     EndedGeneration, ErasedRow, Erasure, Erasures, Figures, Floor, Follower, Followers, Friendship, GroupRow,
     GroupSettings, Importing, InGroup, InboxRow, Interval, JoinLink, Key, Layout, MediaRow, MemberRow, MergedSpan,
-    NameRow, OutboxHead, OwnRow, Peer, Pending, Person, PersonalRow, Pin, Profile, PushToken, PushTokensRow, Reaction,
+    NameRow, OutboxHead, OwnRow, Peer, Pending, Person, PersonalRow, Pin, PlaceIndexStage, Profile, PushToken, PushTokensRow, Reaction,
     Reactor, ReactorsRow, Recalled, RedactionTarget, RelationRow, Role, SessionRow, ShardRow, Silenced, Trimmed,
-    Unfinished, Upkeep, UploadsRow, UserRow, WhoMayWrite, WhoSees,
+    Unfinished, Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees,
 };
 use sequencer::store::Row;
 use sequencer::{AccountSeed, Effect, ImportId, Joining, LinkId, Marks, MediaAbout, MessageName, Retention, Token};
@@ -65,6 +65,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         (any_conversation_id(), any_id(), any::<u8>()).prop_map(|(of, seq, part)| Key::Reactors(of, SeqId(seq), part)),
         any_id().prop_map(|media| Key::Media(MediaId(media))),
         any_user_id().prop_map(Key::Uploads),
+        any_user_id().prop_map(Key::UserShards),
         any_conversation_id().prop_map(Key::Lifetimes),
         any_redacted().prop_map(|note| Key::Redacted(Box::new(note))),
     ]
@@ -364,6 +365,9 @@ fn any_shard_own_row() -> impl Strategy<Value = OwnRow> {
             }
             own.layout = layout;
             own.unfinished = unfinished;
+            if incarnation % 2 == 1 {
+                (own.level, own.place_index) = (sequencer::Level::SIXTH, PlaceIndexStage::Filled);
+            }
             if let Some(erasures) = erasures {
                 own.trimmed = Trimmed { day: 1, on_day: epoch / 2, ever: epoch / 2 };
                 own.erasures = erasures_of(erasures);
@@ -519,6 +523,10 @@ fn any_key_and_row() -> impl Strategy<Value = (Key, Row)> {
         (any::<[u64; 2]>(), vec(any::<[u64; 2]>(), 0..3)).prop_map(|([day, bytes_on_day], open)| {
             let open = open.into_iter().map(|[media, until]| (MediaId(media), TimeMs(until))).collect();
             (Key::Uploads(UserId(1)), Row::Uploads(UploadsRow { day, bytes_on_day, open }))
+        }),
+        vec(any_shard_id(), 0..12).prop_map(|shards| {
+            let row = shards.into_iter().fold(UserShardsRow::default(), |row, shard| row.with(shard).unwrap_or(row));
+            (Key::UserShards(UserId(1)), Row::UserShards(row))
         }),
         any_lifetimes().prop_map(|lifetimes| (Key::Lifetimes(ConversationId(1)), Row::Lifetimes(lifetimes))),
     ]

@@ -181,9 +181,14 @@ pub fn free_addresses<const N: usize>() -> [String; N] {
 
 /// Sends a GET request to a server's HTTP port and returns the JSON body.
 pub fn get_json(http: &str, path: &str) -> Value {
+    serde_json::from_str(&get_text(http, path)).unwrap()
+}
+
+/// Sends a GET request to a server's HTTP port and returns the body.
+pub fn get_text(http: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(http).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
-    serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
+    answer.split_once("\r\n\r\n").unwrap().1.to_owned()
 }

@@ -13,7 +13,9 @@ use crate::wire::row::Row;
 use crate::wire::{proto, record};
 
 mod interest;
+mod model;
 mod order;
+mod places;
 mod round;
 
 const THIS_CONNECTION: ConnectionId = ConnectionId(77);
