@@ -108,7 +108,8 @@ impl SubscriptionSnapshot {
         let subscribers = members.iter().filter_map(|(id, member)| current_group_membership(*id, member));
         let generation = hub.lock().announce(announcement.listener(), user, subscribers);
         let (as_of, sealed) = (state.applied(), held.sealed().clone());
-        let backlog_bytes = (BACKLOG_BYTES_MAX / Bucket::COUNT * state.buckets_owned() as usize).max(SHARD_BACKLOG_BYTES_MIN);
+        let backlog_bytes =
+            (BACKLOG_BYTES_MAX / Bucket::COUNT * state.buckets_owned() as usize).max(SHARD_BACKLOG_BYTES_MIN);
         Some(SubscriptionSnapshot {
             announcement,
             shard,

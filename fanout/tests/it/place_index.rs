@@ -31,7 +31,8 @@ async fn after_an_upgrade_the_index_lists_conversations_from_segments_and_from_m
     });
     futures::future::join_all(upgrades).await;
     // The first shard is the last to put the index to use.
-    let in_use = shards[0].wait_for(BUILD_TIMEOUT, |state| (state.place_index() == PlaceIndexStage::InUse).then_some(()));
+    let in_use =
+        shards[0].wait_for(BUILD_TIMEOUT, |state| (state.place_index() == PlaceIndexStage::InUse).then_some(()));
     in_use.await.expect("the index is put to use");
 
     let later = world.group(ben, &[cy]).await;

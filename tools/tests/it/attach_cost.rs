@@ -94,7 +94,8 @@ async fn an_attach_costs_the_same_few_frames_and_subscriptions_with_64_and_with_
         let deadline = Instant::now() + TIMEOUT;
         let (frames, conversations, subscriptions) = loop {
             let cost @ (_, conversations, subscriptions) = cluster.attach(&token).await;
-            if (conversations == CONVERSATIONS && subscriptions < usize::from(shards) / 2) || Instant::now() > deadline {
+            if (conversations == CONVERSATIONS && subscriptions < usize::from(shards) / 2) || Instant::now() > deadline
+            {
                 break cost;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;

@@ -13,16 +13,16 @@ use logstore::id::{
 };
 use sequencer::cluster::{Change, MediaDisposition, NodeState};
 use sequencer::state::{
-    AccountStatus, BotKey, Changed, ConversationRow, Interval, Key, MemberRow, NameRow, News, Peer, PhcMark, PlaceIndexStage, Profile,
-    Reaction, Reactor, RelationRow, Role, UserRow, WhoMayWrite, WhoSees,
+    AccountStatus, BotKey, Changed, ConversationRow, Interval, Key, MemberRow, NameRow, News, Peer, PhcMark,
+    PlaceIndexStage, Profile, Reaction, Reactor, RelationRow, Role, UserRow, WhoMayWrite, WhoSees,
 };
 use sequencer::store::Row;
 use sequencer::{
     AccountSeed, BackendStep, Batch, Befriended, BotStep, Command, ContactChange, CountReactions, CursorMove, Edit,
     Effect, Follow, FriendStep, GroupChange, GroupEdit, GroupEdited, GroupSet, Import, ImportId, ImportedRecord,
-    Joining, Level, LinkId, MapStep, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange, PlaceIndexStep,
-    React, Recall, Redaction, Retention, Send, Sessions, Token, TokenChange, TokenHeld, TokenOf, UploadTerms, Woken,
-    encoded_len,
+    Joining, Level, LinkId, MapStep, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange,
+    PlaceIndexStep, React, Recall, Redaction, Retention, Send, Sessions, Token, TokenChange, TokenHeld, TokenOf,
+    UploadTerms, Woken, encoded_len,
 };
 
 /// Concatenates fields. Integers are little-endian, a string follows its length as a `u32`, and bytes are copied.
@@ -138,7 +138,9 @@ fn every_command_requires_its_expected_format_level() {
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
             167 | 168 => Level::SIXTH,
-            10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::Placed { .. })) => Level::SIXTH,
+            10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::Placed { .. })) => {
+                Level::SIXTH
+            }
             60 if matches!(command, Command::Personal(Personal { what: PersonalChange::Open, .. })) => Level::THIRD,
             _ => Level::FIRST,
         };

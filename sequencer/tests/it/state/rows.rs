@@ -16,9 +16,9 @@ use sequencer::state::{
     AccountStatus, AvatarRef, Begun, Changed, ChangesRow, ClusterMetadata, Contact, ConversationRow, DirectRow,
     EndedGeneration, ErasedRow, Erasure, Erasures, Figures, Floor, Follower, Followers, Friendship, GroupRow,
     GroupSettings, Importing, InGroup, InboxRow, Interval, JoinLink, Key, Layout, MediaRow, MemberRow, MergedSpan,
-    NameRow, OutboxHead, OwnRow, Peer, Pending, Person, PersonalRow, Pin, PlaceIndexStage, Profile, PushToken, PushTokensRow, Reaction,
-    Reactor, ReactorsRow, Recalled, RedactionTarget, RelationRow, Role, SessionRow, ShardRow, Silenced, Trimmed,
-    Unfinished, Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees,
+    NameRow, OutboxHead, OwnRow, Peer, Pending, Person, PersonalRow, Pin, PlaceIndexStage, Profile, PushToken,
+    PushTokensRow, Reaction, Reactor, ReactorsRow, Recalled, RedactionTarget, RelationRow, Role, SessionRow, ShardRow,
+    Silenced, Trimmed, Unfinished, Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees,
 };
 use sequencer::store::Row;
 use sequencer::{AccountSeed, Effect, ImportId, Joining, LinkId, Marks, MediaAbout, MessageName, Retention, Token};
