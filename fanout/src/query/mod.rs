@@ -42,6 +42,7 @@ pub(crate) enum QueryKind {
     AbandonedMedia = 40,
     SegmentOfEntry = 41,
     ReplayStart = 42,
+    Blocks = 43,
 }
 
 /// A request to one shard, and the code that answers it.

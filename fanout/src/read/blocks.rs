@@ -1,37 +1,60 @@
 //! Looks up the users that a user has blocked, for reads on shards other than the one that holds the user's account.
 //!
 //! The state row of a 1:1 conversation records whether its users have blocked each other, but a group's row does not.
-//! In a group, blocks are therefore applied by reading the blocking user's account, which may be on another node.
+//! In a group, blocks are therefore applied by reading the blocking user's account. Accounts on other nodes cost one call
+//! per node, which returns only their block lists.
 //!
 //! Invariant: if an account cannot be read, it is never treated as having an empty block list. Each caller decides how
 //! to handle the missing list.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{join, join_all};
 use hashbrown::HashMap;
 use logstore::id::{ConversationId, ShardId, UserId};
+use prost::Message;
 use sequencer::state::{Person, StateView};
-use sequencer::{Sequencer, ShardHandle};
+use sequencer::{Sequencer, Shard, ShardHandle};
 
-/// The users that one user has blocked. It shares the account's contact list instead of copying it.
+use crate::query::{self, Answer, Query, QueryKind};
+
+/// The users that one user has blocked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BlockedUsers(Option<Arc<Person>>);
+pub(crate) enum BlockedUsers {
+    #[default]
+    Nobody,
+    /// The contact list of a local account, which is shared instead of copied.
+    Contacts(Arc<Person>),
+    /// The ids that another node has returned, in ascending order.
+    Listed(Arc<[UserId]>),
+}
 
 impl BlockedUsers {
     /// Whether the user has blocked `other`.
     pub fn has(&self, other: UserId) -> bool {
-        self.0.as_ref().and_then(|person| person.contacts.get(&other)).is_some_and(|contact| contact.is_blocked)
+        match self {
+            BlockedUsers::Nobody => false,
+            BlockedUsers::Contacts(person) => person.contacts.get(&other).is_some_and(|contact| contact.is_blocked),
+            BlockedUsers::Listed(users) => users.binary_search(&other).is_ok(),
+        }
     }
 
-    /// Whether the user has blocked nobody.
-    pub fn is_empty(&self) -> bool {
-        self.0.as_ref().is_none_or(|person| !person.contacts.values().any(|contact| contact.is_blocked))
+    /// The blocked users, in ascending order.
+    pub fn to_vec(&self) -> Vec<UserId> {
+        match self {
+            BlockedUsers::Nobody => Vec::new(),
+            BlockedUsers::Contacts(person) => {
+                person.contacts.iter().filter(|(_, contact)| contact.is_blocked).map(|(user, _)| *user).collect()
+            }
+            BlockedUsers::Listed(users) => users.to_vec(),
+        }
     }
 
     /// Reads a user's block list from the state of the shard that holds their account.
     pub fn of(state: &StateView<'_>, user: UserId) -> BlockedUsers {
-        BlockedUsers(state.user(user).and_then(|row| row.person.clone()))
+        state.user(user).and_then(|row| row.person.clone()).map_or(BlockedUsers::Nobody, BlockedUsers::Contacts)
     }
 
     /// Reads a user's block list without waiting. `None` if their account is not in this node's memory.
@@ -41,38 +64,113 @@ impl BlockedUsers {
 
     /// Reads a user's block list. `None` if their account cannot be read.
     pub async fn load(sequencer: &Sequencer, user: UserId) -> Option<BlockedUsers> {
-        account_shard(sequencer, user)
-            .look(|state| BlockedUsers::of(state, user))
-            .await
-            .inspect_err(log_unreadable_account)
-            .ok()
+        match BlockedUsers::in_memory(sequencer, user) {
+            Some(blocks) => Some(blocks),
+            None => BlockedUsers::load_all(sequencer, &[user]).await.remove(&user),
+        }
     }
 
     /// Reads the block lists of several users, with one read per shard that holds any of their accounts. Omits users
     /// whose accounts cannot be read.
     pub async fn load_all(sequencer: &Sequencer, users: &[UserId]) -> HashMap<UserId, BlockedUsers> {
-        let mut homes: HashMap<ShardId, (&ShardHandle, Vec<UserId>)> = HashMap::new();
-        for &user in users {
-            let home = account_shard(sequencer, user);
-            homes.entry(home.id()).or_insert_with(|| (home, Vec::new())).1.push(user);
-        }
-        let mut reads = Vec::with_capacity(homes.len());
-        for (home, users) in homes.into_values() {
-            reads.push(load_blocks_from_shard(home, users));
-        }
-        join_all(reads).await.into_iter().flatten().collect()
+        load_from_homes(sequencer, users, true).await
+    }
+
+    /// Like `load_all`, but no node reads from disk. Omits users whose accounts are not in memory.
+    pub async fn load_all_from_memory(sequencer: &Sequencer, users: &[UserId]) -> HashMap<UserId, BlockedUsers> {
+        load_from_homes(sequencer, users, false).await
     }
 }
 
-async fn load_blocks_from_shard(home: &ShardHandle, users: Vec<UserId>) -> Vec<(UserId, BlockedUsers)> {
-    let found = home.look(|state| users.iter().map(|&user| (user, BlockedUsers::of(state, user))).collect::<Vec<_>>());
-    found.await.inspect_err(log_unreadable_account).unwrap_or_default()
+async fn load_from_homes(
+    sequencer: &Sequencer,
+    users: &[UserId],
+    may_read_disk: bool,
+) -> HashMap<UserId, BlockedUsers> {
+    let mut homes: HashMap<ShardId, (&ShardHandle, Vec<UserId>)> = HashMap::new();
+    for &user in users {
+        let home = account_shard(sequencer, user);
+        homes.entry(home.id()).or_insert_with(|| (home, Vec::new())).1.push(user);
+    }
+    let (mut local, mut remote) = (Vec::new(), Vec::new());
+    for (home, users) in homes.into_values() {
+        match query::usable_replica(home) {
+            Some(replica) => local.push(async move { load_from_replica(&replica, &users, may_read_disk).await }),
+            None => {
+                remote.push((home.id(), ReadBlocks { users: users.iter().map(|user| user.0).collect(), may_read_disk }))
+            }
+        }
+    }
+    let (local, replies) = join(join_all(local), query::ask_remote(sequencer, remote)).await;
+    let mut blocks: HashMap<UserId, BlockedUsers> = local.into_iter().flatten().collect();
+    for (shard, reply) in replies {
+        match reply {
+            Ok(reply) => blocks.extend(reply.lists.into_iter().map(|(user, list)| (UserId(user), list.into()))),
+            Err(error) => tracing::debug!(%shard, %error, "cannot read the blocked users of accounts on another node"),
+        }
+    }
+    blocks
+}
+
+async fn load_from_replica(home: &Shard, users: &[UserId], may_read_disk: bool) -> Vec<(UserId, BlockedUsers)> {
+    if !may_read_disk {
+        let in_memory = |&user: &UserId| home.look_in_memory(|state, _| (user, BlockedUsers::of(state, user)));
+        return users.iter().filter_map(in_memory).collect();
+    }
+    let found =
+        home.look(|state, _| users.iter().map(|&user| (user, BlockedUsers::of(state, user))).collect::<Vec<_>>());
+    found
+        .await
+        .inspect_err(|error| tracing::warn!(%error, "cannot read an account's blocked users"))
+        .unwrap_or_default()
 }
 
 fn account_shard(sequencer: &Sequencer, user: UserId) -> &ShardHandle {
     sequencer.handle_of(ConversationId::system(user))
 }
 
-fn log_unreadable_account(error: &sequencer::Error) {
-    tracing::warn!(%error, "cannot read an account's blocked users");
+/// Reads the block lists of some of a shard's accounts.
+#[derive(Message)]
+pub(crate) struct ReadBlocks {
+    #[prost(uint64, repeated, tag = "1")]
+    users: Vec<u64>,
+    #[prost(bool, tag = "2")]
+    may_read_disk: bool,
+}
+
+#[derive(Message)]
+pub(crate) struct BlockLists {
+    /// One list for each account that could be read.
+    #[prost(btree_map = "uint64, message", tag = "1")]
+    lists: BTreeMap<u64, BlockList>,
+}
+
+#[derive(PartialEq, Message)]
+struct BlockList {
+    #[prost(uint64, repeated, tag = "1")]
+    blocked: Vec<u64>,
+}
+
+impl From<BlockList> for BlockedUsers {
+    fn from(list: BlockList) -> BlockedUsers {
+        BlockedUsers::Listed(list.blocked.into_iter().map(UserId).collect())
+    }
+}
+
+impl Query for ReadBlocks {
+    const KIND: QueryKind = QueryKind::Blocks;
+    type Context = Sequencer;
+    type Reply = BlockLists;
+
+    fn answer<'a>(self, _: &'a Arc<Sequencer>, shard: &'a Shard) -> Answer<'a, BlockLists> {
+        let users: Vec<UserId> = self.users.into_iter().map(UserId).collect();
+        let may_read_disk = self.may_read_disk;
+        async move {
+            let found = load_from_replica(shard, &users, may_read_disk).await;
+            let list =
+                |blocks: BlockedUsers| BlockList { blocked: blocks.to_vec().iter().map(|user| user.0).collect() };
+            Ok(BlockLists { lists: found.into_iter().map(|(user, blocks)| (user.0, list(blocks))).collect() })
+        }
+        .boxed()
+    }
 }

@@ -97,7 +97,7 @@ impl UnreadSpan {
             return counts;
         }
         self.blocks = BlockedUsers::load(sequencer, user).await.unwrap_or_default();
-        if self.blocks.is_empty() { counts } else { self.count(user, id, shard).await }
+        if self.blocks.to_vec().is_empty() { counts } else { self.count(user, id, shard).await }
     }
 
     /// Returns this range of unread messages, without the messages that have been removed from the conversation.

@@ -159,6 +159,7 @@ impl Services {
 /// Answers the queries that other nodes send for the replicas on this node.
 fn serve_queries(core: &Arc<ServiceContext>) {
     let sequencer = &core.sequencer;
+    query::serve::<crate::read::blocks::ReadBlocks>(sequencer, sequencer);
     query::serve::<conversation::badge::CountBadge>(sequencer, core);
     query::serve::<conversation::erasure::ListErasures>(sequencer, sequencer);
     query::serve::<conversation::order::ListSortKeys>(sequencer, core);

@@ -54,16 +54,14 @@ pub(super) async fn find_blocked_mentions(tail: &ShardTail, batch: &TailBatch) -
             continue;
         }
         let users = mentioned_or_quoted_subscribers(tail, head, record.body(&batch.payload));
-        let may_load = users.len() <= LOADED_ACCOUNTS_MAX;
-        for user in users.into_iter().map(UserId) {
-            let blocks = match may_load {
-                true => BlockedUsers::load(&tail.sequencer, user).await,
-                false => BlockedUsers::in_memory(&tail.sequencer, user),
-            };
-            if blocks.is_some_and(|blocks| blocks.has(head.sender)) {
-                found.push((position, user));
-            }
-        }
+        let users: Vec<UserId> = users.into_iter().map(UserId).collect();
+        let blocks = match users.len() {
+            0 => continue,
+            1..=LOADED_ACCOUNTS_MAX => BlockedUsers::load_all(&tail.sequencer, &users).await,
+            _ => BlockedUsers::load_all_from_memory(&tail.sequencer, &users).await,
+        };
+        found
+            .extend(blocks.into_iter().filter(|(_, blocks)| blocks.has(head.sender)).map(|(user, _)| (position, user)));
     }
     found.sort_unstable();
     found

@@ -20,7 +20,7 @@ use crate::outbound::push::{Notification, PushTarget};
 use crate::read::blocks::BlockedUsers;
 use crate::read::changes::ChangeSet;
 use crate::service::Services;
-use crate::{Extras, Limits, RequestError};
+use crate::{Code, Extras, Limits, RequestError};
 
 /// How long a push provider keeps an undelivered notification. A phone that was off for a week still gets it.
 pub(super) const NOTIFICATION_TTL_SECS: u32 = 7 * 24 * 3600;
@@ -128,8 +128,8 @@ impl PushDecider {
         with_edits_applied(shard, call.place, &mut records).await?;
         records.retain(|record| record.head.body != BodyPlace::Removed);
         let why = if records.is_empty() { SkipReason::Removed } else { SkipReason::NotHis };
-        let home = self.sequencer.handle_of(ConversationId::system(user));
-        let blocks = home.look(|state| BlockedUsers::of(state, user)).await?;
+        let unreadable = || RequestError::new(Code::Unavailable, "cannot read the user's block list");
+        let blocks = BlockedUsers::load(&self.sequencer, user).await.ok_or_else(unreadable)?;
         records.retain(|record| !blocks.has(record.head.sender));
         while let Some(record) = records.pop() {
             let extras = Extras::of(record.head.kind, &record.body);
