@@ -6,11 +6,10 @@
 //! Invariants: nothing here waits. A connection receives a shard's entries in order.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use fanout::give_way;
 use logstore::id::{ConnectionId, ConversationName, LogIndex};
-use parking_lot::{Mutex, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use sequencer::CursorMoved;
 
 use super::gateway::Gateway;
@@ -28,13 +27,30 @@ use crate::wire::{convert, proto, record};
 /// being delivered immediately.
 const LARGE_GROUP_CONNECTIONS: usize = 128;
 
-/// One shard's delivery scheduler.
-#[derive(Default)]
-pub(super) struct ShardDeliveryState {
-    scheduler: Mutex<DeliveryScheduler>,
-    /// Whether a task is currently working through this shard's pending deliveries. If so, some deliveries may still be
-    /// pending. Changed only under the scheduler's lock.
-    is_served: AtomicBool,
+/// The delivery schedulers of all shards.
+pub(super) struct ShardSchedulers {
+    by_slot: Box<[Mutex<DeliveryScheduler>]>,
+    /// The slots of the shards that may have pending deliveries, each of which a task is working through. A slot is added
+    /// or removed only under its scheduler's lock. With this list, a receipt need not look at every shard.
+    served: RwLock<Vec<usize>>,
+}
+
+impl ShardSchedulers {
+    pub(super) fn new(shards: usize) -> ShardSchedulers {
+        ShardSchedulers { by_slot: (0..shards).map(|_| Mutex::default()).collect(), served: RwLock::default() }
+    }
+
+    /// Records that a task will work through a shard's pending deliveries. Returns `false` if one is doing so already.
+    fn start_serving(&self, slot: usize) -> bool {
+        let mut served = self.served.write();
+        let is_new = !served.contains(&slot);
+        served.extend(is_new.then_some(slot));
+        is_new
+    }
+
+    fn stop_serving(&self, slot: usize) {
+        self.served.write().retain(|other| *other != slot);
+    }
 }
 
 impl Gateway {
@@ -47,7 +63,7 @@ impl Gateway {
         let entry = EntryRecords { index, records: EncodedEntry { pairs, ..records }, deferrable };
         let is_to_serve = self.with_scheduler(slot, Wakeups::default(), |scheduler, context| {
             scheduler.submit_entry(entry, &mut |part| context.enqueue(part));
-            !scheduler.is_idle() && !self.outlets[slot].is_served.swap(true, Ordering::AcqRel)
+            !scheduler.is_idle() && self.schedulers.start_serving(slot)
         });
         if is_to_serve && let Some(gateway) = self.me.upgrade() {
             self.spawn(async move {
@@ -63,7 +79,9 @@ impl Gateway {
     fn deliver_next_batch(&self, slot: usize) -> bool {
         self.with_scheduler(slot, Wakeups::without_immediate_wakeups(), |scheduler, context| {
             scheduler.deliver_batch(&mut |part| context.enqueue(part));
-            self.outlets[slot].is_served.store(!scheduler.is_idle(), Ordering::Release);
+            if scheduler.is_idle() {
+                self.schedulers.stop_serving(slot);
+            }
             !scheduler.is_idle()
         })
     }
@@ -86,8 +104,8 @@ impl Gateway {
         }
     }
 
-    fn shards_with_pending_deliveries(&self) -> impl Iterator<Item = usize> {
-        (0..self.outlets.len()).filter(|&slot| self.outlets[slot].is_served.load(Ordering::Acquire))
+    fn shards_with_pending_deliveries(&self) -> Vec<usize> {
+        self.schedulers.served.read().clone()
     }
 
     /// Runs `act` on a shard's delivery scheduler. Lock order: the scheduler first, then the connection registry.
@@ -97,7 +115,7 @@ impl Gateway {
         wakes: Wakeups,
         act: impl FnOnce(&mut DeliveryScheduler, &mut DeliveryContext<'_>) -> T,
     ) -> T {
-        let mut scheduler = self.outlets[slot].scheduler.lock();
+        let mut scheduler = self.schedulers.by_slot[slot].lock();
         let mut context = DeliveryContext { gateway: self, slab: self.registry.read(), slot, wakes, given: 0 };
         let done = act(&mut scheduler, &mut context);
         self.metrics.count_delivered(context.given);

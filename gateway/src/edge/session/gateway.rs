@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::authentication::SessionStatus;
 use super::catch_up;
-use super::deliver::ShardDeliveryState;
+use super::deliver::ShardSchedulers;
 use super::metrics::GatewayMetrics;
 use super::registry::Registry;
 use super::wake::WakeQueue;
@@ -55,7 +55,7 @@ pub struct Gateway {
     shards: Arc<[ShardId]>,
     /// One log entry encoder per shard. One is enough, because a shard's deliveries arrive one at a time.
     pub(super) scratch: Box<[Mutex<EntryEncoder>]>,
-    pub(super) outlets: Box<[ShardDeliveryState]>,
+    pub(super) schedulers: ShardSchedulers,
     pub(super) registry: Registry,
     pub(super) metrics: GatewayMetrics,
     attaching: Semaphore,
@@ -89,7 +89,7 @@ impl Gateway {
         Arc::new_cyclic(|me| Gateway {
             id: GatewayId(rand::random()),
             scratch: shards.iter().map(|_| Mutex::default()).collect(),
-            outlets: shards.iter().map(|_| ShardDeliveryState::default()).collect(),
+            schedulers: ShardSchedulers::new(shards.len()),
             registry: Registry::new(&limits, rand::random()),
             limiter: Limiter::new(abuse, Arc::clone(&limits), workers),
             metrics: GatewayMetrics::new(),
