@@ -37,7 +37,9 @@ const USERS_IN_FLIGHT_MAX: usize = 16 * USERS_PER_COMMAND;
 pub(crate) async fn build_place_index(sequencer: Weak<Sequencer>) {
     loop {
         let Some(sequencer) = sequencer.upgrade() else { return };
-        let is_busy = sequencer.uses_place_index() && work_on_led_shards(&sequencer).await;
+        // A shard that is not upgraded yet would refuse the reports, and they would hold up the effects behind them.
+        let may_build = sequencer.uses_place_index() && sequencer.level() >= Level::SIXTH;
+        let is_busy = may_build && work_on_led_shards(&sequencer).await;
         drop(sequencer);
         tokio::time::sleep(if is_busy { BUSY_CHECK_INTERVAL } else { IDLE_CHECK_INTERVAL }).await;
     }
@@ -46,8 +48,7 @@ pub(crate) async fn build_place_index(sequencer: Weak<Sequencer>) {
 /// Takes the next steps on the shards that this node leads. Returns whether any of them was not using the index yet.
 async fn work_on_led_shards(sequencer: &Sequencer) -> bool {
     let mut unfinished = sequencer.local_replicas();
-    unfinished
-        .retain(|shard| shard.leads() && shard.level() >= Level::SIXTH && stage_of(shard) < PlaceIndexStage::InUse);
+    unfinished.retain(|shard| shard.leads() && stage_of(shard) < PlaceIndexStage::InUse);
     let is_busy = !unfinished.is_empty();
     let work = |shard: Arc<Shard>| async move {
         if let Err(error) = work_on_shard(sequencer, &shard).await {
