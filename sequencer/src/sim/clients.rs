@@ -209,7 +209,7 @@ impl Client {
     }
 }
 
-fn client_msg_id_at(now: TimeMs, unique: u128) -> ClientMsgId {
+pub(crate) fn client_msg_id_at(now: TimeMs, unique: u128) -> ClientMsgId {
     ClientMsgId(u128::from(now.0) << 80 | 0x7 << 76 | 0b10 << 62 | unique)
 }
 

@@ -50,6 +50,8 @@ pub(crate) struct Net {
     pub(crate) without_holds: Mutex<BTreeSet<NodeId>>,
     /// An extra delay for each proposal that the first node forwards to the second.
     pub(crate) slow_proposals: Mutex<BTreeMap<(NodeId, NodeId), Duration>>,
+    /// The node to which each call with shard queries was sent, in order.
+    pub(crate) query_calls: Mutex<Vec<NodeId>>,
 }
 
 /// A node's presence on the simulated network, from power-on until power-off.
@@ -301,6 +303,7 @@ impl Transport for SimulatedTransport {
     }
 
     fn query_shards(&self, to: NodeId, queries: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        self.net.query_calls.lock().push(to);
         let (wires, to) = (self.clone(), Replica::on_node(to, ShardId(0)));
         let asked = async move {
             wires.net.transmit(wires.from, to).await?;

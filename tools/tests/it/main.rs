@@ -52,6 +52,7 @@ mod reload;
 mod removal;
 mod repair;
 mod server;
+mod shard_access;
 mod standalone_gateways;
 mod support;
 mod tls;

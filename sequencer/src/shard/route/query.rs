@@ -15,7 +15,7 @@ use logstore::id::{NodeId, ShardId};
 use super::builtin::{BUILTIN_KIND, BuiltinQuery, encode};
 use super::directory::Role;
 use super::serve::PAYLOAD_BYTES_MAX;
-use super::{RouteContext, ShardHandle};
+use super::{RouteContext, ShardHandle, ShardRouter};
 use crate::rpc::codec::query::{Answer, Query, decode_batch, encode_batch};
 use crate::runtime::{self, Instant};
 use crate::shard::Sequencer;
@@ -183,9 +183,30 @@ impl Sequencer {
         kind: u8,
         requests: Vec<(ShardId, Bytes)>,
     ) -> BoxFuture<'_, Vec<(ShardId, Result<Bytes>)>> {
+        self.router.query_shards(freshness, kind, requests)
+    }
+
+    /// Like [`ShardHandle::read_barrier`] for many shards, with one call to each node. The results are in the order of
+    /// `shards`.
+    pub async fn read_barriers(&self, shards: Vec<ShardId>) -> Vec<(ShardId, Result<()>)> {
+        let request = encode(&BuiltinQuery::Nothing);
+        let requests = shards.into_iter().map(|shard| (shard, request.clone())).collect();
+        let results = self.query_shards_with(Freshness::Linearizable, BUILTIN_KIND, requests).await;
+        results.into_iter().map(|(shard, result)| (shard, result.map(drop))).collect()
+    }
+}
+
+impl ShardRouter {
+    /// See [`Sequencer::query_shards_with`].
+    pub(crate) fn query_shards(
+        &self,
+        freshness: Freshness,
+        kind: u8,
+        requests: Vec<(ShardId, Bytes)>,
+    ) -> BoxFuture<'_, Vec<(ShardId, Result<Bytes>)>> {
         let mut results: Vec<_> = requests.iter().map(|(shard, _)| (*shard, Err(Error::NoSuchShard(*shard)))).collect();
         let mut by_node = BTreeMap::<Option<NodeId>, Vec<BatchedQuery<'_>>>::new();
-        let context = &self.router.context;
+        let context = &self.context;
         for (position, (shard, request)) in requests.into_iter().enumerate() {
             let Some(handle) = self.handle(shard) else { continue };
             let peer = handle.nodes_to_ask(freshness).first().copied().filter(|node| *node != context.options.node);
@@ -199,15 +220,6 @@ impl Sequencer {
             }
             results
         })
-    }
-
-    /// Like [`ShardHandle::read_barrier`] for many shards, with one call to each node. The results are in the order of
-    /// `shards`.
-    pub async fn read_barriers(&self, shards: Vec<ShardId>) -> Vec<(ShardId, Result<()>)> {
-        let request = encode(&BuiltinQuery::Nothing);
-        let requests = shards.into_iter().map(|shard| (shard, request.clone())).collect();
-        let results = self.query_shards_with(Freshness::Linearizable, BUILTIN_KIND, requests).await;
-        results.into_iter().map(|(shard, result)| (shard, result.map(drop))).collect()
     }
 }
 

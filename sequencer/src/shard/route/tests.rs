@@ -1,1 +1,0 @@
-//! Tests of shard handles on a simulated cluster.
