@@ -142,7 +142,7 @@ impl Relations {
         self.check_peer(user, peer)?;
         if let FriendStep::Ask(greeting) = &step {
             check_text_length("a greeting", greeting.len(), self.core.limits.greeting_bytes)?;
-            self.core.check_signal_rate(user)?;
+            self.core.check_signal_rate(user).await?;
         }
         if matches!(step, FriendStep::Ask(_) | FriendStep::Accept) {
             if !self.core.account_exists(peer).await? {
@@ -267,7 +267,7 @@ impl Relations {
                 ));
             }
             () if !is_user_id(to) => return Err(no_such_user()),
-            () => self.core.check_signal_rate(from)?,
+            () => self.core.check_signal_rate(from).await?,
         }
         let signal = Command::People(Box::new(People::Signal { to, from, request, name, content }));
         match self.core.execute(self.core.home_shard_of(to), signal).await? {

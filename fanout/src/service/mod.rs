@@ -71,7 +71,7 @@ pub use message::{HistoryPage, HistoryQuery, Messages, SendOutcome, check_count,
 pub use push::registration::Devices;
 
 use conversation::direct::OpenDirectCache;
-use rate_limit::{RATE_RETRY_AFTER, RateLimiter};
+use rate_limit::{RATE_RETRY_AFTER, Rate, RateLimiter};
 
 /// The services that handle all requests of signed-in users and administrators.
 pub struct Services {
@@ -112,7 +112,8 @@ impl Services {
 
     /// Like `new`, with a custom clock. The clock does not affect the timestamps in log entries.
     pub fn with_clock(sequencer: Arc<Sequencer>, limits: Arc<Limits>, clock: Arc<dyn Clock>) -> Services {
-        let (signals, additions) = (RateLimiter::new(limits.user_signals), RateLimiter::new(limits.user_group_adds));
+        let signals = RateLimiter::new(Rate::UserSignals, limits.user_signals, &sequencer, &clock);
+        let additions = RateLimiter::new(Rate::UserGroupAdditions, limits.user_group_adds, &sequencer, &clock);
         let confirmations = confirm::RecheckSchedule::default();
         let list_order = conversation::order::ListOrder::default();
         let core = Arc::new(ServiceContext { sequencer, limits, clock, signals, additions, confirmations, list_order });
@@ -185,9 +186,9 @@ struct ServiceContext {
     clock: Arc<dyn Clock>,
     /// Per-user rate limit on actions that notify other users through their system logs: custom signals, friend and
     /// join requests, and invitations.
-    signals: RateLimiter<UserId>,
+    signals: RateLimiter,
     /// Per-user rate limit on creating groups and adding members.
-    additions: RateLimiter<UserId>,
+    additions: RateLimiter,
     confirmations: confirm::RecheckSchedule,
     list_order: conversation::order::ListOrder,
 }
@@ -328,23 +329,20 @@ impl ServiceContext {
     }
 
     /// Applies the per-user rate limit to an action that writes a notification (a signal) to another user's system log.
-    fn check_signal_rate(&self, from: UserId) -> Result<(), RequestError> {
-        self.check_user_rate(&self.signals, from, "too many requests that notify other users")
+    async fn check_signal_rate(&self, from: UserId) -> Result<(), RequestError> {
+        self.check_user_rate(&self.signals, from, "too many requests that notify other users").await
     }
 
     /// Applies the rate limit to creating a group or adding members.
-    fn check_member_addition_rate(&self, by: UserId) -> Result<(), RequestError> {
-        self.check_user_rate(&self.additions, by, "too many groups created or members added")
+    async fn check_member_addition_rate(&self, by: UserId) -> Result<(), RequestError> {
+        self.check_user_rate(&self.additions, by, "too many groups created or members added").await
     }
 
-    fn check_user_rate(&self, rates: &RateLimiter<UserId>, by: UserId, too_many: &str) -> Result<(), RequestError> {
-        if by == SYSTEM_USER {
+    async fn check_user_rate(&self, rates: &RateLimiter, by: UserId, too_many: &str) -> Result<(), RequestError> {
+        if by == SYSTEM_USER || rates.allows(ConversationId::system(by)).await {
             return Ok(());
         }
-        match &rates.count(self.clock.now(), std::iter::once(by))[..] {
-            [] => Ok(()),
-            _ => Err(RequestError::later(Code::RateLimited, too_many, RATE_RETRY_AFTER)),
-        }
+        Err(RequestError::later(Code::RateLimited, too_many, RATE_RETRY_AFTER))
     }
 
     /// Proposes a change to a user's data on the shard that holds their account.

@@ -1,12 +1,21 @@
-//! Per-second rate limits on this node, for messages per conversation and signals (system-log notifications) per
-//! sender. They keep a flooded conversation or a noisy sender from using up a shard's capacity.
+//! Per-second rate limits, for messages per conversation and signals (system-log notifications) per sender. They keep a
+//! flooded conversation or a noisy sender from using up a shard's capacity.
+//!
+//! Each node counts the events that it receives. Where shards are placed on some of the nodes, the leader of a key's
+//! shard also counts the events of all other nodes, so that a limit does not grow with the cluster.
+//!
+//! Invariant: a rate limit never makes a request fail for lack of a leader. Only this node's count then applies.
 
-use std::hash::Hash;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::FutureExt;
 use hashbrown::HashMap;
-use logstore::id::TimeMs;
+use logstore::id::{ConversationId, ShardId, TimeMs};
 use parking_lot::Mutex;
+use sequencer::{Clock, Freshness, Sequencer};
 use smallvec::SmallVec;
 
 /// The retry delay given to a rate-limited client.
@@ -14,62 +23,132 @@ pub(super) const RATE_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A per-second limit of this value or more is treated as unlimited. It could never be reached, because a shard can
 /// handle only half this rate.
 const UNLIMITED_RATE: u64 = 1_000_000;
+/// How long a request waits for the counts of other nodes.
+const LEADER_COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A rate limiter that counts events per key in the current second. It holds at most one entry per message sent in that
-/// second.
-pub(super) struct RateLimiter<K> {
+/// The kinds of events that are limited. Each number is the kind of the query that counts them at a leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Rate {
+    ConversationMessages = 160,
+    UserSignals = 161,
+    UserGroupAdditions = 162,
+}
+
+/// The keys that are over their limit.
+pub(super) type OverLimit = SmallVec<[ConversationId; 1]>;
+
+/// A rate limit per conversation. A user's events are counted under the id of their system log.
+pub(super) struct RateLimiter {
+    rate: Rate,
+    sequencer: Arc<Sequencer>,
+    clock: Arc<dyn Clock>,
+    counts: Arc<Counts>,
+}
+
+/// Counts events per key in the current second. It holds at most one entry per event in that second.
+struct Counts {
     most: u64,
-    second: Mutex<OneSecondWindow<K>>,
+    second: Mutex<OneSecondWindow>,
 }
 
-struct OneSecondWindow<K> {
+#[derive(Default)]
+struct OneSecondWindow {
     number: u64,
-    taken: HashMap<K, u64>,
+    taken: HashMap<ConversationId, u64>,
 }
 
-impl<K: Copy + Eq + Hash> RateLimiter<K> {
-    /// Creates a rate limiter that allows each key at most `most` actions per second.
-    pub fn new(most: u64) -> RateLimiter<K> {
-        RateLimiter { most, second: Mutex::new(OneSecondWindow { number: 0, taken: HashMap::new() }) }
+impl RateLimiter {
+    /// Creates a rate limiter that allows each key at most `most` events per second, and starts to count for other nodes.
+    pub fn new(rate: Rate, most: u64, sequencer: &Arc<Sequencer>, clock: &Arc<dyn Clock>) -> RateLimiter {
+        let counts = Arc::new(Counts::new(most));
+        let (for_peers, peers_clock) = (Arc::clone(&counts), Arc::clone(clock));
+        sequencer.set_query_handler(rate as u8, move |_, keys: Bytes| {
+            let over = for_peers.count(peers_clock.now(), decode_keys(keys));
+            std::future::ready(Ok(encode_keys(&over))).boxed()
+        });
+        RateLimiter { rate, sequencer: Arc::clone(sequencer), clock: Arc::clone(clock), counts }
     }
 
-    /// Whether a rate limit applies. A limit of `UNLIMITED_RATE` or more counts as no limit.
-    pub fn has_limit(&self) -> bool {
+    /// Counts one event for `key`, here and at its leader. Returns whether the event is within the limit.
+    pub async fn allows(&self, key: ConversationId) -> bool {
+        self.count_here(std::iter::once(key)).is_empty() && self.count_at_leaders(vec![key]).await.is_empty()
+    }
+
+    /// Counts one event on this node for each of `keys`. The caller must reject the events of the keys that are over the
+    /// limit, and pass the others to [`RateLimiter::count_at_leaders`].
+    pub fn count_here(&self, keys: impl Iterator<Item = ConversationId>) -> OverLimit {
+        if self.counts.has_limit() { self.counts.count(self.clock.now(), keys) } else { OverLimit::new() }
+    }
+
+    /// Whether another node counts the events of `key` too.
+    pub fn is_counted_elsewhere(&self, key: ConversationId) -> bool {
+        self.counts.has_limit() && self.sequencer.has_placement() && !self.sequencer.handle_of(key).leads()
+    }
+
+    /// Counts one event at the leader of each of `keys` that is counted elsewhere, with one call per node.
+    pub async fn count_at_leaders(&self, keys: Vec<ConversationId>) -> OverLimit {
+        let mut by_shard = BTreeMap::<ShardId, Vec<ConversationId>>::new();
+        for key in keys.into_iter().filter(|key| self.is_counted_elsewhere(*key)) {
+            by_shard.entry(self.sequencer.handle_of(key).id()).or_default().push(key);
+        }
+        if by_shard.is_empty() {
+            return OverLimit::new();
+        }
+        let requests = by_shard.into_iter().map(|(shard, keys)| (shard, encode_keys(&keys))).collect();
+        let replies = self.sequencer.query_shards_with(Freshness::Leader, self.rate as u8, requests);
+        let replies = tokio::time::timeout(LEADER_COUNT_TIMEOUT, replies).await.unwrap_or_default();
+        replies.into_iter().filter_map(|(_, reply)| reply.ok()).flat_map(decode_keys).collect()
+    }
+}
+
+impl Counts {
+    fn new(most: u64) -> Counts {
+        Counts { most, second: Mutex::default() }
+    }
+
+    fn has_limit(&self) -> bool {
         self.most < UNLIMITED_RATE
     }
 
-    /// Counts one event for each key in `to`. Returns the keys that are now over the limit; the caller must reject the
-    /// request's items for those keys.
-    pub fn count(&self, now: TimeMs, to: impl Iterator<Item = K>) -> SmallVec<[K; 1]> {
-        let mut over = SmallVec::new();
+    /// Counts one event for each of `keys`, and returns the keys that are now over the limit.
+    fn count(&self, now: TimeMs, keys: impl Iterator<Item = ConversationId>) -> OverLimit {
+        let mut over = OverLimit::new();
         let mut second = self.second.lock();
         if second.number != now.0 / 1000 {
             *second = OneSecondWindow { number: now.0 / 1000, taken: HashMap::new() };
         }
-        for whom in to {
-            let taken = second.taken.entry(whom).or_default();
+        for key in keys {
+            let taken = second.taken.entry(key).or_default();
             *taken += 1;
-            if *taken > self.most && !over.contains(&whom) {
-                over.push(whom);
+            if *taken > self.most && !over.contains(&key) {
+                over.push(key);
             }
         }
         over
     }
 }
 
+fn encode_keys(keys: &[ConversationId]) -> Bytes {
+    let mut out = BytesMut::with_capacity(size_of_val(keys));
+    keys.iter().for_each(|key| out.put_u128_le(key.0));
+    out.freeze()
+}
+
+fn decode_keys(mut bytes: Bytes) -> impl Iterator<Item = ConversationId> {
+    std::iter::from_fn(move || bytes.try_get_u128_le().ok().map(ConversationId))
+}
+
 #[cfg(test)]
 mod tests {
-    use logstore::id::ConversationId;
-
     use super::*;
 
     #[test]
     fn only_the_conversation_over_its_rate_limit_is_refused_and_only_for_a_second() {
-        let rates = RateLimiter::new(2);
+        let rates = Counts::new(2);
         let [loud, quiet] = [1, 2].map(ConversationId::group);
         assert!(rates.count(TimeMs(1500), [loud, quiet, loud].into_iter()).is_empty());
         assert_eq!(rates.count(TimeMs(1999), [quiet, loud].into_iter())[..], [loud]);
         assert!(rates.count(TimeMs(2000), [loud].into_iter()).is_empty());
-        assert!(rates.has_limit() && !RateLimiter::<ConversationId>::new(UNLIMITED_RATE).has_limit());
+        assert!(rates.has_limit() && !Counts::new(UNLIMITED_RATE).has_limit());
     }
 }

@@ -76,7 +76,7 @@ impl Removals {
             .core
             .check_locally_then_linearizably(shard, || self.read_recallable_message(user, conversation, seq))
             .await?;
-        self.sender.check_rate(conversation)?;
+        self.sender.check_rate(conversation).await?;
         self.recall_record(&record, (user, request), false).await
     }
 

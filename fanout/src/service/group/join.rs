@@ -40,7 +40,7 @@ impl Groups {
                 answer => answer.map(|(seq, joined)| (seq, seq == SeqId(0) || joined == [user])),
             };
         }
-        self.core.check_signal_rate(user)?;
+        self.core.check_signal_rate(user).await?;
         let admins = match known.settings.pending(user) {
             None => self.admins_to_notify(group, known.member_count).await?,
             Some(_) => Vec::new(),

@@ -72,7 +72,7 @@ impl Groups {
     ) -> Result<(ConversationId, SeqId, Vec<UserId>), RequestError> {
         check_request_id(request)?;
         name::check_title(name, &self.core.limits)?;
-        self.core.check_member_addition_rate(creator)?;
+        self.core.check_member_addition_rate(creator).await?;
         self.check_actor_may_add(creator, &members).await?;
         self.check_member_limit(0, members.len() + 1)?;
         let group = derive_group_id(creator, request);
@@ -96,7 +96,7 @@ impl Groups {
         users: Vec<UserId>,
         request: ClientMsgId,
     ) -> Result<(SeqId, Vec<UserId>), RequestError> {
-        self.core.check_member_addition_rate(actor)?;
+        self.core.check_member_addition_rate(actor).await?;
         self.check_actor_may_add(actor, &users).await?;
         self.add_consenting_members(actor, group, users, request).await
     }

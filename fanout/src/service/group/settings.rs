@@ -90,10 +90,10 @@ impl Groups {
             GroupEdited::Announced(text) => self.check_text_length("the announcement", text),
             GroupEdited::Nicknamed { name, .. } => {
                 name::check_nickname(name)?;
-                self.core.check_signal_rate(actor)
+                self.core.check_signal_rate(actor).await
             }
             GroupEdited::Invited(users) => {
-                self.core.check_signal_rate(actor)?;
+                self.core.check_signal_rate(actor).await?;
                 self.check_actor_may_add(actor, users).await
             }
             _ => self.check_users_per_change(what.users().len()),

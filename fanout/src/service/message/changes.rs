@@ -65,7 +65,7 @@ impl Messages {
             return Err(fault);
         }
         check_edit_adds_no_media(&message, &as_sent)?;
-        self.sender.check_rate(conversation)?;
+        self.sender.check_rate(conversation).await?;
         if let Err(fault) = self.sender.check_edit(user, seq, &as_sent).await {
             return self.original_seq_id_if_retry(name, RecordKind::EDIT, fault).await;
         }
@@ -90,7 +90,7 @@ impl Messages {
             let change = MessageName { conversation, sender: user, id: request };
             return self.original_seq_id_if_retry(change, RecordKind::REACTED, fault).await;
         }
-        self.sender.check_rate(conversation)?;
+        self.sender.check_rate(conversation).await?;
         let react = React { conversation, actor: user, request, checked_upto: 0, seq, text, is_added };
         let told = self.change(conversation, Command::React(Box::new(react))).await?;
         // No read barrier is needed, because a read through a shard's handle includes the commands executed through it.

@@ -68,7 +68,7 @@ impl Messages {
         let message = Outgoing { conversation: to, client_msg_id: id, kind, body, epoch: 0, n: 0 };
         match check_server_built_message(&self.core.limits, user, &message) {
             Some(fault) => Err(fault),
-            None => self.sender.check_rate(to).map(|()| message),
+            None => self.sender.check_rate(to).await.map(|()| message),
         }
     }
 

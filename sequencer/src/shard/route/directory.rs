@@ -94,6 +94,10 @@ impl ReplicaDirectory {
             None => {}
         }
         nodes.retain(|node| *node != options.node);
+        if role == Role::Reader {
+            // A caller with a short timeout gives up on a silent node before the call fails and is recorded.
+            nodes.sort_by_key(|node| !options.clock.has_responded_recently(*node));
+        }
         nodes
     }
 

@@ -1,9 +1,9 @@
 //! The send path: routes a request's messages to their shards and collects the outcomes.
 //!
 //! The fast path makes one Raft proposal per shard and spawns no task. A request takes the slow path if any of its
-//! messages goes to a 1:1 conversation that does not exist yet, references media, or needs a verdict from the pre-send
-//! hook. On the slow path, a task creates the conversation, records the media references and waits for the verdict
-//! before proposing.
+//! messages goes to a 1:1 conversation that does not exist yet, references media, needs a verdict from the pre-send
+//! hook, or counts against a rate limit on another node. On the slow path, a task creates the conversation, records the
+//! media references and waits for the verdict and the count before proposing.
 //!
 //! Invariants:
 //!
@@ -32,7 +32,7 @@ use crate::extras::media_of;
 use crate::outbound::before_send::BeforeSend;
 use crate::service::conversation::direct::OpenDirectCache;
 use crate::service::media::Media;
-use crate::service::rate_limit::{RATE_RETRY_AFTER, RateLimiter};
+use crate::service::rate_limit::{OverLimit, RATE_RETRY_AFTER, Rate, RateLimiter};
 use crate::service::{ServiceContext, no_such_conversation, timeout};
 use crate::{Code, RequestError};
 
@@ -47,7 +47,7 @@ struct SendRequest {
     origin: ConnectionId,
     messages: Vec<Outgoing>,
     /// The conversations that have exceeded their message rate limit in the current second.
-    over: SmallVec<[ConversationId; 1]>,
+    over: OverLimit,
     /// The pending pre-send hook check, if any.
     judged: Option<Box<MessagesAwaitingHook>>,
     /// The hashes of the message bodies as the client sent them. Empty if the server has not modified the messages.
@@ -61,7 +61,7 @@ pub(in crate::service) struct Sender {
     opens: Arc<OpenDirectCache>,
     media: Arc<Media>,
     before: OnceLock<BeforeSend>,
-    rates: RateLimiter<ConversationId>,
+    rates: RateLimiter,
     /// For each connection, the requests queued behind a request on the slow path. A connection has an entry exactly as
     /// long as its slow-path task is running.
     slow: Mutex<HashMap<ConnectionId, VecDeque<SendRequest>>>,
@@ -72,21 +72,21 @@ pub(in crate::service) struct Sender {
 
 impl Sender {
     pub fn new(core: Arc<ServiceContext>, opens: Arc<OpenDirectCache>, media: Arc<Media>) -> Sender {
-        let rates = RateLimiter::new(core.limits.conversation_messages);
+        let rates = RateLimiter::new(Rate::ConversationMessages, core.limits.conversation_messages, &core.sequencer, &core.clock);
         let (slow, slow_connections) = (Mutex::new(HashMap::new()), AtomicUsize::new(0));
         Sender { core, opens, media, before: OnceLock::new(), rates, slow, slow_connections }
     }
 
     /// Sends one request's messages; see [`crate::service::Messages::send`].
     pub fn send(self: &Arc<Self>, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {
-        let to = messages.iter().map(|message| message.conversation);
-        let over = if self.rates.has_limit() { self.rates.count(self.core.clock.now(), to) } else { SmallVec::new() };
+        let over = self.rates.count_here(messages.iter().map(|message| message.conversation));
         let judged = self.start_before_send_check(sender, &messages, &over);
         let request = SendRequest { sender, origin, messages, over, judged, hashes: Vec::new(), done };
         let Some(request) = self.queue_behind_slow_request(request) else { return };
         let refers = request.messages.iter().any(|m| m.kind.has_extras() && !media_of(m.kind, &m.body).is_empty());
         if request.judged.is_none()
             && !refers
+            && !request.messages.iter().any(|message| self.rates.is_counted_elsewhere(message.conversation))
             && self.opens.all_open(&self.core, direct_conversations_of(&request.messages))
         {
             let refused = rate_limit_errors(&request.over);
@@ -108,10 +108,8 @@ impl Sender {
     }
 
     /// Counts a change to an existing message, such as an edit, against the conversation's message rate limit.
-    pub fn check_rate(&self, conversation: ConversationId) -> Result<(), RequestError> {
-        let now = self.core.clock.now();
-        let is_over = self.rates.has_limit() && !self.rates.count(now, std::iter::once(conversation)).is_empty();
-        if is_over { Err(conversation_rate_limit_error()) } else { Ok(()) }
+    pub async fn check_rate(&self, conversation: ConversationId) -> Result<(), RequestError> {
+        if self.rates.allows(conversation).await { Ok(()) } else { Err(conversation_rate_limit_error()) }
     }
 
     /// Queues a request if its connection has an earlier request on the slow path. Otherwise returns the request to the
@@ -149,7 +147,10 @@ impl Sender {
     async fn run_slow_path(self: Arc<Self>, first: SendRequest) {
         let origin = first.origin;
         let mut next = Some(first);
-        while let Some(request) = next {
+        while let Some(mut request) = next {
+            let to = request.messages.iter().map(|message| message.conversation);
+            let within_limit: Vec<ConversationId> = to.filter(|to| !request.over.contains(to)).collect();
+            request.over.extend(self.rates.count_at_leaders(within_limit).await);
             self.open_conversations_and_propose(request).await;
             next = self.pop_queued_request(origin);
         }
