@@ -14,6 +14,7 @@ use sequencer::TailBatch;
 
 use super::ShardTail;
 use super::attach::is_group;
+use super::privacy::wait_briefly;
 use crate::extras;
 use crate::read::blocks::BlockedUsers;
 
@@ -47,7 +48,7 @@ struct QuotedSender {
 /// Finds the recipients whom a log entry's group messages mention or reply to, but who have blocked the sender. Returns
 /// (index of the record in the entry, recipient) pairs in ascending order.
 pub(super) async fn find_blocked_mentions(tail: &ShardTail, batch: &TailBatch) -> Vec<(usize, UserId)> {
-    let mut found = Vec::new();
+    let (sequencer, mut found) = (&*tail.sequencer, Vec::new());
     for (position, record) in batch.applied.records.iter().enumerate() {
         let head = &record.head;
         if !head.kind.has_extras() || !is_group(head.conversation) {
@@ -57,8 +58,8 @@ pub(super) async fn find_blocked_mentions(tail: &ShardTail, batch: &TailBatch) -
         let users: Vec<UserId> = users.into_iter().map(UserId).collect();
         let blocks = match users.len() {
             0 => continue,
-            1..=LOADED_ACCOUNTS_MAX => BlockedUsers::load_all(&tail.sequencer, &users).await,
-            _ => BlockedUsers::load_all_from_memory(&tail.sequencer, &users).await,
+            1..=LOADED_ACCOUNTS_MAX => wait_briefly(sequencer, BlockedUsers::load_all(sequencer, &users)).await,
+            _ => wait_briefly(sequencer, BlockedUsers::load_all_from_memory(sequencer, &users)).await,
         };
         found
             .extend(blocks.into_iter().filter(|(_, blocks)| blocks.has(head.sender)).map(|(user, _)| (position, user)));

@@ -1,6 +1,7 @@
 //! Turns committed log entries into deliveries to gateways. This covers subscriptions, each shard's subscribers, and
 //! the switch from catch-up to live delivery.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,6 +13,7 @@ use sequencer::{Clock, CursorMoved, Record, Sequencer, Shard, TailBatch};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
+use crate::read::blocks::BlockedUsers;
 use crate::read::summary::ConversationSummary;
 use crate::yield_now;
 use crate::{Code, Limits, RequestError};
@@ -38,6 +40,7 @@ mod sim;
 mod source;
 mod typing;
 mod watches;
+mod watching_nodes;
 
 /// The former name of [`Subscription`].
 pub use self::Subscription as Announcement;
@@ -52,6 +55,7 @@ pub use presence::{Device, DeviceClass, Presence, PresenceStatus, Presences};
 pub use resume::Resume;
 pub use source::{ShardSource, SourceHealth};
 pub use watches::Watches;
+pub use watching_nodes::WatchingNodes;
 
 use attach::{SubscriptionSnapshot, prefetch_subscription_state};
 use dispatcher::GatewayDeliverySinks;
@@ -377,13 +381,32 @@ impl Tails {
         passed
     }
 
-    /// Forwards receipts to the members' connections on this node.
+    /// Forwards receipts to the members' connections on this node, except those that need
+    /// [`Tails::pass_on_with_remote_blocks`].
     pub fn pass_on_here(&self, shard: ShardId, cursors: &[CursorMoved]) {
         let Some(tail) = self.shard_tail(shard) else { return };
-        let others = privacy::forwarded_receipt_restrictions(&tail.sequencer, cursors);
-        let receipts = tail.hub.lock().receipts_with_privacy(cursors, &others);
+        let is_remote = |moved: &CursorMoved| privacy::needs_remote_blocks(&tail.sequencer, moved);
+        let mut cursors = Cow::Borrowed(cursors);
+        if cursors.iter().any(is_remote) {
+            cursors.to_mut().retain(|moved| !is_remote(moved));
+        }
+        self.send_receipts(&tail, &cursors, &privacy::forwarded_receipt_restrictions(&tail.sequencer, &cursors));
+    }
+
+    /// Like [`Tails::pass_on_here`], for the receipts in groups whose sender's block list is on another node.
+    pub async fn pass_on_with_remote_blocks(&self, shard: ShardId, cursors: &[CursorMoved]) {
+        let Some(tail) = self.shard_tail(shard) else { return };
+        let cursors: Vec<CursorMoved> =
+            cursors.iter().filter(|moved| privacy::needs_remote_blocks(&tail.sequencer, moved)).cloned().collect();
+        if !cursors.is_empty() {
+            self.send_receipts(&tail, &cursors, &privacy::load_receipt_restrictions(&tail.sequencer, &cursors).await);
+        }
+    }
+
+    fn send_receipts(&self, tail: &ShardTail, cursors: &[CursorMoved], others: &[Option<BlockedUsers>]) {
+        let receipts = tail.hub.lock().receipts_with_privacy(cursors, others);
         for (gateway, out) in receipts {
-            self.sinks.with(gateway, |sink| sink.receipts(shard, out.receipts, out.connections));
+            self.sinks.with(gateway, |sink| sink.receipts(tail.id, out.receipts, out.connections));
         }
     }
 

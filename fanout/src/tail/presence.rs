@@ -17,7 +17,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 pub use skein_model::{DeviceClass, Presence, PresenceStatus};
 use smallvec::SmallVec;
 
-use super::{GatewayId, Watches};
+use super::{GatewayId, Watches, WatchingNodes};
 
 /// The maximum number of offline users whose last-seen time is remembered, at 24 bytes each.
 const OFFLINE_USERS_MAX: usize = 1 << 18;
@@ -52,6 +52,7 @@ struct PresenceState {
     devices: HashMap<UserId, SmallVec<[Arc<Device>; 1]>>,
     gone: HashMap<UserId, TimeMs>,
     watches: Watches,
+    watching_nodes: WatchingNodes,
     changed: HashSet<UserId>,
     /// This table knows the last-seen time of every user who disconnected after this time. Earlier disconnects may be
     /// unknown.
@@ -130,6 +131,11 @@ impl Presences {
     /// Locks and returns the presence subscriptions (watches). No other method may be called while the guard is held.
     pub fn watches(&self) -> MappedMutexGuard<'_, Watches> {
         MutexGuard::map(self.0.lock(), |known| &mut known.watches)
+    }
+
+    /// Locks and returns the other nodes that have watchers. No other method may be called while the guard is held.
+    pub fn watching_nodes(&self) -> MappedMutexGuard<'_, WatchingNodes> {
+        MutexGuard::map(self.0.lock(), |known| &mut known.watching_nodes)
     }
 
     /// Takes the users whose presence on this node may have changed since the last call. Users who have only just

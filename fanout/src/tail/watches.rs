@@ -30,6 +30,8 @@ pub struct Watches {
     of: HashMap<UserId, WatchedUser>,
     /// When to check each watcher for expired presence watches. Every watcher is in this queue exactly once.
     due: VecDeque<(TimeMs, UserId)>,
+    /// Whether another node has lost track of which users are watched on this one.
+    is_recheck_requested: bool,
 }
 
 /// A user whose presence is being watched.
@@ -87,6 +89,16 @@ impl Watches {
         let is_untold =
             |now: &&Presence| self.of.get(&now.user).is_some_and(|watched| watched.told != Some(now.standing));
         presences.iter().filter(is_untold).map(|now| now.user).collect()
+    }
+
+    /// Asks for the presence of all watched users to be queried again soon.
+    pub fn request_recheck(&mut self) {
+        self.is_recheck_requested = true;
+    }
+
+    /// Whether a recheck was requested since the last call.
+    pub fn take_recheck_request(&mut self) -> bool {
+        std::mem::take(&mut self.is_recheck_requested)
     }
 
     /// Removes one batch of expired presence subscriptions (watches). Returns whether there may be more.

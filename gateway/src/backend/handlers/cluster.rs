@@ -31,8 +31,6 @@ use crate::wire::{convert, proto};
 
 /// Timeout for a node's status report. A working node responds in milliseconds.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout per node when a client's request is fanned out to all nodes.
-const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts answering requests from other nodes, until this node's `LocalCore` is dropped.
 pub(crate) fn serve_peers(core: &Arc<LocalCore>) {
@@ -54,7 +52,7 @@ async fn handle_peer_request(core: Weak<LocalCore>, mut question: Bytes) -> Resu
         Some(Operation::AskPresence) => presence::local_presence(&core, question),
         Some(Operation::PresenceHint) => presence::handle_peer_presence_change(&core, question).await,
         Some(Operation::Typing) => presence::handle_peer_typing(&core, question).await,
-        Some(Operation::Receipts) => receipt::handle_forwarded_receipts(&core, question),
+        Some(Operation::Receipts) => receipt::handle_forwarded_receipts(&core, question).await,
         Some(Operation::ListDevices) => device::list_devices_for_peer(&core, question),
         Some(Operation::CloseDevices) => device::close_devices_for_peer(&core, question),
         Some(Operation::RemoveNode) => media_heir::stored_media_for_peer(&core, question).await,
@@ -74,31 +72,6 @@ pub(super) async fn request_from_node<T: Message + Default>(
     body.encode_raw(&mut question);
     let answer = core.sequencer().ask_node(node, question.freeze()).await?;
     T::decode(answer).map_err(|error| format!("cannot decode the node's response: {error}"))
-}
-
-/// Sends a request to all other nodes, and returns the responses that arrive in time.
-pub(super) async fn query_peers<T: Message + Default>(
-    core: &LocalCore,
-    operation: Operation,
-    body: &impl Message,
-) -> Vec<T> {
-    query_each_peer(core, operation, body).await.into_iter().filter_map(|(_, answer)| answer).collect()
-}
-
-/// Like `query_peers`, but returns a separate result for each queried node. A result of `None` means that the node did
-/// not respond in time.
-pub(super) async fn query_each_peer<T: Message + Default>(
-    core: &LocalCore,
-    operation: Operation,
-    body: &impl Message,
-) -> Vec<(NodeId, Option<T>)> {
-    let others = core.sequencer().nodes().into_iter().filter(|other| other.node != core.about().node());
-    let asked = others.map(async |other| {
-        let answer =
-            tokio::time::timeout(PEER_TIMEOUT, request_from_node::<T>(core, other.node, operation, body)).await;
-        (other.node, answer.ok().and_then(Result::ok))
-    });
-    join_all(asked).await
 }
 
 pub(super) async fn cluster_report(core: &LocalCore, _: Caller, body: Bytes) -> Answer {

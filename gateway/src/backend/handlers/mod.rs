@@ -9,6 +9,7 @@ mod account;
 mod admin;
 mod bot;
 pub(crate) mod cluster;
+mod concerned_nodes;
 mod contact;
 mod conversation;
 mod group;

@@ -181,7 +181,8 @@ impl Sequencer {
     /// Whether the cluster places each shard on some of its nodes, instead of on all of them.
     pub fn has_placement(&self) -> bool {
         let lacks_replicas = || self.router.context.replicas.current().len() < self.handles().len();
-        self.membership.is_some() && (lacks_replicas() || self.cluster_map().is_some_and(|map| map.replica_count().is_some()))
+        self.membership.is_some()
+            && (lacks_replicas() || self.cluster_map().is_some_and(|map| map.replica_count().is_some()))
     }
 
     /// Drops a closed connection's pipeline state (the next messages expected from it) wherever it has any.

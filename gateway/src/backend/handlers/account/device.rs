@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use fanout::tail::{Device, GatewayId, Hint};
 use fanout::{Code, RequestError, device_limits};
-use logstore::id::{ConnectionId, UserId};
+use logstore::id::{ConnectionId, ConversationId, UserId};
 use sequencer::state::PushToken;
 
 use crate::auth::Role;
 use crate::backend::Caller;
-use crate::backend::handlers::cluster::query_peers;
+use crate::backend::handlers::concerned_nodes::{ask_all, peers_of_user};
 use crate::backend::handlers::{Answer, wait_for_account_read_barrier};
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
@@ -49,8 +49,9 @@ fn target_user(caller: Caller, user: u64) -> Result<UserId, RequestError> {
 pub(in crate::backend::handlers) async fn cluster_devices(core: &LocalCore, user: UserId) -> Vec<proto::Device> {
     let mut devices = local_devices(core, user);
     let question = proto::ListDevices { user: user.0 };
-    let others = query_peers::<proto::DeviceList>(core, Operation::ListDevices, &question).await;
-    devices.extend(others.into_iter().flat_map(|answer| answer.devices));
+    let others =
+        ask_all::<_, proto::DeviceList>(core, peers_of_user(core, user), Operation::ListDevices, question).await;
+    devices.extend(others.into_iter().filter_map(|(_, answer)| answer).flat_map(|answer| answer.devices));
     devices.sort_by_key(|device| (device.since_ms, device.connection));
     devices
 }
@@ -72,13 +73,23 @@ pub(crate) async fn close(core: &LocalCore, caller: Caller, body: Bytes) -> Answ
     if request.others && request.connection == 0 {
         request.connection = caller.connection.0;
     }
-    Ok(encode(&proto::ClosedDevices { closed: close_devices_on_all_nodes(core, &request).await }))
+    Ok(encode(&proto::ClosedDevices { closed: close_devices_in_cluster(core, &request).await? }))
 }
 
-/// Closes the matching devices' connections on all nodes, and returns how many were closed.
-async fn close_devices_on_all_nodes(core: &LocalCore, request: &proto::CloseDevices) -> u32 {
-    let others = query_peers::<proto::ClosedDevices>(core, Operation::CloseDevices, request).await;
-    close_matching_devices(core, request) + others.iter().map(|answer| answer.closed).sum::<u32>()
+/// Closes the matching devices' connections wherever they are registered, and returns how many were closed. Fails if no
+/// node of the user's shard could be asked.
+async fn close_devices_in_cluster(core: &LocalCore, request: &proto::CloseDevices) -> Result<u32, RequestError> {
+    let user = UserId(request.user);
+    let peers = peers_of_user(core, user);
+    let answers = ask_all::<_, proto::ClosedDevices>(core, peers, Operation::CloseDevices, request.clone()).await;
+    let others: Vec<u32> = answers.into_iter().filter_map(|(_, answer)| Some(answer?.closed)).collect();
+    let closed = close_matching_devices(core, request) + others.iter().sum::<u32>();
+    let home = core.sequencer().handle_of(ConversationId::system(user));
+    if others.is_empty() && home.local().is_none() {
+        let why = "none of its nodes answered a request to close devices".to_owned();
+        return Err(sequencer::Error::Unreachable { shard: home.id(), why }.into());
+    }
+    Ok(closed)
 }
 
 /// Handles another node's request to disconnect devices that are connected to this node.
@@ -122,7 +133,9 @@ pub(crate) async fn enforce_device_limits(core: Arc<LocalCore>, user: UserId) {
     let devices: Vec<Device> = newest_first.map(|device| convert::device_of(device, GatewayId(0))).collect();
     for (connection, limit) in device_limits::connections_over_limit(&devices, core.limits()) {
         let closing = proto::CloseDevices { connection: connection.0, user: user.0, limit, ..Default::default() };
-        close_devices_on_all_nodes(&core, &closing).await;
+        if let Err(error) = close_devices_in_cluster(&core, &closing).await {
+            tracing::debug!(%error, %user, "cannot close a connection that is over the device limit");
+        }
     }
 }
 

@@ -1,20 +1,22 @@
 //! Handlers for delivery and read receipts (cursors). Cursor updates are batched with other updates, and answered once
-//! they are stored. Delivered cursors are sent to the other nodes ahead of replication, for the subscribers on those
-//! nodes.
+//! they are stored. Delivered cursors are sent to the other nodes of their shard ahead of replication, for the
+//! subscribers on those nodes.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::service::ReadersQuery;
 use fanout::{Code, RequestError};
-use logstore::id::{ConversationId, SeqId, UserId};
+use futures::future::{join, join_all};
+use logstore::id::{ConversationId, NodeId, SeqId, ShardId, UserId};
 use sequencer::CursorMoved;
 use tokio::sync::mpsc;
 
 use crate::backend::Caller;
-use crate::backend::handlers::cluster::query_peers;
+use crate::backend::handlers::concerned_nodes::{ask_each, peers_of, split_by_peer};
 use crate::backend::handlers::{Answer, refusals};
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
@@ -26,6 +28,8 @@ use crate::wire::{convert, proto};
 const RECEIPT_FORWARD_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of members' delivered and read positions that are forwarded to another node in one request.
 const CURSORS_PER_REQUEST: usize = 10_000;
+
+type CursorsByShard = BTreeMap<ShardId, Vec<CursorMoved>>;
 
 pub(crate) async fn delivered(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let moves = parse_cursor_moves(core, body)?;
@@ -96,11 +100,35 @@ async fn run_receipt_forwarder(core: Weak<LocalCore>, mut passed: mpsc::Receiver
     while passed.recv_many(&mut cursors, CURSORS_PER_REQUEST).await > 0 {
         let Some(core) = core.upgrade() else { return };
         let highest = highest_cursor_per_member(std::mem::take(&mut cursors));
-        let news = proto::Receipts { receipts: highest.iter().map(convert::receipt).collect() };
-        query_peers::<proto::CursorsReply>(&core, Operation::Receipts, &news).await;
+        let news = receipts_by_peer(&core, &highest);
+        let to_peers = ask_each::<_, proto::CursorsReply>(&core, Operation::Receipts, news);
+        join(to_peers, pass_on_with_remote_blocks(&core, &group_by_shard(&core, highest))).await;
         drop(core);
         tokio::time::sleep(RECEIPT_FORWARD_INTERVAL).await;
     }
+}
+
+fn receipts_by_peer(core: &LocalCore, cursors: &[CursorMoved]) -> Vec<(NodeId, proto::Receipts)> {
+    let by_peer = split_by_peer(core, cursors, |moved| peers_of(core, moved.conversation)).into_iter();
+    by_peer
+        .map(|(node, some)| (node, proto::Receipts { receipts: some.iter().map(convert::receipt).collect() }))
+        .collect()
+}
+
+fn group_by_shard(core: &LocalCore, cursors: Vec<CursorMoved>) -> CursorsByShard {
+    let mut by_shard = CursorsByShard::new();
+    for moved in cursors {
+        by_shard.entry(core.sequencer().handle_of(moved.conversation).id()).or_default().push(moved);
+    }
+    by_shard
+}
+
+async fn pass_on_with_remote_blocks(core: &LocalCore, cursors: &CursorsByShard) {
+    let mut passed = Vec::with_capacity(cursors.len());
+    for (shard, of_shard) in cursors {
+        passed.push(core.tails().pass_on_with_remote_blocks(*shard, of_shard));
+    }
+    join_all(passed).await;
 }
 
 /// Keeps only the highest cursor per member and conversation.
@@ -111,14 +139,12 @@ fn highest_cursor_per_member(mut cursors: Vec<CursorMoved>) -> Vec<CursorMoved> 
 }
 
 /// Handles members' delivered and read positions that another node forwarded. `news` is the encoded request.
-pub(crate) fn handle_forwarded_receipts(core: &LocalCore, news: Bytes) -> Answer {
+pub(crate) async fn handle_forwarded_receipts(core: &LocalCore, news: Bytes) -> Answer {
     let news: proto::Receipts = parse(news)?;
-    let mut cursors = news.receipts.iter().map(convert::moved).collect::<Result<Vec<_>, RequestError>>()?;
-    let shard = |moved: &CursorMoved| core.sequencer().shard_of(moved.conversation).id();
-    cursors.sort_by_key(shard);
-    for of_shard in cursors.chunk_by(|a, b| shard(a) == shard(b)) {
-        core.tails().pass_on_here(shard(&of_shard[0]), of_shard);
-    }
+    let cursors = news.receipts.iter().map(convert::moved).collect::<Result<Vec<_>, RequestError>>()?;
+    let cursors = group_by_shard(core, cursors);
+    cursors.iter().for_each(|(shard, of_shard)| core.tails().pass_on_here(*shard, of_shard));
+    pass_on_with_remote_blocks(core, &cursors).await;
     Ok(encode(&proto::CursorsReply::default()))
 }
 

@@ -1,5 +1,8 @@
-//! Presence and typing indicators. Each node stores only its own devices' presence, so queries and changes go to all
-//! nodes.
+//! Presence and typing indicators. Each node stores the presence of only the devices that are registered on it.
+//!
+//! A query goes to the nodes on which the user's devices may be registered. Where shards are placed on some of the nodes,
+//! a query also tells them whether the asking node has watchers of the user, and a change goes only to such nodes.
+//! Otherwise a change goes to all nodes.
 //!
 //! Invariants:
 //!
@@ -26,7 +29,7 @@ use logstore::id::{ConversationId, NodeId, TimeMs, UserId};
 use sequencer::cluster::NodeState;
 
 use super::Answer;
-use super::cluster::{query_each_peer, query_peers};
+use super::concerned_nodes::{ask_all, ask_each, peers_of, peers_of_user, split_by_peer};
 use crate::backend::Caller;
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
@@ -40,6 +43,16 @@ pub(super) const USERS_PER_REQUEST: usize = 10_000;
 /// For webhooks, users' presence is rechecked each time this many `PRESENCE_PUBLISH_INTERVAL`s have passed. A recheck
 /// detects users who went offline because their node died.
 const INTERVALS_PER_RECHECK: u32 = 60;
+
+/// One node's query for the presence of users. It extends the wire format of `AskPresence`.
+#[derive(Clone, PartialEq, prost::Message)]
+struct PresenceQuery {
+    #[prost(fixed64, repeated, tag = "1")]
+    users: Vec<u64>,
+    /// The asking node, if it wants to hear of these users' changes. Otherwise 0.
+    #[prost(uint64, tag = "100")]
+    watching_node: u64,
+}
 
 pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let users = parse_known_users(core, caller, body).await?;
@@ -67,7 +80,7 @@ pub(super) async fn watch(core: &LocalCore, caller: Caller, body: Bytes) -> Answ
     if !core.tails().presences().watches().begin(caller.user, &users, most, core.now()) {
         return Err(RequestError::new(Code::TooMany, format!("too many watched users: at most {most} at a time")));
     }
-    let known = cluster_presence(core, &users).await;
+    let (known, _) = watched_presence(core, &users).await;
     core.tails().presences().watches().answered(&known);
     Ok(encode(&to_wire(&apply_presence_privacy(core, caller.user, known).await?)))
 }
@@ -98,25 +111,52 @@ async fn cluster_presence(core: &LocalCore, users: &[UserId]) -> Vec<Presence> {
     merged_presence(core, users).await.0
 }
 
-/// Merges these users' presence from all nodes. Also returns how many other nodes responded.
-pub(super) async fn merged_presence(core: &LocalCore, users: &[UserId]) -> (Vec<Presence>, usize) {
+/// Merges these users' presence from the nodes that may have their devices. Also returns whether all of those nodes
+/// responded that are up.
+pub(super) async fn merged_presence(core: &LocalCore, users: &[UserId]) -> (Vec<Presence>, bool) {
+    query_presence(core, users, None).await
+}
+
+/// Like [`merged_presence`], for users who are watched on this node. Makes the other nodes report their changes here.
+async fn watched_presence(core: &LocalCore, users: &[UserId]) -> (Vec<Presence>, bool) {
+    query_presence(core, users, core.sequencer().has_placement().then(|| core.about().node())).await
+}
+
+async fn query_presence(core: &LocalCore, users: &[UserId], watching_node: Option<NodeId>) -> (Vec<Presence>, bool) {
     let mut known: HashMap<UserId, Presence> =
         users.iter().map(|user| (*user, core.tails().presences().of(*user))).collect();
-    let question = proto::AskPresence { users: users.iter().map(|user| user.0).collect() };
-    let answers = query_peers::<proto::Presences>(core, Operation::AskPresence, &question).await;
-    for there in answers.iter().flat_map(|answer| &answer.presences).map(convert::presence_of) {
+    let queries = queries_by_peer(core, users, watching_node);
+    let answers = ask_each::<_, proto::Presences>(core, Operation::AskPresence, queries).await;
+    let is_complete = answers.iter().all(|(node, answer)| answer.is_some() || !may_have_clients(core, *node));
+    for there in answers.into_iter().filter_map(|(_, answer)| answer).flat_map(|answer| answer.presences) {
+        let there = convert::presence_of(&there);
         if let Some(here) = known.get_mut(&there.user) {
             *here = here.with(there);
         }
     }
-    (users.iter().filter_map(|user| known.get(user).copied()).collect(), answers.len())
+    (users.iter().filter_map(|user| known.get(user).copied()).collect(), is_complete)
+}
+
+fn queries_by_peer(core: &LocalCore, users: &[UserId], watching_node: Option<NodeId>) -> Vec<(NodeId, PresenceQuery)> {
+    let watching_node = watching_node.map_or(0, |node| node.0);
+    let query = |users: Vec<UserId>| PresenceQuery { users: users.iter().map(|user| user.0).collect(), watching_node };
+    let by_peer = split_by_peer(core, users, |user| peers_of_user(core, *user));
+    by_peer.into_iter().map(|(node, users)| (node, query(users))).collect()
 }
 
 /// Answers another node's query for the presence of some users, as far as this node knows it. `question` is the encoded
 /// query.
 pub(super) fn local_presence(core: &LocalCore, question: Bytes) -> Answer {
-    let question: proto::AskPresence = parse(question)?;
+    let question: PresenceQuery = parse(question)?;
     let here = core.tails().presences();
+    // List the node before reading, so that it hears of every change that the answer lacks.
+    if question.watching_node != 0 {
+        here.watching_nodes().add(
+            NodeId(question.watching_node),
+            question.users.iter().copied().map(UserId),
+            core.now(),
+        );
+    }
     let presences = question.users.iter().map(|user| convert::presence(&here.of(UserId(*user)))).collect();
     Ok(encode(&proto::PresencesHere { presences, since_ms: here.since().0 }))
 }
@@ -138,13 +178,29 @@ pub(crate) async fn publish_presence_changes(core: Weak<LocalCore>) {
         }
         let changed = core.tails().presences().take_changed(core.now());
         for some in changed.chunks(USERS_PER_REQUEST) {
-            let changed = some.iter().map(|user| proto::Presence { user: user.0, ..Default::default() }).collect();
-            let news = proto::Presences { presences: changed };
-            query_peers::<proto::SetPresenceReply>(&core, Operation::PresenceHint, &news).await;
+            ask_each::<_, proto::SetPresenceReply>(&core, Operation::PresenceHint, changes_by_peer(&core, some)).await;
         }
         notify_watchers(&core, &changed).await;
         notify_webhooks(&core, &changed).await;
     }
+}
+
+/// The report of changed users for each node that has a watcher of them, or may have to tell a webhook.
+fn changes_by_peer(core: &LocalCore, changed: &[UserId]) -> Vec<(NodeId, proto::Presences)> {
+    let has_webhooks = core.hooks().want_presence();
+    let concerned = |user: &UserId| {
+        let mut nodes = core.tails().presences().watching_nodes().of(*user);
+        if has_webhooks {
+            nodes.extend(peers_of_user(core, *user));
+            nodes.sort_unstable();
+            nodes.dedup();
+        }
+        nodes
+    };
+    let report = |users: Vec<UserId>| proto::Presences {
+        presences: users.iter().map(|user| proto::Presence { user: user.0, ..Default::default() }).collect(),
+    };
+    split_by_peer(core, changed, concerned).into_iter().map(|(node, users)| (node, report(users))).collect()
 }
 
 /// Reports presence changes to webhooks. Only the leader of the shard that holds the user's account does so, so that
@@ -153,7 +209,7 @@ async fn notify_webhooks(core: &LocalCore, changed: &[UserId]) {
     if !core.hooks().want_presence() {
         return;
     }
-    let is_at_home = |user: &UserId| core.sequencer().shard_of(ConversationId::system(*user)).leads();
+    let is_at_home = |user: &UserId| core.sequencer().handle_of(ConversationId::system(*user)).leads();
     let users: Vec<UserId> = changed.iter().copied().filter(is_at_home).collect();
     for some in users.chunks(USERS_PER_REQUEST) {
         core.hooks().visited(&cluster_presence(core, some).await);
@@ -182,7 +238,9 @@ impl WhoIsThere for ClusterPresence {
 /// restarted, the user is assumed to have been connected to it until a moment ago.
 async fn merge_presence_with_peers(core: &LocalCore, here: Presence) -> Presence {
     let question = proto::AskPresence { users: vec![here.user.0] };
-    let answers = query_each_peer::<proto::PresencesHere>(core, Operation::AskPresence, &question).await;
+    let answers =
+        ask_all::<_, proto::PresencesHere>(core, peers_of_user(core, here.user), Operation::AskPresence, question)
+            .await;
     let there = answers.into_iter().map(|(node, answer)| match answer {
         Some(answer) => presence_at_peer(here.user, &answer),
         None if may_have_clients(core, node) => Presence::gone(here.user, core.now()),
@@ -205,10 +263,13 @@ fn presence_at_peer(user: UserId, answer: &proto::PresencesHere) -> Presence {
     answer.presences.first().map_or(gone, |known| convert::presence_of(known).with(gone))
 }
 
-/// Handles a presence change reported by another node.
+/// Handles presence changes reported by another node. An empty report comes from a node that has just started.
 pub(super) async fn handle_peer_presence_change(core: &LocalCore, news: Bytes) -> Answer {
     let news: proto::Presences = parse(news)?;
     let users: Vec<UserId> = news.presences.iter().map(|presence| UserId(presence.user)).collect();
+    if users.is_empty() {
+        core.tails().presences().watches().request_recheck();
+    }
     notify_watchers(core, &users).await;
     notify_webhooks(core, &users).await;
     Ok(encode(&proto::SetPresenceReply {}))
@@ -227,7 +288,7 @@ pub(super) async fn notify_local_watchers(core: &LocalCore, presences: &[Presenc
     let (mut news, mut watching) = (HashMap::new(), HashMap::<_, Vec<_>>::new());
     for presence in presences {
         let watchers = core.tails().presences().watches().tell(presence, core.now());
-        let home = core.sequencer().shard_of(ConversationId::system(presence.user)).id();
+        let home = core.sequencer().handle_of(ConversationId::system(presence.user)).id();
         watching.entry(home).or_default().extend(watchers.into_iter().map(|by| (presence.user, by)));
         news.insert(presence.user, Hint::Presence(*presence));
     }
@@ -247,7 +308,7 @@ pub(super) async fn typing(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
     if core.services().conversations.tells_of_typing(caller.user, conversation).await? {
         notify_typing(core, conversation, caller.user).await;
         let typing = proto::Typing { user: caller.user.0, ..request };
-        query_peers::<proto::TypingReply>(core, Operation::Typing, &typing).await;
+        ask_all::<_, proto::TypingReply>(core, peers_of(core, conversation), Operation::Typing, typing).await;
     }
     Ok(encode(&proto::TypingReply {}))
 }
@@ -260,7 +321,7 @@ pub(super) async fn handle_peer_typing(core: &LocalCore, question: Bytes) -> Ans
 }
 
 async fn notify_typing(core: &LocalCore, conversation: ConversationId, user: UserId) {
-    core.tails().relay_typing(core.sequencer().shard_of(conversation).id(), conversation, user).await;
+    core.tails().relay_typing(core.sequencer().handle_of(conversation).id(), conversation, user).await;
 }
 
 #[cfg(test)]

@@ -38,7 +38,8 @@ fn queries_to_one_node_share_a_call_unless_their_responses_are_too_large() {
             world.cluster.net.query_calls.lock().clear();
             let requests = [1, 7, 0].map(|shard| (ShardId(shard), request(bytes))).to_vec();
             let results = world.router.query_shards(Freshness::Monotonic, KIND, requests).await;
-            let lengths: Vec<_> = results.iter().map(|(id, result)| (id.0, result.as_ref().ok().map(Bytes::len))).collect();
+            let lengths: Vec<_> =
+                results.iter().map(|(id, result)| (id.0, result.as_ref().ok().map(Bytes::len))).collect();
             assert_eq!(lengths, [(1, Some(bytes)), (7, None), (0, Some(bytes))]);
             assert!(matches!(results[1].1, Err(Error::NoSuchShard(ShardId(7)))));
             assert_eq!(*world.cluster.net.query_calls.lock(), vec![REPLICA_NODES[0]; calls]);

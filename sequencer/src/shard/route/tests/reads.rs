@@ -46,13 +46,19 @@ fn a_remote_view_shows_what_a_local_view_shows() {
             let expected = local.read_linearizable(|state| describe(state, user)).await.unwrap();
             assert_eq!(remote.read_linearizable(|state| describe(state, user)).await.unwrap(), expected);
             assert_eq!(remote.look_in_memory(|_| ()), None);
-            assert_eq!(remote.accounts_after(UserId(0), 5).await.unwrap(), local.accounts_after(UserId(0), 5).await.unwrap());
+            assert_eq!(
+                remote.accounts_after(UserId(0), 5).await.unwrap(),
+                local.accounts_after(UserId(0), 5).await.unwrap()
+            );
             let first = ConversationId(0);
             assert_eq!(remote.groups_after(first, 5).await.unwrap(), local.groups_after(first, 5).await.unwrap());
             assert_eq!(remote.status().await.unwrap().buckets, local.status().await.unwrap().buckets);
             all += &expected;
         }
-        assert!(["green", "UserRow", "NameRow", "MemberRow", "InboxRow"].iter().all(|part| all.contains(part)), "{all}");
+        assert!(
+            ["green", "UserRow", "NameRow", "MemberRow", "InboxRow"].iter().all(|part| all.contains(part)),
+            "{all}"
+        );
     });
 }
 
@@ -86,7 +92,9 @@ fn remote_history_equals_local_history_even_if_it_takes_several_calls() {
         let local = node.handle_of(group());
         local.read_barrier().await.unwrap();
         let (from, to) = (SeqId(1), SeqId(1000));
-        for (records_max, bytes_max, count) in [(100, usize::MAX, 46), (3, usize::MAX, 3), (100, 2_175_000, 45), (9, 0, 1)] {
+        for (records_max, bytes_max, count) in
+            [(100, usize::MAX, 46), (3, usize::MAX, 3), (100, 2_175_000, 45), (9, 0, 1)]
+        {
             let read = remote.history(group(), from, to, records_max, bytes_max).await.unwrap();
             let expected = local.history(group(), from, to, records_max, bytes_max).await.unwrap();
             // Replicas may differ in whether a body is still in the journal, so the headers are not compared whole.
