@@ -25,6 +25,7 @@ mod place_index;
 mod placement;
 mod privacy;
 mod pushes;
+mod rates;
 mod receipts;
 mod removals;
 mod sim;

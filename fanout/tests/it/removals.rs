@@ -231,7 +231,7 @@ async fn visibility_does_not_affect_the_right_to_recall() {
 }
 
 /// A clock that stands still.
-struct FrozenClock(TimeMs);
+pub struct FrozenClock(pub TimeMs);
 
 impl Clock for FrozenClock {
     fn now(&self) -> TimeMs {

@@ -83,7 +83,8 @@ limits! {
     group_members: 10000, "members", "limit_reached";
     /// Groups per user. Checked when the user creates one, joins, or is added.
     user_groups: 10000, "groups", "limit_reached";
-    /// Maximum number of requests per second that create a group or add members, for each user on each node.
+    /// Maximum number of requests per second that create a group or add members, for each user. Counted on each node,
+    /// or for the whole cluster if it has a replica count.
     user_group_adds: 200, "requests a second", "rate_limited";
     /// Maximum number of records in one page of history.
     history_records: 500, "records", "the page ends there and gives the start of the next page";
@@ -99,8 +100,8 @@ limits! {
     friends: 5000, "users", "limit_reached";
     /// Bots per user, 1,000 at most. 0 disables bots.
     user_bots: 20, "bots", "limit_reached";
-    /// Rate limit, per sender and node, on signals (notifications to another user): application-defined signals,
-    /// requests and invitations.
+    /// Rate limit, per sender, on signals (notifications to another user): application-defined signals, requests and
+    /// invitations. Counted on each node, or for the whole cluster if it has a replica count.
     user_signals: 50, "signals a second", "rate_limited";
     /// Maximum size of a contact's remark, and of a friend request's greeting.
     greeting_bytes: 512, "bytes", "too_long";
@@ -117,8 +118,8 @@ limits! {
     /// Maximum number of messages that may refer to one uploaded file. It is also the maximum number of avatars that
     /// may use the file.
     media_messages: 1000, "messages", "limit_reached";
-    /// Maximum messages per second that one node accepts for one conversation. The default is too high to reach, and
-    /// disables the rate limiter.
+    /// Maximum messages per second in one conversation. Counted on each node, or for the whole cluster if it has a
+    /// replica count. The default is too high to reach, and disables the rate limiter.
     conversation_messages: 1000000, "messages a second", "rate_limited";
     /// Maximum number of users in one presence request.
     watched_users: 500, "users", "too_many";
