@@ -4,12 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use logstore::RecordKind;
+use sequencer::cluster::ZONE_BYTES_MAX;
 use skein_protocol::frame::CLIENT_FRAME_BYTES_MAX;
 
 use super::{Config, MediaStoreName, RoleName};
 
-/// Maximum length of a zone name. Bounded because every node stores the metadata of all others.
-const ZONE_BYTES_MAX: usize = 64;
 /// Maximum length of `media.url`. Bounded because every node stores it, and every media URL begins with it.
 const URL_BYTES_MAX: usize = 256;
 
@@ -132,6 +131,9 @@ impl Config {
         })?;
         require_valid_key(cluster.move_bytes_per_second.0 >= 64 << 10, "cluster.move_bytes_per_second", || {
             "must be at least 64KiB".into()
+        })?;
+        require_valid_key(cluster.rebuild_after.0 >= Duration::from_secs(1), "cluster.rebuild_after", || {
+            "must be at least 1s".into()
         })?;
         require_valid_key(is_loopback(cluster.listen) || self.has_cluster_tls(), "cluster.listen", || {
             format!(

@@ -177,6 +177,8 @@ pub struct ClusterConfig {
     pub zone: String,
     /// Maximum rate at which segment files are copied to a replica that is joining or far behind.
     pub move_bytes_per_second: Size,
+    /// How long a node may be down before its replicas are rebuilt on other nodes, in a cluster with a replica count.
+    pub rebuild_after: Span,
     /// Certificates with which nodes authenticate each other.
     pub tls: ClusterTlsConfig,
 }
@@ -402,6 +404,7 @@ impl Default for Config {
                 join: Vec::new(),
                 zone: String::new(),
                 move_bytes_per_second: Size(sequencer::MOVE_BYTES_PER_SECOND),
+                rebuild_after: Span(sequencer::cluster::REBUILD_AFTER),
                 tls: ClusterTlsConfig::default(),
             },
             core: CoreConfig { listen: None },

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! DATA/founding.toml    on the first node: like cluster.toml, with the initial node count and the nodes admitted so far
+//! DATA/placement.toml   on every founder of a cluster with a replica count: that count, and the zones of the founders
 //! DATA/joining.toml     on each other node: the key that gets it the same node id on every retry
 //! ```
 //!
@@ -20,7 +21,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{HistoryId, NodeId};
-use sequencer::{JoinRequest, Joined, Level, PeerTls, Register, give_places};
+use sequencer::cluster::{FoundingPlacement, PLACED_NODES_MAX};
+use sequencer::{JoinRequest, Joined, Level, PeerTls, Register, admit_founders};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -33,6 +35,7 @@ use super::http_server::HttpServer;
 use super::join_request::{JOIN_RETRY_INTERVAL, JoinClient};
 use super::keys;
 use super::membership::ClusterMemberSetup;
+use super::placement_file;
 use super::port::BoundPort;
 use super::status::StatusSource;
 use crate::config::{Config, MemoryPlan};
@@ -55,15 +58,40 @@ struct JoinProgressFile {
 }
 
 /// Begins bootstrapping a cluster of `wanted` nodes, and sets up the configured data directory for the cluster's first
-/// node.
+/// node. Every node will hold every shard.
 pub fn found_cluster(config: &Config, wanted: u16, now: &str) -> Result<ClusterFile, StartError> {
     check(config)?;
     if !(1..=NODES_MAX).contains(&usize::from(wanted)) {
         return Err(StartError::new(
             format!("a cluster must have 1 to {NODES_MAX} nodes, not {wanted}"),
-            "use --nodes 3, for example",
+            "use --nodes 3, for example, or --replicas 3 for a larger cluster",
         ));
     }
+    prepare_first_node(config, wanted, None, now)
+}
+
+/// Like [`found_cluster`], for a cluster in which each shard lives on `replicas` of the nodes, in distinct zones.
+pub fn found_placed_cluster(config: &Config, wanted: u16, replicas: u8, now: &str) -> Result<ClusterFile, StartError> {
+    check(config)?;
+    if !(1..=PLACED_NODES_MAX).contains(&usize::from(wanted)) {
+        return Err(StartError::new(
+            format!("a cluster with a replica count must have 1 to {PLACED_NODES_MAX} nodes, not {wanted}"),
+            "use --nodes 6, for example",
+        ));
+    }
+    let own_zone = vec![(NodeId(1), config.cluster.zone.clone())];
+    let placement = FoundingPlacement::awaiting(replicas, own_zone, usize::from(wanted) - 1).map_err(|why| {
+        StartError::new(why.to_string(), "nothing was changed: use --nodes 6 --replicas 3, for example")
+    })?;
+    prepare_first_node(config, wanted, Some(&placement), now)
+}
+
+fn prepare_first_node(
+    config: &Config,
+    wanted: u16,
+    placement: Option<&FoundingPlacement>,
+    now: &str,
+) -> Result<ClusterFile, StartError> {
     let address = own_address(config)?;
     if let Some(tls) = crate::edge::tls::peer_tls(&config.cluster.tls)? {
         tls.check_own(NodeId(1)).map_err(|error| super::error::from_sequencer(error, &config.data_dir))?;
@@ -79,6 +107,9 @@ pub fn found_cluster(config: &Config, wanted: u16, now: &str) -> Result<ClusterF
         ));
     }
     let plan = ClusterFile::plan(config.shards, &[address]);
+    if let Some(placement) = placement {
+        plan.write_placement(&config.data_dir, placement)?;
+    }
     write_synced(&path, plan.to_toml(Some(Bootstrap { wanted, level: Level::NEWEST })).as_bytes())
         .map_err(io("write", &path))?;
     Ok(plan)
@@ -109,9 +140,7 @@ pub(super) async fn wait_for_cluster_of_data_dir(
     let (joined, key) = match founding {
         Some((plan, founding)) => {
             let what = format!("all {} nodes to join the new cluster; start the others with --join", founding.wanted);
-            let (register, key) =
-                serve_http_during(config, certificates, what, |_| admit_nodes(config, plan, founding, tls)).await?;
-            (Joined::Founding(register), key)
+            serve_http_during(config, certificates, what, |_| admit_nodes(config, plan, founding, tls)).await?
         }
         None if !config.cluster.join.is_empty() => {
             require_unused_directory(lock)?;
@@ -129,12 +158,11 @@ pub(super) async fn wait_for_cluster_of_data_dir(
     };
     let (member, node, level) = match joined {
         Joined::Running(admission) => (ClusterMemberSetup::admitted(dir, &admission)?, admission.node, admission.level),
-        Joined::Founding(register) => {
-            let missing =
-                || StartError::new("the cluster's node list does not include this node", "report this as a bug");
-            let node = register.node(key).ok_or_else(missing)?;
-            let Register { cluster, shards, nodes, level, .. } = register;
-            (ClusterMemberSetup::of(ClusterFile { cluster, shards, nodes }), node, level)
+        Joined::Founding(register) => founder_setup(register, key)?,
+        Joined::FoundingPlaced(register, placement) => {
+            let (member, node, level) = founder_setup(register, key)?;
+            member.file.write_placement(dir, &placement)?;
+            (member, node, level)
         }
         _ => {
             return Err(StartError::new(
@@ -145,6 +173,14 @@ pub(super) async fn wait_for_cluster_of_data_dir(
     };
     member.file.init_locked_directory(lock, node, level, config.dev, now)?;
     Ok(Some(member))
+}
+
+/// Returns the setup, the id and the format level of the founder whose data directory has `key`.
+fn founder_setup(register: Register, key: u128) -> Result<(ClusterMemberSetup, NodeId, Level), StartError> {
+    let missing = || StartError::new("the cluster's node list does not include this node", "report this as a bug");
+    let node = register.node(key).ok_or_else(missing)?;
+    let Register { cluster, shards, nodes, level, .. } = register;
+    Ok((ClusterMemberSetup::of(ClusterFile { cluster, shards, nodes }), node, level))
 }
 
 /// Serves the HTTP port (health and status) while the bootstrap future `step` runs, which lasts until the operator has
@@ -170,21 +206,27 @@ async fn admit_nodes(
     plan: ClusterFile,
     Bootstrap { wanted, level }: Bootstrap,
     tls: Option<&PeerTls>,
-) -> Result<(Register, u128), StartError> {
+) -> Result<(Joined, u128), StartError> {
     let first = plan.nodes.first().cloned();
     let first = first.ok_or_else(|| StartError::new("founding.toml lists no nodes", "bootstrap the cluster again"))?;
     let register = Register { cluster: plan.cluster, shards: plan.shards, wanted, nodes: plan.nodes, level };
-    let path = config.data_dir.join(FOUNDING_FILE);
-    let keep = move |register: &Register| {
+    let (dir, path) = (config.data_dir.clone(), config.data_dir.join(FOUNDING_FILE));
+    let placement =
+        placement_file::read(&dir, register.cluster, usize::from(wanted).saturating_sub(register.nodes.len()))?;
+    let keep = move |register: &Register, placement: Option<&FoundingPlacement>| {
+        placement.map_or(Ok(()), |placement| placement_file::write(&dir, register.cluster, placement))?;
         let nodes = register.nodes.clone();
         let plan = ClusterFile { cluster: register.cluster, shards: register.shards, nodes };
         write_synced(&path, plan.to_toml(Some(Bootstrap { wanted: register.wanted, level: register.level })).as_bytes())
     };
     let listener = BoundPort::bind(config.cluster.listen, "cluster.listen")?.listen()?;
-    let given =
-        give_places(listener, register, first.node, keys::shared_keys_fingerprint(config)?, tls.cloned(), keep).await;
-    let register = given.map_err(|error| super::error::from_sequencer(error, &config.data_dir))?;
-    Ok((register, first.key))
+    let common = keys::shared_keys_fingerprint(config)?;
+    let admitted = admit_founders(listener, register, placement, first.node, common, tls.cloned(), keep).await;
+    let joined = match admitted.map_err(|error| super::error::from_sequencer(error, &config.data_dir))? {
+        (register, Some(placement)) => Joined::FoundingPlaced(register, placement),
+        (register, None) => Joined::Founding(register),
+    };
+    Ok((joined, first.key))
 }
 
 /// Runs on a joining node: asks to join and, if the cluster is new, waits until every node has an id. If this node is
@@ -199,7 +241,14 @@ async fn join(
     let (address, common) = (own_address(config)?, keys::shared_keys_fingerprint(config)?);
     let (key, mut cluster) = load_or_create_join_key(dir)?;
     let (addresses, request) = (config.cluster.join.clone(), JoinRequest { key, address, common });
-    let client = JoinClient { addresses, request, former_key: None, tls: tls.cloned(), readiness };
+    let client = JoinClient {
+        addresses,
+        request,
+        zone: config.cluster.zone.clone(),
+        former_key: None,
+        tls: tls.cloned(),
+        readiness,
+    };
     let joined = request_join_until_all_joined(&client, dir, &mut cluster, patience).await;
     if joined.is_err() && cluster.is_none() {
         remove_bootstrap_files(dir)?;
@@ -215,17 +264,18 @@ async fn request_join_until_all_joined(
 ) -> Result<Joined, StartError> {
     let (key, mut there) = (client.request.key, 0);
     loop {
-        let register = match client.retry_until_admitted_or_refused(patience).await? {
-            Joined::Founding(register) => register,
+        let joined = client.retry_until_admitted_or_refused(patience).await?;
+        let register = match &joined {
+            Joined::Founding(register) | Joined::FoundingPlaced(register, _) => register,
             Joined::Running(admission) => {
-                return record_or_check_admitting_cluster(dir, key, cluster, admission.cluster)
-                    .map(|()| Joined::Running(admission));
+                record_or_check_admitting_cluster(dir, key, cluster, admission.cluster)?;
+                return Ok(joined);
             }
-            other => return Ok(other),
+            _ => return Ok(joined),
         };
         record_or_check_admitting_cluster(dir, key, cluster, register.cluster)?;
         if register.is_complete() {
-            return Ok(Joined::Founding(register));
+            return Ok(joined);
         }
         client.readiness.wait_for(format!("all {} nodes to join the new cluster", register.wanted));
         if register.nodes.len() != there {

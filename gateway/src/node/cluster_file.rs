@@ -5,9 +5,11 @@
 //! start as a standalone node.
 
 use super::data_dir::{DataDir, DataDirError, Identity, io, new_history, owner_of_this_process, write_synced};
+use super::placement_file::{self, PLACEMENT_FILE};
 use std::path::Path;
 
 use logstore::id::{HistoryId, NodeId};
+use sequencer::cluster::{FoundingPlacement, PLACED_NODES_MAX};
 use sequencer::{ClusterNode, Level, Peering};
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +18,7 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 
 const CLUSTER_FILE: &str = "cluster.toml";
 const FORMAT: u32 = 1;
-/// Maximum number of nodes. Every shard has a replica on each node.
+/// Maximum number of nodes in a cluster in which every node holds every shard.
 pub const NODES_MAX: usize = 9;
 
 /// A cluster's nodes and bootstrap parameters.
@@ -95,6 +97,33 @@ impl ClusterFile {
     ) -> Result<(), DataDirError> {
         let held = DataDir::lock(dir, &owner_of_this_process(([127, 0, 0, 1], 0).into(), now))?;
         self.init_locked_directory(&held, node, level, dev, now)
+    }
+
+    /// Like [`ClusterFile::found`], for a cluster in which each shard lives on only some of the nodes. The node must be
+    /// started with the zone that `placement` gives it.
+    pub fn found_placed(
+        &self,
+        dir: &Path,
+        node: NodeId,
+        placement: &FoundingPlacement,
+        dev: bool,
+        now: &str,
+    ) -> Result<(), DataDirError> {
+        let held = DataDir::lock(dir, &owner_of_this_process(([127, 0, 0, 1], 0).into(), now))?;
+        if held.known_identity()?.is_none() {
+            self.write_placement(dir, placement)?;
+        }
+        self.init_locked_directory(&held, node, Level::NEWEST, dev, now)
+    }
+
+    /// The placement with which this cluster was founded. `None` if it had no replica count, or if `dir` does not belong
+    /// to one of its founders.
+    pub fn founding_placement(&self, dir: &Path) -> Result<Option<FoundingPlacement>, DataDirError> {
+        placement_file::read(dir, self.cluster, 0)
+    }
+
+    pub(super) fn write_placement(&self, dir: &Path, placement: &FoundingPlacement) -> Result<(), DataDirError> {
+        placement_file::write(dir, self.cluster, placement).map_err(io("write", &dir.join(PLACEMENT_FILE)))
     }
 
     /// Initializes a node's data directory like [`ClusterFile::init_node_at_level`], except that the caller has already locked
@@ -211,10 +240,10 @@ impl StoredCluster {
         numbers.sort_unstable();
         numbers.dedup();
         if numbers.len() != nodes.len()
-            || !(1..=NODES_MAX).contains(&nodes.len())
+            || !(1..=PLACED_NODES_MAX).contains(&nodes.len())
             || numbers.first() == Some(&NodeId(0))
         {
-            return Err(format!("a cluster must have 1 to {NODES_MAX} nodes with distinct ids above 0"));
+            return Err(format!("a cluster must have 1 to {PLACED_NODES_MAX} nodes with distinct ids above 0"));
         }
         Ok(ClusterFile { cluster: HistoryId(number(&self.cluster)?), shards: self.shards, nodes })
     }

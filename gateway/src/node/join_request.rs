@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sequencer::{JoinError, JoinRequest, Joined, PeerTls, request_join};
+use sequencer::{JoinError, JoinRequest, Joined, PeerTls, request_join_in_zone};
 use tokio::time::{Instant, sleep};
 
 use super::error::StartError;
@@ -17,6 +17,8 @@ pub(super) const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct JoinClient {
     pub(super) addresses: Vec<String>,
     pub(super) request: JoinRequest,
+    /// This node's zone. Empty if it has none.
+    pub(super) zone: String,
     /// The join key with which this node is already registered in the cluster. Set only if the node is rejoining to get
     /// new replicas.
     pub(super) former_key: Option<u128>,
@@ -68,7 +70,7 @@ impl JoinClient {
     async fn ask_each_node(&self) -> Result<Result<Joined, String>, StartError> {
         let (mut reasons, mut refusals) = (Vec::new(), 0);
         for address in &self.addresses {
-            match request_join(address, &self.request, self.former_key, self.tls.as_ref()).await {
+            match request_join_in_zone(address, &self.request, &self.zone, self.former_key, self.tls.as_ref()).await {
                 Ok(joined) => return Ok(Ok(joined)),
                 Err(JoinError::Unreachable(why)) => reasons.push(format!("{address} ({why})")),
                 Err(JoinError::Refused(why)) => {

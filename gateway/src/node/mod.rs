@@ -72,6 +72,7 @@ mod membership;
 mod memory;
 pub mod new_data_dir;
 mod peer_address;
+mod placement_file;
 mod port;
 mod probe;
 mod providers;
@@ -84,7 +85,7 @@ mod status;
 mod validity;
 mod webhooks;
 
-pub use bootstrap::found_cluster;
+pub use bootstrap::{found_cluster, found_placed_cluster};
 pub use error::StartError;
 pub use keys::{ConfiguredFilesReport, check_files, create_dev_keys, create_keys, inspect_files};
 pub use lost_majority::Survivor;

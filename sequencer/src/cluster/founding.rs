@@ -14,8 +14,8 @@ use crate::row::{Placement, ShardPlan};
 
 /// The replica counts that a cluster can have. With 1, the loss of any disk loses data.
 pub const REPLICA_COUNTS: [u8; 3] = [1, 3, 5];
-/// Maximum length of a zone's name, in bytes.
-pub const ZONE_BYTES_MAX: usize = 255;
+/// Maximum length of a zone's name, in bytes. Every node stores the zones of all others.
+pub const ZONE_BYTES_MAX: usize = 64;
 
 /// The parameters of a new cluster in which each shard lives on only some of the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -90,8 +90,9 @@ pub use error::{Error, Refusal, TlsProblem};
 pub use request::{
     BegunErasure, Bot, BotKey, BotWebhook, ClusterOverview, CompactPlan, ConversationPage, Erasure, GatewayReport,
     Group, GroupInfo, GroupLink, GroupPending, GroupPin, Member, MemberPage, NodeAction, NodeChange, NodeHealth,
-    NodeLevels, NodeMedia, NodeReport, PendingNode, Probe, Profile, Reactor, SealedShard, SendReply, Shard, ShardNodes,
-    SweptShard, TransferredLead, Upgrade, Webhook, WokenDevice, avatar_media,
+    NodeLevels, NodeMedia, NodeReport, NodeShare, PendingNode, PlacementAction, Probe, Profile, Reactor, SealedShard,
+    SendReply, Shard, ShardNodes, ShardPlacement, SweptShard, TransferredLead, Upgrade, Webhook, WokenDevice,
+    avatar_media,
 };
 #[cfg(feature = "admin")]
 pub use request::{ExportFile, ExportShard, Exported, IMPORT_BYTES_MAX, ImportLook, ImportPlace, LogFormat};

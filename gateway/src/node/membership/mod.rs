@@ -21,6 +21,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use sequencer::Admission;
+use sequencer::cluster::PLACED_NODES_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -30,7 +31,7 @@ pub use removal::is_removed_directory;
 pub(super) use removal::refuse_removed_directory;
 pub(super) use service::follow_cluster_map;
 
-use super::cluster_file::{ClusterFile, NODES_MAX};
+use super::cluster_file::ClusterFile;
 use super::data_dir::{io, write_synced};
 use super::error::StartError;
 
@@ -62,7 +63,7 @@ impl ClusterMemberSetup {
         // list, but keep this node.
         let mut nodes = cached.list.nodes;
         nodes.sort_by_key(|one| one.node != admission.node);
-        nodes.truncate(NODES_MAX);
+        nodes.truncate(PLACED_NODES_MAX);
         nodes.sort_by_key(|one| one.node);
         let file = ClusterFile { cluster: admission.cluster, shards: admission.shards, nodes };
         Ok(ClusterMemberSetup { file, joined: Some(admission.generation) })

@@ -126,6 +126,9 @@ impl PreparedNode {
         options.new_address = peer_address::new_address(&self.config);
         options.common = keys::shared_keys_fingerprint(&self.config)?;
         options.move_bytes_per_second = self.config.cluster.move_bytes_per_second.0;
+        options.zone = self.config.cluster.zone.clone();
+        options.founding = member.file.founding_placement(&self.config.data_dir)?;
+        options.rebuild_after = self.config.cluster.rebuild_after.0;
         Ok(options)
     }
 

@@ -135,6 +135,7 @@ impl PreparedNode {
                 address,
                 common: keys::shared_keys_fingerprint(&self.config)?,
             },
+            zone: self.config.cluster.zone.clone(),
             former_key: Some(rejoining.former_key.0),
             tls: self.certificates.peer_tls_config(),
             readiness: self.http_server.readiness.clone(),
@@ -235,6 +236,7 @@ mod tests {
         let client = JoinClient {
             addresses: vec![address.clone()],
             request: JoinRequest { key: 2, address, common: String::new() },
+            zone: String::new(),
             former_key: Some(1),
             tls: None,
             readiness: Arc::new(Readiness::starting()),

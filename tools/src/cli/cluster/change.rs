@@ -19,7 +19,7 @@ use crate::common::progress::Progress;
 /// How often a command polls for the progress of the membership change that it is waiting for.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command that waits tolerates a server that does not answer. A node restarts well within this time.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request is retried while the shard that stores the cluster map has no leader, as happens just after an
 /// upgrade.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -186,15 +186,8 @@ pub async fn run(request: Request, globals: &GlobalOptions, printer: &mut Printe
 
 impl Request {
     async fn start(&self, connection: &Connection) -> Result<NodeChange, Failure> {
-        let began = Instant::now();
-        loop {
-            let answer = connection.change_node(NodeId(self.target.node), self.action, self.target.dry_run).await;
-            let is_unavailable = matches!(&answer, Err(Error::Refused(why)) if why.code() == Some(Code::Unavailable));
-            if !is_unavailable || began.elapsed() > ELECTION_TIMEOUT {
-                return Ok(answer?);
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        retry_while_unavailable(|| connection.change_node(NodeId(self.target.node), self.action, self.target.dry_run))
+            .await
     }
 
     /// Polls until the change is complete. Reconnects if the connection ends, as it does when its token expires.
@@ -226,6 +219,22 @@ impl Request {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+}
+
+/// Sends a request, and repeats it for a limited time while the shard that stores the cluster map has no leader.
+pub(super) async fn retry_while_unavailable<T, F>(request: impl Fn() -> F) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let began = Instant::now();
+    loop {
+        let answer = request().await;
+        let is_unavailable = matches!(&answer, Err(Error::Refused(why)) if why.code() == Some(Code::Unavailable));
+        if !is_unavailable || began.elapsed() > ELECTION_TIMEOUT {
+            return Ok(answer?);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

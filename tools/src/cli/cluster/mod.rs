@@ -1,8 +1,10 @@
-//! `skein cluster`: node certificates, bootstrap, status, membership changes, leadership transfer, scrubs and upgrades.
+//! `skein cluster`: node certificates, bootstrap, status, membership changes, placement, leadership transfer, scrubs and
+//! upgrades.
 
 mod ca;
 mod change;
 mod init;
+mod placement;
 mod recover;
 mod scrub;
 mod status;
@@ -32,6 +34,7 @@ Examples:
   skein cluster init --nodes 3 --config skein.toml
   skein server --config skein.toml                       # on this machine
   skein server --config skein.toml --join 10.0.0.1:7402  # on each other machine
+  skein cluster init --nodes 6 --replicas 3 --config skein.toml  # each shard on three of six nodes
   skein cluster init --keep-data --config skein.toml     # on a stopped node that ran alone
 
 The cluster starts once all nodes have joined. With --keep-data it starts at once, and nodes join it later. See docs/operations/cluster.md for all steps, including
@@ -76,6 +79,34 @@ Examples:
 
 A removal cannot be cancelled once the node is retiring. The exit code is then 3.")]
     Cancel(change::NodeArgs),
+    /// Show how many shards each node holds and leads, and what has yet to move
+    #[command(after_help = "Examples:\n  skein cluster placement --data-dir ./skein-data")]
+    Placement(placement::ShowArgs),
+    /// Place each shard on three or five of the nodes, so that more nodes carry more load
+    #[command(after_help = "\
+Examples:
+  skein cluster set-replicas 3 --dry-run --data-dir ./skein-data
+  skein cluster set-replicas 3 --wait --data-dir ./skein-data
+
+The replicas of a shard are placed in distinct zones (cluster.zone). The count can be changed again, but not back
+to a replica on every node. The exit code is 3 if the change is refused. See docs/operations/placement.md.")]
+    SetReplicas(placement::SetReplicasArgs),
+    /// Even out replicas and leaders by their measured load, after nodes have come or gone
+    #[command(after_help = "\
+Examples:
+  skein cluster rebalance --dry-run --data-dir ./skein-data
+  skein cluster rebalance --wait --data-dir ./skein-data
+
+A node that joins a cluster with a replica count holds no shards until you run this. Nothing moves if the nodes
+are within 10% of each other, or if every node holds every shard. See docs/operations/placement.md.")]
+    Rebalance(placement::RebalanceArgs),
+    /// Move one replica of a shard to another node
+    #[command(after_help = "\
+Examples:
+  skein cluster move --shard 3 --from 1 --to 4 --wait --data-dir ./skein-data
+
+The exit code is 3 if the move is refused. See docs/operations/placement.md.")]
+    Move(placement::MoveArgs),
     /// Verify all stored files on every node now, and repair the corrupt ones from other nodes
     #[command(after_help = "\
 Examples:
@@ -129,6 +160,10 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
         Command::Remove(args) => block_on(change::run(args.remove(), globals, &mut printer)),
         Command::Replace(args) => block_on(change::run(args.replace(), globals, &mut printer)),
         Command::Cancel(args) => block_on(change::run(args.cancel(), globals, &mut printer)),
+        Command::Placement(args) => block_on(placement::show(args, globals, &mut printer)),
+        Command::SetReplicas(args) => block_on(placement::change(args.into(), globals, &mut printer)),
+        Command::Rebalance(args) => block_on(placement::change(args.into(), globals, &mut printer)),
+        Command::Move(args) => block_on(placement::change(args.into(), globals, &mut printer)),
         Command::Transfer(args) => block_on(transfer::run(args, globals, &mut printer)),
         Command::Upgrade(args) => block_on(upgrade::run(args, globals, &mut printer)),
     }

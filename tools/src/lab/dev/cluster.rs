@@ -30,8 +30,10 @@ Examples:
   skein dev cluster -n 3 --data-dir ./cluster
   skein dev cluster -n 3 --data-dir ./cluster -o json
   skein dev cluster -n 3 --gateways 2 --base-port 8400 --data-dir ./cluster
+  skein dev cluster -n 6 --replicas 3 --shards 24 --data-dir ./cluster
 
-Every shard has a replica on each node, and an acknowledged message is synced on a majority of them. While the
+Every shard has a replica on each node, or with --replicas on that many of them; the nodes are then divided
+among as many zones. An acknowledged message is synced on a majority of its shard's replicas. While the
 cluster runs, `skein dev stop`, `skein dev kill` and `skein dev start` act on one of its processes. Ctrl-C
 stops all of them, and the same command starts them again on the same data. Nodes use TLS between them, with a
 certificate authority in DIR/ca, unless --plain is given.
@@ -40,9 +42,12 @@ Node 1 listens on the base port for clients, and on the next three for HTTP, oth
 further node adds 10. Gateways start 100 above the base port. The ports for other nodes are fixed when the
 cluster is created.")]
 pub struct Args {
-    /// Number of nodes: an odd number from 1 to 9
+    /// Number of nodes, from 1 to 9; without --replicas an odd number
     #[arg(short = 'n', long, value_name = "N", default_value_t = 3)]
     nodes: u16,
+    /// Number of nodes that hold each shard in a new cluster: 3 or 5 [default: all]
+    #[arg(long, value_name = "N")]
+    replicas: Option<u8>,
     /// Number of standalone gateways, whose clients stay connected when a node fails
     #[arg(long, value_name = "N", default_value_t = 0)]
     gateways: u16,
@@ -69,9 +74,7 @@ const GATEWAYS_MAX: u16 = 9;
 
 /// Runs the command.
 pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
-    if !(1..=9).contains(&args.nodes) || args.nodes.is_multiple_of(2) {
-        return Err(Failure::Usage(format!("--nodes {}: must be an odd number from 1 to 9, usually 3", args.nodes)));
-    }
+    check_size(args)?;
     if args.gateways > GATEWAYS_MAX {
         return Err(Failure::Usage(format!("--gateways can be at most {GATEWAYS_MAX}")));
     }
@@ -92,11 +95,26 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     Ok(supervisor.stop_all()?)
 }
 
+fn check_size(args: &Args) -> Outcome {
+    let (nodes, is_in_range) = (args.nodes, (1..=9).contains(&args.nodes));
+    let spec = ClusterSpec { replicas: args.replicas, ..ClusterSpec::dev(nodes) };
+    let why = match args.replicas {
+        None if !is_in_range || nodes.is_multiple_of(2) => {
+            format!("--nodes {nodes}: must be an odd number from 1 to 9, usually 3; an even number needs --replicas")
+        }
+        Some(_) if !is_in_range => format!("--nodes {nodes}: must be from 1 to 9"),
+        _ => return spec.placement().map(drop).map_err(|why| Failure::Usage(format!("--replicas: {why}"))),
+    };
+    Err(Failure::Usage(why))
+}
+
 /// Creates or finds the directories, keys and ports of all processes.
 fn prepare_processes(args: &Args) -> anyhow::Result<(Vec<ClusterChild>, Vec<GatewayChild>)> {
     let ports = args.base_port.map_or(PortAllocation::Default, PortAllocation::From);
-    let mut nodes =
-        prepare(&args.data_dir, ClusterSpec { shards: args.shards, ports, ..ClusterSpec::dev(args.nodes) })?;
+    let mut nodes = prepare(
+        &args.data_dir,
+        ClusterSpec { shards: args.shards, replicas: args.replicas, ports, ..ClusterSpec::dev(args.nodes) },
+    )?;
     let mut gateways = place_gateways(&args.data_dir, &mut nodes, args.gateways, ports)?;
     if !args.plain {
         enable_cluster_tls(&args.data_dir, &mut nodes, &mut gateways)?;

@@ -16,6 +16,7 @@ use gateway::cluster_file::ClusterFile;
 use gateway::config::{Config, admin_key_path, token_key_path};
 use logstore::id::NodeId;
 use sequencer::Level;
+use sequencer::cluster::{ChangeRefused, FoundingPlacement};
 
 use super::child::{ChildNode, Setting, free_port};
 use super::ports::{Listener, PortAllocation};
@@ -46,6 +47,8 @@ pub struct ClusterSpec {
     pub nodes: u16,
     /// Number of shards in a new cluster.
     pub shards: u16,
+    /// Number of nodes that hold each shard in a new cluster. `None` means all of them.
+    pub replicas: Option<u8>,
     /// The storage format version (level) to use if the cluster is new.
     pub level: Level,
     /// How the cluster's ports are chosen.
@@ -61,10 +64,24 @@ impl ClusterSpec {
         ClusterSpec {
             nodes,
             shards: Config::dev().shards,
+            replicas: None,
             level: Level::NEWEST,
             ports: PortAllocation::Any,
             peers: None,
         }
+    }
+
+    /// The zone of the node with this number. With a replica count the nodes take turns among as many zones; without one
+    /// they have none.
+    pub fn zone_of(&self, node: u64) -> String {
+        let zone = self.replicas.and_then(|zones| node.saturating_sub(1).checked_rem(zones.into()));
+        zone.map_or_else(String::new, |zone| format!("zone-{}", zone + 1))
+    }
+
+    /// The placement with which the cluster is founded, if it has a replica count.
+    pub fn placement(&self) -> Result<Option<FoundingPlacement>, ChangeRefused> {
+        let zones = || (1..=u64::from(self.nodes)).map(|node| (NodeId(node), self.zone_of(node))).collect();
+        self.replicas.map(|replicas| FoundingPlacement::new(replicas, zones())).transpose()
     }
 }
 
@@ -78,13 +95,24 @@ pub fn prepare(dir: &Path, wanted: ClusterSpec) -> anyhow::Result<Vec<ClusterChi
 
 /// Like `prepare`, for nodes that reach each other at addresses other than their listen addresses.
 pub fn prepare_with(dir: &Path, wanted: ClusterSpec, finds: &PeerAddress<'_>) -> anyhow::Result<Vec<ClusterChild>> {
-    let ClusterSpec { nodes: count, shards, level, ports, peers } = wanted;
+    let ClusterSpec { nodes: count, shards, level, ports, peers, replicas } = wanted;
+    let mut placement = wanted.placement()?;
+    anyhow::ensure!(replicas.is_none() || level == Level::NEWEST, "a replica count needs the newest format level");
     logstore::io::private::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     gateway::node::create_dev_keys(dir)?;
     let dir_of = |number: u64| dir.join(format!("node-{number}"));
     let found = ClusterFile::read(&dir_of(1))?;
     let plan = match found {
-        Some(plan) if plan.nodes.len() == usize::from(count) => plan,
+        Some(plan) if plan.nodes.len() == usize::from(count) => {
+            placement = plan.founding_placement(&dir_of(1))?;
+            if replicas.is_some() && replicas != placement.as_ref().map(|placement| placement.replicas) {
+                bail!(
+                    "{} was founded with another replica count; `skein cluster set-replicas` changes it",
+                    dir.display()
+                );
+            }
+            plan
+        }
         Some(plan) => bail!("{} belongs to a cluster of {} nodes, not {count}", dir.display(), plan.nodes.len()),
         None => {
             let address =
@@ -106,7 +134,10 @@ pub fn prepare_with(dir: &Path, wanted: ClusterSpec, finds: &PeerAddress<'_>) ->
         // Do not set up an existing node again. If it has replaced its replicas since it was created, its key differs
         // from the one listed in node 1's cluster file.
         if !data_dir.join("node.toml").exists() {
-            file.init_node_at_level(&data_dir, one.node, level, true, &now)?;
+            match &placement {
+                Some(placement) => file.found_placed(&data_dir, one.node, placement, true, &now)?,
+                None => file.init_node_at_level(&data_dir, one.node, level, true, &now)?,
+            }
         }
         let (listen, http) =
             (ports.reserve_node_port(at, Listener::Clients)?, ports.reserve_node_port(at, Listener::Http)?);
@@ -114,6 +145,9 @@ pub fn prepare_with(dir: &Path, wanted: ClusterSpec, finds: &PeerAddress<'_>) ->
         let mut child =
             ClusterChild { node: one.node, data_dir, listen, http, peers, arguments: shared_key_arguments(dir) };
         child.add_settings([("cluster.listen", one.address.clone())]);
+        if let Some((_, zone)) = placement.as_ref().and_then(|placement| placement.zones.get(usize::from(at))) {
+            child.add_settings([("cluster.zone", zone.clone())]);
+        }
         Ok(child)
     });
     let mut children = children.collect::<anyhow::Result<Vec<_>>>()?;

@@ -101,10 +101,12 @@ fn missing_cluster_map_refusal(sequencer: &Sequencer) -> ChangeRefused {
     }
 }
 
-fn refusal(why: ChangeRefused) -> RequestError {
+pub(super) fn refusal(why: ChangeRefused) -> RequestError {
     match why {
         ChangeRefused::Unavailable => RequestError::later(Code::Unavailable, why.to_string(), RETRY_AFTER),
-        ChangeRefused::UnknownNode(_) => RequestError::new(Code::BadField, why.to_string()),
+        ChangeRefused::UnknownNode(_) | ChangeRefused::UnknownShard(_) | ChangeRefused::BadReplicaCount(_) => {
+            RequestError::new(Code::BadField, why.to_string())
+        }
         ChangeRefused::MediaUndecided(node) => RequestError::new(
             Code::NotAllowed,
             format!(

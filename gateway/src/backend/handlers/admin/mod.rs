@@ -6,6 +6,7 @@ pub(crate) mod export;
 pub(crate) mod leadership;
 pub(crate) mod media_heir;
 pub(crate) mod membership;
+pub(crate) mod placement;
 pub(crate) mod replica_queries;
 pub(crate) mod scrub;
 pub(crate) mod storage;

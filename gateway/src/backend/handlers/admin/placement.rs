@@ -1,0 +1,62 @@
+//! Handlers for the replica count, rebalancing, and moving single replicas. The cluster decides on these changes and
+//! carries them out ([`sequencer::cluster`]); the handlers only start them and report their progress.
+
+use bytes::Bytes;
+use logstore::id::{NodeId, ShardId};
+use sequencer::cluster::{ChangeRefused, NodeShare, PlacementProgress};
+
+use super::membership::refusal;
+use crate::backend::Caller;
+use crate::backend::handlers::Answer;
+use crate::backend::local::LocalCore;
+use crate::wire::body::{encode, parse};
+use crate::wire::proto;
+
+pub(crate) async fn set_replicas(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::SetReplicas { replicas, dry_run } = parse(body)?;
+    let count = u8::try_from(replicas).map_err(|_| refusal(ChangeRefused::BadReplicaCount(replicas)))?;
+    answer(core.sequencer().set_replica_count(count, dry_run).await)
+}
+
+pub(crate) async fn rebalance(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::Rebalance { dry_run } = parse(body)?;
+    answer(core.sequencer().rebalance(dry_run).await)
+}
+
+pub(crate) async fn move_replica(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::MoveReplica { shard, from, to, dry_run } = parse(body)?;
+    let unknown = || fanout::RequestError::new(fanout::Code::BadField, format!("the cluster has no shard {shard}"));
+    let shard = u16::try_from(shard).map_err(|_| unknown())?;
+    answer(core.sequencer().move_replica(ShardId(shard), NodeId(from), NodeId(to), dry_run).await)
+}
+
+pub(crate) async fn progress(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::GetPlacement {} = parse(body)?;
+    answer(core.sequencer().placement_progress().await)
+}
+
+fn answer(result: Result<PlacementProgress, ChangeRefused>) -> Answer {
+    let progress = result.map_err(refusal)?;
+    Ok(encode(&proto::ShardPlacement {
+        replicas: progress.replica_count.map_or(0, u32::from),
+        shards: progress.shards.into(),
+        shards_moving: progress.shards_moving,
+        replicas_to_copy: progress.replicas_to_copy,
+        leaders_to_move: progress.leaders_to_move,
+        nodes: progress.nodes.into_iter().map(encode_share).collect(),
+        map_version: progress.map_version,
+    }))
+}
+
+fn encode_share(share: NodeShare) -> proto::NodeShare {
+    proto::NodeShare {
+        node: share.node.0,
+        zone: share.zone,
+        state: share.state.into(),
+        replicas: share.replicas,
+        planned_replicas: share.planned_replicas,
+        leaders: share.leaders,
+        planned_leaders: share.planned_leaders,
+        messages_per_second: share.messages_per_second,
+    }
+}

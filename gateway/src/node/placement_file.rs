@@ -1,0 +1,75 @@
+//! `placement.toml`: the replica count and the zones with which a cluster was founded. Only the founders of a cluster
+//! with a replica count have it. They compute from it which shards each of them creates.
+//!
+//! Invariants: the file is written before the node's identity file. A file that belongs to another cluster is ignored.
+
+use std::path::Path;
+
+use logstore::id::{HistoryId, NodeId};
+use sequencer::cluster::FoundingPlacement;
+use serde::{Deserialize, Serialize};
+
+use super::data_dir::{DataDirError, write_synced};
+
+pub(super) const PLACEMENT_FILE: &str = "placement.toml";
+/// Maximum size of the file, far above what the largest cluster needs.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StoredPlacement {
+    cluster: String,
+    replicas: u8,
+    nodes: Vec<StoredZone>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StoredZone {
+    node: u64,
+    zone: String,
+}
+
+/// Reads the placement with which `cluster` was founded, if the directory has it. `missing` is the number of founders
+/// that have yet to join.
+pub(super) fn read(dir: &Path, cluster: HistoryId, missing: usize) -> Result<Option<FoundingPlacement>, DataDirError> {
+    let path = dir.join(PLACEMENT_FILE);
+    let text = match skein_input::read_file(&path, FILE_BYTES_MAX) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        text => text.map_err(super::data_dir::io("read", &path))?,
+    };
+    let invalid = |why: String| DataDirError::BadIdentity { path: path.clone(), why };
+    let stored: StoredPlacement = toml::from_str(&text).map_err(|error| invalid(error.message().to_owned()))?;
+    if stored.cluster != format!("{:032x}", cluster.0) {
+        return Ok(None);
+    }
+    let zones = stored.nodes.into_iter().map(|one| (NodeId(one.node), one.zone)).collect();
+    FoundingPlacement::awaiting(stored.replicas, zones, missing).map(Some).map_err(|why| invalid(why.to_string()))
+}
+
+/// Durably writes the placement with which `cluster` is founded.
+pub(super) fn write(dir: &Path, cluster: HistoryId, placement: &FoundingPlacement) -> std::io::Result<()> {
+    let nodes = placement.zones.iter().map(|(node, zone)| StoredZone { node: node.0, zone: zone.clone() }).collect();
+    let stored = StoredPlacement { cluster: format!("{:032x}", cluster.0), replicas: placement.replicas, nodes };
+    let body = toml::to_string(&stored).map_err(std::io::Error::other)?;
+    let text = format!("# How the cluster was founded. `skein cluster placement` shows it today. Do not edit.\n{body}");
+    write_synced(&dir.join(PLACEMENT_FILE), text.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_placement_is_read_back_only_for_its_own_cluster_and_only_if_it_is_possible() {
+        let (dir, cluster) = (tempfile::tempdir().unwrap(), HistoryId(u128::MAX));
+        assert_eq!(read(dir.path(), cluster, 0).unwrap(), None);
+        let zones = vec![(NodeId(1), "a \"quoted\" zone".to_owned()), (NodeId(2), String::new())];
+        let placement = FoundingPlacement::awaiting(3, zones, 1).unwrap();
+        write(dir.path(), cluster, &placement).unwrap();
+        assert_eq!(read(dir.path(), cluster, 1).unwrap(), Some(placement));
+        assert_eq!(read(dir.path(), HistoryId(7), 1).unwrap(), None);
+        let refused = read(dir.path(), cluster, 0).unwrap_err().to_string();
+        assert!(refused.contains(PLACEMENT_FILE) && refused.contains("at least 3 nodes"), "{refused}");
+    }
+}
