@@ -14,7 +14,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use cli::{admin, cluster, config, diagnostics, documentation, help, push, server, user};
 use common::{exit, open_files, output, variables};
 use data::{backup, export, import, log};
-use lab::{bench, demo, dev, replay, torture};
+use lab::{bench, demo, dev, replay, sizing, torture};
 
 // Declared first, because its macros are visible only in the modules declared after it.
 #[macro_use]
@@ -60,6 +60,8 @@ enum Command {
     Replay(replay::Args),
     /// Run benchmarks
     Bench(bench::Args),
+    /// Size a cluster for a message rate and a number of clients, from measured costs
+    Plan(sizing::Args),
     /// Inject faults into test nodes under load and check what clients observed
     Torture(torture::Args),
     /// Manage accounts (requires the admin key)
@@ -134,6 +136,7 @@ pub fn run(version: &'static str) -> std::process::ExitCode {
         Command::Cluster(args) => cluster::run(args, &globals),
         Command::Replay(args) => replay::run(args, &globals),
         Command::Bench(args) => bench::run(args, &globals),
+        Command::Plan(args) => sizing::run(&args, &globals),
         Command::Torture(args) => torture::run(args, &globals),
         Command::AdminUser(args) => admin::run_user(args, &globals),
         Command::Conversation(args) => admin::run_conversation(args, &globals),

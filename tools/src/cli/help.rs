@@ -15,7 +15,7 @@ const COMMAND_GROUPS: [(&str, &str); 5] = [
     ),
     ("Administer", "health cluster shard user token service-key conversation webhook push audit explain"),
     ("Data", "backup export import log"),
-    ("Test", "replay bench torture"),
+    ("Test", "replay bench plan torture"),
 ];
 
 /// The help text that is printed below the list of options.

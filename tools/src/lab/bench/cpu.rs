@@ -52,6 +52,12 @@ impl CpuSecondsByThread {
     }
 }
 
+/// Returns the CPU seconds that a process has used, including its threads that have exited. The resolution is one clock
+/// tick, usually 10 ms.
+pub fn process_cpu_seconds(pid: u32) -> f64 {
+    parse_cpu_seconds(&std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default())
+}
+
 /// A sample of CPU steal time: the total ticks of all CPUs since boot, and the ticks that the hypervisor withheld.
 #[derive(Clone, Copy, Debug)]
 pub struct StealTime {

@@ -28,6 +28,7 @@ mod reader;
 mod reconnect;
 mod replication;
 mod report;
+mod scale;
 mod send;
 mod side_load;
 mod stamp;
@@ -56,6 +57,8 @@ enum Command {
     Background(background::Args),
     /// Measure the cost of replication
     Replication(replication::Args),
+    /// Count the work of each node as a cluster grows
+    Scale(scale::Args),
     /// Measure delivery to a group with thousands of connected members
     ///
     /// Every delivery is checked.
@@ -88,6 +91,7 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
         Command::Send(args) => send::run(&args, globals),
         Command::Background(args) => background::run(&args, globals),
         Command::Replication(args) => replication::run(&args, globals),
+        Command::Scale(args) => scale::run(&args, globals),
         Command::Fanout(args) => fanout::run(&args, globals),
         Command::Connections(args) => connections::run(&args, globals),
         Command::Attach(args) => attach::run(&args, globals),

@@ -122,10 +122,15 @@ impl LocalCluster {
     /// Starts a cluster, passing `arguments` to each node, and waits until all nodes are ready. Unless overridden, the
     /// nodes are configured to share one virtual machine: each gets its share of the CPU cores and no huge pages.
     pub fn start(nodes: u16, shards: u16, arguments: &[String]) -> anyhow::Result<LocalCluster> {
-        let workers = (std::thread::available_parallelism()?.get() / usize::from(nodes)).max(1);
+        LocalCluster::start_on_shared_cores(ClusterSpec { shards, ..ClusterSpec::dev(nodes) }, 0, arguments)
+    }
+
+    /// Like `start`, for any kind of cluster and with standalone gateways.
+    pub fn start_on_shared_cores(spec: ClusterSpec, gateways: u16, arguments: &[String]) -> anyhow::Result<LocalCluster> {
+        let workers = (std::thread::available_parallelism()?.get() / usize::from(spec.nodes)).max(1);
         let sharing =
             nodes::arguments([("process.workers", workers.to_string()), ("process.huge_pages", "false".into())]);
-        LocalCluster::start_with_gateways(nodes, 0, shards, &[&sharing, arguments].concat())
+        LocalCluster::start_processes(spec, gateways, &[&sharing, arguments].concat())
     }
 
     /// Starts a local cluster with standalone gateways. The command-line `arguments` are passed to the gateways as well
@@ -136,11 +141,15 @@ impl LocalCluster {
         shards: u16,
         arguments: &[String],
     ) -> anyhow::Result<LocalCluster> {
+        LocalCluster::start_processes(ClusterSpec { shards, ..ClusterSpec::dev(nodes) }, gateways, arguments)
+    }
+
+    fn start_processes(spec: ClusterSpec, gateways: u16, arguments: &[String]) -> anyhow::Result<LocalCluster> {
         let temporary = create_temp_dir()?;
         let data_dir = temporary.path().to_owned();
-        let mut children = match nodes {
-            1 => vec![nodes::prepare_alone(&data_dir, shards)?],
-            _ => nodes::prepare(&data_dir, ClusterSpec { shards, ..ClusterSpec::dev(nodes) })?,
+        let mut children = match spec.nodes {
+            1 => vec![nodes::prepare_alone(&data_dir, spec.shards)?],
+            _ => nodes::prepare(&data_dir, spec)?,
         };
         let placed = nodes::place_gateways(&data_dir, &mut children, gateways, PortAllocation::Any)?;
         let mut nodes = nodes::start_all(&children, &[], arguments)?;

@@ -52,6 +52,14 @@ impl MetricsPage {
         self.0.get(name).copied()
     }
 
+    /// Returns the sum of those series of the metric `name` in which `label` has this value.
+    pub fn sum_with_label(&self, name: &str, label: &str, value: &str) -> f64 {
+        let (prefix, pair) = (format!("{name}{{"), format!("{label}=\"{value}\""));
+        let has_pair = |labels: &str| labels.split([',', '}']).any(|one| one == pair);
+        let series = self.0.iter().filter(|(series, _)| series.strip_prefix(&prefix).is_some_and(has_pair));
+        series.map(|(_, value)| value).sum()
+    }
+
     /// Adds each metric's increase between the scrapes `before` and `after` to this page.
     pub fn add_growth(&mut self, before: &MetricsPage, after: &MetricsPage) {
         for (name, value) in &after.0 {
@@ -93,6 +101,12 @@ mod tests {
         assert_eq!(after.since(&before, "a"), Some(2.5));
         assert_eq!(after.since(&before, "a{shard=\"1\"}"), Some(2.0));
         assert_eq!((after.get("b"), after.get("b_sum")), (None, Some(1000.0)));
+    }
+
+    #[test]
+    fn series_are_selected_by_one_label() {
+        let page = MetricsPage::parse("a{x=\"1\",y=\"1\"} 1\na{x=\"2\",y=\"1\"} 2\na{x=\"1\",y=\"2\"} 4\nab{y=\"1\"} 8\n");
+        assert_eq!((page.sum_with_label("a", "y", "1"), page.sum_with_label("a", "x", "1")), (3.0, 5.0));
     }
 
     #[test]

@@ -116,6 +116,7 @@ impl Args {
         };
         Ok(LoadParameters {
             websocket: false,
+            even_spread: false,
             batch: 1,
             rate,
             window_frames: if rate.is_some() { OPEN_LOOP_FRAMES_IN_FLIGHT } else { self.window },

@@ -112,6 +112,8 @@ pub struct Args {
     /// Repeat the load over WebSocket, and compare the throughput. The repetition gets new nodes
     #[arg(long)]
     with_websocket: bool,
+    #[arg(skip)]
+    even_spread: bool,
     #[command(flatten)]
     target: TargetArgs,
 }
@@ -172,8 +174,24 @@ impl Args {
             window: None,
             receipts_ms: RECEIPT_INTERVAL_MS,
             with_websocket: false,
+            even_spread: false,
             target: TargetArgs::default(),
         }
+    }
+
+    /// Gives all conversations the same share of the messages.
+    pub fn with_even_spread(self) -> Args {
+        Args { even_spread: true, ..self }
+    }
+
+    /// Sets the milliseconds between a receiver's receipts.
+    pub fn with_receipt_interval(self, receipts_ms: u64) -> Args {
+        Args { receipts_ms, ..self }
+    }
+
+    /// Fails if the arguments describe no valid load.
+    pub fn check(&self) -> Result<(), Failure> {
+        self.load_parameters().map(drop)
     }
 
     fn load_parameters(&self) -> Result<LoadParameters, Failure> {
@@ -202,7 +220,7 @@ impl Args {
         } else {
             CLOSED_LOOP_FRAMES_IN_FLIGHT
         });
-        Ok(LoadParameters { batch: self.batch, rate, window_frames, websocket: false })
+        Ok(LoadParameters { batch: self.batch, rate, window_frames, websocket: false, even_spread: self.even_spread })
     }
 }
 

@@ -14,7 +14,7 @@ use crate::lab::load::wire::Id;
 /// Number of generated texts when no file is given. They differ, so that a misplaced text is detected.
 const GENERATED_TEXT_COUNT: usize = 64;
 /// Length of each generated text.
-const TEXT_BYTES: usize = 200;
+pub const TEXT_BYTES: usize = 200;
 /// Maximum number of texts taken from a file.
 const FILE_TEXTS_MAX: usize = 65_536;
 

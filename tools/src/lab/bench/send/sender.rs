@@ -56,6 +56,8 @@ pub struct LoadParameters {
     pub window_frames: usize,
     /// Whether the connections are WebSockets. If so, the server addresses are those of the HTTP listeners.
     pub websocket: bool,
+    /// Whether all conversations get the same share of the messages, instead of a skewed one.
+    pub even_spread: bool,
 }
 
 /// The senders' counters.
@@ -171,7 +173,7 @@ impl Senders {
         Ok(SenderConnection {
             link,
             arrivals: SendSchedule::closed(0, 0),
-            zipf: Zipf::of_ranks(&ranks, ZIPF_EXPONENT),
+            zipf: Zipf::of_ranks(&ranks, if self.load.even_spread { 0.0 } else { ZIPF_EXPONENT }),
             conversations,
             in_flight: VecDeque::new(),
             spare: Vec::new(),

@@ -1,0 +1,133 @@
+//! The resources that a workload needs. The costs of messages come from the fitted model, and all other costs from the
+//! constants below.
+//!
+//! The constants are results of other benchmarks (benches/README.md, docs/operations/sizing.md). Where a result is a
+//! range, the constant is its more expensive end. docs/scaling.md lists them for operators.
+
+use super::Workload;
+use super::fit::{Cost, CostModel, Role};
+use super::measurements::Counter;
+
+/// Bytes that a log entry or a delivery needs for a message in addition to its text.
+const RECORD_OVERHEAD_BYTES: f64 = 72.0;
+/// Size of real chat in segment files, relative to its size in the log.
+const SEALED_SIZE_RATIO: f64 = 0.34;
+/// Bytes written to disk per byte of log entries: journal, sealing and compaction.
+const WRITE_AMPLIFICATION: f64 = 1.94;
+/// CPU seconds to seal and compact one byte of log entries. A short run of `skein bench scale` ends before either.
+const STORAGE_CPU_SECONDS_PER_BYTE: f64 = 1.0 / 96e6 + 1.0 / (167.0 * MIB);
+/// CPU seconds for each further recipient of a message.
+const DELIVERY_CPU_SECONDS: f64 = 1.0 / 1.6e6;
+/// CPU seconds for an attach of a user with one conversation.
+const ATTACH_CPU_SECONDS: f64 = 1.0 / 2450.0;
+/// CPU seconds that each conversation adds to an attach.
+const ATTACH_CPU_SECONDS_PER_CONVERSATION: f64 = 8.5e-3 / 2000.0;
+/// CPU seconds to accept a connection with a full TLS handshake.
+const HANDSHAKE_CPU_SECONDS: f64 = 1.0 / 1700.0;
+/// Memory of a process that has no load.
+const PROCESS_BYTES: f64 = 256.0 * MIB;
+/// Memory for each message per second that a node applies: the dedup window, unsealed data and caches.
+const BYTES_PER_MESSAGE_RATE: f64 = 40.0 * MIB / 1000.0;
+/// A node's memory for one conversation of one connected user.
+const SUBSCRIPTION_BYTES: f64 = 254.0;
+/// A gateway's memory for one idle TLS connection.
+const CONNECTION_BYTES: f64 = 10.9 * 1024.0;
+
+const MIB: f64 = 1024.0 * 1024.0;
+const SECONDS_PER_DAY: f64 = 86_400.0;
+
+/// A workload and the measured costs of its messages.
+pub struct Demand<'a> {
+    /// The load that the cluster must carry.
+    pub workload: &'a Workload,
+    /// The measured costs.
+    pub model: CostModel<'a>,
+    /// The workload's replica count divided by that of the measurement.
+    pub replica_ratio: f64,
+    /// The length of a message's text in the measurement.
+    pub measured_message_bytes: f64,
+}
+
+/// The amount of one resource that all processes of a role need.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Need {
+    /// The part that is divided among the processes, and grows with the load.
+    pub shared: f64,
+    /// The part that each process needs regardless of the load.
+    pub each: f64,
+}
+
+impl Demand<'_> {
+    /// CPU cores.
+    pub fn cpu(&self, role: Role, nodes: usize) -> Need {
+        let workload = self.workload;
+        let messages = self.measured_need(role, |work| work.cpu_microseconds, nodes, 1.0);
+        let further_deliveries = workload.rate() * (workload.recipients - 1.0).max(0.0);
+        let attaches = workload.online as f64 / workload.session.as_secs_f64();
+        let of_role = match role {
+            Role::Node => {
+                let attach = ATTACH_CPU_SECONDS + ATTACH_CPU_SECONDS_PER_CONVERSATION * workload.conversations as f64;
+                attaches * attach + self.stored_bytes_per_second() * STORAGE_CPU_SECONDS_PER_BYTE
+            }
+            Role::Gateway => attaches * HANDSHAKE_CPU_SECONDS,
+        };
+        let shared = messages.shared / 1e6 + further_deliveries * DELIVERY_CPU_SECONDS + of_role;
+        Need { shared, each: messages.each / 1e6 }
+    }
+
+    /// Bytes of memory.
+    pub fn memory(&self, role: Role) -> Need {
+        let (workload, online) = (self.workload, self.workload.online as f64);
+        let applied = workload.rate() * f64::from(workload.replicas);
+        let shared = match role {
+            Role::Node => {
+                applied * BYTES_PER_MESSAGE_RATE * self.size_ratio().max(1.0)
+                    + online * workload.conversations as f64 * SUBSCRIPTION_BYTES
+            }
+            Role::Gateway => online * CONNECTION_BYTES,
+        };
+        Need { shared, each: PROCESS_BYTES }
+    }
+
+    /// Bits per second in the busier direction. Every recipient is assumed to be on another gateway.
+    pub fn network(&self, role: Role, nodes: usize) -> Need {
+        let sent = self.measured_need(role, |work| work.peer_bytes_sent, nodes, self.size_ratio());
+        let received = self.measured_need(role, |work| work.peer_bytes_received, nodes, self.size_ratio());
+        let deliveries = self.workload.rate() * self.workload.recipients * self.record_bytes();
+        Need { shared: 8.0 * (sent.shared.max(received.shared) + deliveries), each: 8.0 * sent.each.max(received.each) }
+    }
+
+    /// Bytes of segment files on the nodes, once retention has begun to trim them.
+    pub fn disk_space(&self) -> Need {
+        let seconds = self.workload.retention_days * SECONDS_PER_DAY * self.workload.average_load;
+        Need { shared: self.stored_bytes_per_second() * SEALED_SIZE_RATIO * seconds, each: 0.0 }
+    }
+
+    /// Bytes per second that the nodes write to their disks.
+    pub fn disk_writes(&self, nodes: usize) -> Need {
+        let scale = self.size_ratio() * WRITE_AMPLIFICATION;
+        self.measured_need(Role::Node, |work| work.journal_entry_bytes, nodes, scale)
+    }
+
+    /// Returns the amount per second of a measured counter. `scale` multiplies the cost of a message.
+    fn measured_need(&self, role: Role, counter: Counter, nodes: usize, scale: f64) -> Need {
+        let Cost { per_message, idle_per_second } = self.model.cost(role, counter, nodes);
+        // More replicas are assumed to multiply all work of the nodes, and fewer to save none.
+        let replicas = if role == Role::Node { self.replica_ratio.max(1.0) } else { 1.0 };
+        Need { shared: self.workload.rate() * per_message * scale * replicas, each: idle_per_second }
+    }
+
+    /// Bytes of records per second, summed over all replicas.
+    fn stored_bytes_per_second(&self) -> f64 {
+        self.workload.rate() * self.record_bytes() * f64::from(self.workload.replicas)
+    }
+
+    fn record_bytes(&self) -> f64 {
+        f64::from(self.workload.message_bytes) + RECORD_OVERHEAD_BYTES
+    }
+
+    /// The size of the workload's records divided by that of the measured ones.
+    fn size_ratio(&self) -> f64 {
+        self.record_bytes() / (self.measured_message_bytes + RECORD_OVERHEAD_BYTES)
+    }
+}
