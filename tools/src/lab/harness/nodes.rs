@@ -299,6 +299,11 @@ impl ClusterChild {
         self.replace_setting("cluster.listen", peers.to_string());
     }
 
+    /// Sets the node's zone.
+    pub fn set_zone(&mut self, zone: String) {
+        self.replace_setting("cluster.zone", zone);
+    }
+
     /// Makes the next start join the cluster in `dir` through `seeds`. If the cluster uses TLS, replaces this machine's
     /// certificate with one for `node`. Without TLS, `node` must be the id that the cluster will assign.
     pub fn prepare_to_join(&mut self, dir: &Path, node: NodeId, seeds: &[SocketAddr]) -> anyhow::Result<()> {

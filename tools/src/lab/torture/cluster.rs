@@ -8,7 +8,6 @@ use std::time::Instant;
 use anyhow::Context;
 use logstore::id::NodeId;
 use rustix::process::Signal;
-use sequencer::Level;
 
 use super::disk::Disk;
 use super::fault::FaultKind;
@@ -20,13 +19,11 @@ use super::partition::Cut;
 use crate::common::exit::Failure;
 use crate::lab::harness::disk_syncs::{self, SyncBucket};
 use crate::lab::harness::metrics_page::MetricsPage;
-use crate::lab::harness::nodes::arguments;
-
-/// Number of shards, as on a dev node.
-pub const SHARDS: u16 = 4;
+use crate::lab::harness::nodes::{ClusterSpec, arguments};
 
 /// The nodes and standalone gateways under test. Dropping the cluster kills their processes.
 pub struct Cluster {
+    spec: ClusterSpec,
     nodes: Vec<Node>,
     gateways: Vec<Gateway>,
     /// The state that is needed only by runs in which nodes join and leave the cluster.
@@ -54,8 +51,8 @@ struct NodeReplacementResources {
 /// Options for starting the cluster under test.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
-    /// Number of nodes.
-    pub nodes: u16,
+    /// The nodes, shards, replicas and format level of the cluster.
+    pub spec: ClusterSpec,
     /// Number of standalone gateways.
     pub gateways: u16,
     /// The binary to start every process from, or `None` for the current executable.
@@ -86,7 +83,7 @@ impl ClusterOptions {
     fn create_network(&self, machines: u16) -> Result<Option<Network>, Failure> {
         let network = (machines > 1).then(|| Network::create(self.network, machines + self.gateways)).transpose()?;
         // A node that joins or moves tells its peers its own address, so their connections to it bypass the proxy.
-        let bypasses_proxy = matches!(network, Some(Network::Proxy(_))) && machines > self.nodes;
+        let bypasses_proxy = matches!(network, Some(Network::Proxy(_))) && machines > self.spec.nodes;
         if bypasses_proxy && self.faults.contains(&FaultKind::Partition) {
             return Err(Failure::Usage("partitions during membership changes need --network namespaces".to_owned()));
         }
@@ -100,17 +97,15 @@ impl Cluster {
         let private = std::os::unix::fs::PermissionsExt::from_mode(logstore::io::private::DIR_MODE);
         let dir = tempfile::Builder::new().prefix("skein-torture-").permissions(private).tempdir()?;
         let disk_of = |number: u16| Disk::create(&dir.path().join(format!("node-{number}")));
-        let has_spare = wanted.any_fault_kind_matches(FaultKind::changes_cluster_map);
-        let machines = wanted.nodes + u16::from(has_spare);
+        let has_spare = wanted.any_fault_kind_matches(FaultKind::changes_nodes);
+        let machines = wanted.spec.nodes + u16::from(has_spare);
         let with_disks = (1..=machines).filter(|_| wanted.any_fault_kind_matches(FaultKind::needs_disk_images));
         let disks = with_disks.map(disk_of).collect::<anyhow::Result<Vec<_>>>()?;
         let network = wanted.create_network(machines)?;
-        // A binary given by the user may be from any release, so use the first storage format level, which all releases
-        // support.
-        let level = if wanted.binary.is_some() { Level::FIRST } else { Level::NEWEST };
+        let spec = wanted.spec;
         let Placement { nodes, gateways } = match &network {
-            None => Placement::single_node(dir.path(), SHARDS, wanted.gateways)?,
-            Some(network) => network.prepare_processes(dir.path(), wanted.nodes, has_spare, wanted.gateways, level)?,
+            None => Placement::single_node(dir.path(), spec.shards, wanted.gateways)?,
+            Some(network) => network.prepare_processes(dir.path(), spec, has_spare, wanted.gateways)?,
         };
         let mut nodes: Vec<Node> =
             nodes.into_iter().map(|node| Node::new(node, wanted.binary.clone(), &wanted.node_arguments())).collect();
@@ -122,7 +117,7 @@ impl Cluster {
             .map(|gateway| Gateway::new(gateway, wanted.binary.clone(), &wanted.arguments))
             .collect();
         let mut cluster =
-            Cluster { nodes, gateways, turnover, network, cuts: BTreeMap::new(), counted: MetricsPage::default(), dir };
+            Cluster { spec, nodes, gateways, turnover, network, cuts: BTreeMap::new(), counted: MetricsPage::default(), dir };
         cluster.nodes.iter_mut().try_for_each(Node::spawn)?;
         cluster.nodes.iter_mut().try_for_each(Node::wait_until_ready)?;
         cluster.gateways.iter_mut().try_for_each(Gateway::start)?;
@@ -152,9 +147,15 @@ impl Cluster {
     /// none.
     pub fn led_by(&self, replica: Replica) -> Vec<u16> {
         match (usize::from(replica.0), self.nodes.len()) {
-            (0, _) | (1, 1) => (0..SHARDS).collect(),
+            (0, _) | (1, 1) => (0..self.spec.shards).collect(),
             (number, _) => self.nodes.get(number - 1).and_then(|node| node.led_shards().ok()).unwrap_or_default(),
         }
+    }
+
+    /// Returns the positions of all nodes in the same zone as `node`, including its own, in ascending order.
+    pub fn zone_mates(&self, node: Replica) -> Vec<Replica> {
+        let zone = self.spec.zone_of(node.0);
+        (1..=self.spec.nodes).filter(|other| self.spec.zone_of(*other) == zone).map(Replica).collect()
     }
 
     /// Scrapes every node's metrics and adds them to the totals. Call this before a fault, because a restart resets a
@@ -301,6 +302,9 @@ impl Cluster {
             self.turnover.as_mut().context("this torture run has no spare machine for membership changes")?;
         let position = self.nodes.get_mut(usize::from(replica.0) - 1).context("there is no such node")?;
         std::mem::swap(position, &mut turnover.spare);
+        if self.spec.replicas.is_some() {
+            position.set_zone(self.spec.zone_of(replica.0));
+        }
         turnover.last_id.0 += 1;
         let id = turnover.last_id;
         self.start_joining(replica, id)

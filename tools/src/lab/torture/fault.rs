@@ -48,6 +48,12 @@ pub enum FaultKind {
     LostDisk,
     /// Restarts a node with a different port for connections from its peers.
     NewAddress,
+    /// Moves one replica to another node of its zone with `skein cluster move`.
+    Move,
+    /// Kills all nodes of a zone at once with kill -9, and later restarts them.
+    KillZone,
+    /// Pauses all nodes of a zone with SIGSTOP, and later resumes them with SIGCONT.
+    PauseZone,
 }
 
 impl FaultKind {
@@ -56,6 +62,8 @@ impl FaultKind {
         [FaultKind::Replace, FaultKind::Remove, FaultKind::Drain, FaultKind::LostDisk, FaultKind::NewAddress];
     /// The kinds of fault that the option `--faults corruption` selects.
     pub const CORRUPTION: [FaultKind; 2] = [FaultKind::CorruptSegment, FaultKind::CorruptJournal];
+    /// The faults that `--faults zone` stands for.
+    pub const ZONE: [FaultKind; 2] = [FaultKind::KillZone, FaultKind::PauseZone];
 
     /// Returns the name used on the command line and in output.
     pub fn name(self) -> &'static str {
@@ -79,12 +87,19 @@ impl FaultKind {
             FaultKind::Drain => "drain",
             FaultKind::LostDisk => "lost-disk",
             FaultKind::NewAddress => "new-address",
+            FaultKind::Move => "move",
+            FaultKind::KillZone => "kill-zone",
+            FaultKind::PauseZone => "pause-zone",
         }
     }
 
     /// Returns the display name of the process that the fault targets, such as "gateway 4".
     pub fn target_name(self, replica: Replica) -> String {
-        if self.hits_gateway() { format!("gateway {}", replica.0) } else { replica.name() }
+        match self {
+            _ if self.hits_gateway() => format!("gateway {}", replica.0),
+            _ if self.hits_zone() => format!("the zone of {}", replica.name()),
+            _ => replica.name(),
+        }
     }
 
     /// Returns the minimum number of nodes for this fault to be meaningful.
@@ -99,6 +114,11 @@ impl FaultKind {
         matches!(self, FaultKind::KillAll | FaultKind::PowerAll)
     }
 
+    /// Whether the fault targets all nodes that share a zone with its node.
+    pub fn hits_zone(self) -> bool {
+        FaultKind::ZONE.contains(&self)
+    }
+
     /// Whether the fault targets a gateway rather than a node.
     pub fn hits_gateway(self) -> bool {
         matches!(self, FaultKind::KillGateway | FaultKind::PauseGateway)
@@ -107,6 +127,7 @@ impl FaultKind {
     /// Whether this fault may be active while faults are also injected into other processes.
     pub fn can_overlap(self) -> bool {
         self.hits_gateway()
+            || self.hits_zone()
             || self.is_multi_step()
             || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
     }
@@ -114,6 +135,7 @@ impl FaultKind {
     /// Whether this kind of fault ends as soon as the affected node has restarted.
     pub fn ends_on_restart(self) -> bool {
         !matches!(self, FaultKind::Pause | FaultKind::PauseGateway | FaultKind::Partition | FaultKind::SyncLies)
+            && !self.hits_zone()
             && !self.is_multi_step()
     }
 
@@ -123,8 +145,13 @@ impl FaultKind {
             || matches!(self, FaultKind::SlowDisk | FaultKind::FullDisk | FaultKind::CorruptSegment)
     }
 
-    /// Whether the fault changes the cluster's nodes. Only one such fault is active at a time.
+    /// Whether the fault changes the cluster's nodes or their replicas. Only one such fault is active at a time.
     pub fn changes_cluster_map(self) -> bool {
+        self.changes_nodes() || self == FaultKind::Move
+    }
+
+    /// Whether a node joins, leaves or changes its address during the fault.
+    pub fn changes_nodes(self) -> bool {
         FaultKind::MEMBERSHIP.contains(&self) || self == FaultKind::CorruptJournal
     }
 
@@ -136,7 +163,7 @@ impl FaultKind {
     /// Whether this fault simulates planned maintenance. During such a fault, the test requires that no send fails and
     /// no connection to a standalone gateway is lost.
     pub fn is_planned_work(self) -> bool {
-        matches!(self, FaultKind::Replace | FaultKind::Remove | FaultKind::Drain)
+        matches!(self, FaultKind::Replace | FaultKind::Remove | FaultKind::Drain | FaultKind::Move)
     }
 
     /// Whether each node needs its own disk image.

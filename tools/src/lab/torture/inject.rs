@@ -3,7 +3,7 @@
 //! Invariants, which hold even when faults overlap: at any time, each process has at most one fault, at most one fault
 //! changes the cluster map, and at most one fault destroys data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ use crate::lab::harness::child::{POLL_INTERVAL, START_TIMEOUT};
 /// Injects faults into a cluster.
 pub struct Injector {
     pub(super) cluster: Arc<Mutex<Cluster>>,
-    recorder: Arc<Recorder>,
+    pub(super) recorder: Arc<Recorder>,
     /// Whether faults of different processes may be active at the same time.
     pub(super) may_overlap: bool,
     /// Whether the test also kills nodes while they are joining or leaving the cluster.
@@ -101,26 +101,36 @@ impl Injector {
     pub(super) async fn run_fault(&self, injection: Injection) -> anyhow::Result<()> {
         let Injection { replica, kind, mut lasts, .. } = injection;
         let _redundancy = if kind.destroys_data() { Some(self.redundancy.lock().await) } else { None };
-        let process = self.processes.lock().entry(replica).or_default().clone();
-        let process = process.lock_owned().await;
+        let targets = match kind.hits_zone() {
+            true => with_cluster(&self.cluster, move |cluster| Ok(cluster.zone_mates(replica))).await?,
+            false => vec![replica],
+        };
+        // The targets are in ascending order, so two faults cannot wait for each other's locks.
+        let mut processes = Vec::with_capacity(targets.len());
+        for target in &targets {
+            processes.push(self.lock_process(*target).await);
+        }
         if kind == FaultKind::SyncLies {
             // Faked fsyncs have no visible effect until the disk loses power, so the power loss counts as the start of
             // the fault.
             with_cluster(&self.cluster, move |cluster| cluster.fake_syncs(replica)).await?;
             sleep(lasts).await;
         }
+        let leaders = targets.clone();
         let look = move |cluster: &mut Cluster| {
             cluster.scrape_metrics();
-            Ok(cluster.led_by(replica))
+            Ok(leaders.iter().flat_map(|leader| cluster.led_by(*leader)).collect::<BTreeSet<u16>>())
         };
-        let shards = with_cluster(&self.cluster, look).await?;
+        let shards = with_cluster(&self.cluster, look).await?.into_iter().collect();
         self.recorder.record_disruption();
         let holds = if kind.is_multi_step() {
-            let began = Instant::now();
+            let (began, process) = (Instant::now(), processes.remove(0));
             let completed = self.recorder.disrupting(self.run_multi_step_fault(&injection, process)).await;
             completed.with_context(|| format!("{} of {}", kind.name(), replica.name()))?;
             lasts = began.elapsed();
             began
+        } else if kind.hits_zone() {
+            self.lose_zone(kind, &targets, lasts).await?
         } else {
             self.inject_and_heal(injection).await?
         };
@@ -129,6 +139,12 @@ impl Injector {
         self.recorder.record_fault(Fault { kind, replica, from_ns, healed_ns, shards });
         print_fault(kind, replica, Duration::from_nanos(from_ns), lasts);
         Ok(())
+    }
+
+    /// Waits until a process has no other fault. It gets no other fault until the guard is dropped.
+    pub(super) async fn lock_process(&self, process: Replica) -> OwnedMutexGuard<()> {
+        let lock = self.processes.lock().entry(process).or_default().clone();
+        lock.lock_owned().await
     }
 
     /// Injects a fault and later heals it. Returns the time at which the fault took effect.
@@ -173,6 +189,7 @@ impl Injector {
             FaultKind::Remove => self.add_and_remove_node(replica, process, chance).await,
             FaultKind::Drain => self.drain_node_then_return_to_service(replica, process, lasts).await,
             FaultKind::LostDisk => self.replace_lost_disk(replica, chance).await,
+            FaultKind::Move => self.move_replica(replica, process, chance).await,
             FaultKind::NewAddress => self.move_to_new_address(replica).await,
             _ => anyhow::bail!("the fault {} cannot be run as a multi-step procedure", kind.name()),
         }
@@ -181,7 +198,7 @@ impl Injector {
 
 /// Starts a killed process and waits until it is ready. The cluster's mutex is not held while waiting, because the
 /// process may become ready only after another fault is healed.
-async fn restart_and_wait_until_ready(
+pub(super) async fn restart_and_wait_until_ready(
     replica: Replica,
     kind: FaultKind,
     cluster: &Arc<Mutex<Cluster>>,

@@ -135,8 +135,8 @@ impl Injector {
         with_cluster(&self.cluster, move |cluster| cluster.spare()?.ensure_has_left(has_exited_properly)).await
     }
 
-    /// Decides whether to kill a node that is joining or leaving. If so, waits a random time first.
-    async fn wait_for_time_to_kill(&self, chance: &mut SmallRng) -> bool {
+    /// Decides whether to kill a node that is joining, leaving or moving a replica. If so, waits a random time first.
+    pub(super) async fn wait_for_time_to_kill(&self, chance: &mut SmallRng) -> bool {
         let kills = self.kills_changing_nodes && chance.random_bool(0.5);
         if kills {
             sleep(random_duration(chance, Duration::ZERO, KILL_DELAY_MAX)).await;
@@ -144,7 +144,8 @@ impl Injector {
         kills
     }
 
-    async fn id_at(&self, replica: Replica) -> anyhow::Result<NodeId> {
+    /// Returns the id of the node at a position.
+    pub(super) async fn id_at(&self, replica: Replica) -> anyhow::Result<NodeId> {
         self.with_node(replica, |node| Ok(node.id())).await
     }
 }

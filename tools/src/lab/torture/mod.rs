@@ -34,6 +34,7 @@ mod schedule;
 mod sick_disk;
 mod tally;
 mod upgrade;
+mod zones;
 
 use std::collections::HashMap;
 use std::io::BufWriter;
@@ -43,9 +44,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args as ClapArgs;
+use sequencer::Level;
 
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
+use crate::lab::harness::nodes::ClusterSpec;
 use fault::FaultKind;
 use history::{History, Op};
 use plan::{Injection, PlanOptions};
@@ -60,6 +63,7 @@ Examples:
   skein torture --nodes 3 --gateways 2 --faults kill,kill-gateway --duration 60s
   skein torture --nodes 3 --gateways 2 --faults kill,pause,pause-gateway --overlap --duration 60s
   skein torture --nodes 3 --faults membership,slow-disk,full-disk,corruption --duration 120s
+  skein torture --nodes 6 --replicas 3 --faults kill,move,zone --duration 60s
   skein torture --nodes 3 --schedule '2 pause n1 8; 3 kill n2 6' --duration 15s
   skein torture --nodes 1 --duration 20s --seed 7 --history run.jsonl -o json
 
@@ -72,6 +76,12 @@ pub struct Args {
     /// Number of nodes to start
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
+    /// Replicas of each shard, 3 or 5; the nodes are divided among as many zones [default: one on every node]
+    #[arg(long, value_name = "N", conflicts_with = "server_binary")]
+    replicas: Option<u8>,
+    /// Number of shards [default: 4, or two for each node with --replicas]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=32))]
+    shards: Option<u16>,
     /// Number of standalone gateways, which serve some of the clients
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=9))]
     gateways: u16,
@@ -113,10 +123,10 @@ pub struct Args {
     /// Copy the logs of the nodes and gateways into this directory when the run ends
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
-    /// Shortest pause or partition
+    /// Shortest pause, partition or loss of a zone
     #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = crate::common::args::duration)]
     pause_min: Duration,
-    /// Longest pause or partition, at most 30 s
+    /// Longest pause, partition or loss of a zone, at most 30 s
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = crate::common::args::duration)]
     pause_max: Duration,
     /// Network between the nodes [default: namespaces if available]
@@ -162,6 +172,10 @@ enum FaultName {
     Drain,
     LostDisk,
     NewAddress,
+    Move,
+    Zone,
+    KillZone,
+    PauseZone,
 }
 
 impl FaultName {
@@ -189,11 +203,42 @@ impl FaultName {
             FaultName::Drain => &[FaultKind::Drain],
             FaultName::LostDisk => &[FaultKind::LostDisk],
             FaultName::NewAddress => &[FaultKind::NewAddress],
+            FaultName::Move => &[FaultKind::Move],
+            FaultName::Zone => &FaultKind::ZONE,
+            FaultName::KillZone => &[FaultKind::KillZone],
+            FaultName::PauseZone => &[FaultKind::PauseZone],
         }
     }
 }
 
 impl Args {
+    /// Returns the kind of cluster to start.
+    fn cluster_spec(&self) -> ClusterSpec {
+        let dev = ClusterSpec::dev(self.nodes);
+        let shards = self.shards.unwrap_or(if self.replicas.is_some() { 2 * self.nodes } else { dev.shards });
+        // A binary given by the user may be from any release, so use the first storage format level, which all releases
+        // support.
+        let level = if self.server_binary.is_some() { Level::FIRST } else { Level::NEWEST };
+        ClusterSpec { shards, level, replicas: self.replicas, ..dev }
+    }
+
+    /// Checks that every shard can have an odd number of replicas.
+    fn check_cluster_size(&self) -> Result<(), String> {
+        let nodes = self.nodes;
+        match self.replicas {
+            None if nodes.is_multiple_of(2) => Err(format!(
+                "--nodes {nodes}: use an odd number or --replicas, because {nodes} replicas tolerate no more failures \
+                 than {}",
+                nodes - 1
+            )),
+            Some(replicas) if ![3, 5].contains(&replicas) => Err(format!("--replicas {replicas}: must be 3 or 5")),
+            Some(replicas) if u16::from(replicas) > nodes => {
+                Err(format!("--replicas {replicas} needs at least {replicas} nodes, but there are {nodes}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn plan_options(&self, seed: u64) -> PlanOptions {
         PlanOptions {
             seed,
@@ -222,10 +267,17 @@ impl Args {
         plan::plan(&plan_options).map_err(|why| Failure::Usage(why.to_string()))
     }
 
-    /// Checks that this machine and the server binary support these faults.
+    /// Checks that this machine, the cluster and the server binary support these faults.
     fn check_faults_supported(&self, kinds: &[FaultKind]) -> Result<(), Failure> {
         if let Some(kind) = kinds.iter().find(|kind| kind.is_multi_step() && self.server_binary.is_some()) {
             return Err(Failure::Usage(format!("the fault {} cannot be used with --server-binary", kind.name())));
+        }
+        if let Some(kind) = kinds.iter().find(|kind| kind.hits_zone() && self.replicas.is_none()) {
+            return Err(Failure::Usage(format!("the fault {} needs zones: use --replicas", kind.name())));
+        }
+        if kinds.contains(&FaultKind::Move) && self.replicas.is_none_or(|count| self.nodes < 2 * u16::from(count)) {
+            let why = "the fault move needs two nodes in every zone, as with --nodes 6 --replicas 3";
+            return Err(Failure::Usage(why.to_owned()));
         }
         disk::check(kinds).map_err(|why| Failure::Usage(why.to_owned()))
     }
@@ -247,13 +299,7 @@ impl Args {
 
 /// Runs `skein torture`.
 pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
-    if args.nodes.is_multiple_of(2) {
-        let nodes = args.nodes;
-        return Err(Failure::Usage(format!(
-            "--nodes {nodes}: use an odd number, because {nodes} nodes tolerate no more failures than {}",
-            nodes - 1
-        )));
-    }
+    args.check_cluster_size().map_err(Failure::Usage)?;
     if let Some(path) = args.server_binary.as_ref().filter(|path| !path.is_file()) {
         return Err(Failure::Usage(format!("--server-binary {}: no such file", path.display())));
     }
@@ -263,7 +309,7 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     plan.iter().for_each(|injection| eprintln!("torture: {injection}"));
     let is_planned_work = !plan.is_empty() && plan.iter().all(|injection| injection.kind.is_planned_work());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let recorder = Arc::new(recorder::Recorder::new(cluster::SHARDS));
+    let recorder = Arc::new(recorder::Recorder::new(args.cluster_spec().shards));
     let ran = runtime.block_on(run::run(&args, globals, seed, plan, &recorder));
     // Cancel tasks that still wait for a node that no longer exists.
     runtime.shutdown_timeout(Duration::from_secs(1));

@@ -230,12 +230,23 @@ impl Node {
 
     /// Returns the shards that the node reports leading.
     pub fn led_shards(&self) -> anyhow::Result<Vec<u16>> {
+        self.reported_shards(|shard| shard["leading"] == true)
+    }
+
+    /// Returns the shards of which the node has a replica. Fails while it is starting, because it may have more.
+    pub fn held_shards(&self) -> anyhow::Result<Vec<u16>> {
+        self.ensure_ready()?;
+        self.reported_shards(|_| true)
+    }
+
+    /// Returns those shards on the node's status page whose entry satisfies `is_wanted`.
+    fn reported_shards(&self, is_wanted: fn(&serde_json::Value) -> bool) -> anyhow::Result<Vec<u16>> {
         ensure!(!self.is_paused, "the node is paused");
         let status: serde_json::Value =
             serde_json::from_str(&self.location.inside(|| get(self.of.http, "/status"))?.body)?;
         let shards = status["shards"].as_array().context("shards")?.iter();
-        let led = shards.filter(|shard| shard["leading"] == true).filter_map(|shard| shard["shard"].as_u64());
-        led.map(|shard| Ok(u16::try_from(shard)?)).collect()
+        let wanted = shards.filter(|shard| is_wanted(shard)).filter_map(|shard| shard["shard"].as_u64());
+        wanted.map(|shard| Ok(u16::try_from(shard)?)).collect()
     }
 
     /// Pauses the node with SIGSTOP and waits until it has stopped, so that a response sent just before the pause is
@@ -299,6 +310,11 @@ impl Node {
     pub fn wipe(&mut self) -> anyhow::Result<()> {
         self.kill();
         Ok(volume::clear(&self.of.data_dir)?)
+    }
+
+    /// Sets the zone in which the node will join.
+    pub fn set_zone(&mut self, zone: String) {
+        self.of.set_zone(zone);
     }
 
     /// Starts a node with the id `id` on an empty data directory. It joins the cluster in `dir` through `seeds`.

@@ -54,14 +54,19 @@ impl Injector {
 
     /// Runs `skein cluster VERB NODE OPTIONS` once, against a random node.
     pub(super) async fn run_command(&self, verb: &str, node: NodeId, options: &[&str]) -> anyhow::Result<()> {
+        self.run_cluster_command(&format!("{verb} {node} {}", options.join(" "))).await
+    }
+
+    /// Runs `skein cluster` once with these space-separated arguments, against a random node.
+    pub(super) async fn run_cluster_command(&self, arguments: &str) -> anyhow::Result<()> {
         let (servers, dir) = with_cluster(&self.cluster, |cluster| Ok((cluster.listen(), cluster.data_dir()))).await?;
         let server = *servers.choose(&mut rand::rng()).context("the cluster has no nodes")?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["cluster", verb, &node.to_string()]).args(options);
+        command.arg("cluster").args(arguments.split_whitespace());
         command.args(["--server", &server.to_string(), "--data-dir"]).arg(dir);
         let output = tokio::task::spawn_blocking(move || command.output()).await?.context("cannot run skein")?;
         let complaint = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`skein cluster {verb} {node}` failed: {}", complaint.trim());
+        ensure!(output.status.success(), "`skein cluster {}` failed: {}", arguments.trim(), complaint.trim());
         Ok(())
     }
 

@@ -11,7 +11,6 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::cluster::SHARDS;
 use super::history::{MembershipChange, Op};
 use super::probe::PROBES;
 use super::recorder::Recorder;
@@ -22,9 +21,9 @@ use crate::lab::load::accounts::prepare;
 
 /// Range of a group's initial member count.
 const GROUP_MEMBERS: std::ops::RangeInclusive<usize> = 3..=6;
-/// Maximum number of groups to create while trying to get at least one group on every shard. With this many groups and
-/// four shards, the chance that a shard gets none is 1 in 10^12.
-const SHARD_COVERAGE_GROUPS_MAX: usize = 100;
+/// Maximum number of groups to create for each shard while trying to get at least one group on every shard. The chance
+/// that a given shard then has none is below 1 in 10^10.
+const GROUPS_PER_SHARD_MAX: usize = 25;
 
 /// A user.
 #[derive(Clone, Debug)]
@@ -116,15 +115,17 @@ impl Population {
     /// Creates groups for the probe clients until every shard has one, since a group's shard cannot be chosen.
     async fn create_probe_group_on_every_shard(&mut self, recorder: &Recorder) -> Result<(), Failure> {
         let people: Vec<UserId> = self.people[..PROBES].iter().map(|person| person.user).collect();
-        for _ in 0..SHARD_COVERAGE_GROUPS_MAX {
+        let shards = usize::from(recorder.shards());
+        let groups_max = shards * GROUPS_PER_SHARD_MAX;
+        for _ in 0..groups_max {
             let conversation = self.create_group(&self.people[0], &people[1..], recorder).await?;
             self.rooms.push(Room { conversation, owner: None, people: people.clone() });
             self.of_shards.insert(recorder.shard_of(conversation), conversation);
-            if self.of_shards.len() == usize::from(SHARDS) {
+            if self.of_shards.len() == shards {
                 return Ok(());
             }
         }
-        Err(anyhow::anyhow!("a shard still has no group after creating {SHARD_COVERAGE_GROUPS_MAX} groups").into())
+        Err(anyhow::anyhow!("a shard still has no group after creating {groups_max} groups").into())
     }
 
     async fn create_group(

@@ -4,8 +4,8 @@
 //! Without probe clients, a shard could go 17 s without a write, for example if its only conversation is a 1:1 whose
 //! two clients are both connected to the paused node.
 //!
-//! Invariant: the probe clients stay connected to two different nodes, if the cluster has two. A fault targets either
-//! one node or all nodes, so a single-node fault never hits both clients' nodes.
+//! Invariant: the probe clients stay connected to two different nodes, if the cluster has two. These are in different
+//! zones, so only a fault of all nodes hits both.
 
 use logstore::id::ConversationId;
 use tokio::sync::watch;

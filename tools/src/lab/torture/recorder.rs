@@ -91,6 +91,11 @@ impl Recorder {
         self.history.lock().shard_of(conversation)
     }
 
+    /// Returns the number of shards in the cluster under test.
+    pub fn shards(&self) -> u16 {
+        self.history.lock().shards
+    }
+
     /// Records a fault. Faults are kept in the order in which they began.
     pub fn record_fault(&self, fault: Fault) {
         let faults = &mut self.history.lock().faults;

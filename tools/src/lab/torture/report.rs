@@ -23,6 +23,10 @@ pub struct Summary {
     pub nodes: u16,
     /// Number of standalone gateways.
     pub gateways: u16,
+    /// Replicas of each shard.
+    pub replicas: u16,
+    /// Number of shards.
+    pub shards: u16,
     /// Duration of the load.
     pub seconds: f64,
     /// Number of faults by kind.
@@ -119,6 +123,8 @@ impl Summary {
             seed,
             nodes: args.nodes,
             gateways: args.gateways,
+            replicas: args.replicas.map_or(args.nodes, u16::from),
+            shards: history.shards,
             seconds: args.duration.as_secs_f64(),
             faults,
             led: led_by_fault.values().sum(),

@@ -75,7 +75,7 @@ async fn start_cluster_and_run(
 ) -> Result<RunOutcome, Failure> {
     let after_upgrade = (args.upgrade && args.nodes > 1).then_some(FaultKind::Remove);
     let wanted = ClusterOptions {
-        nodes: args.nodes,
+        spec: args.cluster_spec(),
         gateways: args.gateways,
         // Make the path absolute, because a bare file name would be looked up in PATH.
         binary: args.server_binary.as_ref().map(std::path::absolute).transpose()?,

@@ -38,9 +38,9 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
         ("pause", false) => FaultKind::Pause,
         ("pause", true) => FaultKind::PauseGateway,
         ("partition", false) => FaultKind::Partition,
-        (name, is_gateway) => multi_step_fault_by_name(name)
+        (name, is_gateway) => node_fault_by_name(name)
             .filter(|_| !is_gateway)
-            .context("the fault must be kill, pause, or (for a node) partition, a disk fault or a membership change")?,
+            .context("the fault must be kill, pause, or (for a node) partition, move, a zone fault, a disk fault or a membership change")?,
     };
     ensure!(plan_options.nodes >= kind.nodes_min(), FaultPlanError::NeedsNodes { kind, nodes: plan_options.nodes });
     ensure!(lasts <= FAULT_DURATION_MAX, "a fault can last at most {} s", FAULT_DURATION_MAX.as_secs());
@@ -54,9 +54,10 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
     Ok(Injection { at, replica, kind, lasts, cuts })
 }
 
-fn multi_step_fault_by_name(name: &str) -> Option<FaultKind> {
-    let sick_disks = [FaultKind::SlowDisk, FaultKind::FullDisk];
-    FaultKind::MEMBERSHIP.into_iter().chain(FaultKind::CORRUPTION).chain(sick_disks).find(|kind| kind.name() == name)
+fn node_fault_by_name(name: &str) -> Option<FaultKind> {
+    let others = [FaultKind::SlowDisk, FaultKind::FullDisk, FaultKind::Move];
+    let kinds = [&FaultKind::MEMBERSHIP[..], &FaultKind::CORRUPTION, &FaultKind::ZONE, &others].concat();
+    kinds.into_iter().find(|kind| kind.name() == name)
 }
 
 fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
@@ -118,6 +119,13 @@ mod tests {
         let kinds: Vec<_> = plan.iter().map(|injection| injection.kind).collect();
         assert_eq!(kinds, [FaultKind::Replace, FaultKind::SlowDisk, FaultKind::CorruptJournal]);
         assert!(parse_with_test_options("1 replace g1 0").is_err());
+    }
+
+    #[test]
+    fn a_zone_is_named_by_one_of_its_nodes() {
+        let plan = parse_with_test_options("1 kill-zone n2 3; 5 move n1 0").unwrap();
+        assert_eq!((plan[0].kind, plan[1].kind), (FaultKind::KillZone, FaultKind::Move));
+        assert!(plan[0].to_string().contains("the zone of node 2  for 3.000 s"), "{}", plan[0]);
     }
 
     #[test]

@@ -14,8 +14,6 @@ mod runtime;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use sequencer::Level;
-
 use crate::lab::harness::child::free_port;
 use crate::lab::harness::nodes::{
     ClusterChild, ClusterSpec, enable_cluster_tls, place_gateways, place_gateways_with, prepare, prepare_with,
@@ -71,12 +69,10 @@ impl Network {
     pub fn prepare_processes(
         &self,
         dir: &Path,
-        nodes: u16,
+        wanted: ClusterSpec,
         has_spare: bool,
         gateways: u16,
-        level: Level,
     ) -> anyhow::Result<Placement> {
-        let wanted = ClusterSpec { level, ..ClusterSpec::dev(nodes) };
         match self {
             Network::Namespaces(namespaces) => {
                 let mut nodes = prepare(dir, ClusterSpec { peers: Some(namespaces::address), ..wanted })?;
