@@ -121,6 +121,10 @@ fn invalid_options_are_refused_before_anything_starts() {
     refused(&["--duration=3s"], "no fault fits into a run of 3 s");
     refused(&["--pause-min=6s"], "--pause-min is 6 s and --pause-max is 5 s");
     refused(&["--nodes=2"], "--nodes 2: use an odd number");
+    refused(&["--nodes=2", "--replicas=3"], "--replicas 3 needs at least 3 nodes");
+    refused(&["--nodes=6", "--replicas=2"], "must be 3 or 5");
+    refused(&["--nodes=3", "--faults=zone"], "needs zones: use --replicas");
+    refused(&["--nodes=5", "--replicas=3", "--faults=move"], "two nodes in every zone");
     refused(&["--faults=flood"], "invalid value 'flood'");
     // Bugs can be injected only in a build with the `plants` feature.
     #[cfg(not(feature = "plants"))]

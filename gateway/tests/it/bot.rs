@@ -126,7 +126,7 @@ async fn a_standalone_gateway_accepts_keys_and_its_core_checks_their_scopes() {
     let login = proto::BotLogin { api_key: api_key.clone() };
     let tokens: proto::Tokens = program.call(Operation::BotLogin, &login).await.unwrap();
     let (user, proof) = (bot.user.0, tokens.access_token.into_bytes());
-    let shard = u32::from(core.sequencer().shards()[0].id().0);
+    let shard = u32::from(core.sequencer().local_replicas()[0].id().0);
     let announce = Announce { shard, connection: 7 << 20, user, proof: proof.clone() };
     let ask = Ask { user, admin: false, operation: u32::from(Operation::History.number()), proof };
     let questions = vec![

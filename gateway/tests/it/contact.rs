@@ -243,7 +243,7 @@ async fn a_subscribed_connection_closes_when_its_session_is_silently_evicted() {
     let ada = register(&node, "ada").await;
     let (mut attached, _) = Raw::attached(&node, &ada.access_token, None).await;
     let user = UserId(ada.user);
-    let home = node.sequencer().shard_of(ConversationId::system(user));
+    let home = node.sequencer().handle_of(ConversationId::system(user));
     // Opening `SESSIONS_MAX` more sessions evicts the oldest session, without writing any record about the eviction.
     for session in 1..=UserRow::SESSIONS_MAX as u64 {
         let (refresh_hash, expires) = ([1; 32], TimeMs(u64::MAX));

@@ -13,7 +13,7 @@ use logstore::id::ConversationId;
 use prost::Message;
 use sequencer::Pause;
 
-use crate::raw::{
+use crate::raw::{leader_of, 
     Raw, ReceivedPushes, create_group, hello, new_id, open, register, start, start_with, text_message, texts,
 };
 
@@ -159,7 +159,7 @@ async fn the_accepted_notice_precedes_the_durable_ack_and_is_sent_only_on_reques
     let (ada, _) = (register(&node, "ada").await, register(&node, "ben").await);
     let mut raw = Raw::signed_in(&node, &ada.access_token).await;
     let chat = open(&mut raw, "ben").await;
-    let pause = node.sequencer().shard_of(ConversationId::from_bytes(chat[..].try_into().unwrap())).pause();
+    let pause = leader_of(&node, ConversationId::from_bytes(chat[..].try_into().unwrap())).await.pause();
     let messages =
         vec![text_message(&chat, "one"), text_message(&chat, &"x".repeat(20_000)), text_message(&chat, "two")];
     let id = raw.send(Operation::Send, &proto::Send { messages, want_accepted: true, epoch: 0 }).await;
@@ -176,7 +176,7 @@ async fn the_accepted_notice_precedes_the_durable_ack_and_is_sent_only_on_reques
 
 /// Creates two groups on one shard and a third group on another shard. Each has its creator and `member` as members.
 async fn create_three_groups(node: &Node, raw: &mut Raw, member: u64) -> [Bytes; 3] {
-    let shard_of = |group: &Bytes| node.sequencer().shard_of(ConversationId::from_bytes(group[..].try_into().unwrap()));
+    let shard_of = |group: &Bytes| node.sequencer().handle_of(ConversationId::from_bytes(group[..].try_into().unwrap()));
     let mut groups: Vec<Bytes> = Vec::new();
     loop {
         groups.push(create_group(raw, "walks", &[member]).await);
@@ -212,7 +212,7 @@ impl UnackedSendScenario {
         let (mut device, mut told) = Raw::attached(&node, &ada.access_token, None).await;
         // A send is acknowledged only when both of its messages are durable, so pausing the second message's shard
         // delays the ack.
-        let shard = node.sequencer().shard_of(ConversationId::from_bytes(elsewhere[..].try_into().unwrap()));
+        let shard = leader_of(&node, ConversationId::from_bytes(elsewhere[..].try_into().unwrap())).await;
         let pause = shard.pause();
         let messages = vec![text_message(&mine, "before I died"), text_message(&elsewhere, "slow")];
         let send = device.send(Operation::Send, &proto::Send { messages, ..Default::default() }).await;

@@ -9,7 +9,7 @@ use gateway::wire::{fixed_limits, proto};
 use logstore::id::ConversationId;
 use prost::Message;
 
-use crate::raw::{Raw, open, register, start_with, text_message, texts};
+use crate::raw::{leader_of, Raw, open, register, start_with, text_message, texts};
 
 /// Each row of the limits table, and the test that reaches and exceeds that limit.
 const TESTS_BY_LIMIT: &[(&str, &str, &str)] = &[
@@ -172,7 +172,7 @@ async fn reading_pauses_at_the_in_flight_limit_until_a_request_completes() {
     let (ada, _) = (register(&node, "ada").await, register(&node, "ben").await);
     let mut raw = Raw::signed_in(&node, &ada.access_token).await;
     let chat = open(&mut raw, "ben").await;
-    let pause = node.sequencer().shard_of(ConversationId::from_bytes(chat[..].try_into().unwrap())).pause();
+    let pause = leader_of(&node, ConversationId::from_bytes(chat[..].try_into().unwrap())).await.pause();
     let mut asked = Vec::new();
     for n in 0..4 {
         let messages = vec![text_message(&chat, &n.to_string())];

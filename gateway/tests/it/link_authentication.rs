@@ -96,7 +96,7 @@ async fn a_gateway_cannot_act_for_a_user_without_their_token() {
     let victim = ImpersonatedUser {
         user: alice.user.id.0,
         conversation: ConversationId::direct(alice.user.id, bob.user.id),
-        shard: u32::from(core.sequencer().shards()[0].id().0),
+        shard: u32::from(core.sequencer().local_replicas()[0].id().0),
     };
     let mut stranger = ScriptedGateway::follow(core.gateways_addr().unwrap()).await;
     for proof in [&b""[..], &[7; 49], b"a.b.c", bob.access_token.as_bytes(), bob.refresh_token.as_bytes()] {

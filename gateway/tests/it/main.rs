@@ -24,6 +24,7 @@ mod media;
 mod node;
 mod omitted_bounds;
 mod place_index;
+mod placement;
 mod presence;
 mod protocol_page;
 mod raw;

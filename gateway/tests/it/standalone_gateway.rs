@@ -43,7 +43,7 @@ async fn start_node_with_roles(roles: Vec<RoleName>, dir: &Path, listen: SocketA
     config.core.listen = Some(listen);
     // Keep the drain short, because one test has a gateway that ignores the request to disconnect.
     config.drain_timeout = Span(Duration::from_secs(2));
-    Node::start(config).await.unwrap()
+    crate::placement::start_node(config).await
 }
 
 pub async fn gateway_of(cores: Vec<SocketAddr>) -> GatewayNode {
@@ -138,7 +138,7 @@ async fn connections_resume_at_another_core_node_and_resubscribe_only_if_it_lack
         let elsewhere = node(dir.path(), any()).await;
         let (ann, _, to_ann) = sign_in(elsewhere.client_addr(), "alice").await;
         send(&ann, ConversationId::direct(to_ann.user.id, as_ben.user.id), text, &to_ann).await;
-        for shard in elsewhere.sequencer().shards().iter().filter(|_| is_sealed) {
+        for shard in elsewhere.sequencer().handles().iter().filter(|_| is_sealed) {
             shard.seal().await.unwrap();
         }
         elsewhere.drain().await;

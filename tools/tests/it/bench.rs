@@ -144,3 +144,38 @@ fn idle_websockets_are_measured_on_a_node_of_their_own() {
     assert_eq!((&report["resident_websocket"][1][0], report.get("resident_tls")), (&Value::from(20), None));
     assert!(report["kib_each_websocket"].is_number());
 }
+
+#[test]
+fn each_node_does_less_of_the_work_as_the_cluster_grows() {
+    // The clients connect to the nodes, so that deliveries cross between nodes too. A broken bound fails the run.
+    let load = "scale --gateways 0 --rate 2000 --seconds 2 --set journal.file_bytes=4MiB";
+    let told = run_benchmark(&load.split(' ').collect::<Vec<_>>());
+    assert_eq!(told["bounds"].as_array().unwrap().iter().filter(|bound| bound["met"] == true).count(), 3, "{told}");
+    for (cluster, replicas_per_node) in told["clusters"].as_array().unwrap().iter().zip([18, 9, 6]) {
+        let nodes = cluster["nodes"].as_array().unwrap();
+        assert!(nodes.iter().all(|node| node["shards"] == replicas_per_node), "{cluster}");
+        let applied: f64 = nodes.iter().map(|node| numeric_field(&node["load"], "messages_applied")).sum();
+        assert_eq!(applied, 3.0 * numeric_field(cluster, "messages"));
+    }
+
+    let costs = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&costs, told.to_string()).unwrap();
+    let plan = crate::plan::plan(&["--costs", costs.path().to_str().unwrap(), "-o", "json"]).done().json().remove(0);
+    assert_eq!(plan["fitted_nodes"], serde_json::json!([3, 6]));
+    assert_eq!(plan["predictions"][0]["nodes"], 9, "{plan}");
+}
+
+#[test]
+fn cluster_sizes_that_cannot_be_compared_are_refused() {
+    for (flag, why) in [
+        ("--nodes=2,6", "3 replicas need 3 to 30 nodes"),
+        ("--nodes=3,4", "must be a multiple of 3"),
+        ("--nodes=6,3", "increasing order"),
+        ("--replicas=2", "must be 3 or 5"),
+        ("--rate=0", "--rate must be a number above 0"),
+    ] {
+        let output = Command::new(env!("CARGO_BIN_EXE_skein")).args(["bench", "scale", flag]).output().unwrap();
+        let words = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && words.contains(why), "{flag}: {words}");
+    }
+}

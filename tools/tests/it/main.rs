@@ -44,6 +44,7 @@ mod memory;
 mod minority;
 mod module_cycles;
 mod permissions;
+mod plan;
 mod point_in_time;
 mod readiness;
 mod recovery_mode;

@@ -5,6 +5,7 @@ pub mod link;
 pub mod websocket;
 
 use std::path::Path;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -13,9 +14,13 @@ use gateway::node::Node;
 use gateway::wire::frame::{self, FLAG_ERROR, FLAG_PUSH, FLAG_RESPONSE, Frame, SERVER_FRAME_BYTES_MAX};
 use gateway::wire::operation::Operation;
 use gateway::wire::{convert, proto};
+use logstore::id::ConversationId;
 use prost::Message;
+use sequencer::Shard;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
+
+use crate::placement::{OTHER_NODES, start_node};
 
 /// Timeout for each wait; far longer than any local operation takes.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -37,7 +42,25 @@ pub async fn start_with(data_dir: &Path, change: impl FnOnce(&mut Config)) -> No
     };
     config.journal.file_bytes = Size(8 << 20);
     change(&mut config);
-    Node::start(config).await.unwrap()
+    start_node(config).await
+}
+
+/// Returns the replica that leads a conversation's shard, on `node` or on another node of its cluster.
+pub async fn leader_of(node: &Node, conversation: ConversationId) -> Arc<Shard> {
+    let find = || {
+        let others: Vec<_> = OTHER_NODES.lock().unwrap().iter().filter_map(Weak::upgrade).collect();
+        let cluster = others.iter().filter(|other| other.history() == node.history()).chain([node.sequencer()]);
+        cluster.filter_map(|member| member.handle_of(conversation).local()).find(|replica| replica.leads())
+    };
+    let wait = async {
+        loop {
+            match find() {
+                Some(leader) => return leader,
+                None => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, wait).await.expect("the shard has a leader")
 }
 
 /// A UUIDv7 with the current time.

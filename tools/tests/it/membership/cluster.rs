@@ -10,7 +10,7 @@ use logstore::id::NodeId;
 use serde_json::Value;
 
 use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode, run_to_exit};
-use crate::support::three_nodes::{Server, free_addresses, get_json};
+use crate::support::three_nodes::{Server, free_addresses, get_json, unused_addresses};
 
 /// The addresses of one machine.
 #[derive(Clone)]
@@ -28,13 +28,24 @@ pub struct Cluster {
     pub machines: BTreeMap<u64, Machine>,
     pub running: BTreeMap<u64, Server>,
     gateway: Option<Server>,
+    /// Whether the machines are divided among three zones, in turn.
+    has_zones: bool,
 }
 
 impl Cluster {
     /// Bootstraps three nodes, and starts a gateway whose only seed is node 1.
     pub fn start() -> Cluster {
-        let mut cluster = Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
-        let plan = ClusterFile::plan(2, &[1, 2, 3].map(|node| cluster.machine(node).peers));
+        Cluster::bootstrap(2, false)
+    }
+
+    /// Like `start`, with machines 1 and 4 in one zone, 2 and 5 in a second, and 3 and 6 in a third.
+    pub fn start_in_zones(shards: u16) -> Cluster {
+        Cluster::bootstrap(shards, true)
+    }
+
+    fn bootstrap(shards: u16, has_zones: bool) -> Cluster {
+        let mut cluster = Cluster { has_zones, ..Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap())) };
+        let plan = ClusterFile::plan(shards, &[1, 2, 3].map(|node| cluster.machine(node).peers));
         (1..=3).for_each(|node| plan.found(&cluster.data(node), NodeId(node), true, "now").unwrap());
         cluster.start_founders();
         cluster
@@ -43,7 +54,7 @@ impl Cluster {
     /// A cluster that runs nothing yet. The nodes' directories are `node-N` in the data directory of `env`.
     pub fn in_env(env: TestNode) -> Cluster {
         gateway::node::create_dev_keys(&env.data()).unwrap();
-        Cluster { env, machines: BTreeMap::new(), running: BTreeMap::new(), gateway: None }
+        Cluster { env, machines: BTreeMap::new(), running: BTreeMap::new(), gateway: None, has_zones: false }
     }
 
     /// Starts nodes 1 to 3 and the gateway, and waits until they are ready.
@@ -83,6 +94,7 @@ impl Cluster {
         ] {
             command.args(["--set", &setting]);
         }
+        command.args(self.has_zones.then(|| format!("--set=cluster.zone=zone-{}", (node - 1) % 3 + 1)));
         command.arg("--data-dir").arg(self.data(node)).args(more).env_remove("SKEIN_SERVER");
         command
     }
@@ -158,15 +170,6 @@ impl Cluster {
         let status = get_json(&self.env.http, "/status");
         status["core"].as_str()?.split_once("node ")?.1.trim_end_matches(')').parse().ok()
     }
-}
-
-/// Free addresses below the system's range for outgoing connections. A machine's ports stay unbound while its node
-/// joins or is down, and a port of that range could be taken meanwhile.
-pub fn unused_addresses<const N: usize>() -> [String; N] {
-    static TAKEN: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-    let next = || 12_000 + std::process::id() % 40 * 100 + TAKEN.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    let candidates = || std::iter::repeat_with(next).take(1000).map(|port| format!("127.0.0.1:{port}"));
-    [(); N].map(|()| candidates().find(|address| std::net::TcpListener::bind(address).is_ok()).unwrap())
 }
 
 pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {

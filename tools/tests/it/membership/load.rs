@@ -1,12 +1,13 @@
 //! Steady traffic from one user to another, on connections that are never reopened and without retries.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use gateway::client::{Connection, Event, Greeting, Options, Outgoing, Session, SessionOptions};
-use logstore::id::ConversationId;
+use gateway::client::{Connection, Event, Greeting, MessageClock, Options, Outgoing, Pushes, Session, SessionOptions, Welcome};
+use logstore::id::{ConversationId, UserId};
 
 use crate::support::test_node::{TIMEOUT, TestNode};
 
@@ -24,13 +25,22 @@ pub struct Load {
 impl Load {
     /// Starts sending through the server of `env`.
     pub fn start(env: &TestNode) -> Load {
+        Load::start_with(env, None)
+    }
+
+    /// Like `start`, but the messages go in turn to groups on each of the cluster's shards.
+    pub fn start_on_every_shard(env: &TestNode, shards: u16) -> Load {
+        Load::start_with(env, Some(shards))
+    }
+
+    fn start_with(env: &TestNode, shards: Option<u16>) -> Load {
         let (server, tokens) = (env.listen.clone(), ["alice", "bob"].map(|name| env.mint(name)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let stopping = stop.clone();
         Load {
             stop,
-            thread: std::thread::spawn(move || runtime.block_on(send_and_receive(&server, tokens, &stopping))),
+            thread: std::thread::spawn(move || runtime.block_on(send_and_receive(&server, tokens, shards, &stopping))),
         }
     }
 
@@ -56,13 +66,17 @@ fn text(number: usize) -> String {
     format!("{TEXT_PREFIX}{number}")
 }
 
-async fn send_and_receive(server: &str, [alice, bob]: [String; 2], stop: &AtomicBool) -> usize {
+async fn send_and_receive(server: &str, [alice, bob]: [String; 2], shards: Option<u16>, stop: &AtomicBool) -> usize {
+    let receiver_id = connect(server, bob.clone()).await.1.user.id;
     let mut receiver = Session::start(server, SessionOptions::default(), Arc::new(bob)).await.unwrap();
-    let (sender, _pushes) = Connection::connect(server, Options::default()).await.unwrap();
-    let clock = sender.hello(Greeting { token: alice, ..Greeting::default() }).await.unwrap().clock;
-    let conversation = sender.open_direct_named("bob").await.unwrap().conversation;
+    let (sender, Welcome { clock, .. }, _pushes) = connect(server, alice).await;
+    let conversations = match shards {
+        None => vec![sender.open_direct_named("bob").await.unwrap().conversation],
+        Some(shards) => create_group_on_every_shard(&sender, receiver_id, clock, shards).await,
+    };
     let mut sent = 0;
     while !stop.load(Ordering::Relaxed) {
+        let conversation = conversations[sent % conversations.len()];
         let outcomes = sender.send(0, &[Outgoing::text(conversation, text(sent), clock)]).await;
         outcomes.expect("the sender stays connected").remove(0).expect("no send fails");
         assert_eq!(next_text(&mut receiver, conversation).await, text(sent));
@@ -70,6 +84,28 @@ async fn send_and_receive(server: &str, [alice, bob]: [String; 2], stop: &Atomic
         tokio::time::sleep(SEND_INTERVAL).await;
     }
     sent
+}
+
+async fn connect(server: &str, token: String) -> (Connection, Welcome, Pushes) {
+    let (connection, pushes) = Connection::connect(server, Options::default()).await.unwrap();
+    let welcome = connection.hello(Greeting { token, ..Greeting::default() }).await.unwrap();
+    (connection, welcome, pushes)
+}
+
+/// Creates groups with one other member until every shard has one, and returns one for each shard.
+async fn create_group_on_every_shard(
+    owner: &Connection,
+    member: UserId,
+    clock: MessageClock,
+    shards: u16,
+) -> Vec<ConversationId> {
+    let mut groups = BTreeMap::new();
+    while groups.len() < usize::from(shards) {
+        let group = owner.create_group("load", &[member], clock.id()).await.unwrap().conversation;
+        // Shard `s` of a new cluster starts at bucket `s * 65536 / shards`.
+        groups.insert(((u32::from(group.bucket().0) + 1) * u32::from(shards) - 1) >> 16, group);
+    }
+    groups.into_values().collect()
 }
 
 async fn next_text(receiver: &mut Session, conversation: ConversationId) -> String {

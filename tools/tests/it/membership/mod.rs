@@ -2,18 +2,19 @@
 
 mod cluster;
 mod load;
+mod resize;
 
 use std::process::Command;
 
 use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
 
-use self::cluster::{Cluster, unused_addresses, wait_until};
+use self::cluster::{Cluster, wait_until};
 use self::load::{Load, stored_texts};
 use crate::recovery_mode::corrupt_journal;
 use crate::released_data::{assert_exports, unpack};
 use crate::support::test_node::{CommandOutput, TestNode};
-use crate::support::three_nodes::{Server, get_json};
+use crate::support::three_nodes::{Server, get_json, unused_addresses};
 
 #[test]
 fn clients_of_a_gateway_notice_nothing_while_all_original_nodes_are_replaced() {

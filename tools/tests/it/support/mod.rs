@@ -4,6 +4,7 @@ pub mod chat_checks;
 pub mod long_export;
 pub mod manual;
 pub mod minio;
+pub mod placement;
 pub mod polling;
 pub mod search;
 pub mod test_node;

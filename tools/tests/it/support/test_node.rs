@@ -9,6 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 
+use crate::support::placement::OtherNodes;
+
 /// Timeout for every wait in the tests. It is ample even on a busy machine, so it expires only when something is
 /// broken.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,6 +35,8 @@ pub struct TestNode {
     server_args: Vec<String>,
     /// A production node's configuration file. Without one, the node runs in development mode.
     config: Option<PathBuf>,
+    /// The rest of the node's cluster, if the tests run with `SKEIN_TEST_PLACEMENT`.
+    others: Option<OtherNodes>,
 }
 
 impl TestNode {
@@ -44,7 +48,7 @@ impl TestNode {
     pub fn unstarted(dir: tempfile::TempDir) -> TestNode {
         let data = dir.path().join("data");
         let (listen, http) = ("127.0.0.1:0".into(), String::new());
-        TestNode { dir, node: None, listen, http, data, server_args: Vec::new(), config: None }
+        TestNode { dir, node: None, listen, http, data, server_args: Vec::new(), config: None, others: None }
     }
 
     /// Copies the v1 fixture, without starting a node. Its log is older than the deduplication window, so compaction
@@ -69,6 +73,7 @@ impl TestNode {
     /// Starts a node with extra arguments in an existing directory.
     pub fn with(dir: tempfile::TempDir, server_args: Vec<String>) -> TestNode {
         let mut env = TestNode::unstarted(dir);
+        env.others = OtherNodes::start_if_requested(&env.data, &server_args);
         env.server_args = server_args;
         env.start();
         env
@@ -92,7 +97,7 @@ impl TestNode {
         let args = [&["server", "--http", "127.0.0.1:0", "--set", "journal.file_bytes=4MiB"], &mode[..]].concat();
         let mut command = self.skein(&args);
         command.arg("--data-dir").arg(&data).args(["--listen", &self.listen]).args(&self.server_args);
-        command.env_remove("SKEIN_SERVER");
+        command.args(self.others.iter().flat_map(|others| &others.arguments_of_first)).env_remove("SKEIN_SERVER");
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
         loop {

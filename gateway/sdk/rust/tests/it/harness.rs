@@ -37,7 +37,7 @@ impl Server {
             Config { data_dir: dir.path().join("data"), listen: any, http: any, shards: 2, ..Config::dev() };
         config.journal.file_bytes = Size(4 << 20);
         adjust(&mut config);
-        let node = Node::start(config).await.unwrap();
+        let node = crate::placement::start_node(config).await;
         Server { address: node.client_addr().to_string(), node, dir }
     }
 

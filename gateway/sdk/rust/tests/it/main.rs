@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod harness;
+#[path = "../../../../tests/it/placement.rs"]
+mod placement;
 mod renewal;
 mod search;
 mod store_file;
