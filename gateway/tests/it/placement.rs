@@ -34,13 +34,13 @@ struct OtherNodes {
 
 /// Starts a node with this configuration, and the rest of its cluster if `SKEIN_TEST_PLACEMENT` is set.
 pub async fn start_node(mut config: Config) -> Node {
-    if let Ok(replicas) = std::env::var("SKEIN_TEST_PLACEMENT") {
-        let replicas: u8 = replicas.parse().expect("SKEIN_TEST_PLACEMENT must be a number of replicas");
-        config.shards = config.shards.max(u16::from(replicas) + 1);
-        let cluster = ClusterFile::read(&config.data_dir).unwrap().unwrap_or_else(|| found_cluster(&config, replicas));
-        config = config_of_node(config, &cluster, 0);
-    }
-    Node::start(config).await.unwrap()
+    let Ok(replicas) = std::env::var("SKEIN_TEST_PLACEMENT") else { return Node::start(config).await.unwrap() };
+    let replicas: u8 = replicas.parse().expect("SKEIN_TEST_PLACEMENT must be a number of replicas");
+    config.shards = config.shards.max(u16::from(replicas) + 1);
+    let cluster = ClusterFile::read(&config.data_dir).unwrap().unwrap_or_else(|| found_cluster(&config, replicas));
+    let node = Node::start(config_of_node(config, &cluster, 0)).await.unwrap();
+    assert!(node.sequencer().local_replicas().len() < usize::from(cluster.shards), "the node has every shard");
+    node
 }
 
 /// Creates the data directories of a cluster whose first node has the configuration `first`, and starts the others.
