@@ -13,8 +13,8 @@ use logstore::id::ConversationId;
 use prost::Message;
 use sequencer::Pause;
 
-use crate::raw::{leader_of, 
-    Raw, ReceivedPushes, create_group, hello, new_id, open, register, start, start_with, text_message, texts,
+use crate::raw::{
+    Raw, ReceivedPushes, create_group, hello, leader_of, new_id, open, register, start, start_with, text_message, texts,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -176,7 +176,8 @@ async fn the_accepted_notice_precedes_the_durable_ack_and_is_sent_only_on_reques
 
 /// Creates two groups on one shard and a third group on another shard. Each has its creator and `member` as members.
 async fn create_three_groups(node: &Node, raw: &mut Raw, member: u64) -> [Bytes; 3] {
-    let shard_of = |group: &Bytes| node.sequencer().handle_of(ConversationId::from_bytes(group[..].try_into().unwrap()));
+    let shard_of =
+        |group: &Bytes| node.sequencer().handle_of(ConversationId::from_bytes(group[..].try_into().unwrap()));
     let mut groups: Vec<Bytes> = Vec::new();
     loop {
         groups.push(create_group(raw, "walks", &[member]).await);

@@ -9,7 +9,7 @@ use gateway::wire::{fixed_limits, proto};
 use logstore::id::ConversationId;
 use prost::Message;
 
-use crate::raw::{leader_of, Raw, open, register, start_with, text_message, texts};
+use crate::raw::{Raw, leader_of, open, register, start_with, text_message, texts};
 
 /// Each row of the limits table, and the test that reaches and exceeds that limit.
 const TESTS_BY_LIMIT: &[(&str, &str, &str)] = &[

@@ -36,7 +36,8 @@ impl Reader {
     /// last seq_id.
     pub fn write(&self, target: &Target, messages: u64, rate: f64) -> Result<Vec<(u64, u64)>, Failure> {
         let (servers, texts) = (target.servers(&self.server)?, MessageTexts::open(None)?);
-        let load = LoadParameters { batch: 16, rate: Some(rate), window_frames: 1024, websocket: false, even_spread: false };
+        let load =
+            LoadParameters { batch: 16, rate: Some(rate), window_frames: 1024, websocket: false, even_spread: false };
         let mut senders = Senders::connect(&servers, &self.writers, self.pairs.clone(), texts, load)?;
         senders.run(Window::after(0.0, messages as f64 / rate), || (), None)?;
         Ok(senders.acked().to_vec())

@@ -147,7 +147,13 @@ impl ReconnectStormTotals {
         crowd.connect(args.members as usize)?;
         crowd.send(&WorkerCommand::ComeBack { servers: vec![lives.listen], within_ms: args.within_ms })?;
 
-        let load = LoadParameters { batch: 1, rate: Some(args.rate), window_frames: 1024, websocket: false, even_spread: false };
+        let load = LoadParameters {
+            batch: 1,
+            rate: Some(args.rate),
+            window_frames: 1024,
+            websocket: false,
+            even_spread: false,
+        };
         let (owner, texts) = (std::slice::from_ref(&group.owner), MessageTexts::open(None)?);
         let mut senders = Senders::connect(&[lives.listen], owner, vec![group.pair()], texts, load)?;
         eprintln!("bench: the gateway will be killed after {} s", args.seconds * KILL_AT_FRACTION);

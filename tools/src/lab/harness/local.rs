@@ -126,7 +126,11 @@ impl LocalCluster {
     }
 
     /// Like `start`, for any kind of cluster and with standalone gateways.
-    pub fn start_on_shared_cores(spec: ClusterSpec, gateways: u16, arguments: &[String]) -> anyhow::Result<LocalCluster> {
+    pub fn start_on_shared_cores(
+        spec: ClusterSpec,
+        gateways: u16,
+        arguments: &[String],
+    ) -> anyhow::Result<LocalCluster> {
         let workers = (std::thread::available_parallelism()?.get() / usize::from(spec.nodes)).max(1);
         let sharing =
             nodes::arguments([("process.workers", workers.to_string()), ("process.huge_pages", "false".into())]);

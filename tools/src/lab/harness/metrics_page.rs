@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn series_are_selected_by_one_label() {
-        let page = MetricsPage::parse("a{x=\"1\",y=\"1\"} 1\na{x=\"2\",y=\"1\"} 2\na{x=\"1\",y=\"2\"} 4\nab{y=\"1\"} 8\n");
+        let page =
+            MetricsPage::parse("a{x=\"1\",y=\"1\"} 1\na{x=\"2\",y=\"1\"} 2\na{x=\"1\",y=\"2\"} 4\nab{y=\"1\"} 8\n");
         assert_eq!((page.sum_with_label("a", "y", "1"), page.sum_with_label("a", "x", "1")), (3.0, 5.0));
     }
 

@@ -1,11 +1,11 @@
 //! Chooses the smallest cluster that carries a workload, and finds its limits. No I/O.
 
+use sequencer::cluster::PLACED_NODES_MAX;
 use serde::Serialize;
 
 use super::Machines;
 use super::demand::{Demand, Need};
 use super::fit::Role;
-use gateway::cluster_file::PLACED_NODES_MAX as NODES_MAX;
 
 /// Maximum number of shards. A message id has 12 bits for its shard.
 const SHARDS_MAX: usize = 4096;
@@ -96,7 +96,7 @@ pub struct Limit {
 pub fn plan(demand: &Demand<'_>, machines: &Machines) -> ClusterPlan {
     let (rate, replicas) = (demand.workload.rate(), usize::from(demand.workload.replicas));
     let fit = |usages: &[Usage]| usages.iter().all(|usage| usage.share() <= machines.utilization);
-    let nodes_max = NODES_MAX / replicas * replicas;
+    let nodes_max = PLACED_NODES_MAX / replicas * replicas;
     let mut node_counts = (replicas..=nodes_max).step_by(replicas);
     let nodes = node_counts.find(|&nodes| fit(&node_usages(demand, machines, nodes))).unwrap_or(nodes_max);
     // A second gateway takes over the clients of the first if that fails.
@@ -237,7 +237,7 @@ mod tests {
     fn a_load_beyond_the_largest_cluster_does_not_fit() {
         let plan = plan_with("--messages-per-second 1000000 --online 0 --node-disk 1GB");
         assert_eq!((plan.fits, plan.growth_limit.resource), (false, Resource::NodeCount));
-        assert!(plan.nodes <= NODES_MAX && plan.growth_limit.messages_per_second < 1e6);
+        assert!(plan.nodes <= PLACED_NODES_MAX && plan.growth_limit.messages_per_second < 1e6);
 
         let huge = "--node-cores 60000 --node-memory 100TiB --node-disk 100000TB --node-disk-writes 1TB";
         let plan = plan_with(&format!("--messages-per-second 200000000 --online 0 --network-gbits 10000 {huge}"));

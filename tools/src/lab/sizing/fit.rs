@@ -118,7 +118,9 @@ impl Prediction {
     pub fn to_text(&self) -> String {
         let Prediction { nodes, cost, predicted, measured, error } = self;
         let percent = error * 100.0;
-        format!("{cost} per message at {nodes} nodes: {predicted:.2} predicted, {measured:.2} measured ({percent:+.1} %)")
+        format!(
+            "{cost} per message at {nodes} nodes: {predicted:.2} predicted, {measured:.2} measured ({percent:+.1} %)"
+        )
     }
 }
 

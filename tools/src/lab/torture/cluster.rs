@@ -116,8 +116,16 @@ impl Cluster {
             .into_iter()
             .map(|gateway| Gateway::new(gateway, wanted.binary.clone(), &wanted.arguments))
             .collect();
-        let mut cluster =
-            Cluster { spec, nodes, gateways, turnover, network, cuts: BTreeMap::new(), counted: MetricsPage::default(), dir };
+        let mut cluster = Cluster {
+            spec,
+            nodes,
+            gateways,
+            turnover,
+            network,
+            cuts: BTreeMap::new(),
+            counted: MetricsPage::default(),
+            dir,
+        };
         cluster.nodes.iter_mut().try_for_each(Node::spawn)?;
         cluster.nodes.iter_mut().try_for_each(Node::wait_until_ready)?;
         cluster.gateways.iter_mut().try_for_each(Gateway::start)?;
@@ -154,8 +162,8 @@ impl Cluster {
 
     /// Returns the positions of all nodes in the same zone as `node`, including its own, in ascending order.
     pub fn zone_mates(&self, node: Replica) -> Vec<Replica> {
-        let zone = self.spec.zone_of(node.0);
-        (1..=self.spec.nodes).filter(|other| self.spec.zone_of(*other) == zone).map(Replica).collect()
+        let zone = self.spec.zone_of(node.0.into());
+        (1..=self.spec.nodes).filter(|other| self.spec.zone_of(u64::from(*other)) == zone).map(Replica).collect()
     }
 
     /// Scrapes every node's metrics and adds them to the totals. Call this before a fault, because a restart resets a
@@ -303,7 +311,7 @@ impl Cluster {
         let position = self.nodes.get_mut(usize::from(replica.0) - 1).context("there is no such node")?;
         std::mem::swap(position, &mut turnover.spare);
         if self.spec.replicas.is_some() {
-            position.set_zone(self.spec.zone_of(replica.0));
+            position.set_zone(self.spec.zone_of(replica.0.into()));
         }
         turnover.last_id.0 += 1;
         let id = turnover.last_id;

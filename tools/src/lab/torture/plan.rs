@@ -193,9 +193,11 @@ fn random_injection(chance: &mut SmallRng, plan_options: &PlanOptions, at: Durat
         _ => Replica(chance.random_range(1..=plan_options.nodes)),
     };
     let lasts = match kind {
-        FaultKind::Pause | FaultKind::PauseGateway | FaultKind::Partition | FaultKind::KillZone | FaultKind::PauseZone => {
-            random_duration(chance, plan_options.lasts_min, plan_options.lasts_max)
-        }
+        FaultKind::Pause
+        | FaultKind::PauseGateway
+        | FaultKind::Partition
+        | FaultKind::KillZone
+        | FaultKind::PauseZone => random_duration(chance, plan_options.lasts_min, plan_options.lasts_max),
         FaultKind::SyncLies => random_duration(chance, FAKED_FSYNC_DURATION_MIN, FAKED_FSYNC_DURATION_MAX),
         FaultKind::SlowDisk | FaultKind::FullDisk => {
             random_duration(chance, SICK_DISK_DURATION_MIN, SICK_DISK_DURATION_MAX)

@@ -30,7 +30,12 @@ struct Move {
 impl Injector {
     /// Kills or pauses the nodes of a zone together, and brings them back after `lasts`. Returns the time at which all
     /// of them had stopped.
-    pub(super) async fn lose_zone(&self, kind: FaultKind, zone: &[Replica], lasts: Duration) -> anyhow::Result<Instant> {
+    pub(super) async fn lose_zone(
+        &self,
+        kind: FaultKind,
+        zone: &[Replica],
+        lasts: Duration,
+    ) -> anyhow::Result<Instant> {
         let nodes = zone.to_vec();
         let stopped = with_cluster(&self.cluster, move |cluster| stop_together(cluster, kind, &nodes)).await?;
         self.recorder.notify_fault_active();

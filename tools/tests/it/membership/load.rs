@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use gateway::client::{Connection, Event, Greeting, MessageClock, Options, Outgoing, Pushes, Session, SessionOptions, Welcome};
+use gateway::client::{
+    Connection, Event, Greeting, MessageClock, Options, Outgoing, Pushes, Session, SessionOptions, Welcome,
+};
 use logstore::id::{ConversationId, UserId};
 
 use crate::support::test_node::{TIMEOUT, TestNode};

@@ -122,7 +122,10 @@ fn cluster_rows(cluster: &ClusterWork) -> Vec<(&'static str, String)> {
     let ClusterWork { messages, seconds, nodes, gateways, .. } = cluster;
     let mut rows = vec![
         ("cluster", format!("{} nodes, {messages} messages in {seconds:.1} s", nodes.len())),
-        ("columns", " id  shards    applied  journal bytes    peer bytes  peer messages   CPU s  memory MiB".to_owned()),
+        (
+            "columns",
+            " id  shards    applied  journal bytes    peer bytes  peer messages   CPU s  memory MiB".to_owned(),
+        ),
     ];
     rows.extend(nodes.iter().zip(1..).map(|(node, id)| ("node", process_row(id, node))));
     rows.extend(gateways.iter().zip(1..).map(|(gateway, id)| ("gateway", process_row(id, gateway))));
