@@ -110,11 +110,17 @@ pub(crate) trait Core: Send + Sync + 'static {
     /// Subscribes a connection to one shard, and reads the records that the connection missed on that shard.
     fn subscribe(&self, shard: ShardId, subscription: Subscription) -> BoxFuture<'_, Result<Missed, SubscribeError>>;
 
-    /// Stops deliveries to a connection. Called when none of its subscription requests is in flight.
-    fn detach(&self, gateway: GatewayId, connection: ConnectionId, user: UserId);
+    /// Stops deliveries to a connection, which may be subscribed to `shards`. Called when none of its subscription
+    /// requests is in flight.
+    fn detach(&self, gateway: GatewayId, connection: ConnectionId, user: UserId, shards: &[ShardId]);
 
     /// Releases the state of a closed connection that has sent messages.
     fn release_sender_state(&self, connection: ConnectionId);
+}
+
+/// Whether an operation leaves state on the node that holds the caller's device.
+pub(crate) fn is_presence_request(operation: Operation) -> bool {
+    matches!(operation, Operation::SetPresence | Operation::WatchPresence)
 }
 
 /// Inserts the errors of refused messages into the list of send outcomes, each at its message's original position.

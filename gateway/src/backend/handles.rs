@@ -87,6 +87,15 @@ pub(crate) trait GatewayHandle: TailSink {
     /// connections resubscribe with their sync cursors.
     fn change_core(&self, upto: &[Option<LogIndex>]) -> Vec<(ConnectionId, UserId)>;
 
+    /// Handles a change of several shards' sources. `stopped_at` pairs each of these shards with the log index from which
+    /// its new source can resume delivery, if there is one. Returns, for each of them, the connections to resume. All
+    /// its other subscribers resubscribe, as do those without a token proof if `needs_proof` is set.
+    fn change_sources(
+        &self,
+        stopped_at: &[(ShardId, Option<LogIndex>)],
+        needs_proof: bool,
+    ) -> Vec<Vec<(ConnectionId, UserId)>>;
+
     /// The connected devices, each with its user.
     fn devices(&self) -> Vec<(UserId, Device)>;
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use fanout::device_limits;
 use fanout::service::{Done, Outgoing};
-use fanout::tail::{Device, GatewayId, Listener, Subscription};
+use fanout::tail::{Attachment, Device, GatewayId, Listener, ShardSource, Subscription};
+use fanout::{RequestError, device_limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use logstore::id::{ConnectionId, ConversationId, HistoryId, ShardId, UserId};
+use logstore::id::{ConnectionId, ConversationId, HistoryId, LogIndex, ShardId, UserId};
 use sequencer::state::SYSTEM_USER;
 
 use super::caller::Caller;
@@ -19,13 +19,40 @@ use super::local::{LocalCore, auditor};
 use super::missed::Missed;
 use crate::wire::operation::Operation;
 
+impl LocalCore {
+    /// Like [`Core::subscribe`], at a source on this node.
+    pub(super) async fn subscribe_at(
+        &self,
+        source: &ShardSource,
+        subscription: Subscription,
+    ) -> Result<Missed, SubscribeError> {
+        self.to_missed(source.subscribe(subscription).await, source.shard(), subscription.cursor).await
+    }
+
+    async fn to_missed(
+        &self,
+        answer: Result<Attachment, RequestError>,
+        shard: ShardId,
+        cursor: LogIndex,
+    ) -> Result<Missed, SubscribeError> {
+        let fault = match answer {
+            Ok(attachment) => return Ok(Missed::from(attachment)),
+            Err(fault) => fault,
+        };
+        match self.sequencer.handle(shard).and_then(|handle| handle.local()) {
+            Some(replica) => Err(SubscribeError::classify(fault, &replica, cursor).await),
+            None => Err(SubscribeError::Refused(fault)),
+        }
+    }
+}
+
 impl Core for LocalCore {
     fn history(&self) -> HistoryId {
         self.sequencer.history()
     }
 
     fn shards(&self) -> Arc<[ShardId]> {
-        self.sequencer.shards().iter().map(|shard| shard.id()).collect()
+        self.sequencer.handles().iter().map(|shard| shard.id()).collect()
     }
 
     fn place_index_shard(&self, user: UserId) -> Option<ShardId> {
@@ -67,17 +94,11 @@ impl Core for LocalCore {
     }
 
     fn subscribe(&self, shard: ShardId, subscription: Subscription) -> BoxFuture<'_, Result<Missed, SubscribeError>> {
-        async move {
-            match (self.tails.announce(shard, subscription).await, self.sequencer.shard(shard)) {
-                (Ok(attachment), _) => Ok(Missed::from(attachment)),
-                (Err(fault), Some(shard)) => Err(SubscribeError::classify(fault, shard, subscription.cursor).await),
-                (Err(fault), None) => Err(SubscribeError::Refused(fault)),
-            }
-        }
-        .boxed()
+        async move { self.to_missed(self.tails.announce(shard, subscription).await, shard, subscription.cursor).await }
+            .boxed()
     }
 
-    fn detach(&self, gateway: GatewayId, connection: ConnectionId, user: UserId) {
+    fn detach(&self, gateway: GatewayId, connection: ConnectionId, user: UserId, _: &[ShardId]) {
         self.tails.detach(gateway, connection, user);
     }
 

@@ -11,7 +11,8 @@
 //! | `handles`, `entry_encoder` | the other direction: what a core needs from a gateway and its connections |
 //! | `local` | this process's services, shards and metadata |
 //! | `handlers` | one function per operation, grouped by feature |
-//! | `in_process`, `remote` | the two implementations of [`Core`] |
+//! | `in_process`, `combined`, `remote` | [`Core`] on a standalone node, on a node of a cluster, and in a standalone gateway |
+//! | `source` | a replica for each shard's live deliveries, where no core stores every shard |
 //! | `ipconf` | the list of gateways that clients may connect to |
 //! | `link` | the protocol between a gateway process and a core process |
 //! | `request_id`, `trace_context` | what connects a request's log events and spans in both processes |
@@ -19,6 +20,7 @@
 //! Invariant: nothing here imports `edge`. Handlers see a [`Caller`], never a connection or a session.
 
 mod caller;
+pub(crate) mod combined;
 mod core;
 mod entry_encoder;
 pub(crate) mod handlers;
@@ -30,9 +32,10 @@ pub(crate) mod local;
 mod missed;
 pub(crate) mod remote;
 mod request_id;
+mod source;
 mod trace_context;
 
-pub(crate) use self::core::{Answer, Core, Positions, SubscribeError, merge_refusals};
+pub(crate) use self::core::{Answer, Core, Positions, SubscribeError, is_presence_request, merge_refusals};
 pub(crate) use caller::{Caller, SESSION_CHECK_BODY};
 pub(crate) use entry_encoder::{EncodedEntry, EntryEncoder, RecordSpan};
 pub(crate) use handles::{ConnectionHandle, GatewayHandle};

@@ -42,7 +42,9 @@ use self::providers::open_issuers;
 use self::reload::CoreReloadTargets;
 use self::status::StatusSource;
 use self::webhooks::WebhookClients;
-use crate::auth::RegistrationPolicy;
+use crate::auth::{RegistrationPolicy, Verifier};
+use crate::backend::Core;
+use crate::backend::combined::{CombinedCore, NodeLinks};
 use crate::backend::handlers::cluster::serve_peers;
 use crate::backend::handlers::{ClusterPresence, forward_receipts, maintain_watches, publish_presence_changes};
 use crate::backend::link::LinkServer;
@@ -154,6 +156,8 @@ struct StorageAndDelivery {
     gateway: Arc<Gateway>,
     /// The server that accepts connections from standalone gateways, if enabled.
     gateways: Option<LinkServer>,
+    /// The deliveries to and from other nodes. `None` on a standalone node.
+    links: Option<NodeLinks>,
 }
 
 impl Node {
@@ -290,6 +294,7 @@ impl Node {
             }
         };
         tokio::join!(components.gateway.drain(limit), others);
+        components.links.iter().for_each(NodeLinks::stop_serving);
         components.services.receipts.flush().await;
         components.tails.shutdown().await;
         components.sequencer.shutdown().await;
@@ -388,15 +393,14 @@ impl PreparedNode {
         } = self;
         let (tokens, tls) = (keys.tokens.clone(), certificates.client_port_tls());
         let (services, tails) = (core.services.clone(), core.tails.clone());
-        let gateway = Gateway::new(core.clone(), tokens, core.limits.clone(), &config.abuse, core.clock.clone());
-        core.deliver_to(&gateway);
+        let (gateway, links) = start_gateway(&config, &core, tokens);
         ipconf::start_ipconf_on_core_node(&config, client_addr, &http_server, &gateway, &core);
         let gateways = match gateways_port {
             Some(port) => Some(LinkServer::serve(port.listen()?, certificates.peer_tls_config(), core, identity.node)),
             None => None,
         };
         let components =
-            Arc::new(StorageAndDelivery { journal, written, sequencer, services, tails, gateway, gateways });
+            Arc::new(StorageAndDelivery { journal, written, sequencer, services, tails, gateway, gateways, links });
         status.running(&components);
         let shards = Arc::downgrade(&components.sequencer);
         http_server.readiness.set_wait_reason_source(move || shards.upgrade()?.waiting_for());
@@ -469,6 +473,23 @@ impl PreparedNode {
             count_connections: Default::default(),
         }))
     }
+}
+
+/// Creates the node's gateway, and starts the deliveries to it. In a cluster, they may come from other nodes.
+fn start_gateway(
+    config: &Config,
+    core: &Arc<LocalCore>,
+    tokens: Arc<dyn Verifier>,
+) -> (Arc<Gateway>, Option<NodeLinks>) {
+    let combined = (!core.sequencer().nodes().is_empty()).then(|| CombinedCore::<Gateway>::new(core.clone()));
+    let backend: Arc<dyn Core> = match &combined {
+        Some(combined) => combined.clone(),
+        None => core.clone(),
+    };
+    let gateway = Gateway::new(backend, tokens, core.limits.clone(), &config.abuse, core.clock.clone());
+    core.deliver_to(&gateway);
+    let links = combined.map(|combined| combined.start(&gateway, config.has_role(RoleName::Gateway)));
+    (gateway, links)
 }
 
 /// Starts push notifications for devices that are not connected.

@@ -13,10 +13,12 @@ use logstore::id::{ConnectionId, HistoryId, LogIndex, NodeId, ShardId, UserId};
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use prost::Message;
-use sequencer::PeerTls;
+use sequencer::{LinkChannel, PeerTls};
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
@@ -24,6 +26,7 @@ use super::codec::ProstCodec;
 use super::convert::{self, MalformedMessage};
 use super::core_address::{CoreAddress, decode_cores};
 use super::leaders::BucketRangeLeaders;
+use super::placement::Placement;
 use super::proto::{self, answer, news, question};
 use super::request_stream::{NoResponseReason, RequestStream};
 use super::shard_ranges::ShardRanges;
@@ -31,11 +34,11 @@ use super::subscribers::SubscriberDecoder;
 use super::watermarks::Watermarks;
 use super::{
     BATCH_BYTES, CONNECT_TIMEOUT, HELLO_METHOD_PATH, LINK_ID_METADATA_KEY, LIVE_METHOD_PATH, MESSAGE_BYTES_MAX,
-    READS_METHOD_PATH, SENDS_METHOD_PATH, entry, status_report, transport,
+    READS_METHOD_PATH, SENDS_METHOD_PATH, SOURCES_METADATA_KEY, entry, status_report, transport,
 };
 use crate::auth::{PublicKeys, Role, TOKEN_PROOF_BYTES};
 use crate::backend::trace_context::current_traceparent;
-use crate::backend::{Answer, Caller, ConnectionHandle, GatewayHandle, Missed, Positions, RequestId};
+use crate::backend::{Answer, Caller, ConnectionHandle, GatewayHandle, Missed, Positions, RequestId, SubscribeError};
 use crate::wire::convert as wire;
 use crate::wire::operation::Operation;
 
@@ -65,14 +68,36 @@ pub(crate) struct Handshake {
     pub(crate) is_leaving: bool,
     /// The cluster's core nodes. Empty if the core is standalone or does not report them.
     pub(crate) cores: Vec<CoreAddress>,
+    /// The nodes of each shard. Set if the core does not store every shard, so that the gateway must use sources.
+    pub(crate) placement: Option<Placement>,
 }
 
-/// A link to a core. It carries either all of the gateway's traffic, including live deliveries ("following" the core),
-/// or only sends.
+/// A connection to a core node, on which a link can be opened.
+pub(crate) struct LinkTarget {
+    node: NodeId,
+    channel: Channel,
+    /// The headers that every call carries.
+    headers: MetadataMap,
+}
+
+impl LinkTarget {
+    /// A node's port for standalone gateways.
+    pub(crate) fn new(node: NodeId, channel: Channel) -> LinkTarget {
+        LinkTarget { node, channel, headers: MetadataMap::new() }
+    }
+
+    /// The cluster port of another node.
+    pub(crate) fn of_peer(node: NodeId, peer: LinkChannel) -> LinkTarget {
+        LinkTarget { node, channel: peer.channel, headers: peer.identity }
+    }
+}
+
+/// A link to a core. It carries all of the gateway's traffic ("following" the core), or only sends, or only the
+/// subscriptions and deliveries of sources.
 pub(crate) struct CoreLink {
     node: NodeId,
     sends: Arc<RequestStream>,
-    reads: Arc<RequestStream>,
+    pub(super) reads: Arc<RequestStream>,
     /// A second stream of the `Sends` gRPC method, reserved for delivery and read receipts.
     receipts: Arc<RequestStream>,
     /// Cancelled when one of the streams ends.
@@ -81,6 +106,10 @@ pub(crate) struct CoreLink {
     leads: Mutex<Option<Arc<BucketRangeLeaders>>>,
     /// The cluster's core nodes, as the core last reported them.
     cores: Mutex<Vec<CoreAddress>>,
+    /// The nodes of each shard, as the core last reported them to a gateway that uses sources.
+    placement: watch::Sender<Option<Arc<Placement>>>,
+    /// The link's sources that do not deliver, as the core last reported them.
+    pub(super) unhealthy: Mutex<proto::UnhealthySources>,
     /// Counts messages sent to this core node because it is the leader of their shard.
     led: Counter,
     /// The connection, which stays open while the link exists.
@@ -132,7 +161,7 @@ async fn handshake_at(address: SocketAddr, name: &str, tls: Option<&PeerTls>) ->
     let asked = async {
         let mut grpc = ready_grpc_client(&channel).await?;
         let path = PathAndQuery::from_static(HELLO_METHOD_PATH);
-        let greeting = Request::new(proto::Greeting { proves: true });
+        let greeting = Request::new(proto::Greeting { proves: true, knows_sources: true });
         grpc.unary(greeting, path, ProstCodec::<_, proto::Greeted>::default()).await
     };
     let greeted = with_timeout(asked).await?.into_inner();
@@ -162,53 +191,69 @@ impl Handshake {
             ranges: ShardRanges::decode(&greeted.ranges)?,
             is_leaving: greeted.leaving,
             cores,
+            placement: greeted.placement.map(Placement::decode),
         })
     }
 }
 
 impl CoreLink {
-    /// Opens a link that receives a core's live deliveries, and reports the load of `gateway` to that core. `listen` is
-    /// the gateway's client address.
+    /// Opens a link that reports the load of `gateway` to a core. It receives that core's live deliveries, or with
+    /// `uses_sources` the nodes of each shard. `listen` is the gateway's client address.
     pub(crate) async fn follow(
-        (channel, node): (&Channel, NodeId),
+        target: &LinkTarget,
         gateway: Weak<impl GatewayHandle>,
         listen: SocketAddr,
+        uses_sources: bool,
     ) -> Result<(Arc<CoreLink>, LiveStream), Status> {
-        CoreLink::open_streams(channel, node, status_report::status_report_stream(gateway, listen)).await
+        let reports = status_report::status_report_stream(gateway, listen, uses_sources);
+        CoreLink::open_streams(target, target.headers.clone(), reports).await
     }
 
     /// Opens a link for sends only, which receives no live deliveries.
-    pub(crate) async fn open(channel: &Channel, node: NodeId) -> Result<(Arc<CoreLink>, LiveStream), Status> {
-        CoreLink::open_streams(channel, node, stream::pending()).await
+    pub(crate) async fn open(target: &LinkTarget) -> Result<(Arc<CoreLink>, LiveStream), Status> {
+        CoreLink::open_streams(target, target.headers.clone(), stream::pending()).await
+    }
+
+    /// Opens a link that delivers the shards for which a source is opened on it.
+    pub(crate) async fn open_for_sources(target: &LinkTarget) -> Result<(Arc<CoreLink>, LiveStream), Status> {
+        let mut headers = target.headers.clone();
+        headers.insert(SOURCES_METADATA_KEY, MetadataValue::from_static("1"));
+        CoreLink::open_streams(target, headers, stream::pending()).await
     }
 
     /// Opens the link's streams. The live update stream is opened first, so that the core node knows where to deliver
     /// before it receives any request.
     async fn open_streams(
-        channel: &Channel,
-        node: NodeId,
+        LinkTarget { node, channel, .. }: &LinkTarget,
+        mut headers: MetadataMap,
         reports: impl Stream<Item = proto::Follow> + Send + 'static,
     ) -> Result<(Arc<CoreLink>, LiveStream), Status> {
-        let link = format!("{:x}", rand::random::<u64>());
+        let id = format!("{:x}", rand::random::<u64>()).parse();
+        let id = id.map_err(|_| Status::internal("the hexadecimal link id is not a valid gRPC metadata value"))?;
+        headers.insert(LINK_ID_METADATA_KEY, id);
         let following = CancellationToken::new();
         let until = following.clone().cancelled_owned();
-        let told = open_grpc_stream(channel, LIVE_METHOD_PATH, &link, reports.take_until(until)).await?;
-        let live = LiveStream { _following: following.drop_guard(), told, crowds: SubscriberDecoder::default() };
+        let _following = following.drop_guard();
+        let told = open_grpc_stream(channel, LIVE_METHOD_PATH, &headers, reports.take_until(until)).await?;
+        let live = LiveStream { _following, told, crowds: SubscriberDecoder::default() };
         let line = Arc::new(CoreLink {
-            node,
+            node: *node,
             sends: Arc::default(),
             reads: Arc::default(),
             receipts: Arc::default(),
             broken: CancellationToken::new(),
             leads: Mutex::default(),
             cores: Mutex::default(),
+            placement: watch::Sender::new(None),
+            unhealthy: Mutex::default(),
             led: counter!("skein_sends_to_leaders_total", "node" => node.to_string()),
             channel: channel.clone(),
         });
         for (path, stream) in
             [(SENDS_METHOD_PATH, &line.sends), (READS_METHOD_PATH, &line.reads), (SENDS_METHOD_PATH, &line.receipts)]
         {
-            let answers = open_grpc_stream(channel, path, &link, stream.outgoing()).await?;
+            let answers = open_grpc_stream(channel, path, &headers, stream.outgoing()).await;
+            let answers = answers.inspect_err(|_| line.close())?;
             let (stream, broken) = (stream.clone(), line.broken.clone());
             tokio::spawn(async move {
                 stream.read_responses(answers).await;
@@ -236,6 +281,11 @@ impl CoreLink {
     /// The cluster's core nodes. Empty until the core has reported them.
     pub(crate) fn cores(&self) -> Vec<CoreAddress> {
         self.cores.lock().clone()
+    }
+
+    /// The nodes of each shard, whenever the core reports them.
+    pub(crate) fn watch_placement(&self) -> watch::Receiver<Option<Arc<Placement>>> {
+        self.placement.subscribe()
     }
 
     /// Whether this link to the core node can still forward clients' messages.
@@ -334,14 +384,13 @@ impl CoreLink {
         }
     }
 
-    /// Subscribes a connection to one shard. Returns `None` if the core node's replica is behind the connection's
-    /// cursor.
+    /// Subscribes a connection to one shard.
     pub(crate) async fn subscribe(
         &self,
         shard: ShardId,
         subscription: Subscription,
         proof: Bytes,
-    ) -> Result<Option<Result<Missed, RequestError>>, NoResponseReason> {
+    ) -> Result<Missed, SubscribeError> {
         let announce = proto::Announce {
             shard: u32::from(shard.0),
             connection: subscription.connection.0,
@@ -350,14 +399,17 @@ impl CoreLink {
             bodies: subscription.bodies,
             proof,
         };
-        Ok(match self.reads.request(question::What::Announce(announce)).await? {
-            answer::What::Attached(attached) => {
-                Some(convert::decode_subscription_response(attached).map_err(|_| mismatched_response()))
-            }
-            answer::What::Behind(_) => None,
-            answer::What::Refused(error) => Some(Err(convert::fault(error))),
-            _ => Some(Err(mismatched_response())),
-        })
+        let fault = match self.reads.request(question::What::Announce(announce)).await {
+            Ok(answer::What::Attached(attached)) => match convert::decode_subscription_response(attached) {
+                Ok(missed) => return Ok(missed),
+                Err(_) => mismatched_response(),
+            },
+            Ok(answer::What::Behind(_)) => return Err(SubscribeError::Behind),
+            Ok(answer::What::Refused(error)) => convert::fault(error),
+            Ok(_) => mismatched_response(),
+            Err(unanswered) => unanswered.into(),
+        };
+        Err(SubscribeError::Refused(fault))
     }
 
     /// Asks the core node to resume delivery to these connections. Each shard resumes from its last delivered log
@@ -378,15 +430,17 @@ impl CoreLink {
         watermarks.begin_resuming_delivery(count, connections);
     }
 
-    /// Reports to the core node that one of the user's devices is connected to this gateway.
-    pub(crate) fn register_device(&self, user: UserId, device: &Device, proof: Bytes) {
-        let device = Some(wire::device(device));
-        self.reads.notify(question::What::Here(proto::Here { user: user.0, device, proof }));
+    /// Reports to the core node that one of the user's devices is connected to this gateway. On a link with sources,
+    /// `home` names the source that holds the device.
+    pub(crate) fn register_device(&self, user: UserId, device: &Device, home: Option<ShardId>, proof: Bytes) {
+        let (device, home) = (Some(wire::device(device)), home.map_or(0, |shard| shard.0.into()));
+        self.reads.notify(question::What::Here(proto::Here { user: user.0, device, proof, home }));
     }
 
-    /// Stops deliveries to a connection.
-    pub(crate) fn detach(&self, connection: ConnectionId, user: UserId) {
-        self.reads.notify(question::What::Detach(proto::Detach { connection: connection.0, user: user.0 }));
+    /// Stops deliveries to a connection: from the sources of `shards`, or from all shards on a link without sources.
+    pub(crate) fn detach(&self, connection: ConnectionId, user: UserId, shards: &[ShardId]) {
+        let shards = shards.iter().map(|shard| shard.0.into()).collect();
+        self.reads.notify(question::What::Detach(proto::Detach { connection: connection.0, user: user.0, shards }));
     }
 
     /// Tells the core node to free the state that it keeps for a closed connection's sends.
@@ -398,9 +452,19 @@ impl CoreLink {
     /// delivered log index in `watermarks`.
     pub(crate) async fn receive_live_updates(
         &self,
-        mut live: LiveStream,
+        live: LiveStream,
         gateway: &Weak<impl GatewayHandle>,
         watermarks: &mut Watermarks,
+    ) -> StreamEnd {
+        self.receive_updates(live, gateway, |news, gateway| self.handle_update(news, gateway, watermarks)).await
+    }
+
+    /// Calls `handle` with each live update until the stream ends, or until `handle` returns `false`.
+    pub(super) async fn receive_updates<G: GatewayHandle>(
+        &self,
+        mut live: LiveStream,
+        gateway: &Weak<G>,
+        mut handle: impl FnMut(proto::News, &G) -> Result<bool, MalformedMessage>,
     ) -> StreamEnd {
         loop {
             let news = match self.next_updates(&mut live).await {
@@ -408,8 +472,13 @@ impl CoreLink {
                 Err(over) => return over,
             };
             let Some(gateway) = gateway.upgrade() else { return StreamEnd::Broken("the gateway has stopped".into()) };
-            for news in news {
-                match self.handle_update(news, &*gateway, &mut live.crowds, watermarks) {
+            for mut news in news {
+                // Expand the subscriber lists even of an entry that `handle` drops, because later entries build on them.
+                let expanded = match &mut news.what {
+                    Some(news::What::Entry(entry)) => live.crowds.expand_deltas(entry),
+                    _ => Ok(()),
+                };
+                match expanded.and_then(|()| handle(news, &gateway)) {
                     Ok(true) => {}
                     Ok(false) => return StreamEnd::Leaves,
                     Err(MalformedMessage(what)) => {
@@ -446,20 +515,19 @@ impl CoreLink {
     }
 
     /// Handles one live update from the core node. Returns `false` if that node is shutting down.
-    fn handle_update(
+    pub(super) fn handle_update(
         &self,
         news: proto::News,
         gateway: &impl GatewayHandle,
-        crowds: &mut SubscriberDecoder,
         watermarks: &mut Watermarks,
     ) -> Result<bool, MalformedMessage> {
         match news.what {
-            Some(news::What::Entry(mut entry)) => {
-                crowds.expand_deltas(&mut entry)?;
+            Some(news::What::Entry(entry)) => {
                 let entry = entry::decode_entry(entry)?;
                 gateway.deliver_encoded(entry.shard, entry.index, entry.encoded());
                 gateway.add_places(&entry.places);
-                watermarks.advance(entry.shard, entry.index);
+                // The entry's receipts come in a later update, so the entry is not completely delivered yet.
+                watermarks.advance(entry.shard, LogIndex(entry.index.0.saturating_sub(1)));
             }
             Some(news::What::Reset(reset)) => {
                 let (shard, floor) = (convert::decode_shard_id(reset.shard)?, LogIndex(reset.floor));
@@ -476,10 +544,14 @@ impl CoreLink {
             }
             Some(news::What::Resumed(position)) => {
                 let (shard, index) = convert::decode_position(position)?;
-                self.detach_closed_connections(watermarks.confirm_resume(shard, index), gateway);
+                self.detach_closed_connections(watermarks.confirm_resume(shard, index), shard, gateway);
             }
             Some(news::What::Leads(leads)) => *self.leads.lock() = Some(Arc::new(BucketRangeLeaders::decode(&leads)?)),
             Some(news::What::Cores(list)) => *self.cores.lock() = decode_cores(list.cores),
+            Some(news::What::Placement(table)) => {
+                self.placement.send_replace(Some(Arc::new(Placement::decode(table))));
+            }
+            Some(news::What::Unhealthy(sources)) => *self.unhealthy.lock() = sources,
             Some(news::What::Hint(hint)) => {
                 let operation = u16::try_from(hint.operation).ok().and_then(Operation::from_number);
                 let connections = convert::decode_connection_ids(hint.connections);
@@ -499,9 +571,14 @@ impl CoreLink {
 
     /// Unsubscribes connections that closed while their subscriptions were being moved to a new core node. The detach
     /// request that was sent at the close arrived before the move took effect, so it must be repeated.
-    fn detach_closed_connections(&self, resumed: Vec<(ConnectionId, UserId)>, gateway: &impl GatewayHandle) {
+    fn detach_closed_connections(
+        &self,
+        resumed: Vec<(ConnectionId, UserId)>,
+        shard: ShardId,
+        gateway: &impl GatewayHandle,
+    ) {
         let closed = resumed.into_iter().filter(|(connection, _)| !gateway.has_connection(*connection));
-        closed.for_each(|(connection, user)| self.detach(connection, user));
+        closed.for_each(|(connection, user)| self.detach(connection, user, &[shard]));
     }
 }
 
@@ -534,7 +611,7 @@ pub(super) async fn ready_grpc_client(channel: &Channel) -> Result<Grpc<Channel>
 async fn open_grpc_stream<E, D>(
     channel: &Channel,
     path: &'static str,
-    link: &str,
+    headers: &MetadataMap,
     items: impl Stream<Item = E> + Send + 'static,
 ) -> Result<Streaming<D>, Status>
 where
@@ -542,9 +619,7 @@ where
     D: Message + Default + 'static,
 {
     let mut request = Request::new(items);
-    let link =
-        link.parse().map_err(|_| Status::internal("the hexadecimal link id is not a valid gRPC metadata value"))?;
-    request.metadata_mut().insert(LINK_ID_METADATA_KEY, link);
+    *request.metadata_mut() = headers.clone();
     let opened = async {
         let mut grpc = ready_grpc_client(channel).await?;
         grpc.streaming(request, PathAndQuery::from_static(path), ProstCodec::<E, D>::default()).await

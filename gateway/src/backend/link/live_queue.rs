@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 
 use super::progress::ProgressUpdates;
 use super::proto::{self, news};
+use super::source_gate::SourceId;
 use super::subscribers::SubscriberEncoder;
 use super::{BATCH_BYTES, convert, entry};
 use crate::backend::EntryEncoder;
@@ -45,6 +46,8 @@ pub(super) struct LiveQueue {
     /// Whether the gateway stores the subscriber lists of large groups, so that only changes to the lists need to be
     /// sent.
     knows_crowds: AtomicBool,
+    /// Whether the gateway has reported that its deliveries come from sources, on other links.
+    uses_sources: AtomicBool,
     /// Connections that have sent messages. The send-ordering state that shards keep for a connection is released when
     /// it closes.
     pub(super) senders: Mutex<HashSet<ConnectionId>>,
@@ -55,13 +58,15 @@ struct LiveQueueState {
     news: VecDeque<proto::News>,
     bytes: usize,
     crowds: SubscriberEncoder,
-    /// For each shard, the index of the last log entry whose delivery or read receipts may be in the queue. It is
+    /// For each shard and source, the index of the last log entry whose delivery or read receipts may be in the queue. It is
     /// tracked here because the queued receipts do not carry their log index.
-    receipts_upto: BTreeMap<u32, u64>,
+    receipts_upto: BTreeMap<(u32, u64), u64>,
 }
 
 impl LiveQueue {
-    pub(super) fn new(shards: Arc<[ShardId]>) -> LiveQueue {
+    /// `knows_crowds` says whether the gateway is known to support delta-encoded subscriber lists before it has
+    /// reported its status.
+    pub(super) fn new(shards: Arc<[ShardId]>, knows_crowds: bool) -> LiveQueue {
         LiveQueue {
             id: GatewayId(rand::random()),
             scratch: shards.iter().map(|_| Mutex::default()).collect(),
@@ -70,7 +75,8 @@ impl LiveQueue {
             fresh: Notify::new(),
             is_over: AtomicBool::new(false),
             speaks: AtomicBool::new(false),
-            knows_crowds: AtomicBool::new(false),
+            knows_crowds: AtomicBool::new(knows_crowds),
+            uses_sources: AtomicBool::new(false),
             senders: Mutex::default(),
         }
     }
@@ -91,16 +97,21 @@ impl LiveQueue {
         self.is_over.load(Ordering::SeqCst)
     }
 
-    /// Records that the gateway has reported its status. `knows_crowds` says whether the gateway supports delta-encoded
-    /// subscriber lists.
-    pub(super) fn record_status_report(&self, knows_crowds: bool) {
-        self.knows_crowds.store(knows_crowds, Ordering::SeqCst);
+    /// Records that the gateway has reported its status, and what the report says about its deliveries.
+    pub(super) fn record_status_report(&self, report: &proto::Follow) {
+        self.knows_crowds.store(report.knows_crowds, Ordering::SeqCst);
+        self.uses_sources.store(report.uses_sources, Ordering::SeqCst);
         self.speaks.store(true, Ordering::SeqCst);
     }
 
     /// Whether the gateway has reported its status.
     pub(super) fn has_reported_status(&self) -> bool {
         self.speaks.load(Ordering::SeqCst)
+    }
+
+    /// Whether the gateway has reported that its deliveries come from sources.
+    pub(super) fn uses_sources(&self) -> bool {
+        self.uses_sources.load(Ordering::SeqCst)
     }
 
     /// Tells the gateway to switch to another core node, and sends it the current list of core nodes.
@@ -131,7 +142,7 @@ impl LiveQueue {
         loop {
             // It is safe to queue an update of the shards' delivery progress now. The log entries that the update
             // covers were dispatched earlier, so they are already ahead of it in the queue.
-            progress.poll_changes().into_iter().for_each(|what| self.push(what));
+            progress.queue_changes(self);
             let news = self.queue.lock().next_batch();
             if !news.is_empty() {
                 return proto::Told { news };
@@ -143,14 +154,19 @@ impl LiveQueue {
         }
     }
 
-    fn push(&self, what: news::What) {
-        self.queue.lock().push(proto::News { what: Some(what) });
+    /// Queues an update that belongs to no source.
+    pub(super) fn push(&self, what: news::What) {
+        self.push_from(SourceId::NONE, what);
+    }
+
+    /// Queues an update of one source.
+    pub(super) fn push_from(&self, source: SourceId, what: news::What) {
+        self.queue.lock().push(proto::News { what: Some(what), source: source.0 });
         self.fresh.notify_one();
     }
-}
 
-impl TailSink for LiveQueue {
-    fn deliver(&self, delivery: Delivery) {
+    /// Queues the records and receipts of one source's next log entry.
+    pub(super) fn deliver_from(&self, source: SourceId, delivery: Delivery) {
         let Ok(slot) = self.shards.binary_search(&delivery.shard) else { return };
         let mut scratch = self.scratch[slot].lock();
         if !delivery.targets.is_empty() || !delivery.places.is_empty() {
@@ -160,19 +176,28 @@ impl TailSink for LiveQueue {
             let mut entry = entry::encode_entry(delivery.shard, delivery.batch.applied.index, scratch.encoded());
             entry.places = entry::encode_places(&delivery.places);
             scratch.shrink();
-            self.queue.lock().push_entry(entry, told);
+            self.queue.lock().push_entry(source, entry, told);
             self.fresh.notify_one();
         }
         drop(scratch);
         if !delivery.receipts.is_empty() {
             let receipts = convert::encode_receipts(&delivery.receipts, &delivery.connections);
-            self.queue.lock().push_receipts(delivery.shard, delivery.batch.applied.index, receipts);
+            self.queue.lock().push_receipts(source, delivery.shard, delivery.batch.applied.index, receipts);
             self.fresh.notify_one();
         }
     }
+}
+
+impl TailSink for LiveQueue {
+    fn deliver(&self, delivery: Delivery) {
+        self.deliver_from(SourceId::NONE, delivery);
+    }
 
     fn reset(&self, shard: ShardId, floor: LogIndex) {
-        self.push(news::What::Reset(proto::Reset { shard: u32::from(shard.0), floor: floor.0 }));
+        // A gateway that uses sources has no subscription on this link, and so has missed nothing.
+        if !self.uses_sources() {
+            self.push(news::What::Reset(proto::Reset { shard: u32::from(shard.0), floor: floor.0 }));
+        }
     }
 
     fn receipts(&self, _shard: ShardId, receipts: Vec<(CursorMoved, Range<u32>)>, connections: Vec<ConnectionId>) {
@@ -194,14 +219,19 @@ impl TailSink for LiveQueue {
 impl LiveQueueState {
     /// Queues a log entry for the gateway. Changes to large groups' subscriber lists are encoded as deltas here, so
     /// that the deltas are computed in the order in which they are queued.
-    fn push_entry(&mut self, mut entry: proto::Entry, crowds: &[(Range<u32>, Arc<LargeGroupSubscribers>)]) {
+    fn push_entry(
+        &mut self,
+        source: SourceId,
+        mut entry: proto::Entry,
+        crowds: &[(Range<u32>, Arc<LargeGroupSubscribers>)],
+    ) {
         self.crowds.encode(&mut entry, crowds);
-        self.push(proto::News { what: Some(news::What::Entry(entry)) });
+        self.push(proto::News { what: Some(news::What::Entry(entry)), source: source.0 });
     }
 
-    fn push_receipts(&mut self, shard: ShardId, index: LogIndex, receipts: proto::Receipts) {
-        self.receipts_upto.insert(u32::from(shard.0), index.0);
-        self.push(proto::News { what: Some(news::What::Receipts(receipts)) });
+    fn push_receipts(&mut self, source: SourceId, shard: ShardId, index: LogIndex, receipts: proto::Receipts) {
+        self.receipts_upto.insert((u32::from(shard.0), source.0), index.0);
+        self.push(proto::News { what: Some(news::What::Receipts(receipts)), source: source.0 });
     }
 
     fn push(&mut self, news: proto::News) {
@@ -222,18 +252,28 @@ impl LiveQueueState {
             let (shard, floor) = match news.what {
                 Some(news::What::Entry(entry)) => (entry.shard, entry.index),
                 Some(news::What::Reset(reset)) => (reset.shard, reset.floor),
-                Some(news::What::Leaving(_) | news::What::Resumed(_) | news::What::Leads(_) | news::What::Close(_)) => {
+                Some(
+                    news::What::Leaving(_)
+                    | news::What::Resumed(_)
+                    | news::What::Leads(_)
+                    | news::What::Close(_)
+                    | news::What::Cores(_)
+                    | news::What::Placement(_)
+                    | news::What::Unhealthy(_),
+                ) => {
                     kept.push(news);
                     continue;
                 }
                 _ => continue,
             };
-            floors.entry(shard).and_modify(|known| *known = floor.max(*known)).or_insert(floor);
+            floors.entry((shard, news.source)).and_modify(|known| *known = floor.max(*known)).or_insert(floor);
         }
         self.crowds.restart();
         self.bytes = 0;
-        let resets = floors.into_iter().map(|(shard, floor)| news::What::Reset(proto::Reset { shard, floor }));
-        let resets = resets.map(|reset| proto::News { what: Some(reset) });
+        let resets = floors.into_iter().map(|((shard, source), floor)| proto::News {
+            what: Some(news::What::Reset(proto::Reset { shard, floor })),
+            source,
+        });
         for news in resets.chain(kept) {
             self.bytes += news.encoded_len();
             self.news.push_back(news);
@@ -262,7 +302,7 @@ mod tests {
 
     fn entry(shard: u32, index: u64, bytes: usize) -> proto::News {
         let entry = proto::Entry { shard, index, records: vec![0; bytes].into(), ..proto::Entry::default() };
-        proto::News { what: Some(news::What::Entry(entry)) }
+        proto::News { what: Some(news::What::Entry(entry)), source: 0 }
     }
 
     #[test]
@@ -282,12 +322,23 @@ mod tests {
     #[test]
     fn a_shard_is_reset_even_if_only_its_receipts_were_dropped_from_the_queue() {
         let mut queue = LiveQueueState::default();
-        queue.push_receipts(ShardId(3), LogIndex(4), proto::Receipts::default());
+        queue.push_receipts(SourceId::NONE, ShardId(3), LogIndex(4), proto::Receipts::default());
         assert_eq!(queue.next_batch().len(), 1);
-        queue.push_receipts(ShardId(2), LogIndex(8), proto::Receipts::default());
+        queue.push_receipts(SourceId::NONE, ShardId(2), LogIndex(8), proto::Receipts::default());
         queue.push(entry(1, 6, QUEUE_BYTES_MAX));
         let told: Vec<_> = queue.next_batch().into_iter().filter_map(|news| news.what).collect();
         assert_eq!(told, [(1, 6), (2, 8)].map(|(shard, floor)| news::What::Reset(proto::Reset { shard, floor })));
+    }
+
+    #[test]
+    fn the_reset_for_a_dropped_entry_names_the_source_of_that_entry() {
+        let (mut queue, [old, new]) =
+            (LiveQueueState::default(), [1, 2].map(|epoch| SourceId::new(epoch, ShardId(1)).0));
+        queue.push(proto::News { source: old, ..entry(1, 9, 10) });
+        queue.push(proto::News { source: new, ..entry(1, 6, QUEUE_BYTES_MAX) });
+        let reset =
+            |source, floor| proto::News { what: Some(news::What::Reset(proto::Reset { shard: 1, floor })), source };
+        assert_eq!(queue.next_batch(), [reset(old, 9), reset(new, 6)]);
     }
 
     #[test]
@@ -295,7 +346,7 @@ mod tests {
         let mut queue = LiveQueueState::default();
         let resumed = news::What::Resumed(proto::Position { shard: 1, index: 5 });
         for what in [resumed.clone(), news::What::Leaving(true)] {
-            queue.push(proto::News { what: Some(what) });
+            queue.push(proto::News { what: Some(what), source: 0 });
         }
         queue.push(entry(1, 6, QUEUE_BYTES_MAX));
         let told: Vec<_> = queue.next_batch().into_iter().filter_map(|news| news.what).collect();

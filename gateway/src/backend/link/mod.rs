@@ -8,11 +8,14 @@
 //!     Live   ◀──────────────── entries, encoded once ───   committed entries, for subscribed connections
 //! ```
 //!
+//! A link delivers either all shards, or only those for which the gateway has opened a source on it
+//! ([`super::source`]).
+//!
 //! | End | Files |
 //! |---|---|
-//! | gateway | `client`, `request_stream`, `watermarks` |
-//! | core | `server`, `requests`, `live_queue`, `progress` |
-//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `listings`, `core_address`, `status_report` |
+//! | gateway | `client`, `request_stream`, `watermarks`; for sources `source_client`, `source_gate` |
+//! | core | `server`, `hello`, `requests`, `live_queue`, `progress`; for sources `served_sources`, `source_requests` |
+//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `placement`, `listings`, `core_address`, `status_report` |
 //!
 //! Invariants:
 //!
@@ -26,7 +29,8 @@
 //! subscription, resume and device registration carries the user's token, which the core node verifies, or a proof that
 //! a core node issued for that token (`auth/token_proof.rs`). If the credential is missing, expired or another user's,
 //! nothing is done: a request is answered with `unauthenticated`, and where there is no request to answer, the
-//! connection is closed with that error. The core node also checks each operation's permissions again.
+//! connection is closed with that error. The core node also checks each operation's permissions again. The only
+//! exception is a link on the cluster port, whose caller is authenticated as a node and holds the signing keys anyway.
 
 mod batches;
 mod client;
@@ -34,14 +38,20 @@ mod codec;
 mod convert;
 mod core_address;
 mod entry;
+mod hello;
 mod leaders;
 mod listings;
 mod live_queue;
+mod placement;
 mod progress;
 mod request_stream;
 mod requests;
+mod served_sources;
 mod server;
 mod shard_ranges;
+mod source_client;
+mod source_gate;
+mod source_requests;
 mod status_report;
 mod subscribers;
 mod transport;
@@ -49,12 +59,14 @@ mod watermarks;
 
 use std::time::Duration;
 
-pub(crate) use client::{CoreLink, Handshake, LiveStream, Sender, StreamEnd, handshake};
+pub(crate) use client::{CoreLink, Handshake, LinkTarget, LiveStream, Sender, StreamEnd, handshake};
 pub(crate) use core_address::CoreAddress;
 pub(crate) use leaders::BucketRangeLeaders;
+pub(crate) use placement::{Placement, serves_all_shards};
 pub(crate) use request_stream::NoResponseReason;
 pub(crate) use server::LinkServer;
 pub(crate) use shard_ranges::ShardRanges;
+pub(crate) use source_gate::{SourceGate, SourceId};
 pub(crate) use watermarks::Watermarks;
 
 /// The protobuf messages of the link between a gateway and a core node, generated from `proto/core.proto`.
@@ -83,6 +95,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The gRPC metadata key that identifies which gateway link a stream belongs to. The value is the link's number, in
 /// hexadecimal.
 const LINK_ID_METADATA_KEY: &str = "skein-link";
+/// The gRPC metadata key that marks a link whose deliveries come from sources. Its value is ignored.
+const SOURCES_METADATA_KEY: &str = "skein-sources";
 
 const HELLO_METHOD_PATH: &str = "/skein.Core/Hello";
 const SENDS_METHOD_PATH: &str = "/skein.Core/Sends";

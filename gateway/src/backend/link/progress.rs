@@ -1,47 +1,58 @@
 //! Periodic updates that a gateway needs even when it has no deliveries: each shard's log position, for failing over to
-//! another core node, each shard's leader, for routing sends, and the addresses of the core nodes.
+//! another core node, each shard's leader, for routing sends, and the addresses of the core nodes. A gateway that uses
+//! sources also needs the nodes of each shard, and the health of its sources.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{Bucket, LogIndex, NodeId, ShardId};
-use sequencer::Shard;
+use sequencer::ShardHandle;
 use tokio::time::Instant;
 
+use super::live_queue::LiveQueue;
+use super::placement::{Placement, serves_all_shards};
 use super::proto::{self, news};
+use super::served_sources::ServedSources;
 use super::{convert, core_address, leaders};
 use crate::backend::local::LocalCore;
 
-/// Interval for polling shard leaders and log positions. Sends to a shard whose leader has failed wait until the
-/// gateway learns of the new leader.
+/// Interval for polling shard leaders. Sends to a shard whose leader has failed wait until the gateway learns of the
+/// new leader.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The shards' log positions are sent to the gateway on every tenth poll. Entries past the last position it received
-/// are replayed when it fails over to another core node.
-const POLLS_PER_POSITION_UPDATE: u64 = 10;
+/// Interval for polling the health of sources. A link with sources reports no leaders.
+const SOURCE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval at which the shards' log positions are sent to the gateway. Entries past the last position it received are
+/// replayed when it fails over to another core node.
+const POSITION_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The shard positions and leaders last sent to a gateway, and the time of the next poll.
+/// The updates last sent to a gateway, and the time of the next poll.
 pub(super) struct ProgressUpdates {
     core: Arc<LocalCore>,
-    ranges: Vec<(Bucket, Arc<Shard>)>,
+    /// The link's sources, if it is a link with sources.
+    sources: Option<Arc<ServedSources>>,
+    ranges: Vec<(Bucket, Arc<ShardHandle>)>,
     leads: Vec<Option<NodeId>>,
     dispatched: Vec<(ShardId, LogIndex)>,
     cores: Vec<proto::CoreAddress>,
-    looks: u64,
+    placement: Option<Placement>,
     next: Instant,
+    next_positions: Instant,
 }
 
 impl ProgressUpdates {
     /// Creates a tracker that has sent no progress updates yet, so its first poll reports everything.
-    pub(super) fn new(core: Arc<LocalCore>) -> ProgressUpdates {
-        let ranges = core.sequencer.ranges();
+    pub(super) fn new(core: Arc<LocalCore>, sources: Option<Arc<ServedSources>>) -> ProgressUpdates {
+        let (ranges, now) = (core.sequencer.handle_ranges(), Instant::now());
         ProgressUpdates {
             core,
+            sources,
             ranges,
             leads: Vec::new(),
             dispatched: Vec::new(),
             cores: Vec::new(),
-            looks: 0,
-            next: Instant::now(),
+            placement: None,
+            next: now,
+            next_positions: now,
         }
     }
 
@@ -50,20 +61,51 @@ impl ProgressUpdates {
         tokio::time::sleep_until(self.next).await;
     }
 
-    /// Returns the shard positions and leaders that changed since the last poll, if a poll is due.
-    pub(super) fn poll_changes(&mut self) -> Vec<news::What> {
+    /// Queues what has changed since the last poll, if a poll is due.
+    pub(super) fn queue_changes(&mut self, queue: &LiveQueue) {
         let now = Instant::now();
         if now < self.next {
-            return Vec::new();
+            return;
         }
-        let mut changes = Vec::new();
-        if self.looks.is_multiple_of(POLLS_PER_POSITION_UPDATE) {
-            changes.extend(self.dispatched_position_updates());
-            changes.extend(self.core_list_update_if_changed());
+        let are_positions_due = now >= self.next_positions;
+        if are_positions_due {
+            self.next_positions = now + POSITION_UPDATE_INTERVAL;
         }
-        (self.looks, self.next) = (self.looks + 1, now + PROGRESS_POLL_INTERVAL);
-        changes.extend(self.leader_update_if_changed());
-        changes
+        if let Some(sources) = &self.sources {
+            self.next = now + SOURCE_POLL_INTERVAL;
+            if are_positions_due {
+                sources.report_watermarks();
+            }
+            return sources.report_health();
+        }
+        self.next = now + PROGRESS_POLL_INTERVAL;
+        if are_positions_due {
+            self.core_list_update_if_changed().into_iter().for_each(|what| queue.push(what));
+            self.delivery_updates(queue).into_iter().for_each(|what| queue.push(what));
+        }
+        self.leader_update_if_changed().into_iter().for_each(|what| queue.push(what));
+    }
+
+    /// Returns what the gateway needs in order to keep receiving all shards.
+    fn delivery_updates(&mut self, queue: &LiveQueue) -> Vec<news::What> {
+        if queue.uses_sources() {
+            return self.placement_update_if_changed().into_iter().collect();
+        }
+        // A link without status reports carries only sends, or has only just been opened.
+        let is_following = queue.has_reported_status();
+        let must_leave = is_following && !serves_all_shards(self.core.sequencer(), self.core.about().node());
+        let mut updates = self.dispatched_position_updates();
+        // The gateway's next handshake tells it to use sources, or refuses it if it is too old for that.
+        updates.extend(must_leave.then_some(news::What::Leaving(true)));
+        updates
+    }
+
+    fn placement_update_if_changed(&mut self) -> Option<news::What> {
+        let placement = Placement::of(self.core.sequencer(), None);
+        if self.placement.as_ref() == Some(&placement) {
+            return None;
+        }
+        Some(news::What::Placement(self.placement.insert(placement).encode()))
     }
 
     fn core_list_update_if_changed(&mut self) -> Option<news::What> {
@@ -86,7 +128,7 @@ impl ProgressUpdates {
     }
 
     fn leader_update_if_changed(&mut self) -> Option<news::What> {
-        let leads: Vec<_> = self.ranges.iter().map(|(_, shard)| shard.leader()).collect();
+        let leads: Vec<_> = self.ranges.iter().map(|(_, shard)| likely_leader(shard)).collect();
         if leads == self.leads {
             return None;
         }
@@ -94,4 +136,9 @@ impl ProgressUpdates {
         self.leads = leads;
         Some(news::What::Leads(told))
     }
+}
+
+/// A shard's leader. If this node neither stores the shard nor has heard of its leader, that is the preferred leader.
+fn likely_leader(shard: &ShardHandle) -> Option<NodeId> {
+    shard.leader().or_else(|| shard.nodes().first().copied().filter(|_| shard.local().is_none()))
 }

@@ -1,6 +1,7 @@
 //! The core node's handlers for a gateway's requests (`Question` messages in `core.proto`).
 //!
-//! Invariant: nothing is done for a user until their credential has been verified.
+//! Invariant: nothing is done for a user until their credential has been verified. A link on the cluster port
+//! needs no credentials, because the calling node has verified them.
 
 use std::sync::Arc;
 
@@ -17,11 +18,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::convert::{self, MalformedMessage};
 use super::live_queue::LiveQueue;
 use super::proto::{self, answer, question};
+use super::served_sources::ServedSources;
 use super::server::{RequestGuard, ServerState, refusal_response};
+use super::source_gate::SourceId;
 use crate::auth::{Claims, TOKEN_PROOF_BYTES, Throttle};
 use crate::backend::local::LocalCore;
 use crate::backend::trace_context::set_parent;
-use crate::backend::{Caller, Core, Missed, RequestId, SubscribeError, merge_refusals};
+use crate::backend::{Caller, Core, Missed, RequestId, SubscribeError, is_presence_request, merge_refusals};
 use crate::wire::convert as wire;
 use crate::wire::operation::{Operation, Who};
 
@@ -32,6 +35,8 @@ const OPERATION_REQUIRED_FOR_DELIVERY: Operation = Operation::History;
 pub(super) struct RequestHandler {
     pub(super) served: Arc<ServerState>,
     pub(super) followed: Arc<LiveQueue>,
+    /// The link's sources. `None` on a link that delivers all shards.
+    pub(super) sources: Option<Arc<ServedSources>>,
     /// Limits how many large responses to the gateway may be in progress at once.
     pub(super) attaching: Arc<Semaphore>,
     /// Limits concurrent token verifications.
@@ -69,7 +74,12 @@ impl RequestHandler {
                 single_part_response(ready(self.subscribe_to_all(announce)?).boxed())
             }
             Some(question::What::Detach(gone)) => {
-                self.served.core.tails.detach(self.followed.id(), ConnectionId(gone.connection), UserId(gone.user));
+                self.detach(&gone)?;
+                no_response()
+            }
+            Some(question::What::OpenSource(open)) => single_part_response(self.required_sources()?.handle_open(open)),
+            Some(question::What::CloseSource(source)) => {
+                self.required_sources()?.close(SourceId(source));
                 no_response()
             }
             Some(question::What::Here(here)) => {
@@ -97,7 +107,24 @@ impl RequestHandler {
 
     /// Verifies a user's credential and their permission for `operation`.
     fn authenticate(&self, user: UserId, proof: &[u8], operation: Operation) -> Result<(), RequestError> {
+        if self.served.is_for_peers {
+            return Ok(());
+        }
         authenticate(&self.served.core, user, proof)?.0.role.check(operation)
+    }
+
+    fn required_sources(&self) -> Result<&ServedSources, MalformedMessage> {
+        self.sources.as_deref().ok_or(MalformedMessage("a request for a source on a link without sources"))
+    }
+
+    fn detach(&self, gone: &proto::Detach) -> Result<(), MalformedMessage> {
+        let (connection, user) = (ConnectionId(gone.connection), UserId(gone.user));
+        let shards: Result<Vec<_>, _> = gone.shards.iter().copied().map(convert::decode_shard_id).collect();
+        match &self.sources {
+            Some(sources) => sources.detach(connection, user, shards?.into_iter()),
+            None => self.served.core.tails.detach(self.followed.id(), connection, user),
+        }
+        Ok(())
     }
 
     fn send(&self, send: proto::Send) -> Result<BoxFuture<'static, answer::What>, MalformedMessage> {
@@ -155,6 +182,9 @@ impl RequestHandler {
             return ready(refusal_response(&fault)).boxed();
         };
         let core = self.served.core.clone();
+        if self.served.is_for_peers {
+            return run_operation(core, operation, caller_on_peer(operation, &ask), ask);
+        }
         if ask.proof.len() <= TOKEN_PROOF_BYTES {
             let asker = authorized_caller(&core, operation, &ask);
             return run_operation(core, operation, asker, ask);
@@ -172,10 +202,19 @@ impl RequestHandler {
     fn register_device(&self, here: proto::Here) -> Result<(), MalformedMessage> {
         let device = wire::device_of(here.device.ok_or(MalformedMessage("a device"))?, self.followed.id());
         let (user, connection) = (UserId(here.user), device.connection);
-        match self.authenticate(user, &here.proof, OPERATION_REQUIRED_FOR_DELIVERY) {
-            Ok(_) => self.served.core.clone().register_device(user, Arc::new(device)),
-            Err(fault) => self.followed.hint(&Hint::Leave(fault), &[connection]),
+        if let Err(fault) = self.authenticate(user, &here.proof, OPERATION_REQUIRED_FOR_DELIVERY) {
+            self.followed.hint(&Hint::Leave(fault), &[connection]);
+            return Ok(());
         }
+        let core = self.served.core.clone();
+        if let Some(sources) = &self.sources {
+            // If the source has closed, the gateway registers the device at the next one.
+            if let Some((_, home)) = sources.get(convert::decode_shard_id(here.home)?) {
+                core.register_device(user, home.adopt_device(user, &device));
+            }
+            return Ok(());
+        }
+        core.register_device(user, Arc::new(device));
         detach_if_disconnected(&self.served.core, &self.followed, connection, user);
         Ok(())
     }
@@ -194,6 +233,10 @@ impl RequestHandler {
         if !others.is_empty() {
             let others: Vec<ConnectionId> = others.into_iter().map(|(connection, _)| connection).collect();
             self.followed.hint(&Hint::Leave(unauthenticated_error()), &others);
+        }
+        if let Some(sources) = &self.sources {
+            sources.resume(connections.into(), positions);
+            return Ok(());
         }
         let (core, followed) = (self.served.core.clone(), self.followed.clone());
         tokio::spawn(async move {
@@ -217,9 +260,12 @@ impl RequestHandler {
             return Ok(refusal_response(&fault));
         }
         let (core, listener) = (&self.served.core, Listener { gateway: self.followed.id(), connection });
-        let as_of = convert::encode_positions(core.tails.announce_to_all(listener, user, &cursors));
+        let unchanged = match &self.sources {
+            Some(sources) => sources.subscribe_to_all(connection, user, cursors),
+            None => core.tails.announce_to_all(listener, user, &cursors),
+        };
         detach_if_disconnected(core, &self.followed, connection, user);
-        Ok(answer::What::Unchanged(proto::Unchanged { as_of }))
+        Ok(answer::What::Unchanged(proto::Unchanged { as_of: convert::encode_positions(unchanged) }))
     }
 
     fn subscribe(&self, announce: &proto::Announce) -> Result<ResponsePartsFuture, MalformedMessage> {
@@ -235,11 +281,15 @@ impl RequestHandler {
             bodies: announce.bodies,
         };
         let (core, followed, attaching) = (self.served.core.clone(), self.followed.clone(), self.attaching.clone());
+        let sources = self.sources.clone();
         // Subscribe in a separate task, which runs to completion even if the gateway disconnects. If the gateway does
         // disconnect, that task must undo the subscription.
         let announcing = tokio::spawn(async move {
             let room = attaching.acquire_owned().await.ok();
-            let answer = core.subscribe(shard, subscription).await;
+            let answer = match sources {
+                Some(sources) => sources.subscribe(&core, shard, subscription).await,
+                None => core.subscribe(shard, subscription).await,
+            };
             detach_if_disconnected(&core, &followed, subscription.connection, subscription.user);
             let answers = match answer {
                 Ok(missed) => subscription_response_parts(missed),
@@ -290,6 +340,16 @@ fn authorized_caller(
     let (claims, pass) = authenticate(core, UserId(ask.user), &ask.proof)?;
     claims.role.check(operation)?;
     Ok((Caller { connection, ..Caller::of(&claims) }, pass))
+}
+
+/// Returns the caller that another node has authenticated and authorized. A node runs every other operation itself.
+fn caller_on_peer(operation: Operation, ask: &proto::Ask) -> Result<(Caller, Option<Bytes>), RequestError> {
+    if !is_presence_request(operation) {
+        let what = format!("{} cannot be sent over the cluster port", operation.name());
+        return Err(RequestError::new(Code::UnknownOperation, what));
+    }
+    let (user, connection) = (UserId(ask.user), ConnectionId(ask.connection));
+    Ok((Caller { user, connection, session: ask.session, sign_outs: ask.sign_outs, ..Caller::NOBODY }, None))
 }
 
 /// Runs an operation for the caller. If the request carried a token, the response includes a proof that the token was

@@ -1,4 +1,5 @@
-//! The core's server for standalone gateways. Accepts their streams, dispatches their requests in order, and responds.
+//! The core's server for standalone gateways, and for the gateways of other nodes. Accepts their streams, dispatches
+//! their requests in order, and responds.
 //!
 //! Invariants:
 //!
@@ -14,32 +15,34 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use fanout::RequestError;
-use futures::future::{self, BoxFuture};
+use futures::future::{self, BoxFuture, Shared};
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use hashbrown::HashMap;
 use logstore::id::NodeId;
 use parking_lot::Mutex;
-use sequencer::PeerTls;
+use sequencer::{LinkCall, PeerTls};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::metadata::MetadataMap;
-use tonic::server::{Grpc, NamedService, StreamingService, UnaryService};
+use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::batches::batch_ready_messages;
 use super::codec::ProstCodec;
 use super::core_address::encode_cores;
+use super::hello::HelloMethod;
 use super::listings::ListingsMethod;
 use super::live_queue::LiveQueue;
 use super::progress::ProgressUpdates;
 use super::requests::{ReadyResponse, RequestHandler};
+use super::served_sources::ServedSources;
 use super::{
     HELLO_METHOD_PATH, LINK_ID_METADATA_KEY, LISTINGS_METHOD_PATH, LIVE_METHOD_PATH, MESSAGE_BYTES_MAX,
-    READS_METHOD_PATH, SENDS_METHOD_PATH, proto, status_report, transport,
+    READS_METHOD_PATH, SENDS_METHOD_PATH, SOURCES_METADATA_KEY, proto, status_report, transport,
 };
 use crate::backend::Core;
 use crate::backend::local::LocalCore;
@@ -61,39 +64,63 @@ pub(crate) struct LinkServer {
     served: Arc<ServerState>,
     address: Option<SocketAddr>,
     stop: watch::Sender<bool>,
-    task: JoinHandle<()>,
+    /// The listener's task. `None` if the calls arrive on the cluster port.
+    task: Option<JoinHandle<()>>,
 }
 
-/// State shared by all the streams that this core node serves to standalone gateways.
+/// State shared by all the streams that this core node serves on one port.
 pub(super) struct ServerState {
     pub(super) core: Arc<LocalCore>,
-    node: NodeId,
-    links: Mutex<HashMap<u64, Arc<LiveQueue>>>,
+    pub(super) node: NodeId,
+    /// Whether the callers are other nodes, which the cluster port has authenticated.
+    pub(super) is_for_peers: bool,
+    links: Mutex<HashMap<u64, ServedLink>>,
     is_stopping: AtomicBool,
     /// Whether an operator has drained the node (taken it out of service). Unlike stopping, this can be undone.
     is_drained: AtomicBool,
     answering: AtomicUsize,
 }
 
+/// The core node's end of one link.
+#[derive(Clone)]
+struct ServedLink {
+    queue: Arc<LiveQueue>,
+    /// `None` on a link that delivers all shards.
+    sources: Option<Arc<ServedSources>>,
+}
+
 impl LinkServer {
     /// Starts accepting gateways on `listener`.
     pub(crate) fn serve(listener: TcpListener, tls: Option<PeerTls>, core: Arc<LocalCore>, node: NodeId) -> LinkServer {
         let ((stop, stopping), address) = (watch::channel(false), listener.local_addr().ok());
-        let served = Arc::new(ServerState {
-            core,
-            node,
-            links: Mutex::default(),
-            is_stopping: AtomicBool::new(false),
-            is_drained: AtomicBool::new(false),
-            answering: AtomicUsize::new(0),
-        });
-        let called = LinkService { served: served.clone(), stopping: stopping.clone() };
+        let served = ServerState::new(core, node, false);
+        let called =
+            LinkService { served: served.clone(), must_end: wait_for_shutdown(stopping.clone()).boxed().shared() };
         let task = tokio::spawn(async move {
             if let Err(error) = transport::serve(listener, called, tls, stopping).await {
                 tracing::error!(%error, "the listener for gateways has stopped");
             }
         });
-        LinkServer { served, address, stop, task }
+        LinkServer { served, address, stop, task: Some(task) }
+    }
+
+    /// Starts accepting the gateways of other nodes on the cluster port.
+    pub(crate) fn serve_peers(core: Arc<LocalCore>, node: NodeId) -> LinkServer {
+        let ((stop, stopping), served) = (watch::channel(false), ServerState::new(core, node, true));
+        // The sequencer keeps the handler, so a strong reference would be a cycle.
+        let state = Arc::downgrade(&served);
+        served.core.sequencer().serve_links(Box::new(move |LinkCall { request, must_end, .. }| {
+            let Some(served) = state.upgrade() else { return future::ready(stopping_error().into_http()).boxed() };
+            let must_end = future::select(must_end, wait_for_shutdown(stopping.clone()).boxed()).map(drop);
+            LinkService { served, must_end: must_end.boxed().shared() }.respond(request).boxed()
+        }));
+        LinkServer { served, address: None, stop, task: None }
+    }
+
+    /// Ends all links at once, and refuses new ones.
+    pub(crate) fn stop(&self) {
+        self.served.is_stopping.store(true, Ordering::SeqCst);
+        self.stop.send_replace(true);
     }
 
     /// The address that gateways connect to.
@@ -104,13 +131,13 @@ impl LinkServer {
     /// Number of gateways that receive live deliveries from this core node. Excludes gateways that only send messages
     /// to it.
     pub(crate) fn count(&self) -> usize {
-        self.served.links.lock().values().filter(|followed| followed.has_reported_status()).count()
+        self.served.links.lock().values().filter(|link| link.queue.has_reported_status()).count()
     }
 
     /// Asks every gateway to reconnect, to this core node or another. The gateways' clients stay connected.
     pub(crate) fn ask_to_reconnect(&self) {
         let cores = encode_cores(self.served.core.sequencer());
-        self.served.links.lock().values().for_each(|followed| followed.ask_to_switch_core(cores.clone()));
+        self.served.links.lock().values().for_each(|link| link.queue.ask_to_switch_core(cores.clone()));
     }
 
     /// If `is_drained` is true, tells all gateways to switch to other core nodes and refuses new gateways. Otherwise
@@ -133,15 +160,29 @@ impl LinkServer {
             tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
         self.stop.send_replace(true);
-        while !self.task.is_finished() && tokio::time::Instant::now() < deadline + STOP_TIMEOUT {
+        while self.task.as_ref().is_some_and(|task| !task.is_finished())
+            && tokio::time::Instant::now() < deadline + STOP_TIMEOUT
+        {
             tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
     }
 }
 
 impl ServerState {
+    fn new(core: Arc<LocalCore>, node: NodeId, is_for_peers: bool) -> Arc<ServerState> {
+        Arc::new(ServerState {
+            core,
+            node,
+            is_for_peers,
+            links: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
+            is_drained: AtomicBool::new(false),
+            answering: AtomicUsize::new(0),
+        })
+    }
+
     /// Whether gateways must switch from this core node to another.
-    fn is_leaving(&self) -> bool {
+    pub(super) fn is_leaving(&self) -> bool {
         self.is_stopping.load(Ordering::SeqCst) || self.is_drained.load(Ordering::SeqCst)
     }
 }
@@ -149,7 +190,7 @@ impl ServerState {
 impl Drop for LinkServer {
     fn drop(&mut self) {
         self.stop.send_replace(true);
-        self.task.abort();
+        self.task.iter().for_each(JoinHandle::abort);
     }
 }
 
@@ -173,7 +214,8 @@ impl Drop for RequestGuard {
 #[derive(Clone)]
 struct LinkService {
     served: Arc<ServerState>,
-    stopping: watch::Receiver<bool>,
+    /// Completes when the streams must end.
+    must_end: Shared<BoxFuture<'static, ()>>,
 }
 
 impl NamedService for LinkService {
@@ -190,28 +232,28 @@ impl Service<http::Request<Body>> for LinkService {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let called = self.clone();
-        async move {
-            Ok(match request.uri().path() {
-                SENDS_METHOD_PATH | READS_METHOD_PATH => {
-                    new_grpc_handler::<proto::Answers, proto::Questions>()
-                        .streaming(RequestStreamRpc(called), request)
-                        .await
-                }
-                LIVE_METHOD_PATH => {
-                    new_grpc_handler::<proto::Told, proto::Follow>().streaming(LiveStreamHandler(called), request).await
-                }
-                HELLO_METHOD_PATH => {
-                    new_grpc_handler::<proto::Greeted, proto::Greeting>().unary(HelloMethod(called), request).await
-                }
-                LISTINGS_METHOD_PATH => {
-                    let method = ListingsMethod(called.served.core.directory.clone());
-                    new_grpc_handler::<proto::Listings, proto::Listing>().unary(method, request).await
-                }
-                _ => Status::unimplemented("unknown gateway-to-core method").into_http(),
-            })
+        self.clone().respond(request).map(Ok).boxed()
+    }
+}
+
+impl LinkService {
+    async fn respond(self, request: http::Request<Body>) -> http::Response<Body> {
+        match request.uri().path() {
+            SENDS_METHOD_PATH | READS_METHOD_PATH => {
+                new_grpc_handler::<proto::Answers, proto::Questions>().streaming(RequestStreamRpc(self), request).await
+            }
+            LIVE_METHOD_PATH => {
+                new_grpc_handler::<proto::Told, proto::Follow>().streaming(LiveStreamHandler(self), request).await
+            }
+            HELLO_METHOD_PATH => {
+                new_grpc_handler::<proto::Greeted, proto::Greeting>().unary(HelloMethod(self.served), request).await
+            }
+            LISTINGS_METHOD_PATH => {
+                let method = ListingsMethod(self.served.core.directory.clone());
+                new_grpc_handler::<proto::Listings, proto::Listing>().unary(method, request).await
+            }
+            _ => Status::unimplemented("unknown gateway-to-core method").into_http(),
         }
-        .boxed()
     }
 }
 
@@ -219,39 +261,6 @@ fn new_grpc_handler<E: prost::Message + 'static, D: prost::Message + Default + '
     Grpc::new(ProstCodec::default())
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-struct HelloMethod(LinkService);
-
-impl UnaryService<proto::Greeting> for HelloMethod {
-    type Response = proto::Greeted;
-    type Future = future::Ready<Result<Response<proto::Greeted>, Status>>;
-
-    fn call(&mut self, greeting: Request<proto::Greeting>) -> Self::Future {
-        if !greeting.get_ref().proves {
-            // Reject an older gateway here, so that its clients wait instead of being told that their tokens are
-            // invalid.
-            return future::ready(Err(Status::failed_precondition(
-                "this core node requires a newer gateway: upgrade the gateway",
-            )));
-        }
-        let served = &self.0.served;
-        let keys = served.core.tokens().public_keys();
-        let bytes = |keys: Vec<[u8; 32]>| keys.into_iter().map(|key| key.to_vec().into()).collect();
-        let ranges = served.core.sequencer().handle_ranges();
-        future::ready(Ok(Response::new(proto::Greeted {
-            node: served.node.0,
-            history: convert::id_bytes(served.core.history().0),
-            shards: served.core.shards().iter().map(|shard| u32::from(shard.0)).collect(),
-            token_keys: bytes(keys.token),
-            admin_keys: bytes(keys.admin),
-            leaving: served.is_leaving(),
-            resumes: true,
-            place_index: served.core.sequencer().uses_place_index(),
-            ranges: super::shard_ranges::encode_ranges(ranges.iter().map(|(begin, shard)| (*begin, shard.id()))),
-            cores: encode_cores(served.core.sequencer()),
-        })))
-    }
 }
 
 type Outgoing<T> = BoxStream<'static, Result<T, Status>>;
@@ -264,57 +273,69 @@ impl StreamingService<proto::Follow> for LiveStreamHandler {
     type Future = future::Ready<Result<Response<Self::ResponseStream>, Status>>;
 
     fn call(&mut self, request: Request<Streaming<proto::Follow>>) -> Self::Future {
-        let LinkService { served, stopping } = self.0.clone();
-        future::ready(parse_link_id(request.metadata()).map(|link| {
-            let (core, from) = (served.core.clone(), request.remote_addr());
-            let following = GatewayRegistration::begin(served, link);
-            let until = status_report::receive_reports(
-                Arc::downgrade(&core),
-                following.followed.clone(),
-                from,
-                request.into_inner(),
-            );
-            let progress = ProgressUpdates::new(core);
-            let told = following.followed.clone().updates(progress).map(move |told| {
-                // Keep the gateway registered for as long as the stream exists.
-                let _ = &following;
-                Ok(told)
-            });
-            Response::new(told.take_until(until).take_until(wait_for_shutdown(stopping)).boxed())
-        }))
+        future::ready(self.open(request))
+    }
+}
+
+impl LiveStreamHandler {
+    fn open(&self, request: Request<Streaming<proto::Follow>>) -> Result<Response<Outgoing<proto::Told>>, Status> {
+        let LinkService { served, must_end } = self.0.clone();
+        let (id, core, from) = (parse_link_id(request.metadata())?, served.core.clone(), request.remote_addr());
+        let has_sources = served.is_for_peers || request.metadata().contains_key(SOURCES_METADATA_KEY);
+        // A drained node still accepts links with sources, because it may have the only reachable replica of a shard.
+        if has_sources && served.is_stopping.load(Ordering::SeqCst) {
+            return Err(stopping_error());
+        }
+        let registration = GatewayRegistration::begin(served, id, has_sources);
+        let ServedLink { queue, sources } = registration.link.clone();
+        let until = status_report::receive_reports(Arc::downgrade(&core), queue.clone(), from, request.into_inner());
+        let told = queue.updates(ProgressUpdates::new(core, sources)).map(move |told| {
+            // Keep the gateway registered for as long as the stream exists.
+            let _ = &registration;
+            Ok(told)
+        });
+        Ok(Response::new(told.take_until(until).take_until(must_end).boxed()))
     }
 }
 
 /// A gateway's registration for live deliveries. Dropping it, when the stream ends, removes all of the gateway's state.
 struct GatewayRegistration {
     served: Arc<ServerState>,
-    link: u64,
-    followed: Arc<LiveQueue>,
+    id: u64,
+    link: ServedLink,
 }
 
 impl GatewayRegistration {
-    fn begin(served: Arc<ServerState>, link: u64) -> GatewayRegistration {
-        let followed = Arc::new(LiveQueue::new(served.core.shards()));
-        served.core.tails.register(followed.id(), followed.clone());
-        served.links.lock().insert(link, followed.clone());
-        if served.is_leaving() {
-            followed.ask_to_switch_core(encode_cores(served.core.sequencer()));
+    fn begin(served: Arc<ServerState>, id: u64, has_sources: bool) -> GatewayRegistration {
+        let (queue, tails) = (Arc::new(LiveQueue::new(served.core.shards(), has_sources)), &served.core.tails);
+        let sources = has_sources.then(|| Arc::new(ServedSources::new(tails.clone(), queue.clone())));
+        let link = ServedLink { queue, sources };
+        served.links.lock().insert(id, link.clone());
+        if !has_sources {
+            tails.register(link.queue.id(), link.queue.clone());
+            if served.is_leaving() {
+                link.queue.ask_to_switch_core(encode_cores(served.core.sequencer()));
+            }
         }
-        tracing::info!(link, "a gateway connected to this core node");
-        GatewayRegistration { served, link, followed }
+        tracing::info!(link = id, has_sources, "a gateway connected to this core node");
+        GatewayRegistration { served, id, link }
     }
 }
 
 impl Drop for GatewayRegistration {
     fn drop(&mut self) {
-        let GatewayRegistration { served, link, followed } = self;
-        tracing::info!(link, "a gateway disconnected from this core node");
+        let GatewayRegistration { served, id, link: ServedLink { queue, sources } } = self;
+        tracing::info!(link = *id, "a gateway disconnected from this core node");
         // Mark the gateway as disconnected first, so that any subscription that completes from now on is undone.
-        followed.mark_disconnected();
-        served.links.lock().remove(link);
-        let (tails, gateway) = (served.core.tails.clone(), followed.id());
-        tokio::spawn(async move { tails.unregister(gateway).await });
-        let senders = std::mem::take(&mut *followed.senders.lock());
+        queue.mark_disconnected();
+        served.links.lock().remove(&*id);
+        if let Some(sources) = sources {
+            sources.close_all();
+        } else {
+            let (tails, gateway) = (served.core.tails.clone(), queue.id());
+            tokio::spawn(async move { tails.unregister(gateway).await });
+        }
+        let senders = std::mem::take(&mut *queue.senders.lock());
         senders.into_iter().for_each(|connection| served.core.release_sender_state(connection));
     }
 }
@@ -327,7 +348,7 @@ impl StreamingService<proto::Questions> for RequestStreamRpc {
     type Future = future::Ready<Result<Response<Self::ResponseStream>, Status>>;
 
     fn call(&mut self, request: Request<Streaming<proto::Questions>>) -> Self::Future {
-        let LinkService { served, stopping } = self.0.clone();
+        let LinkService { served, must_end } = self.0.clone();
         let followed = parse_link_id(request.metadata()).and_then(|link| {
             let followed = served.links.lock().get(&link).cloned();
             followed.ok_or_else(|| {
@@ -336,12 +357,12 @@ impl StreamingService<proto::Questions> for RequestStreamRpc {
                 )
             })
         });
-        future::ready(followed.map(|followed| {
+        future::ready(followed.map(|ServedLink { queue: followed, sources }| {
             let attaching = Arc::new(Semaphore::new(CONCURRENT_SUBSCRIPTIONS_MAX));
-            let asking = RequestHandler { served, followed, attaching, checking: Arc::default() };
+            let asking = RequestHandler { served, followed, sources, attaching, checking: Arc::default() };
             let answers = batch_ready_messages(dispatch_requests(asking, request.into_inner()));
             let answers = answers.map(|answers| Ok(proto::Answers { answers }));
-            Response::new(answers.take_until(wait_for_shutdown(stopping)).boxed())
+            Response::new(answers.take_until(must_end).boxed())
         }))
     }
 }
@@ -377,6 +398,10 @@ fn dispatch_requests(
 fn parse_link_id(metadata: &MetadataMap) -> Result<u64, Status> {
     let said = metadata.get(LINK_ID_METADATA_KEY).and_then(|value| u64::from_str_radix(value.to_str().ok()?, 16).ok());
     said.ok_or_else(|| Status::invalid_argument("the request has no valid link id"))
+}
+
+fn stopping_error() -> Status {
+    Status::unavailable("this node is stopping")
 }
 
 async fn wait_for_shutdown(mut stopping: watch::Receiver<bool>) {

@@ -1,6 +1,7 @@
 //! A gateway's copy of the table that assigns ranges of hash buckets to shards. The table never changes.
 
 use logstore::id::{Bucket, ConversationId, ShardId, UserId};
+use sequencer::Sequencer;
 
 use super::convert::{MalformedMessage, decode_shard_id};
 use super::proto;
@@ -16,6 +17,11 @@ pub(super) fn encode_ranges(ranges: impl Iterator<Item = (Bucket, ShardId)>) -> 
 }
 
 impl ShardRanges {
+    /// Copies the table of the node in this process.
+    pub(crate) fn of(sequencer: &Sequencer) -> ShardRanges {
+        ShardRanges(sequencer.handle_ranges().into_iter().map(|(begin, shard)| (begin, shard.id())).collect())
+    }
+
     /// Decodes and validates the table.
     pub(super) fn decode(ranges: &[proto::ShardRange]) -> Result<ShardRanges, MalformedMessage> {
         let decode = |range: &proto::ShardRange| {

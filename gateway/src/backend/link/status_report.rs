@@ -24,6 +24,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 struct StatusReporter<G> {
     gateway: Weak<G>,
     listen: SocketAddr,
+    uses_sources: bool,
     last: Option<MessageCountSample>,
 }
 
@@ -37,8 +38,9 @@ struct MessageCountSample {
 pub(super) fn status_report_stream<G: GatewayHandle>(
     gateway: Weak<G>,
     listen: SocketAddr,
+    uses_sources: bool,
 ) -> impl Stream<Item = proto::Follow> + Send + 'static {
-    let reports = StatusReporter { gateway, listen, last: None };
+    let reports = StatusReporter { gateway, listen, uses_sources, last: None };
     stream::unfold(reports, async |mut reports| Some((reports.next().await?, reports)))
 }
 
@@ -58,6 +60,7 @@ impl<G: GatewayHandle> StatusReporter<G> {
             messages_per_second,
             knows_crowds: true,
             known_level: sequencer::Level::NEWEST.0.into(),
+            uses_sources: self.uses_sources,
         })
     }
 }
@@ -80,7 +83,7 @@ pub(super) async fn receive_reports(
     let (hears, heard) = watch::channel(None);
     tokio::spawn(publish_reports(core, heard));
     while let Some(Ok(follow)) = said.next().await {
-        gateway.record_status_report(follow.knows_crowds);
+        gateway.record_status_report(&follow);
         // Reports from a gateway of an older release have no address, and are skipped.
         if let Some(heard) = parse_status_report(follow, from) {
             hears.send_replace(Some(heard));

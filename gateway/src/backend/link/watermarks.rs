@@ -32,6 +32,13 @@ impl Watermarks {
         Watermarks { reached: vec![ShardWatermark::Unknown; shards.len()].into(), shards, resuming: Vec::new() }
     }
 
+    /// Creates the watermark of a single shard, which is `delivered` if that is known.
+    pub(crate) fn of_shard(shard: ShardId, delivered: Option<LogIndex>) -> Watermarks {
+        let mut watermarks = Watermarks::new([shard].into());
+        delivered.into_iter().for_each(|index| watermarks.advance(shard, index));
+        watermarks
+    }
+
     /// For each shard, the log index up to which its entries have been delivered, or `None` if that is unknown.
     pub(crate) fn delivered_indexes(&self) -> Vec<Option<LogIndex>> {
         let upto = |slot: &ShardWatermark| if let ShardWatermark::Upto(index) = slot { Some(*index) } else { None };
@@ -46,7 +53,7 @@ impl Watermarks {
 
     /// Records that a new core node has been asked to resume delivery to these connections. `parts` is the number of
     /// requests that this took.
-    pub(super) fn begin_resuming_delivery(&mut self, parts: usize, resuming: Vec<(ConnectionId, UserId)>) {
+    pub(crate) fn begin_resuming_delivery(&mut self, parts: usize, resuming: Vec<(ConnectionId, UserId)>) {
         self.resuming = resuming;
         for reached in &mut self.reached {
             let resumes = matches!(reached, ShardWatermark::Upto(_)) && parts > 0;
@@ -55,7 +62,7 @@ impl Watermarks {
     }
 
     /// Records that a shard's entries up to `index` have been delivered.
-    pub(super) fn advance(&mut self, shard: ShardId, index: LogIndex) {
+    pub(crate) fn advance(&mut self, shard: ShardId, index: LogIndex) {
         if let Some(reached) =
             self.watermark_mut(shard).filter(|reached| !matches!(reached, ShardWatermark::Resuming(_)))
         {
@@ -65,7 +72,7 @@ impl Watermarks {
 
     /// Records that the core node has confirmed, for one shard, a request to resume live delivery to connections.
     /// Returns all the resumed connections once no shard awaits a confirmation.
-    pub(super) fn confirm_resume(&mut self, shard: ShardId, index: LogIndex) -> Vec<(ConnectionId, UserId)> {
+    pub(crate) fn confirm_resume(&mut self, shard: ShardId, index: LogIndex) -> Vec<(ConnectionId, UserId)> {
         if let Some(reached) = self.watermark_mut(shard) {
             *reached = match reached {
                 ShardWatermark::Resuming(parts) if *parts > 1 => ShardWatermark::Resuming(*parts - 1),

@@ -3,7 +3,9 @@
 //!
 //! Invariants:
 //!
-//! - Live deliveries of all shards come from one core node, while sends go to each shard's leader ([`routes`]).
+//! - Live deliveries of all shards come from one core node for as long as that node stores them all. From then on they
+//!   come from [`Sources`], and the followed node only answers requests and reports the cluster's layout.
+//! - Sends go to each shard's leader ([`routes`]).
 //! - The configured addresses are only seeds. The gateway learns the other core nodes from the cluster.
 //! - After a failover, connections that were caught up resume from the last fully delivered log entry. All other
 //!   connections resubscribe with their sync cursors, so anything they missed is read from the log.
@@ -12,15 +14,16 @@
 //!   connections' sync cursors are valid only in the current history.
 //! - Every request made for a user carries the user's credential, which their connection stores.
 
+mod follow;
 mod known_cores;
 mod listings;
 mod routes;
-mod watches;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use fanout::Code;
 use fanout::service::{Done, Outgoing};
@@ -36,13 +39,11 @@ use tokio::time::Instant;
 use self::known_cores::KnownCores;
 use self::routes::Routes;
 use super::caller::Caller;
-use super::core::{Answer, Core, Positions, SubscribeError};
+use super::core::{Answer, Core, Positions, SubscribeError, is_presence_request};
 use super::handles::{ConnectionHandle, GatewayHandle};
-use super::link::{
-    CoreAddress, CoreLink, Handshake, LiveStream, NoResponseReason, Sender, ShardRanges, StreamEnd, Watermarks,
-    handshake,
-};
+use super::link::{CoreAddress, CoreLink, Handshake, NoResponseReason, Sender, ShardRanges, handshake};
 use super::missed::Missed;
+use super::source::Sources;
 use crate::auth::ClusterKeys;
 use crate::wire::operation::{Effect, Operation};
 
@@ -62,14 +63,15 @@ pub(crate) struct RemoteCore<G> {
     listen: SocketAddr,
     history: HistoryId,
     shards: Arc<[ShardId]>,
-    /// Whether the cluster was building the place index when the gateway started.
-    has_place_index: bool,
-    ranges: ShardRanges,
+    /// The table that gives each user's home shard. Set if, by the latest handshake, the cluster builds the place index.
+    place_index: ArcSwapOption<ShardRanges>,
     keys: Arc<ClusterKeys>,
     link: watch::Sender<Option<Arc<CoreLink>>>,
     routes: Arc<Routes>,
     followed: Mutex<UpstreamCoreNode>,
     gateway: OnceLock<Weak<G>>,
+    /// Set once a followed core node did not store every shard.
+    sources: OnceLock<Arc<Sources<G>>>,
 }
 
 /// The core node that the gateway currently receives live deliveries from, for status output.
@@ -109,19 +111,19 @@ impl<G: GatewayHandle> RemoteCore<G> {
             listen,
             history: greeted.history,
             shards: greeted.shards,
-            has_place_index: greeted.has_place_index,
-            ranges: greeted.ranges,
+            place_index: ArcSwapOption::from_pointee(greeted.has_place_index.then_some(greeted.ranges)),
             keys: Arc::new(ClusterKeys::new(&greeted.keys)),
             link,
             followed: Mutex::new(UpstreamCoreNode::Nobody("no core node has been tried yet".into())),
             gateway: OnceLock::new(),
+            sources: OnceLock::new(),
         })
     }
 
     /// Starts receiving live deliveries from a core node and passing them to the gateway. Called once.
     pub(crate) fn deliver_to(self: &Arc<Self>, gateway: &Arc<G>) {
         let _ = self.gateway.set(Arc::downgrade(gateway));
-        tokio::spawn(follow(self.clone(), Arc::downgrade(gateway)));
+        tokio::spawn(follow::follow(self.clone(), Arc::downgrade(gateway)));
     }
 
     /// The token verifier, with the newest keys received from a core.
@@ -132,45 +134,6 @@ impl<G: GatewayHandle> RemoteCore<G> {
     /// The core node that the gateway currently receives live deliveries from.
     pub(crate) fn followed(&self) -> UpstreamCoreNode {
         self.followed.lock().clone()
-    }
-
-    /// The core nodes to try, in order. `left` is the core that the gateway has just stopped using.
-    fn candidates(&self, left: Option<&CoreAddress>) -> std::vec::IntoIter<CoreAddress> {
-        self.known.lock().candidates(left).into_iter()
-    }
-
-    async fn connect_to_core(
-        &self,
-        core: &CoreAddress,
-        gateway: &Weak<G>,
-    ) -> Result<(Handshake, Arc<CoreLink>, LiveStream), String> {
-        let said = |status: tonic::Status| status.message().to_string();
-        let (channel, greeted) = handshake(core, self.tls.as_ref()).await.map_err(said)?;
-        if greeted.history != self.history || greeted.shards != self.shards {
-            return Err(
-                "the core node has a different history id: restart this gateway so that its clients resync".into()
-            );
-        }
-        self.known.lock().learn(greeted.cores.clone());
-        if greeted.is_leaving {
-            return Err(CORE_IS_LEAVING.into());
-        }
-        self.keys.learn(&greeted.keys);
-        let (link, live) =
-            CoreLink::follow((&channel, greeted.node), gateway.clone(), self.listen).await.map_err(said)?;
-        Ok((greeted, link, live))
-    }
-
-    /// Directs requests to this core from now on.
-    fn switch_to_core(&self, core: SocketAddr, node: NodeId, link: &Arc<CoreLink>) {
-        tracing::info!(%core, node = node.0, "connected to a core node");
-        metrics::counter!("skein_cores_followed_total").increment(1);
-        *self.followed.lock() = UpstreamCoreNode::Core(core, node);
-        self.link.send_replace(Some(link.clone()));
-    }
-
-    fn record_core_connection_failure(&self, last: &CoreAddress, why: &str) {
-        *self.followed.lock() = UpstreamCoreNode::Nobody(format!("{last}: {why}"));
     }
 
     /// Waits until the gateway is connected to a core node, and returns that connection. Returns `None` at `deadline`.
@@ -194,7 +157,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
 
     /// Records an accepted presence request, which must be sent again after a failover to another core node.
     fn remember_presence_request(&self, asker: Option<&G::Connection>, operation: Operation, body: &[u8]) {
-        if matches!(operation, Operation::SetPresence | Operation::WatchPresence)
+        if is_presence_request(operation)
             && let Some((asker, gateway)) = asker.zip(self.gateway.get().and_then(Weak::upgrade))
         {
             asker.record_presence_request(operation, body, gateway.now());
@@ -208,6 +171,10 @@ impl<G: GatewayHandle> RemoteCore<G> {
         operation: Operation,
         body: Bytes,
     ) -> Answer {
+        if let Some(sources) = self.sources.get().filter(|_| is_presence_request(operation)) {
+            let answer = sources.answer_presence_request(caller, asker, operation, body.clone()).await;
+            return answer.inspect(|_| self.remember_presence_request(asker, operation, &body));
+        }
         let deadline = Instant::now() + RETRY_TIME_LIMIT;
         while let Some(link) = self.wait_for_link(deadline).await {
             match link.call(caller, asker, operation, body.clone()).await {
@@ -244,65 +211,6 @@ async fn first_handshake(known: &mut KnownCores, tls: Option<&PeerTls>) -> Resul
     Err(why)
 }
 
-/// Receives live deliveries from one core node at a time, failing over to the next, for as long as the gateway exists.
-/// A node that is shutting down keeps receiving requests until the gateway has connected to another.
-async fn follow<G: GatewayHandle>(cores: Arc<RemoteCore<G>>, gateway: Weak<G>) {
-    let (mut failed, mut left, mut watermarks) = (0, None::<Arc<CoreLink>>, Watermarks::new(cores.shards.clone()));
-    let mut untried = cores.candidates(None);
-    while let Some(core) = untried.next() {
-        match cores.connect_to_core(&core, &gateway).await {
-            Ok((greeted, link, live)) => {
-                let Some(here) = gateway.upgrade() else { return link.close() };
-                // First deliver everything that is still queued from the previous core node, because the new node may
-                // be behind it. If an entry from the previous node were delivered after a response from the new node,
-                // the client's sync cursor would skip the entries between the two.
-                here.flush_deliveries();
-                cores.switch_to_core(greeted.address, greeted.node, &link);
-                left.take().inspect(|left| left.finish());
-                if !greeted.resumes {
-                    watermarks = Watermarks::new(cores.shards.clone());
-                }
-                link.resume(&*here, here.change_core(&watermarks.delivered_indexes()), &mut watermarks);
-                for (user, device) in here.devices() {
-                    link.register_device(user, &device, here.credential(device.connection));
-                }
-                tokio::spawn(watches::renew_watches(here, link.clone()));
-                let over = link.receive_live_updates(live, &gateway, &mut watermarks).await;
-                tracing::warn!(%core, ?over, "lost the link to a core node; trying the next one");
-                cores.record_core_connection_failure(&core, &format!("{over:?}"));
-                cores.known.lock().learn(link.cores());
-                untried = cores.candidates(Some(&core));
-                if over == StreamEnd::Leaves {
-                    (failed, left) = (0, Some(link));
-                } else {
-                    failed += 1;
-                    cores.link.send_replace(None);
-                    link.close();
-                }
-            }
-            Err(why) => {
-                tracing::debug!(%core, why, "cannot connect to a core node");
-                cores.record_core_connection_failure(&core, &why);
-                failed += 1;
-            }
-        }
-        if gateway.strong_count() == 0 {
-            return;
-        }
-        if untried.as_slice().is_empty() {
-            untried = cores.candidates(None);
-        }
-        if failed >= cores.candidates(None).len() {
-            failed = 0;
-            if let Some(left) = left.take() {
-                cores.link.send_replace(None);
-                left.finish();
-            }
-            tokio::time::sleep(RECONNECT_DELAY).await;
-        }
-    }
-}
-
 impl<G: GatewayHandle> Core for RemoteCore<G> {
     fn history(&self) -> HistoryId {
         self.history
@@ -313,7 +221,7 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
     }
 
     fn place_index_shard(&self, user: UserId) -> Option<ShardId> {
-        self.ranges.home_shard_of(user).filter(|_| self.has_place_index)
+        self.place_index.load().as_ref()?.home_shard_of(user)
     }
 
     fn verifies_tokens(&self) -> bool {
@@ -345,15 +253,21 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
     }
 
     fn register_device(self: Arc<Self>, user: UserId, device: Arc<Device>) {
+        if let Some(sources) = self.sources.get() {
+            return sources.register_device(user, &device);
+        }
         // If there is no link to a core node, nothing needs to be sent: all devices are registered when the gateway
         // connects to the next core node.
         if let Some(link) = self.current_link() {
-            link.register_device(user, &device, self.credential(device.connection));
+            link.register_device(user, &device, None, self.credential(device.connection));
         }
     }
 
     fn subscribe_to_all(&self, listener: Listener, user: UserId, cursors: Positions) -> BoxFuture<'_, Positions> {
         async move {
+            if let Some(sources) = self.sources.get() {
+                return sources.subscribe_to_all(listener.connection, user, cursors).await;
+            }
             let (Some(link), connection) = (self.current_link(), listener.connection) else { return Vec::new() };
             link.subscribe_to_all(connection, user, cursors, self.credential(connection)).await.unwrap_or_default()
         }
@@ -362,25 +276,30 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
 
     fn subscribe(&self, shard: ShardId, subscription: Subscription) -> BoxFuture<'_, Result<Missed, SubscribeError>> {
         async move {
-            let refused = |unanswered: NoResponseReason| SubscribeError::Refused(unanswered.into());
-            let link = self
-                .wait_for_link(Instant::now() + RETRY_TIME_LIMIT)
-                .await
-                .ok_or_else(|| refused(NoResponseReason::Unsent))?;
-            let proof = self.credential(subscription.connection);
-            match link.subscribe(shard, subscription, proof).await.map_err(refused)? {
-                Some(answer) => answer.map_err(SubscribeError::Refused),
-                None => Err(SubscribeError::Behind),
+            let link = match self.sources.get() {
+                None => self.wait_for_link(Instant::now() + RETRY_TIME_LIMIT).await,
+                Some(_) => None,
+            };
+            // The gateway may have changed to sources during the wait.
+            match (self.sources.get(), link) {
+                (Some(sources), _) => sources.subscribe(shard, subscription).await,
+                (None, Some(link)) => {
+                    link.subscribe(shard, subscription, self.credential(subscription.connection)).await
+                }
+                (None, None) => Err(SubscribeError::Refused(NoResponseReason::Unsent.into())),
             }
         }
         .boxed()
     }
 
-    fn detach(&self, _: GatewayId, connection: ConnectionId, user: UserId) {
+    fn detach(&self, _: GatewayId, connection: ConnectionId, user: UserId, shards: &[ShardId]) {
+        if let Some(sources) = self.sources.get() {
+            return sources.detach(connection, user, shards);
+        }
         // If there is no link to a core node, there is nothing to do: no core node holds a subscription for this
         // connection.
         if let Some(link) = self.current_link() {
-            link.detach(connection, user);
+            link.detach(connection, user, &[]);
         }
     }
 

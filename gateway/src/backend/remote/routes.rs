@@ -23,7 +23,9 @@ use sequencer::PeerTls;
 use smallvec::SmallVec;
 use tokio::sync::watch;
 
-use crate::backend::link::{BucketRangeLeaders, CoreAddress, CoreLink, LiveStream, Sender, handshake};
+use crate::backend::link::{
+    BucketRangeLeaders, CoreAddress, CoreLink, Handshake, LinkTarget, LiveStream, Sender, handshake,
+};
 
 /// After a shard's leader changes, sends keep going to the old leader for up to this long while messages are still in
 /// flight there, because switching could reorder messages. Forwarding through a non-leader costs only 1 ms, while
@@ -184,19 +186,29 @@ impl Routes {
         self.state.lock().links.remove(&node);
     }
 
-    /// Opens a link to `node`. Tries the address that the node has published, and then each configured seed address, to
-    /// find the one that has this node id.
     async fn open(&self, node: NodeId) -> Option<(Arc<CoreLink>, LiveStream)> {
-        let mut cores = self.followed.borrow().as_ref().map(|followed| followed.cores()).unwrap_or_default();
+        let (target, greeted) = self.dial(node, Vec::new()).await.ok()?;
+        if greeted.is_leaving { None } else { CoreLink::open(&target).await.ok() }
+    }
+
+    /// Connects to `node`. Tries the address that the node has published, and then each configured seed address, to
+    /// find the one that has this node id. `known` is used while the followed core node reports no addresses.
+    pub(super) async fn dial(&self, node: NodeId, known: Vec<CoreAddress>) -> Result<(LinkTarget, Handshake), String> {
+        let reported = self.followed.borrow().as_ref().map(|followed| followed.cores());
+        let mut cores = reported.filter(|cores| !cores.is_empty()).unwrap_or(known);
         cores.retain(|core| core.node() == Some(node));
         cores.extend(self.seeds.iter().cloned());
+        let mut why = None;
         for core in &cores {
-            let Ok((channel, greeted)) = handshake(core, self.tls.as_ref()).await else { continue };
-            if (greeted.node, greeted.history) == (node, self.history) && !greeted.is_leaving {
-                return CoreLink::open(&channel, node).await.ok();
+            match handshake(core, self.tls.as_ref()).await {
+                Ok((channel, greeted)) if (greeted.node, greeted.history) == (node, self.history) => {
+                    return Ok((LinkTarget::new(node, channel), greeted));
+                }
+                Err(status) if core.node().is_some() => why = Some(format!("{core}: {}", status.message())),
+                _ => {}
             }
         }
-        None
+        Err(why.unwrap_or_else(|| format!("no known address leads to node {node}: check that it sets core.listen")))
     }
 
     /// Waits until the core node that supplies live deliveries reports that `node` leads no shard, or until the gateway

@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use fanout::RequestError;
 use fanout::tail::Device;
 use futures::task::AtomicWaker;
-use logstore::id::{ConnectionId, TimeMs, UserId};
+use logstore::id::{ConnectionId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -80,6 +80,8 @@ pub struct SharedState {
     pub without_receipts: bool,
     /// Whether an update is scheduled that tells the client the latest seq_ids of its conversations.
     pub heads_scheduled: bool,
+    /// The shards that the connection followed when it was closed.
+    shards_to_leave: Box<[ShardId]>,
     /// Bytes that the connection's I/O task has picked up but not yet written to the socket.
     writing: usize,
     /// This connection's share of the gateway's count of queued output bytes. It is the number of bytes in the `out`
@@ -267,10 +269,15 @@ impl Connection {
         }
         self.update(|shared| {
             shared.closing = true;
-            shared.feed = None;
+            shared.shards_to_leave = shared.feed.take().map(|feed| feed.followed_shards()).unwrap_or_default();
         });
         self.room.notify_waiters();
         self.driver.wake();
+    }
+
+    /// Takes the shards to which a closed connection may still be subscribed.
+    pub fn take_shards_to_leave(&self) -> Box<[ShardId]> {
+        std::mem::take(&mut self.shared.lock().shards_to_leave)
     }
 
     /// Tells the client to reconnect elsewhere, and stops starting new requests.

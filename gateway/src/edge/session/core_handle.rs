@@ -74,6 +74,32 @@ impl GatewayHandle for Gateway {
         go_on
     }
 
+    fn change_sources(
+        &self,
+        stopped_at: &[(ShardId, Option<LogIndex>)],
+        needs_proof: bool,
+    ) -> Vec<Vec<(ConnectionId, UserId)>> {
+        let slots: Vec<_> = stopped_at.iter().map(|(shard, _)| self.slot(convert::slot(*shard))).collect();
+        let mut resuming = vec![Vec::new(); stopped_at.len()];
+        for connection in self.registry.all() {
+            let Some(who) = connection.identity() else { continue };
+            let (is_proved, mut then) = (!needs_proof || connection.has_token_proof(), FollowUp::Nothing);
+            connection.update(|shared| {
+                let Some(feed) = shared.feed.as_mut() else { return };
+                for ((slot, (_, upto)), resuming) in slots.iter().zip(stopped_at).zip(&mut resuming) {
+                    let Some(slot) = *slot else { continue };
+                    if is_proved && upto.is_some() && feed.is_live(slot) {
+                        resuming.push((connection.id(), who.user));
+                    } else {
+                        then = then.or(feed.reset(slot));
+                    }
+                }
+            });
+            self.run_follow_up(&connection, then);
+        }
+        resuming
+    }
+
     fn devices(&self) -> Vec<(UserId, Device)> {
         let connections = self.registry.all();
         let device = |connection: &Arc<Connection>| {

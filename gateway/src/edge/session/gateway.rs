@@ -345,7 +345,7 @@ impl Gateway {
                 // Wait for the connection's catch-up task to end. Otherwise it could add a subscription that outlives
                 // the connection.
                 let _no_round = connection.rounds().await;
-                gateway.core.detach(gateway.id, connection.id(), user);
+                gateway.core.detach(gateway.id, connection.id(), user, &connection.take_shards_to_leave());
             });
         }
     }

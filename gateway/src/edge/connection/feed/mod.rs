@@ -305,6 +305,16 @@ impl Feed {
         self.request_catch_up()
     }
 
+    /// Whether the connection is caught up on a shard, and receives its entries as they arrive.
+    pub fn is_live(&self, slot: usize) -> bool {
+        self.slots.get(slot).is_some_and(ShardFeedState::is_live)
+    }
+
+    /// The shards to which the connection may have subscribed.
+    pub fn followed_shards(&self) -> Box<[ShardId]> {
+        self.slots.iter().map(|shard| self.shards[shard.slot()]).collect()
+    }
+
     /// Handles a failover to another core node. `upto` gives, for each shard, the log index from which the new node can
     /// resume delivery, or `None` if it cannot. The connection resumes only if it was receiving live deliveries on
     /// every shard that can be resumed. Otherwise it resubscribes. Returns whether it resumes.

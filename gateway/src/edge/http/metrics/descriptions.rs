@@ -72,6 +72,10 @@ fn describe_connection_metrics() {
         "Times that a standalone gateway has started to receive deliveries from a core node"
     );
     describe_counter!(
+        "skein_source_changes_total",
+        "Times that a gateway has started to receive one shard's deliveries from a replica of its choice"
+    );
+    describe_counter!(
         "skein_sends_to_leaders_total",
         "Messages that a standalone gateway sent directly to their shard's leader"
     );

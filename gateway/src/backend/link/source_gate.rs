@@ -1,0 +1,105 @@
+//! Passes on the deliveries of each shard's current source, and drops those of all its other sources.
+//!
+//! A gateway changes a shard's source while the old one may still be sending. The old source can be ahead of the new
+//! one, so a late delivery from it would move sync cursors past records that have not been delivered.
+//!
+//! Invariant: once [`SourceGate::switch`] has returned, nothing more from the previous source is passed on, and the
+//! returned watermark covers only what was passed on.
+
+use logstore::id::{LogIndex, ShardId};
+use parking_lot::Mutex;
+
+use super::watermarks::Watermarks;
+
+/// Identifies one of a gateway's sources. It consists of an epoch, which the gateway never reuses, and the shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SourceId(pub(super) u64);
+
+impl SourceId {
+    /// Marks an update that does not come from the source of a single shard.
+    pub(super) const NONE: SourceId = SourceId(0);
+
+    /// Epochs start at 1.
+    pub(crate) fn new(epoch: u64, shard: ShardId) -> SourceId {
+        SourceId(epoch << u16::BITS | u64::from(shard.0))
+    }
+
+    pub(crate) fn shard(self) -> ShardId {
+        ShardId(self.0 as u16)
+    }
+}
+
+/// Each shard's current source and delivery watermark, indexed by shard id.
+pub(crate) struct SourceGate(Box<[Mutex<ShardGate>]>);
+
+struct ShardGate {
+    source: Option<SourceId>,
+    /// The watermark of this shard alone.
+    watermark: Watermarks,
+}
+
+impl SourceGate {
+    /// Creates a gate without sources. `delivered` holds each shard's watermark, if it is known.
+    pub(crate) fn new(delivered: &[Option<LogIndex>]) -> SourceGate {
+        let gate = |(upto, shard): (&Option<LogIndex>, u16)| {
+            Mutex::new(ShardGate { source: None, watermark: Watermarks::of_shard(ShardId(shard), *upto) })
+        };
+        SourceGate(delivered.iter().zip(0..).map(gate).collect())
+    }
+
+    /// Calls `deliver` with the shard's watermark, if `source` is the shard's current source.
+    pub(crate) fn pass<T>(&self, source: SourceId, deliver: impl FnOnce(&mut Watermarks) -> T) -> Option<T> {
+        let mut gate = self.of(source.shard())?.lock();
+        (gate.source == Some(source)).then(|| deliver(&mut gate.watermark))
+    }
+
+    /// Makes `source` the current source of its shard. Returns the watermark at which the previous source was stopped.
+    pub(crate) fn switch(&self, source: SourceId) -> Option<LogIndex> {
+        let mut gate = self.of(source.shard())?.lock();
+        gate.source = Some(source);
+        gate.watermark.delivered_indexes()[0]
+    }
+
+    /// The log index up to which a shard's entries have been delivered, if that is known.
+    pub(crate) fn delivered(&self, shard: ShardId) -> Option<LogIndex> {
+        self.of(shard)?.lock().watermark.delivered_indexes()[0]
+    }
+
+    fn of(&self, shard: ShardId) -> Option<&Mutex<ShardGate>> {
+        self.0.get(usize::from(shard.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHARD: ShardId = ShardId(1);
+
+    fn deliver(gate: &SourceGate, source: SourceId, index: u64) -> bool {
+        gate.pass(source, |watermark| watermark.advance(source.shard(), LogIndex(index))).is_some()
+    }
+
+    #[test]
+    fn a_late_delivery_of_the_previous_source_is_dropped_and_does_not_move_the_watermark() {
+        let gate = SourceGate::new(&[None, Some(LogIndex(3))]);
+        let (old, new) = (SourceId::new(1, SHARD), SourceId::new(2, SHARD));
+        assert!(!deliver(&gate, old, 4), "a source that was only opened delivers nothing");
+        assert_eq!(gate.switch(old), Some(LogIndex(3)));
+        assert!(deliver(&gate, old, 5));
+        assert_eq!(gate.switch(new), Some(LogIndex(5)));
+        assert!(!deliver(&gate, old, 9));
+        assert_eq!(gate.delivered(SHARD), Some(LogIndex(5)));
+        assert!(deliver(&gate, new, 6));
+    }
+
+    #[test]
+    fn changing_the_source_of_one_shard_leaves_the_others_alone() {
+        let (gate, other) = (SourceGate::new(&[None, None]), SourceId::new(1, ShardId(0)));
+        assert_eq!(gate.switch(other), None);
+        gate.switch(SourceId::new(2, SHARD));
+        assert!(deliver(&gate, other, 7));
+        assert_eq!((gate.delivered(ShardId(0)), gate.delivered(SHARD)), (Some(LogIndex(7)), None));
+        assert!(!deliver(&gate, SourceId::new(3, ShardId(2)), 1), "there is no such shard");
+    }
+}
