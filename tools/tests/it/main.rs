@@ -45,6 +45,7 @@ mod minority;
 mod module_cycles;
 mod permissions;
 mod plan;
+mod placed_admin;
 mod point_in_time;
 mod readiness;
 mod recovery_mode;
