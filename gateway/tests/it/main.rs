@@ -29,6 +29,7 @@ mod presence;
 mod protocol_page;
 mod raw;
 mod refusals;
+mod remote_snapshot;
 mod slow_reader;
 mod standalone_gateway;
 mod token_renewal;

@@ -88,14 +88,14 @@ fn run_until_stopped(configs: Vec<Config>, mut stopped: oneshot::Receiver<()>) {
 }
 
 /// Gives a configuration the peer address and the zone of the cluster's node at `index`.
-fn config_of_node(mut config: Config, cluster: &ClusterFile, index: usize) -> Config {
+pub fn config_of_node(mut config: Config, cluster: &ClusterFile, index: usize) -> Config {
     config.cluster.listen = cluster.nodes[index].address.parse().unwrap();
     config.cluster.zone = zone_of(index);
     config
 }
 
 /// Returns the configuration of a node that has the same settings and keys as `first`, but its own ports.
-fn on_free_ports(first: &Config) -> Config {
+pub fn on_free_ports(first: &Config) -> Config {
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let mut config = Config { listen: any, http: any, admin_listen: None, ..first.clone() };
     config.core.listen = first.core.listen.map(|_| any);
@@ -104,11 +104,11 @@ fn on_free_ports(first: &Config) -> Config {
     config
 }
 
-fn zone_of(index: usize) -> String {
+pub fn zone_of(index: usize) -> String {
     format!("zone-{}", index + 1)
 }
 
-fn reserve_port() -> TcpSocket {
+pub fn reserve_port() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
