@@ -21,6 +21,7 @@ pub(crate) mod faults;
 pub(crate) mod invariants;
 pub(crate) mod members;
 pub(crate) mod network;
+pub(crate) mod placement_model;
 mod scenarios;
 
 use std::sync::Arc;

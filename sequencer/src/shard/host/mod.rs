@@ -3,7 +3,7 @@
 //! Invariants: `open` returns once every shard has a leader and everything ever committed has been applied here. Bucket
 //! ownership comes from the shards' replicated state, never from configuration.
 
-pub(super) mod bucket_table;
+pub(crate) mod bucket_table;
 pub(crate) mod member;
 pub(crate) mod membership;
 pub(crate) mod opening;

@@ -4,8 +4,10 @@
 mod catch_up;
 mod clock_skew;
 mod effects;
+mod hundred_nodes;
 mod membership;
 mod mixed_faults;
+mod placement_rules;
 mod replica_changes;
 mod shutdown;
 mod single_voter;

@@ -11,7 +11,7 @@ use logstore::id::{
     BodyHash, Bucket, ClientMsgId, ConnectionId, ConversationId, HistoryId, LogIndex, MediaId, NodeId, Ordinal,
     SegmentOrdinal, SeqId, ServerMsgId, ShardId, TimeMs, UserId,
 };
-use sequencer::cluster::{Change, MediaDisposition, NodeState};
+use sequencer::cluster::{Change, MediaDisposition, NodeState, ReplicaRole};
 use sequencer::state::{
     AccountStatus, BotKey, Changed, ConversationRow, Interval, Key, MemberRow, NameRow, News, Peer, PhcMark,
     PlaceIndexStage, Profile, Reaction, Reactor, RelationRow, Role, UserRow, WhoMayWrite, WhoSees,
@@ -137,7 +137,7 @@ fn every_command_requires_its_expected_format_level() {
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
-            167 | 168 => Level::SIXTH,
+            152 | 153 | 167 | 168 => Level::SIXTH,
             10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::Placed { .. })) => {
                 Level::SIXTH
             }
@@ -344,7 +344,30 @@ fn cluster_map_cases() -> Vec<GoldenCase> {
         (MapStep::Write((*map).clone()), 150, fields),
         (MapStep::Reached { shard: ShardId(3), plan: 8 }, 151, le![3u16, 8u64]),
     ];
-    steps.map(|(step, kind, fields)| (Command::Map(Box::new(step)), kind, fields)).into()
+    let cases = steps.map(|(step, kind, fields)| (Command::Map(Box::new(step)), kind, fields));
+    cases.into_iter().chain(placement_cases()).collect()
+}
+
+/// The fields of these commands are private, so their cases start from their bytes. The row shows what the bytes mean.
+fn placement_cases() -> [GoldenCase; 2] {
+    let (old, new) = (1u64, 4u64 << 32 | 2);
+    let map = le![9u64, 1u16, 0u32, 0u32, false, 8u64, 0u32, 0u32, 0u32, 0u32];
+    let settings = le![true, 1u8, 1u32, 2u64, "east", 1u32, 1u64];
+    let (target, plan) = (le![1u32, 2u64], le![6u64, 4u32, true, 1u32, 3u64, 2u32, old, 3u8, new, 1u8]);
+    let bytes = le![2u8, map, settings, 1u32, target, 1u32, plan];
+    let row = Row::decode(&Key::ClusterMap, &bytes).unwrap();
+    assert_eq!(row.encode(), bytes);
+    let Row::ClusterMap(placed) = row else { panic!("{row:?}") };
+    assert_eq!(
+        (placed.replica_count(), placed.zone_of(NodeId(2)), placed.is_silent(NodeId(1))),
+        (Some(1), "east", true)
+    );
+    let roles = [old, new].map(|id| placed.role_of(ShardId(0), logstore::id::ReplicaId(id)));
+    assert_eq!(roles, [ReplicaRole::Outgoing, ReplicaRole::Joining].map(Some));
+    assert!(placed.wants_replica_on(ShardId(0), NodeId(3)));
+    let update = le![map, settings, 1u32, 0u16, target, 1u32, 0u16, plan];
+    [(152, update), (153, le![0u16, plan])]
+        .map(|(kind, fields)| (Batch::decode(&encode_entry(kind, &fields)).unwrap().commands.remove(0), kind, fields))
 }
 
 fn place_index_cases() -> Vec<GoldenCase> {

@@ -61,6 +61,11 @@ impl Cluster {
     pub fn start_founders(&mut self) {
         (1..=3).for_each(|node| self.spawn(node, &[]));
         (1..=3).for_each(|node| self.wait_until_ready(node));
+        self.start_gateway();
+    }
+
+    /// Starts a gateway whose only seed is node 1, and waits until it is ready.
+    pub fn start_gateway(&mut self) {
         let ([clients, http], seed) = (free_addresses(), self.machine(1).gateways);
         let args = ["server", "--roles", "gateway", "--core", &seed, "--listen", &clients, "--http", &http];
         let gateway = Server::spawn(self.env.skein(&args));

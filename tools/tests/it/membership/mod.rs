@@ -2,6 +2,7 @@
 
 mod cluster;
 mod load;
+mod placement;
 mod resize;
 
 use std::process::Command;
