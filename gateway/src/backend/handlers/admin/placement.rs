@@ -2,20 +2,41 @@
 //! carries them out ([`sequencer::cluster`]); the handlers only start them and report their progress.
 
 use bytes::Bytes;
+use fanout::{Code, RequestError};
 use logstore::id::{NodeId, ShardId};
+use sequencer::Level;
 use sequencer::cluster::{ChangeRefused, NodeShare, PlacementProgress};
 
 use super::membership::refusal;
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
+use crate::backend::handlers::cluster::collect_node_reports;
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
-use crate::wire::proto;
+use crate::wire::{convert, proto};
 
 pub(crate) async fn set_replicas(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::SetReplicas { replicas, dry_run } = parse(body)?;
     let count = u8::try_from(replicas).map_err(|_| refusal(ChangeRefused::BadReplicaCount(replicas)))?;
+    if usize::from(count) < core.sequencer().nodes().len() {
+        refuse_while_older_gateways_are_connected(core).await?;
+    }
     answer(core.sequencer().set_replica_count(count, dry_run).await)
+}
+
+/// A gateway from before format level 6 needs a core node that stores every shard, so its clients would be cut off.
+async fn refuse_while_older_gateways_are_connected(core: &LocalCore) -> Result<(), RequestError> {
+    let gateways = collect_node_reports(core).await.into_iter().flat_map(|node| node.gateways);
+    let older = gateways.filter(|gateway| convert::level(gateway.known_level) < Level::SIXTH);
+    let addresses: Vec<String> = older.map(|gateway| gateway.address).collect();
+    if addresses.is_empty() {
+        return Ok(());
+    }
+    let what = format!(
+        "these gateways run an older build, which needs a node that stores every shard: {}. Upgrade or stop them first",
+        addresses.join(", ")
+    );
+    Err(RequestError::new(Code::NotAllowed, what))
 }
 
 pub(crate) async fn rebalance(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
@@ -25,7 +46,7 @@ pub(crate) async fn rebalance(core: &LocalCore, _: Caller, body: Bytes) -> Answe
 
 pub(crate) async fn move_replica(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::MoveReplica { shard, from, to, dry_run } = parse(body)?;
-    let unknown = || fanout::RequestError::new(fanout::Code::BadField, format!("the cluster has no shard {shard}"));
+    let unknown = || RequestError::new(Code::BadField, format!("the cluster has no shard {shard}"));
     let shard = u16::try_from(shard).map_err(|_| unknown())?;
     answer(core.sequencer().move_replica(ShardId(shard), NodeId(from), NodeId(to), dry_run).await)
 }
