@@ -29,6 +29,7 @@ mod rates;
 mod receipts;
 mod removals;
 mod sim;
+mod sources;
 mod succession;
 mod text;
 mod unread;

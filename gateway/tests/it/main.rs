@@ -31,6 +31,7 @@ mod raw;
 mod refusals;
 mod remote_snapshot;
 mod slow_reader;
+mod sources;
 mod standalone_gateway;
 mod token_renewal;
 mod websocket;

@@ -28,7 +28,7 @@ async fn renew(raw: &mut Raw, token: &str) -> Result<u64, Code> {
         .map_err(|error| Code::from_number(error.code).unwrap())
 }
 
-fn admin_token(node: &Node) -> String {
+pub fn admin_token(node: &Node) -> String {
     AdminKey::load(&node.admin_key_file()).unwrap().token(SystemClock.now())
 }
 

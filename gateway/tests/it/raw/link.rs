@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use fanout::Code;
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use gateway::wire::proto;
 use prost::Message;
 use tokio::time::timeout;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use crate::standalone_gateway::{RawCodec, WAIT_TIMEOUT};
 
@@ -24,9 +24,19 @@ pub struct ScriptedGateway {
 
 impl ScriptedGateway {
     pub async fn follow(core: SocketAddr) -> ScriptedGateway {
-        let channel = Endpoint::from_shared(format!("http://{core}")).unwrap().connect().await.unwrap();
-        let mut grpc = Grpc::new(channel);
-        let told = open(&mut grpc, "/skein.Core/Live", futures::stream::pending()).await;
+        ScriptedGateway::follow_with_reports(core, Vec::new()).await
+    }
+
+    /// Follows a core node as a gateway of format level 5 does, whose clients connect to `listen`.
+    pub async fn follow_as_older_gateway(core: SocketAddr, listen: &str) -> ScriptedGateway {
+        let report = Follow { listen: listen.into(), known_level: 5 };
+        ScriptedGateway::follow_with_reports(core, vec![report.encode_to_vec()]).await
+    }
+
+    async fn follow_with_reports(core: SocketAddr, reports: Vec<Vec<u8>>) -> ScriptedGateway {
+        let mut grpc = connect(core).await;
+        let reports = futures::stream::iter(reports).chain(futures::stream::pending());
+        let told = open(&mut grpc, "/skein.Core/Live", reports).await;
         ScriptedGateway { grpc, told }
     }
 
@@ -53,6 +63,17 @@ impl ScriptedGateway {
     }
 }
 
+/// Makes the handshake of a gateway that needs a core node with every shard.
+pub async fn greet_as_older_gateway(core: SocketAddr) -> Result<(), Status> {
+    let (mut grpc, greeting) = (connect(core).await, Greeting { proves: true }.encode_to_vec());
+    grpc.ready().await.unwrap();
+    grpc.unary(Request::new(greeting), PathAndQuery::from_static("/skein.Core/Hello"), RawCodec).await.map(drop)
+}
+
+async fn connect(core: SocketAddr) -> Grpc<Channel> {
+    Grpc::new(Endpoint::from_shared(format!("http://{core}")).unwrap().connect().await.unwrap())
+}
+
 async fn open(
     grpc: &mut Grpc<Channel>,
     path: &'static str,
@@ -62,6 +83,20 @@ async fn open(
     let mut request = Request::new(says);
     request.metadata_mut().insert("skein-link", "77".parse().unwrap());
     grpc.streaming(request, PathAndQuery::from_static(path), RawCodec).await.unwrap().into_inner()
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Greeting {
+    #[prost(bool, tag = "1")]
+    proves: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Follow {
+    #[prost(string, tag = "1")]
+    listen: String,
+    #[prost(uint32, tag = "6")]
+    known_level: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
