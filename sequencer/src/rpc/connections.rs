@@ -95,7 +95,8 @@ impl PeerConnections {
     ) -> Result<Arc<PeerConnections>> {
         let line = || LazyChannel::for_peer(us, peer.node, &peer.address);
         let (bulk, urgent, segments) = (line()?, line()?, SegmentSender::new(line()?, segment_rate.clone()));
+        let queries = line()?;
         let (proposals, beats) = (ProposalSender::new(bulk.clone()), HeartbeatSender::over(urgent.clone()));
-        Ok(Arc::new(PeerConnections { peer, bulk, urgent, queries: line()?, segments, proposals, beats }))
+        Ok(Arc::new(PeerConnections { peer, bulk, urgent, queries, segments, proposals, beats }))
     }
 }
