@@ -46,7 +46,7 @@ async fn dispatched(world: &World) {
     eventually(|| world.tails.dispatched().into_iter().all(is_done).then_some(())).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_delivers_only_its_shard_and_only_after_a_subscription() {
     let world = World::standalone().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
@@ -71,7 +71,7 @@ async fn a_source_delivers_only_its_shard_and_only_after_a_subscription() {
     assert!(world.tails.open_source(ShardId(4), Arc::new(Received::default())).is_none());
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_source_replays_what_followed_the_old_one_once_and_in_order() {
     let world = World::standalone().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
@@ -98,7 +98,7 @@ async fn a_new_source_replays_what_followed_the_old_one_once_and_in_order() {
     assert_eq!(*from_new.0.lock(), [(group, missed), (group, live)]);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_device_ends_with_its_source_and_a_source_with_its_replica() {
     let world = World::standalone().await;
     let [ann] = world.users(["ann"]).await;
