@@ -24,6 +24,7 @@ mod media;
 mod node;
 mod omitted_bounds;
 mod place_index;
+mod placed_presence;
 mod placement;
 mod presence;
 mod protocol_page;

@@ -25,7 +25,7 @@ async fn start_with_limits(dir: &Path, change: impl FnOnce(&mut Limits)) -> Node
 }
 
 /// Waits for the next server push of type `operation`, skipping pushes of other types.
-async fn next_push<T: Message + Default>(raw: &mut Raw, operation: Operation) -> T {
+pub async fn next_push<T: Message + Default>(raw: &mut Raw, operation: Operation) -> T {
     loop {
         let frame = raw.push().await;
         if frame.header.operation == operation.number() {

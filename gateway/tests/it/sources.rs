@@ -27,7 +27,7 @@ use crate::token_renewal::admin_token;
 const SHARDS: u16 = 4;
 
 /// Starts a cluster in this process. Also returns its peer ports, which must stay reserved while it runs.
-async fn start_cluster(dir: &Path, nodes: usize, replicas: Option<u8>) -> (Vec<Node>, Vec<TcpSocket>) {
+pub async fn start_cluster(dir: &Path, nodes: usize, replicas: Option<u8>) -> (Vec<Node>, Vec<TcpSocket>) {
     let ports: Vec<_> = (0..nodes).map(|_| reserve_port()).collect();
     let addresses: Vec<_> = ports.iter().map(|port| port.local_addr().unwrap().to_string()).collect();
     let cluster = ClusterFile::plan(SHARDS, &addresses);
@@ -53,7 +53,7 @@ async fn start_cluster(dir: &Path, nodes: usize, replicas: Option<u8>) -> (Vec<N
 }
 
 /// Repeats `attempt` until it returns `true`.
-async fn until(what: &str, mut attempt: impl AsyncFnMut() -> bool) {
+pub async fn until(what: &str, mut attempt: impl AsyncFnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while !attempt().await {
         assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {what}");
