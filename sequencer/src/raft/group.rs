@@ -39,9 +39,11 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(crate) const LEASE_MS: u64 = 600;
 /// `LEASE_MS` as a duration.
 pub(super) const LEASE: Duration = Duration::from_millis(LEASE_MS);
-/// Interval at which startup polls until an entry of the current Raft term has been applied. Polling is needed because
-/// openraft's metrics have no event for that.
-const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The first interval at which a starting replica polls until an entry of the current Raft term has been applied.
+/// Polling is needed because openraft's metrics have no event for that.
+const STARTUP_POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
+/// The polling interval grows with the time already waited, up to this limit, because thousands of replicas may wait.
+const STARTUP_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// Startup fails if it makes no progress for this long.
 const STARTUP_STALL_TIMEOUT_MS: u64 = 60_000;
 
@@ -167,20 +169,23 @@ impl Group {
     /// Waits until this replica has applied an entry of the current leader's term, and hence everything committed
     /// before it. If this node is the only voter, that leader is this node.
     pub(crate) async fn wait_until_recovered(&self) -> Result<()> {
-        let mut seen = (None, 0);
+        let began = Instant::runtime_now();
+        let mut last_progress = (None, began);
         loop {
-            let metrics = self.metrics();
+            let (metrics, now) = (self.metrics(), Instant::runtime_now());
             metrics.running_state.as_ref().map_err(|e| raft_error(self.shard, e))?;
             if has_recovered(&metrics) && !self.has_lost_entries() {
                 return Ok(());
             }
-            seen = update_stall_timer(seen, metrics.last_applied.map(|id| id.index));
+            if last_progress.0 != metrics.last_applied {
+                last_progress = (metrics.last_applied, now);
+            }
             // A sole voter depends on no other node, so a stalled recovery is a failure. A replica with peers waits for
             // them indefinitely.
-            if seen.1 > STARTUP_STALL_TIMEOUT_MS && self.is_only_voter() {
+            if now - last_progress.1 > Duration::from_millis(STARTUP_STALL_TIMEOUT_MS) && self.is_only_voter() {
                 return Err(Error::Timeout { shard: self.shard, what: "recover", ms: STARTUP_STALL_TIMEOUT_MS });
             }
-            runtime::sleep(STARTUP_POLL_INTERVAL).await;
+            runtime::sleep(((now - began) / 8).clamp(STARTUP_POLL_INTERVAL_MIN, STARTUP_POLL_INTERVAL_MAX)).await;
         }
     }
 
@@ -378,6 +383,12 @@ impl Group {
         }
     }
 
+    /// Waits until this replica writes no more segment files that it has received from a leader. Its state machine and
+    /// Raft must have stopped.
+    pub(crate) async fn wait_for_segment_receiver(&self) {
+        self.receiving.until_ended().await;
+    }
+
     /// A copy of openraft's full metrics.
     pub(super) fn metrics(&self) -> RaftMetrics<TypeConfig> {
         self.raft.metrics().borrow_watched().clone()
@@ -431,12 +442,6 @@ fn nodes_of(ids: impl Iterator<Item = u64>) -> SmallVec<[NodeId; 5]> {
 fn has_recovered(metrics: &RaftMetrics<TypeConfig>) -> bool {
     let applied_in = metrics.last_applied.as_ref().map(|id| *id.leader_id);
     metrics.current_leader.is_some() && applied_in == Some(metrics.current_term)
-}
-
-/// Updates the timer that detects a stalled replica after one poll, and returns its new value. The timer, `seen`, holds
-/// the last applied log index and the milliseconds spent polling since that index last changed.
-fn update_stall_timer(seen: (Option<u64>, u64), applied: Option<u64>) -> (Option<u64>, u64) {
-    if seen.0 == applied { (applied, seen.1 + STARTUP_POLL_INTERVAL.as_millis() as u64) } else { (applied, 0) }
 }
 
 /// The openraft leader id for a term. A write that carries it is rejected if the term has changed.

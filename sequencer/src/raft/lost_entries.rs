@@ -16,9 +16,9 @@
 //! has everything the peers report needs fewer responses: just enough to form a majority together with itself.
 //! [`super::witness`] says whose responses count.
 //!
-//! An empty replica of a data shard keeps its id only if the voters are still the founders. Otherwise its node must
-//! join again, and gets new replica ids. A founder of the meta shard may have been down when that shard was founded, so
-//! it keeps its id in any case, and catches up before it votes.
+//! An empty replica of a data shard keeps its id only if the voters are still the founders. Otherwise its node
+//! claims a new id, or joins again if every node holds every shard. A founder of the meta shard may have been down when
+//! that shard was founded, so it keeps its id in any case, and catches up before it votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -154,6 +154,11 @@ impl Ticker {
         });
         self.shared.wake();
     }
+
+    /// Stops driving a shard's group.
+    pub(crate) fn unwatch(&self, shard: ShardId) {
+        self.shared.groups.lock().retain(|watched| watched.group.shard() != shard);
+    }
 }
 
 impl Drop for Ticker {

@@ -9,6 +9,7 @@
 //! - A node is a witness only if it still has the replica that the Raft membership names. Otherwise it has forgotten
 //!   what was acknowledged to it. The answer of such a node counts only while the voters are still the cluster's
 //!   initial ones, because in a new cluster no node has a replica at first.
+//! - A node that has deleted its replica is never a witness. Its tombstone proves that the shard is not new.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +41,8 @@ pub(crate) struct ReplicaReport {
     pub(crate) voter_sets: VoterSets,
     /// The index of the last log entry that the replica has applied. `None` unless the replica is running and intact.
     pub(crate) applied: Option<LogIndex>,
+    /// Whether the node had a replica of the shard, and deleted it after the shard had moved away.
+    pub(crate) is_deleted: bool,
 }
 
 impl ReplicaReport {
@@ -52,6 +55,9 @@ impl ReplicaReport {
 
     /// Builds the report for a replica that is not running, by reading its files.
     pub(crate) async fn from_stored_replica(journal: &Journal, shard: ShardId) -> Result<ReplicaReport> {
+        if journal.tombstone(shard).is_some() {
+            return Ok(ReplicaReport::from_shard_log(journal, shard, Vec::new()));
+        }
         let files = journal.clone();
         let voter_sets = runtime::blocking(move || read_voter_sets(&files, shard)).await;
         let voter_sets = voter_sets.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })??;
@@ -62,7 +68,9 @@ impl ReplicaReport {
         let log = journal.shard_log(shard);
         let (term, own) = (newest_term_in_log(&log), last_log_position(&log));
         let acks = AckReport { of_you: ReplicaAck::default(), term, own };
-        ReplicaReport { acks, generation: stored_generation(&log), voter_sets, applied: None }
+        // Read the tombstone after the log, so that a replica that is being deleted is never reported as merely absent.
+        let is_deleted = journal.tombstone(shard).is_some();
+        ReplicaReport { acks, generation: stored_generation(&log), voter_sets, applied: None, is_deleted }
     }
 }
 
@@ -117,7 +125,7 @@ impl StartupPeerResponses<'_> {
 
     /// Whether the Raft voters are known to differ from the cluster's initial nodes (its founders).
     pub(super) fn have_voters_changed(&self) -> bool {
-        self.newest_voter_sets() != [self.founding_voters()]
+        self.newest_voter_sets() != [self.founding_voters()] || self.has_a_founder_deleted_its_replica()
     }
 
     /// The voter sets according to the most up-to-date log that any replica reported. If no log names any voters, a
@@ -130,6 +138,10 @@ impl StartupPeerResponses<'_> {
             None if self.us.generation() == 0 => vec![self.founding_voters()],
             None => Vec::new(),
         }
+    }
+
+    fn has_a_founder_deleted_its_replica(&self) -> bool {
+        self.founders.iter().any(|node| self.reports.get(node).is_some_and(|report| report.is_deleted))
     }
 
     fn founding_voters(&self) -> BTreeSet<ReplicaId> {
@@ -153,7 +165,8 @@ mod tests {
     fn report(node: u64, last: u64, voter_sets: &[&[u64]]) -> (NodeId, ReplicaReport) {
         let acks = AckReport { own: ReplicaAck { term: Term(1), last: LogIndex(last) }, ..AckReport::default() };
         let voter_sets = voter_sets.iter().map(|voters| voters.iter().copied().map(id).collect()).collect();
-        (NodeId(node), ReplicaReport { acks, generation: Some(id(node).generation()), voter_sets, applied: None })
+        let generation = Some(id(node).generation());
+        (NodeId(node), ReplicaReport { acks, generation, voter_sets, ..ReplicaReport::default() })
     }
 
     fn absent(node: u64) -> (NodeId, ReplicaReport) {
@@ -175,6 +188,15 @@ mod tests {
         let recreated = ReplicaReport { generation: Some(2), ..report(2, 3, &[&[1, 2, 3]]).1 };
         assert!(!suffice(&own, false, &[(NodeId(2), recreated)]), "another generation has forgotten everything");
         assert!(suffice(&own, false, &[absent(2), report(4, 9, &[&[1, 2, 4]])]));
+    }
+
+    #[test]
+    fn a_deleted_replica_is_no_witness_and_shows_that_the_shard_is_not_new() {
+        let deleted = |node| (NodeId(node), ReplicaReport { is_deleted: true, ..ReplicaReport::default() });
+        assert!(!suffice(&ReplicaReport::default(), true, &[deleted(2), absent(3)]));
+        let (_, own) = report(1, 9, &[&[1, 2, 3]]);
+        assert!(!suffice(&own, false, &[deleted(2), deleted(3)]), "only the new voters know what was acknowledged");
+        assert!(suffice(&own, false, &[deleted(2), deleted(3), report(4, 40, &[&[1, 4, 5]])]));
     }
 
     #[test]

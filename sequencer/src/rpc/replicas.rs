@@ -97,6 +97,11 @@ impl Replicas {
         }
     }
 
+    /// Unregisters the replica of one shard.
+    pub(crate) fn unregister(&self, shard: ShardId) {
+        self.by_shard.write().remove(&shard);
+    }
+
     /// Unregisters all replicas.
     pub(crate) fn close(&self) {
         self.by_shard.write().clear();

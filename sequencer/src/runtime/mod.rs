@@ -122,6 +122,11 @@ pub(crate) fn is_simulated() -> bool {
     simulation::in_simulation()
 }
 
+/// Whether the caller can start a task. A destructor may run after the runtime, or a simulated machine, has stopped.
+pub(crate) fn can_spawn() -> bool {
+    !simulation::in_simulation() && tokio::runtime::Handle::try_current().is_ok()
+}
+
 /// Starts a task.
 pub(crate) fn spawn<F>(task: F) -> Task<F::Output>
 where

@@ -49,9 +49,17 @@ impl SegmentReceiverHandle {
         let answered = runtime::within(RESPONSE_DEADLINE, answered).await;
         answered.and_then(std::result::Result::ok).unwrap_or(CatchUpResponse::Time)
     }
+
+    /// Waits until the task has ended, and so writes no more files. The replica must have stopped.
+    pub(crate) async fn until_ended(&self) {
+        let wakeup = CatchUpRequest::Piece { segment: Identity([0; 32]), at: 0, bytes: Bytes::new() };
+        let _ = self.0.send((wakeup, oneshot::channel().0)).await;
+        self.0.closed().await;
+    }
 }
 
-/// Spawns the task that receives segment files from the leader. It runs until its last handle is dropped.
+/// Spawns the task that receives segment files from the leader. It runs until its last handle is dropped, or
+/// until a message arrives after the replica has stopped.
 pub(crate) fn spawn_segment_receiver(
     core: Arc<dyn Application>,
     journal: Journal,
@@ -90,6 +98,7 @@ impl SegmentReceiver {
                 false => Some(arrives.recv().await),
             };
             match next {
+                _ if self.core.is_stopped() => return,
                 // Ignore a failure to send the response: the caller may have timed out, in which case the leader asks
                 // again.
                 Some(Some((sent, answer))) => _ = answer.send(self.handle_request(sent).await),
@@ -108,7 +117,7 @@ impl SegmentReceiver {
     }
 
     async fn handle_request(&mut self, sent: CatchUpRequest) -> CatchUpResponse {
-        if self.core.is_stopped() || self.rests.is_some_and(|until| Instant::runtime_now() < until) {
+        if self.rests.is_some_and(|until| Instant::runtime_now() < until) {
             return CatchUpResponse::Time;
         }
         let taken = match sent {

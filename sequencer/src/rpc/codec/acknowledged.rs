@@ -6,6 +6,7 @@
 //! answer        version u8 | 0 u8 | term u64 | index u64 | term u64 | term u64 | index u64       all 0: nothing
 //!                                   what it acknowledged | the responder's term and last entry
 //! report        answer | option(generation u32) | option(applied u64) | count u32 x (count u32 x voter u64)
+//!               | 1 u8, only if the replica was deleted (from format level 6)
 //! ```
 //!
 //! Releases before format level 5 ask for the answer only.
@@ -55,6 +56,9 @@ pub(crate) fn encode_replica_report(report: &ReplicaReport) -> Bytes {
         out.count(voters.len());
         voters.iter().for_each(|voter| out.u64(voter.0));
     });
+    if report.is_deleted {
+        out.bool(true);
+    }
     out.freeze()
 }
 
@@ -65,7 +69,8 @@ pub(crate) fn decode_replica_report(bytes: &[u8]) -> Result<ReplicaReport, Malfo
     let applied = fields.option(|fields| fields.u64().map(LogIndex))?;
     let voter_sets =
         fields.list(4, |fields| Ok(fields.list(8, |fields| fields.u64().map(ReplicaId))?.into_iter().collect()))?;
-    fields.finish().map(|()| ReplicaReport { acks, generation, voter_sets, applied })
+    let is_deleted = !fields.is_at_end() && fields.bool()?;
+    fields.finish().map(|()| ReplicaReport { acks, generation, voter_sets, applied, is_deleted })
 }
 
 fn read_ack_report(fields: &mut Fields<'_>) -> Result<AckReport, Malformed> {
@@ -93,7 +98,8 @@ mod tests {
             let answer = encode_ack_report(remembered);
             prop_assert_eq!(decode_ack_report(&answer), Ok(remembered));
             let voter_sets = vec![[ReplicaId(node), ReplicaId(last)].into(), [ReplicaId(last)].into()];
-            let report = ReplicaReport { acks: remembered, generation: Some(7), voter_sets, applied: Some(LogIndex(last)) };
+            let (applied, is_deleted) = (Some(LogIndex(last)), cut % 2 == 0);
+            let report = ReplicaReport { acks: remembered, generation: Some(7), voter_sets, applied, is_deleted };
             prop_assert_eq!(decode_replica_report(&encode_replica_report(&report)), Ok(report));
             prop_assert!(decode_ack_query(&question[..cut]).is_err() && decode_ack_report(&answer[..cut]).is_err());
         }
