@@ -294,6 +294,17 @@ pub enum Command {
     PlaceIndex(PlaceIndexStep),
     /// A change to the cluster map, which lists the cluster's nodes and the shards' voters.
     Map(Box<MapStep>),
+    /// Updates the meta shard's copy of the cluster metadata. It is refused unless the copy is still at `after`.
+    CopyMetadata {
+        /// The index in the first shard's log that the copy had reached when the changes were computed.
+        after: LogIndex,
+        /// The index in the first shard's log at which the new values were read.
+        upto: LogIndex,
+        /// The names of the items to delete.
+        removed: Vec<String>,
+        /// The names and values of the items to set.
+        changed: Vec<(String, String)>,
+    },
 }
 
 layouts! {
@@ -333,6 +344,9 @@ layouts! {
     }
     since SECOND {
         26 => Command::Redact(step);
+    }
+    since SIXTH {
+        161 => Command::CopyMetadata { after, upto, removed, changed };
     }
     nested Backend(Box<BackendStep>);
     nested Bot(Box<BotStep>);

@@ -34,6 +34,7 @@ mod import;
 mod media;
 mod member;
 mod message;
+mod metadata_copy;
 mod place_index;
 mod push;
 
@@ -72,6 +73,7 @@ pub use engine::dedup::SKEW_MS;
 pub use engine::effect::OutboxRow;
 pub(crate) use engine::excerpt::{ExcerptRequest, StateExcerpt};
 pub use engine::frozen::FrozenGeneration;
+pub(crate) use metadata_copy::{METADATA_SHARD, VersionedMetadata};
 use engine::frozen::NonTableStateSnapshot;
 pub use engine::keys::keys;
 use engine::member_index::{MemberIndex, direct_conversation_users};

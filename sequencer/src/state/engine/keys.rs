@@ -113,6 +113,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         | Command::PlaceIndex(_)
         | Command::Tell { .. }
         | Command::Map(_)
+        | Command::CopyMetadata { .. }
         | Command::Erase { .. }
         | Command::Erased { .. } => {}
     }

@@ -163,6 +163,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         group_cases,
         backend_cases,
         cluster_map_cases,
+        metadata_copy_cases,
         group_edit_cases,
         member_cases,
         message_cases,
@@ -368,6 +369,12 @@ fn placement_cases() -> [GoldenCase; 2] {
     let update = le![map, settings, 1u32, 0u16, target, 1u32, 0u16, plan];
     [(152, update), (153, le![0u16, plan])]
         .map(|(kind, fields)| (Batch::decode(&encode_entry(kind, &fields)).unwrap().commands.remove(0), kind, fields))
+}
+
+fn metadata_copy_cases() -> Vec<GoldenCase> {
+    let (removed, changed) = (vec!["a".to_owned()], vec![("b".to_owned(), "c".to_owned())]);
+    let copy = Command::CopyMetadata { after: LogIndex(1), upto: LogIndex(2), removed, changed };
+    vec![(copy, 161, le![1u64, 2u64, 1u32, "a", 1u32, "b", "c"])]
 }
 
 fn place_index_cases() -> Vec<GoldenCase> {
