@@ -1,9 +1,10 @@
 //! Reading and raising the format level of shards. The rules are in `level.rs`.
 
 use futures::future::join_all;
+use logstore::id::ShardId;
 
 use super::{Sequencer, Shard};
-use crate::{Command, Error, Level, Outcome, Result};
+use crate::{Command, Error, Level, Outcome, ProposalError, Result};
 
 impl Shard {
     /// The format level that this replica has applied. It never decreases. If this replica lags, the shard's level may
@@ -14,27 +15,14 @@ impl Shard {
 
     /// Raises the shard's format level one level at a time. Returns when this replica has applied `level`.
     pub(super) async fn raise_format_level(&self, level: Level) -> Result<()> {
-        let shard = self.id();
-        for step in self.level().steps_to(level) {
-            match self.execute(Command::Level(step)).await {
-                Ok(Outcome::Done) => {}
-                Ok(other) => {
-                    return Err(Error::Raft {
-                        shard,
-                        what: format!("the command that raises the format level to {step} returned {other:?}"),
-                    });
-                }
-                Err(why) => return Err(Error::Refused { shard, why }),
-            }
-        }
-        Ok(())
+        raise_step_by_step(self.id(), self.level(), level, |step| self.execute(Command::Level(step))).await
     }
 }
 
 impl Sequencer {
-    /// The lowest storage format level (version) among the shard replicas on this node.
+    /// The lowest storage format level (version) of any data shard, as far as this node knows.
     pub fn level(&self) -> Level {
-        self.shards.iter().map(|shard| shard.level()).min().unwrap_or_default()
+        self.handles().iter().map(|handle| handle.level()).min().unwrap_or_default()
     }
 
     /// Upgrades every shard whose format level (version of the stored formats) is below `level`. After an error, only
@@ -45,6 +33,31 @@ impl Sequencer {
         if !level.is_known() {
             return Err(Error::UnknownLevel(level));
         }
-        join_all(self.shards.iter().map(|shard| shard.raise_format_level(level))).await.into_iter().collect()
+        let raised = self.handles().iter().map(|handle| {
+            raise_step_by_step(handle.id(), handle.level(), level, |step| handle.execute(Command::Level(step)))
+        });
+        join_all(raised).await.into_iter().collect::<Result<()>>()?;
+        // The meta shard comes last, so that its level vouches for all data shards.
+        match self.membership.as_ref().and_then(|membership| membership.meta_shard()) {
+            Some(meta) => meta.raise_format_level(level).await,
+            None => Ok(()),
+        }
     }
+}
+
+/// Commits each level above `from` up to `to` with `execute`, in order.
+async fn raise_step_by_step<F>(shard: ShardId, from: Level, to: Level, execute: impl Fn(Level) -> F) -> Result<()>
+where
+    F: Future<Output = std::result::Result<Outcome, ProposalError>>,
+{
+    for step in from.steps_to(to) {
+        match execute(step).await.map_err(|why| Error::Refused { shard, why })? {
+            Outcome::Done => {}
+            other => {
+                let what = format!("the command that raises the format level to {step} returned {other:?}");
+                return Err(Error::Raft { shard, what });
+            }
+        }
+    }
+    Ok(())
 }

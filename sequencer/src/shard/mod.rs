@@ -2,7 +2,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `host` | The [`Sequencer`]: opens and stops all shards of a node, takes consistent snapshots of them, and changes their members |
+//! | `host` | The [`Sequencer`]: opens and closes a node's replicas, takes consistent snapshots of them, and changes their members |
 //! | `handle`, `leadership`, `levels` | The public [`Shard`] |
 //! | `route` | The public [`ShardHandle`], which reaches a shard with or without a local replica |
 //! | `proposer` | Batches commands into entries on the leader |

@@ -6,26 +6,35 @@
 //! - A node that rejoins after losing its replicas is admitted with a new generation number, above 0. Replicas of that
 //!   generation are first created by the process that was admitted. A later start may only finish creating them, so a
 //!   node whose journal was wiped never recreates a replica under its old id.
+//! - In a cluster with a replica count, only the meta shard's replica has the node's generation. Every other replica has
+//!   an id of its own, from the cluster map.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
 use logstore::Journal;
-use logstore::id::{NodeId, ReplicaId, ShardId};
+use logstore::id::{HistoryId, NodeId, ReplicaId, ShardId};
 use tokio::net::TcpListener;
 
+use super::bucket_table::ShardLayout;
 use super::membership::{MemberIdentity, Membership};
-use super::opening::{RemoteReplicas, ShardOpener};
+use super::opening::{RemoteReplicas, ShardOpener, StartupGuard};
 use super::peers::PeerConnections;
-use crate::cluster::{FoundingPlacement, REBUILD_AFTER};
+use super::startup::StartupStage;
+use crate::cluster::{ClusterMap, FoundingPlacement, REBUILD_AFTER};
 use crate::raft::replica_id::{create_replica, stored_replica_id};
 use crate::raft::transport::Transport;
+use crate::restore::cluster_map::StoredMetaState;
 use crate::rpc::{
     ClusterIdentity, NodeIdAllocator, NodeLevel, PeerDirectory, Peering, Replicas, RequestHandler, RpcClient, RpcServer,
 };
 use crate::shard::{Sequencer, SequencerOptions, Startup};
-use crate::{Clock, Error, MOVE_BYTES_PER_SECOND, PeerList, Result, StorePeers};
+use crate::{Clock, Error, MOVE_BYTES_PER_SECOND, PeerList, Result, StorePeers, runtime};
+
+/// In a cluster with a replica count, how long the startup waits for the node's replicas. A replica that takes longer
+/// opens while the node serves, so that one shard without a quorum does not keep the node from serving the others.
+const REPLICA_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// What a cluster node needs, besides its [`Peering`], to take part in membership changes.
 #[non_exhaustive]
@@ -79,7 +88,8 @@ impl MemberOptions {
 
 impl Sequencer {
     /// Opens the shards of a cluster node. Returns once this node has everything that the cluster had committed, so a
-    /// node that has just joined copies all shards first. Peers connect to `listener`.
+    /// node that has just joined copies all shards first. In a cluster with a replica count, it returns once the node
+    /// has the cluster map, and has waited a few seconds at most for its replicas. Peers connect to `listener`.
     ///
     /// Fails with [`Error::Removed`] if the node has been removed. After [`Error::NoReplicas`] or
     /// [`Error::ReplicaLost`], the node must join again with an empty journal.
@@ -152,7 +162,7 @@ async fn connect_and_open(
     Ok(sequencer)
 }
 
-/// Returns the replica id that this node uses in every shard. `stored` is the list of peers that the node had saved
+/// Returns the id of this node's replica of the meta shard. `stored` is the list of peers that the node had saved
 /// before it started.
 pub(crate) fn local_replica_id(
     journal: &Journal,
@@ -160,7 +170,9 @@ pub(crate) fn local_replica_id(
     joined: Option<u32>,
     stored: &PeerList,
 ) -> Result<ReplicaId> {
-    let in_journal = journal.shards().into_iter().find_map(|shard| stored_replica_id(journal, shard, node));
+    // Until a node has a replica of the meta shard, all its replicas have the same id.
+    let mut shards = [ShardId::META].into_iter().chain(journal.shards());
+    let in_journal = shards.find_map(|shard| stored_replica_id(journal, shard, node));
     let is_founder = stored.version == 0;
     let assigned = joined.or(is_founder.then_some(0)).map(|generation| ReplicaId::new(node, generation));
     in_journal.or(assigned).ok_or(Error::NoReplicas { node })
@@ -169,35 +181,103 @@ pub(crate) fn local_replica_id(
 /// Opens the data shards, and starts the tasks that follow and change the cluster's membership.
 pub(crate) async fn open_replicas(opener: ShardOpener, membership: Arc<Membership>) -> Result<Sequencer> {
     let replica = membership.replica();
-    let is_new = create_missing_replicas(&opener, replica).await?;
-    let opener = Arc::new(opener.for_replica(replica, is_new));
+    let is_new = create_replica(&opener.journal, ShardId::META, replica).await?;
+    let opener = Arc::new(opener.founding(membership.founding()));
+    let _guard = StartupGuard(opener.clone());
+    let stored = membership.load_stored_map().await;
     let tasks = membership.start(opener.clone(), is_new);
+    let startup = MemberStartup { opener: &opener, membership: &membership, stored, is_new };
     let opened = tokio::select! {
         biased;
         () = membership.until_removed() => Err(Error::Removed { node: replica.node() }),
-        opened = opener.open() => opened,
+        opened = startup.open_data_shards() => opened,
     };
-    match opened {
+    match opened.and_then(|(layout, history)| opener.assemble_sequencer(&layout, history)) {
         Ok(mut sequencer) => {
-            membership.set_data_shards(sequencer.shards.clone());
-            sequencer.membership = Some(membership);
+            membership.mark_started(sequencer.history);
+            sequencer.membership = Some(membership.clone());
             sequencer.running.get_mut().membership = Some(tasks);
             Ok(sequencer)
         }
         Err(error) => {
             tasks.stop().await;
+            opener.close_all_replicas().await;
             Err(error)
         }
     }
 }
 
-/// On a node that has joined the cluster, stores the replica id for every shard, before any of the replicas starts.
-/// Returns whether all the replicas are new, in which case they cannot have acknowledged any log entry.
-async fn create_missing_replicas(opener: &ShardOpener, replica: ReplicaId) -> Result<bool> {
-    if replica.generation() == 0 {
-        return Ok(false);
+/// The startup of a cluster node.
+struct MemberStartup<'a> {
+    opener: &'a Arc<ShardOpener>,
+    membership: &'a Membership,
+    /// What the node's replica of the meta shard held when the node stopped.
+    stored: StoredMetaState,
+    /// Whether this process has just joined the cluster.
+    is_new: bool,
+}
+
+impl MemberStartup<'_> {
+    /// Opens the replicas that this node should hold. Returns the shard layout and the history id.
+    async fn open_data_shards(&self) -> Result<(ShardLayout, HistoryId)> {
+        if self.may_hold_every_shard().await? {
+            // The cluster may have been given a replica count while this node was down. Some of the node's replicas would
+            // then wait in vain for their leaders.
+            tokio::select! {
+                biased;
+                _ = self.membership.wait_for_cluster_map(|map| map.replica_count().is_some()) => {}
+                opened = self.open_every_shard() => return opened,
+            }
+        }
+        self.open_assigned_shards().await
     }
-    let shards = (0..opener.options.shards).map(ShardId).chain([ShardId::META]);
-    let created = try_join_all(shards.map(|shard| create_replica(&opener.journal, shard, replica))).await?;
-    Ok(created.into_iter().all(|is_created| is_created))
+
+    /// Whether the cluster has no replica count, as far as this node knows. A node that has joined, and has no data shard
+    /// yet, waits for the cluster map to tell it.
+    async fn may_hold_every_shard(&self) -> Result<bool> {
+        let has_deleted = !self.opener.journal.deleted_shards().is_empty();
+        if has_deleted || self.membership.founding().is_some() || self.membership.placed_map().is_some() {
+            return Ok(false);
+        }
+        let (replica, stored) = (self.membership.replica(), self.opener.replicas.stored());
+        let is_own = |shard: &ShardId| stored_replica_id(&self.opener.journal, *shard, replica.node()) == Some(replica);
+        if !stored.iter().all(is_own) {
+            return Ok(false);
+        }
+        if replica.generation() == 0 || !stored.is_empty() {
+            return Ok(true);
+        }
+        Ok(self.wait_for_map().await?.replica_count().is_none())
+    }
+
+    async fn open_every_shard(&self) -> Result<(ShardLayout, HistoryId)> {
+        let (opener, replica) = (self.opener, self.membership.replica());
+        // On a node that has joined, store the replica id for every shard before any of the replicas starts.
+        let create = |shard| create_replica(&opener.journal, ShardId(shard), replica);
+        let created = try_join_all((0..opener.options.shards).map(create)).await?;
+        opener.open_every_shard(replica, self.is_new && created.into_iter().all(|is_created| is_created)).await
+    }
+
+    async fn open_assigned_shards(&self) -> Result<(ShardLayout, HistoryId)> {
+        let MemberStartup { opener, membership, .. } = *self;
+        opener.replicas.admit_peers();
+        let is_founder = membership.founding().is_some() && membership.replica().generation() == 0;
+        if is_founder && membership.placed_map().is_none() {
+            membership.open_founding_replicas(opener);
+        }
+        self.wait_for_map().await?;
+        let map = membership.wait_for_cluster_map(|map| map.replica_count().is_some()).await;
+        membership.begin_following_placement(opener, &map);
+        let are_open = || (!opener.replicas.is_any_opening()).then_some(());
+        runtime::within(REPLICA_WAIT_MAX, opener.replicas.until(are_open)).await;
+        let history = membership.history_in_meta_shard().or(self.stored.history).unwrap_or(opener.options.history);
+        Ok((ShardLayout::new(history, map.shard_count()), history))
+    }
+
+    async fn wait_for_map(&self) -> Result<Arc<ClusterMap>> {
+        self.opener.startup.set_stage(ShardId::META, StartupStage::AwaitingMap);
+        let map = self.membership.wait_for_map_with_own_record().await;
+        self.opener.startup.mark_recovered(ShardId::META);
+        map
+    }
 }

@@ -1,15 +1,18 @@
-//! The `Sequencer`: all shards on this node, opened and stopped together.
+//! The `Sequencer`: this node's replicas, and its handles to all shards.
 //!
-//! Invariants: `open` returns once every shard has a leader and everything ever committed has been applied here. Bucket
-//! ownership comes from the shards' replicated state, never from configuration.
+//! Invariants: where every node holds every shard, `open` returns once every shard has a leader and everything ever
+//! committed has been applied here. Bucket ownership is fixed when the cluster is founded, and no later configuration
+//! changes it.
 
 pub(crate) mod bucket_table;
 pub(crate) mod member;
 pub(crate) mod membership;
+mod metadata;
 pub(crate) mod opening;
 mod peers;
 mod place_index;
 mod recovery_mode;
+pub(crate) mod replicas;
 pub(super) mod snapshot;
 pub(super) mod startup;
 
@@ -43,7 +46,6 @@ const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All shards of this node.
 pub struct Sequencer {
-    pub(super) shards: Vec<Arc<Shard>>,
     pub(super) router: Arc<ShardRouter>,
     /// The replicas that [`Sequencer::shards`] returns. It is filled on first use, because it keeps them in memory even
     /// after they have closed.
@@ -64,7 +66,7 @@ pub(super) struct RunningTasks {
     /// The shard opener, which also owns the task that ticks the Raft groups and the task that polls the peers' clocks.
     pub(super) opener: Option<Arc<ShardOpener>>,
     pub(super) membership: Option<MembershipTasks>,
-    pub(super) proposers: Vec<Task<()>>,
+    /// The tasks that serve all replicas. They end when the node stops.
     pub(super) others: Vec<Task<()>>,
     /// The registry through which other nodes reach the local replicas.
     pub(super) replicas: Replicas,
@@ -171,7 +173,7 @@ impl Sequencer {
         let router = ShardRouter::new(options, layout.ranges(), &shards)?;
         let cutter = Snapshotter::start(node, &router, &RemoteReplicas::standalone());
         let (pinned_replicas, history, damage) = (OnceLock::new(), layout.history(), Some(damage));
-        Ok(Sequencer { shards, router, pinned_replicas, history, clock, running, cutter, damage, membership: None })
+        Ok(Sequencer { router, pinned_replicas, history, clock, running, cutter, damage, membership: None })
     }
 
     /// Whether the node is in read-only recovery mode.
@@ -239,31 +241,26 @@ impl Sequencer {
     /// Transfers leadership away, stops the proposers, lets in-flight work finish, and stops Raft. The caller must
     /// close the journal.
     pub async fn shutdown(&self) {
-        let groups = self.shards.iter().filter_map(|shard| shard.group.as_ref());
+        let (opener, membership, others) = {
+            let mut running = self.running.lock();
+            (running.opener.clone(), running.membership.take(), std::mem::take(&mut running.others))
+        };
+        let shards = opener.as_ref().map_or_else(|| self.local_replicas(), |opener| opener.replicas.running());
+        let groups = shards.iter().filter_map(|shard| shard.group.as_ref());
         let transfers =
             runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, join_all(groups.map(Group::transfer_before_shutdown)));
-        let membership = self.running.lock().membership.take();
         join(transfers, OptionFuture::from(membership.map(MembershipTasks::stop))).await;
-        let (proposers, others) = {
-            let mut running = self.running.lock();
-            (std::mem::take(&mut running.proposers), std::mem::take(&mut running.others))
-        };
         self.router.close();
-        self.shards.iter().for_each(|shard| shard.close());
-        for task in proposers {
-            task.done().await;
+        shards.iter().for_each(|shard| shard.close());
+        match opener {
+            Some(opener) => opener.close_all_replicas().await,
+            None => shards.iter().for_each(|shard| shard.core.stop()),
         }
-        self.shards.iter().for_each(|shard| shard.core.stop());
         if let Some(maintenance) = self.maintenance() {
             maintenance.stop().await;
         }
         for task in others {
             task.done().await;
-        }
-        for shard in &self.shards {
-            if let Some(group) = &shard.group {
-                group.stop().await;
-            }
         }
         let answering = {
             let mut running = self.running.lock();

@@ -1,4 +1,4 @@
-//! Node-level cluster operations: requests to peers, and the cluster metadata that all nodes share.
+//! Node-level cluster operations: the list of peers, and requests to them.
 
 use std::sync::Arc;
 
@@ -7,8 +7,6 @@ use logstore::id::NodeId;
 
 use crate::rpc::{Answers, ClusterIdentity, ClusterNode, LinkChannel, LinkHandler, RequestHandler, RpcClient};
 use crate::shard::Sequencer;
-use crate::state::ClusterMetadata;
-use crate::{Command, Error, Outcome, ProposalError, Result};
 
 /// The connections to peers, and the handler for their requests.
 pub(in crate::shard) struct PeerConnections {
@@ -55,36 +53,6 @@ impl Sequencer {
     /// Prepares a connection for a gateway link to another node's cluster port. `None` if there is no such peer.
     pub fn link_channel(&self, node: NodeId) -> Option<LinkChannel> {
         self.running_peer_connections()?.tonic.link_channel(node)
-    }
-
-    /// Sets a named item of cluster metadata, which every node stores. `None` deletes it. Setting an unchanged value
-    /// costs nothing. Names begin with their subject: `node/1`, `gateway/...`.
-    pub async fn tell(&self, name: &str, value: Option<&str>) -> Result<()> {
-        let shard = &self.shards()[0];
-        if shard.read(|state, _| state.facts().get(name) == value) {
-            return Ok(());
-        }
-        let command = Command::Tell { name: name.to_owned(), value: value.map(str::to_owned) };
-        match shard.execute(command).await {
-            Ok(Outcome::Done) => Ok(()),
-            Ok(_) => Err(Error::NotTold { name: name.to_owned() }),
-            Err(why) => Err(Error::Refused { shard: shard.id(), why }),
-        }
-    }
-
-    /// The cluster metadata, as of the last log entry that this node has applied.
-    pub fn facts(&self) -> ClusterMetadata {
-        self.shards()[0].read(|state, _| state.facts().clone())
-    }
-
-    /// The cluster metadata, including every change that was acknowledged before this call.
-    pub async fn current_facts(&self) -> Result<ClusterMetadata> {
-        self.handles()[0].read_linearizable(|state| state.facts().clone()).await
-    }
-
-    /// Proposes a command on the shard that stores the cluster metadata, and waits for its outcome.
-    pub async fn execute_on_metadata_shard(&self, command: Command) -> std::result::Result<Outcome, ProposalError> {
-        self.handles()[0].execute(command).await
     }
 
     fn running_peer_connections(&self) -> Option<Arc<PeerConnections>> {

@@ -39,14 +39,20 @@ pub(in crate::shard) enum StartupStage {
     Loading,
     /// The shard's Raft group is running, but still has to find a leader and catch up with it.
     Recovering(Group),
+    /// The node waits for the meta shard to supply a cluster map, which says what the node holds.
+    AwaitingMap,
+    /// The replica could not be opened, for this reason.
+    Failed(String),
 }
 
 /// Why a shard is not ready, most fundamental cause first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum ShardNotReadyCause {
+    Failed(String),
     UnknownVoters(Vec<NodeId>),
     NoMajority,
     Loading,
+    NoMap,
     NoLeader,
     Behind,
 }
@@ -79,15 +85,23 @@ impl Startup {
 }
 
 impl Sequencer {
-    /// Completes the sentence "waiting for ..." if some shard has lost contact with its leader or with a majority of
-    /// replicas. Makes no network call.
+    /// Completes the sentence "waiting for ..." if some replica that serves on this node has lost contact with its
+    /// leader or with a majority of replicas. Makes no network call.
     pub fn waiting_for(&self) -> Option<String> {
-        let out_of_touch = self.shards.iter().filter(|shard| !shard.is_damaged() && !shard.is_current());
-        let this = self.shards.first()?.group.as_ref()?.node();
+        let opener = self.running.lock().opener.clone()?;
+        let (this, shards) = (opener.options.node, self.local_replicas());
+        let out_of_touch = shards.iter().filter(|shard| !shard.is_damaged() && !shard.is_current());
         let peers: Vec<_> = self.nodes().into_iter().filter(|peer| peer.node != this).collect();
         let cause = |group| not_ready_cause_if_voters_unknown(group, &peers).unwrap_or(ShardNotReadyCause::NoMajority);
         let causes = out_of_touch.filter_map(|shard| Some((shard.id(), cause(shard.group.as_ref()?))));
         describe_wait(causes, &peers, &self.clock)
+    }
+
+    /// Completes the sentence "waiting for ..." if some replica on this node is still opening, or cannot be opened. That
+    /// happens only in a cluster with a replica count, where the node serves without that replica meanwhile.
+    pub fn replicas_waiting_for(&self) -> Option<String> {
+        let opener = self.running.lock().opener.clone()?;
+        opener.startup.waiting_for()
     }
 }
 
@@ -95,6 +109,8 @@ impl StartupStage {
     fn not_ready_cause(&self, peers: &[ClusterNode]) -> Option<ShardNotReadyCause> {
         let group = match self {
             StartupStage::AskingPeers => return Some(ShardNotReadyCause::NoMajority),
+            StartupStage::Failed(why) => return Some(ShardNotReadyCause::Failed(why.clone())),
+            StartupStage::AwaitingMap => return Some(ShardNotReadyCause::NoMap),
             StartupStage::Loading => return Some(ShardNotReadyCause::Loading),
             StartupStage::Recovering(group) if group.is_recovered() => return None,
             StartupStage::Recovering(group) => group,
@@ -126,6 +142,7 @@ fn describe_wait(
     let (cause, shards) = by_cause.pop_first()?;
     let shards = format_shard_list(&shards);
     let what = match cause {
+        ShardNotReadyCause::Failed(why) => format!("another attempt to open {shards}, which failed: {why}"),
         ShardNotReadyCause::UnknownVoters(voters) => format!(
             "the votes of nodes {} for {shards}, but this node has no cluster.toml that says where they are; put that file back, \
              or, if an earlier version restored this directory from a cluster's backup, restore it again with this version",
@@ -133,6 +150,7 @@ fn describe_wait(
         ),
         ShardNotReadyCause::NoMajority => format!("a majority of the cluster's nodes for {shards}"),
         ShardNotReadyCause::Loading => format!("{shards} to load from disk"),
+        ShardNotReadyCause::NoMap => "the cluster map, which needs a majority of the meta shard's voters".to_owned(),
         ShardNotReadyCause::NoLeader => format!("the election of a leader for {shards}"),
         ShardNotReadyCause::Behind => format!("{shards} to catch up with the log"),
     };

@@ -52,8 +52,8 @@ pub(crate) struct Maintenance {
     disk: Mutex<DiskHealth>,
     load_source: OnceLock<Box<LoadSource>>,
     is_stopping: AtomicBool,
-    /// The tasks that write files, and must therefore end before the node stops.
-    writers: Mutex<Vec<Task<()>>>,
+    /// The scrubber's task. It writes files, and must therefore end before the node stops.
+    scrubbing: Mutex<Option<Task<()>>>,
 }
 
 impl Maintenance {
@@ -74,27 +74,25 @@ impl Maintenance {
             disk: Mutex::default(),
             load_source: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
-            writers: Mutex::default(),
+            scrubbing: Mutex::default(),
         });
         requests.set_handler(peers::request_handler(Arc::downgrade(&maintenance)));
         maintenance
     }
 
-    /// Starts the tasks that repair and scrub (verify) a replica's files until the replica stops. Call this before its
-    /// Raft group starts, because replaying the log already reads segments.
-    pub(crate) fn watch(&self, core: &Arc<ShardCore>) {
+    /// Includes a replica in scrubs (checks of all stored files), and starts the task that repairs its files until the
+    /// replica stops. Call this before its Raft group starts, because replaying the log already reads segments.
+    pub(crate) fn watch(&self, core: &Arc<ShardCore>) -> Task<()> {
         self.replicas.lock().insert(core.shard(), Arc::downgrade(core));
-        let task = repair::spawn_task(core, self.journal.clone(), self.peers.clone());
-        self.writers.lock().push(task);
+        repair::spawn_task(core, self.journal.clone(), self.peers.clone())
     }
 
-    /// Ends all tasks, and waits until none of them writes files any more.
+    /// Ends the health monitor and the scrubber, and waits until the scrubber writes no more files.
     pub(crate) async fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
         self.scrubber.wake();
-        self.running_replicas().iter().for_each(|core| core.repairs().stop());
-        let writers = std::mem::take(&mut *self.writers.lock());
-        for task in writers {
+        let scrubbing = self.scrubbing.lock().take();
+        if let Some(task) = scrubbing {
             task.done().await;
         }
     }

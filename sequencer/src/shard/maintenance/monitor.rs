@@ -14,7 +14,7 @@ use super::Maintenance;
 use super::sync_times::{SyncTimes, are_most_within};
 use crate::health::NodeHealth;
 use crate::rpc::Replicas;
-use crate::shard::Shard;
+use crate::shard::host::replicas::HostedReplicas;
 use crate::{Command, runtime};
 
 /// The interval between checks. It is also the timeout for a peer's report.
@@ -30,18 +30,18 @@ pub(super) struct DiskHealth {
 
 impl Maintenance {
     /// Starts the health monitor and the scrubber (the background check for corrupt files). If a slow disk is idle, the
-    /// monitor measures it by committing no-op commands on the shard `probed`.
-    pub(crate) fn start(self: &Arc<Self>, probed: Weak<Shard>, replicas: Replicas) {
+    /// monitor measures it by committing no-op commands on one of the replicas in `probed`.
+    pub(crate) fn start(self: &Arc<Self>, probed: Weak<HostedReplicas>, replicas: Replicas) {
         super::repair::register_counters();
         let monitor = DiskHealthMonitor { syncs: SyncTimes::default(), probed, replicas };
         runtime::spawn(monitor.run(Arc::downgrade(self)));
-        self.writers.lock().push(runtime::spawn(super::scrub::run(Arc::downgrade(self))));
+        *self.scrubbing.lock() = Some(runtime::spawn(super::scrub::run(Arc::downgrade(self))));
     }
 }
 
 struct DiskHealthMonitor {
     syncs: SyncTimes,
-    probed: Weak<Shard>,
+    probed: Weak<HostedReplicas>,
     replicas: Replicas,
 }
 
@@ -75,9 +75,9 @@ impl DiskHealthMonitor {
         log_disk_health_changes(maintenance.node.0, before, now);
     }
 
-    /// Commits a no-op command in the background, to make every node sync its journal.
+    /// Commits a no-op command in the background, to make this node and its peers sync their journals.
     fn trigger_journal_sync_with_noop(&self) {
-        if let Some(shard) = self.probed.upgrade() {
+        if let Some(shard) = self.probed.upgrade().and_then(|probed| probed.running_with_meta().into_iter().next()) {
             runtime::spawn(async move { drop(shard.execute(Command::Probe).await) });
         }
     }

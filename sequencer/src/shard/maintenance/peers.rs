@@ -12,7 +12,7 @@ use futures::future::join_all;
 use logstore::id::{LogIndex, NodeId, ShardId};
 use logstore::io::Disk;
 use logstore::segment::{SegmentId, SegmentInfo, Span, file_name, shard_dir};
-use logstore::{Manifest, SegmentSet};
+use logstore::{Journal, Manifest, SegmentSet};
 
 use super::Maintenance;
 use crate::cluster::ReplicaLoad;
@@ -94,7 +94,7 @@ async fn handle_maintenance_request(maintenance: Weak<Maintenance>, request: Byt
     let maintenance = maintenance.upgrade().ok_or("the node is stopping")?;
     let request = MaintenanceRequest::decode(&request)
         .map_err(|wrong| format!("malformed request at byte {}: expected {}", wrong.offset, wrong.what))?;
-    let disk = maintenance.journal.disk().clone();
+    let journal = maintenance.journal.clone();
     let read = match request {
         MaintenanceRequest::Health => return Ok(encode_health(&maintenance.health())),
         MaintenanceRequest::Load => {
@@ -105,8 +105,8 @@ async fn handle_maintenance_request(maintenance: Weak<Maintenance>, request: Byt
             maintenance.scrubber.request();
             return Ok(encode_health(&maintenance.health()));
         }
-        MaintenanceRequest::Manifest(shard) => runtime::blocking(move || read_manifest(&*disk, shard)).await,
-        MaintenanceRequest::Chunk(chunk) => runtime::blocking(move || read_chunk(&*disk, &chunk)).await,
+        MaintenanceRequest::Manifest(shard) => runtime::blocking(move || read_manifest(&journal, shard)).await,
+        MaintenanceRequest::Chunk(chunk) => runtime::blocking(move || read_chunk(&**journal.disk(), &chunk)).await,
     };
     let bytes = read.map_err(|_| "the node is stopping")?.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read a file that another node needs for a repair");
@@ -115,8 +115,12 @@ async fn handle_maintenance_request(maintenance: Weak<Maintenance>, request: Byt
     Ok(Bytes::from(bytes))
 }
 
-fn read_manifest(disk: &dyn Disk, shard: ShardId) -> logstore::Result<Vec<u8>> {
-    Ok(Manifest::load(disk, shard)?.unwrap_or_else(|| Manifest::empty(shard)).to_bytes())
+/// Reads a shard's manifest. Returns no bytes if this node has no replica of the shard, so that the caller does not wait
+/// for this node to catch up.
+fn read_manifest(journal: &Journal, shard: ShardId) -> logstore::Result<Vec<u8>> {
+    let without_segments = || journal.shard_log(shard).vote.map(|_| Manifest::empty(shard));
+    let manifest = Manifest::load(&**journal.disk(), shard)?.or_else(without_segments);
+    Ok(manifest.map(|manifest| manifest.to_bytes()).unwrap_or_default())
 }
 
 fn read_chunk(disk: &dyn Disk, chunk: &ChunkRequest) -> logstore::Result<Vec<u8>> {

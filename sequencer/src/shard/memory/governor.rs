@@ -3,6 +3,7 @@
 //! Invariants: this task has at most one Raft proposal in flight per shard, and measuring memory never waits for a
 //! proposal.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use logstore::Journal;
-use logstore::id::LogIndex;
+use logstore::id::{LogIndex, ShardId};
 use logstore::segment::BlockCache;
 use parking_lot::Mutex;
 
@@ -19,6 +20,7 @@ use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 use crate::Command;
 use crate::runtime::{self, Instant};
 use crate::shard::Shard;
+use crate::shard::host::replicas::HostedReplicas;
 use crate::state::StateMemory;
 
 /// Estimated memory per record that is not yet in a segment file: a 40-byte index entry in a vector that grows by
@@ -50,12 +52,14 @@ const REFUSALS_END_AFTER: Duration = Duration::from_secs(5);
 /// Enforces the memory budget of one node.
 pub(super) struct MemoryGovernor {
     policy: MemoryPolicy,
+    replicas: Arc<HostedReplicas>,
+    /// The replicas that were running at the last measurement, in order of shard id.
     shards: Vec<GovernedShard>,
     journal: Journal,
     blocks: Arc<BlockCache>,
     usage: Arc<Mutex<MemoryUsage>>,
-    /// The proposals in flight. Each future returns the index of its shard.
-    proposals: FuturesUnordered<BoxFuture<'static, usize>>,
+    /// The proposals in flight. Each future returns the id of its shard.
+    proposals: FuturesUnordered<BoxFuture<'static, ShardId>>,
     measured_at: Instant,
     /// The last time at which messages were being refused for lack of memory. `None` once the end of that period has
     /// been logged.
@@ -81,56 +85,60 @@ struct GovernedShard {
 impl MemoryGovernor {
     pub(super) fn new(
         budget: MemoryBudget,
-        shards: Vec<Arc<Shard>>,
-        journal: Journal,
+        replicas: Arc<HostedReplicas>,
         blocks: Arc<BlockCache>,
         usage: Arc<Mutex<MemoryUsage>>,
     ) -> MemoryGovernor {
-        let now = Instant::runtime_now();
-        let (period, count) = (budget.turnover / 2, shards.len() as u32);
-        let watch = |(shard, at): (Arc<Shard>, u32)| {
-            // Give each shard a different eviction time, so that their buffers of applied entries are not all trimmed
-            // at once.
-            let (ages_at, aged_upto) = (now + period + period * at / count, shard.applied());
-            GovernedShard {
-                shard,
-                generation: (0, now),
-                ages_at,
-                aged_upto,
-                is_proposing: false,
-                burst_cleanup_ends_at: now,
-            }
-        };
-        let (policy, shards) = (MemoryPolicy::new(budget), shards.into_iter().zip(0..).map(watch).collect());
-        let proposals = FuturesUnordered::new();
-        MemoryGovernor { policy, shards, journal, blocks, usage, proposals, measured_at: now, refused_at: None }
+        MemoryGovernor {
+            policy: MemoryPolicy::new(budget),
+            journal: replicas.journal().clone(),
+            replicas,
+            shards: Vec::new(),
+            blocks,
+            usage,
+            proposals: FuturesUnordered::new(),
+            measured_at: Instant::runtime_now(),
+            refused_at: None,
+        }
     }
 
-    /// Runs the task that enforces the memory budget, until all shards have stopped.
+    /// Runs the task that enforces the memory budget, until the node stops.
     pub(super) async fn run(mut self) {
-        let Some(first) = self.shards.first().map(|watched| watched.shard.clone()) else { return };
-        loop {
-            // Wake up when a segment is published. A stopping shard sends the same notification, so shutdown does not
-            // have to wait for the next memory measurement.
-            let mut woken = std::pin::pin!(first.core.sealing().segments_published_notifier().notified());
-            woken.as_mut().enable();
-            if self.shards.iter().all(|watched| watched.shard.is_stopped()) {
-                return;
-            }
+        while !self.replicas.is_stopping() {
             self.enforce_budget(Instant::runtime_now());
             let interval = self.policy.time_until_next_measurement();
-            let (proposals, shards) = (&mut self.proposals, &mut self.shards);
+            let MemoryGovernor { proposals, shards, replicas, .. } = &mut self;
             let answers = async {
-                while let Some(at) = proposals.next().await {
-                    shards[at].is_proposing = false;
+                while let Some(id) = proposals.next().await {
+                    if let Ok(at) = shards.binary_search_by_key(&id, |watched| watched.shard.id()) {
+                        shards[at].is_proposing = false;
+                    }
                 }
-                woken.await;
+                replicas.until_stopping().await;
             };
             let _ = runtime::within(runtime::time_until_next_tick(interval), answers).await;
         }
     }
 
+    /// Starts governing the replicas that have opened since the last measurement, and forgets those that have closed.
+    fn follow_local_replicas(&mut self, now: Instant) {
+        let running = self.replicas.running();
+        if running.iter().map(Arc::as_ptr).eq(self.shards.iter().map(|watched| Arc::as_ptr(&watched.shard))) {
+            return;
+        }
+        let mut known: BTreeMap<_, _> = self.shards.drain(..).map(|watched| (watched.shard.id(), watched)).collect();
+        let (period, count) = (self.policy.budget().turnover / 2, running.len() as u32);
+        let govern = |(shard, at): (Arc<Shard>, u32)| {
+            let kept = known.remove(&shard.id()).filter(|watched| Arc::ptr_eq(&watched.shard, &shard));
+            // Give each shard a different eviction time, so that their buffers of applied entries are not all trimmed
+            // at once.
+            kept.unwrap_or_else(|| GovernedShard::new(shard, now + period + period * at / count, now))
+        };
+        self.shards = running.into_iter().zip(0..).map(govern).collect();
+    }
+
     fn enforce_budget(&mut self, now: Instant) {
+        self.follow_local_replicas(now);
         self.evict_old_entries(now);
         let (mut usage, loads) = self.measure(now);
         let resident = (self.policy.budget().resident_bytes)();
@@ -226,13 +234,18 @@ impl MemoryGovernor {
             if shard.execute(command).await.is_err() || is_probe {
                 runtime::sleep(RETRY_AFTER).await;
             }
-            at
+            shard.id()
         };
         self.proposals.push(proposal.boxed());
     }
 }
 
 impl GovernedShard {
+    fn new(shard: Arc<Shard>, ages_at: Instant, now: Instant) -> GovernedShard {
+        let aged_upto = shard.applied();
+        GovernedShard { shard, generation: (0, now), ages_at, aged_upto, is_proposing: false, burst_cleanup_ends_at: now }
+    }
+
     /// Measures the shard's memory use, adds it to `usage`, and returns the shard's load.
     fn measure(&mut self, now: Instant, turnover: Duration, usage: &mut MemoryUsage) -> ShardLoad {
         let GovernedShard { shard, generation, .. } = self;

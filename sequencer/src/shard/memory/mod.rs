@@ -118,13 +118,14 @@ pub(super) struct MemoryBudgetState {
 }
 
 impl Sequencer {
-    /// Keeps the shards within a memory budget until they stop. Only the first call has an effect. Does nothing in
+    /// Keeps the shards within a memory budget until the node stops. Only the first call has an effect. Does nothing in
     /// read-only recovery mode.
     pub fn limit_memory(&self, budget: MemoryBudget) {
         let mut running = self.running.lock();
-        let (Some(blocks), Some(first)) = (running.memory.blocks.take(), self.shards.first()) else { return };
+        let replicas = running.opener.as_ref().map(|opener| opener.replicas.clone());
+        let (Some(blocks), Some(replicas)) = (running.memory.blocks.take(), replicas) else { return };
         let usage = running.memory.usage.insert(Arc::default()).clone();
-        let governor = MemoryGovernor::new(budget, self.shards.clone(), first.journal.clone(), blocks, usage);
+        let governor = MemoryGovernor::new(budget, replicas, blocks, usage);
         running.others.push(runtime::spawn(governor.run()));
     }
 

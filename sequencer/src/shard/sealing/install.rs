@@ -74,6 +74,9 @@ pub(crate) async fn install_segments(core: &Arc<ShardCore>, journal: &Journal, t
 /// on the calling thread.
 pub(super) fn install_segments_blocking(core: &ShardCore, theirs: &Manifest) -> Result<()> {
     let _alone = core.sealing().building.write();
+    if core.is_stopped() {
+        return Err(logstore::Error::Cancelled.into());
+    }
     let shard = core.shard();
     let before = core.read().1.sealed().clone();
     let manifest = before.manifest().brought_to(theirs)?;

@@ -56,7 +56,7 @@ use crate::raft::checkpoint::Checkpoint;
 pub(crate) use compaction::task::run as run_merges;
 pub(crate) use compaction::trigger::{CompactionPolicy, compact_plans, run as propose_merges};
 pub use erasure::PendingReplica;
-pub(crate) use erasure::run as see_erasures_through;
+pub(crate) use erasure::{run as see_erasures_through, wipe_deleted_entries};
 pub(crate) use install::{CompactionPause, install_segments};
 pub(crate) use permit::BuildPermits;
 pub(crate) use rate_limit::RateLimiter;

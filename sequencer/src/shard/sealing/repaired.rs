@@ -40,6 +40,10 @@ pub(crate) fn publish_repaired_segment(
 pub(crate) fn rewrite_manifest_if_corrupt(core: &ShardCore, journal: &Journal) -> logstore::Result<Option<String>> {
     let _nobody_installs = core.sealing().building.read_recursive();
     let _one_at_a_time = core.sealing().publishing.lock();
+    if core.is_stopped() {
+        // The manifest of a stopped replica may have been deleted on purpose.
+        return Ok(None);
+    }
     let set = core.read().1.sealed().clone();
     let reason = match Manifest::load(&**journal.disk(), core.shard()) {
         Ok(None) if set.manifest().checkpoint().is_some() => "the file is missing".to_string(),

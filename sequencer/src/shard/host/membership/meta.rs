@@ -10,40 +10,28 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use logstore::id::ShardId;
+use logstore::id::{HistoryId, ShardId};
 
 use super::{Membership, RETRY_DELAY};
 use crate::cluster::{ClusterMap, NodeRecord, placement};
+use crate::restore::cluster_map::{StoredMetaState, read_meta_state};
 use crate::rpc::ClusterNode;
 use crate::shard::Shard;
 use crate::shard::host::bucket_table::ShardLayout;
 use crate::shard::host::opening::ShardOpener;
-use crate::shard::host::{RunningTasks, SHUTDOWN_TRANSFER_TIMEOUT};
+use crate::shard::host::SHUTDOWN_TRANSFER_TIMEOUT;
+use crate::shard::host::replicas::running::RunningReplica;
 use crate::{Command, Error, Level, MapStep, PeerList, Result, runtime};
 
-/// This node's running replica of the meta shard, which stores the cluster map.
-pub(super) struct MetaReplica {
-    pub(super) shard: Arc<Shard>,
-    running: RunningTasks,
-}
+/// How often the meta shard's leader checks whether the data shards have reached a higher format level.
+const LEVEL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-impl MetaReplica {
-    /// Stops this node's replica of the meta shard, after handing leadership to another voter if there is one.
-    pub(super) async fn stop(self) {
-        let MetaReplica { shard, running } = self;
-        let Some(group) = &shard.group else { return };
-        runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, group.transfer_before_shutdown()).await;
-        shard.close();
-        for task in running.proposers {
-            task.done().await;
-        }
-        shard.core.stop();
-        for task in running.others {
-            task.done().await;
-        }
-        group.stop().await;
-    }
+/// Stops this node's replica of the meta shard, after handing leadership to another voter if there is one.
+pub(super) async fn stop_meta_replica(opener: &ShardOpener, replica: RunningReplica) {
+    runtime::within(SHUTDOWN_TRANSFER_TIMEOUT, replica.group.transfer_before_shutdown()).await;
+    opener.stop_replica(replica).await;
 }
 
 impl Membership {
@@ -58,16 +46,49 @@ impl Membership {
 
     /// Starts this node's replica of the meta shard (which stores the cluster map), once that shard exists or the
     /// cluster may create it.
-    pub(super) async fn open_meta_replica(&self, opener: &ShardOpener, may_have_lost_log: bool) -> Result<MetaReplica> {
+    pub(super) async fn open_meta_replica(&self, opener: &ShardOpener, may_have_lost_log: bool) -> Result<RunningReplica> {
         if may_have_lost_log && self.identity.peers.current().nodes.len() > 1 {
-            opener.detect_lost_entries(ShardId::META).await?;
+            opener.detect_lost_entries(ShardId::META, self.replica()).await?;
         }
-        if !opener.journal.shards().contains(&ShardId::META) && !self.is_cluster_map_known_to_exist() {
+        let may_exist = opener.journal.shards().contains(&ShardId::META) || self.is_cluster_map_known_to_exist();
+        if !may_exist && self.founding().is_none() {
             self.wait_for_meta_shard_format_level().await;
         }
-        let mut running = RunningTasks::default();
-        let shard = opener.start_meta_shard(&mut running).await?;
-        Ok(MetaReplica { shard, running })
+        opener.start_meta_replica(self.replica()).await
+    }
+
+    /// Reads the stored replica of the meta shard before that replica starts. If the cluster has a replica count,
+    /// publishes its map, so that the node can open its shards and reach the others without the meta shard's quorum.
+    pub(in crate::shard::host) async fn load_stored_map(&self) -> StoredMetaState {
+        let journal = self.replicas.journal().clone();
+        if journal.shard_log(ShardId::META).vote.is_none() {
+            return StoredMetaState::default();
+        }
+        let stored = match runtime::blocking(move || read_meta_state(&journal)).await {
+            Ok(Ok(stored)) => stored,
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot read the stored cluster map; waiting for the meta shard instead");
+                StoredMetaState::default()
+            }
+            Err(_) => StoredMetaState::default(),
+        };
+        if let Some(map) = stored.map.clone().filter(|map| map.replica_count().is_some()) {
+            self.record_metadata(stored.metadata.clone());
+            self.map.send_replace(Some(map));
+        }
+        stored
+    }
+
+    /// Waits for a cluster map that lists this node with its present generation. Fails if the replica of the meta shard
+    /// cannot be opened before there is one.
+    pub(in crate::shard::host) async fn wait_for_map_with_own_record(&self) -> Result<Arc<ClusterMap>> {
+        let map = || self.last_applied_cluster_map().filter(|map| self.own_record(map).is_some());
+        self.until(|| map().map(Ok).or_else(|| self.meta_failure.lock().take().map(Err))).await
+    }
+
+    /// The history id that the running replica of the meta shard records.
+    pub(in crate::shard::host) fn history_in_meta_shard(&self) -> Option<HistoryId> {
+        self.meta_shard()?.read(|state, _| state.history())
     }
 
     fn is_cluster_map_known_to_exist(&self) -> bool {
@@ -75,7 +96,8 @@ impl Membership {
     }
 
     async fn wait_for_meta_shard_format_level(&self) {
-        let first = &self.until(|| self.data_shards.get()).await[0];
+        self.until_started().await;
+        let first = self.until(|| self.open_shards().into_iter().next()).await;
         loop {
             let mut applied = pin!(first.core.applied_signal().notified());
             applied.as_mut().enable();
@@ -91,33 +113,50 @@ impl Membership {
 
     /// Initializes the meta shard with the first cluster map, unless another node has done so. Returns once this
     /// replica has a cluster map.
-    pub(super) async fn initialize_cluster_map(&self, meta: &Shard) {
+    pub(super) async fn initialize_cluster_map(&self, opener: &ShardOpener, meta: &Shard) {
         while applied_map(meta).is_none() && !self.is_cluster_map_known_to_exist() {
-            if let Err(error) = self.try_initialize_cluster_map(meta).await {
+            if let Err(error) = self.try_initialize_cluster_map(opener, meta).await {
                 tracing::debug!(%error, "cannot create the first cluster map in the meta shard yet; will retry");
             }
             runtime::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn try_initialize_cluster_map(&self, meta: &Shard) -> Result<()> {
-        let shards = self.until(|| self.data_shards.get()).await;
-        let founders = self.identity.peers.current();
-        let (Some(group), Some(history), 0) =
-            (&meta.group, shards[0].read(|state, _| state.history()), founders.version)
-        else {
-            return Ok(());
+    async fn try_initialize_cluster_map(&self, opener: &ShardOpener, meta: &Shard) -> Result<()> {
+        let founding = self.founding();
+        let (history, level, shards) = match founding {
+            // With a replica count, the data shards are founded at the same time as the meta shard, from the same options.
+            Some(_) => (opener.options.history, Level::SIXTH, opener.options.shards),
+            None => {
+                let (history, _, shards) = self.until(|| self.cluster_facts()).await;
+                (history, self.open_shards().iter().map(|shard| shard.level()).min().unwrap_or_default(), shards)
+            }
         };
+        let founders = self.identity.peers.current();
+        let (Some(group), 0) = (&meta.group, founders.version) else { return Ok(()) };
         group.initialize(&founders.nodes.iter().map(|founder| founder.node).collect::<Vec<_>>()).await?;
         if !meta.leads() {
             return Ok(());
         }
         ShardLayout::without_buckets(history).initialize(meta).await?;
-        let founding = self.identity.founding.as_ref();
-        meta.raise_format_level(founding.map_or(Level::FIFTH, |_| Level::SIXTH)).await?;
-        let map = placement::found_with(&founders.nodes, shards.len() as u16, founding);
+        meta.raise_format_level(level.max(Level::FIFTH)).await?;
+        let map = placement::found_with(&founders.nodes, shards, founding);
         let written = meta.execute(Command::Map(Box::new(MapStep::storing(&Default::default(), map)))).await;
         written.map(drop).map_err(|why| Error::Refused { shard: ShardId::META, why })
+    }
+
+    /// Raises the meta shard to the format level of the data shards, if the upgrade that raised them did not.
+    pub(super) async fn follow_format_level_of_data_shards(&self, meta: &Shard) {
+        let router = self.until(|| self.replicas.router().filter(|_| self.meta_shard().is_some())).await;
+        while meta.level() < Level::NEWEST {
+            let level = || router.handles().iter().map(|handle| handle.level()).min().unwrap_or_default();
+            if meta.leads()
+                && let Err(error) = meta.raise_format_level(level()).await
+            {
+                tracing::debug!(%error, "cannot raise the format level of the meta shard; will retry");
+            }
+            runtime::sleep(LEVEL_CHECK_INTERVAL).await;
+        }
     }
 
     /// Publishes every cluster map that the local replica of the meta shard applies. Runs forever.
@@ -125,15 +164,20 @@ impl Membership {
         loop {
             let mut applied = pin!(meta.core.applied_signal().notified());
             applied.as_mut().enable();
-            if let Some(map) = applied_map(meta).filter(|map| Some(map) != self.last_applied_cluster_map().as_ref()) {
+            if let Some(map) = applied_map(meta).filter(|map| self.is_unpublished(map)) {
                 self.identity.peers.adopt(peer_list(&map)).await;
                 metrics::gauge!("skein_moves_in_progress").set(map.moves_in_progress() as f64);
-                let _ = self.meta.set(meta.clone());
+                self.replicas.set_meta(meta);
                 self.map.send_replace(Some(map));
-                self.changed.notify_waiters();
+                self.replicas.changed().notify_waiters();
             }
             applied.await;
         }
+    }
+
+    /// Whether the running replica of the meta shard has yet to publish `map`.
+    fn is_unpublished(&self, map: &Arc<ClusterMap>) -> bool {
+        self.meta_shard().is_none() || Some(map) != self.last_applied_cluster_map().as_ref()
     }
 }
 

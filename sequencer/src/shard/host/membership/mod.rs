@@ -3,6 +3,10 @@
 //! | Module | Runs on | Purpose |
 //! |---|---|---|
 //! | `meta` | every node | Opens or founds the meta shard, and publishes its map |
+//! | `assignment` | every node | Opens and closes the replicas that the map assigns to this node |
+//! | `storage` | every node | Creates new replicas, and deletes retired ones |
+//! | `following` | every node | Tells the shards' handles where the replicas are, and gives each replica its mover |
+//! | `metadata_copier` | the first shard's leader | Copies the cluster metadata to the meta shard |
 //! | `requests` | any node | Checks and records operators' changes and joins |
 //! | `reporter` | every node | Reports that this node has caught up, is drained, or has a new address |
 //! | `controller` | the meta shard's leader | Advances a removal to its next stage |
@@ -15,32 +19,39 @@
 //!
 //! - The tasks keep no state of their own, so killing a node at any moment loses nothing.
 //! - Data shards never wait for the meta shard. Without its quorum, they keep their current members.
-//! - While no change is in progress, every task waits for the meta shard to apply an entry.
 
+mod assignment;
 mod claims;
 mod controller;
+mod following;
 mod load;
 mod meta;
+mod metadata_copier;
 mod mover;
 mod placer;
 mod reporter;
 mod requests;
+mod storage;
 
-use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::{join, join_all, join4};
+use futures::future::{join, join3, join4};
 use logstore::id::{HistoryId, NodeId, ReplicaId};
-use tokio::sync::{Notify, oneshot, watch};
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
 
 use super::opening::ShardOpener;
+use super::replicas::HostedReplicas;
+use super::replicas::running::RunningReplica;
 use crate::cluster::{ClusterMap, FoundingPlacement};
 use crate::raft::clock::ClusterClock;
 use crate::rpc::{NodeLevel, PeerDirectory};
 use crate::runtime::{self, Task};
 use crate::shard::maintenance::Maintenance;
 use crate::shard::{Sequencer, Shard};
+use crate::state::VersionedMetadata;
+use crate::{Error, Level};
 
 /// During a membership change, the delay before a task rechecks a condition that it is waiting for, or retries a failed
 /// step.
@@ -52,7 +63,7 @@ type ClientCount = dyn Fn() -> usize + Send + Sync;
 /// A cluster node's own identity, and the directory of its peers.
 pub(crate) struct MemberIdentity {
     pub(crate) cluster: HistoryId,
-    /// The id of this node's replica in every shard.
+    /// The id of this node's replica of the meta shard. Without a replica count, it has this id in every shard.
     pub(crate) replica: ReplicaId,
     /// The format level of the data directory. During an upgrade, it is raised before the shards' format levels are.
     pub(crate) level: NodeLevel,
@@ -74,15 +85,17 @@ pub(crate) struct Membership {
     identity: MemberIdentity,
     maintenance: Arc<Maintenance>,
     clock: Arc<ClusterClock>,
-    /// Set once the data shards are open.
-    data_shards: OnceLock<Vec<Arc<Shard>>>,
-    /// The local replica of the meta shard, which stores the cluster map. Set once that replica holds a map.
-    meta: Arc<OnceLock<Arc<Shard>>>,
-    /// The newest cluster map that this node's replica of the meta shard has applied.
+    replicas: Arc<HostedReplicas>,
+    /// The cluster's history id. Set when this node's startup has ended.
+    history: OnceLock<HistoryId>,
+    /// The newest cluster map that this node's replica of the meta shard has applied. Tasks wait for it with `until`
+    /// instead of subscribing, because the channel's receivers wake in an order that a simulation cannot reproduce.
     map: watch::Sender<Option<Arc<ClusterMap>>>,
-    /// Notified when one of the three preceding fields changes. Tasks wait on this instead of subscribing to the `map`
-    /// channel, because that channel's receivers wake in an order that a simulation cannot reproduce.
-    changed: Notify,
+    /// Why the replica of the meta shard could not be opened, until the startup reports that.
+    meta_failure: Mutex<Option<Error>>,
+    /// The newest cluster metadata that this node has seen.
+    metadata: Mutex<VersionedMetadata>,
+    assignments: Mutex<assignment::Assignments>,
     clients: OnceLock<Box<ClientCount>>,
     load_meters: parking_lot::Mutex<load::LoadMeters>,
 }
@@ -99,10 +112,12 @@ impl Membership {
             identity,
             maintenance: opener.maintenance.clone(),
             clock: opener.clock.clone(),
-            data_shards: OnceLock::new(),
-            meta: opener.meta.clone(),
+            replicas: opener.replicas.clone(),
+            history: OnceLock::new(),
             map: watch::Sender::new(None),
-            changed: Notify::new(),
+            meta_failure: Mutex::default(),
+            metadata: Mutex::default(),
+            assignments: Mutex::default(),
             clients: OnceLock::new(),
             load_meters: parking_lot::Mutex::default(),
         });
@@ -111,7 +126,7 @@ impl Membership {
     }
 
     /// Starts the tasks that manage cluster membership. `is_new` is true if this process has just created the node's
-    /// replicas.
+    /// replica of the meta shard.
     pub(super) fn start(self: &Arc<Self>, opener: Arc<ShardOpener>, is_new: bool) -> MembershipTasks {
         let (stop, stopped) = oneshot::channel();
         let (membership, may_have_lost_log) = (self.clone(), !is_new && self.may_have_had_meta_replica(&opener));
@@ -119,67 +134,83 @@ impl Membership {
         MembershipTasks { stop, task }
     }
 
-    async fn run(&self, opener: &ShardOpener, may_have_lost_log: bool, mut stopped: oneshot::Receiver<()>) {
-        let opened = tokio::select! {
-            biased;
-            _ = &mut stopped => return,
-            opened = self.open_meta_replica(opener, may_have_lost_log) => opened,
-        };
-        let replica = match opened {
-            Ok(replica) => replica,
-            Err(error) => {
-                return tracing::error!(%error, "cannot open the meta shard; this node cannot change the cluster's \
-                    membership");
-            }
-        };
+    async fn run(&self, opener: &Arc<ShardOpener>, may_have_lost_log: bool, stopped: oneshot::Receiver<()>) {
+        let mut meta = None;
+        // These tasks do not wait for the meta shard, because a node may restart while that shard has no quorum.
+        let local = join3(self.run_assigned_replicas(opener), self.manage_replica_storage(), self.follow_routes());
         tokio::select! {
             biased;
             _ = stopped => {}
-            _ = self.serve(&replica.shard) => {}
+            _ = join(local, self.open_and_serve(opener, may_have_lost_log, &mut meta)) => {}
         }
-        replica.stop().await;
+        self.replicas.cancel_openings();
+        if let Some(meta) = meta {
+            meta::stop_meta_replica(opener, meta).await;
+        }
     }
 
-    async fn serve(&self, meta: &Arc<Shard>) {
-        let data_movers = async {
-            let shards = self.until(|| self.data_shards.get()).await;
-            join_all(shards.iter().map(|shard| self.sync_raft_group_with_cluster_map(shard, meta))).await;
+    /// Opens the replica of the meta shard, puts it into `slot`, and runs the tasks that need it.
+    async fn open_and_serve(&self, opener: &ShardOpener, may_have_lost_log: bool, slot: &mut Option<RunningReplica>) {
+        let meta = match self.open_meta_replica(opener, may_have_lost_log).await {
+            Ok(replica) => slot.insert(replica).shard.clone(),
+            Err(error) => {
+                tracing::error!(%error, "cannot open the meta shard; this node cannot change the cluster's membership");
+                *self.meta_failure.lock() = Some(error);
+                return self.replicas.changed().notify_waiters();
+            }
         };
-        let movers = join(self.sync_raft_group_with_cluster_map(meta, meta), data_movers);
-        let map = join(self.initialize_cluster_map(meta), self.run_cluster_map_publish_loop(meta));
-        join4(map, self.report_own_state(meta), self.control(meta), movers).await;
+        let movers = join(self.sync_raft_group_with_cluster_map(&meta, &meta), self.run_data_shard_movers(&meta));
+        let map = join4(
+            self.initialize_cluster_map(opener, &meta),
+            self.run_cluster_map_publish_loop(&meta),
+            self.follow_format_level_of_data_shards(&meta),
+            self.copy_metadata(&meta),
+        );
+        join4(map, self.report_own_state(&meta), self.control(&meta), movers).await;
     }
 
-    pub(super) fn set_data_shards(&self, shards: Vec<Arc<Shard>>) {
-        let _ = self.data_shards.set(shards);
-        self.changed.notify_waiters();
+    /// Records that this node's startup has ended.
+    pub(super) fn mark_started(&self, history: HistoryId) {
+        self.publish_routes();
+        self.history.get_or_init(|| history);
+        self.replicas.changed().notify_waiters();
     }
 
-    /// This node's replicas of data shards.
+    /// This node's running replicas of data shards.
     fn open_shards(&self) -> Vec<Arc<Shard>> {
-        self.data_shards.get().cloned().unwrap_or_default()
+        self.replicas.running()
+    }
+
+    /// This node's replicas.
+    #[cfg(test)]
+    pub(crate) fn hosted_replicas(&self) -> &Arc<HostedReplicas> {
+        &self.replicas
     }
 
     /// Waits until this node has opened the data shards that it starts with.
     async fn until_started(&self) {
-        self.until(|| self.data_shards.get()).await;
+        self.until(|| self.history.get()).await;
     }
 
     /// The cluster's history id, its format level and its number of data shards. `None` until this node has started.
-    fn cluster_facts(&self) -> Option<(HistoryId, crate::Level, u16)> {
-        let shards = self.data_shards.get()?;
-        let (history, level) = shards[0].read(|state, _| (state.history(), state.level()));
-        Some((history?, level, shards.len() as u16))
+    fn cluster_facts(&self) -> Option<(HistoryId, Level, u16)> {
+        let (history, handles) = (*self.history.get()?, self.replicas.router()?.handles());
+        Some((history, handles.first()?.level(), handles.len() as u16))
     }
 
-    /// The id of this node's replica in every shard.
+    /// The placement with which this node founded a cluster that has a replica count.
+    pub(super) fn founding(&self) -> Option<&FoundingPlacement> {
+        self.identity.founding.as_ref()
+    }
+
+    /// The id of this node's replica of the meta shard.
     pub(crate) fn replica(&self) -> ReplicaId {
         self.identity.replica
     }
 
     /// The local replica of the meta shard, or `None` until that replica holds a cluster map.
     pub(crate) fn meta_shard(&self) -> Option<&Arc<Shard>> {
-        self.meta.get()
+        self.replicas.meta()
     }
 
     /// Completes once the cluster has removed this node.
@@ -197,20 +228,18 @@ impl Membership {
     }
 
     /// Waits until the callback `look` returns `Some`, and returns that value. The callback is called again whenever
-    /// the cluster map changes, and when the data shards have opened.
-    async fn until<T>(&self, mut look: impl FnMut() -> Option<T>) -> T {
-        loop {
-            let mut changed = pin!(self.changed.notified());
-            changed.as_mut().enable();
-            if let Some(found) = look() {
-                return found;
-            }
-            changed.await;
-        }
+    /// the cluster map or a local replica changes, and when the startup has ended.
+    async fn until<T>(&self, look: impl FnMut() -> Option<T>) -> T {
+        self.replicas.until(look).await
+    }
+
+    /// The newest cluster map, if the cluster has a replica count.
+    pub(super) fn placed_map(&self) -> Option<Arc<ClusterMap>> {
+        self.last_applied_cluster_map().filter(|map| map.replica_count().is_some())
     }
 
     /// Waits until a cluster map is published that satisfies the predicate `holds`.
-    async fn wait_for_cluster_map(&self, holds: impl Fn(&ClusterMap) -> bool) -> Arc<ClusterMap> {
+    pub(super) async fn wait_for_cluster_map(&self, holds: impl Fn(&ClusterMap) -> bool) -> Arc<ClusterMap> {
         self.until(|| self.last_applied_cluster_map().filter(|map| holds(map))).await
     }
 }

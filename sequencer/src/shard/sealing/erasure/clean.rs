@@ -6,35 +6,29 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::sync::Arc;
 
+use logstore::SegmentSet;
 use logstore::segment::shard_dir;
-use logstore::{Journal, SegmentSet};
 
 use super::{
-    ReplicaWithErasedData, ShardsSharingJournal, copies, execute_on_shard, run_blocking, seal_upto, sleep_poll_interval,
+    ReplicaWithErasedData, copies, execute_on_shard, journal, run_blocking, seal_upto, sleep_poll_interval,
 };
 use crate::shard::Shard;
+use crate::shard::host::replicas::HostedReplicas;
 use crate::shard::sealing::compaction::{merge, redactions, rewrites};
 use crate::shard::sealing::state_store;
 use crate::store::cache::StateCache;
 use crate::{Command, Error, Result};
 
-/// If the journal has not released its old files after this many polls, the shards write their journal entries to
-/// segments again. Entries appended in the meantime may be keeping those files in use.
-const POLLS_BEFORE_SEALING_AGAIN: u32 = 15;
-
 /// The extensions of files that hold records: finished segments, and those being written or received.
 const RECORD_FILE_EXTENSIONS: [&str; 2] = [".segment", ".tmp"];
 
-/// Removes erased data from the files of the replicas in `unclean`. This involves all of the node's shards (`shards`),
+/// Removes erased data from the files of the replicas in `unclean`. This involves all of the node's replicas,
 /// because they share one journal.
-pub(super) async fn clean(shards: &ShardsSharingJournal<'_>, journal: &Journal, unclean: &[ReplicaWithErasedData]) {
+pub(super) async fn clean(replicas: &HostedReplicas, unclean: &[ReplicaWithErasedData]) {
     let installs: Vec<u64> =
         unclean.iter().map(|one| one.shard.core.sealing().erasure().segment_install_count()).collect();
-    let cleaned = rewrite_files_for_erasure(shards, journal, unclean).await;
-    journal.zero_recycled(false);
-    if let Err(error) = cleaned {
+    if let Err(error) = rewrite_files_for_erasure(replicas, unclean).await {
         return tracing::warn!(%error, "cannot remove erased data from this node's files; will retry");
     }
     for (ReplicaWithErasedData { shard, upto }, installs) in unclean.iter().zip(installs) {
@@ -44,8 +38,7 @@ pub(super) async fn clean(shards: &ShardsSharingJournal<'_>, journal: &Journal, 
 }
 
 async fn rewrite_files_for_erasure(
-    shards: &ShardsSharingJournal<'_>,
-    journal: &Journal,
+    replicas: &HostedReplicas,
     unclean: &[ReplicaWithErasedData],
 ) -> Result<()> {
     let enter = |stage| unclean.iter().for_each(|one| one.shard.core.sealing().erasure().set_stage(stage));
@@ -64,7 +57,7 @@ async fn rewrite_files_for_erasure(
         delete_state_store_if_redacted(shard).await?;
     }
     enter("journal");
-    wipe_erased_entries_from_journal(shards, journal, unclean).await
+    journal::wipe_erased_entries(replicas, unclean).await
 }
 
 /// Waits until no segment in the manifest holds erased data. The shard's leader proposes the compactions that remove
@@ -136,56 +129,3 @@ async fn delete_state_store_if_redacted(shard: &Shard) -> Result<()> {
     .await
 }
 
-/// Waits until every journal file that held an erased log entry has been wiped. That takes several steps. One `Seal`
-/// command moves the entry to a segment, and the journal purges the entry at the next `Seal`. The file is released only
-/// when every shard has purged its entries in that file.
-async fn wipe_erased_entries_from_journal(
-    shards: &ShardsSharingJournal<'_>,
-    journal: &Journal,
-    unclean: &[ReplicaWithErasedData],
-) -> Result<()> {
-    journal.zero_recycled(true);
-    // First wait until the entries with erased data are purged. Until then, the journal could copy them into a newer
-    // file.
-    let is_purged =
-        |one: &ReplicaWithErasedData| journal.shard_log(one.shard.id()).purged.is_some_and(|id| id.index >= one.upto);
-    flush_journals_to_segments_until(shards, || unclean.iter().all(is_purged)).await?;
-    let newest = journal.newest_file();
-    journal.begin_next_file();
-    flush_journals_to_segments_until(shards, || journal.oldest_trace() > newest).await
-}
-
-/// Moves the journal entries of all shards into segment files, and repeats that periodically until `holds` returns
-/// true. Each round flushes twice in a row, so that the entries can be purged from the journal.
-async fn flush_journals_to_segments_until(shards: &ShardsSharingJournal<'_>, holds: impl Fn() -> bool) -> Result<()> {
-    loop {
-        flush_journals_to_segments_twice(&shards.all()).await?;
-        for _ in 0..POLLS_BEFORE_SEALING_AGAIN {
-            if holds() {
-                return Ok(());
-            }
-            let Some(first) = shards.data.first() else { return Ok(()) };
-            sleep_poll_interval(first).await?;
-        }
-    }
-}
-
-/// Makes each shard flush its journal to a segment file two more times, through `Seal` commands. `Seal` commands that
-/// other nodes propose to clean up after an erasure count towards the two.
-async fn flush_journals_to_segments_twice(shards: &[Arc<Shard>]) -> Result<()> {
-    // First check that every shard has a leader, because this attempt fails otherwise. Without the check, every retry
-    // would add two segments to each of the other shards before failing.
-    for shard in shards {
-        shard.read_barrier().await?;
-    }
-    let generation = |shard: &Shard| shard.read(|state, _| state.generation());
-    let began: Vec<u64> = shards.iter().map(|shard| generation(shard)).collect();
-    for round in 0..2 {
-        for (shard, began) in shards.iter().zip(&began) {
-            if generation(shard) <= began + round {
-                shard.seal().await?;
-            }
-        }
-    }
-    Ok(())
-}

@@ -3,7 +3,8 @@
 //!
 //! Invariant: the `Erased` command is proposed only if all replicas confirm within the same polling round. Every node
 //! polls its peers, so that any node can list the pending replicas, but only leaders propose. One call to a node covers
-//! all its shards. Learners must confirm too. A replica that is leaving stays pending until its node is removed.
+//! all its shards. Learners must confirm too. A replica that is leaving stays pending until its node has deleted
+//! it and wiped its journal, or is removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,24 +19,44 @@ use crate::shard::Shard;
 use crate::state::Erasure;
 
 /// Polls the other replicas once for their erasure progress on these shards, and completes the erasures that all have
-/// confirmed.
-pub(super) async fn confirm_erasures_once(shards: &[Arc<Shard>], transport: Option<&dyn Transport>) {
+/// confirmed. `meta` is the local replica of the meta shard, which stores the cluster map.
+pub(super) async fn confirm_erasures_once(
+    shards: &[Arc<Shard>],
+    meta: Option<&Arc<Shard>>,
+    transport: Option<&dyn Transport>,
+) {
+    let are_holders_current = match meta {
+        Some(meta) => look_up_data_holders(shards, meta).await,
+        None => true,
+    };
     if let Some(transport) = transport {
-        join_all(
-            other_nodes_that_may_hold_data(shards)
-                .into_iter()
-                .map(|node| query_node_erasure_progress(shards, transport, node)),
-        )
-        .await;
+        let nodes = other_nodes_that_may_hold_data(shards).into_iter();
+        join_all(nodes.map(|node| query_node_erasure_progress(shards, transport, node))).await;
     }
-    join_all(shards.iter().filter(|shard| shard.leads()).map(|shard| complete_confirmed_erasures(shard))).await;
+    if are_holders_current {
+        join_all(shards.iter().filter(|shard| shard.leads()).map(|shard| complete_confirmed_erasures(shard))).await;
+    }
+}
+
+/// In a cluster with a replica count, records for each shard the nodes on which the cluster map lists a replica of it.
+/// Returns false if that list may be outdated, and so may lack a node that has a copy of the erased data.
+async fn look_up_data_holders(shards: &[Arc<Shard>], meta: &Shard) -> bool {
+    let map = || meta.read(|state, _| state.cluster_map().cloned()).filter(|map| map.replica_count().is_some());
+    if map().is_none() {
+        return true;
+    }
+    let is_current = meta.read_barrier().await.is_ok();
+    let Some(map) = map() else { return false };
+    for shard in shards {
+        let replicas = map.replicas_of(shard.id()).into_iter().chain(map.retired_of(shard.id()));
+        shard.core.sealing().erasure().set_data_holders(replicas.map(|replica| replica.node()).collect());
+    }
+    is_current
 }
 
 fn other_nodes_that_may_hold_data(shards: &[Arc<Shard>]) -> BTreeSet<NodeId> {
-    let groups = shards.iter().filter_map(|shard| shard.group.as_ref());
-    groups
-        .flat_map(|group| group.nodes_that_may_hold_data().into_iter().filter(move |node| *node != group.node()))
-        .collect()
+    let this = shards.iter().find_map(|shard| shard.group.as_ref()).map(|group| group.node());
+    shards.iter().flat_map(|shard| shard.nodes_that_may_hold_data()).filter(|node| Some(*node) != this).collect()
 }
 
 async fn query_node_erasure_progress(shards: &[Arc<Shard>], transport: &dyn Transport, node: NodeId) {

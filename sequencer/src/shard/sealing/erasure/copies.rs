@@ -5,7 +5,6 @@
 //! not find `Searched` searches again.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use futures::future::try_join_all;
 use logstore::id::{LogIndex, SegmentOrdinal};
@@ -14,6 +13,7 @@ use tokio::sync::Notify;
 use super::{execute_on_shard, run_blocking, seal_upto, sleep_poll_interval};
 use crate::redaction::{Erased, search};
 use crate::shard::Shard;
+use crate::shard::host::replicas::HostedReplicas;
 use crate::state::{ErasedRow, Erasure, Key, RedactionTarget};
 use crate::{Command, Error, Level, Outcome, Redaction, Result};
 
@@ -22,11 +22,11 @@ const REDACTIONS_IN_FLIGHT_MAX: usize = 256;
 
 /// Searches the shards that this node leads for copies of erased text, one shard at a time. A new search starts each
 /// time the `Notify` named `asked` is signalled.
-pub(super) async fn run_erased_copy_search_loop(shards: &[Arc<Shard>], asked: &Notify) {
+pub(super) async fn run_erased_copy_search_loop(replicas: &HostedReplicas, asked: &Notify) {
     let mut searched_upto = BTreeMap::new();
     loop {
         asked.notified().await;
-        for shard in shards.iter().filter(|shard| shard.leads()) {
+        for shard in replicas.running().iter().filter(|shard| shard.leads()) {
             let upto: &mut LogIndex = searched_upto.entry(shard.id()).or_default();
             let mut new = erasures_needing_copied_text_removal(shard);
             new.retain(|erasure| erasure.upto > *upto);

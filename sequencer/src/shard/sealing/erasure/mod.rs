@@ -13,23 +13,25 @@
 mod clean;
 mod confirm;
 mod copies;
+mod journal;
 mod progress;
 
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select;
-use logstore::Journal;
 use logstore::id::LogIndex;
 use tokio::sync::Notify;
 
 use crate::raft::transport::Transport;
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
+use crate::shard::host::replicas::HostedReplicas;
 use crate::state::Erasure;
 use crate::{Command, Error, Outcome, Result, runtime};
 
+pub(crate) use journal::wipe_deleted_entries;
 pub(crate) use progress::ErasureProgress;
 pub use progress::PendingReplica;
 
@@ -43,45 +45,20 @@ struct ReplicaWithErasedData {
     upto: LogIndex,
 }
 
-/// The shards that share a node's journal. A journal file can be released only when every shard has purged its entries
-/// from that file.
-struct ShardsSharingJournal<'a> {
-    data: &'a [Arc<Shard>],
-    /// The meta shard, which holds the cluster map. Set once that shard has been created.
-    meta: &'a OnceLock<Arc<Shard>>,
-}
-
-impl ShardsSharingJournal<'_> {
-    fn all(&self) -> Vec<Arc<Shard>> {
-        self.data.iter().chain(self.meta.get()).cloned().collect()
-    }
-}
-
-/// Drives the erasures of a node's shards until the node stops. `transport` is `None` on a standalone node.
-pub(crate) async fn run(
-    shards: Vec<Arc<Shard>>,
-    meta: Arc<OnceLock<Arc<Shard>>>,
-    journal: Journal,
-    transport: Option<Arc<dyn Transport>>,
-) {
+/// Drives the erasures of a node's replicas until the node stops. `transport` is `None` on a standalone node.
+pub(crate) async fn run(replicas: Arc<HostedReplicas>, transport: Option<Arc<dyn Transport>>) {
     // Search for copies of erased text concurrently with the cleanup. Running them in sequence could deadlock: this
     // node's cleanup may wait for another leader's search, while that leader's cleanup waits for this node's search.
     let search = Notify::new();
-    let users = ShardsSharingJournal { data: &shards, meta: &meta };
-    let cleaning = pin!(run_erasure_cleanup_loop(&users, &journal, transport.as_deref(), &search));
-    select(cleaning, pin!(copies::run_erased_copy_search_loop(&shards, &search))).await;
+    let cleaning = pin!(run_erasure_cleanup_loop(&replicas, transport.as_deref(), &search));
+    select(cleaning, pin!(copies::run_erased_copy_search_loop(&replicas, &search))).await;
 }
 
-async fn run_erasure_cleanup_loop(
-    users: &ShardsSharingJournal<'_>,
-    journal: &Journal,
-    transport: Option<&dyn Transport>,
-    search: &Notify,
-) {
-    while !users.data.iter().any(|shard| shard.core.is_stopped()) {
+async fn run_erasure_cleanup_loop(replicas: &HostedReplicas, transport: Option<&dyn Transport>, search: &Notify) {
+    while !replicas.is_stopping() {
         // Read on a blocking thread, because the read waits for the state lock and would otherwise stall an async
         // worker.
-        let all = users.data.to_vec();
+        let all = replicas.running();
         let Ok(erasing) = runtime::blocking(move || shards_with_pending_erasures(all)).await else { return };
         let unclean: Vec<ReplicaWithErasedData> = erasing.iter().filter_map(replica_needing_cleanup).collect();
         if !unclean.is_empty() {
@@ -89,29 +66,30 @@ async fn run_erasure_cleanup_loop(
             // status stays current.
             let rounds = async {
                 loop {
-                    run_erasure_search_and_confirm_once(&erasing, transport, search).await;
+                    run_erasure_search_and_confirm_once(replicas, &erasing, transport, search).await;
                 }
             };
-            select(pin!(clean::clean(users, journal, &unclean)), pin!(rounds)).await;
+            select(pin!(clean::clean(replicas, &unclean)), pin!(rounds)).await;
         }
-        run_erasure_search_and_confirm_once(&erasing, transport, search).await;
+        run_erasure_search_and_confirm_once(replicas, &erasing, transport, search).await;
     }
 }
 
 async fn run_erasure_search_and_confirm_once(
+    replicas: &HostedReplicas,
     erasing: &[Arc<Shard>],
     transport: Option<&dyn Transport>,
     search: &Notify,
 ) {
     if !erasing.is_empty() {
         search.notify_one();
-        confirm::confirm_erasures_once(erasing, transport).await;
+        confirm::confirm_erasures_once(erasing, replicas.meta(), transport).await;
     }
     runtime::sleep(POLL_INTERVAL).await;
 }
 
 fn shards_with_pending_erasures(mut shards: Vec<Arc<Shard>>) -> Vec<Arc<Shard>> {
-    shards.retain(|shard| shard.read(|state, _| !state.erasures().list().is_empty()));
+    shards.retain(|shard| !shard.is_stopped() && shard.read(|state, _| !state.erasures().list().is_empty()));
     shards
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: `clean_upto`, the log index up to which erased data is known to be gone, only covers files that were
 //! checked. It is reset when segments from another replica are installed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use logstore::id::{LogIndex, NodeId};
 use parking_lot::Mutex;
@@ -36,6 +36,8 @@ struct ErasureState {
     /// Each other replica's latest response: the log index up to which it has removed erased data, or why that is
     /// unknown.
     others: BTreeMap<NodeId, Result<LogIndex, PendingReason>>,
+    /// The nodes on which the cluster map lists a replica of the shard. `None` if any node may hold one.
+    holders: Option<BTreeSet<NodeId>>,
 }
 
 impl ErasureProgress {
@@ -82,6 +84,10 @@ impl ErasureProgress {
         self.0.lock().others.insert(node, answer);
     }
 
+    pub(super) fn set_data_holders(&self, nodes: BTreeSet<NodeId>) {
+        self.0.lock().holders = Some(nodes);
+    }
+
     fn pending_replicas(&self, here: NodeId, members: &[NodeId], upto: LogIndex) -> Vec<PendingReplica> {
         let known = self.0.lock();
         let pending = |&node: &NodeId| {
@@ -101,7 +107,16 @@ impl Shard {
     /// are sorted by node id.
     pub fn replicas_pending(&self, erasure: &Erasure) -> Vec<PendingReplica> {
         let Some(group) = &self.group else { return Vec::new() };
-        self.core.sealing().erasure().pending_replicas(group.node(), &group.nodes_that_may_hold_data(), erasure.upto)
+        self.core.sealing().erasure().pending_replicas(group.node(), &self.nodes_that_may_hold_data(), erasure.upto)
+    }
+
+    /// The nodes that must confirm an erasure, ascending.
+    pub(super) fn nodes_that_may_hold_data(&self) -> Vec<NodeId> {
+        let Some(group) = &self.group else { return Vec::new() };
+        let holders = self.core.sealing().erasure().0.lock().holders.clone();
+        let Some(mut nodes) = holders else { return group.nodes_that_may_hold_data().into_vec() };
+        nodes.extend(group.members());
+        nodes.into_iter().collect()
     }
 }
 

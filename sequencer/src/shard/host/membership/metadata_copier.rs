@@ -1,0 +1,66 @@
+//! Copies the cluster metadata from the first shard to the meta shard, of which every node has a replica.
+//!
+//! It runs at the first shard's leader, and only in a cluster with a replica count. Two copiers at once would do no
+//! harm, because every copy is a compare-and-swap.
+
+use super::{Membership, RETRY_DELAY};
+use crate::shard::Shard;
+use crate::state::{METADATA_SHARD, VersionedMetadata};
+use crate::{Command, Outcome, runtime};
+
+/// Maximum items that one command changes. They fit in one ordinary log entry.
+const ITEMS_PER_COMMAND_MAX: usize = 32;
+
+impl Membership {
+    /// Keeps the meta shard's copy of the cluster metadata up to date while this node leads the first shard. Runs
+    /// forever.
+    pub(super) async fn copy_metadata(&self, meta: &Shard) {
+        loop {
+            let first = self.until(|| self.placed_map().and_then(|_| self.replicas.get(METADATA_SHARD))).await;
+            let original = first.read(|state, _| state.versioned_metadata());
+            let copy = meta.read(|state, _| state.versioned_metadata());
+            let command = next_copy_command(&original, &copy).filter(|_| first.leads());
+            drop(first);
+            let Some(command) = command else {
+                runtime::sleep(RETRY_DELAY).await;
+                continue;
+            };
+            if meta.execute(command).await != Ok(Outcome::Done) {
+                runtime::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// The newest cluster metadata that this node has seen: in its replica `first` of the first shard, in the meta
+    /// shard's copy, or in a response from another node.
+    pub(crate) fn newest_metadata(&self, first: Option<&Shard>) -> VersionedMetadata {
+        for shard in self.meta_shard().map(|meta| &**meta).into_iter().chain(first) {
+            self.record_metadata(shard.read(|state, _| state.versioned_metadata()));
+        }
+        self.metadata.lock().clone()
+    }
+
+    /// Remembers a version of the cluster metadata, unless this node has seen a newer one.
+    pub(crate) fn record_metadata(&self, seen: VersionedMetadata) {
+        let mut newest = self.metadata.lock();
+        if seen.index >= newest.index {
+            *newest = seen;
+        }
+    }
+}
+
+/// The command that brings the copy closer to the original, if they differ. Deletions come first, so that the
+/// copy never has too many items.
+fn next_copy_command(
+    original: &VersionedMetadata,
+    copy: &VersionedMetadata,
+) -> Option<Command> {
+    let (upto, after, original, copy) = (original.index, copy.index, &original.items, &copy.items);
+    let removed = copy.iter().filter(|(name, _)| original.get(name).is_none()).map(|(name, _)| name.to_owned());
+    let removed: Vec<String> = removed.take(ITEMS_PER_COMMAND_MAX).collect();
+    let changed = original.iter().filter(|(name, value)| copy.get(name) != Some(*value));
+    let changed = changed.take(ITEMS_PER_COMMAND_MAX - removed.len());
+    let changed: Vec<_> = changed.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let is_needed = upto >= after && !(removed.is_empty() && changed.is_empty());
+    is_needed.then_some(Command::CopyMetadata { after, upto, removed, changed })
+}

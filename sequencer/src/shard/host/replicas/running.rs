@@ -1,0 +1,159 @@
+//! Loads one replica, and starts and stops its tasks.
+//!
+//! Invariants: a replica answers its peers as soon as it is registered, because elections depend on that. A data shard's
+//! tasks start only after all committed entries have been applied. From then on, the shard writes its segment files
+//! even if other shards are still catching up, which can take hours on a joining node.
+
+use std::sync::Arc;
+
+use logstore::id::{ReplicaId, ShardId};
+
+use crate::Result;
+use crate::raft::group::Group;
+use crate::runtime::{self, Task};
+use crate::shard::core::{CoreOptions, ShardCore};
+use crate::shard::forward::{Forwarder, LeaderEndpoint};
+use crate::shard::host::opening::ShardOpener;
+use crate::shard::proposer::{Proposer, ProposerLimits, ProposerTask};
+use crate::shard::route::ShardRouter;
+use crate::shard::sealing::{self, CompactionPause, CompactionPolicy, RestoredShard, SealPolicy};
+use crate::shard::{SequencerOptions, Shard, outbox};
+
+/// The ratio of the size of a shard's row cache to the size of the redb page cache of its state store. The page cache
+/// holds mostly interior B-tree pages.
+const ROW_CACHE_TO_PAGE_CACHE_RATIO: usize = 8;
+
+/// A replica whose Raft group has started, with its tasks.
+pub(in crate::shard::host) struct RunningReplica {
+    pub(in crate::shard::host) shard: Arc<Shard>,
+    pub(in crate::shard::host) group: Group,
+    /// Receives the proposals that other nodes forward. `None` on a standalone node.
+    endpoint: Option<Arc<LeaderEndpoint>>,
+    /// The tasks that end once the shard refuses proposals.
+    proposers: Vec<Task<()>>,
+    /// The tasks that end once the shard's state machine has stopped.
+    others: Vec<Task<()>>,
+}
+
+impl ShardOpener {
+    /// Starts the local replica of the meta shard with its tasks. Does not wait for a leader.
+    pub(in crate::shard::host) async fn start_meta_replica(&self, id: ReplicaId) -> Result<RunningReplica> {
+        let mut replica = self.load_replica(ShardId::META, id).await?;
+        self.register(&replica);
+        self.start_proposer_and_segment_writers(&mut replica);
+        self.accept_forwarded_proposals(&replica);
+        self.start_sealing_triggers(&mut replica);
+        Ok(replica)
+    }
+
+    /// Reads a replica's segments, replays its log and starts its Raft group.
+    pub(super) async fn load_replica(&self, shard: ShardId, id: ReplicaId) -> Result<RunningReplica> {
+        let options = CoreOptions {
+            row_cache_bytes: (self.options.row_cache_bytes / self.expected_replica_count()) as usize,
+            tail_bytes: self.options.tail_bytes,
+            seal_bytes: self.options.seal_bytes,
+        };
+        let store_bytes = options.row_cache_bytes / ROW_CACHE_TO_PAGE_CACHE_RATIO;
+        let restored = self.maintenance.restore(shard, self.cache.clone(), store_bytes).await;
+        let RestoredShard { state, sealed, rows, checkpoint } = restored?;
+        let core = Arc::new(ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options));
+        let repairs = self.maintenance.watch(&core);
+        match Group::start(id, self.journal.clone(), core.clone(), checkpoint, self.others.peers(shard)).await {
+            Ok(group) => Ok(self.assemble(core, group, repairs)),
+            Err(error) => {
+                core.stop();
+                repairs.done().await;
+                Err(error)
+            }
+        }
+    }
+
+    fn assemble(&self, core: Arc<ShardCore>, group: Group, repairs: Task<()>) -> RunningReplica {
+        let limits = ProposerLimits {
+            entry_bytes_max: self.options.entry_bytes_max,
+            entries_in_flight: self.options.entries_in_flight.max(1),
+            queue_commands_max: self.options.queue_commands_max,
+            queue_bytes_max: self.options.queue_bytes_max,
+            unsealed_bytes_max: self.options.unsealed_bytes_max,
+        };
+        let proposer = Proposer::new(limits, group.queued_command_count().clone());
+        let forwarding = self.others.transport.clone().map(|transport| {
+            let endpoint = LeaderEndpoint::new(core.clone(), group.clone(), proposer.clone());
+            (endpoint.clone(), Forwarder::new(endpoint, transport, self.forward_limits()))
+        });
+        let (endpoint, forward) = forwarding.unzip();
+        let SequencerOptions { merge_inputs, drop_within, keeps_sealed, .. } = self.options;
+        let shard = Shard {
+            core,
+            proposer,
+            forward,
+            group: Some(group.clone()),
+            journal: self.journal.clone(),
+            clock: self.clock.clone(),
+            merge_when: CompactionPolicy::new(merge_inputs, drop_within, self.clock.clone()),
+            keeps_sealed,
+            damage: Vec::new(),
+        };
+        RunningReplica { shard: Arc::new(shard), group, endpoint, proposers: Vec::new(), others: vec![repairs] }
+    }
+
+    /// Registers a replica's Raft group, so that requests from peers reach it and it receives timer ticks.
+    pub(super) fn register(&self, replica: &RunningReplica) {
+        self.others.replicas.register_group(replica.group.clone());
+        self.ticker.watch(self.options.node, replica.group.clone());
+    }
+
+    /// Starts a replica's proposer, in a cluster its forwarder, and the tasks that carry out the `Seal` and `Merge`
+    /// commands in its log.
+    pub(super) fn start_proposer_and_segment_writers(&self, replica: &mut RunningReplica) {
+        let RunningReplica { shard, group, proposers, others, .. } = replica;
+        let (journal, clock) = (self.journal.clone(), self.clock.clone());
+        let proposer = ProposerTask::new(shard.proposer.clone(), shard.core.clone(), group.clone(), journal, clock);
+        proposers.push(runtime::spawn(proposer.run()));
+        proposers.extend(shard.forward.clone().map(|forward| runtime::spawn(forward.run())));
+        others.push(runtime::spawn(sealing::run(shard.clone(), self.sealing.clone())));
+        others.push(runtime::spawn(sealing::run_merges(shard.clone(), self.sealing.clone())));
+    }
+
+    /// Lets other nodes forward proposals to a replica whose proposer has started.
+    pub(super) fn accept_forwarded_proposals(&self, replica: &RunningReplica) {
+        if let Some(endpoint) = &replica.endpoint {
+            self.others.replicas.set_proposal_handler(endpoint.clone());
+        }
+    }
+
+    /// Starts the tasks that work while this node leads a data shard: they deliver its outbox, and propose its `Seal`
+    /// and `Merge` commands.
+    pub(super) fn start_leader_tasks(&self, replica: &mut RunningReplica, router: &Arc<ShardRouter>) {
+        let gate = self.others.replicas.effect_gate().clone();
+        replica.others.push(runtime::spawn(outbox::run_delivery(replica.shard.clone(), router.clone(), gate)));
+        self.start_sealing_triggers(replica);
+    }
+
+    fn start_sealing_triggers(&self, replica: &mut RunningReplica) {
+        let RunningReplica { shard, others, .. } = replica;
+        let when = SealPolicy { bytes: self.options.seal_bytes, age_ms: self.options.seal_age.as_millis() as u64 };
+        others.push(runtime::spawn(sealing::propose_seals(shard.clone(), when)));
+        others.push(runtime::spawn(sealing::propose_merges(shard.clone(), shard.merge_when.clone())));
+    }
+
+    /// Stops a replica's proposer, lets work in flight finish, and stops its Raft group. Afterwards the replica writes
+    /// nothing to the journal or to its files.
+    pub(in crate::shard::host) async fn stop_replica(&self, replica: RunningReplica) {
+        let RunningReplica { shard, group, proposers, others, .. } = replica;
+        shard.close();
+        for task in proposers {
+            task.done().await;
+        }
+        shard.core.stop();
+        for task in others {
+            task.done().await;
+        }
+        self.ticker.unwatch(shard.id());
+        self.others.replicas.unregister(shard.id());
+        group.stop().await;
+        group.wait_for_segment_receiver().await;
+        // Beginning a pause waits for an installation of segments, or a repair of the manifest, that is under way.
+        drop(CompactionPause::begin(&shard.core).await);
+    }
+}
