@@ -45,5 +45,9 @@ pub(crate) fn read_meta_state(journal: &Journal) -> Result<StoredMetaState> {
             replica.apply(&entry)?;
         }
     }
-    Ok(replica.read_state(|state| StoredMetaState { map: state.cluster_map().cloned(), history: state.history(), metadata: state.versioned_metadata() }))
+    Ok(replica.read_state(|state| StoredMetaState {
+        map: state.cluster_map().cloned(),
+        history: state.history(),
+        metadata: state.versioned_metadata(),
+    }))
 }

@@ -9,13 +9,13 @@ use logstore::id::{NodeId, ShardId};
 use super::clients::{Client, ClientStats, make_groups};
 use super::cluster::Cluster;
 use super::faults::{FaultTarget, inject_random_fault};
-use super::members::{ALL_SHARDS, call_on};
-use crate::Level;
+use super::members::{call_on, plan_revisions};
 use crate::cluster::{Change, ChangeRefused, ChangeStage, ClusterMap, MediaDisposition};
 use crate::runtime::{self, Simulation, Task};
+use crate::{Level, Sequencer};
 
 /// The time allowed for one stage of a change, under any faults.
-const STAGE_TIMEOUT: Duration = Duration::from_secs(180);
+pub(super) const STAGE_TIMEOUT: Duration = Duration::from_secs(180);
 /// How often the operator looks at the cluster. A step of a change takes longer, because it needs a sync.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 /// The longest undisturbed time between two random faults.
@@ -40,8 +40,9 @@ pub(crate) struct Operator {
     pub(crate) faults: Faults,
     /// The number of faults injected so far.
     injected: usize,
-    /// The newest map version and the count of committed memberships that have been seen.
-    step: (u64, u64),
+    /// The newest map version, the count of changes to shards' plans, and the count of committed memberships that have
+    /// been seen.
+    step: (u64, u64, u64),
     next_fault_at: Duration,
     is_writing: Arc<AtomicBool>,
     clients: Vec<Task<ClientStats>>,
@@ -58,18 +59,26 @@ pub(crate) struct RunTotals {
 impl Operator {
     /// Starts a cluster at the first format level, with `clients` clients, and upgrades it under `faults`.
     pub(crate) async fn start(nodes: u64, clients: u64, faults: Faults) -> Operator {
-        let (cluster, is_writing) = (Cluster::found(nodes), Arc::new(AtomicBool::new(true)));
-        runtime::spawn(cluster.open.clone().check_invariants_periodically());
-        make_groups(&cluster.open).await;
-        let start_client = |number| {
-            let (client, is_writing) = (Client::new(number, cluster.open.clone()), is_writing.clone());
-            runtime::spawn(client.write_while(move || is_writing.load(Ordering::Relaxed)))
-        };
-        let clients = (0..clients).map(start_client).collect();
-        let next_fault_at = Simulation::elapsed();
-        let mut operator = Operator { cluster, faults, injected: 0, step: (0, 0), next_fault_at, is_writing, clients };
+        let mut operator = Operator::of(Cluster::found(nodes), faults);
+        operator.start_clients(clients).await;
         operator.upgrade().await;
         operator
+    }
+
+    /// The operator of a cluster that has just been powered on, and has no clients yet.
+    pub(super) fn of(cluster: Cluster, faults: Faults) -> Operator {
+        runtime::spawn(cluster.open.clone().check_invariants_periodically());
+        let (is_writing, next_fault_at) = (Arc::new(AtomicBool::new(true)), Simulation::elapsed());
+        Operator { cluster, faults, injected: 0, step: (0, 0, 0), next_fault_at, is_writing, clients: Vec::new() }
+    }
+
+    /// Creates the groups, and starts `count` clients that write to them.
+    pub(super) async fn start_clients(&mut self, count: u64) {
+        make_groups(&self.cluster.open).await;
+        for number in 0..count {
+            let (client, is_writing) = (Client::new(number, self.cluster.open.clone()), self.is_writing.clone());
+            self.clients.push(runtime::spawn(client.write_while(move || is_writing.load(Ordering::Relaxed))));
+        }
     }
 
     async fn upgrade(&mut self) {
@@ -174,8 +183,9 @@ impl Operator {
 
     /// Like [`Operator::wait_until`], for a condition on the map. A restarted node's older map does not count.
     pub(crate) async fn wait_for_map(&mut self, subject: NodeId, what: &str, holds: impl Fn(&ClusterMap) -> bool) {
-        let seen = self.step.0;
-        let holds = |cluster: &Cluster| cluster.newest_map().is_some_and(|map| map.version() >= seen && holds(&map));
+        let seen = (self.step.0, self.step.1);
+        let is_new = |map: &ClusterMap| (map.version(), plan_revisions(map)) >= seen;
+        let holds = |cluster: &Cluster| cluster.newest_map().is_some_and(|map| is_new(&map) && holds(&map));
         self.wait_until(subject, what, holds).await;
     }
 
@@ -186,7 +196,8 @@ impl Operator {
         self.next_fault_at = Simulation::elapsed() + Duration::from_millis(Simulation::draw() % FIRST_FAULT_MS_MAX);
         loop {
             let version = self.cluster.newest_map().map_or(0, |map| map.version()).max(self.step.0);
-            let step = (version, self.cluster.observe_memberships());
+            let revisions = self.cluster.newest_map().map_or(0, |map| plan_revisions(&map)).max(self.step.1);
+            let step = (version, revisions, self.cluster.observe_memberships());
             let is_new_step = std::mem::replace(&mut self.step, step) != step;
             if holds(&self.cluster) {
                 return;
@@ -202,10 +213,11 @@ impl Operator {
 
     /// Cuts the power of the node that is being changed, of a shard's leader, or of all nodes.
     async fn kill_a_participant(&mut self, subject: NodeId) {
-        let mut victims = match Simulation::draw() as usize % (ALL_SHARDS.len() + 2) {
+        let shards = self.cluster.all_shards();
+        let mut victims = match Simulation::draw() as usize % (shards.len() + 2) {
             0 => self.cluster.nodes().to_vec(),
             1 => vec![subject],
-            shard => self.leader_of(ALL_SHARDS[shard - 2]).into_iter().collect(),
+            shard => self.leader_of(shards[shard - 2]).into_iter().collect(),
         };
         victims.retain(|node| self.cluster.nodes().contains(node));
         victims.iter().for_each(|node| self.cluster.power_off(*node));
@@ -243,6 +255,17 @@ impl Operator {
         self.faults = Faults::None;
         self.cluster.heal();
         self.wait_for_map(NodeId(0), "no change is in progress", |map| map.moves_in_progress() == 0).await;
+        let (totals, nodes) = self.stop_clients_and_check().await;
+        for group in nodes.iter().flat_map(|node| node.shards()).filter_map(|shard| shard.group.as_ref()) {
+            let mut found: Vec<u64> = group.voters().iter().map(|voter| voter.0).collect();
+            found.sort_unstable();
+            assert_eq!((&found[..], group.members().len()), (voters, nodes.len()), "{}", self.describe());
+        }
+        totals
+    }
+
+    /// Waits until the clients' last messages are stored, and checks the invariants. Also returns the nodes.
+    pub(super) async fn stop_clients_and_check(&mut self) -> (RunTotals, Vec<Arc<Sequencer>>) {
         self.is_writing.store(false, Ordering::Relaxed);
         let mut messages = 0;
         for client in std::mem::take(&mut self.clients) {
@@ -250,16 +273,11 @@ impl Operator {
             messages += written.unwrap_or_else(|| panic!("a client is stuck; {}", self.describe())).stored;
         }
         let nodes = self.cluster.check_final_state(&[]).await;
-        for group in nodes.iter().flat_map(|node| node.shards()).filter_map(|shard| shard.group.as_ref()) {
-            let mut found: Vec<u64> = group.voters().iter().map(|voter| voter.0).collect();
-            found.sort_unstable();
-            assert_eq!((&found[..], group.members().len()), (voters, nodes.len()), "{}", self.describe());
-        }
-        RunTotals { messages, faults: self.injected, ended: Simulation::elapsed() }
+        (RunTotals { messages, faults: self.injected, ended: Simulation::elapsed() }, nodes)
     }
 
-    fn describe(&self) -> String {
-        let groups = ALL_SHARDS.into_iter().flat_map(|shard| self.cluster.net.groups(shard));
+    pub(super) fn describe(&self) -> String {
+        let groups = self.cluster.all_shards().into_iter().flat_map(|shard| self.cluster.net.groups(shard));
         let groups: Vec<String> = groups
             .map(|group| {
                 let (shard, replica, last) = (group.shard(), group.replica(), group.status().last_index);

@@ -22,7 +22,7 @@ pub(crate) async fn register_users_until(open: Arc<RunningNodes>, until: Duratio
         let (name, request) = (format!("user {number}"), ClientMsgId(number as u128 + 1));
         let home = name_home(&name);
         let command = Command::ClaimName { name, looks: Vec::new(), seed, request };
-        match execute_with_retries(&open, |sequencer: &Sequencer| sequencer.shard_of(home).clone(), command).await {
+        match execute_with_retries(&open, |sequencer: &Sequencer| sequencer.handle_of(home).clone(), command).await {
             Outcome::Claimed { user, .. } => claimed.push(user),
             other => panic!("a name claim returned an unexpected result: {other:?}"),
         }

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::cluster::RunningNodes;
 use super::invariants::{Ack, body};
 use crate::runtime::{self, Simulation};
-use crate::shard::{Sequencer, Shard};
+use crate::shard::{Sequencer, ShardHandle};
 use crate::{Command, Outcome, PipelineSlot, Proposal, ProposalResult, Refusal, Send, Stored};
 
 /// The number of groups. Each client writes to one.
@@ -164,7 +164,7 @@ impl Client {
         (self.next, self.in_flight) = (end, self.in_flight + (end - first));
         let answered = self.answered.clone();
         let reply = Box::new(move |results| drop(answered.send(BatchResponse { first, results })));
-        sequencer.shard_of(self.conversation()).propose(Proposal { commands, pipeline, reply });
+        sequencer.handle_of(self.conversation()).propose(Proposal { commands, pipeline, reply });
     }
 
     fn build_send_command(&self, at: usize) -> Send {
@@ -216,7 +216,7 @@ pub(crate) fn client_msg_id_at(now: TimeMs, unique: u128) -> ClientMsgId {
 /// Proposes a command at any running node, and retries until it gets an outcome.
 pub(crate) async fn execute_with_retries(
     open: &RunningNodes,
-    shard: impl Fn(&Sequencer) -> Arc<Shard>,
+    shard: impl Fn(&Sequencer) -> Arc<ShardHandle>,
     command: Command,
 ) -> Outcome {
     loop {
@@ -244,7 +244,7 @@ pub(crate) async fn make_groups(open: &RunningNodes) {
             name: group.to_string(),
             members: (0..CLIENT_COUNT).map(|client| UserId(1 + client)).collect(),
         };
-        let made = execute_with_retries(open, |sequencer| sequencer.shard_of(group).clone(), command).await;
+        let made = execute_with_retries(open, |sequencer| sequencer.handle_of(group).clone(), command).await;
         assert!(matches!(made, Outcome::Group { .. }), "{made:?}");
     }
 }

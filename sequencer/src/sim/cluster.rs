@@ -1,12 +1,10 @@
-//! A simulated cluster of sequencers. Each machine has a replica of every shard, a disk and a clock. Every applied
-//! entry is checked against the invariants.
+//! A simulated cluster of sequencers. Each machine has replicas, a disk and a clock.
 
 use std::collections::BTreeMap;
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logstore::id::{HistoryId, LogIndex, NodeId, ShardId, UserId};
+use logstore::id::{HistoryId, LogIndex, NodeId, UserId};
 use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::{Journal, JournalOptions};
 use parking_lot::Mutex;
@@ -14,14 +12,15 @@ use tokio::sync::{Notify, oneshot};
 
 use super::clocks::WallClock;
 use super::faults::FaultTarget;
-use super::invariants::{Ack, Invariants};
-use super::members::{Members, NodeFiles, run_member};
+use super::invariants::do_replicas_agree;
+use super::members::{NodeFiles, run_member};
 use super::network::{Net, SimulatedTransport};
 use super::try_open_journal;
 use crate::rpc::Replicas;
 use crate::runtime::{self, Machine, Simulation};
-use crate::shard::{RemoteReplicas, Sequencer, SequencerOptions, Shard, ShardStatus};
-use crate::tail::{TailReader, TailStep};
+use crate::shard::{RemoteReplicas, Sequencer, SequencerOptions, Shard};
+
+pub(crate) use super::running::RunningNodes;
 
 /// Time allowed for the nodes to converge after all faults are healed.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -70,22 +69,6 @@ pub(super) struct MachineState {
     is_rotten: bool,
     /// The node's files beside its log. `None` in a cluster whose members never change.
     pub(super) files: Option<Arc<Mutex<NodeFiles>>>,
-}
-
-/// The sequencers that are currently running, and the observations collected from them for the invariant checks.
-#[derive(Default)]
-pub(crate) struct RunningNodes {
-    sequencers: Mutex<BTreeMap<NodeId, Arc<Sequencer>>>,
-    seen: Mutex<Observations>,
-    pub(super) members: Members,
-}
-
-#[derive(Default)]
-struct Observations {
-    tails: BTreeMap<(NodeId, ShardId), TailReader>,
-    invariants: Invariants,
-    /// How often corruption kept a node from starting or continuing.
-    gave_up: usize,
 }
 
 impl MachineState {
@@ -179,25 +162,15 @@ impl Cluster {
         let Some(nodes) = runtime::within(CONVERGENCE_TIMEOUT, self.wait_for_convergence()).await else {
             panic!("the nodes did not converge; {}", self.open.describe_nodes());
         };
-        self.open.check_new_entries();
-        // Stop observing the shards' logs, because a cross-shard message may be redelivered while the final check reads
-        // files.
-        let invariants = {
-            let mut seen = self.open.seen.lock();
-            seen.tails.clear();
-            std::mem::take(&mut seen.invariants)
-        };
-        invariants.check_final_state(&nodes, claimed).await;
-        self.open.seen.lock().invariants = invariants;
+        self.open.check_final_state(&nodes, claimed).await;
         nodes
     }
 
     async fn wait_for_convergence(&self) -> Vec<Arc<Sequencer>> {
         loop {
             let nodes = self.open.all();
-            let are_same =
-                nodes.iter().all(|node| applied_and_sealed_per_shard(node) == applied_and_sealed_per_shard(&nodes[0]));
-            if nodes.len() == self.nodes.len() && are_same && !nodes[0].shards().iter().any(has_work) {
+            let is_idle = || !nodes.iter().any(|node| node.local_replicas().iter().any(has_work));
+            if nodes.len() == self.nodes.len() && do_replicas_agree(&nodes, applied_and_sealed) && is_idle() {
                 return nodes;
             }
             Simulation::sleep(Duration::from_millis(50)).await;
@@ -205,10 +178,9 @@ impl Cluster {
     }
 }
 
-/// For each shard of the node: the applied log index, and the number of the last seal whose segment is published.
-fn applied_and_sealed_per_shard(node: &Arc<Sequencer>) -> Vec<(LogIndex, u64)> {
-    let of = |shard: &Arc<Shard>| (shard.applied(), shard.core.sealing().published());
-    node.shards().iter().map(of).collect()
+/// A replica's applied log index, and the number of the last seal whose segment is published.
+fn applied_and_sealed(shard: &Shard) -> (LogIndex, u64) {
+    (shard.applied(), shard.core.sealing().published())
 }
 
 /// Whether a shard has undelivered cross-shard effects, or a segment still to write.
@@ -244,12 +216,12 @@ impl FaultTarget for Cluster {
 
     fn leaders(&self) -> Vec<NodeId> {
         let open = self.open.sequencers.lock();
-        let leads = |sequencer: &Arc<Sequencer>| sequencer.shards().iter().any(|shard| shard.leads());
+        let leads = |sequencer: &Arc<Sequencer>| sequencer.local_replicas().iter().any(|shard| shard.leads());
         open.iter().filter(|(_, sequencer)| leads(sequencer)).map(|(node, _)| *node).collect()
     }
 
     async fn transfer_leadership_to(&self, to: NodeId) {
-        for shard in self.open.all().iter().flat_map(|node| node.shards()).filter(|shard| shard.leads()) {
+        for shard in self.open.all().iter().flat_map(|node| node.local_replicas()).filter(|shard| shard.leads()) {
             let Some(group) = &shard.group else { continue };
             let _ = runtime::within(Duration::from_secs(1), group.raft().trigger().transfer_leader(to.0)).await;
         }
@@ -277,7 +249,9 @@ async fn run_node(node: NodeId, voters: Vec<NodeId>, parts: MachineState, net: A
     };
     let ended = lived.await;
     assert!(ended.is_ok() || parts.is_rotten, "node {node} stopped although its disk is not corrupt: {ended:?}");
-    open.seen.lock().gave_up += usize::from(ended.is_err());
+    if ended.is_err() {
+        open.record_corruption_stop();
+    }
     net.disconnect_node(node);
     drop(open.unregister_node(node));
     Simulation::cut_power(Machine(node.0));
@@ -291,90 +265,4 @@ fn open_node_journal(parts: &MachineState, failed: Arc<Notify>) -> Result<Journa
         failed.notify_one();
     };
     try_open_journal(&parts.disk, options, Box::new(on_fatal)).map_err(|error| error.to_string())
-}
-
-impl RunningNodes {
-    /// The sequencer of a node, if it is running.
-    pub(crate) fn get(&self, node: NodeId) -> Option<Arc<Sequencer>> {
-        self.sequencers.lock().get(&node).cloned()
-    }
-
-    /// All running sequencers.
-    pub(crate) fn all(&self) -> Vec<Arc<Sequencer>> {
-        self.sequencers.lock().values().cloned().collect()
-    }
-
-    /// Any one running sequencer.
-    pub(crate) fn any(&self) -> Option<Arc<Sequencer>> {
-        let all = self.all();
-        all.get((Simulation::draw() % all.len().max(1) as u64) as usize).cloned()
-    }
-
-    /// Records an acknowledgement that a client received.
-    pub(crate) fn record_ack(&self, told: Ack) {
-        self.seen.lock().invariants.record_ack(told);
-    }
-
-    /// Feeds the entries applied since the last call to the invariant checks.
-    pub(crate) fn check_new_entries(&self) {
-        let Observations { tails, invariants, .. } = &mut *self.seen.lock();
-        for ((node, _), tail) in tails {
-            while let Some(step) = tail.try_next() {
-                if let TailStep::Batches(entries) = step {
-                    entries.iter().for_each(|entry| invariants.observe_entry(*node, entry));
-                }
-            }
-        }
-        invariants.check_pending_acks();
-    }
-
-    /// Runs the invariant checks periodically.
-    pub(crate) async fn check_invariants_periodically(self: Arc<Self>) {
-        loop {
-            self.check_new_entries();
-            Simulation::sleep(Duration::from_millis(100)).await;
-        }
-    }
-
-    /// How often corruption kept a node from starting or continuing.
-    pub(crate) fn corruption_stop_count(&self) -> usize {
-        self.seen.lock().gave_up
-    }
-
-    /// The number of commands with cross-shard messages (effects) that were delivered again after they had been
-    /// applied.
-    pub(crate) fn redelivered_effect_count(&self) -> usize {
-        self.seen.lock().invariants.redelivered_effect_count()
-    }
-
-    pub(super) fn register_node(&self, node: NodeId, sequencer: Arc<Sequencer>) {
-        let tails = sequencer.shards().iter().map(|shard| ((node, shard.id()), shard.tail(LogIndex(0))));
-        self.seen.lock().tails.extend(tails);
-        self.sequencers.lock().insert(node, sequencer);
-    }
-
-    /// Unregisters a node's sequencer. The caller drops it once its tasks are gone.
-    fn unregister_node(&self, node: NodeId) -> Option<Arc<Sequencer>> {
-        self.check_new_entries();
-        self.members.unregister(node);
-        self.seen.lock().tails.retain(|(of, _), _| *of != node);
-        self.sequencers.lock().remove(&node)
-    }
-
-    /// Describes each shard's leader and progress on every node.
-    pub(crate) fn describe_nodes(&self) -> String {
-        let of = |shard: &Arc<Shard>| {
-            let status = shard.status();
-            let leader = shard.group.as_ref().and_then(|group| group.leader());
-            let (waits, published) = (shard.read(|state, _| state.outbox_targets()), shard.core.sealing().published());
-            let ShardStatus { shard, term, last_index, applied, troubles, .. } = status;
-            format!(
-                "shard {shard}: led by {leader:?} in term {term}, {applied} of {last_index} entries applied, \
-                     {published} seals published, effects pending for shards {waits:?}, problems: {troubles:?}"
-            )
-        };
-        let shards = |node: &Sequencer| node.shards().iter().map(of).collect::<Vec<_>>().join("; ");
-        let open = self.sequencers.lock();
-        open.iter().map(|(node, of)| format!("node {node}: {}", shards(of.deref()))).collect::<Vec<_>>().join("\n")
-    }
 }

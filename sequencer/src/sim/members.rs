@@ -15,16 +15,17 @@ use super::cluster::{Cluster, MachineState, RunningNodes, options};
 use super::faults::FaultTarget;
 use super::invariants::MembershipChecker;
 use super::network::Net;
+use super::placement::Layout;
 use crate::cluster::ClusterMap;
 use crate::rpc::{JoinCall, PeerDirectory};
 use crate::runtime::{self, Machine, Simulation};
-use crate::shard::RemoteReplicas;
 use crate::shard::host::member::{local_replica_id, open_replicas};
 use crate::shard::host::membership::{MemberIdentity, Membership};
 use crate::shard::host::opening::ShardOpener;
+use crate::shard::{RemoteReplicas, SequencerOptions, Shard};
 use crate::{Clock, ClusterNode, Error, JoinError, JoinRequest, Level, NodeLevel, PeerList};
 
-/// The shards of a simulated node, the meta shard included.
+/// The shards of a cluster with the default [`Layout`], the meta shard included.
 pub(crate) const ALL_SHARDS: [ShardId; 3] = [ShardId(0), ShardId(1), ShardId::META];
 /// How often a node asks a peer for its peer list, and repeats a request to join.
 const PEER_CALL_INTERVAL: Duration = Duration::from_millis(500);
@@ -46,9 +47,17 @@ pub(super) struct NodeFiles {
 pub(super) struct Members {
     running: Mutex<BTreeMap<NodeId, (Arc<Membership>, PeerDirectory)>>,
     checker: Mutex<MembershipChecker>,
+    /// Set before any node runs.
+    pub(super) layout: Mutex<Layout>,
 }
 
 impl NodeFiles {
+    fn of_founder(node: NodeId, founders: u64) -> NodeFiles {
+        let founder = |node: NodeId| ClusterNode { node, address: address_of(node), key: u128::from(node.0) };
+        let peers = PeerList::new(0, (1..=founders).map(NodeId).map(founder).collect(), Vec::new());
+        NodeFiles { key: founder(node).key, peers: Some(peers), ..NodeFiles::empty() }
+    }
+
     fn empty() -> NodeFiles {
         NodeFiles {
             key: u128::from(Simulation::draw()) << 64,
@@ -63,10 +72,7 @@ impl NodeFiles {
 impl Cluster {
     /// Founds a cluster whose members can change, once its format level has been raised.
     pub(crate) fn found(nodes: u64) -> Cluster {
-        let founder = |node: NodeId| ClusterNode { node, address: address_of(node), key: u128::from(node.0) };
-        let peers = PeerList::new(0, (1..=nodes).map(NodeId).map(founder).collect(), Vec::new());
-        let files = |node| NodeFiles { key: founder(node).key, peers: Some(peers.clone()), ..NodeFiles::empty() };
-        let cluster = Cluster::start_with_files(nodes, |node| Some(files(node)));
+        let cluster = Cluster::start_with_files(nodes, |node| Some(NodeFiles::of_founder(node, nodes)));
         cluster.nodes.iter().for_each(|node| {
             cluster.open.members.checker.lock().observe_creation(ReplicaId::new(*node, 0));
         });
@@ -89,8 +95,22 @@ impl Cluster {
     /// Restarts a node without its journal and segments. It keeps its other files.
     pub(crate) fn wipe_journal(&mut self, node: NodeId) {
         self.power_off(node);
+        self.open.members.checker.lock().observe_lost_journal(node);
         self.machines.get_mut(&node).unwrap().disk = FaultyDisk::default();
         self.power_on(node);
+    }
+
+    /// Restarts one of `founders` nodes with the data directory that it had before its first start.
+    pub(crate) fn reset_founder(&mut self, node: NodeId, founders: u64) {
+        self.power_off(node);
+        self.open.members.checker.lock().observe_lost_journal(node);
+        self.machines.insert(node, MachineState::with_files(Some(NodeFiles::of_founder(node, founders))));
+        self.power_on(node);
+    }
+
+    /// The data shards, followed by the meta shard.
+    pub(crate) fn all_shards(&self) -> Vec<ShardId> {
+        self.open.members.all_shards()
     }
 
     /// Whether a node has learned of its removal, and has deleted its replicas.
@@ -113,7 +133,7 @@ impl Cluster {
     pub(crate) fn newest_map(&self) -> Option<Arc<ClusterMap>> {
         let running = self.open.members.running.lock();
         let maps = running.values().filter_map(|(membership, _)| membership.last_applied_cluster_map());
-        maps.max_by_key(|map| (map.version(), std::cmp::Reverse(map.moves_in_progress())))
+        maps.max_by_key(|map| (map.version(), plan_revisions(map), std::cmp::Reverse(map.moves_in_progress())))
     }
 
     /// Checks the memberships of the running replicas. Returns a number that rises whenever a shard commits a new one.
@@ -129,7 +149,26 @@ impl Members {
             return;
         }
         let mut checker = self.checker.lock();
-        ALL_SHARDS.into_iter().for_each(|shard| checker.observe_shard(shard, &net.groups(shard)));
+        self.all_shards().into_iter().for_each(|shard| checker.observe_shard(shard, &net.groups(shard)));
+        for (node, (membership, _)) in self.running.lock().iter() {
+            let journal = membership.hosted_replicas().journal();
+            for shard in journal.deleted_shards() {
+                checker.observe_tombstone(shard, ReplicaId::new(*node, journal.tombstone(shard).unwrap()));
+            }
+        }
+    }
+
+    /// The running replicas of data shards, on nodes that are starting too.
+    pub(super) fn running_replicas(&self) -> Vec<(NodeId, Arc<Shard>)> {
+        let mut all = Vec::new();
+        for (node, (membership, _)) in self.running.lock().iter() {
+            all.extend(membership.hosted_replicas().running().into_iter().map(|shard| (*node, shard)));
+        }
+        all
+    }
+
+    fn all_shards(&self) -> Vec<ShardId> {
+        (0..self.layout.lock().shards).map(ShardId).chain([ShardId::META]).collect()
     }
 
     pub(super) fn unregister(&self, node: NodeId) {
@@ -144,6 +183,11 @@ impl Members {
         let peers: Vec<_> = running.iter().filter(|(node, _)| is_reachable(**node)).map(|(_, peer)| peer).collect();
         peers.get(Simulation::draw() as usize % peers.len().max(1)).map(|peer| (*peer).clone())
     }
+}
+
+/// The number of changes that the shards' plans have had. Not all of them raise the map's version.
+pub(super) fn plan_revisions(map: &ClusterMap) -> u64 {
+    (0..map.shard_count()).filter_map(|shard| map.placement.plan(ShardId(shard))).map(|plan| plan.revision).sum()
 }
 
 /// Runs a node until it has been removed from the cluster.
@@ -171,7 +215,8 @@ pub(super) async fn run_member(
         }
         files.first_nodes.clone()
     };
-    let opener = ShardOpener::begin(options(node), None, others, journal, clock).unwrap();
+    let options = SequencerOptions { shards: open.members.layout.lock().shards, ..options(node) };
+    let opener = ShardOpener::begin(options, None, others, journal, clock).unwrap();
     let membership = Membership::new(identity, &opener);
     open.members.running.lock().insert(node, (membership.clone(), peers.clone()));
     runtime::spawn(fetch_peer_lists(node, peers, net.clone(), open.clone()));
@@ -217,6 +262,7 @@ async fn establish_identity(
     };
     let peers = PeerDirectory::new(stored, Box::new(store));
     let (cluster, level) = (options(node).history, NodeLevel::new(Level::NEWEST, |_| Ok(())));
+    let layout = open.members.layout.lock().clone();
     MemberIdentity {
         cluster,
         replica,
@@ -224,9 +270,9 @@ async fn establish_identity(
         peers,
         new_address: None,
         common: String::new(),
-        zone: String::new(),
-        founding: None,
-        rebuild_after: crate::cluster::REBUILD_AFTER,
+        zone: layout.zone_of(node),
+        founding: layout.founding.filter(|founding| founding.has(node)),
+        rebuild_after: layout.rebuild_after,
     }
 }
 

@@ -5,8 +5,9 @@
 //! | `network` | a network with delays, partitions and redelivered effects |
 //! | `clocks` | the true time, and machines' wall clocks |
 //! | `faults`, `corruption` | temporary faults, and disk corruption |
-//! | `cluster` | whole sequencers on faulty machines |
+//! | `cluster`, `running` | whole sequencers on faulty machines, and what they apply |
 //! | `members`, `changes` | nodes that join and leave, and an operator who changes them under faults |
+//! | `placement` | clusters with a replica count, and an operator who moves their replicas |
 //! | `clients`, `claims` | workloads |
 //! | `invariants` | the checks, one per file |
 //! | `scenarios` | the tests, built from the parts above |
@@ -21,7 +22,9 @@ pub(crate) mod faults;
 pub(crate) mod invariants;
 pub(crate) mod members;
 pub(crate) mod network;
+pub(crate) mod placement;
 pub(crate) mod placement_model;
+mod running;
 mod scenarios;
 
 use std::sync::Arc;

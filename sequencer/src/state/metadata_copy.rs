@@ -68,7 +68,9 @@ mod tests {
     fn shard_at(shard: ShardId, level: Level) -> ShardState {
         let mut state = ShardState::new(shard);
         execute(&mut state, Command::Init { history: HistoryId(7), incarnation: 1, table_epoch: 1, table: Vec::new() });
-        Level::FIRST.steps_to(level).for_each(|step| assert_eq!(execute(&mut state, Command::Level(step)), Outcome::Done));
+        Level::FIRST
+            .steps_to(level)
+            .for_each(|step| assert_eq!(execute(&mut state, Command::Level(step)), Outcome::Done));
         state
     }
 

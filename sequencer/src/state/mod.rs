@@ -73,7 +73,6 @@ pub use engine::dedup::SKEW_MS;
 pub use engine::effect::OutboxRow;
 pub(crate) use engine::excerpt::{ExcerptRequest, StateExcerpt};
 pub use engine::frozen::FrozenGeneration;
-pub(crate) use metadata_copy::{METADATA_SHARD, VersionedMetadata};
 use engine::frozen::NonTableStateSnapshot;
 pub use engine::keys::keys;
 use engine::member_index::{MemberIndex, direct_conversation_users};
@@ -91,6 +90,7 @@ pub use group::succession::HeirSearch;
 pub use message::body::{changed_by, without_content};
 pub(crate) use message::generated::{RecordHeaderFields, duplicate_or_conflict, head_fields_of};
 pub use message::signal::{UNREAD_SIGNALS_FOR_FRIENDS_MAX, UNREAD_SIGNALS_MAX};
+pub(crate) use metadata_copy::{METADATA_SHARD, VersionedMetadata};
 
 /// The state of one shard.
 pub struct ShardState {

@@ -206,8 +206,12 @@ impl ShardOpener {
     /// Ends the startup: starts the router and the tasks that serve all replicas.
     pub(super) fn assemble_sequencer(self: &Arc<Self>, layout: &ShardLayout, history: HistoryId) -> Result<Sequencer> {
         let (node, transport) = (self.options.node, self.others.transport.clone());
-        let options =
-            RouterOptions { node, transport: transport.clone(), clock: self.clock.clone(), limits: self.forward_limits() };
+        let options = RouterOptions {
+            node,
+            transport: transport.clone(),
+            clock: self.clock.clone(),
+            limits: self.forward_limits(),
+        };
         let router = self.begin_serving(|serving| {
             let router = ShardRouter::new(options, layout.ranges(), serving)?;
             router.handles().iter().for_each(|handle| handle.set_nodes(self.founders_of(handle.id()).to_vec()));

@@ -243,7 +243,14 @@ impl MemoryGovernor {
 impl GovernedShard {
     fn new(shard: Arc<Shard>, ages_at: Instant, now: Instant) -> GovernedShard {
         let aged_upto = shard.applied();
-        GovernedShard { shard, generation: (0, now), ages_at, aged_upto, is_proposing: false, burst_cleanup_ends_at: now }
+        GovernedShard {
+            shard,
+            generation: (0, now),
+            ages_at,
+            aged_upto,
+            is_proposing: false,
+            burst_cleanup_ends_at: now,
+        }
     }
 
     /// Measures the shard's memory use, adds it to `usage`, and returns the shard's load.

@@ -9,8 +9,8 @@ use crate::shard::Sequencer;
 
 pub(crate) async fn check_node(node: &Arc<Sequencer>, claimed: &[UserId]) {
     for user in claimed {
-        let home = node.shard_of(ConversationId::system(*user));
-        let is_there = home.look(|state, _| state.user(*user).is_some()).await.unwrap();
+        let home = node.handle_of(ConversationId::system(*user));
+        let is_there = home.look(|state| state.user(*user).is_some()).await.unwrap();
         assert!(is_there, "a name was claimed for {user}, but the account was never created");
     }
 }

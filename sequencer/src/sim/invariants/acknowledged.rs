@@ -1,4 +1,4 @@
-//! Every acknowledged message is stored permanently on every node, at its acknowledged seq_id.
+//! Every acknowledged message is stored permanently on every replica, at its acknowledged seq_id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,12 +47,12 @@ impl AckChecker {
         }
     }
 
-    /// Reads every conversation from the node's segments and journal, and compares it with the applied records.
+    /// Reads every conversation that the node holds from its segments and journal, and compares it with the applied records.
     pub(crate) async fn check_node(&self, node: &Arc<Sequencer>) {
         let mut conversations: Vec<_> = self.records.keys().map(|(conversation, _)| *conversation).collect();
         conversations.dedup();
         for conversation in conversations {
-            let shard = node.shard_of(conversation);
+            let Some(shard) = node.handle_of(conversation).local() else { continue };
             let read = shard.history(conversation, SeqId(1), SeqId(u64::MAX), usize::MAX, usize::MAX).await.unwrap();
             let place = |head: &RecordHead| (head.seq, head.sender, head.client_msg_id, head.body_hash);
             let there: Vec<_> = read.iter().map(|record| place(&record.head)).collect();

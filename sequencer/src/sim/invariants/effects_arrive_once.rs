@@ -41,13 +41,14 @@ impl EffectsArriveOnce {
 
     /// Checks that every effect (cross-shard message) that was sent has been applied by its target shard.
     pub(crate) fn check_node(&self, node: &Arc<Sequencer>) {
-        for (from, to) in self.pairs.keys() {
-            let sent = node.shard(*from).unwrap().read(|state, _| state.last_effect_for(*to));
-            let inbox = node.shard(*to).unwrap().read(|state, _| state.inbox(*from));
-            let arrived = inbox.map_or(0, |inbox| inbox.last);
-            let known = self.pairs[&(*from, *to)].applied.len() as u64;
+        let local = |shard: &ShardId| node.handle(*shard).unwrap().local();
+        for ((from, to), stream) in &self.pairs {
+            let sent = local(from).map(|shard| shard.read(|state, _| state.last_effect_for(*to)));
+            let arrived =
+                local(to).map(|shard| shard.read(|state, _| state.inbox(*from).map_or(0, |inbox| inbox.last)));
+            let known = stream.applied.len() as u64;
             assert_eq!(
-                (sent, arrived),
+                (sent.unwrap_or(known), arrived.unwrap_or(known)),
                 (known, known),
                 "not all effects from shard {from} to shard {to} were applied exactly once"
             );

@@ -4,6 +4,8 @@
 //! - A replica id is created once.
 //! - A learner becomes a voter only when it has the log up to the entry that added it.
 //! - A node deletes its replicas only after every shard has committed a membership without it.
+//! - A single replica is deleted only after its shard has committed a membership without it.
+//! - A replica whose log was deleted or lost never runs again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +30,8 @@ struct ShardHistory {
     added_at: BTreeMap<ReplicaId, LogIndex>,
     /// The highest index that each replica's log has had.
     reached: BTreeMap<ReplicaId, LogIndex>,
+    /// The replicas whose logs no longer exist.
+    gone: BTreeSet<ReplicaId>,
 }
 
 impl MembershipChecker {
@@ -40,6 +44,8 @@ impl MembershipChecker {
     pub(crate) fn observe_shard(&mut self, shard: ShardId, groups: &[Group]) {
         let history = self.shards.entry(shard).or_default();
         for group in groups {
+            let id = group.replica();
+            assert!(!history.gone.contains(&id), "replica id {id:?} of shard {shard} is used for a second log");
             let reached = history.reached.entry(group.replica()).or_default();
             *reached = group.status().last_index.max(*reached);
             if let Some(term) = group.current_term_if_leader() {
@@ -55,6 +61,22 @@ impl MembershipChecker {
         for (shard, history) in &self.shards {
             let is_member = history.committed.as_ref().is_some_and(|view| view.replica_on(node).is_some());
             assert!(!is_member, "node {node} deletes its replica of shard {shard} before its removal is committed");
+        }
+    }
+
+    /// Records that a journal has a tombstone for `replica`.
+    pub(crate) fn observe_tombstone(&mut self, shard: ShardId, replica: ReplicaId) {
+        let history = self.shards.entry(shard).or_default();
+        let is_member = history.committed.as_ref().is_some_and(|view| view.contains(replica));
+        assert!(!is_member, "{replica:?} of shard {shard} is deleted before its removal is committed");
+        history.gone.insert(replica);
+    }
+
+    /// Records that a node has lost its journal. A founder's replicas may be created again, so they are left out.
+    pub(crate) fn observe_lost_journal(&mut self, node: NodeId) {
+        for history in self.shards.values_mut() {
+            let lost = history.reached.keys().filter(|replica| replica.node() == node && replica.generation() > 0);
+            history.gone.extend(lost);
         }
     }
 

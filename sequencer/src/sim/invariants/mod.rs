@@ -13,17 +13,27 @@ mod same_state;
 mod senders_order;
 mod stored_once;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use logstore::id::{NodeId, UserId};
 
-use crate::shard::Sequencer;
+use crate::shard::{Sequencer, Shard};
 use crate::tail::TailBatch;
 
 pub(crate) use acknowledged::Ack;
 pub(crate) use membership::MembershipChecker;
 pub(crate) use same_state::digests;
 pub(crate) use senders_order::body;
+
+/// Whether `look` returns the same value for all replicas of each shard.
+pub(crate) fn do_replicas_agree<T: PartialEq>(nodes: &[Arc<Sequencer>], look: impl Fn(&Shard) -> T) -> bool {
+    let mut previous = BTreeMap::new();
+    nodes.iter().flat_map(|node| node.local_replicas()).all(|shard| {
+        let other = previous.insert(shard.id(), look(&shard));
+        other.is_none_or(|other| other == previous[&shard.id()])
+    })
+}
 
 /// All invariant checkers.
 #[derive(Default)]

@@ -4,17 +4,13 @@ use std::sync::Arc;
 
 use logstore::segment::SegmentId;
 
-use crate::shard::Sequencer;
+use super::do_replicas_agree;
+use crate::shard::{Sequencer, Shard};
 
-/// The segments of each shard.
-pub(crate) fn segments(node: &Arc<Sequencer>) -> Vec<Vec<SegmentId>> {
-    let of = |shard: &Arc<crate::shard::Shard>| {
-        shard.read(|_, records| records.sealed().manifest().segments().iter().map(|info| info.id()).collect())
-    };
-    node.shards().iter().map(of).collect()
+fn segments(shard: &Shard) -> Vec<SegmentId> {
+    shard.read(|_, records| records.sealed().manifest().segments().iter().map(|info| info.id()).collect())
 }
 
 pub(crate) fn assert_all_equal(nodes: &[Arc<Sequencer>]) {
-    let first = segments(&nodes[0]);
-    assert!(nodes.iter().all(|node| segments(node) == first), "the replicas have different segments");
+    assert!(do_replicas_agree(nodes, segments), "the replicas have different segments");
 }

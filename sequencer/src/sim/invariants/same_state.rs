@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
-use crate::shard::Sequencer;
+use super::do_replicas_agree;
+use crate::shard::{Sequencer, Shard};
 
-/// The digest of each shard.
+/// The digest of each of a node's replicas.
 pub(crate) fn digests(node: &Arc<Sequencer>) -> Vec<u128> {
-    node.shards().iter().map(|shard| shard.status_with_digest().unwrap().digest.unwrap()).collect()
+    node.local_replicas().iter().map(|shard| digest(shard)).collect()
+}
+
+fn digest(shard: &Shard) -> u128 {
+    shard.status_with_digest().unwrap().digest.unwrap()
 }
 
 pub(crate) fn assert_all_equal(nodes: &[Arc<Sequencer>]) {
-    let first = digests(&nodes[0]);
-    assert!(nodes.iter().all(|node| digests(node) == first), "the replicas have different state digests");
+    assert!(do_replicas_agree(nodes, digest), "the replicas have different state digests");
 }

@@ -67,7 +67,7 @@ async fn make_overlapping_changes(faults: Faults) -> RunTotals {
 }
 
 /// Runs `scenario` for each seed. `test` is the name of the calling test.
-fn for_seeds<F: Future>(few: u64, test: &'static str, scenario: impl Fn() -> F) -> Vec<F::Output> {
+pub(super) fn for_seeds<F: Future>(few: u64, test: &'static str, scenario: impl Fn() -> F) -> Vec<F::Output> {
     let run = |seed| {
         let _replay = PrintSeedOnPanic(seed, test);
         Simulation::new(seed).run(scenario())
@@ -100,17 +100,24 @@ fn overlapping_changes_survive_faults() {
 fn a_joining_node_writes_the_segments_of_one_shard_while_it_waits_for_another() {
     for_seeds(1, "a_joining_node_writes_the_segments", || async {
         let mut operator = Operator::start(3, 0, Faults::None).await;
-        let (joiner, [first, second]) = (NodeId(4), [0, 1].map(|shard| operator.leader_of(ShardId(shard)).unwrap()));
-        assert_ne!(first, second);
-        operator.cluster.net.cut.lock().extend([(first, joiner), (joiner, first)]);
-        operator.cluster.start_empty_machine(joiner);
-        let has_second_shard = |cluster: &Cluster| {
-            cluster.net.groups(ShardId(1)).iter().any(|group| group.node() == joiner && group.is_recovered())
+        // The node needs the cluster map before it opens any data shard.
+        let meta_leader = operator.leader_of(ShardId::META);
+        let [awaited, reached] = if operator.leader_of(ShardId(0)) == meta_leader {
+            [ShardId(1), ShardId(0)]
+        } else {
+            [ShardId(0), ShardId(1)]
         };
-        operator.wait_until(joiner, "the second shard has caught up", has_second_shard).await;
-        execute_with_retries(&operator.cluster.open, |node| node.shards()[1].clone(), Command::Seal).await;
-        operator.wait_until(joiner, "a segment is written", |cluster| cluster.has_segments(joiner, ShardId(1))).await;
-        assert!(operator.cluster.open.get(joiner).is_none(), "the node still waits for the first shard");
+        let (joiner, cut_off) = (NodeId(4), operator.leader_of(awaited).unwrap());
+        assert!(![meta_leader, operator.leader_of(reached)].contains(&Some(cut_off)));
+        operator.cluster.net.cut.lock().extend([(cut_off, joiner), (joiner, cut_off)]);
+        operator.cluster.start_empty_machine(joiner);
+        let has_caught_up = |cluster: &Cluster| {
+            cluster.net.groups(reached).iter().any(|group| group.node() == joiner && group.is_recovered())
+        };
+        operator.wait_until(joiner, "one shard has caught up", has_caught_up).await;
+        execute_with_retries(&operator.cluster.open, |node| node.handle(reached).unwrap().clone(), Command::Seal).await;
+        operator.wait_until(joiner, "a segment is written", |cluster| cluster.has_segments(joiner, reached)).await;
+        assert!(operator.cluster.open.get(joiner).is_none(), "the node still waits for the other shard");
         operator.cluster.heal();
         operator.wait_for_stage(joiner, ChangeStage::Active).await;
         operator.finish(&[1, 2, 3, 4]).await
@@ -273,7 +280,7 @@ fn a_node_with_a_full_disk_is_refused_as_a_replacement() {
         let (mut operator, full) = (Operator::start(3, 0, Faults::None).await, NodeId(3));
         operator.wait_until_all_have_the_map().await;
         operator.cluster.disk(full).fail_under("segments/", Operation::Create, ErrorKind::StorageFull);
-        execute_with_retries(&operator.cluster.open, |node| node.shards()[0].clone(), Command::Seal).await;
+        execute_with_retries(&operator.cluster.open, |node| node.handles()[0].clone(), Command::Seal).await;
         let is_full = |cluster: &Cluster| cluster.open.get(full).unwrap().health().is_disk_full;
         operator.wait_until(full, "the disk is full", is_full).await;
         let change = Change::Replace { node: NodeId(2), with: Some(full), media: MediaDisposition::NoFiles };
@@ -289,7 +296,7 @@ fn an_erasure_seals_the_meta_shard_and_its_map_is_then_read_from_segments() {
     for_seeds(1, "an_erasure_seals_the_meta_shard", || async {
         let mut operator = Operator::start(3, 1, Faults::None).await;
         let erase = Command::Erase { user: UserId(99) };
-        let erased = execute_with_retries(&operator.cluster.open, |node| node.shards()[0].clone(), erase).await;
+        let erased = execute_with_retries(&operator.cluster.open, |node| node.handles()[0].clone(), erase).await;
         assert!(!matches!(erased, Outcome::Refused(_)), "{erased:?}");
         let is_complete = |node: &Arc<Sequencer>| {
             let is_sealed = node.membership.as_ref().unwrap().meta_shard().unwrap().core.sealing().published() >= 2;
@@ -392,6 +399,6 @@ async fn keep_clients_on(operator: &mut Operator, node: u64) {
     operator.cluster.open.get(NodeId(node)).unwrap().count_clients_with(|| 1);
 }
 
-fn isolate(cluster: &Cluster, node: NodeId) {
+pub(super) fn isolate(cluster: &Cluster, node: NodeId) {
     cluster.net.cut.lock().extend(cluster.nodes().iter().flat_map(|other| [(node, *other), (*other, node)]));
 }

@@ -28,7 +28,7 @@ async fn register_names_forever(open: Arc<RunningNodes>, client: u128) {
         let (name, request) = (format!("user {client} {number}"), ClientMsgId(client << 32 | number));
         let home = name_home(&name);
         let command = Command::ClaimName { name, looks: Vec::new(), seed: AccountSeed::default(), request };
-        execute_with_retries(&open, |sequencer: &Sequencer| sequencer.shard_of(home).clone(), command).await;
+        execute_with_retries(&open, |sequencer: &Sequencer| sequencer.handle_of(home).clone(), command).await;
     }
 }
 

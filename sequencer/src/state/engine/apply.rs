@@ -171,7 +171,9 @@ impl ShardState {
             Command::Media(step) => self.apply_media_command(*step),
             Command::Bot(step) => self.apply_bot_command(*step, out),
             Command::Map(step) => self.apply_map_command(*step),
-            Command::CopyMetadata { after, upto, removed, changed } => self.copy_metadata(after, upto, removed, changed),
+            Command::CopyMetadata { after, upto, removed, changed } => {
+                self.copy_metadata(after, upto, removed, changed)
+            }
             Command::Backend(step) => self.apply_backend_command(*step, out),
             Command::PlaceIndex(step) => self.apply_place_index_command(step, out),
         };

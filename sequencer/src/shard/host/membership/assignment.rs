@@ -21,12 +21,12 @@ use std::time::Duration;
 use logstore::id::{ReplicaId, ShardId};
 
 use super::Membership;
+use crate::Error;
 use crate::cluster::{ClusterMap, ReplicaRole};
 use crate::raft::replica_id::stored_replica_id;
 use crate::runtime::{self, Instant};
 use crate::shard::host::opening::ShardOpener;
 use crate::shard::host::replicas::OpenRequest;
-use crate::Error;
 
 /// The interval between checks that no event triggers: who leads, and which timeouts have passed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -106,7 +106,8 @@ impl Membership {
         self.clear_failures();
         let (assigned, open) = (map.shards_on(self.node()), self.replicas.slot_replicas());
         opener.expect_replicas(assigned.len().max(even_share(map)));
-        let unfounded = assigned.into_iter().filter(|shard| !open.contains_key(shard) && self.has_yet_to_found(map, *shard));
+        let unfounded =
+            assigned.into_iter().filter(|shard| !open.contains_key(shard) && self.has_yet_to_found(map, *shard));
         let mut held: BTreeMap<ShardId, ReplicaId> = unfounded.map(|shard| (shard, self.replica())).collect();
         for shard in self.replicas.stored().into_iter().filter(|shard| !open.contains_key(shard)) {
             held.extend(stored_replica_id(self.replicas.journal(), shard, self.node()).map(|stored| (shard, stored)));
@@ -116,7 +117,9 @@ impl Membership {
             let leads = || self.replicas.get(shard).is_some_and(|running| running.leads());
             match map.role_of(shard, replica) {
                 Some(ReplicaRole::Voter | ReplicaRole::Outgoing) => self.keep_running(opener, shard, replica, true),
-                Some(ReplicaRole::Joining | ReplicaRole::Discarded) => self.keep_running(opener, shard, replica, leads()),
+                Some(ReplicaRole::Joining | ReplicaRole::Discarded) => {
+                    self.keep_running(opener, shard, replica, leads())
+                }
                 Some(ReplicaRole::Leaving) if leads() => {}
                 Some(ReplicaRole::Leaving) if !self.has_finished_requests(opener, shard) => {}
                 Some(ReplicaRole::Leaving | ReplicaRole::Retired) | None => {
@@ -151,7 +154,10 @@ impl Membership {
         let is_lost = |error: &Error| matches!(error, Error::ReplicaLost { .. });
         for (shard, error) in self.replicas.take_failures(|error, at| is_lost(error) || now - at >= REOPEN_DELAY) {
             if is_lost(&error) {
-                tracing::warn!(shard = shard.0, "this node has no log for its replica of a shard; claiming a new replica");
+                tracing::warn!(
+                    shard = shard.0,
+                    "this node has no log for its replica of a shard; claiming a new replica"
+                );
                 self.assignments.lock().lost.insert(shard);
             }
         }

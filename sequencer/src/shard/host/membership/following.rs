@@ -48,7 +48,8 @@ impl Membership {
                     started.extend(earlier.remove_entry(&id));
                     continue;
                 }
-                let (mover, abort) = abortable(async move { self.sync_raft_group_with_cluster_map(&shard, meta).await });
+                let (mover, abort) =
+                    abortable(async move { self.sync_raft_group_with_cluster_map(&shard, meta).await });
                 started.insert(id, (replica, abort));
                 movers.push(mover);
             }

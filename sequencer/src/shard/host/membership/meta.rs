@@ -19,9 +19,9 @@ use crate::cluster::{ClusterMap, NodeRecord, placement};
 use crate::restore::cluster_map::{StoredMetaState, read_meta_state};
 use crate::rpc::ClusterNode;
 use crate::shard::Shard;
+use crate::shard::host::SHUTDOWN_TRANSFER_TIMEOUT;
 use crate::shard::host::bucket_table::ShardLayout;
 use crate::shard::host::opening::ShardOpener;
-use crate::shard::host::SHUTDOWN_TRANSFER_TIMEOUT;
 use crate::shard::host::replicas::running::RunningReplica;
 use crate::{Command, Error, Level, MapStep, PeerList, Result, runtime};
 
@@ -46,7 +46,11 @@ impl Membership {
 
     /// Starts this node's replica of the meta shard (which stores the cluster map), once that shard exists or the
     /// cluster may create it.
-    pub(super) async fn open_meta_replica(&self, opener: &ShardOpener, may_have_lost_log: bool) -> Result<RunningReplica> {
+    pub(super) async fn open_meta_replica(
+        &self,
+        opener: &ShardOpener,
+        may_have_lost_log: bool,
+    ) -> Result<RunningReplica> {
         if may_have_lost_log && self.identity.peers.current().nodes.len() > 1 {
             opener.detect_lost_entries(ShardId::META, self.replica()).await?;
         }

@@ -51,10 +51,7 @@ impl Membership {
 
 /// The command that brings the copy closer to the original, if they differ. Deletions come first, so that the
 /// copy never has too many items.
-fn next_copy_command(
-    original: &VersionedMetadata,
-    copy: &VersionedMetadata,
-) -> Option<Command> {
+fn next_copy_command(original: &VersionedMetadata, copy: &VersionedMetadata) -> Option<Command> {
     let (upto, after, original, copy) = (original.index, copy.index, &original.items, &copy.items);
     let removed = copy.iter().filter(|(name, _)| original.get(name).is_none()).map(|(name, _)| name.to_owned());
     let removed: Vec<String> = removed.take(ITEMS_PER_COMMAND_MAX).collect();

@@ -34,7 +34,8 @@ impl HostedReplicas {
         let is_buried = self.journal.tombstone(shard).is_some_and(|deleted| deleted >= replica.generation());
         if !is_buried && stored().is_none_or(|stored| stored == replica) {
             let written = run_until_durable(|done| self.journal.delete_shard(shard, replica.generation(), done)).await;
-            written.map_err(|error| Error::Raft { shard, what: format!("cannot delete replica {replica}: {error}") })?;
+            written
+                .map_err(|error| Error::Raft { shard, what: format!("cannot delete replica {replica}: {error}") })?;
             tracing::info!(shard = shard.0, %replica, "deleted a replica, because the shard no longer needs it");
         }
         self.remove_files_unless_stored(shard, replica).await.map(|()| true)
@@ -42,7 +43,12 @@ impl HostedReplicas {
 
     /// Creates the empty replica `replica`, whose id this process has just claimed. Calls `on_created` before the
     /// replica can be opened. Does nothing while the shard has a slot.
-    pub(in crate::shard::host) async fn create(&self, shard: ShardId, replica: ReplicaId, on_created: impl FnOnce()) -> Result<()> {
+    pub(in crate::shard::host) async fn create(
+        &self,
+        shard: ShardId,
+        replica: ReplicaId,
+        on_created: impl FnOnce(),
+    ) -> Result<()> {
         let Some(_slot) = self.reserve(shard, replica) else { return Ok(()) };
         self.remove_files_unless_stored(shard, replica).await?;
         if create_replica(&self.journal, shard, replica).await? {

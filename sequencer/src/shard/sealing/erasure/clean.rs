@@ -10,9 +10,7 @@ use std::io::ErrorKind;
 use logstore::SegmentSet;
 use logstore::segment::shard_dir;
 
-use super::{
-    ReplicaWithErasedData, copies, execute_on_shard, journal, run_blocking, seal_upto, sleep_poll_interval,
-};
+use super::{ReplicaWithErasedData, copies, execute_on_shard, journal, run_blocking, seal_upto, sleep_poll_interval};
 use crate::shard::Shard;
 use crate::shard::host::replicas::HostedReplicas;
 use crate::shard::sealing::compaction::{merge, redactions, rewrites};
@@ -37,10 +35,7 @@ pub(super) async fn clean(replicas: &HostedReplicas, unclean: &[ReplicaWithErase
     }
 }
 
-async fn rewrite_files_for_erasure(
-    replicas: &HostedReplicas,
-    unclean: &[ReplicaWithErasedData],
-) -> Result<()> {
+async fn rewrite_files_for_erasure(replicas: &HostedReplicas, unclean: &[ReplicaWithErasedData]) -> Result<()> {
     let enter = |stage| unclean.iter().for_each(|one| one.shard.core.sealing().erasure().set_stage(stage));
     enter("seal");
     for ReplicaWithErasedData { shard, upto } in unclean {
@@ -128,4 +123,3 @@ async fn delete_state_store_if_redacted(shard: &Shard) -> Result<()> {
     })
     .await
 }
-
