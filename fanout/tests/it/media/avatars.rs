@@ -8,7 +8,7 @@ use sequencer::state::Profile;
 use sequencer::{Command, GroupEdited, GroupSet, Joining, Level, MediaStep, People};
 
 use super::{DAY, Scenario};
-use crate::world::{eventually, id_now};
+use crate::world::{World, eventually, id_now};
 
 const NO_CONVERSATION: ConversationId = ConversationId(0);
 
