@@ -403,7 +403,10 @@ impl PreparedNode {
             Arc::new(StorageAndDelivery { journal, written, sequencer, services, tails, gateway, gateways, links });
         status.running(&components);
         let shards = Arc::downgrade(&components.sequencer);
-        http_server.readiness.set_wait_reason_source(move || shards.upgrade()?.waiting_for());
+        http_server.readiness.set_wait_reason_source(move || {
+            let shards = shards.upgrade()?;
+            shards.waiting_for().or_else(|| shards.replicas_waiting_for())
+        });
         // Only one node of a cluster needs to create the demo accounts.
         if config.dev && !components.sequencer.is_read_only() && identity.node == NodeId(1) {
             seed::seed(&components.services).await.map_err(error::from_demo_data_error)?;
@@ -415,7 +418,7 @@ impl PreparedNode {
         }
         http_server
             .readiness
-            .serve(probe::readiness_probes(components.sequencer.clone()), "shards cannot commit")
+            .serve(probe::readiness_probes(components.sequencer.clone(), identity.node), "shards cannot commit")
             .await;
         let member = identity.key.map(|_| identity.node);
         let core = Some(CoreReloadTargets { keys, credentials, member, components: Arc::downgrade(&components) });

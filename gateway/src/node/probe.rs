@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use logstore::id::NodeId;
 use sequencer::{Sequencer, ShardHandle};
 
 use crate::edge::http::{ProbeShardsFn, ShardProbe};
@@ -17,22 +18,31 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBED_SHARDS_MIN: usize = 3;
 
 /// Returns a function that probes the shards concurrently.
-pub(super) fn readiness_probes(sequencer: Arc<Sequencer>) -> ProbeShardsFn {
+pub(super) fn readiness_probes(sequencer: Arc<Sequencer>, node: NodeId) -> ProbeShardsFn {
     Arc::new(move || {
-        let probes: Vec<_> = shards_to_probe(&sequencer).into_iter().map(probe).collect();
+        let probes: Vec<_> = shards_to_probe(&sequencer, node).into_iter().map(|shard| probe(shard, node)).collect();
         futures::future::join_all(probes).boxed()
     })
 }
 
-fn shards_to_probe(sequencer: &Sequencer) -> Vec<Arc<ShardHandle>> {
+fn shards_to_probe(sequencer: &Sequencer, node: NodeId) -> Vec<Arc<ShardHandle>> {
     let (mut probed, remote): (Vec<_>, Vec<_>) =
-        sequencer.handles().iter().cloned().partition(|shard| shard.local().is_some());
+        sequencer.handles().iter().cloned().partition(|shard| shard.local().is_some() || is_opening(shard, node));
     let lacking = PROBED_SHARDS_MIN.saturating_sub(probed.len());
     probed.extend(remote.into_iter().take(lacking));
     probed
 }
 
-async fn probe(shard: Arc<ShardHandle>) -> ShardProbe {
+/// Whether the cluster counts on a replica on this node that does not serve yet, for example after a restart.
+fn is_opening(shard: &ShardHandle, node: NodeId) -> bool {
+    shard.local().is_none() && shard.nodes().contains(&node)
+}
+
+async fn probe(shard: Arc<ShardHandle>, node: NodeId) -> ShardProbe {
+    if is_opening(&shard, node) {
+        let reason = Some("the replica on this node has not caught up yet".to_owned());
+        return ShardProbe { shard: shard.id().0, ready: false, took_ms: None, reason, troubles: Vec::new() };
+    }
     let (took_ms, reason) = match tokio::time::timeout(PROBE_TIMEOUT, shard.probe()).await {
         Ok(Ok(took)) => (Some(took.as_secs_f64() * 1e3), None),
         Ok(Err(error)) => (None, Some(error.to_string())),

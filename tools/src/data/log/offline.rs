@@ -9,11 +9,13 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use fanout::service::{NameMatch, name_keys};
-use gateway::data_dir::HeldDataDir;
+use gateway::data_dir::{HeldDataDir, Identity};
 use logstore::id::{SegmentOrdinal, ShardId, UserId};
 use logstore::io::{self, Disk};
 use logstore::segment::BlockCache;
-use logstore::{JournalInspection, SegmentSet};
+use logstore::{Journal, JournalInspection, JournalOptions, SegmentSet};
+use sequencer::Level;
+use sequencer::restore::stored_cluster_map;
 use sequencer::state::Key;
 use sequencer::store::Row;
 
@@ -41,10 +43,14 @@ pub struct OfflineDataDir {
 }
 
 impl OfflineDataDir {
-    /// Locks and opens the directory.
+    /// Locks and opens the directory. Prints a note if it has only some of its cluster's shards.
     pub fn open(args: &DataArgs) -> Result<OfflineDataDir, Failure> {
         let held = HeldDataDir::hold(&args.data_dir)?;
         let (disk, cache) = (io::read_only(&args.data_dir), Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)));
+        if let Some((stored, all)) = count_shards_if_placed(&disk, held.identity()).filter(|(stored, all)| stored < all)
+        {
+            eprintln!("skein: this node has {stored} of the cluster's {all} shards; the others are not covered");
+        }
         Ok(OfflineDataDir { disk, cache, path: args.data_dir.clone(), _held: held })
     }
 
@@ -81,6 +87,18 @@ impl OfflineDataDir {
         let is_inside = inside.components().all(|part| matches!(part, std::path::Component::Normal(_)));
         (is_inside && self.path.join(inside).is_file()).then(|| inside.to_str().map(str::to_owned)).flatten()
     }
+}
+
+/// Counts the shards of a node, and those of its cluster. `None` unless the node is known to be in a cluster with a replica
+/// count.
+fn count_shards_if_placed(disk: &Arc<dyn Disk>, identity: &Identity) -> Option<(usize, usize)> {
+    if identity.key.is_none() || identity.level < Level::SIXTH {
+        return None;
+    }
+    let (journal, _) = Journal::open_around_damage(disk.clone(), JournalOptions::default()).ok()?;
+    let map = stored_cluster_map(&journal).filter(|map| map.replica_count().is_some())?;
+    let stored = journal.shards().into_iter().filter(|shard| *shard != ShardId::META).count();
+    Some((stored, map.shard_count().into()))
 }
 
 /// Lists the shards that have a segment directory.
