@@ -756,19 +756,19 @@ operations! {
             limits page_members,
             handler group::membership::members;
         /// Starts placing each shard on a given number of the nodes.
-        SetReplicas = 970, "admin.set_replicas", SetReplicas => ShardPlacement, Admin, Repeats,
+        SetReplicas = 980, "admin.set_replicas", SetReplicas => ShardPlacement, Admin, Repeats,
             refuses NotAllowed,
             handler admin::placement::set_replicas;
         /// Starts evening out replicas and leaders.
-        Rebalance = 971, "admin.rebalance", Rebalance => ShardPlacement, Admin, Repeats,
+        Rebalance = 981, "admin.rebalance", Rebalance => ShardPlacement, Admin, Repeats,
             refuses NotAllowed,
             handler admin::placement::rebalance;
         /// Starts moving one replica to another node.
-        MoveReplica = 972, "admin.move_replica", MoveReplica => ShardPlacement, Admin, Repeats,
+        MoveReplica = 982, "admin.move_replica", MoveReplica => ShardPlacement, Admin, Repeats,
             refuses NotAllowed,
             handler admin::placement::move_replica;
         /// Returns what each node holds and leads, and what has yet to move.
-        GetPlacement = 973, "admin.get_placement", GetPlacement => ShardPlacement, Admin, Reads,
+        GetPlacement = 983, "admin.get_placement", GetPlacement => ShardPlacement, Admin, Reads,
             refuses NotAllowed,
             handler admin::placement::progress;
     }
