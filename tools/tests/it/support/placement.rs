@@ -4,6 +4,7 @@
 //! than that. The other nodes keep running while the test stops and starts its own.
 
 use std::path::Path;
+use std::sync::Mutex;
 
 use gateway::cluster_file::ClusterFile;
 use gateway::config::{admin_key_path, token_key_path};
@@ -19,7 +20,8 @@ const SHARDS: u16 = 4;
 pub struct OtherNodes {
     /// The server arguments that make the test's node a member of the cluster.
     pub arguments_of_first: Vec<String>,
-    _servers: Vec<Server>,
+    /// The mutex lets the threads of a test share its node.
+    _servers: Mutex<Vec<Server>>,
     // Declared last, so that the directory is removed only after the nodes have been killed.
     _dir: tempfile::TempDir,
 }
@@ -48,7 +50,7 @@ impl OtherNodes {
             command.arg(format!("--set=auth.admin_key_file={}", admin_key_path(first).display())).args(server_args);
             Server::spawn(command)
         };
-        let servers = cluster.nodes[1..].iter().map(start).collect();
+        let servers = Mutex::new(cluster.nodes[1..].iter().map(start).collect());
         Some(OtherNodes { arguments_of_first: membership(&cluster.nodes[0]), _servers: servers, _dir: dir })
     }
 }
