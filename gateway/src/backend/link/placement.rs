@@ -17,11 +17,14 @@ pub(crate) struct Placement {
     nodes: Vec<Vec<NodeId>>,
 }
 
-/// Whether this node stores every shard, and the cluster map lets it keep them all. Only such a node can be a gateway's
-/// single source.
+/// Whether this node can be a gateway's single source. With a replica count, it must store every shard, and the cluster
+/// map must let it keep them all.
 pub(crate) fn serves_all_shards(sequencer: &Sequencer, node: NodeId) -> bool {
-    let placed = sequencer.cluster_map().filter(|map| map.replica_count().is_some());
-    let is_kept = |shard| placed.as_deref().is_none_or(|map| is_planned_voter(map, shard, node));
+    if sequencer.replica_count().is_none() {
+        return true;
+    }
+    let map = sequencer.cluster_map();
+    let is_kept = |shard| map.as_deref().is_none_or(|map| is_planned_voter(map, shard, node));
     sequencer.handles().iter().all(|handle| handle.local().is_some() && is_kept(handle.id()))
 }
 

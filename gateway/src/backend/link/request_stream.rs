@@ -310,6 +310,7 @@ mod tests {
                 rows: Vec::new(),
                 records: vec![proto::Stored { seq, ..proto::Stored::default() }],
                 more,
+                places: Vec::new(),
             })),
         };
         let (reply, replied) = oneshot::channel();
