@@ -1,5 +1,4 @@
-//! The gateway's end of the link to one core node: a handshake, two request streams, and a stream of live updates from
-//! that node.
+//! The gateway's end of the link to one core node: opening its streams, and the requests that it carries.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -9,13 +8,13 @@ use fanout::service::{Done, Outgoing, SendOutcome};
 use fanout::tail::{Device, Resume, Subscription};
 use fanout::{Code, RequestError};
 use futures::{Stream, StreamExt, stream};
-use logstore::id::{ConnectionId, HistoryId, LogIndex, NodeId, ShardId, UserId};
+use logstore::id::{ConnectionId, NodeId, ShardId, UserId};
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use prost::Message;
-use sequencer::{LinkChannel, PeerTls};
+use sequencer::LinkChannel;
 use tokio::sync::watch;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -23,20 +22,20 @@ use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
 use super::codec::ProstCodec;
-use super::convert::{self, MalformedMessage};
-use super::core_address::{CoreAddress, decode_cores};
+use super::convert;
+use super::core_address::CoreAddress;
 use super::leaders::BucketRangeLeaders;
+use super::live_stream::LiveStream;
 use super::placement::Placement;
-use super::proto::{self, answer, news, question};
+use super::proto::{self, answer, question};
 use super::request_stream::{NoResponseReason, RequestStream};
-use super::shard_ranges::ShardRanges;
 use super::subscribers::SubscriberDecoder;
 use super::watermarks::Watermarks;
 use super::{
-    BATCH_BYTES, CONNECT_TIMEOUT, HELLO_METHOD_PATH, LINK_ID_METADATA_KEY, LIVE_METHOD_PATH, MESSAGE_BYTES_MAX,
-    READS_METHOD_PATH, SENDS_METHOD_PATH, SOURCES_METADATA_KEY, entry, status_report, transport,
+    BATCH_BYTES, CONNECT_TIMEOUT, LINK_ID_METADATA_KEY, LIVE_METHOD_PATH, MESSAGE_BYTES_MAX, READS_METHOD_PATH,
+    SENDS_METHOD_PATH, SOURCES_METADATA_KEY, status_report,
 };
-use crate::auth::{PublicKeys, Role, TOKEN_PROOF_BYTES};
+use crate::auth::{Role, TOKEN_PROOF_BYTES};
 use crate::backend::trace_context::current_traceparent;
 use crate::backend::{Answer, Caller, ConnectionHandle, GatewayHandle, Missed, Positions, RequestId, SubscribeError};
 use crate::wire::convert as wire;
@@ -44,33 +43,6 @@ use crate::wire::operation::Operation;
 
 // A batch of resumed connections must fit in one message. Each connection needs about 18 bytes plus its token proof.
 const _: () = assert!(BATCH_BYTES + (2 * 18 + 2 + TOKEN_PROOF_BYTES) * Resume::TOGETHER < MESSAGE_BYTES_MAX);
-
-/// A core's handshake response.
-#[derive(Clone, Debug)]
-pub(crate) struct Handshake {
-    /// The address at which the core answered.
-    pub(crate) address: SocketAddr,
-    /// The core's node id.
-    pub(crate) node: NodeId,
-    /// The cluster's history id, which identifies the timeline of its data. A restore from backup starts a new one.
-    pub(crate) history: HistoryId,
-    /// The ids of the core node's shards, in ascending order.
-    pub(crate) shards: Arc<[ShardId]>,
-    /// The keys that verify tokens.
-    pub(crate) keys: PublicKeys,
-    /// Whether connections can fail over to this core node without resubscribing.
-    pub(crate) resumes: bool,
-    /// Whether the cluster builds the place index, which lists the shards on which each user has conversations.
-    pub(crate) has_place_index: bool,
-    /// The shard that owns each range of hash buckets.
-    pub(crate) ranges: ShardRanges,
-    /// Whether the core node is stopping or drained, so that the gateway must switch to another core node.
-    pub(crate) is_leaving: bool,
-    /// The cluster's core nodes. Empty if the core is standalone or does not report them.
-    pub(crate) cores: Vec<CoreAddress>,
-    /// The nodes of each shard. Set if the core does not store every shard, so that the gateway must use sources.
-    pub(crate) placement: Option<Placement>,
-}
 
 /// A connection to a core node, on which a link can be opened.
 pub(crate) struct LinkTarget {
@@ -101,13 +73,13 @@ pub(crate) struct CoreLink {
     /// A second stream of the `Sends` gRPC method, reserved for delivery and read receipts.
     receipts: Arc<RequestStream>,
     /// Cancelled when one of the streams ends.
-    broken: CancellationToken,
+    pub(super) broken: CancellationToken,
     /// Which node leads the shard of each range of hash buckets, as last reported by the core node.
-    leads: Mutex<Option<Arc<BucketRangeLeaders>>>,
+    pub(super) leads: Mutex<Option<Arc<BucketRangeLeaders>>>,
     /// The cluster's core nodes, as the core last reported them.
-    cores: Mutex<Vec<CoreAddress>>,
+    pub(super) cores: Mutex<Vec<CoreAddress>>,
     /// The nodes of each shard, as the core last reported them to a gateway that uses sources.
-    placement: watch::Sender<Option<Arc<Placement>>>,
+    pub(super) placement: watch::Sender<Option<Arc<Placement>>>,
     /// The link's sources that do not deliver, as the core last reported them.
     pub(super) unhealthy: Mutex<proto::UnhealthySources>,
     /// Counts messages sent to this core node because it is the leader of their shard.
@@ -123,77 +95,6 @@ pub(crate) struct Sender {
     pub(crate) connection: ConnectionId,
     /// The user's token, or a proof from a core node that it has already verified that token.
     pub(crate) proof: Bytes,
-}
-
-/// The core's stream of live updates. It stays open until this is dropped.
-pub(crate) struct LiveStream {
-    told: Streaming<proto::Told>,
-    crowds: SubscriberDecoder,
-    /// Closes the gateway's half of the stream on drop, which signals to the core node that the gateway has stopped
-    /// listening.
-    _following: DropGuard,
-}
-
-/// The reason why the stream of live deliveries from a core node ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum StreamEnd {
-    /// The core node is stopping or drained. It still answers requests that were already sent.
-    Leaves,
-    /// The core node is gone, or violated the protocol.
-    Broken(String),
-}
-
-/// Connects to a core and performs the handshake. Tries each address that the core's host name resolves to.
-pub(crate) async fn handshake(core: &CoreAddress, tls: Option<&PeerTls>) -> Result<(Channel, Handshake), Status> {
-    let mut error = Status::failed_precondition("the address is not a loopback address, and cluster.tls is not set");
-    for address in with_timeout(core.resolve(tls.is_some())).await? {
-        match handshake_at(address, &core.certificate_name(), tls).await {
-            Ok(connected) => return Ok(connected),
-            Err(status) => error = status,
-        }
-    }
-    Err(error)
-}
-
-async fn handshake_at(address: SocketAddr, name: &str, tls: Option<&PeerTls>) -> Result<(Channel, Handshake), Status> {
-    let channel =
-        transport::channel_to(address, name, tls).map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let asked = async {
-        let mut grpc = ready_grpc_client(&channel).await?;
-        let path = PathAndQuery::from_static(HELLO_METHOD_PATH);
-        let greeting = Request::new(proto::Greeting { proves: true, knows_sources: true });
-        grpc.unary(greeting, path, ProstCodec::<_, proto::Greeted>::default()).await
-    };
-    let greeted = with_timeout(asked).await?.into_inner();
-    let greeted = Handshake::decode(address, greeted).map_err(|MalformedMessage(what)| Status::data_loss(what))?;
-    Ok((channel, greeted))
-}
-
-impl Handshake {
-    fn decode(address: SocketAddr, greeted: proto::Greeted) -> Result<Handshake, MalformedMessage> {
-        let shards =
-            greeted.shards.iter().map(|number| convert::decode_shard_id(*number)).collect::<Result<Arc<[_]>, _>>()?;
-        if shards.is_empty() || !shards.is_sorted_by(|a, b| a < b) {
-            return Err(MalformedMessage("shards"));
-        }
-        let (token, admin) =
-            (convert::decode_public_keys(&greeted.token_keys)?, convert::decode_public_keys(&greeted.admin_keys)?);
-        let (node, history) = (NodeId(greeted.node), convert::decode_history_id(&greeted.history)?);
-        let (keys, cores) = (PublicKeys { token, admin }, decode_cores(greeted.cores));
-        Ok(Handshake {
-            address,
-            node,
-            history,
-            shards,
-            keys,
-            resumes: greeted.resumes,
-            has_place_index: greeted.place_index,
-            ranges: ShardRanges::decode(&greeted.ranges)?,
-            is_leaving: greeted.leaving,
-            cores,
-            placement: greeted.placement.map(Placement::decode),
-        })
-    }
 }
 
 impl CoreLink {
@@ -447,139 +348,6 @@ impl CoreLink {
     pub(crate) fn release_sender_state(&self, connection: ConnectionId) {
         self.sends.notify(question::What::Forget(connection.0));
     }
-
-    /// Passes the core node's live updates to the gateway until the stream ends, and records each shard's last
-    /// delivered log index in `watermarks`.
-    pub(crate) async fn receive_live_updates(
-        &self,
-        live: LiveStream,
-        gateway: &Weak<impl GatewayHandle>,
-        watermarks: &mut Watermarks,
-    ) -> StreamEnd {
-        self.receive_updates(live, gateway, |news, gateway| self.handle_update(news, gateway, watermarks)).await
-    }
-
-    /// Calls `handle` with each live update until the stream ends, or until `handle` returns `false`.
-    pub(super) async fn receive_updates<G: GatewayHandle>(
-        &self,
-        mut live: LiveStream,
-        gateway: &Weak<G>,
-        mut handle: impl FnMut(proto::News, &G) -> Result<bool, MalformedMessage>,
-    ) -> StreamEnd {
-        loop {
-            let news = match self.next_updates(&mut live).await {
-                Ok(news) => news,
-                Err(over) => return over,
-            };
-            let Some(gateway) = gateway.upgrade() else { return StreamEnd::Broken("the gateway has stopped".into()) };
-            for mut news in news {
-                // Expand the subscriber lists even of an entry that `handle` drops, because later entries build on them.
-                let expanded = match &mut news.what {
-                    Some(news::What::Entry(entry)) => live.crowds.expand_deltas(entry),
-                    _ => Ok(()),
-                };
-                match expanded.and_then(|()| handle(news, &gateway)) {
-                    Ok(true) => {}
-                    Ok(false) => return StreamEnd::Leaves,
-                    Err(MalformedMessage(what)) => {
-                        return StreamEnd::Broken(format!("malformed message from the core node: {what}"));
-                    }
-                }
-            }
-        }
-    }
-
-    /// Waits until a send-only link stops accepting sends, and returns the reason.
-    pub(crate) async fn wait_until_closed(&self, live: &mut LiveStream) -> StreamEnd {
-        loop {
-            match self.next_updates(live).await {
-                Ok(news) if news.iter().any(|news| matches!(news.what, Some(news::What::Leaving(_)))) => {
-                    return StreamEnd::Leaves;
-                }
-                Ok(_) => {}
-                Err(over) => return over,
-            }
-        }
-    }
-
-    async fn next_updates(&self, live: &mut LiveStream) -> Result<Vec<proto::News>, StreamEnd> {
-        let told = tokio::select! {
-            told = live.told.next() => told,
-            () = self.broken.cancelled() => return Err(StreamEnd::Broken("one of the gRPC streams to the core node has ended".into())),
-        };
-        match told {
-            Some(Ok(told)) => Ok(told.news),
-            Some(Err(status)) => Err(StreamEnd::Broken(status.message().into())),
-            None => Err(StreamEnd::Broken("the core node closed the stream".into())),
-        }
-    }
-
-    /// Handles one live update from the core node. Returns `false` if that node is shutting down.
-    pub(super) fn handle_update(
-        &self,
-        news: proto::News,
-        gateway: &impl GatewayHandle,
-        watermarks: &mut Watermarks,
-    ) -> Result<bool, MalformedMessage> {
-        match news.what {
-            Some(news::What::Entry(entry)) => {
-                let entry = entry::decode_entry(entry)?;
-                gateway.deliver_encoded(entry.shard, entry.index, entry.encoded());
-                gateway.add_places(&entry.places);
-                // The entry's receipts come in a later update, so the entry is not completely delivered yet.
-                watermarks.advance(entry.shard, LogIndex(entry.index.0.saturating_sub(1)));
-            }
-            Some(news::What::Reset(reset)) => {
-                let (shard, floor) = (convert::decode_shard_id(reset.shard)?, LogIndex(reset.floor));
-                gateway.reset(shard, floor);
-                watermarks.advance(shard, floor);
-            }
-            Some(news::What::Receipts(receipts)) => {
-                let (moved, connections) = convert::decode_receipts(receipts)?;
-                gateway.receipts(ShardId(0), moved, connections);
-            }
-            Some(news::What::Passed(position)) => {
-                let (shard, index) = convert::decode_position(position)?;
-                watermarks.advance(shard, index);
-            }
-            Some(news::What::Resumed(position)) => {
-                let (shard, index) = convert::decode_position(position)?;
-                self.detach_closed_connections(watermarks.confirm_resume(shard, index), shard, gateway);
-            }
-            Some(news::What::Leads(leads)) => *self.leads.lock() = Some(Arc::new(BucketRangeLeaders::decode(&leads)?)),
-            Some(news::What::Cores(list)) => *self.cores.lock() = decode_cores(list.cores),
-            Some(news::What::Placement(table)) => {
-                self.placement.send_replace(Some(Arc::new(Placement::decode(table))));
-            }
-            Some(news::What::Unhealthy(sources)) => *self.unhealthy.lock() = sources,
-            Some(news::What::Hint(hint)) => {
-                let operation = u16::try_from(hint.operation).ok().and_then(Operation::from_number);
-                let connections = convert::decode_connection_ids(hint.connections);
-                // An unknown operation can only come from a core node that runs a newer release. Ignore it.
-                operation.into_iter().for_each(|known| gateway.push_hint(known, &hint.body, &connections));
-            }
-            Some(news::What::Close(close)) => {
-                let why = convert::fault(close.why.unwrap_or_default());
-                gateway.close(&convert::decode_connection_ids(close.connections), &why);
-            }
-            Some(news::What::Leaving(_)) => return Ok(false),
-            // Ignore an unknown update type, which comes from a newer version of the core node.
-            None => {}
-        }
-        Ok(true)
-    }
-
-    /// Unsubscribes connections that closed while their subscriptions were being moved to a new core node. The detach
-    /// request that was sent at the close arrived before the move took effect, so it must be repeated.
-    fn detach_closed_connections(
-        &self,
-        resumed: Vec<(ConnectionId, UserId)>,
-        shard: ShardId,
-        gateway: &impl GatewayHandle,
-    ) {
-        let closed = resumed.into_iter().filter(|(connection, _)| !gateway.has_connection(*connection));
-        closed.for_each(|(connection, user)| self.detach(connection, user, &[shard]));
-    }
 }
 
 fn send_outcomes_from_response(answer: Result<answer::What, NoResponseReason>, messages: usize) -> Vec<SendOutcome> {
@@ -627,7 +395,7 @@ where
     Ok(with_timeout(opened).await?.into_inner())
 }
 
-async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+pub(super) async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let called = tokio::time::timeout(CONNECT_TIMEOUT, call).await;
     called.unwrap_or_else(|_| Err(Status::deadline_exceeded("the core node did not respond in time")))
 }

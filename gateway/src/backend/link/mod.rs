@@ -13,7 +13,7 @@
 //!
 //! | End | Files |
 //! |---|---|
-//! | gateway | `client`, `request_stream`, `watermarks`; for sources `source_client`, `source_gate` |
+//! | gateway | `handshake`, `client`, `request_stream`, `live_stream`, `watermarks`; for sources `source_client`, `source_gate` |
 //! | core | `server`, `hello`, `requests`, `live_queue`, `progress`; for sources `served_sources`, `source_requests` |
 //! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `placement`, `listings`, `core_address`, `status_report` |
 //!
@@ -38,10 +38,12 @@ mod codec;
 mod convert;
 mod core_address;
 mod entry;
+mod handshake;
 mod hello;
 mod leaders;
 mod listings;
 mod live_queue;
+mod live_stream;
 mod placement;
 mod progress;
 mod request_stream;
@@ -59,9 +61,11 @@ mod watermarks;
 
 use std::time::Duration;
 
-pub(crate) use client::{CoreLink, Handshake, LinkTarget, LiveStream, Sender, StreamEnd, handshake};
+pub(crate) use client::{CoreLink, LinkTarget, Sender};
 pub(crate) use core_address::CoreAddress;
+pub(crate) use handshake::{Handshake, handshake};
 pub(crate) use leaders::BucketRangeLeaders;
+pub(crate) use live_stream::{LiveStream, StreamEnd};
 pub(crate) use placement::{Placement, serves_all_shards};
 pub(crate) use request_stream::NoResponseReason;
 pub(crate) use server::LinkServer;

@@ -5,7 +5,8 @@ use std::sync::Weak;
 use fanout::tail::SourceHealth;
 use logstore::id::LogIndex;
 
-use super::client::{CoreLink, LiveStream, StreamEnd};
+use super::client::CoreLink;
+use super::live_stream::{LiveStream, StreamEnd};
 use super::proto::{self, answer, question};
 use super::source_gate::{SourceGate, SourceId};
 use super::watermarks::Watermarks;

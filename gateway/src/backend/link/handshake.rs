@@ -1,0 +1,99 @@
+//! The gateway's side of the handshake, in which a core node describes itself and its cluster.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use logstore::id::{HistoryId, NodeId, ShardId};
+use sequencer::PeerTls;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+
+use super::client::{ready_grpc_client, with_timeout};
+use super::codec::ProstCodec;
+use super::convert::{self, MalformedMessage};
+use super::core_address::{CoreAddress, decode_cores};
+use super::placement::Placement;
+use super::shard_ranges::ShardRanges;
+use super::{HELLO_METHOD_PATH, proto, transport};
+use crate::auth::PublicKeys;
+
+/// A core's handshake response.
+#[derive(Clone, Debug)]
+pub(crate) struct Handshake {
+    /// The address at which the core answered.
+    pub(crate) address: SocketAddr,
+    /// The core's node id.
+    pub(crate) node: NodeId,
+    /// The cluster's history id, which identifies the timeline of its data. A restore from backup starts a new one.
+    pub(crate) history: HistoryId,
+    /// The ids of the core node's shards, in ascending order.
+    pub(crate) shards: Arc<[ShardId]>,
+    /// The keys that verify tokens.
+    pub(crate) keys: PublicKeys,
+    /// Whether connections can fail over to this core node without resubscribing.
+    pub(crate) resumes: bool,
+    /// Whether the cluster builds the place index, which lists the shards on which each user has conversations.
+    pub(crate) has_place_index: bool,
+    /// The shard that owns each range of hash buckets.
+    pub(crate) ranges: ShardRanges,
+    /// Whether the core node is stopping or drained, so that the gateway must switch to another core node.
+    pub(crate) is_leaving: bool,
+    /// The cluster's core nodes. Empty if the core is standalone or does not report them.
+    pub(crate) cores: Vec<CoreAddress>,
+    /// The nodes of each shard. Set if the core does not store every shard, so that the gateway must use sources.
+    pub(crate) placement: Option<Placement>,
+}
+
+/// Connects to a core and performs the handshake. Tries each address that the core's host name resolves to.
+pub(crate) async fn handshake(core: &CoreAddress, tls: Option<&PeerTls>) -> Result<(Channel, Handshake), Status> {
+    let mut error = Status::failed_precondition("the address is not a loopback address, and cluster.tls is not set");
+    for address in with_timeout(core.resolve(tls.is_some())).await? {
+        match handshake_at(address, &core.certificate_name(), tls).await {
+            Ok(connected) => return Ok(connected),
+            Err(status) => error = status,
+        }
+    }
+    Err(error)
+}
+
+async fn handshake_at(address: SocketAddr, name: &str, tls: Option<&PeerTls>) -> Result<(Channel, Handshake), Status> {
+    let channel =
+        transport::channel_to(address, name, tls).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let asked = async {
+        let mut grpc = ready_grpc_client(&channel).await?;
+        let path = PathAndQuery::from_static(HELLO_METHOD_PATH);
+        let greeting = Request::new(proto::Greeting { proves: true, knows_sources: true });
+        grpc.unary(greeting, path, ProstCodec::<_, proto::Greeted>::default()).await
+    };
+    let greeted = with_timeout(asked).await?.into_inner();
+    let greeted = Handshake::decode(address, greeted).map_err(|MalformedMessage(what)| Status::data_loss(what))?;
+    Ok((channel, greeted))
+}
+
+impl Handshake {
+    fn decode(address: SocketAddr, greeted: proto::Greeted) -> Result<Handshake, MalformedMessage> {
+        let shards =
+            greeted.shards.iter().map(|number| convert::decode_shard_id(*number)).collect::<Result<Arc<[_]>, _>>()?;
+        if shards.is_empty() || !shards.is_sorted_by(|a, b| a < b) {
+            return Err(MalformedMessage("shards"));
+        }
+        let (token, admin) =
+            (convert::decode_public_keys(&greeted.token_keys)?, convert::decode_public_keys(&greeted.admin_keys)?);
+        let (node, history) = (NodeId(greeted.node), convert::decode_history_id(&greeted.history)?);
+        let (keys, cores) = (PublicKeys { token, admin }, decode_cores(greeted.cores));
+        Ok(Handshake {
+            address,
+            node,
+            history,
+            shards,
+            keys,
+            resumes: greeted.resumes,
+            has_place_index: greeted.place_index,
+            ranges: ShardRanges::decode(&greeted.ranges)?,
+            is_leaving: greeted.leaving,
+            cores,
+            placement: greeted.placement.map(Placement::decode),
+        })
+    }
+}
