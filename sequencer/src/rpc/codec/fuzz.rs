@@ -4,6 +4,7 @@ use bytes::Bytes;
 use logstore::id::{LogId, LogIndex, NodeId, ShardId, Term, UserId};
 
 use super::proposals::ProposalFrame;
+use super::query::{Answer, Query, decode_batch, encode_batch};
 use super::raft::{Append, ElectionRequest, Heartbeat};
 use super::{Forwarded, ForwardedAnswer, acknowledged, catch_up, clean_shards, hold, peers, proposals, raft};
 use crate::raft::types::{Payload, RaftEntry, RaftPayload, RaftVote, VoteRequest, raft_log_id_of};
@@ -28,6 +29,8 @@ pub const CODECS: &[Recode] = &[
     |bytes| proposals::decode_proposal_answers(bytes).ok().map(|all| proposals::encode_proposal_answers(&all)),
     |bytes| Forwarded::decode(bytes).ok().map(|request| request.encode()),
     |bytes| ForwardedAnswer::decode(bytes).ok().map(|response| response.encode()),
+    |bytes| decode_batch::<Query>(bytes).ok().map(|queries| encode_batch(&queries)),
+    |bytes| decode_batch::<Answer>(bytes).ok().map(|answers| encode_batch(&answers)),
     |bytes| catch_up::decode_catch_up_request(bytes).ok().map(|(to, it)| catch_up::encode_catch_up_request(to, &it)),
     |bytes| catch_up::decode_catch_up_response(bytes).ok().map(|it| catch_up::encode_catch_up_response(&it)),
     |bytes| acknowledged::decode_ack_query(bytes).ok().map(|(shard, by)| acknowledged::encode_ack_query(shard, by)),

@@ -161,6 +161,9 @@ impl ShardHandle {
     /// Sets the local replica once it may serve reads, or clears it when the replica takes no new readers. Calls for one
     /// shard must not be concurrent.
     pub(crate) fn set_local(&self, replica: Option<Arc<Shard>>) {
+        if self.local().as_ref().map(Arc::as_ptr) == replica.as_ref().map(Arc::as_ptr) {
+            return;
+        }
         // Record the old replica's position before the switch, for the reads that begin right after it, and again
         // afterwards, for the entries that it applied in between.
         self.with_local(|old| self.directory.record_state(&replica_state(old)));
