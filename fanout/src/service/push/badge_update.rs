@@ -59,6 +59,10 @@ impl PushContext {
         let (services, user) = (&self.decider.services, reader.user);
         let mut tokens = services.devices.list(user).await?;
         tokens.retain(|one| reader.needs_badge_push(one) && self.providers.supports_badge(&one.token.provider));
+        if !tokens.is_empty() {
+            let connected = self.decider.there.devices_registered_elsewhere(user).await;
+            tokens.retain(|one| !connected.contains(&one.device));
+        }
         if tokens.is_empty() {
             return Ok(None);
         }

@@ -51,6 +51,12 @@ pub trait WhoIsThere: Send + Sync {
     /// Returns the presence of the user's most active device. If no device is connected but one may have just
     /// disconnected, `last_seen` is the time of that disconnect.
     fn presence(&self, user: UserId) -> BoxFuture<'_, Presence>;
+
+    /// Returns the names of the user's devices that may be connected through this node, but are registered on another.
+    /// That happens only where shards are placed on some of the nodes.
+    fn devices_registered_elsewhere(&self, _user: UserId) -> BoxFuture<'_, Vec<String>> {
+        std::future::ready(Vec::new()).boxed()
+    }
 }
 
 /// Answers presence queries from this node's own presence table. In a single-node deployment, that table covers all

@@ -29,6 +29,7 @@ use logstore::id::{ConversationId, NodeId, TimeMs, UserId};
 use sequencer::cluster::NodeState;
 
 use super::Answer;
+use super::account::device::cluster_devices;
 use super::concerned_nodes::{ask_all, ask_each, peers_of, peers_of_user, split_by_peer};
 use crate::backend::Caller;
 use crate::backend::local::LocalCore;
@@ -229,6 +230,16 @@ impl WhoIsThere for ClusterPresence {
             let here = core.tails().presences();
             let known = here.of(user).with(Presence::gone(user, here.since()));
             if known.standing == PresenceStatus::Online { known } else { merge_presence_with_peers(&core, known).await }
+        }
+        .boxed()
+    }
+
+    fn devices_registered_elsewhere(&self, user: UserId) -> BoxFuture<'_, Vec<String>> {
+        async move {
+            let Some(core) = self.0.upgrade().filter(|core| core.sequencer().has_placement()) else {
+                return Vec::new();
+            };
+            cluster_devices(&core, user).await.into_iter().map(|device| device.name).collect()
         }
         .boxed()
     }
