@@ -193,8 +193,8 @@ pub enum Hint {
 }
 
 /// Live delivery for the replicas on this node. Follows each replica's recently applied entries (its tail) and sends
-/// them to subscribers. A gateway either [registers](Tails::register) for all shards, or opens a [`ShardSource`] for each
-/// shard that it wants from this node.
+/// them to subscribers. A gateway either [registers](Tails::register) for all shards, or opens a [`ShardSource`] for
+/// each shard that it wants from this node.
 pub struct Tails {
     tails: Arc<LocalTails>,
     idle: Arc<IdleSubscribers>,
@@ -308,8 +308,8 @@ impl Tails {
         self.sinks.with(device.gateway, |sink| sink.hint(hint, &[device.connection]));
     }
 
-    /// Returns, for each local replica, the index of the last log entry that was dispatched for live delivery. Every subscriber
-    /// already has its records up to that index, or will get them in the response to its subscription.
+    /// Returns, for each local replica, the index of the last log entry that was dispatched for live delivery. Every
+    /// subscriber already has its records up to that index, or will get them in the response to its subscription.
     pub fn dispatched(&self) -> Vec<(ShardId, LogIndex)> {
         self.tails.all().iter().map(|tail| (tail.id, tail.last_dispatched())).collect()
     }

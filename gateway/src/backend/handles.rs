@@ -87,9 +87,9 @@ pub(crate) trait GatewayHandle: TailSink {
     /// connections resubscribe with their sync cursors.
     fn change_core(&self, upto: &[Option<LogIndex>]) -> Vec<(ConnectionId, UserId)>;
 
-    /// Handles a change of several shards' sources. `stopped_at` pairs each of these shards with the log index from which
-    /// its new source can resume delivery, if there is one. Returns, for each of them, the connections to resume. All
-    /// its other subscribers resubscribe, as do those without a token proof if `needs_proof` is set.
+    /// Handles a change of several shards' sources. `stopped_at` pairs each of these shards with the log index from
+    /// which its new source can resume delivery, if there is one. Returns, for each of them, the connections to resume.
+    /// All its other subscribers resubscribe, as do those without a token proof if `needs_proof` is set.
     fn change_sources(
         &self,
         stopped_at: &[(ShardId, Option<LogIndex>)],

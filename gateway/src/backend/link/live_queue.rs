@@ -58,8 +58,8 @@ struct LiveQueueState {
     news: VecDeque<proto::News>,
     bytes: usize,
     crowds: SubscriberEncoder,
-    /// For each shard and source, the index of the last log entry whose delivery or read receipts may be in the queue. It is
-    /// tracked here because the queued receipts do not carry their log index.
+    /// For each shard and source, the index of the last log entry whose delivery or read receipts may be in the queue.
+    /// It is tracked here because the queued receipts do not carry their log index.
     receipts_upto: BTreeMap<(u32, u64), u64>,
 }
 

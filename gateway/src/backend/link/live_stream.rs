@@ -65,7 +65,8 @@ impl CoreLink {
             };
             let Some(gateway) = gateway.upgrade() else { return StreamEnd::Broken("the gateway has stopped".into()) };
             for mut news in news {
-                // Expand the subscriber lists even of an entry that `handle` drops, because later entries build on them.
+                // Expand the subscriber lists even of an entry that `handle` drops, because later entries build on
+                // them.
                 let expanded = match &mut news.what {
                     Some(news::What::Entry(entry)) => live.crowds.expand_deltas(entry),
                     _ => Ok(()),

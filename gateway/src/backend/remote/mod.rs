@@ -63,7 +63,8 @@ pub(crate) struct RemoteCore<G> {
     listen: SocketAddr,
     history: HistoryId,
     shards: Arc<[ShardId]>,
-    /// The table that gives each user's home shard. Set if, by the latest handshake, the cluster builds the place index.
+    /// The table that gives each user's home shard. Set if, by the latest handshake, the cluster builds the place
+    /// index.
     place_index: ArcSwapOption<ShardRanges>,
     keys: Arc<ClusterKeys>,
     link: watch::Sender<Option<Arc<CoreLink>>>,
