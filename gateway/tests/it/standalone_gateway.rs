@@ -130,6 +130,11 @@ async fn connections_resume_at_another_core_node_and_resubscribe_only_if_it_lack
     let mut core = node(dir.path(), any()).await;
     let listen = core.gateways_addr().unwrap();
     let gateway = gateway_of(vec![listen]).await;
+    if core.sequencer().replica_count().is_some() {
+        // With the place index, a user's first conversation on a shard causes a subscription of its own.
+        let (alice, ..) = sign_in(core.client_addr(), "alice").await;
+        alice.open_direct_named("bob").await.unwrap();
+    }
     let (_ben, mut to_ben, as_ben) = sign_in(gateway.client_addr(), "bob").await;
     caught_up(&mut to_ben).await;
     for (text, is_sealed) in [("in the tail", false), ("in segments", true), ("in the tail again", false)] {

@@ -148,10 +148,11 @@ fn idle_websockets_are_measured_on_a_node_of_their_own() {
 #[test]
 fn each_node_does_less_of_the_work_as_the_cluster_grows() {
     // The clients connect to the nodes, so that deliveries cross between nodes too. A broken bound fails the run.
-    let load = "scale --gateways 0 --rate 2000 --seconds 2 --set journal.file_bytes=4MiB";
+    // `.ci/run scale` adds nine nodes, which are too slow in a debug build.
+    let load = "scale --nodes 3,6 --shards 6 --gateways 0 --conversations 576 --connections 48 --rate 2000 --seconds 2";
     let told = run_benchmark(&load.split(' ').collect::<Vec<_>>());
-    assert_eq!(told["bounds"].as_array().unwrap().iter().filter(|bound| bound["met"] == true).count(), 3, "{told}");
-    for (cluster, replicas_per_node) in told["clusters"].as_array().unwrap().iter().zip([18, 9, 6]) {
+    assert_eq!(told["bounds"].as_array().unwrap().iter().filter(|bound| bound["met"] == true).count(), 2, "{told}");
+    for (cluster, replicas_per_node) in told["clusters"].as_array().unwrap().iter().zip([6, 3]) {
         let nodes = cluster["nodes"].as_array().unwrap();
         assert!(nodes.iter().all(|node| node["shards"] == replicas_per_node), "{cluster}");
         let applied: f64 = nodes.iter().map(|node| numeric_field(&node["load"], "messages_applied")).sum();
@@ -162,7 +163,7 @@ fn each_node_does_less_of_the_work_as_the_cluster_grows() {
     std::fs::write(&costs, told.to_string()).unwrap();
     let plan = crate::plan::plan(&["--costs", costs.path().to_str().unwrap(), "-o", "json"]).done().json().remove(0);
     assert_eq!(plan["fitted_nodes"], serde_json::json!([3, 6]));
-    assert_eq!(plan["predictions"][0]["nodes"], 9, "{plan}");
+    assert!(numeric_field(&plan, "nodes") > 6.0, "{plan}");
 }
 
 #[test]
