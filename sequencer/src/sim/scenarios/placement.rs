@@ -66,12 +66,13 @@ fn every_shard_serves_while_a_zone_is_lost_in_the_middle_of_a_move() {
         let lost = NodeId(1 + Simulation::draw() % FOUNDERS);
         let zone = [lost, zone_mate(lost)];
         zone.iter().for_each(|node| operator.cluster.power_off(*node));
-        operator.wait_for_map(lost, "the zone is silent", |map| zone.iter().all(|node| map.is_silent(*node))).await;
+        Simulation::sleep(3 * SHORT_REBUILD_DELAY).await;
+        let map = operator.cluster.newest_map().unwrap();
+        assert!(!zone.iter().any(|node| map.is_silent(*node)), "the replicas of a whole zone must not be rebuilt");
         for node in (1..=FOUNDERS).map(NodeId).filter(|node| !zone.contains(node)) {
             assert!(can_write_to_every_shard(&operator.cluster, node).await, "node {node} cannot reach every shard");
         }
         zone.iter().for_each(|node| operator.cluster.power_on(*node));
-        operator.wait_for_map(lost, "the zone answers", |map| !zone.iter().any(|node| map.is_silent(*node))).await;
         operator.finish_placed().await
     });
 }
