@@ -37,7 +37,7 @@ impl Report {
     fn rows(&self) -> Vec<(&'static str, String)> {
         let (plan, [small, large]) = (&self.plan, self.fitted_nodes);
         let mut rows = vec![
-            ("fits", if plan.fits { "yes" } else { "no: the largest possible cluster is too small" }.to_owned()),
+            ("fits", if plan.fits { "yes" } else { "no: even the largest cluster exceeds --utilization" }.to_owned()),
             ("nodes", plan.nodes.to_string()),
             ("gateways", plan.gateways.to_string()),
             ("shards", plan.shards.to_string()),

@@ -18,6 +18,8 @@ use crate::lab::load::wire::Id;
 const CONCURRENT_OPENS: usize = 16;
 /// Timeout for opening a 1:1 conversation, which waits for the shards that hold the two users' accounts.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum attempts to open a 1:1 conversation. Many nodes on a busy machine can miss the server's own deadline.
+const OPEN_ATTEMPTS_MAX: u32 = 5;
 
 /// The users and conversations of a run.
 pub struct Participants {
@@ -82,8 +84,17 @@ pub async fn open_pairs(
     stream::iter(plan).map(open).buffered(CONCURRENT_OPENS * senders.len()).try_collect().await
 }
 
+/// Opens a 1:1 conversation, retrying if the server times out.
 async fn open_direct_conversation(connection: &Connection, peer: UserId) -> Result<(Id, u64), Failure> {
-    let row = connection.open_direct(peer).await?;
+    let mut attempts = 1;
+    let row = loop {
+        match connection.open_direct(peer).await {
+            Err(Error::Refused(refusal)) if refusal.code() == Some(Code::Timeout) && attempts < OPEN_ATTEMPTS_MAX => {
+                attempts += 1;
+            }
+            opened => break opened?,
+        }
+    };
     Ok((row.conversation.to_bytes(), row.head.0))
 }
 
