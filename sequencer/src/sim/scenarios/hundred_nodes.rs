@@ -95,7 +95,7 @@ fn rebalance(what: &str, cluster: &mut ModelCluster, rates: &[f64]) {
         copies.len()
     );
     assert!(low >= 0.9 && high <= 1.1, "{what}: the nodes carry {low} to {high} of the mean load");
-    assert!(led.1 <= 1.4, "{what}: a node leads {} of the mean load", led.1);
+    assert!(led.1 <= 1.1, "{what}: a node leads {} of the mean load", led.1);
     assert!(data <= 1.25, "{what}: moved {data} times the data that an even load needs at least");
     for seed in 1..=5 {
         cluster.load = measure(rates, seed);
