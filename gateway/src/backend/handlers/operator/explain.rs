@@ -23,7 +23,11 @@ pub(crate) async fn explain(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
     };
     let explanation = core.services().explain(conversation, SeqId(request.seq_id), users).await?;
     let users = explanation.users();
-    let ((presences, _), nodes) = tokio::join!(merged_presence(core, &users), collect_node_reports(core));
+    let ((presences, _), mut nodes) = tokio::join!(merged_presence(core, &users), collect_node_reports(core));
+    if core.sequencer.replica_count().is_some() {
+        let holders = core.sequencer.handle_of(conversation).nodes();
+        nodes.retain(|report| holders.iter().any(|holder| holder.0 == report.node));
+    }
     let head = explanation.head;
     Ok(encode(&proto::MessageExplanation {
         conversation: request.conversation,
