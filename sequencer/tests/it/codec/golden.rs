@@ -137,7 +137,7 @@ fn every_command_requires_its_expected_format_level() {
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
-            152 | 153 | 167 | 168 => Level::SIXTH,
+            152 | 153 | 161 | 167 | 168 => Level::SIXTH,
             10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::Placed { .. })) => {
                 Level::SIXTH
             }
