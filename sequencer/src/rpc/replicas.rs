@@ -3,12 +3,11 @@
 //! Invariants: a replica answers Raft calls as soon as its Raft group is running, because elections depend on those
 //! calls. It accepts forwarded proposals once its proposer has started, and passes them on in arrival order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use hashbrown::HashMap;
 use logstore::Journal;
 use logstore::id::{LogIndex, ReplicaId, ShardId};
 use parking_lot::{Mutex, RwLock};
@@ -22,7 +21,8 @@ use crate::raft::witness::ReplicaReport;
 /// The local replicas, by shard. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Replicas {
-    by_shard: Arc<RwLock<HashMap<ShardId, LocalReplica>>>,
+    /// Ordered, because dropping a replica wakes tasks, and a simulation must reproduce the order in which they wake.
+    by_shard: Arc<RwLock<BTreeMap<ShardId, LocalReplica>>>,
     /// The journal that holds the Raft logs of the local replicas. `None` on a standalone node.
     journal: Option<Journal>,
     effect_gate: Arc<CrossShardDeliveryGate>,
