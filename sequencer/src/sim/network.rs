@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, StreamExt, stream};
 use logstore::id::{NodeId, ReplicaId, ShardId, TimeMs};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::effect_gate::Hold;
 use crate::raft::catch_up::{self, CatchUpResponse};
@@ -61,14 +61,18 @@ struct ConnectedNode {
     /// The clock whose time the node reports to its peers.
     clock: Arc<dyn Clock>,
     /// Dropped at power-off, which breaks connections to the node.
-    connected: watch::Sender<()>,
+    _connected: oneshot::Sender<()>,
+    /// Completes at power-off. A `watch` channel would wake its receivers in an order that the seed does not determine.
+    disconnected: Shared<oneshot::Receiver<()>>,
 }
 
 impl Net {
     /// Makes a node reachable.
     pub(crate) fn connect_node(&self, node: NodeId, replicas: Replicas, clock: Arc<dyn Clock>) {
         self.known.lock().insert(node);
-        self.lives.lock().insert(node, ConnectedNode { replicas, clock, connected: watch::channel(()).0 });
+        let (_connected, disconnected) = oneshot::channel();
+        let life = ConnectedNode { replicas, clock, _connected, disconnected: disconnected.shared() };
+        self.lives.lock().insert(node, life);
     }
 
     /// Makes a node unreachable.
@@ -101,10 +105,10 @@ impl Net {
 
     /// Completes when the node next loses power.
     fn on_power_loss(&self, to: Replica) -> impl Future<Output = ()> + Send + use<> {
-        let connected = self.lives.lock().get(&to.node).map(|life| life.connected.subscribe());
+        let disconnected = self.lives.lock().get(&to.node).map(|life| life.disconnected.clone());
         async move {
-            if let Some(mut connected) = connected {
-                let _ = connected.changed().await;
+            if let Some(disconnected) = disconnected {
+                let _ = disconnected.await;
             }
         }
     }
