@@ -107,7 +107,8 @@ fn backups_from_two_nodes_restore_a_point_in_time(operator: &mut Operator) {
         "skein backup status saves --deep
          skein backup restore saves --data-dir restored --at {between}
          cp -a shared/keys restored/
-         skein server --data-dir restored --listen 127.0.0.1:7570 --http 127.0.0.1:7571 --set journal.file_bytes=4MiB &"
+         grep -v ^cluster node-1.toml > restored.toml
+         skein server --config restored.toml --data-dir restored --listen 127.0.0.1:7570 --http 127.0.0.1:7571 &"
     ));
     operator.retry("skein health --data-dir restored");
     assert_eq!(operator.texts("restored"), ["one", "two"]);
