@@ -1,4 +1,4 @@
-"""Runs a `skein` binary: its commands, and a node or a three-node cluster on loopback."""
+"""Runs a `skein` binary: its commands, and a node or a cluster on loopback."""
 
 import json
 import os
@@ -52,10 +52,10 @@ class Skein:
 
 
 class Server:
-    """One node in `skein.data_dir`, or three nodes below it in the layout of `skein dev cluster`."""
+    """One node in `skein.data_dir`, or several nodes below it in the layout of `skein dev cluster`."""
 
-    def __init__(self, skein: Skein, nodes: int, dev: bool = True) -> None:
-        self.skein, self.nodes = skein, nodes
+    def __init__(self, skein: Skein, nodes: int, dev: bool = True, replicas: int | None = None) -> None:
+        self.skein, self.nodes, self.replicas = skein, nodes, replicas
         self.mode = ["--dev"] if dev else ["--config", os.devnull]
         self.processes: list[subprocess.Popen[bytes]] = []
         if not dev:
@@ -65,16 +65,18 @@ class Server:
 
     def create_cluster(self) -> None:
         """Keeps only the identities and keys, because `dev cluster` starts its nodes with large journal files."""
-        self.skein.admin("dev", "cluster", "-n", str(self.nodes), "--shards", "2", "--plain", "--exit", *self.ports())
+        size = ["-n", str(self.nodes), "--shards", "2", *(["--replicas", str(self.replicas)] if self.replicas else [])]
+        self.skein.admin("dev", "cluster", *size, "--plain", "--exit", *self.ports())
         for path in sorted(Path(self.skein.data_dir).glob("node-?/**/*"), reverse=True):
             if path.is_dir():
                 path.rmdir()
-            elif path.name not in ["node.toml", "cluster.toml"]:
+            elif path.name not in ["node.toml", "cluster.toml", "placement.toml"]:
                 path.unlink()
 
     def ports(self) -> list[str]:
+        """Clusters of different sizes get different ports, so that they can run side by side."""
         has_base_port = "--base-port" in self.skein.run("dev", "cluster", "--help")
-        return ["--base-port", "22400"] if has_base_port else []
+        return ["--base-port", str(22100 + 100 * self.nodes)] if has_base_port else []
 
     def start(self) -> None:
         addresses = [(free_address(), free_address()) for _ in range(self.nodes)]
@@ -93,6 +95,8 @@ class Server:
             address = [line.split('"')[1] for line in lines if line.startswith("address")][number - 1]
             settings += [f"auth.{key}_key_file={root}/keys/{key}.pem" for key in ["token", "admin"]]
             settings.append(f"cluster.listen={address}")
+        if self.replicas:
+            settings.append(f"cluster.zone=zone-{(number - 1) % self.replicas + 1}")
         return ["--data-dir", str(data_dir), *(word for setting in settings for word in ["--set", setting])]
 
     def kill(self) -> None:

@@ -2,7 +2,8 @@
 
     python3 tools/compat/write_fixture.py BINARY OUT
 
-`OUT/node.tar.gz` comes from one node and `OUT/cluster.tar.gz` from three. Each holds:
+`OUT/node.tar.gz` comes from one node, `OUT/cluster.tar.gz` from three, and `OUT/placed.tar.gz` (from level 6) from four
+nodes with three replicas of each shard. Each holds:
 
     data/           the directories after kill -9: round 1 merged, round 2 sealed, round 3 in the journal only
     data.jsonl      their export
@@ -16,6 +17,7 @@ Signing keys are left out. An existing fixture is never overwritten.
 """
 
 import argparse
+import json
 import shutil
 import tarfile
 import tempfile
@@ -30,16 +32,20 @@ from scenario import Round, answer
 DEDUP_WINDOW_SECONDS = 125
 # Long enough for receipts, effects between shards and webhook positions to reach the log.
 SETTLE_SECONDS = 5
+# The number of nodes and the replica count of each archive.
+LAYOUTS = {"node.tar.gz": (1, None), "cluster.tar.gz": (3, None), "placed.tar.gz": (4, 3)}
 
 
-def write(binary: Path, out: Path, nodes: int) -> None:
+def write(binary: Path, out: Path, nodes: int, replicas: int | None) -> None:
     with tempfile.TemporaryDirectory() as name:
         scratch = Path(name)
-        server = Server(Skein(binary, scratch, scratch / "data"), nodes)
+        server = Server(Skein(binary, scratch, scratch / "data"), nodes, replicas=replicas)
         (scratch / "out").mkdir()
         try:
             server.start()
-            if nodes > 1:
+            if replicas:
+                move_replica(server.skein)
+            elif nodes > 1:
                 replace_replicas(server, nodes)
             record(server, scratch / "out", scratch)
         finally:
@@ -56,6 +62,14 @@ def replace_replicas(server: Server, node: int) -> None:
         shutil.rmtree(Path(server.skein.data_dir) / f"node-{node}" / name, ignore_errors=True)
     server.start()
     server.skein.admin("cluster", "status", "--wait")
+
+
+def move_replica(skein: Skein) -> None:
+    """Moves shard 0 between the two nodes of one zone, so that the fixture holds a shard plan and a tombstone."""
+    status = json.loads(skein.admin("cluster", "status", "--wait", "-o", "json"))
+    is_on_first_node = any(replica["node"] == 1 for replica in status["shards"][0]["replicas"])
+    source, target = ("1", "4") if is_on_first_node else ("4", "1")
+    skein.admin("cluster", "move", "--shard", "0", "--from", source, "--to", target, "--wait")
 
 
 def without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -125,8 +139,8 @@ def main() -> None:
     args = parser.parse_args()
     args.out.mkdir(parents=True)
     with ThreadPoolExecutor() as pool:
-        layouts = {"node.tar.gz": 1, "cluster.tar.gz": 3}
-        for job in [pool.submit(write, args.binary.resolve(), args.out / name, n) for name, n in layouts.items()]:
+        binary = args.binary.resolve()
+        for job in [pool.submit(write, binary, args.out / name, *layout) for name, layout in LAYOUTS.items()]:
             job.result()
 
 
