@@ -140,8 +140,11 @@ async fn an_unreachable_shard_is_named_or_fails_the_request_and_affects_only_its
             world.add_member(ann, group, elsewhere).await;
         }
     }
-    let is_indexed = async || fanout::shards_of_user(&world.sequencer, elsewhere).await.unwrap().len() < groups.len();
-    wait_until("the place index is in use", is_indexed).await;
+    let (all, reachable) = (groups.len(), groups.len() - lost_shards.len());
+    for (user, count) in [(elsewhere, reachable), (everywhere, all)] {
+        let is_indexed = async || fanout::shards_of_user(&world.sequencer, user).await.unwrap().len() == count;
+        wait_until("the place index lists exactly the user's shards", is_indexed).await;
+    }
     lost.stop().await;
 
     let (conversations, removals) = (&world.services.conversations, &world.services.removals);
@@ -156,7 +159,6 @@ async fn an_unreachable_shard_is_named_or_fails_the_request_and_affects_only_its
         removals.sweep(true, Instant::now() + CLUSTER_TIMEOUT),
         world.services.receipts.read(everywhere, &receipts),
     );
-    let reachable = groups.len() - lost_shards.len();
     for (page, missing) in [(partial.unwrap(), lost_shards.clone()), (complete.unwrap(), BTreeSet::new())] {
         let listed = page.items.iter().filter(|row| groups.values().any(|group| *group == row.conversation));
         assert_eq!((listed.count(), page.missing), (reachable, missing));
@@ -184,6 +186,9 @@ async fn webhooks_and_notifications_follow_a_shard_to_another_node_and_back() {
         wait_until("the move is accepted", start).await;
         let (old, new) = (from.sequencer.handle(shard).unwrap(), to.sequencer.handle(shard).unwrap());
         wait_until("the shard has moved", async || new.leads() && old.local().is_none()).await;
+        let nodes_known_to_sender = || world.sequencer.handle(shard).unwrap().nodes();
+        wait_until("the sender's node knows of the move", async || nodes_known_to_sender().contains(&to.machine.id))
+            .await;
         let seq = world.say(ann, group, text).await;
         received.collect_until_text(text).await;
         while woken.next_notification().await.seq != seq {}
