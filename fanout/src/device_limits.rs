@@ -17,13 +17,14 @@ pub fn device_limits_apply(limits: &Limits) -> bool {
 }
 
 /// Returns the connections to close, each with the limit it exceeds. Several connections with the same device name
-/// count as one device.
+/// count as one device. A connection may be listed twice, while its gateway moves it from one node to another.
 pub fn connections_over_limit(newest_first: &[Device], limits: &Limits) -> Vec<(ConnectionId, u64)> {
     let (mut kept, mut closing) = (Vec::<&Device>::new(), Vec::new());
     for device in newest_first {
         let alike: Vec<&Device> = kept.iter().copied().filter(|other| other.class == device.class).collect();
         let (of_class, of_all) = (class_limit(device.class, limits), limits.user_devices);
         match () {
+            () if kept.iter().any(|other| other.connection == device.connection) => {}
             () if !device.name.is_empty() && alike.iter().any(|other| other.name == device.name) => {}
             () if alike.len() as u64 >= of_class => closing.push((device.connection, of_class)),
             () if kept.len() as u64 >= of_all => closing.push((device.connection, of_all)),
@@ -98,6 +99,12 @@ mod tests {
     fn unnamed_devices_count_separately() {
         let limits = Limits { class_devices: 1, ..Limits::default() };
         assert_eq!(connections_over_limit(&[device(2, ""), device(1, "")], &limits), [(ConnectionId(1), 1)]);
+    }
+
+    #[test]
+    fn a_connection_that_two_nodes_list_counts_once() {
+        let limits = Limits { class_devices: 1, ..Limits::default() };
+        assert_eq!(connections_over_limit(&[device(1, ""), device(1, "")], &limits), []);
     }
 
     #[test]
