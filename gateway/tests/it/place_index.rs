@@ -15,7 +15,9 @@ use logstore::id::{ConversationId, UserId};
 use sequencer::state::PlaceIndexStage;
 use tokio::net::TcpStream;
 
+use crate::placement::reserve_port;
 use crate::raw::{Raw, ReceivedPushes, hello, new_id, register};
+use crate::sources::until;
 use crate::standalone_gateway::{WAIT_TIMEOUT, any, gateway_of};
 
 /// The fewest shards with which a standalone node builds the index.
@@ -50,18 +52,26 @@ fn slot_of(node: &Node, conversation: &Bytes) -> u32 {
     node.sequencer().handle_of(id).id().0.into()
 }
 
-/// Creates a group with `member` on a shard that is new to them, and sends `text` in it.
+/// Creates a group with `member` on a shard that is new to them, and sends `text` in it. Returns once the index lists
+/// that shard.
 async fn write_in_new_place(node: &Node, creator: &proto::Tokens, member: &proto::Tokens, text: &str) -> Bytes {
     let mut raw = Raw::signed_in(node, &creator.access_token).await;
     loop {
-        let known = fanout::shards_of_user(node.sequencer(), UserId(member.user)).await.unwrap();
+        let known = indexed_slots(node, member).await;
         let request = proto::CreateGroup { name: "club".into(), members: vec![member.user], request_id: new_id() };
         let group = raw.call::<proto::GroupReply>(Operation::CreateGroup, &request).await.unwrap().conversation;
-        if !known.iter().any(|shard| u32::from(shard.0) == slot_of(node, &group)) {
+        let slot = slot_of(node, &group);
+        if !known.contains(&slot) {
             raw.send_texts(&group, &[text]).await;
+            until("the index lists the shard", async || indexed_slots(node, member).await.contains(&slot)).await;
             return group;
         }
     }
+}
+
+async fn indexed_slots(node: &Node, user: &proto::Tokens) -> Vec<u32> {
+    let shards = fanout::shards_of_user(node.sequencer(), UserId(user.user)).await.unwrap();
+    shards.iter().map(|shard| shard.0.into()).collect()
 }
 
 /// Reads pushes until the conversation's text and a cursor position for its shard have arrived.
@@ -120,8 +130,10 @@ async fn new_and_older_clients_get_every_conversation_and_keep_their_cursors() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standalone_gateway_learns_of_new_places_live_after_a_resume_and_after_a_lost_tail() {
     let dir = tempfile::tempdir().unwrap();
-    let mut core = indexed_node(dir.path(), any()).await;
-    let listen = core.gateways_addr().unwrap();
+    // The port stays reserved while the node is down, so that no other test gets it.
+    let port = reserve_port();
+    let listen = port.local_addr().unwrap();
+    let mut core = indexed_node(dir.path(), listen).await;
     let gateway = gateway_of(vec![listen]).await;
     // Ben has no conversation on his home shard, so only the index gives it a reason to keep his subscription.
     let (ann, ben) = (register(&core, "ann").await, register(&core, "ben").await);

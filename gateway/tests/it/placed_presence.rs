@@ -7,6 +7,7 @@ use gateway::node::Node;
 use gateway::wire::operation::Operation;
 use gateway::wire::{convert, proto};
 use logstore::id::{ConversationId, UserId};
+use prost::Message;
 
 use crate::presence::next_push;
 use crate::raw::{Raw, create_group, open, register};
@@ -44,6 +45,20 @@ async fn next_presence(watcher: &mut Raw) -> proto::Presence {
     next_push::<proto::Presences>(watcher, Operation::PresenceHint).await.presences[0]
 }
 
+/// Repeats a typing indicator until `reader` gets it, because nodes drop one that takes them too long.
+async fn type_until_told(typist: &mut Raw, reader: &mut Raw, typing: &proto::Typing) -> proto::Typing {
+    let mut hint = None;
+    until("the typing indicator arrives", async || {
+        let _ = typist.call::<proto::TypingReply>(Operation::Typing, typing).await;
+        // Waiting for a response collects the pushes that were queued before it.
+        reader.call::<proto::Pong>(Operation::Ping, &proto::Ping::default()).await.unwrap();
+        hint = reader.pushed().into_iter().find(|push| push.header.operation == Operation::TypingHint.number());
+        hint.is_some()
+    })
+    .await;
+    proto::Typing::decode(hint.unwrap().body).unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hints_reach_users_whose_accounts_connections_and_conversations_are_on_different_nodes() {
     let dir = tempfile::tempdir().unwrap();
@@ -63,8 +78,7 @@ async fn hints_reach_users_whose_accounts_connections_and_conversations_are_on_d
     while next_presence(&mut to_ann).await.standing != 2 {}
 
     let typing = proto::Typing { conversation: group.clone(), user: 0 };
-    to_ben.call::<proto::TypingReply>(Operation::Typing, &typing).await.unwrap();
-    let told: proto::Typing = next_push(&mut to_ann, Operation::TypingHint).await;
+    let told = type_until_told(&mut to_ben, &mut to_ann, &typing).await;
     assert_eq!((told.conversation, told.user), (group.clone(), ben.user));
 
     // The group's node needs Ben's block list from another node before it passes the receipt on.
