@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{join, join_all};
@@ -19,6 +20,10 @@ use sequencer::state::{Person, StateView};
 use sequencer::{Sequencer, Shard, ShardHandle};
 
 use crate::query::{self, Answer, Query, QueryKind};
+
+/// How long live delivery waits for block lists from other nodes. A shard's deliveries wait for these reads, and must
+/// not stall because another shard is unreachable.
+const LIVE_REMOTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The users that one user has blocked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,19 +71,20 @@ impl BlockedUsers {
     pub async fn load(sequencer: &Sequencer, user: UserId) -> Option<BlockedUsers> {
         match BlockedUsers::in_memory(sequencer, user) {
             Some(blocks) => Some(blocks),
-            None => BlockedUsers::load_all(sequencer, &[user]).await.remove(&user),
+            None => load_from_homes(sequencer, &[user], true, None).await.remove(&user),
         }
     }
 
-    /// Reads the block lists of several users, with one read per shard that holds any of their accounts. Omits users
-    /// whose accounts cannot be read.
+    /// Reads the block lists of several users for live delivery, with one read per shard that holds any of their
+    /// accounts. Omits users whose accounts cannot be read, and all accounts on other nodes if one of those nodes does not
+    /// answer within [`LIVE_REMOTE_TIMEOUT`].
     pub async fn load_all(sequencer: &Sequencer, users: &[UserId]) -> HashMap<UserId, BlockedUsers> {
-        load_from_homes(sequencer, users, true).await
+        load_from_homes(sequencer, users, true, Some(LIVE_REMOTE_TIMEOUT)).await
     }
 
     /// Like `load_all`, but no node reads from disk. Omits users whose accounts are not in memory.
     pub async fn load_all_from_memory(sequencer: &Sequencer, users: &[UserId]) -> HashMap<UserId, BlockedUsers> {
-        load_from_homes(sequencer, users, false).await
+        load_from_homes(sequencer, users, false, Some(LIVE_REMOTE_TIMEOUT)).await
     }
 }
 
@@ -86,6 +92,7 @@ async fn load_from_homes(
     sequencer: &Sequencer,
     users: &[UserId],
     may_read_disk: bool,
+    remote_timeout: Option<Duration>,
 ) -> HashMap<UserId, BlockedUsers> {
     let mut homes: HashMap<ShardId, (&ShardHandle, Vec<UserId>)> = HashMap::new();
     for &user in users {
@@ -101,7 +108,14 @@ async fn load_from_homes(
             }
         }
     }
-    let (local, replies) = join(join_all(local), query::ask_remote(sequencer, remote)).await;
+    let replies = async move {
+        let replies = query::ask_remote(sequencer, remote);
+        match remote_timeout {
+            Some(limit) => tokio::time::timeout(limit, replies).await.unwrap_or_default(),
+            None => replies.await,
+        }
+    };
+    let (local, replies) = join(join_all(local), replies).await;
     let mut blocks: HashMap<UserId, BlockedUsers> = local.into_iter().flatten().collect();
     for (shard, reply) in replies {
         match reply {

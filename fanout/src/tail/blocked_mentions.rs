@@ -7,6 +7,9 @@
 //! Invariants: a message without a mention or a quote causes no lookup and no allocation. If a recipient's block list
 //! cannot be read, the message is treated as mentioning them.
 
+use std::collections::BTreeSet;
+
+use futures::future::join;
 use logstore::RecordHead;
 use logstore::id::UserId;
 use prost::Message;
@@ -14,7 +17,6 @@ use sequencer::TailBatch;
 
 use super::ShardTail;
 use super::attach::is_group;
-use super::privacy::wait_briefly;
 use crate::extras;
 use crate::read::blocks::BlockedUsers;
 
@@ -48,24 +50,41 @@ struct QuotedSender {
 /// Finds the recipients whom a log entry's group messages mention or reply to, but who have blocked the sender. Returns
 /// (index of the record in the entry, recipient) pairs in ascending order.
 pub(super) async fn find_blocked_mentions(tail: &ShardTail, batch: &TailBatch) -> Vec<(usize, UserId)> {
-    let (sequencer, mut found) = (&*tail.sequencer, Vec::new());
-    for (position, record) in batch.applied.records.iter().enumerate() {
-        let head = &record.head;
-        if !head.kind.has_extras() || !is_group(head.conversation) {
-            continue;
-        }
-        let users = mentioned_or_quoted_subscribers(tail, head, record.body(&batch.payload));
-        let users: Vec<UserId> = users.into_iter().map(UserId).collect();
-        let blocks = match users.len() {
-            0 => continue,
-            1..=LOADED_ACCOUNTS_MAX => wait_briefly(sequencer, BlockedUsers::load_all(sequencer, &users)).await,
-            _ => wait_briefly(sequencer, BlockedUsers::load_all_from_memory(sequencer, &users)).await,
-        };
-        found
-            .extend(blocks.into_iter().filter(|(_, blocks)| blocks.has(head.sender)).map(|(user, _)| (position, user)));
+    let (mut from_disk, mut from_memory) = (BTreeSet::new(), BTreeSet::new());
+    for (_, _, users) in mentions_in(tail, batch) {
+        let accounts = if users.len() <= LOADED_ACCOUNTS_MAX { &mut from_disk } else { &mut from_memory };
+        accounts.extend(users.into_iter().map(UserId));
+    }
+    if from_disk.is_empty() && from_memory.is_empty() {
+        return Vec::new();
+    }
+    // Read the accounts of all messages together, so that the entry waits for other nodes only once.
+    let (from_disk, from_memory) = (Vec::from_iter(from_disk), Vec::from_iter(from_memory));
+    let (mut blocks, others) = join(
+        BlockedUsers::load_all(&tail.sequencer, &from_disk),
+        BlockedUsers::load_all_from_memory(&tail.sequencer, &from_memory),
+    )
+    .await;
+    blocks.extend(others);
+    let mut found = Vec::new();
+    for (position, sender, users) in mentions_in(tail, batch) {
+        let has_blocked_sender = |user: &UserId| blocks.get(user).is_some_and(|blocked| blocked.has(sender));
+        found.extend(users.into_iter().map(UserId).filter(has_blocked_sender).map(|user| (position, user)));
     }
     found.sort_unstable();
+    found.dedup();
     found
+}
+
+/// For each group message with metadata in a log entry: its index in the entry, its sender, and the ids of the subscribed
+/// users whom it mentions or replies to.
+fn mentions_in(tail: &ShardTail, batch: &TailBatch) -> impl Iterator<Item = (usize, UserId, Vec<u64>)> {
+    let records = batch.applied.records.iter().enumerate();
+    let messages = records.filter(|(_, record)| record.head.kind.has_extras() && is_group(record.head.conversation));
+    messages.map(move |(position, record)| {
+        let users = mentioned_or_quoted_subscribers(tail, &record.head, record.body(&batch.payload));
+        (position, record.head.sender, users)
+    })
 }
 
 /// The ids of the subscribed users whom a message mentions or replies to.

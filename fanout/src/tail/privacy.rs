@@ -4,9 +4,6 @@
 //! Invariant: if the state needed to decide who may see a receipt cannot be read, the receipt goes only to the devices
 //! of the user who sent it.
 
-use std::pin::pin;
-use std::time::Duration;
-
 use logstore::id::{ConversationId, ConversationName, Ordinal, UserId};
 use sequencer::state::StateView;
 use sequencer::{CommittedRecord, CursorMoved, Sequencer, TailBatch};
@@ -18,9 +15,6 @@ use crate::read::activity::is_activity_pushed;
 use crate::read::blocks::BlockedUsers;
 use crate::read::summary::peer_of;
 use crate::read::unwritten::is_shown_to;
-
-/// How long live delivery waits for block lists from other nodes.
-const REMOTE_BLOCKS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The privacy restrictions on who receives the records and receipts of one log entry.
 #[derive(Default)]
@@ -67,17 +61,6 @@ pub(super) fn forwarded_receipt_restrictions(
         .collect()
 }
 
-/// Waits for block lists, and returns none if other nodes take too long. A shard's deliveries wait for these reads, and
-/// must not stall because another shard is unreachable.
-pub(super) async fn wait_briefly<T: Default>(sequencer: &Sequencer, read: impl Future<Output = T>) -> T {
-    let mut read = pin!(read);
-    match tokio::time::timeout(REMOTE_BLOCKS_TIMEOUT, &mut read).await {
-        Ok(blocks) => blocks,
-        Err(_) if sequencer.has_placement() => T::default(),
-        Err(_) => read.await,
-    }
-}
-
 /// Whether deciding who may see a receipt takes a block list from another node.
 pub(super) fn needs_remote_blocks(sequencer: &Sequencer, moved: &CursorMoved) -> bool {
     is_group(moved.conversation) && sequencer.handle_of(ConversationId::system(moved.user)).local().is_none()
@@ -89,7 +72,7 @@ pub(super) async fn load_receipt_restrictions(
     cursors: &[CursorMoved],
 ) -> SmallVec<[Option<BlockedUsers>; 16]> {
     let readers: Vec<UserId> = cursors.iter().map(|moved| moved.user).collect();
-    let blocks = wait_briefly(sequencer, BlockedUsers::load_all(sequencer, &readers)).await;
+    let blocks = BlockedUsers::load_all(sequencer, &readers).await;
     cursors.iter().map(|moved| blocked_users_for_receipt(moved, |user| blocks.get(&user).cloned())).collect()
 }
 
@@ -111,7 +94,7 @@ async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> Smal
     });
     let in_groups = cursors.iter().zip(&are_pushed).filter(|(moved, pushed)| **pushed && is_group(moved.conversation));
     let readers: Vec<UserId> = in_groups.map(|(moved, _)| moved.user).collect();
-    let blocks = wait_briefly(&tail.sequencer, BlockedUsers::load_all(&tail.sequencer, &readers)).await;
+    let blocks = BlockedUsers::load_all(&tail.sequencer, &readers).await;
     let others = |(moved, is_pushed): (&CursorMoved, bool)| {
         if is_pushed { blocked_users_for_receipt(moved, |user| blocks.get(&user).cloned()) } else { None }
     };

@@ -6,14 +6,17 @@ use std::time::{Duration, Instant};
 
 use fanout::service::{ConversationSummary, ExplanationScope, HistoryQuery, Services};
 use fanout::{Code, Limits};
+use futures::{FutureExt, future};
 use logstore::id::{ConversationId, SeqId, ShardId, UserId};
 
 use crate::hooks::{mock_webhook, start_webhooks};
 use crate::node::Node;
-use crate::world::{World, id_now};
+use crate::world::{TIMEOUT, World, id_now};
 
 /// A timeout long enough that only a hung move or index build reaches it.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
+/// The number of the query with which a node reads block lists from another node.
+const BLOCK_LIST_QUERY: u8 = 43;
 
 impl World {
     /// Creates an account whose shard is not on the node that the tests call.
@@ -168,6 +171,27 @@ async fn an_unreachable_shard_is_named_or_fails_the_request_and_affects_only_its
     assert!(conversations.badge(elsewhere).await.is_ok());
     world.nodes[0].stop().await;
     world.nodes[2].stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_typing_indicator_skips_a_member_whose_block_list_does_not_arrive() {
+    let world = World::placed(Limits::default()).await;
+    let is_local = |shard: ShardId| world.sequencer.handle(shard).unwrap().local().is_some();
+    let (ann, ben) = (world.user_with_home(is_local).await, world.user_on_another_node().await);
+    let (shard, group) = world.group_on_each_shard(ann).await.into_iter().find(|(shard, _)| is_local(*shard)).unwrap();
+    world.add_member(ann, group, ben).await;
+    let (anns, bens) = (world.connection(), world.connection());
+    world.attach(ann, anns).await;
+    world.attach(ben, bens).await;
+    for node in &world.nodes[1..] {
+        node.sequencer.set_query_handler(BLOCK_LIST_QUERY, |_, _| future::pending().boxed());
+    }
+
+    let relayed = tokio::time::timeout(TIMEOUT, world.tails.relay_typing(shard, group, ann)).await;
+    relayed.expect("the indicator does not wait until the query fails");
+    let recipients: Vec<_> = world.sink.hints.lock().iter().map(|(connection, _)| *connection).collect();
+    assert_eq!(recipients, [anns]);
+    world.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
