@@ -218,18 +218,20 @@ async fn clients_stay_connected_when_the_replica_count_is_lowered_and_older_gate
     chat.exchange().await;
 
     let mut admin = Raw::signed_in(&nodes[0], &admin_token(&nodes[0])).await;
-    let mut set_replicas = async |dry_run| {
-        admin.call::<proto::ShardPlacement>(Operation::SetReplicas, &proto::SetReplicas { replicas: 1, dry_run }).await
+    let mut set_replicas = async |replicas, dry_run| {
+        admin.call::<proto::ShardPlacement>(Operation::SetReplicas, &proto::SetReplicas { replicas, dry_run }).await
     };
     greet_as_older_gateway(core).await.unwrap();
     let older = ScriptedGateway::follow_as_older_gateway(core, "127.0.0.1:7").await;
     until("the older gateway prevents the change", async || {
-        let refusal = set_replicas(true).await.err().unwrap_or_default();
+        let refusal = set_replicas(1, true).await.err().unwrap_or_default();
         Code::from_number(refusal.code) == Some(Code::NotAllowed) && refusal.message.contains("127.0.0.1:7")
     })
     .await;
+    let refusal = set_replicas(3, true).await.err().unwrap_or_default();
+    assert!(refusal.message.contains("127.0.0.1:7"), "as many replicas as nodes: {}", refusal.message);
     drop(older);
-    until("the change has begun", async || set_replicas(false).await.is_ok()).await;
+    until("the change has begun", async || set_replicas(1, false).await.is_ok()).await;
     chat.exchange_while_moving(&nodes[0]).await;
     for node in &nodes {
         until("the node has dropped shards", async || node.sequencer().local_replicas().len() < usize::from(SHARDS))

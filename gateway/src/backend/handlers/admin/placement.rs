@@ -18,13 +18,12 @@ use crate::wire::{convert, proto};
 pub(crate) async fn set_replicas(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::SetReplicas { replicas, dry_run } = parse(body)?;
     let count = u8::try_from(replicas).map_err(|_| refusal(ChangeRefused::BadReplicaCount(replicas)))?;
-    if usize::from(count) < core.sequencer().nodes().len() {
-        refuse_while_older_gateways_are_connected(core).await?;
-    }
+    refuse_while_older_gateways_are_connected(core).await?;
     answer(core.sequencer().set_replica_count(count, dry_run).await)
 }
 
-/// A gateway from before format level 6 needs a core node that stores every shard, so its clients would be cut off.
+/// A gateway from before format level 6 needs a core node that stores every shard, so its clients would be cut off: at
+/// once, or by the first rebalance after another node has joined.
 async fn refuse_while_older_gateways_are_connected(core: &LocalCore) -> Result<(), RequestError> {
     let gateways = collect_node_reports(core).await.into_iter().flat_map(|node| node.gateways);
     let older = gateways.filter(|gateway| convert::level(gateway.known_level) < Level::SIXTH);
