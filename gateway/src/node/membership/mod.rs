@@ -20,8 +20,9 @@ mod service;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use sequencer::Admission;
+use logstore::id::NodeId;
 use sequencer::cluster::PLACED_NODES_MAX;
+use sequencer::{Admission, ClusterNode, Level};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -31,7 +32,7 @@ pub use removal::is_removed_directory;
 pub(super) use removal::refuse_removed_directory;
 pub(super) use service::follow_cluster_map;
 
-use super::cluster_file::ClusterFile;
+use super::cluster_file::{ClusterFile, NODES_MAX};
 use super::data_dir::{io, write_synced};
 use super::error::StartError;
 
@@ -59,15 +60,19 @@ impl ClusterMemberSetup {
     pub(super) fn admitted(dir: &Path, admission: &Admission) -> Result<ClusterMemberSetup, StartError> {
         let cached = CachedPeers { list: admission.peers.clone(), has_joined: true };
         cached.write(dir, admission.cluster).map_err(io("write", &dir.join(peers_file::PEERS_FILE)))?;
-        // While a node is being replaced, the cluster may have one node more than `cluster.toml` can list. Truncate the
-        // list, but keep this node.
-        let mut nodes = cached.list.nodes;
-        nodes.sort_by_key(|one| one.node != admission.node);
-        nodes.truncate(PLACED_NODES_MAX);
-        nodes.sort_by_key(|one| one.node);
+        let nodes = nodes_for_cluster_file(cached.list.nodes, admission.node, admission.level);
         let file = ClusterFile { cluster: admission.cluster, shards: admission.shards, nodes };
         Ok(ClusterMemberSetup { file, joined: Some(admission.generation) })
     }
+}
+
+/// Truncates `nodes` to as many as `cluster.toml` can list at format `level`, but keeps the node `own`. While a node is
+/// being replaced, the cluster may have one more.
+fn nodes_for_cluster_file(mut nodes: Vec<ClusterNode>, own: NodeId, level: Level) -> Vec<ClusterNode> {
+    nodes.sort_by_key(|one| one.node != own);
+    nodes.truncate(if level < Level::SIXTH { NODES_MAX } else { PLACED_NODES_MAX });
+    nodes.sort_by_key(|one| one.node);
+    nodes
 }
 
 /// Reads a TOML file. Returns `None` if it does not exist.
@@ -104,5 +109,20 @@ impl TryFrom<String> for Hex {
 impl From<Hex> for String {
     fn from(number: Hex) -> String {
         format!("{:032x}", number.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn below_level_6_the_cluster_file_lists_no_more_nodes_than_older_builds_accept() {
+        let listed = |level| {
+            let nodes = (1..=10).map(|id| ClusterNode { node: NodeId(id), address: String::new(), key: 0 }).collect();
+            nodes_for_cluster_file(nodes, NodeId(10), level).iter().map(|one| one.node.0).collect::<Vec<_>>()
+        };
+        assert_eq!(listed(Level::FIFTH), [1, 2, 3, 4, 5, 6, 7, 8, 10]);
+        assert_eq!(listed(Level::SIXTH).len(), 10);
     }
 }
