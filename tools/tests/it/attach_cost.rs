@@ -30,10 +30,11 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(shards: u16) -> Cluster {
+    fn start(shards: u16, base_port: &str) -> Cluster {
         let dir = tempfile::tempdir().unwrap();
         let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
         command.args(["dev", "cluster", "-n", "2", "--replicas", "1", "--shards", &shards.to_string(), "-o", "json"]);
+        command.args(["--base-port", base_port]);
         let mut parent = command.arg("--data-dir").arg(dir.path().join("c")).stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(parent.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
@@ -87,8 +88,9 @@ async fn user_with_groups(server: &str) -> String {
 
 #[tokio::test]
 async fn an_attach_costs_the_same_few_frames_and_subscriptions_with_64_and_with_1024_shards() {
-    for shards in [64, 1024] {
-        let cluster = Cluster::start(shards);
+    // On the default ports, a cluster could take those of another test's cluster that is starting or has a node down.
+    for (shards, base_port) in [(64, "21800"), (1024, "22000")] {
+        let cluster = Cluster::start(shards, base_port);
         let token = user_with_groups(&cluster.clients).await;
         // Until the new cluster has put its place index to use, a connection subscribes to every shard.
         let deadline = Instant::now() + TIMEOUT;

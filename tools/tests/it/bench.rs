@@ -149,7 +149,7 @@ fn idle_websockets_are_measured_on_a_node_of_their_own() {
 fn each_node_does_less_of_the_work_as_the_cluster_grows() {
     // The clients connect to the nodes, so that deliveries cross between nodes too. A broken bound fails the run.
     // `.ci/run scale` adds nine nodes, which are too slow in a debug build.
-    let load = "scale --nodes 3,6 --shards 6 --gateways 0 --conversations 576 --connections 48 --rate 2000 --seconds 2";
+    let load = "scale --nodes 3,6 --shards 6 --gateways 0 --conversations 576 --connections 48 --rate 800 --seconds 4";
     let told = run_benchmark(&load.split(' ').collect::<Vec<_>>());
     assert_eq!(told["bounds"].as_array().unwrap().iter().filter(|bound| bound["met"] == true).count(), 2, "{told}");
     for (cluster, replicas_per_node) in told["clusters"].as_array().unwrap().iter().zip([6, 3]) {

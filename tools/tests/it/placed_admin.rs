@@ -66,9 +66,13 @@ fn assert_fails(operator: &mut Operator, commands: &str, cause: &str) {
 }
 
 fn admin_commands_cover_every_shard(operator: &mut Operator) {
-    let status = status(operator, 1);
+    // A shard serves as soon as two of its replicas have opened.
+    let mut status = Value::Null;
+    wait_until("every node reports half of the shards", || {
+        status = self::status(operator, 1);
+        status["nodes"].as_array().unwrap().iter().all(|node| node["shards"] == SHARDS / 2)
+    });
     assert_eq!(status["replicas"], 3);
-    assert!(status["nodes"].as_array().unwrap().iter().all(|node| node["shards"] == SHARDS / 2), "{status}");
     assert!((0..SHARDS).all(|shard| nodes_of(&status, shard).len() == 3), "{status}");
     let page = get_json(&operator.localize("127.0.0.1:7511"), "/status");
     assert_eq!((page["shards"].as_array().unwrap().len(), &page["cluster_shards"]), (SHARDS / 2, &SHARDS.into()));

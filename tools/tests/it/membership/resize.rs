@@ -17,6 +17,8 @@ fn no_send_fails_while_three_nodes_become_six_and_then_four() {
         cluster.join(node, 1);
         cluster.wait_until_ready(node);
     }
+    // A node is ready before the cluster map lists it as active, and a rebalance gives shards only to active nodes.
+    wait_until("all six nodes are active", || cluster.states().matches("active").count() == 6);
     cluster.command("rebalance --wait").done();
     wait_for_replica_counts(&cluster, &[(1, 3), (2, 3), (3, 3), (4, 3), (5, 3), (6, 3)]);
 

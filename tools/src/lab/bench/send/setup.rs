@@ -84,13 +84,15 @@ pub async fn open_pairs(
     stream::iter(plan).map(open).buffered(CONCURRENT_OPENS * senders.len()).try_collect().await
 }
 
-/// Opens a 1:1 conversation, retrying if the server times out.
+/// Opens a 1:1 conversation, retrying if the server times out or a shard is electing a leader.
 async fn open_direct_conversation(connection: &Connection, peer: UserId) -> Result<(Id, u64), Failure> {
+    let is_transient = |code: Option<Code>| matches!(code, Some(Code::Timeout | Code::Unavailable));
     let mut attempts = 1;
     let row = loop {
         match connection.open_direct(peer).await {
-            Err(Error::Refused(refusal)) if refusal.code() == Some(Code::Timeout) && attempts < OPEN_ATTEMPTS_MAX => {
+            Err(Error::Refused(refusal)) if is_transient(refusal.code()) && attempts < OPEN_ATTEMPTS_MAX => {
                 attempts += 1;
+                tokio::time::sleep(refusal.retry_after).await;
             }
             opened => break opened?,
         }
