@@ -54,6 +54,11 @@ impl ClusterMetadata {
         self.by_name.is_some()
     }
 
+    /// Whether `earlier` is a clone of this value, and no item has been set since, not even to a value that it had before.
+    pub(crate) fn is_untouched_since(&self, earlier: &ClusterMetadata) -> bool {
+        self.by_name.as_ref().map(Arc::as_ptr) == earlier.by_name.as_ref().map(Arc::as_ptr)
+    }
+
     /// Sets the cluster metadata item `name` to `value`, or deletes the item if `value` is `None`.
     pub(crate) fn set(&mut self, name: String, value: Option<String>) -> Result<(), Refusal> {
         let is_new = self.get(&name).is_none();
