@@ -70,7 +70,7 @@ async fn a_refresh_secret_rotates_once_and_reusing_it_ends_the_session() {
     }
     let late = accounts.login("ann", "correct horse").await.unwrap();
     accounts.refresh(late.user, late.session, late.secret).await.unwrap();
-    world.later(Duration::from_secs(31));
+    world.later(Duration::from_secs(31)).await;
     assert_eq!(accounts.refresh(late.user, late.session, late.secret).await.unwrap_err().code, Code::SessionOver);
     for user in [UserId(0), UserId(77), UserId(u64::MAX), UserId(ConversationId::ID_LIMIT)] {
         assert_eq!(accounts.refresh(user, 1, [0; 32]).await.unwrap_err().code, Code::SessionOver);

@@ -405,7 +405,7 @@ async fn a_message_can_be_edited_only_until_the_deadline() {
         world.services.messages.edit(ann, message, id_now(), new).await
     };
     edit("b").await.unwrap();
-    world.later(std::time::Duration::from_millis(1100));
+    world.later(std::time::Duration::from_millis(1100)).await;
     // A shard's clock advances only when a log entry is appended, so send a message.
     world.say(ben, group, "time goes by").await;
     assert_eq!(error_code(edit("c").await), Code::NotAllowed);

@@ -16,7 +16,7 @@ async fn the_conversation_list_is_paged_and_sorted_newest_first_across_shards() 
     }
     for group in &groups {
         // Log timestamps have millisecond resolution, and ties are ordered by conversation id, so advance the clock.
-        world.later(std::time::Duration::from_millis(2));
+        world.later(std::time::Duration::from_millis(2)).await;
         world.say(ann, *group, "hello").await;
     }
     let (mut listed, mut after) = (Vec::new(), Vec::new());
@@ -122,7 +122,7 @@ async fn pinned_conversations_come_first_on_every_page_and_pins_reach_all_device
     let mut groups = Vec::new();
     for _ in 0..6 {
         groups.push(world.group(ann, &[ben]).await);
-        world.later(std::time::Duration::from_millis(2));
+        world.later(std::time::Duration::from_millis(2)).await;
     }
     let (phone, anns) = (world.connection(), world.connection());
     world.attach(ben, phone).await;

@@ -28,7 +28,7 @@ async fn a_retry_of_an_accepted_change_succeeds_after_the_deadline_or_the_messag
         assert_eq!(messages.edit(ann, message, edit, edit_content("first")).await, Ok(edited));
         assert_eq!(messages.react(ben, message, reaction, "👍", true).await, Ok(reacted));
     };
-    world.later(Duration::from_secs(61));
+    world.later(Duration::from_secs(61)).await;
     world.say(ben, group, "time goes by").await;
     assert_eq!(messages.edit(ann, message, id_now(), edit_content("1st")).await.unwrap_err().code, Code::NotAllowed);
     again().await;

@@ -89,7 +89,7 @@ impl Scenario {
             }
             Step::Wait(minutes) => {
                 self.minute += minutes;
-                self.world.later(Duration::from_millis(minutes * MINUTE_MS));
+                self.world.later(Duration::from_millis(minutes * MINUTE_MS)).await;
             }
             Step::Edit(at) if !self.said.is_empty() => self.edit(at.index(self.said.len())).await,
             Step::Edit(_) => {}
@@ -195,7 +195,7 @@ async fn a_message_is_readable_exactly_until_it_expires() {
     let over = story.said.iter().filter(|said| !story.is_unexpired(said)).count();
     assert!(over > 10 && over + 10 < story.said.len(), "{over} of {} are over", story.said.len());
     story.world = story.world.restarted().await;
-    story.world.later(Duration::from_millis(story.minute * MINUTE_MS));
+    story.world.later(Duration::from_millis(story.minute * MINUTE_MS)).await;
     story.assert_matches_model().await;
 }
 
@@ -210,7 +210,7 @@ async fn an_expired_message_is_neither_delivered_nor_changed() {
     let again = (Bytes::new(), Bytes::from_static(b"no secret"));
     messages.edit(ann, (group, seq), id_now(), again.clone()).await.unwrap();
     messages.react(ben, (group, seq), id_now(), "+1", true).await.unwrap();
-    world.later(Duration::from_millis(2 * MINUTE_MS));
+    world.later(Duration::from_millis(2 * MINUTE_MS)).await;
     let refused = [
         messages.versions(ben, (group, seq), SeqId(0)).await.unwrap_err(),
         messages.reactors(ben, (group, seq), "", UserId(0), 0).await.unwrap_err(),

@@ -72,7 +72,7 @@ async fn missed_records_are_limited_across_shards_and_include_each_shards_newest
     let (text, mut newest) = ("x".repeat(16_000), HashMap::new());
     for _ in 0..16 {
         let group = world.group(ann, &[ben]).await;
-        world.later(Duration::from_millis(2));
+        world.later(Duration::from_millis(2)).await;
         let sent = world.send(ann, world.connection(), vec![(group, text.as_str()); 32]).await;
         assert!(sent.iter().all(Result::is_ok));
         newest.insert(world.replica_of(group).id(), group);

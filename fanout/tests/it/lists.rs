@@ -12,7 +12,7 @@ use crate::world::{World, id_now};
 
 /// Advances the clock, so that the next record is newer than all others.
 fn advance_clock(world: &World) {
-    world.later(Duration::from_millis(5));
+    world.later(Duration::from_millis(5)).await;
 }
 
 /// Reads a user's whole conversation list, one conversation per page.
@@ -69,7 +69,7 @@ async fn only_a_message_changes_a_conversations_preview_and_list_position() {
     let world = world.restarted().await;
     assert_listed(&world, ben, &expected).await;
 
-    world.later(Duration::from_secs(1));
+    world.later(Duration::from_secs(1)).await;
     let (oldest, _) = expected.pop().unwrap();
     expected.insert(0, (oldest, world.say(ann, oldest, "again").await));
     assert_listed(&world, ben, &expected).await;

@@ -379,9 +379,9 @@ async fn media_references_left_pending_by_a_crash_are_resolved_from_the_log() {
     assert!(story.can_download(ben, sent).await, "before anybody says so");
     assert!(!story.can_download(ben, lost).await);
     assert_eq!(story.collect_garbage().await, 0, "a message may be on its way");
-    story.world.later(DAY);
+    story.world.later(DAY).await;
     assert_eq!(story.collect_garbage().await, 0, "it is known only now that nothing refers to it");
-    story.world.later(DAY + Duration::from_secs(1));
+    story.world.later(DAY + Duration::from_secs(1)).await;
     assert_eq!(story.collect_garbage().await, 1);
     assert_eq!(
         (story.is_stored(sent), story.is_stored(lost), story.can_download(ben, sent).await),
@@ -397,7 +397,7 @@ async fn unreferenced_media_is_deleted_after_its_grace_period() {
     let (unused, used) = (story.upload(ann, group).await, story.upload(ann, group).await);
     story.send(ann, group, &[used]).await.unwrap();
     assert_eq!(story.collect_garbage().await, 0);
-    story.world.later(DAY + Duration::from_secs(1));
+    story.world.later(DAY + Duration::from_secs(1)).await;
     assert_eq!((story.collect_garbage().await, story.collect_garbage().await), (1, 0), "once");
     assert_eq!((story.is_stored(unused), story.is_stored(used)), (false, true));
     assert_eq!(story.send(ann, group, &[unused]).await.unwrap_err().code, Code::NoSuchMedia);
@@ -416,7 +416,7 @@ async fn a_file_that_cannot_be_removed_does_not_block_the_removal_of_other_files
     let (one, other) = (story.upload(ann, direct).await, story.upload(ann, direct).await);
     let (held, free) = (one.min(other), one.max(other));
     *story.store.1.lock() = Some(held);
-    story.world.later(DAY + Duration::from_secs(1));
+    story.world.later(DAY + Duration::from_secs(1)).await;
     assert_eq!(story.collect_garbage().await, 1);
     assert!(story.is_stored(held) && !story.is_stored(free));
     *story.store.1.lock() = None;
@@ -461,7 +461,7 @@ async fn a_node_removes_its_unused_files_of_shards_that_are_on_other_nodes() {
     let notes = ConversationId::direct(ann, ann);
     let (used, unused) = (story.upload(ann, notes).await, story.upload(ann, notes).await);
     story.send(ann, notes, &[used]).await.unwrap();
-    story.world.later(2 * DAY);
+    story.world.later(2 * DAY).await;
     assert_eq!(story.collect_garbage().await, 1);
     assert_eq!((story.is_stored(used), story.is_stored(unused)), (true, false));
     story.world.stop().await;

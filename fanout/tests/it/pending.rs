@@ -120,6 +120,6 @@ async fn links_and_friend_requests_expire_on_an_idle_shard() {
         (links, services.relations.open_requests(ann).await.unwrap())
     };
     assert_eq!(open().await, (1, 1));
-    world.later(31 * DAY);
+    world.later(31 * DAY).await;
     assert_eq!(open().await, (0, 0));
 }

@@ -388,7 +388,7 @@ async fn an_unfinished_account_deletion_is_completed_in_the_background() {
     };
     let leaving = Some(AccountStatus::Leaving { erase: true });
     assert_eq!(left().await, (2, leaving), "the user may still be connected");
-    world.later(Duration::from_secs(600));
+    world.later(Duration::from_secs(600)).await;
     assert_eq!(left().await, (1, Some(AccountStatus::Deleted)));
     let query = HistoryQuery { conversation: group, from: said, to: said, limit: 0, newest_first: false };
     let seen = world.services.messages.history(ben, query).await.unwrap().records.remove(0);

@@ -90,7 +90,7 @@ async fn every_node_gives_the_same_answers() {
     for &group in &groups {
         world.send_mention(cam, group, ben).await;
         world.say(ann, group, "the newest").await;
-        world.later(Duration::from_millis(10));
+        world.later(Duration::from_millis(10)).await;
     }
     world.services.relations.block(ben, cam, true).await.unwrap();
     assert_eq!(world.services.receipts.read(ben, &read).await, []);

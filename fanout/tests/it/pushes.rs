@@ -518,7 +518,7 @@ async fn after_a_gateway_is_lost_only_users_who_do_not_reconnect_are_notified() 
     world.connect_device(ben);
     assert_eq!(world.services.receipts.delivered(ben, &[(group, seq)]).await, []);
     world.services.receipts.flush().await;
-    world.later(Duration::from_secs(7));
+    world.later(Duration::from_secs(7)).await;
     assert_eq!(woken.next_notification().await.user, cam);
     world.wait_for_notifications(group, seq).await;
     assert!(woken.0.try_recv().is_err());
@@ -546,7 +546,7 @@ async fn a_read_on_another_device_updates_the_badge_once_and_silently() {
         let has_read = |state: &StateView<'_>| (state.member(direct, ben)?.read == seq).then_some(());
         world.replica_of(direct).wait_for(TIMEOUT, has_read).await.unwrap();
     }
-    world.later(Duration::from_secs(5));
+    world.later(Duration::from_secs(5)).await;
     let notice = woken.next_notification().await;
     assert_eq!((notice.user, notice.title.as_str(), notice.body.as_str(), notice.badge), (ben, "", "", 0));
 

@@ -262,7 +262,7 @@ async fn senders_can_recall_until_the_deadline_and_admins_at_any_time() {
     let (removals, request) = (&world.services.removals, id_now());
     let by = removals.recall(ben, group, early, request).await.unwrap();
     let shard = world.replica_of(group);
-    world.later(Duration::from_millis(1100));
+    world.later(Duration::from_millis(1100)).await;
     shard.probe().await.unwrap();
     assert_eq!(removals.recall(ben, group, late, id_now()).await.unwrap_err().code, Code::NotAllowed);
     assert_eq!(removals.recall(ben, group, early, request).await.unwrap(), by, "it was in time");
@@ -373,7 +373,7 @@ async fn retention_by_age_uses_the_log_timestamps() {
         let shard = world.replica_of(group);
         times.push(shard.history(group, seq, seq, 1, usize::MAX).await.unwrap()[0].head.time.0);
         // Log timestamps have millisecond resolution, so advance the clock by a few milliseconds.
-        world.later(Duration::from_millis(5));
+        world.later(Duration::from_millis(5)).await;
     }
     world.seal().await;
     let removals = &world.services.removals;

@@ -50,6 +50,6 @@ async fn expired_messages_are_no_longer_counted() {
     world.services.groups.set_lifetime(ann, group, hour.as_millis() as u64, id_now()).await.unwrap();
     send_messages(&world, group, &[ann, ben], 1000).await;
     assert_eq!(unread_count(&world, group, ben).await, 1001);
-    world.later(2 * hour);
+    world.later(2 * hour).await;
     assert_eq!(unread_count(&world, group, ben).await, 1);
 }

@@ -133,9 +133,11 @@ impl World {
         self.nodes.iter().find(|node| node.sequencer.handle(shard).unwrap().local().is_some()).unwrap()
     }
 
-    /// Advances the shards' clock.
-    pub fn later(&self, by: Duration) {
+    /// Advances the shards' clock. In a cluster, a node trusts the jump only after it has polled its peers' clocks.
+    pub async fn later(&self, by: Duration) {
         self.clock.0.fetch_add(by.as_millis() as u64, Ordering::Relaxed);
+        let now = self.clock.now();
+        eventually(|| self.replicas.iter().all(|shard| shard.now() >= now).then_some(())).await;
     }
 
     /// Seals every shard, which moves its journal entries to segment files.

@@ -52,7 +52,7 @@ impl Scenario {
 
     /// Advances the clock until unused files have expired, then runs media garbage collection.
     async fn sweep_next_day(&self) {
-        self.world.later(DAY + Duration::from_secs(1));
+        self.world.later(DAY + Duration::from_secs(1)).await;
         self.collect_garbage().await;
     }
 }

@@ -76,7 +76,7 @@ impl Scenario {
         }
         // Advance the clock past the minimum notification interval, so that the next round of actions also triggers
         // notifications.
-        self.world.later(NOTIFICATION_INTERVAL_MIN);
+        self.world.later(NOTIFICATION_INTERVAL_MIN).await;
     }
 
     /// Picks one message to send in each conversation that has a member who may write.
@@ -91,7 +91,7 @@ impl Scenario {
     }
 
     async fn advance_clock_and_send(&mut self, says: &[(usize, UserId, Act)]) {
-        self.world.later(NOTIFICATION_INTERVAL_MIN);
+        self.world.later(NOTIFICATION_INTERVAL_MIN).await;
         self.run_and_check_actions(says.to_vec(), BTreeMap::new()).await;
         // Sleep in real time so that notifications can be delivered. Otherwise the test clock would outrun a slow
         // machine.
