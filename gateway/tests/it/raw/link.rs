@@ -9,6 +9,7 @@ use futures::{Stream, StreamExt};
 use gateway::wire::proto;
 use prost::Message;
 use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
@@ -20,6 +21,8 @@ use crate::standalone_gateway::{RawCodec, WAIT_TIMEOUT};
 pub struct ScriptedGateway {
     grpc: Grpc<Channel>,
     told: Streaming<Vec<u8>>,
+    /// Ends the stream of reports, which would otherwise keep the connection open after this gateway is dropped.
+    _following: DropGuard,
 }
 
 impl ScriptedGateway {
@@ -35,9 +38,11 @@ impl ScriptedGateway {
 
     async fn follow_with_reports(core: SocketAddr, reports: Vec<Vec<u8>>) -> ScriptedGateway {
         let mut grpc = connect(core).await;
+        let following = CancellationToken::new();
         let reports = futures::stream::iter(reports).chain(futures::stream::pending());
+        let reports = reports.take_until(following.clone().cancelled_owned());
         let told = open(&mut grpc, "/skein.Core/Live", reports).await;
-        ScriptedGateway { grpc, told }
+        ScriptedGateway { grpc, told, _following: following.drop_guard() }
     }
 
     /// Sends requests on a stream, and returns the responses by request number.

@@ -227,13 +227,6 @@ pub const TABLE: &[Refusals] = &[
     ("admin.get_node_change", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
     ("admin.start_scrub", &[]),
     (
-        "admin.set_replicas",
-        &[("boss", r#"{"replicas": 3}"#, Code::NotAllowed), ("boss", r#"{"replicas": 259}"#, Code::BadField)],
-    ),
-    ("admin.rebalance", &[("boss", "{}", Code::NotAllowed)]),
-    ("admin.move_replica", &[("boss", r#"{"from": 1, "to": 2}"#, Code::NotAllowed)]),
-    ("admin.get_placement", &[("boss", "{}", Code::NotAllowed)]),
-    (
         "webhook.set",
         &[
             ("boss", r#"{"name": "a hook", "url": "https://example.org", "groups": true}"#, Code::BadField),
@@ -259,4 +252,11 @@ pub const TABLE: &[Refusals] = &[
     ("admin.end_sessions", &[("boss", r#"{"user": "77"}"#, Code::NoSuchUser)]),
     ("admin.list_groups", &[]),
     ("admin.list_members", &[("boss", r#"{"conversation": "$nowhere"}"#, Code::NoSuchConversation)]),
+    (
+        "admin.set_replicas",
+        &[("boss", r#"{"replicas": 3}"#, Code::NotAllowed), ("boss", r#"{"replicas": 259}"#, Code::BadField)],
+    ),
+    ("admin.rebalance", &[("boss", "{}", Code::NotAllowed)]),
+    ("admin.move_replica", &[("boss", r#"{"from": 1, "to": 2}"#, Code::NotAllowed)]),
+    ("admin.get_placement", &[("boss", "{}", Code::NotAllowed)]),
 ];
