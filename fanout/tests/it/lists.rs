@@ -11,7 +11,7 @@ use sequencer::{GroupEdited, NewMarks};
 use crate::world::{World, id_now};
 
 /// Advances the clock, so that the next record is newer than all others.
-fn advance_clock(world: &World) {
+async fn advance_clock(world: &World) {
     world.later(Duration::from_millis(5)).await;
 }
 
@@ -49,13 +49,13 @@ async fn only_a_message_changes_a_conversations_preview_and_list_position() {
     for _ in 0..5 {
         let group = world.group(ann, &[ben]).await;
         world.say(ann, group, "old").await;
-        advance_clock(&world);
+        advance_clock(&world).await;
         expected.insert(0, (group, world.say(ann, group, "newest").await));
-        advance_clock(&world);
+        advance_clock(&world).await;
     }
     let (services, old) = (&world.services, SeqId(2));
     for &(group, newest) in &expected {
-        advance_clock(&world);
+        advance_clock(&world).await;
         services.messages.edit(ann, (group, old), id_now(), (Bytes::new(), Bytes::from("older"))).await.unwrap();
         services.messages.react(ben, (group, newest), id_now(), "+1", true).await.unwrap();
         services.messages.pin(ann, (group, newest), id_now(), true).await.unwrap();
@@ -82,7 +82,7 @@ async fn a_recalled_newest_message_stays_the_preview_without_its_content() {
     let direct = ConversationId::direct(ann, ben);
     world.say(ann, direct, "old").await;
     let newest = world.say(ann, direct, "oops").await;
-    advance_clock(&world);
+    advance_clock(&world).await;
     world.services.removals.recall(ann, direct, newest, id_now()).await.unwrap();
     assert_listed(&world, ben, &[(direct, newest)]).await;
     let shown = read_whole_list(&world, ben).await.remove(0).last.unwrap();
@@ -95,13 +95,13 @@ async fn a_group_with_no_message_since_the_user_joined_is_sorted_by_the_join_tim
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let (groups, joined) = (&world.services.groups, world.group(ann, &[]).await);
     world.say(ann, joined, "before ben").await;
-    advance_clock(&world);
+    advance_clock(&world).await;
     let before = world.group(ann, &[ben]).await;
-    advance_clock(&world);
+    advance_clock(&world).await;
     groups.add(ann, joined, vec![ben], id_now()).await.unwrap();
-    advance_clock(&world);
+    advance_clock(&world).await;
     let after = world.group(ann, &[ben]).await;
-    advance_clock(&world);
+    advance_clock(&world).await;
     groups.edit(ann, joined, GroupEdited::Announced("news".into()), id_now()).await.unwrap();
     let rows = read_whole_list(&world, ben).await;
     assert_eq!(rows.iter().map(|row| row.conversation).collect::<Vec<_>>(), [after, joined, before]);
