@@ -20,3 +20,4 @@ pub(crate) mod summary;
 pub(crate) mod unread;
 pub(crate) mod unwritten;
 pub(crate) mod visibility;
+pub(crate) mod wire_summary;

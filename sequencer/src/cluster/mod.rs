@@ -44,6 +44,7 @@ pub(crate) mod admission;
 mod balancer;
 pub(crate) mod change;
 mod founding;
+pub(crate) mod join;
 pub(crate) mod lifecycle;
 mod load;
 mod lookup;

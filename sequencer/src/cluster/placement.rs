@@ -12,7 +12,7 @@ use logstore::id::{NodeId, ReplicaId, ShardId};
 use super::plants::{InjectedBug, is_planted};
 use super::{ClusterMap, FoundingPlacement, NodeRecord, NodeState, ReplicaRole};
 use crate::row::{Plan, Successor};
-use crate::rpc::ClusterNode;
+use crate::cluster::join::ClusterNode;
 
 /// Maximum number of voters of the meta shard, which holds the cluster map. Five voters tolerate two failures.
 const META_VOTERS_MAX: usize = 5;

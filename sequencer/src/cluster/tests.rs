@@ -8,7 +8,7 @@ use super::moves::{MembershipStep, next_move};
 use super::{Change, ChangeRefused, ChangeStage, ClusterHealth, ClusterMap, MediaDisposition, NodeState};
 use super::{admission, change, lifecycle, placement};
 use crate::raft::change::MembershipView;
-use crate::rpc::JoinCall;
+use crate::cluster::join::JoinCall;
 use crate::state::ShardState;
 use crate::{Batch, ClusterNode, Command, JoinError, JoinRequest, Level, MapStep, Outcome, Refusal};
 

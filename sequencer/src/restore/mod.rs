@@ -14,11 +14,10 @@
 
 pub mod bootstrap;
 pub mod causality;
-pub(crate) mod cluster_map;
 pub mod erasure;
 pub(crate) mod inspect;
 pub mod new_history;
 pub mod point_in_time;
 pub mod survivor;
 
-pub use cluster_map::stored_cluster_map;
+pub use crate::shard::stored_cluster_map;

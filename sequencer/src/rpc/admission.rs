@@ -16,6 +16,7 @@ use super::join::{call_as_non_member, join_as_founder};
 use super::node_level::FormatLevelHeaders;
 use super::tls::node_of_certificate;
 use super::{ADMISSION_PATH, ClusterIdentity, JoinError, JoinRequest, PeerList, PeerTls, Register, RequestHandler};
+use crate::cluster::join::JoinCall;
 use crate::Level;
 use crate::cluster::FoundingPlacement;
 use crate::rpc::codec::peers::{
@@ -58,17 +59,6 @@ pub struct Admission {
     pub level: Level,
     /// The cluster's nodes, including the joining one.
     pub peers: PeerList,
-}
-
-/// A request to join the cluster, as seen by the node that receives it.
-#[derive(Clone, Debug)]
-pub(crate) struct JoinCall {
-    pub(crate) request: JoinRequest,
-    /// The node that the caller's certificate was issued to. `None` without TLS.
-    pub(crate) certified: Option<NodeId>,
-    /// If the caller is a cluster node that has lost its replicas and is rejoining, the old key by which the cluster
-    /// identifies it.
-    pub(crate) former_key: Option<u128>,
 }
 
 /// Decides on a request to join the cluster. If the request carries the key of one of the cluster's initial nodes, the

@@ -15,6 +15,7 @@ use tonic::{Request, Status};
 use super::node_level::{FormatLevelHeaders, NodeLevel};
 use super::peer_list::{PeerDirectory, PeerList};
 use super::tls::{PeerTls, is_certificate_of};
+use crate::cluster::join::ClusterNode;
 use crate::Level;
 
 const CLUSTER_HEADER: &str = "skein-cluster";
@@ -30,18 +31,6 @@ const NEW_ADDRESS_HEADER: &str = "skein-address";
 const TARGET_GENERATION_HEADER: &str = "skein-generation";
 /// The phrase in the error with which peers refuse a removed node. Callers match on it, so it must not change.
 const REMOVED_PHRASE: &str = "was removed from this cluster";
-
-/// A cluster node's id, address and key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterNode {
-    /// The node id.
-    pub node: NodeId,
-    /// The address at which peers connect to the node, as `host:port`.
-    pub address: String,
-    /// A random key generated with the node's data directory, so that two directories are never mistaken for the same
-    /// node, even if they have the same node id.
-    pub key: u128,
-}
 
 /// The configuration that a node needs to open its shards in a cluster.
 #[derive(Clone, Debug)]

@@ -34,6 +34,7 @@ use super::{
     CONNECT_TIMEOUT, ClusterIdentity, JOIN_PATH, JoinRequest, PeerTls, Peering, Register, RequestHandler, RpcServer,
     diagnosis,
 };
+use crate::cluster::join::JoinError;
 use crate::cluster::FoundingPlacement;
 use crate::rpc::Replicas;
 use crate::{Level, Result, SystemClock, runtime};
@@ -186,15 +187,6 @@ pub async fn admit_founders(
     let complete = places.wait_until_all_nodes_joined().await;
     answering.stop().await;
     Ok(complete)
-}
-
-/// The reason why a join request failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum JoinError {
-    /// The node is down, did not respond, or cannot admit a node yet. A retry may succeed.
-    Unreachable(String),
-    /// The contacted node refused the join request. The string gives its reason.
-    Refused(String),
 }
 
 /// Asks the node at `address` to admit this node to its cluster. If this node has already joined, fetches the node list

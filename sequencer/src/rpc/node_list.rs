@@ -7,6 +7,7 @@
 use logstore::id::{HistoryId, NodeId};
 
 use super::ClusterNode;
+use crate::cluster::join::JoinRequest;
 use crate::Level;
 use crate::cluster::FoundingPlacement;
 
@@ -23,17 +24,6 @@ pub struct Register {
     pub nodes: Vec<ClusterNode>,
     /// The cluster's initial format level: the highest that all initial nodes support.
     pub level: Level,
-}
-
-/// A node's request to join.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JoinRequest {
-    /// The random key that identifies the joining node's data directory.
-    pub key: u128,
-    /// The address at which peers will connect to the node, as `host:port`.
-    pub address: String,
-    /// A fingerprint of the keys that sign tokens. All nodes of a cluster must have the same keys.
-    pub common: String,
 }
 
 impl Register {

@@ -46,6 +46,7 @@ pub use host::member::MemberOptions;
 pub(crate) use host::opening::RemoteReplicas;
 pub use host::snapshot::{ConsistentSnapshot, ShardFiles};
 pub use host::startup::Startup;
+pub use host::stored_map::stored_cluster_map;
 pub use memory::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 pub use proposer::Pause;
 pub use read::account_scan::AccountIds;

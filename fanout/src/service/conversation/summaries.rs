@@ -15,7 +15,8 @@ use prost::Message;
 use sequencer::{Record, Shard, ShardHandle};
 
 use crate::RequestError;
-use crate::query::wire::{Id128, WireError, WireSummary};
+use crate::query::wire::{Id128, WireError};
+use crate::read::wire_summary::WireSummary;
 use crate::query::{self, Answer, Query, QueryKind};
 use crate::read::expiry::exclude_expired;
 use crate::read::newest::{SortTimeSearch, read_preview};

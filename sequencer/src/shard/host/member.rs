@@ -25,7 +25,7 @@ use super::startup::StartupStage;
 use crate::cluster::{ClusterMap, FoundingPlacement, REBUILD_AFTER};
 use crate::raft::replica_id::{create_replica, stored_replica_id};
 use crate::raft::transport::Transport;
-use crate::restore::cluster_map::StoredMetaState;
+use crate::shard::host::stored_map::StoredMetaState;
 use crate::rpc::{
     ClusterIdentity, NodeIdAllocator, NodeLevel, PeerDirectory, Peering, Replicas, RequestHandler, RpcClient, RpcServer,
 };

@@ -15,6 +15,7 @@ mod recovery_mode;
 pub(crate) mod replicas;
 pub(super) mod snapshot;
 pub(super) mod startup;
+pub(super) mod stored_map;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

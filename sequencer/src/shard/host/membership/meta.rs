@@ -16,7 +16,7 @@ use logstore::id::{HistoryId, ShardId};
 
 use super::{Membership, RETRY_DELAY};
 use crate::cluster::{ClusterMap, NodeRecord, placement};
-use crate::restore::cluster_map::{StoredMetaState, read_meta_state};
+use crate::shard::host::stored_map::{StoredMetaState, read_meta_state};
 use crate::rpc::ClusterNode;
 use crate::shard::Shard;
 use crate::shard::host::SHUTDOWN_TRANSFER_TIMEOUT;
