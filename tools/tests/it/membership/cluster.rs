@@ -10,7 +10,7 @@ use logstore::id::NodeId;
 use serde_json::Value;
 
 use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode, run_to_exit};
-use crate::support::three_nodes::{Server, free_addresses, get_json, unused_addresses};
+use crate::support::three_nodes::{Server, free_addresses, get_json};
 
 /// The addresses of one machine.
 #[derive(Clone)]
@@ -76,7 +76,7 @@ impl Cluster {
     /// The addresses of a machine, which are chosen on first use.
     pub fn machine(&mut self, node: u64) -> Machine {
         let new = || {
-            let [clients, http, peers, gateways] = unused_addresses();
+            let [clients, http, peers, gateways] = free_addresses();
             Machine { clients, http, peers, gateways }
         };
         self.machines.entry(node).or_insert_with(new).clone()

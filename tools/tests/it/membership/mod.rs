@@ -15,7 +15,7 @@ use self::load::{Load, stored_texts};
 use crate::recovery_mode::corrupt_journal;
 use crate::released_data::{assert_exports, unpack};
 use crate::support::test_node::{CommandOutput, TestNode};
-use crate::support::three_nodes::{Server, get_json, unused_addresses};
+use crate::support::three_nodes::{Server, get_json, free_addresses};
 
 #[test]
 fn clients_of_a_gateway_notice_nothing_while_all_original_nodes_are_replaced() {
@@ -164,7 +164,7 @@ fn nodes_return_after_losing_their_journal_or_address_and_strangers_are_refused(
 fn move_node_2_to_a_host_name(cluster: &mut Cluster) {
     cluster.run("drain 2 --wait");
     cluster.kill(2);
-    let [listen] = unused_addresses();
+    let [listen] = free_addresses();
     let address = listen.replace("127.0.0.1", "localhost");
     cluster.machines.get_mut(&2).unwrap().peers = listen;
     cluster.spawn(2, &["--set", &format!("cluster.address={address}")]);

@@ -11,7 +11,7 @@ use gateway::config::{admin_key_path, token_key_path};
 use sequencer::cluster::FoundingPlacement;
 
 use crate::support::test_node::unconfigured;
-use crate::support::three_nodes::{Server, unused_addresses};
+use crate::support::three_nodes::{Server, free_addresses};
 
 /// The shard count of a development node.
 const SHARDS: u16 = 4;
@@ -32,7 +32,7 @@ impl OtherNodes {
     pub fn start_if_requested(first: &Path, server_args: &[String]) -> Option<OtherNodes> {
         let replicas = std::env::var("SKEIN_TEST_PLACEMENT").ok().filter(|_| !first.exists())?;
         let replicas: u8 = replicas.parse().expect("SKEIN_TEST_PLACEMENT must be a number of replicas");
-        let cluster = ClusterFile::plan(SHARDS, &unused_addresses::<4>()[..=replicas.into()]);
+        let cluster = ClusterFile::plan(SHARDS, &free_addresses::<4>()[..=replicas.into()]);
         let zones = cluster.nodes.iter().map(|node| (node.node, format!("zone-{}", node.node))).collect();
         let (placement, dir) = (FoundingPlacement::new(replicas, zones).unwrap(), tempfile::tempdir().unwrap());
         gateway::node::create_dev_keys(first).unwrap();

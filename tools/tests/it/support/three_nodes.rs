@@ -173,19 +173,13 @@ impl Drop for Server {
     }
 }
 
-/// Distinct loopback addresses that nobody listens on.
-pub fn free_addresses<const N: usize>() -> [String; N] {
-    let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().to_string())
-}
-
 /// Free addresses below the system's range for outgoing connections. A machine's ports stay unbound while its node
 /// joins or is down, and a port of that range could be taken meanwhile.
-pub fn unused_addresses<const N: usize>() -> [String; N] {
+pub fn free_addresses<const N: usize>() -> [String; N] {
     static TAKEN: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
     let next = || 12_000 + std::process::id() % 40 * 100 + TAKEN.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let candidates = || std::iter::repeat_with(next).take(1000).map(|port| format!("127.0.0.1:{port}"));
-    [(); N].map(|()| candidates().find(|address| std::net::TcpListener::bind(address).is_ok()).unwrap())
+    [(); N].map(|()| candidates().find(|address| TcpListener::bind(address).is_ok()).unwrap())
 }
 
 /// Sends a GET request to a server's HTTP port and returns the JSON body.
