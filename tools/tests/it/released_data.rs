@@ -51,6 +51,22 @@ fixture_tests! {
     level_3 = "v3-full";
     level_4 = "v4-full";
     level_5 = "v5-full";
+    level_6 = "v6-full";
+}
+
+#[test]
+fn a_cluster_of_level_6_keeps_its_placement_and_gives_the_same_answers() {
+    let fixture = unpack("v6-full", "placed");
+    let mut cluster = start_fixture_with(fixture.path(), &["-n", "4", "--replicas", "3", "--plain"]);
+    assert_every_node_answers(&mut cluster, fixture.path());
+    let status = cluster.env.admin(&["cluster", "status", "--wait"]).remove(0);
+    let replicas: u64 = status["nodes"].as_array().unwrap().iter().map(|node| node["shards"].as_u64().unwrap()).sum();
+    assert!(status["replicas"] == 3 && replicas == 2 * 3, "{status}");
+}
+
+#[test]
+fn backups_of_placed_shards_restore_to_a_node_that_gives_the_same_answers() {
+    assert_backups_restore(unpack("v6-full", "placed").path());
 }
 
 #[test]
@@ -93,7 +109,7 @@ const WRITE_ROUNDS_TOTAL: u64 = 3;
 /// Operations whose results do not survive an export, because exports hold no sessions, push tokens, media or webhooks.
 const OPERATIONS_ON_UNEXPORTED_DATA: [&str; 4] = ["account.sessions", "device.list", "media.get", "bot.list"];
 
-/// Unpacks the `node` or `cluster` archive of a fixture into a temporary directory.
+/// Unpacks the `node`, `cluster` or `placed` archive of a fixture into a temporary directory.
 pub fn unpack(name: &str, layout: &str) -> TempDir {
     let archive = format!("{}/tests/fixtures/{name}/{layout}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let dir = tempfile::tempdir().unwrap();
@@ -118,14 +134,21 @@ fn assert_node_fixture_opens(fixture: &Path) {
 }
 
 fn start_cluster_fixture(fixture: &Path) -> DevCluster {
+    start_fixture_with(fixture, &["-n", "3", "--plain"])
+}
+
+fn start_fixture_with(fixture: &Path, dev_cluster_args: &[&str]) -> DevCluster {
     let mut env = unstarted_node();
     env.data_at(&fixture.join("data"));
     move_to_free_ports(&env.data());
-    DevCluster::start(env, &["-n", "3", "--plain"])
+    DevCluster::start(env, dev_cluster_args)
 }
 
 fn assert_cluster_fixture_opens(fixture: &Path) {
-    let mut cluster = start_cluster_fixture(fixture);
+    assert_every_node_answers(&mut start_cluster_fixture(fixture), fixture);
+}
+
+fn assert_every_node_answers(cluster: &mut DevCluster, fixture: &Path) {
     assert_exports(&cluster.env, &fixture.join("data.jsonl"));
     for row in cluster.rows.clone() {
         cluster.env.listen = row["clients"].as_str().unwrap().to_owned();
@@ -156,9 +179,9 @@ fn assert_fixture_exports_can_be_imported(fixture: &Path) {
 
 /// Replaces the peer addresses in the copied `cluster.toml` and `peers.toml` files, so that tests can run side by side.
 pub fn move_to_free_ports(cluster: &Path) {
-    let nodes = ["node-1", "node-2", "node-3"].map(|node| cluster.join(node));
+    let nodes = ["node-1", "node-2", "node-3", "node-4"].map(|node| cluster.join(node));
     let files = nodes.iter().flat_map(|node| ["cluster.toml", "peers.toml"].map(|name| node.join(name)));
-    let free = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let free = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     for file in files.filter(|file| file.exists()) {
         let mut free = free.iter();
         let line = |line: &str| match line.starts_with("address") {
