@@ -14,8 +14,8 @@ use logstore::id::NodeId;
 
 use super::plants::{InjectedBug, is_planted};
 use super::{ClusterHealth, ClusterMap, NODES_MAX, NodeRecord, NodeState, PLACED_NODES_MAX, placement};
-use crate::row::Successor;
 use crate::cluster::join::{JoinCall, JoinError};
+use crate::row::Successor;
 
 /// Maximum number of removed nodes that the cluster map lists. The limit keeps the map small enough for one log entry.
 const REMOVED_NODES_MAX: usize = 2_000;

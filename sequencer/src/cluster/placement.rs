@@ -11,8 +11,8 @@ use logstore::id::{NodeId, ReplicaId, ShardId};
 
 use super::plants::{InjectedBug, is_planted};
 use super::{ClusterMap, FoundingPlacement, NodeRecord, NodeState, ReplicaRole};
-use crate::row::{Plan, Successor};
 use crate::cluster::join::ClusterNode;
+use crate::row::{Plan, Successor};
 
 /// Maximum number of voters of the meta shard, which holds the cluster map. Five voters tolerate two failures.
 const META_VOTERS_MAX: usize = 5;

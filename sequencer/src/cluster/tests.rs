@@ -7,8 +7,8 @@ use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
 use super::moves::{MembershipStep, next_move};
 use super::{Change, ChangeRefused, ChangeStage, ClusterHealth, ClusterMap, MediaDisposition, NodeState};
 use super::{admission, change, lifecycle, placement};
-use crate::raft::change::MembershipView;
 use crate::cluster::join::JoinCall;
+use crate::raft::change::MembershipView;
 use crate::state::ShardState;
 use crate::{Batch, ClusterNode, Command, JoinError, JoinRequest, Level, MapStep, Outcome, Refusal};
 

@@ -16,9 +16,9 @@ use super::join::{call_as_non_member, join_as_founder};
 use super::node_level::FormatLevelHeaders;
 use super::tls::node_of_certificate;
 use super::{ADMISSION_PATH, ClusterIdentity, JoinError, JoinRequest, PeerList, PeerTls, Register, RequestHandler};
-use crate::cluster::join::JoinCall;
 use crate::Level;
 use crate::cluster::FoundingPlacement;
+use crate::cluster::join::JoinCall;
 use crate::rpc::codec::peers::{
     decode_admission, decode_admission_request, encode_admission, encode_admission_request,
 };

@@ -15,8 +15,8 @@ use tonic::{Request, Status};
 use super::node_level::{FormatLevelHeaders, NodeLevel};
 use super::peer_list::{PeerDirectory, PeerList};
 use super::tls::{PeerTls, is_certificate_of};
-use crate::cluster::join::ClusterNode;
 use crate::Level;
+use crate::cluster::join::ClusterNode;
 
 const CLUSTER_HEADER: &str = "skein-cluster";
 const SOURCE_NODE_HEADER: &str = "skein-from";

@@ -34,8 +34,8 @@ use super::{
     CONNECT_TIMEOUT, ClusterIdentity, JOIN_PATH, JoinRequest, PeerTls, Peering, Register, RequestHandler, RpcServer,
     diagnosis,
 };
-use crate::cluster::join::JoinError;
 use crate::cluster::FoundingPlacement;
+use crate::cluster::join::JoinError;
 use crate::rpc::Replicas;
 use crate::{Level, Result, SystemClock, runtime};
 

@@ -51,10 +51,10 @@ mod traffic;
 
 use std::time::Duration;
 
-pub use admission::{Admission, Joined, request_join, request_join_in_zone};
 pub(crate) use crate::cluster::join::JoinCall;
 pub use crate::cluster::join::{ClusterNode, JoinError, JoinRequest};
 pub(crate) use admission::JoinHandler;
+pub use admission::{Admission, Joined, request_join, request_join_in_zone};
 pub(crate) use client::RpcClient;
 pub(crate) use identity::ClusterIdentity;
 pub use identity::Peering;

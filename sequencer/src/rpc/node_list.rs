@@ -7,9 +7,9 @@
 use logstore::id::{HistoryId, NodeId};
 
 use super::ClusterNode;
-use crate::cluster::join::JoinRequest;
 use crate::Level;
 use crate::cluster::FoundingPlacement;
+use crate::cluster::join::JoinRequest;
 
 /// A cluster's initial node list.
 #[derive(Clone, Debug, PartialEq, Eq)]

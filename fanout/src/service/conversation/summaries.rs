@@ -16,13 +16,13 @@ use sequencer::{Record, Shard, ShardHandle};
 
 use crate::RequestError;
 use crate::query::wire::{Id128, WireError};
-use crate::read::wire_summary::WireSummary;
 use crate::query::{self, Answer, Query, QueryKind};
 use crate::read::expiry::exclude_expired;
 use crate::read::newest::{SortTimeSearch, read_preview};
 use crate::read::summary::{ConversationSummary, SummaryWithoutUnreadCounts, build_summary};
 use crate::read::unread::UnreadCounts;
 use crate::read::visibility::VisibleRecords;
+use crate::read::wire_summary::WireSummary;
 use crate::service::ServiceContext;
 use crate::service::message::apply_edits_to_history_page;
 

@@ -25,10 +25,10 @@ use super::startup::StartupStage;
 use crate::cluster::{ClusterMap, FoundingPlacement, REBUILD_AFTER};
 use crate::raft::replica_id::{create_replica, stored_replica_id};
 use crate::raft::transport::Transport;
-use crate::shard::host::stored_map::StoredMetaState;
 use crate::rpc::{
     ClusterIdentity, NodeIdAllocator, NodeLevel, PeerDirectory, Peering, Replicas, RequestHandler, RpcClient, RpcServer,
 };
+use crate::shard::host::stored_map::StoredMetaState;
 use crate::shard::{Sequencer, SequencerOptions, Startup};
 use crate::{Clock, Error, MOVE_BYTES_PER_SECOND, PeerList, Result, StorePeers, runtime};
 

@@ -15,7 +15,7 @@ use self::load::{Load, stored_texts};
 use crate::recovery_mode::corrupt_journal;
 use crate::released_data::{assert_exports, unpack};
 use crate::support::test_node::{CommandOutput, TestNode};
-use crate::support::three_nodes::{Server, get_json, free_addresses};
+use crate::support::three_nodes::{Server, free_addresses, get_json};
 
 #[test]
 fn clients_of_a_gateway_notice_nothing_while_all_original_nodes_are_replaced() {

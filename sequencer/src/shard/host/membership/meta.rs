@@ -16,13 +16,13 @@ use logstore::id::{HistoryId, ShardId};
 
 use super::{Membership, RETRY_DELAY};
 use crate::cluster::{ClusterMap, NodeRecord, placement};
-use crate::shard::host::stored_map::{StoredMetaState, read_meta_state};
 use crate::rpc::ClusterNode;
 use crate::shard::Shard;
 use crate::shard::host::SHUTDOWN_TRANSFER_TIMEOUT;
 use crate::shard::host::bucket_table::ShardLayout;
 use crate::shard::host::opening::ShardOpener;
 use crate::shard::host::replicas::running::RunningReplica;
+use crate::shard::host::stored_map::{StoredMetaState, read_meta_state};
 use crate::{Command, Error, Level, MapStep, PeerList, Result, runtime};
 
 /// How often the meta shard's leader checks whether the data shards have reached a higher format level.
