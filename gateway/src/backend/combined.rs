@@ -22,6 +22,7 @@ use super::local::LocalCore;
 use super::source::{Dial, Sources};
 use super::{
     Answer, Caller, ConnectionHandle, Core, GatewayHandle, Missed, Positions, SubscribeError, is_presence_request,
+    runs_where_device_is,
 };
 use crate::wire::operation::Operation;
 
@@ -125,15 +126,15 @@ impl<G: GatewayHandle> CombinedCore<G> {
         self.sources.get().inspect(|_| self.local.tails.detach(listener.gateway, listener.connection, user))
     }
 
-    /// Runs a presence request where the caller's device is, and records it so that it can be repeated elsewhere.
-    async fn answer_presence_request(self: Arc<Self>, caller: Caller, operation: Operation, body: Bytes) -> Answer {
+    /// Runs a request where the caller's device is. Records a presence request, so that it can be repeated elsewhere.
+    async fn answer_where_device_is(self: Arc<Self>, caller: Caller, operation: Operation, body: Bytes) -> Answer {
         let gateway = self.gateway.get().and_then(Weak::upgrade);
         let asker = gateway.as_ref().and_then(|gateway| gateway.connection(caller.connection));
         let answer = match self.sources.get() {
-            Some(sources) => sources.answer_presence_request(caller, asker.as_deref(), operation, body.clone()).await,
+            Some(sources) => sources.answer_where_device_is(caller, asker.as_deref(), operation, body.clone()).await,
             None => self.local.clone().answer(caller, operation, body.clone()).await,
         }?;
-        if let Some((asker, gateway)) = asker.zip(gateway) {
+        if let Some((asker, gateway)) = asker.zip(gateway).filter(|_| is_presence_request(operation)) {
             asker.record_presence_request(operation, &body, gateway.now());
         }
         Ok(answer)
@@ -165,8 +166,8 @@ impl<G: GatewayHandle> Core for CombinedCore<G> {
     }
 
     fn answer(self: Arc<Self>, caller: Caller, operation: Operation, body: Bytes) -> BoxFuture<'static, Answer> {
-        if is_presence_request(operation) {
-            return self.answer_presence_request(caller, operation, body).boxed();
+        if runs_where_device_is(caller.role, operation) {
+            return self.answer_where_device_is(caller, operation, body).boxed();
         }
         self.local.clone().answer(caller, operation, body)
     }

@@ -19,6 +19,7 @@ use sequencer::{ProposalError, Shard};
 use super::caller::Caller;
 use super::handles::ConnectionHandle;
 use super::missed::Missed;
+use crate::auth::Role;
 use crate::wire::operation::Operation;
 
 /// A response body, or an error.
@@ -121,6 +122,13 @@ pub(crate) trait Core: Send + Sync + 'static {
 /// Whether an operation leaves state on the node that holds the caller's device.
 pub(crate) fn is_presence_request(operation: Operation) -> bool {
     matches!(operation, Operation::SetPresence | Operation::WatchPresence)
+}
+
+/// Whether an operation runs on the node that holds the caller's device. A user's request about their own devices takes
+/// the same path as the device's registration, so that it cannot overtake it.
+pub(crate) fn runs_where_device_is(role: Role, operation: Operation) -> bool {
+    let is_about_devices = matches!(operation, Operation::ListDevices | Operation::CloseDevices);
+    is_presence_request(operation) || (is_about_devices && role != Role::Admin)
 }
 
 /// Inserts the errors of refused messages into the list of send outcomes, each at its message's original position.

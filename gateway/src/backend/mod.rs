@@ -35,7 +35,9 @@ mod request_id;
 mod source;
 mod trace_context;
 
-pub(crate) use self::core::{Answer, Core, Positions, SubscribeError, is_presence_request, merge_refusals};
+pub(crate) use self::core::{
+    Answer, Core, Positions, SubscribeError, is_presence_request, merge_refusals, runs_where_device_is,
+};
 pub(crate) use caller::{Caller, SESSION_CHECK_BODY};
 pub(crate) use entry_encoder::{EncodedEntry, EntryEncoder, RecordSpan};
 pub(crate) use handles::{ConnectionHandle, GatewayHandle};

@@ -10,7 +10,7 @@ use logstore::id::{ConversationId, UserId};
 use prost::Message;
 
 use crate::presence::next_push;
-use crate::raw::{Raw, create_group, open, register};
+use crate::raw::{Raw, create_group, hello, open, register};
 use crate::sources::{start_cluster, until};
 
 /// The index in `nodes` of the node that holds a conversation.
@@ -98,5 +98,20 @@ async fn hints_reach_users_whose_accounts_connections_and_conversations_are_on_d
     assert!(to_ben.closing().await.is_some());
     drop(other_device);
     while next_presence(&mut to_ann).await.standing != 0 {}
+    join_all(nodes.into_iter().map(Node::drain)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_device_is_in_the_first_list_that_it_asks_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let (nodes, _ports) = start_cluster(dir.path(), 4, Some(1)).await;
+    let (_, ann) = user_on(&nodes, 0).await;
+    for round in 0..30 {
+        let mut device = Raw::connect(&nodes[1 + round % 3]).await;
+        device.hello(proto::Hello { attach: true, ..hello(&ann.access_token) }).await;
+        let list: proto::DeviceList =
+            device.call(Operation::ListDevices, &proto::ListDevices::default()).await.unwrap();
+        assert!(list.devices.iter().any(|device| device.this_one), "round {round}: {list:?}");
+    }
     join_all(nodes.into_iter().map(Node::drain)).await;
 }

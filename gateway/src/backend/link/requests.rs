@@ -24,7 +24,7 @@ use super::source_gate::SourceId;
 use crate::auth::{Claims, TOKEN_PROOF_BYTES, Throttle};
 use crate::backend::local::LocalCore;
 use crate::backend::trace_context::set_parent;
-use crate::backend::{Caller, Core, Missed, RequestId, SubscribeError, is_presence_request, merge_refusals};
+use crate::backend::{Caller, Core, Missed, RequestId, SubscribeError, merge_refusals, runs_where_device_is};
 use crate::wire::convert as wire;
 use crate::wire::operation::{Operation, Who};
 
@@ -344,7 +344,7 @@ fn authorized_caller(
 
 /// Returns the caller that another node has authenticated and authorized. A node runs every other operation itself.
 fn caller_on_peer(operation: Operation, ask: &proto::Ask) -> Result<(Caller, Option<Bytes>), RequestError> {
-    if !is_presence_request(operation) {
+    if !runs_where_device_is(Caller::NOBODY.role, operation) {
         let what = format!("{} cannot be sent over the cluster port", operation.name());
         return Err(RequestError::new(Code::UnknownOperation, what));
     }

@@ -39,7 +39,7 @@ use tokio::time::Instant;
 use self::known_cores::KnownCores;
 use self::routes::Routes;
 use super::caller::Caller;
-use super::core::{Answer, Core, Positions, SubscribeError, is_presence_request};
+use super::core::{Answer, Core, Positions, SubscribeError, is_presence_request, runs_where_device_is};
 use super::handles::{ConnectionHandle, GatewayHandle};
 use super::link::{CoreAddress, CoreLink, Handshake, NoResponseReason, Sender, ShardRanges, handshake};
 use super::missed::Missed;
@@ -172,8 +172,8 @@ impl<G: GatewayHandle> RemoteCore<G> {
         operation: Operation,
         body: Bytes,
     ) -> Answer {
-        if let Some(sources) = self.sources.get().filter(|_| is_presence_request(operation)) {
-            let answer = sources.answer_presence_request(caller, asker, operation, body.clone()).await;
+        if let Some(sources) = self.sources.get().filter(|_| runs_where_device_is(caller.role, operation)) {
+            let answer = sources.answer_where_device_is(caller, asker, operation, body.clone()).await;
             return answer.inspect(|_| self.remember_presence_request(asker, operation, &body));
         }
         let deadline = Instant::now() + RETRY_TIME_LIMIT;

@@ -29,6 +29,7 @@ mod presence;
 mod replica;
 mod switcher;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -59,6 +60,8 @@ pub(crate) struct Sources<G> {
     placement: ArcSwap<Placement>,
     /// Each shard's source, indexed by shard id.
     current: Box<[ArcSwapOption<Source>]>,
+    /// Set while `current` may hold a new source at which the devices are not registered yet.
+    is_switching: AtomicBool,
     gate: Arc<SourceGate>,
     /// Wakes the task that changes sources, because a link has opened or broken.
     links_changed: Notify,
@@ -80,6 +83,7 @@ impl<G: GatewayHandle> Sources<G> {
             ranges,
             placement: ArcSwap::from_pointee(placement),
             current: delivered.iter().map(|_| ArcSwapOption::empty()).collect(),
+            is_switching: AtomicBool::new(false),
             gate: Arc::new(SourceGate::new(delivered)),
             links_changed: Notify::new(),
         })

@@ -5,12 +5,14 @@
 //!
 //! - A gateway with sources registers a user's devices and watches at the source of the user's home shard. They can
 //!   therefore be found by asking that shard's nodes.
+//! - A request reaches that source after the registrations that the gateway made before it.
 //! - Each presence watch is renewed as the client would request it, so the core node checks permissions again.
 //! - The response to a renewal is pushed to the client, because presence may have changed meanwhile.
 //! - Only a few renewals run at a time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -67,8 +69,8 @@ impl<G: GatewayHandle> Sources<G> {
         }
     }
 
-    /// Runs a [presence request](crate::backend::is_presence_request) on the node that holds the caller's device.
-    pub(crate) async fn answer_presence_request(
+    /// Runs a [request](crate::backend::runs_where_device_is) on the node that holds the caller's device.
+    pub(crate) async fn answer_where_device_is(
         &self,
         caller: Caller,
         asker: Option<&G::Connection>,
@@ -77,7 +79,7 @@ impl<G: GatewayHandle> Sources<G> {
     ) -> Answer {
         let (home, deadline) = (self.home_of(caller.user), Instant::now() + SOURCE_WAIT);
         while Instant::now() < deadline {
-            if let Some(source) = self.source(home) {
+            if let Some(source) = self.source(home).filter(|_| !self.is_switching.load(Ordering::SeqCst)) {
                 let answer = source.core_node().call(caller, asker, operation, body.clone()).await;
                 let has_moved = self.source(home).is_none_or(|current| current.id != source.id);
                 match answer {

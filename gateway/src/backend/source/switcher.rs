@@ -114,6 +114,7 @@ impl<G: GatewayHandle> Switcher<G> {
         let gate = &self.sources.gate;
         let stopped_at: Vec<_> = opened.iter().map(|new| (new.source.shard(), gate.switch(new.source.id))).collect();
         gateway.flush_deliveries();
+        self.sources.is_switching.store(true, Ordering::SeqCst);
         for OpenedSource { source, .. } in &opened {
             log_source_change(source.shard(), source.node);
             self.sources.current[usize::from(source.shard().0)].store(Some(source.clone()));
@@ -123,6 +124,7 @@ impl<G: GatewayHandle> Switcher<G> {
             new.resume(&gateway, gate, connections, *after);
         }
         self.sources.move_devices(&gateway, stopped_at.into_iter().map(|(shard, _)| shard).collect());
+        self.sources.is_switching.store(false, Ordering::SeqCst);
     }
 }
 

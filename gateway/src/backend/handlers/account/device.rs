@@ -108,9 +108,9 @@ fn close_matching_devices(core: &LocalCore, request: &proto::CloseDevices) -> u3
         ),
     };
     for device in &closing {
-        core.tails().tell_device(device, &Hint::Leave(why.clone()));
-        // Mark the device offline now, because the client may be slow to read the close reason.
+        // Mark the device offline first, because the client may be slow to read the close reason.
         core.tails().presences().go(UserId(request.user), device.gateway, device.connection, core.now());
+        core.tails().tell_device(device, &Hint::Leave(why.clone()));
     }
     closing.len() as u32
 }
