@@ -6,7 +6,7 @@ use sequencer::state::StateView;
 use sequencer::{GroupEdited, GroupSet};
 
 use super::{conversation_summary, upgrade_to_format_level_3};
-use crate::world::{World, id_now};
+use crate::world::{World, eventually, id_now};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -65,7 +65,13 @@ async fn an_inviter_is_notified_of_answers_to_invitations_only_while_they_are_a_
     groups.remove(ann, group, vec![ben], id_now()).await.unwrap();
     groups.answer(cam, group, true, id_now()).await.unwrap();
     groups.answer(dan, group, false, id_now()).await.unwrap();
-    assert_eq!(sent(), before);
+    // The place index also sends effects, to the shards of new members.
+    assert!(sent() == before || world.sequencer.has_placement());
+    eventually(|| {
+        world.replica_of(group).read(|state, _| state.has_carried(home, state.last_effect_for(home))).then_some(())
+    })
+    .await;
+    assert!(world.replica_of(log).read(|state, _| state.conversation(log).is_none_or(|row| row.last_seq.0 == 0)));
 
     groups.add(ann, group, vec![ben], id_now()).await.unwrap();
     groups.answer(eve, group, true, id_now()).await.unwrap();

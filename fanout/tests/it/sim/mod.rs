@@ -23,7 +23,7 @@ use logstore::id::{ConnectionId, ConversationId, SeqId, TimeMs, UserId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use sequencer::state::Role;
-use sequencer::{GroupEdited, GroupSet, Joining};
+use sequencer::{GroupEdited, GroupSet, Joining, Level};
 
 use crate::world::{World, eventually, id_now, outgoing};
 use media::Pictures;
@@ -127,7 +127,9 @@ impl Scenario {
         for (n, user) in users[..USERS_WITH_DIRECT_CONVERSATIONS].iter().enumerate() {
             for peer in &users[n..USERS_WITH_DIRECT_CONVERSATIONS] {
                 let id = world.services.conversations.open_direct(*user, *peer).await.unwrap().conversation;
-                talks.push(ModelConversation { id, rules: Rules::of_direct([*user, *peer]), read: BTreeMap::new() });
+                let mut rules = Rules::of_direct([*user, *peer]);
+                rules.opener = (world.sequencer.level() >= Level::THIRD).then_some(*user);
+                talks.push(ModelConversation { id, rules, read: BTreeMap::new() });
             }
         }
         let senders = users.iter().map(|user| (*user, world.connection())).collect();

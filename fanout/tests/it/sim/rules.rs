@@ -38,6 +38,8 @@ pub type Blocks = BTreeSet<(UserId, UserId)>;
 #[derive(Clone, Default)]
 pub struct Rules {
     pub is_direct: bool,
+    /// The user who sees this 1:1 conversation before its first message. Nobody does below format level 3.
+    pub opener: Option<UserId>,
     pub roles: BTreeMap<UserId, Role>,
     silenced: BTreeSet<UserId>,
     only_admins_write: bool,

@@ -132,7 +132,7 @@ impl Scenario {
             let row = rows.iter().find(|row| row.conversation == *id);
             let row = row.map(|row| (row.active, row.member_count as usize, row.head_seq.0, row.unread));
             let is_unwritten = rules.is_direct && rules.roles.len() == 2 && rules.last == 0;
-            let expected = rules.seen.get(&user).filter(|_| !is_unwritten).map(|shown| {
+            let expected = rules.seen.get(&user).filter(|_| !is_unwritten || rules.opener == Some(user)).map(|shown| {
                 let is_active = rules.roles.contains_key(&user);
                 let members = if is_active { rules.roles.len() } else { 0 };
                 let unread = rules.unread(user, read.get(&user).copied().unwrap_or(0));
