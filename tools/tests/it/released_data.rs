@@ -4,7 +4,6 @@
 //! `compat/write_fixture.py` writes the fixtures and describes their files. They are never regenerated.
 
 use std::collections::HashMap;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,6 +16,7 @@ use tempfile::TempDir;
 
 use crate::dev_cluster::DevCluster;
 use crate::support::test_node::{TIMEOUT, TestNode, run_to_exit};
+use crate::support::three_nodes::free_addresses;
 
 /// One module of tests for each released format.
 macro_rules! fixture_tests {
@@ -181,11 +181,11 @@ fn assert_fixture_exports_can_be_imported(fixture: &Path) {
 pub fn move_to_free_ports(cluster: &Path) {
     let nodes = ["node-1", "node-2", "node-3", "node-4"].map(|node| cluster.join(node));
     let files = nodes.iter().flat_map(|node| ["cluster.toml", "peers.toml"].map(|name| node.join(name)));
-    let free = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let free = free_addresses::<4>();
     for file in files.filter(|file| file.exists()) {
         let mut free = free.iter();
         let line = |line: &str| match line.starts_with("address") {
-            true => format!("address = \"{}\"\n", free.next().unwrap().local_addr().unwrap()),
+            true => format!("address = \"{}\"\n", free.next().unwrap()),
             false => format!("{line}\n"),
         };
         let text: String = std::fs::read_to_string(&file).unwrap().lines().map(line).collect();
