@@ -302,6 +302,8 @@ fn hello_request(token: &str) -> proto::Hello {
         device: "bench-receiver".into(),
         client: client_name(),
         attach: true,
+        // The server may repeat the catch-up, for example when a shard moves. It must then include the missed records.
+        bodies: true,
         ..proto::Hello::default()
     }
 }
