@@ -257,7 +257,8 @@ async fn an_ack_advances_the_cursor_even_if_no_record_follows() {
 #[tokio::test(flavor = "multi_thread")]
 async fn attaching_in_the_middle_of_a_stream_loses_and_repeats_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let node = start(dir.path()).await;
+    // A catch-up has only the newest records, and the writer may send all 300 during a slow one.
+    let node = start_with(dir.path(), |config| config.limits.attach_records = 300).await;
     let (ada, ben) = (register(&node, "ada").await, register(&node, "ben").await);
     let mut raw = Raw::signed_in(&node, &ada.access_token).await;
     let chat = open(&mut raw, "ben").await;
