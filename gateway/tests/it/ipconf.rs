@@ -85,8 +85,11 @@ async fn every_process_lists_the_gateways_by_network_and_zone_until_they_drain()
 
     west.drain().await;
     wait_for_zones(east.http_addr(), "", "", &["east"]).await;
+    // In a cluster, the gateway goes on with another core node.
+    let has_other_core = core.sequencer().replica_count().is_some();
     core.drain().await;
-    wait_for_answer(east.http_addr(), "", "", |gateways| gateways.len() == 1 && gateways[0]["healthy"] == false).await;
+    let is_listed = |gateways: &[Value]| gateways.len() == 1 && gateways[0]["healthy"] == has_other_core;
+    wait_for_answer(east.http_addr(), "", "", is_listed).await;
     east.drain().await;
 }
 

@@ -148,7 +148,13 @@ async fn connections_resume_at_another_core_node_and_resubscribe_only_if_it_lack
         }
         elsewhere.drain().await;
         core = node(dir.path(), listen).await;
-        assert_eq!(next_text(&mut to_ben).await, (text.to_string(), is_sealed));
+        let (received, has_resubscribed) = next_text(&mut to_ben).await;
+        assert_eq!(received, text);
+        // With placement, the gateway also has a link to a node that keeps running, which may deliver the message live
+        // or tell it the other address.
+        if core.sequencer().replica_count().is_none() {
+            assert_eq!(has_resubscribed, is_sealed, "{text}");
+        }
     }
     gateway.drain().await;
     core.drain().await;

@@ -204,6 +204,16 @@ const SETUP_REQUESTS: &[(&str, &str, &str, By, &str)] = &[
     ("", "", "account.delete", "boss", r#"{"user": "$ida"}"#),
 ];
 
+/// The operations that the table lists as not allowed only because the node runs alone.
+const NEED_A_CLUSTER: [&str; 6] = [
+    "admin.remove_node",
+    "admin.cancel_node_change",
+    "admin.get_node_change",
+    "admin.rebalance",
+    "admin.move_replica",
+    "admin.get_placement",
+];
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_operation_refuses_with_the_errors_that_the_table_lists() {
     let dir = tempfile::tempdir().unwrap();
@@ -230,7 +240,9 @@ async fn every_operation_refuses_with_the_errors_that_the_table_lists() {
             Who::User => &[alike[0], alike[2]],
             Who::Anybody | Who::Server => &alike[2..],
         };
-        for (by, request, code) in alike.iter().chain(*refusals) {
+        let is_allowed_here = node.sequencer().replica_count().is_some() && NEED_A_CLUSTER.contains(operation);
+        let refusals = refusals.iter().filter(|(.., code)| !(is_allowed_here && *code == Code::NotAllowed));
+        for (by, request, code) in alike.iter().chain(refusals) {
             let answer = scene.call(&node, operation, by, request).await;
             if answer.as_ref().err() != Some(code) {
                 wrong.push(format!("{operation} {request} by {by:?}: {answer:?} and not {code:?}"));
