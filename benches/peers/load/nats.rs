@@ -1,0 +1,105 @@
+//! NATS JetStream: a message is published to a stream with an id for deduplication, and the stream's `republish`
+//! setting delivers it once it is stored.
+
+use std::io::{self, Write};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use crate::Result;
+use crate::connection::{Connection, STALL_TIMEOUT};
+use crate::message::{BODY_BYTES, Message, decimal_len, parse_decimal};
+use crate::peer::{Line, Peer, unexpected};
+
+/// Each stream is one Raft group. Several of them let NATS use all cores and nodes.
+const STREAMS: usize = 4;
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// With `no_responders`, a message that reaches no stream is answered with a status instead of being dropped.
+const CONNECT: &str = r#"CONNECT {"verbose":false,"headers":true,"no_responders":true}"#;
+const HEADER_START: &str = "NATS/1.0\r\nNats-Msg-Id: ";
+const HEADER_END: &str = "\r\n\r\n";
+
+#[derive(Clone, Copy)]
+pub struct Nats;
+
+impl Peer for Nats {
+    /// Creates the streams with a replica on every node, and waits until every node can reach their leaders.
+    fn prepare(self, ports: &[u16]) -> Result<()> {
+        let mut nodes =
+            ports.iter().map(|&port| subscribe(port, &format!("api.{port}"))).collect::<Result<Vec<_>>>()?;
+        for stream in 0..STREAMS {
+            let config = stream_config(stream, ports.len());
+            call_until_ready(&mut nodes[0], ports[0], &format!("STREAM.CREATE.S{stream}"), &config)?;
+        }
+        for (node, &port) in nodes.iter_mut().zip(ports) {
+            for stream in 0..STREAMS {
+                call_until_ready(node, port, &format!("STREAM.INFO.S{stream}"), "")?;
+            }
+        }
+        Ok(())
+    }
+
+    fn connect_sender(self, port: u16, sender: usize) -> Result<Connection<Self>> {
+        subscribe(port, &format!("ack.{sender}"))
+    }
+
+    fn connect_receiver(self, port: u16, sender: usize) -> Result<Connection<Self>> {
+        subscribe(port, &format!("to.{sender}.>"))
+    }
+
+    fn encode(self, message: &Message, out: &mut Vec<u8>) -> io::Result<()> {
+        let Message { sender, conversation, number, .. } = *message;
+        let id_len = decimal_len(sender as u64) + "-".len() + decimal_len(number);
+        let header_len = HEADER_START.len() + id_len + HEADER_END.len();
+        let (stream, total_len) = (sender % STREAMS, header_len + BODY_BYTES);
+        write!(out, "HPUB c{stream}.{sender}.{conversation} ack.{sender} {header_len} {total_len}\r\n")?;
+        write!(out, "{HEADER_START}{sender}-{number}{HEADER_END}")?;
+        out.write_all(&message.body()?)?;
+        out.write_all(b"\r\n")
+    }
+
+    fn parse_line(self, line: &[u8]) -> Result<Line> {
+        let mut words = line.split(|&byte| byte == b' ');
+        match (words.next(), words.next_back().and_then(parse_decimal)) {
+            (Some(b"MSG" | b"HMSG"), Some(length)) => Ok(Line::Payload(length as usize)),
+            (Some(b"PING"), _) => Ok(Line::Heartbeat(b"PONG\r\n")),
+            (Some(b"INFO"), _) => Ok(Line::Ignored),
+            _ => unexpected(line),
+        }
+    }
+
+    /// A refusal is either a status header or a JSON object with an `error` field.
+    fn is_ack(self, answer: &[u8]) -> bool {
+        const ERROR: &[u8] = br#""error":"#;
+        answer.starts_with(b"{") && !answer.windows(ERROR.len()).any(|window| window == ERROR)
+    }
+}
+
+/// Opens a connection with one subscription. A message to itself confirms that the server has registered it.
+fn subscribe(port: u16, subject: &str) -> Result<Connection<Nats>> {
+    let mut connection = Connection::open(Nats, port)?;
+    let matching = subject.replace('>', "ready");
+    connection.request(&format!("{CONNECT}\r\nSUB {subject} 1\r\nPUB {matching} 0\r\n\r\n"))?;
+    Ok(connection)
+}
+
+fn stream_config(stream: usize, replicas: usize) -> String {
+    let storage = format!(r#""storage":"file","num_replicas":{replicas}"#);
+    let republish = format!(r#""republish":{{"src":"c{stream}.>","dest":"to.>"}}"#);
+    format!(r#"{{"name":"S{stream}","subjects":["c{stream}.>"],{storage},{republish}}}"#)
+}
+
+/// Repeats an idempotent call of the JetStream API until it succeeds and shows no replica as lagging. Calls fail while
+/// a new cluster is still finding its nodes.
+fn call_until_ready(node: &mut Connection<Nats>, port: u16, call: &str, body: &str) -> Result<()> {
+    let began = Instant::now();
+    loop {
+        let answer = node.request(&format!("PUB $JS.API.{call} api.{port} {}\r\n{body}\r\n", body.len()))?;
+        if Nats.is_ack(answer.as_bytes()) && !answer.contains(r#""current":false"#) {
+            return Ok(());
+        }
+        if began.elapsed() > STALL_TIMEOUT {
+            return Err(format!("{call} did not succeed: {}", answer.trim_end()).into());
+        }
+        sleep(RETRY_INTERVAL);
+    }
+}
