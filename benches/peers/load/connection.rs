@@ -3,7 +3,7 @@
 //! The socket is blocking. During a run it is read only when epoll reports input, and the window of unanswered messages
 //! limits what is written to it.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
@@ -34,6 +34,10 @@ impl<P: Peer> Connection<P> {
         Ok(Connection { peer, socket, unparsed: Vec::new() })
     }
 
+    pub fn set_read_timeout(&self, timeout: Duration) -> Result<()> {
+        Ok(self.socket.set_read_timeout(Some(timeout))?)
+    }
+
     pub fn write(&mut self, bytes: &[u8]) -> Result<()> {
         self.socket.write_all(bytes).map_err(|error| format!("cannot write to the server: {error}").into())
     }
@@ -54,10 +58,12 @@ impl<P: Peer> Connection<P> {
 
     /// Reads the socket once, and calls `on_payload` for each payload that is then complete.
     pub fn read(&mut self, buffer: &mut [u8], mut on_payload: impl FnMut(&[u8])) -> Result<()> {
-        let length = self.socket.read(buffer).map_err(|error| format!("cannot read from the server: {error}"))?;
-        if length == 0 {
-            return Err("the server closed a connection".into());
-        }
+        let length = match self.socket.read(buffer) {
+            Ok(0) => return Err("the server closed a connection".into()),
+            Ok(length) => length,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Err("the server did not answer".into()),
+            Err(error) => return Err(format!("cannot read from the server: {error}").into()),
+        };
         self.unparsed.extend_from_slice(&buffer[..length]);
         let mut rest = &self.unparsed[..];
         while let Some(newline) = rest.iter().position(|&byte| byte == b'\n') {

@@ -2,17 +2,19 @@
 //! setting delivers it once it is stored.
 
 use std::io::{self, Write};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
+use std::{array, thread};
 
 use crate::Result;
-use crate::connection::{Connection, STALL_TIMEOUT};
+use crate::connection::Connection;
 use crate::message::{BODY_BYTES, Message, decimal_len, parse_decimal};
 use crate::peer::{Line, Peer, unexpected};
 
 /// Each stream is one Raft group. Several of them let NATS use all cores and nodes.
 const STREAMS: usize = 4;
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// With `no_responders`, a message that reaches no stream is answered with a status instead of being dropped.
 const CONNECT: &str = r#"CONNECT {"verbose":false,"headers":true,"no_responders":true}"#;
 const HEADER_START: &str = "NATS/1.0\r\nNats-Msg-Id: ";
@@ -24,18 +26,10 @@ pub struct Nats;
 impl Peer for Nats {
     /// Creates the streams with a replica on every node, and waits until every node can reach their leaders.
     fn prepare(self, ports: &[u16]) -> Result<()> {
-        let mut nodes =
-            ports.iter().map(|&port| subscribe(port, &format!("api.{port}"))).collect::<Result<Vec<_>>>()?;
-        for stream in 0..STREAMS {
-            let config = stream_config(stream, ports.len());
-            call_until_ready(&mut nodes[0], ports[0], &format!("STREAM.CREATE.S{stream}"), &config)?;
-        }
-        for (node, &port) in nodes.iter_mut().zip(ports) {
-            for stream in 0..STREAMS {
-                call_until_ready(node, port, &format!("STREAM.INFO.S{stream}"), "")?;
-            }
-        }
-        Ok(())
+        thread::scope(|scope| {
+            let threads: [_; STREAMS] = array::from_fn(|stream| scope.spawn(move || create_stream(stream, ports)));
+            threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| "creating a stream panicked")?)
+        })
     }
 
     fn connect_sender(self, port: u16, sender: usize) -> Result<Connection<Self>> {
@@ -82,24 +76,29 @@ fn subscribe(port: u16, subject: &str) -> Result<Connection<Nats>> {
     Ok(connection)
 }
 
-fn stream_config(stream: usize, replicas: usize) -> String {
-    let storage = format!(r#""storage":"file","num_replicas":{replicas}"#);
+fn create_stream(stream: usize, ports: &[u16]) -> Result<()> {
+    let storage = format!(r#""storage":"file","num_replicas":{}"#, ports.len());
     let republish = format!(r#""republish":{{"src":"c{stream}.>","dest":"to.>"}}"#);
-    format!(r#"{{"name":"S{stream}","subjects":["c{stream}.>"],{storage},{republish}}}"#)
+    let config = format!(r#"{{"name":"S{stream}","subjects":["c{stream}.>"],{storage},{republish}}}"#);
+    call_until_ready(ports[0], &format!("STREAM.CREATE.S{stream}"), &config)?;
+    ports.iter().try_for_each(|&port| call_until_ready(port, &format!("STREAM.INFO.S{stream}"), ""))
 }
 
-/// Repeats an idempotent call of the JetStream API until it succeeds and shows no replica as lagging. Calls fail while
-/// a new cluster is still finding its nodes.
-fn call_until_ready(node: &mut Connection<Nats>, port: u16, call: &str, body: &str) -> Result<()> {
-    let began = Instant::now();
+/// Repeats an idempotent call of the JetStream API until it succeeds and shows no replica as lagging. While a new
+/// cluster finds its nodes and elects leaders, calls fail or get no answer.
+fn call_until_ready(port: u16, call: &str, body: &str) -> Result<()> {
+    let (began, inbox) = (Instant::now(), format!("answer.{port}.{call}"));
     loop {
-        let answer = node.request(&format!("PUB $JS.API.{call} api.{port} {}\r\n{body}\r\n", body.len()))?;
+        let mut connection = subscribe(port, &inbox)?;
+        connection.set_read_timeout(CALL_TIMEOUT)?;
+        let answer = connection.request(&format!("PUB $JS.API.{call} {inbox} {}\r\n{body}\r\n", body.len()));
+        let answer = answer.unwrap_or_else(|error| error.to_string());
         if Nats.is_ack(answer.as_bytes()) && !answer.contains(r#""current":false"#) {
             return Ok(());
         }
-        if began.elapsed() > STALL_TIMEOUT {
+        if began.elapsed() > READY_TIMEOUT {
             return Err(format!("{call} did not succeed: {}", answer.trim_end()).into());
         }
-        sleep(RETRY_INTERVAL);
+        thread::sleep(RETRY_INTERVAL);
     }
 }
