@@ -1,0 +1,155 @@
+"""The cases of the race: their loads, contestants and targets."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from .capacity import P99_LIMIT_MS
+
+
+@dataclass(frozen=True)
+class Metric:
+    """A measured quantity. `key` names it in results.json."""
+
+    key: str
+    label: str
+    higher_is_better: bool
+
+
+ACKED = Metric("acked_per_s", "acknowledged messages/s", higher_is_better=True)
+DELIVERED = Metric("delivered_per_s", "delivered messages/s", higher_is_better=True)
+P50 = Metric("p50_ms", "send to receive p50, ms", higher_is_better=False)
+P99 = Metric("p99_ms", "send to receive p99, ms", higher_is_better=False)
+CAPACITY = Metric("capacity_per_s", f"messages/s with p99 under {P99_LIMIT_MS} ms", higher_is_better=True)
+CPU = Metric("server_cpu_us", "server CPU per message, µs", higher_is_better=False)
+
+
+@dataclass(frozen=True)
+class Contestant:
+    """A server and its configuration. `key` names it in results.json."""
+
+    key: str
+    label: str
+    server: Literal["skein", "redis", "nats"]
+    fsync: bool = True
+    shards: int | None = None
+    """Overrides --shards."""
+
+
+SKEIN = Contestant("skein", "Skein, fsync", "skein")
+SKEIN_64_SHARDS = Contestant("skein-64-shards", "Skein, 64 shards", "skein", shards=64)
+SKEIN_4_SHARDS = Contestant("skein-4-shards", "Skein, 4 shards", "skein", shards=4)
+REDIS = Contestant("redis-fsync", "Redis, fsync", "redis")
+NATS_FSYNC = Contestant("nats-fsync", "NATS, fsync", "nats")
+NATS_NO_FSYNC = Contestant("nats-no-fsync", "NATS, no fsync", "nats", fsync=False)
+
+
+@dataclass(frozen=True)
+class Load:
+    """The traffic of a run. Half of the connections send, and half receive."""
+
+    nodes: int
+    connections: int
+    batch: int = 1
+    rate: int | None = None
+    """Messages per second in an open loop, or None for a closed loop."""
+
+    @property
+    def conversations(self) -> int:
+        return max(1000, self.connections // 2)
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The first contestant's figure over the second's. The target is a minimum if higher is better, else a maximum."""
+
+    metric: Metric
+    target: float | None = None
+
+
+@dataclass(frozen=True)
+class Case:
+    """One load, and the contestants that run it. The first two are compared; any others are shown beside them."""
+
+    name: str
+    title: str
+    load: Load
+    contestants: tuple[Contestant, ...]
+    comparisons: tuple[Comparison, ...]
+
+    @property
+    def is_search(self) -> bool:
+        return self.comparisons[0].metric == CAPACITY
+
+    def rounds(self, requested: int) -> int:
+        """A search takes several runs per round, so it gets half of the rounds."""
+        return (requested + 1) // 2 if self.is_search else requested
+
+    def running_order(self, round_index: int) -> tuple[Contestant, ...]:
+        """Reverses every other round. The compared pair stays adjacent, and alternates in going first."""
+        return self.contestants[::-1] if round_index % 2 else self.contestants
+
+
+ONE_NODE = (SKEIN, REDIS)
+THREE_NODES = (SKEIN, NATS_NO_FSYNC, NATS_FSYNC)
+
+CASES = {
+    case.name: case
+    for case in (
+        Case(
+            "one-batched",
+            "One node, batches of 64",
+            Load(nodes=1, connections=16, batch=64),
+            ONE_NODE,
+            (Comparison(ACKED, target=3.5), Comparison(DELIVERED)),
+        ),
+        Case(
+            "one-single",
+            "One node, single messages",
+            Load(nodes=1, connections=50),
+            ONE_NODE,
+            (Comparison(ACKED, target=1.5), Comparison(DELIVERED)),
+        ),
+        Case(
+            "one-many",
+            "One node, 5,000 connections, 5,000 messages/s",
+            Load(nodes=1, connections=5000, rate=5000),
+            ONE_NODE,
+            (Comparison(P50), Comparison(P99)),
+        ),
+        Case(
+            "one-capacity",
+            "One node, highest rate of single messages",
+            Load(nodes=1, connections=50),
+            ONE_NODE,
+            (Comparison(CAPACITY),),
+        ),
+        Case(
+            "three-batched",
+            "Three nodes, batches of 64",
+            Load(nodes=3, connections=24, batch=64),
+            THREE_NODES,
+            (Comparison(ACKED, target=3.5), Comparison(DELIVERED)),
+        ),
+        Case(
+            "three-paced",
+            "Three nodes, 10,000 single messages/s",
+            Load(nodes=3, connections=24, rate=10_000),
+            THREE_NODES,
+            (Comparison(P50, target=1), Comparison(P99, target=1)),
+        ),
+        Case(
+            "three-capacity",
+            "Three nodes, highest rate of single messages",
+            Load(nodes=3, connections=24),
+            THREE_NODES,
+            (Comparison(CAPACITY),),
+        ),
+        Case(
+            "shard-cost",
+            "Cost of shards: one node, single messages",
+            Load(nodes=1, connections=50),
+            (SKEIN_64_SHARDS, SKEIN_4_SHARDS),
+            (Comparison(CPU, target=1.3),),
+        ),
+    )
+}
