@@ -80,20 +80,22 @@ fn create_stream(stream: usize, ports: &[u16]) -> Result<()> {
     let storage = format!(r#""storage":"file","num_replicas":{}"#, ports.len());
     let republish = format!(r#""republish":{{"src":"c{stream}.>","dest":"to.>"}}"#);
     let config = format!(r#"{{"name":"S{stream}","subjects":["c{stream}.>"],{storage},{republish}}}"#);
-    call_until_ready(ports[0], &format!("STREAM.CREATE.S{stream}"), &config)?;
-    ports.iter().try_for_each(|&port| call_until_ready(port, &format!("STREAM.INFO.S{stream}"), ""))
+    call_until_ready(ports[0], &format!("STREAM.CREATE.S{stream}"), &config, |_| true)?;
+    // Only the leader knows whether the replicas are current. It answers INFO, whereas any replica may answer CREATE.
+    let is_current = |answer: &str| !answer.contains(r#""current":false"#);
+    ports.iter().try_for_each(|&port| call_until_ready(port, &format!("STREAM.INFO.S{stream}"), "", is_current))
 }
 
-/// Repeats an idempotent call of the JetStream API until it succeeds and shows no replica as lagging. While a new
-/// cluster finds its nodes and elects leaders, calls fail or get no answer.
-fn call_until_ready(port: u16, call: &str, body: &str) -> Result<()> {
+/// Repeats an idempotent call of the JetStream API until it succeeds and its answer `is_ready`. While a new cluster
+/// finds its nodes and elects leaders, calls fail or get no answer.
+fn call_until_ready(port: u16, call: &str, body: &str, is_ready: fn(&str) -> bool) -> Result<()> {
     let (began, inbox) = (Instant::now(), format!("answer.{port}.{call}"));
     loop {
         let mut connection = subscribe(port, &inbox)?;
         connection.set_read_timeout(CALL_TIMEOUT)?;
         let answer = connection.request(&format!("PUB $JS.API.{call} {inbox} {}\r\n{body}\r\n", body.len()));
         let answer = answer.unwrap_or_else(|error| error.to_string());
-        if Nats.is_ack(answer.as_bytes()) && !answer.contains(r#""current":false"#) {
+        if Nats.is_ack(answer.as_bytes()) && is_ready(&answer) {
             return Ok(());
         }
         if began.elapsed() > READY_TIMEOUT {
