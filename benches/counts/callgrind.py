@@ -1,0 +1,54 @@
+"""Reads instructions and call counts from a callgrind profile written with `--compress-strings=no`."""
+
+import re
+from collections import Counter
+from dataclasses import dataclass
+
+from .errors import Failure
+
+# The functions through which Rust's global allocator calls mimalloc. None of them calls another.
+ALLOCATE, ALLOCATE_ZEROED, REALLOCATE = "mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"
+# tokio calls this through a task's vtable each time that it runs the task, so it is never inlined.
+POLL_TASK = "tokio::runtime::task::raw::poll"
+# The recursion depth that callgrind appends to a name, and the type arguments of Rust's v0 mangling.
+NAME_SUFFIX = re.compile(r"(::<.*>)?('\d+)?$")
+
+
+@dataclass(frozen=True)
+class Profile:
+    instructions: int
+    calls: Counter[str]
+
+    @staticmethod
+    def parse(text: str) -> "Profile":
+        instructions, callee = None, ""
+        calls: Counter[str] = Counter()
+        for key, value in re.findall(r"^(cfn=|calls=|totals: )(.*)$", text, re.MULTILINE):
+            if key == "cfn=":
+                callee = NAME_SUFFIX.sub("", value)
+            elif key == "calls=":
+                calls[callee] += int(value.split()[0])
+            else:
+                instructions = int(value.split()[0])
+        if instructions is None:
+            raise Failure("the callgrind profile is incomplete: it has no totals")
+        return Profile(instructions, calls)
+
+    def allocations(self) -> int:
+        return self.calls[ALLOCATE] + self.calls[ALLOCATE_ZEROED] + self.calls[REALLOCATE]
+
+    def task_polls(self) -> int:
+        return self.calls[POLL_TASK]
+
+    def require_calls(self) -> None:
+        """Fails unless the profile has the calls that even an idle node makes several times in a second."""
+        for name in (ALLOCATE, POLL_TASK):
+            if not self.calls[name]:
+                raise Failure(f"callgrind saw no call of {name}: the function has been inlined or renamed")
+
+
+def require_symbols(binary: bytes) -> None:
+    """Fails unless the binary names all of the allocator's functions, some of which a workload may never call."""
+    for name in (ALLOCATE, ALLOCATE_ZEROED, REALLOCATE):
+        if name.encode() + b"\0" not in binary:
+            raise Failure(f"the binary has no symbol {name}: it is stripped, or uses another allocator")

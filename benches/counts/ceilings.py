@@ -1,0 +1,58 @@
+"""The ceilings on counts per message: those recorded in ceilings.json, and one that the design fixes."""
+
+import json
+import math
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from .errors import Failure
+from .load import WORKLOADS
+from .meters import TITLES
+
+FILE = Path(__file__).with_name("ceilings.json")
+# Room above a measured value. Only counts that repeat within 2 % have a ceiling.
+MARGIN = 0.05
+SIGNIFICANT_DIGITS = 3
+
+
+@dataclass(frozen=True)
+class Ceiling:
+    workload: str
+    count: str
+    limit: float
+    # The true count is a whole number, so a fraction is only what the subtraction of the heartbeats has left.
+    is_whole: bool = False
+
+    def allows(self, value: float) -> bool:
+        return (round(value) if self.is_whole else value) <= self.limit
+
+    def above(self, value: float) -> "Ceiling":
+        """Returns this ceiling with the limit for a newly measured value."""
+        limit = value * (1 + MARGIN)
+        decimals = SIGNIFICANT_DIGITS - 1 - math.floor(math.log10(limit))
+        limit = round(math.ceil(round(limit * 10**decimals, 6)) / 10**decimals, decimals)
+        return replace(self, limit=int(limit) if limit.is_integer() else limit)
+
+
+# An append, its response and a commit notice, for each of two followers.
+FIXED = [Ceiling("replicated", "peer_messages", 6, is_whole=True)]
+
+
+def parse(text: str) -> list[Ceiling]:
+    try:
+        entries = [(workload, *limit) for workload, limits in json.loads(text).items() for limit in limits.items()]
+    except (ValueError, AttributeError) as error:
+        raise Failure(f"{FILE.name} must hold an object of limits for each workload: {error}") from None
+    for workload, count, limit in entries:
+        if workload not in [known.name for known in WORKLOADS] or count not in TITLES:
+            raise Failure(f"{FILE.name}: {workload}.{count} is not a workload and a count")
+        if type(limit) not in (int, float) or not math.isfinite(limit):
+            raise Failure(f"{FILE.name}: {workload}.{count} is not a number")
+    return [Ceiling(*entry) for entry in entries]
+
+
+def to_json(ceilings: list[Ceiling]) -> str:
+    limits: dict[str, dict[str, float]] = {}
+    for ceiling in ceilings:
+        limits.setdefault(ceiling.workload, {})[ceiling.count] = ceiling.limit
+    return json.dumps(limits, indent=2) + "\n"

@@ -1,0 +1,111 @@
+"""A blocking client with one request in flight. Operation and field numbers are those of docs/protocol.md and
+gateway/proto/client.proto."""
+
+import os
+import socket
+import struct
+import time
+
+from .errors import Disturbed, Failure
+from .protobuf import Message, fixed64, nested, number
+
+HELLO, PING, SEND, LIST_CONVERSATIONS, CREATE_GROUP = 1, 2, 20, 41, 50
+PUSH_DELIVER, PUSH_CAUGHT_UP, PUSH_CLOSING = 200, 202, 207
+FLAG_REPLY, FLAG_ERROR = 1, 2
+KIND_TEXT = 1
+# Length, version, flags, operation and request id. The length counts the bytes after itself.
+HEADER = struct.Struct("<IBBHI")
+HEADER_BYTES_AFTER_LENGTH = 8
+TIMEOUT_S = 60
+
+
+class Client:
+    """A connection that is subscribed to live delivery."""
+
+    def __init__(self, port: int, token: str) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", port), TIMEOUT_S)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.input = self.socket.makefile("rb")
+        self.request_id = 0
+        hello = number(1, 1) + nested(3, token.encode()) + nested(4, b"counts") + number(7, 1)
+        self.user = self.call(HELLO, hello).numbers[3]
+        while not self.next_push(PUSH_CAUGHT_UP).numbers[2]:
+            pass
+
+    def close(self) -> None:
+        self.input.close()
+        self.socket.close()
+
+    def ping(self) -> None:
+        self.call(PING, b"")
+
+    def create_group(self, member: int) -> None:
+        self.call(CREATE_GROUP, nested(1, b"counts") + fixed64(2, member) + nested(3, new_id()))
+
+    def newest_conversations(self, limit: int) -> dict[int, bytes]:
+        """Returns the ids of the newest conversations, one for each shard among them."""
+        rows = self.call(LIST_CONVERSATIONS, number(1, limit)).messages(1)
+        return {row.numbers[14]: row.bytes_of(1) for row in rows}
+
+    def send(self, conversations: list[bytes], text: bytes) -> set[bytes]:
+        """Sends one frame with a message to each conversation, waits for the ack, and returns the messages' ids."""
+        ids = {new_id(): conversation for conversation in conversations}
+        content = number(3, KIND_TEXT) + nested(4, text)
+        messages = b"".join(nested(2, nested(1, to) + nested(2, message) + content) for message, to in ids.items())
+        for refusal in self.call(SEND, number(1, 1) + messages).messages(4):
+            raise Disturbed(f"a message was refused: {error_text(Message(refusal.bytes_of(2)))}")
+        return set(ids)
+
+    def receive(self, ids: set[bytes], text: bytes) -> None:
+        """Waits until these messages have been delivered. Fails if any other text message arrives."""
+        missing = set(ids)
+        while missing:
+            for record in self.next_push(PUSH_DELIVER).messages(1):
+                if record.numbers[4] != KIND_TEXT:
+                    continue
+                if record.bytes_of(7) not in missing or record.bytes_of(9) != text:
+                    raise Failure("a message was delivered twice, or altered")
+                missing.remove(record.bytes_of(7))
+
+    def call(self, operation: int, body: bytes) -> Message:
+        """Sends a request and returns its reply. Pushes that arrive before the reply are dropped."""
+        self.request_id += 1
+        self.socket.sendall(HEADER.pack(HEADER_BYTES_AFTER_LENGTH + len(body), 1, 0, operation, self.request_id) + body)
+        while True:
+            flags, _, reply = self.read_frame()
+            if flags & FLAG_REPLY:
+                return Message(reply)
+
+    def next_push(self, wanted: int) -> Message:
+        while True:
+            _, operation, body = self.read_frame()
+            if operation == wanted:
+                return Message(body)
+
+    def read_frame(self) -> tuple[int, int, bytes]:
+        length, _, flags, operation, _ = HEADER.unpack(self.read(HEADER.size))
+        body = self.read(length - HEADER_BYTES_AFTER_LENGTH)
+        if flags & FLAG_ERROR or operation == PUSH_CLOSING:
+            raise Disturbed(f"operation {operation} failed: {error_text(Message(body))}")
+        return flags, operation, body
+
+    def read(self, length: int) -> bytes:
+        try:
+            data = self.input.read(length)
+        except TimeoutError:
+            raise Disturbed(f"a node sent nothing for {TIMEOUT_S} s") from None
+        if len(data) < length:
+            raise Failure("a node closed the connection")
+        return data
+
+
+def error_text(error: Message) -> str:
+    return error.bytes_of(2).decode(errors="replace")
+
+
+def new_id() -> bytes:
+    """Returns a UUIDv7."""
+    data = bytearray((time.time_ns() // 1_000_000).to_bytes(6, "big") + os.urandom(10))
+    data[6] = data[6] & 0x0F | 0x70
+    data[8] = data[8] & 0x3F | 0x80
+    return bytes(data)

@@ -1,0 +1,188 @@
+"""Runs one node or a cluster on loopback, in a temporary directory."""
+
+import json
+import os
+import random
+import socket
+import subprocess
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+from .errors import Disturbed, Failure
+
+SHARDS = 64
+TIMEOUT_S = 120
+# How long after closing its connections a crashed process may take to exit.
+EXIT_DELAY_S = 0.5
+# Below the ports of outgoing connections, so that none of those takes a port before its node listens on it.
+PORTS = range(10_000, 20_000)
+# Fixes the settings whose defaults depend on the machine. With several workers, the counts would also depend on which
+# of them happens to be awake. The smaller journal files and the higher rate limit only shorten the set-up.
+CONFIG = """\
+data_dir = "{directory}/data"
+listen = "127.0.0.1:{clients}"
+http = "127.0.0.1:{http}"
+shards = {shards}
+[process]
+workers = 1
+memory = "4GiB"
+huge_pages = false
+[journal]
+file_bytes = "64MiB"
+[limits]
+user_group_adds = 10000
+[cluster]
+listen = "127.0.0.1:{peers}"
+[auth]
+token_key_file = "{root}/keys/token.pem"
+admin_key_file = "{root}/keys/admin.pem"
+"""
+
+
+class Node:
+    """One server process, with a directory for its data, its log and the files of a meter."""
+
+    def __init__(self, skein: Path, root: Path, number: int, ports: list[int]) -> None:
+        self.skein, self.directory = skein, root / f"node-{number}"
+        self.config, self.log = self.directory / "skein.toml", self.directory / "log"
+        self.port, self.http_port, self.peer_port = ports
+        self.directory.mkdir()
+        addresses = {"clients": self.port, "http": self.http_port, "peers": self.peer_port}
+        self.config.write_text(CONFIG.format(root=root, directory=self.directory, shards=SHARDS, **addresses))
+
+    def start(self, wrapper: list[str], flags: list[str]) -> None:
+        command = [*wrapper, str(self.skein), "server", "--config", str(self.config), *flags]
+        with self.log.open("wb") as log:
+            self.process = subprocess.Popen(command, env=environment(), stdout=log, stderr=log)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def require_running(self) -> None:
+        if self.process.poll() is not None:
+            raise Failure(f"a node exited with {self.process.returncode}:\n{self.log.read_text()}")
+
+    def is_ready(self) -> bool:
+        self.require_running()
+        try:
+            self.get("/readyz")
+        except OSError:
+            return False
+        return True
+
+    def get(self, path: str) -> str:
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(f"http://127.0.0.1:{self.http_port}{path}", timeout=30) as response:
+            return str(response.read().decode())
+
+    def is_asleep(self) -> bool:
+        """Whether every thread waits for an event, and none for a CPU, the disk or a tracer."""
+        try:
+            threads = Path(f"/proc/{self.process.pid}/task").iterdir()
+            return all((thread / "stat").read_bytes().rpartition(b")")[2].split()[0] == b"S" for thread in threads)
+        except (FileNotFoundError, ProcessLookupError):
+            # A thread has just exited.
+            return False
+
+
+class Cluster:
+    """Nodes that all hold every shard. A single node is not a member of any cluster."""
+
+    def __init__(self, skein: Path, root: Path, size: int) -> None:
+        self.skein, self.root = skein, root
+        ports = free_ports(3 * size)
+        self.nodes = [Node(skein, root, index + 1, ports[3 * index : 3 * index + 3]) for index in range(size)]
+
+    @staticmethod
+    @contextmanager
+    def start(skein: Path, size: int, wrapper: Callable[[Node], list[str]]) -> Iterator["Cluster"]:
+        """`wrapper` returns the words to put before a node's command. It must not change the node's process id."""
+        with ExitStack() as stack:
+            cluster = Cluster(
+                skein, Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="skein-counts."))), size
+            )
+            first = cluster.nodes[0]
+            run(skein, "config", "init-keys", "--data-dir", cluster.root)
+            if size > 1:
+                run(skein, "cluster", "init", "--nodes", str(size), "--config", first.config)
+            for node in cluster.nodes:
+                join = [] if node is first else ["--join", f"127.0.0.1:{first.peer_port}"]
+                node.start(wrapper(node), join)
+                stack.callback(node.kill)
+            wait_until(lambda: all([node.is_ready() for node in cluster.nodes]), "the nodes to be ready")
+            wait_until(cluster.is_balanced, "each node to lead its share of the shards")
+            try:
+                yield cluster
+            except (Failure, OSError):
+                # If a node has crashed, its log explains more than the broken connection does.
+                time.sleep(EXIT_DELAY_S)
+                for node in cluster.nodes:
+                    node.require_running()
+                raise
+
+    def is_balanced(self) -> bool:
+        led = [len(self.terms_led_by(node)) for node in self.nodes]
+        return sum(led) == SHARDS and max(led) - min(led) <= 1
+
+    def terms_led_by(self, node: Node) -> dict[int, int]:
+        """Returns the Raft term of each shard that the node leads."""
+        shards = self.call(node, "admin.list_shards", {})["shards"]
+        return {int(shard["shard"]): int(shard["term"]) for shard in shards if shard["leading"]}
+
+    def create_users(self, names: list[str]) -> list[str]:
+        """Returns their access tokens."""
+        self.call(self.nodes[0], "admin.import_users", {"users": [{"name": name} for name in names]})
+        minted = self.call(self.nodes[0], "admin.mint_tokens", {"names": names})
+        return [tokens["access_token"] for tokens in minted["tokens"]]
+
+    def call(self, node: Node, operation: str, request: dict[str, Any]) -> Any:
+        target = ["--server", f"127.0.0.1:{node.port}", "--data-dir", str(self.root)]
+        try:
+            return json.loads(run(self.skein, "call", operation, json.dumps(request), *target))
+        except Failure as failure:
+            raise Disturbed(str(failure)) from None
+
+    def wait_until_asleep(self) -> None:
+        """Waits for the work that follows an ack. One thread may wake another during a pass, so it takes two."""
+        for node in 2 * self.nodes:
+            wait_until(node.is_asleep, "a node to be idle", pause_s=0.0002)
+
+
+def run(*command: str | Path) -> str:
+    done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=TIMEOUT_S)
+    if done.returncode != 0:
+        raise Failure(f"{' '.join(map(str, command))} exited with {done.returncode}: {done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def environment() -> dict[str, str]:
+    """Leaves out the caller's variables, which could configure a node, its allocator or a tool."""
+    return {"PATH": os.environ["PATH"], "TMPDIR": tempfile.gettempdir()}
+
+
+def free_ports(count: int) -> list[int]:
+    ports: list[int] = []
+    for port in random.sample(PORTS, len(PORTS)):
+        with socket.socket() as probe:
+            try:
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+        ports.append(port)
+        if len(ports) == count:
+            return ports
+    raise Failure(f"fewer than {count} ports are free from {PORTS.start} to {PORTS.stop}")
+
+
+def wait_until(condition: Callable[[], bool], what: str, pause_s: float = 0.2) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        if time.monotonic() > deadline:
+            raise Disturbed(f"gave up waiting for {what} after {TIMEOUT_S} s")
+        time.sleep(pause_s)

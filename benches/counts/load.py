@@ -1,0 +1,73 @@
+"""The workloads, and the sender and receiver that run one.
+
+Invariants:
+
+- A frame is sent only after the previous one is acknowledged and delivered, and the nodes are idle again. No batch
+  therefore holds messages of two frames, however fast or slow the machine is.
+- The sender's node leads every shard that it sends to, so no proposal is forwarded.
+"""
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from itertools import cycle, islice
+
+from .client import Client
+from .cluster import Cluster
+
+TEXT = bytes(ord("a") + at % 26 for at in range(200))
+GROUPS_PER_LISTING = 32
+
+
+@dataclass(frozen=True)
+class Workload:
+    name: str
+    title: str
+    nodes: int
+    messages_per_frame: int
+
+
+WORKLOADS = [
+    Workload("lone", "One node, lone messages", nodes=1, messages_per_frame=1),
+    Workload("frames", "One node, frames of 64", nodes=1, messages_per_frame=64),
+    Workload("replicated", "Three nodes, lone messages", nodes=3, messages_per_frame=1),
+]
+
+
+class Load:
+    """Sends to one group of two in each shard, in turn."""
+
+    def __init__(self, cluster: Cluster, workload: Workload, sender: Client, receiver: Client) -> None:
+        self.cluster, self.workload, self.sender, self.receiver = cluster, workload, sender, receiver
+        self.conversations = cycle(self.create_groups(set(cluster.terms_led_by(cluster.nodes[0]))))
+
+    @staticmethod
+    @contextmanager
+    def connect(cluster: Cluster, workload: Workload) -> Iterator["Load"]:
+        """Connects the sender to the first node and the receiver to the last."""
+        sender_token, receiver_token = cluster.create_users(["sender", "receiver"])
+        with (
+            closing(Client(cluster.nodes[0].port, sender_token)) as sender,
+            closing(Client(cluster.nodes[-1].port, receiver_token)) as receiver,
+        ):
+            yield Load(cluster, workload, sender, receiver)
+
+    def create_groups(self, shards: set[int]) -> list[bytes]:
+        """The server chooses a group's shard, so this creates groups until each of the shards has one."""
+        groups: dict[int, bytes] = {}
+        while not shards <= groups.keys():
+            for _ in range(GROUPS_PER_LISTING):
+                self.sender.create_group(self.receiver.user)
+            groups = self.sender.newest_conversations(GROUPS_PER_LISTING) | groups
+            self.keep_alive()
+        return [groups[shard] for shard in sorted(shards)]
+
+    def keep_alive(self) -> None:
+        self.sender.ping()
+        self.receiver.ping()
+
+    def send(self, frames: int) -> None:
+        for _ in range(frames):
+            ids = self.sender.send(list(islice(self.conversations, self.workload.messages_per_frame)), TEXT)
+            self.receiver.receive(ids, TEXT)
+            self.cluster.wait_until_asleep()

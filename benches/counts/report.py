@@ -1,0 +1,56 @@
+"""Measures every count, and formats the results."""
+
+import json
+from dataclasses import asdict
+
+from .check import Measure
+from .errors import Disturbed
+from .estimate import Estimate
+from .load import Workload
+from .meters import METERS, TITLES
+
+# For each count, its estimate or the reason why there is none. One node has no entry for peer messages.
+Column = dict[str, Estimate | str]
+
+
+def measure_all(workload: Workload, measure: Measure) -> Column:
+    column: Column = {}
+    for meter in METERS:
+        try:
+            column |= measure(workload, meter)
+        except Disturbed as why:
+            column |= dict.fromkeys(meter.counts, str(why))
+    return column
+
+
+def to_markdown(columns: dict[Workload, Column]) -> str:
+    lines = [row("Per message", [workload.title for workload in columns]), "|---|" + "---:|" * len(columns)]
+    lines += [row(title, [cell(column.get(name)) for column in columns.values()]) for name, title in TITLES.items()]
+    reasons = [
+        f"- {workload.title}, {TITLES[name].lower()}: {result}"
+        for workload, column in columns.items()
+        for name, result in column.items()
+        if isinstance(result, str)
+    ]
+    return "\n".join([*lines, "", "Not measured:", "", *reasons] if reasons else lines)
+
+
+def to_json(columns: dict[Workload, Column]) -> str:
+    def entry(result: Estimate | str) -> dict[str, object]:
+        return {"not_measured": result} if isinstance(result, str) else asdict(result)
+
+    entries = {load.name: {name: entry(result) for name, result in column.items()} for load, column in columns.items()}
+    return json.dumps(entries, indent=2)
+
+
+def row(title: str, cells: list[str]) -> str:
+    return f"| {' | '.join([title, *cells])} |"
+
+
+def cell(result: Estimate | str | None) -> str:
+    if result is None:
+        return "no peers"
+    if isinstance(result, str):
+        return "not measured"
+    decimals = 0 if result.value >= 100 else 1 if result.value >= 10 else 2
+    return f"{result.value:,.{decimals}f}"
