@@ -1,55 +1,64 @@
 //! Per-thread CPU time of processes, read from /proc.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
-/// CPU seconds a process has used, by thread name.
+/// The CPU time of each running thread, by thread id.
 #[derive(Clone, Debug, Default)]
-pub struct CpuSecondsByThread(BTreeMap<String, f64>);
+pub struct CpuSecondsByThread(BTreeMap<u32, ThreadCpu>);
+
+#[derive(Clone, Debug)]
+struct ThreadCpu {
+    /// The thread's name without its number.
+    kind: String,
+    seconds: f64,
+}
 
 impl CpuSecondsByThread {
     /// Reads the CPU time of each thread of a process. The result is empty if the system does not provide the data.
     pub fn of(pid: u32) -> CpuSecondsByThread {
-        let mut seconds = BTreeMap::new();
         let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return CpuSecondsByThread::default() };
-        for task in tasks.flatten() {
-            let read = |file: &str| std::fs::read_to_string(task.path().join(file)).unwrap_or_default();
-            // The first number in `schedstat` is the time spent running on a CPU, in nanoseconds.
-            let on_cpu = read("schedstat").split(' ').next().and_then(|ns| ns.parse::<f64>().ok());
-            let used = on_cpu.map_or_else(|| parse_cpu_seconds(&read("stat")), |ns| ns / 1e9);
-            *seconds.entry(thread_name_prefix(read("comm").trim())).or_insert(0.0) += used;
-        }
-        CpuSecondsByThread(seconds)
+        CpuSecondsByThread(tasks.flatten().filter_map(|task| read_thread(&task.path())).collect())
     }
 
-    /// Reads the CPU time of several processes, and sums it for each thread name.
+    /// Reads the CPU time of each thread of several processes.
     pub fn of_all(pids: &[u32]) -> CpuSecondsByThread {
-        let mut all = BTreeMap::new();
-        for (name, seconds) in pids.iter().flat_map(|pid| CpuSecondsByThread::of(*pid).0) {
-            *all.entry(name).or_insert(0.0) += seconds;
-        }
-        CpuSecondsByThread(all)
+        CpuSecondsByThread(pids.iter().flat_map(|pid| CpuSecondsByThread::of(*pid).0).collect())
     }
 
-    /// Returns the CPU time used since the earlier sample `before`.
+    /// Returns the CPU time used since the earlier sample `before`. Threads that have exited since then are left out.
     pub fn since(&self, before: &CpuSecondsByThread) -> CpuSecondsByThread {
-        let used = |(name, after): (&String, &f64)| (name.clone(), after - before.0.get(name).copied().unwrap_or(0.0));
-        CpuSecondsByThread(self.0.iter().map(used).collect())
+        let mut used = self.clone();
+        for (id, thread) in &mut used.0 {
+            thread.seconds = (thread.seconds - before.0.get(id).map_or(0.0, |before| before.seconds)).max(0.0);
+        }
+        used
     }
 
     /// Returns the CPU seconds of all threads together.
     pub fn seconds(&self) -> f64 {
-        self.0.values().sum()
+        self.0.values().map(|thread| thread.seconds).sum()
     }
 
     /// Returns the CPU time per message, in microseconds, for each kind of thread. `count` is the number of messages.
     pub fn micros_per_message(&self, count: u64) -> BTreeMap<String, f64> {
         let each = |seconds: f64| if count == 0 { 0.0 } else { seconds * 1e6 / count as f64 };
-        self.0
-            .iter()
-            .filter(|(_, seconds)| **seconds > 0.0)
-            .map(|(name, &seconds)| (name.clone(), each(seconds)))
-            .collect()
+        let mut by_kind = BTreeMap::new();
+        for thread in self.0.values().filter(|thread| thread.seconds > 0.0) {
+            *by_kind.entry(thread.kind.clone()).or_insert(0.0) += each(thread.seconds);
+        }
+        by_kind
     }
+}
+
+/// Reads a thread's id and CPU time from its directory in /proc. `None` if the thread has just exited.
+fn read_thread(dir: &Path) -> Option<(u32, ThreadCpu)> {
+    let read = |file: &str| std::fs::read_to_string(dir.join(file)).ok();
+    // The first number in `schedstat` is the time spent running on a CPU, in nanoseconds.
+    let on_cpu = read("schedstat").and_then(|text| text.split(' ').next()?.parse::<f64>().ok());
+    let seconds = on_cpu.map(|ns| ns / 1e9).or_else(|| read("stat").map(|stat| parse_cpu_seconds(&stat)))?;
+    let id = dir.file_name()?.to_str()?.parse().ok()?;
+    Some((id, ThreadCpu { kind: thread_name_prefix(read("comm")?.trim()), seconds }))
 }
 
 /// Returns the CPU seconds that a process has used, including its threads that have exited. The resolution is one clock
@@ -123,8 +132,20 @@ mod tests {
         let used = CpuSecondsByThread::of(std::process::id()).since(&before);
         stop.send(()).unwrap();
         busy.unwrap().join().unwrap().unwrap();
-        assert!(used.0["busy"] > 0.0, "{used:?}");
-        assert!(used.seconds() >= used.0["busy"]);
+        let busy_micros = used.micros_per_message(1)["busy"];
+        assert!(busy_micros > 0.0, "{used:?}");
+        assert!(used.seconds() * 1e6 >= busy_micros);
+    }
+
+    #[test]
+    fn a_thread_that_exits_between_samples_does_not_cancel_the_time_of_others() {
+        let sample = |threads: &[(u32, f64)]| {
+            let thread = |&(id, seconds): &(u32, f64)| (id, ThreadCpu { kind: "worker".into(), seconds });
+            CpuSecondsByThread(threads.iter().map(thread).collect())
+        };
+        let used = sample(&[(1, 1.5), (3, 0.25)]).since(&sample(&[(1, 1.0), (2, 9.0)]));
+        assert_eq!(used.seconds(), 0.75);
+        assert_eq!(used.micros_per_message(1000), BTreeMap::from([("worker".to_owned(), 750.0)]));
     }
 
     #[test]
