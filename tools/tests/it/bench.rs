@@ -18,6 +18,16 @@ fn numeric_field(told: &Value, name: &str) -> f64 {
 }
 
 #[test]
+fn the_shard_count_can_be_chosen_and_the_baselines_skipped() {
+    let load = ["send", "--no-baselines", "--rate", "200", "--batch", "1", "--seconds", "0.5", "--conversations", "10"];
+    for nodes in ["1", "3"] {
+        let told = run_benchmark(&[&load[..], &["--shards", "7", "--nodes", nodes]].concat());
+        assert_eq!(numeric_field(&told, "shards"), 7.0);
+        assert!(numeric_field(&told, "received") > 0.0 && told.get("floors").is_none(), "{told}");
+    }
+}
+
+#[test]
 fn every_member_of_a_group_gets_every_message() {
     let told = run_benchmark(&[
         "fanout",

@@ -11,7 +11,6 @@
 use std::time::{Duration, Instant};
 
 use clap::Args as ClapArgs;
-use gateway::config::Config;
 use serde::Serialize;
 
 use super::cpu::CpuSecondsByThread;
@@ -20,7 +19,7 @@ use super::group::Group;
 use super::memory::{least_squares_slope, resident_bytes};
 use super::reader::Reader;
 use super::report::{MeasurementTarget, Printable, print_report};
-use super::target::{Target, TargetArgs};
+use super::target::{ShardsArg, Target, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
 use crate::lab::harness::local::LocalCluster;
@@ -61,6 +60,8 @@ pub struct Args {
     /// Extra configuration setting for the core node and the gateway
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+    #[command(flatten)]
+    shards: ShardsArg,
 }
 
 /// Latency and CPU cost of one attach (connect and catch up) in one phase of the benchmark.
@@ -108,8 +109,8 @@ struct MeasuredProcesses<'a> {
 /// Runs `skein bench attach`.
 pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let settings = [format!("limits.group_members={}", args.users.max(10_000) + 1)];
-    let asked = TargetArgs { settings: args.settings.clone(), ..TargetArgs::default() };
-    let cluster = LocalCluster::start_with_gateways(1, 1, Config::dev().shards, &asked.arguments(&settings))?;
+    let asked = TargetArgs::for_own_nodes(&args.settings, args.shards);
+    let cluster = LocalCluster::start_with_gateways(1, 1, asked.shard_count()?, &asked.arguments(&settings))?;
     let target = Target::of_all(globals, &cluster);
     let (first, again) = measure_one_user(args, &target, &cluster)?;
     let (crowd, crowd_again, announced_user_bytes) = measure_many_users(args, &target, &cluster)?;

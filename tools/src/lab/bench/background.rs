@@ -14,6 +14,7 @@ use clap::Args as ClapArgs;
 use serde::Serialize;
 
 use super::send::{self, OpenLoopParams, Report};
+use super::target::{ShardsArg, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Format, GlobalOptions};
 use crate::lab::harness::child::Setting;
@@ -72,6 +73,8 @@ pub struct Args {
     /// Take texts from this chat file instead of using 200 bytes each
     #[arg(long, value_name = "FILE")]
     texts: Option<PathBuf>,
+    #[command(flatten)]
+    shards: ShardsArg,
 }
 
 /// Results of one measurement round on one node.
@@ -112,7 +115,8 @@ struct NodeWithResults {
 
 /// Runs `skein bench background`.
 pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
-    let mut sides = [NodeWithResults::start(&QUIET_NODE_SETTINGS)?, NodeWithResults::start(&BUSY_NODE_SETTINGS)?];
+    let mut sides =
+        [NodeWithResults::start(args, &QUIET_NODE_SETTINGS)?, NodeWithResults::start(args, &BUSY_NODE_SETTINGS)?];
     for side in &mut sides {
         side.run_load_round(args, globals, args.before)?;
     }
@@ -137,9 +141,10 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
 }
 
 impl NodeWithResults {
-    fn start(settings: &[Setting]) -> anyhow::Result<NodeWithResults> {
+    fn start(args: &Args, settings: &[Setting]) -> anyhow::Result<NodeWithResults> {
+        let arguments = TargetArgs::for_own_nodes(&[], args.shards).arguments(&[]);
         Ok(NodeWithResults {
-            node: LocalNode::start_with(None, None, None, settings, &[])?,
+            node: LocalNode::start_with(None, None, None, settings, &arguments)?,
             rounds: Vec::new(),
             lost: 0,
             faults: 0,

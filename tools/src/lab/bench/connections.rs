@@ -14,7 +14,7 @@ use super::cpu::CpuSecondsByThread;
 use super::crowd::{ClientWorkerPool, CrowdPlan};
 use super::memory::{least_squares_slope, resident_bytes};
 use super::report::{MeasurementTarget, Printable, print_report};
-use super::target::{Target, TargetArgs};
+use super::target::{ShardsArg, Target, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::open_files::connections_max;
 use crate::common::output::GlobalOptions;
@@ -60,6 +60,8 @@ pub struct Args {
     /// Extra configuration setting for the node
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+    #[command(flatten)]
+    shards: ShardsArg,
 }
 
 /// Results of `skein bench connections`.
@@ -179,7 +181,7 @@ impl IdleNode {
             settings.push(format!("tls.cert={}", files.cert.display()));
             settings.push(format!("tls.key={}", files.key.display()));
         }
-        let asked = TargetArgs { settings: args.settings.clone(), ..TargetArgs::default() };
+        let asked = TargetArgs::for_own_nodes(&args.settings, args.shards);
         let node = LocalNode::start_with(None, None, None, &[], &asked.arguments(&settings))?;
         let mut target = Target::of(globals, &node);
         target.globals.ca = tls.map(|tls| tls.files.ca.clone());

@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use gateway::config::Config;
 use serde::Serialize;
 
 use super::cpu::CpuSecondsByThread;
@@ -21,7 +20,7 @@ use super::report::{MeasurementTarget, Printable, print_report};
 use super::send::plan::{MessageTexts, Window};
 use super::send::sender::{LoadParameters, Senders};
 use super::side_load::{LoadWindows, SideLoad, SideLoadReport, measure_around_heavy_load};
-use super::target::{Target, TargetArgs};
+use super::target::{ShardsArg, Target, TargetArgs};
 use super::verdict::Verdict;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
@@ -73,6 +72,8 @@ pub struct Args {
     /// Extra configuration setting for the core node and both gateways
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+    #[command(flatten)]
+    shards: ShardsArg,
 }
 
 /// The results of `skein bench reconnect`.
@@ -126,11 +127,11 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
         }
     }
     let settings = [format!("limits.group_members={}", args.members.max(10_000) + 1)];
-    let asked = TargetArgs { settings: args.settings.clone(), ..TargetArgs::default() };
+    let asked = TargetArgs::for_own_nodes(&args.settings, args.shards);
     let mut storms = ReconnectStormTotals::default();
     for storm in 1..=args.storms {
         eprintln!("bench: reconnect storm {storm} of {}: {} members connect to a gateway", args.storms, args.members);
-        let cluster = LocalCluster::start_with_gateways(1, 2, Config::dev().shards, &asked.arguments(&settings))?;
+        let cluster = LocalCluster::start_with_gateways(1, 2, asked.shard_count()?, &asked.arguments(&settings))?;
         storms.measure_storm(args, &Target::of_all(globals, &cluster), &cluster)?;
     }
     print_report(&storms.report(args.members), globals.output)

@@ -10,13 +10,13 @@
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use gateway::config::Config;
 use serde::Serialize;
 
 use super::cpu::CpuSecondsByThread;
 use super::quorum_baseline::{self, QuorumBaseline};
 use super::report::{self, MeasurementTarget, Printable};
 use super::send::{self, OpenLoopParams, Report};
+use super::target::{ShardsArg, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
 use crate::lab::harness::disk_syncs::{self, SyncBucket};
@@ -58,6 +58,8 @@ pub struct Args {
     /// Number of shards in the idle cluster
     #[arg(long, default_value_t = 64)]
     idle_shards: u16,
+    #[command(flatten)]
+    shards: ShardsArg,
 }
 
 /// The results of `skein bench replication`.
@@ -111,9 +113,10 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     });
     // Measure latency before throughput. A disk stalls for a while after gigabytes of writes, which would slow the
     // baseline and so make the cluster look better than it is.
-    let node = LocalNode::start(None, None, None)?;
+    let own = TargetArgs::for_own_nodes(&[], args.shards);
+    let node = LocalNode::start_with(None, None, None, &[], &own.arguments(&[]))?;
     let single_alone = send::measure_on_local_node(&single, globals, &node)?;
-    let cluster = LocalCluster::start(args.nodes, Config::dev().shards, &[])?;
+    let cluster = LocalCluster::start(args.nodes, own.shard_count()?, &[])?;
     let QuorumBaseline { ms: floor_ms, syncs: floor_syncs, stolen: floor_stolen } =
         quorum_baseline::measure(&cluster.data_dir, args.rate, args.seconds)?;
     let single = send::measure_on_cluster(&single, globals, &cluster)?;

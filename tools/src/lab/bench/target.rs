@@ -14,12 +14,23 @@ use crate::lab::harness::child::get;
 use crate::lab::harness::local::{LocalCluster, LocalNode};
 use crate::lab::load::accounts::refuse_tls;
 
+/// The `--shards` option.
+#[derive(ClapArgs, Clone, Copy, Debug, Default)]
+pub struct ShardsArg {
+    /// Number of shards on the nodes that the benchmark starts; a production node has 64 [default: 4]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    shards: Option<u16>,
+}
+
 /// Options that select the server.
 #[derive(ClapArgs, Clone, Debug, Default)]
 pub struct TargetArgs {
     /// Extra configuration setting for the nodes that the benchmark starts
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub settings: Vec<String>,
+    /// Shard count of the nodes that the benchmark starts
+    #[command(flatten)]
+    pub shards: ShardsArg,
     /// HTTP address of the server given with --server, for its journal metrics
     #[arg(long, value_name = "ADDR", value_parser = skein_input::parse_address)]
     pub http: Option<SocketAddr>,
@@ -64,8 +75,8 @@ impl Target {
         let (globals, admin) = (globals.clone(), args.admin.clone());
         if globals.server.is_some() || admin.is_given() {
             refuse_tls(&globals)?;
-            if nodes > 1 || !args.settings.is_empty() {
-                eprintln!("bench: --nodes and --set have no effect on a server that is already running");
+            if nodes > 1 || !args.all_settings().is_empty() {
+                eprintln!("bench: --nodes, --shards and --set have no effect on a server that is already running");
             }
             let pids = admin.data_dir.as_deref().and_then(data_dir_owner_pid).into_iter().collect();
             let dir = admin.data_dir.clone().unwrap_or_else(std::env::temp_dir);
@@ -74,7 +85,7 @@ impl Target {
         }
         let settings = args.arguments(settings);
         if nodes > 1 {
-            let cluster = LocalCluster::start(nodes, args.shards()?, &settings)?;
+            let cluster = LocalCluster::start(nodes, args.shard_count()?, &settings)?;
             let target = Target::of_all(&globals, &cluster);
             return Ok(Target { _own: Some(OwnedProcesses::Cluster(cluster)), ..target });
         }
@@ -123,17 +134,28 @@ impl Target {
 }
 
 impl TargetArgs {
+    /// Returns the options of a benchmark that always starts its own nodes.
+    pub fn for_own_nodes(settings: &[String], shards: ShardsArg) -> TargetArgs {
+        TargetArgs { settings: settings.to_vec(), shards, ..TargetArgs::default() }
+    }
+
+    /// The settings from the command line, including the one that `--shards` stands for.
+    fn all_settings(&self) -> Vec<String> {
+        self.settings.iter().cloned().chain(self.shards.shards.map(|shards| format!("shards={shards}"))).collect()
+    }
+
     /// Builds the `--set` arguments for the nodes that the benchmark starts. The settings from the user's command line
     /// come after `settings`, so they take precedence.
     pub fn arguments(&self, settings: &[String]) -> Vec<String> {
-        settings.iter().chain(&self.settings).flat_map(|one| ["--set".to_owned(), one.clone()]).collect()
+        settings.iter().cloned().chain(self.all_settings()).flat_map(|one| ["--set".to_owned(), one]).collect()
     }
 
     /// The number of shards to create a cluster with. Its nodes take that number from `cluster.toml`, so passing
     /// `--set shards=N` on to them is not enough.
-    fn shards(&self) -> Result<u16, Failure> {
-        let settings = self.settings.iter().filter_map(|setting| setting.split_once('='));
-        let shards = settings.filter(|(key, _)| key.trim() == "shards");
+    pub fn shard_count(&self) -> Result<u16, Failure> {
+        let settings = self.all_settings();
+        let shards =
+            settings.iter().filter_map(|setting| setting.split_once('=')).filter(|(key, _)| key.trim() == "shards");
         let flags = shards.map(|(_, value)| ("shards".to_owned(), value.trim().to_owned())).collect();
         Ok(load(&Sources { dev: true, flags, ..Sources::default() })?.shards)
     }

@@ -4,13 +4,14 @@
 //! process that checks every message for order, loss and duplicates. See benches/README.md for the method and results.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args as ClapArgs;
 
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Format, GlobalOptions};
-use crate::lab::bench::baselines::{BaselineFile, SyncBaseline, loopback_round_trip_us};
+use crate::lab::bench::baselines::{BaselineFile, loopback_round_trip_us};
 use crate::lab::bench::cpu::{CpuSecondsByThread, StealTime};
 use crate::lab::bench::machine::Machine;
 use crate::lab::bench::target::{Target, TargetArgs};
@@ -112,6 +113,9 @@ pub struct Args {
     /// Repeat the load over WebSocket, and compare the throughput. The repetition gets new nodes
     #[arg(long)]
     with_websocket: bool,
+    /// Skip the measurements of the disk, the loopback network and a lone send
+    #[arg(long)]
+    no_baselines: bool,
     #[arg(skip)]
     even_spread: bool,
     #[command(flatten)]
@@ -174,6 +178,7 @@ impl Args {
             window: None,
             receipts_ms: RECEIPT_INTERVAL_MS,
             with_websocket: false,
+            no_baselines: false,
             even_spread: false,
             target: TargetArgs::default(),
         }
@@ -235,7 +240,7 @@ struct CpuAndMetricsSample {
 }
 
 fn measure_send_load(args: &Args, load: LoadParameters, target: &Target) -> Result<Report, Failure> {
-    let floor = BaselineFile::create(&target.dir)?;
+    let baseline_file = (!args.no_baselines).then(|| BaselineFile::create(&target.dir)).transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     eprintln!("bench: opening {} conversations", args.conversations);
     let participants =
@@ -243,12 +248,8 @@ fn measure_send_load(args: &Args, load: LoadParameters, target: &Target) -> Resu
     drop(runtime);
     let servers = target.servers(&participants.server)?;
 
-    eprintln!("bench: measuring the machine's baseline");
-    let machine = Machine::measure();
-    let page_sync = floor.measure(1)?;
-    let loopback_us = loopback_round_trip_us()?;
-    let lone_send_us =
-        single::measure_single_send_latency(servers[0], &participants.lone.0, &participants.lone.1)?.p50 * 1e3;
+    let mut floors =
+        baseline_file.as_ref().map(|file| measure_baselines(file, servers[0], &participants)).transpose()?;
 
     let mut traffic =
         SendersAndReceivers::open(args, load, &participants, if load.websocket { &target.http } else { &servers })?;
@@ -260,11 +261,11 @@ fn measure_send_load(args: &Args, load: LoadParameters, target: &Target) -> Resu
     let senders = &traffic.senders;
 
     let journal = journal_report(&edges, window, senders.counts().acked_in_window);
-    let block_sync = match &journal {
-        Some(journal) => Some(floor.measure(journal.block_bytes as usize)?),
-        None => None,
-    };
-    let floors = baseline_report(machine, page_sync, block_sync, loopback_us, lone_send_us, journal.as_ref());
+    if let (Some(floors), Some(file), Some(journal)) = (&mut floors, &baseline_file, &journal) {
+        let block_sync = file.measure(journal.block_bytes as usize)?;
+        floors.group_commit_ratio = journal.sync_us.map(|sync_us| sync_us * block_sync.blocks_per_s / 1e6);
+        floors.block_sync = Some(block_sync);
+    }
     let report = build_report(args, servers.len(), load, window, senders, &received, &edges, journal, floors);
     Ok(Report { shards: target.shards(), ..report })
 }
@@ -279,25 +280,25 @@ fn sample_cpu_and_metrics(target: &Target, receiver: u32) -> CpuAndMetricsSample
     }
 }
 
-fn baseline_report(
-    machine: Machine,
-    page_sync: SyncBaseline,
-    block_sync: Option<SyncBaseline>,
-    loopback_us: f64,
-    lone_send_us: f64,
-    journal: Option<&JournalReport>,
-) -> Baselines {
-    let sync_us = journal.and_then(|journal| journal.sync_us);
-    let bare_us = block_sync.as_ref().map(|floor| 1e6 / floor.blocks_per_s);
-    Baselines {
+/// Measures the baselines that do not depend on the results of the run.
+fn measure_baselines(
+    file: &BaselineFile,
+    server: SocketAddr,
+    participants: &setup::Participants,
+) -> Result<Baselines, Failure> {
+    eprintln!("bench: measuring the machine's baseline");
+    let (machine, page_sync, loopback_us) = (Machine::measure(), file.measure(1)?, loopback_round_trip_us()?);
+    let lone_send_us =
+        single::measure_single_send_latency(server, &participants.lone.0, &participants.lone.1)?.p50 * 1e3;
+    Ok(Baselines {
         machine,
         lone_send_ratio: lone_send_us / (loopback_us + page_sync.p50_us),
-        group_commit_ratio: sync_us.zip(bare_us).map(|(ours, bare)| ours / bare),
+        group_commit_ratio: None,
         page_sync,
-        block_sync,
+        block_sync: None,
         loopback_us,
         lone_send_us,
-    }
+    })
 }
 
 fn journal_report(edges: &[CpuAndMetricsSample], window: Window, messages: u64) -> Option<JournalReport> {
@@ -323,7 +324,7 @@ fn build_report(
     received: &ReceiverReport,
     edges: &[CpuAndMetricsSample],
     journal: Option<JournalReport>,
-    floors: Baselines,
+    floors: Option<Baselines>,
 ) -> Report {
     let (counts, findings) = (senders.counts(), received.findings);
     Report {

@@ -58,8 +58,9 @@ pub struct Report {
     /// Journal activity during the measured time, if the server's metrics are available.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal: Option<JournalReport>,
-    /// Machine baselines, measured before and after the run.
-    pub floors: Baselines,
+    /// Machine baselines, measured before and after the run, unless they were skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub floors: Option<Baselines>,
     /// The results of running the same load over WebSocket, if that run was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub websocket: Option<WebSocketReport>,
@@ -143,6 +144,30 @@ pub struct Baselines {
     pub group_commit_ratio: Option<f64>,
 }
 
+impl Baselines {
+    /// Formats the baselines, and the share of CPU time that was `stolen`, as table rows.
+    fn rows(&self, stolen: f64) -> Vec<(&'static str, String)> {
+        let (mut rows, stolen) = (Vec::new(), stolen * 100.0);
+        rows.push(("machine", format!("{}; {stolen:.1} % steal time", self.machine.to_text())));
+        rows.push((
+            "lone send",
+            format!(
+                "{:.0} µs until durable = {:.2} x (round trip {:.0} µs + one sync {:.0} µs)",
+                self.lone_send_us, self.lone_send_ratio, self.loopback_us, self.page_sync.p50_us
+            ),
+        ));
+        if let (Some(block), Some(ratio)) = (&self.block_sync, self.group_commit_ratio) {
+            let words = format!(
+                "{ratio:.2} x the time of a plain write-and-fsync loop with blocks of {} KiB ({:.0}/s)",
+                block.block_bytes / 1024,
+                block.blocks_per_s
+            );
+            rows.push(("group commit", words));
+        }
+        rows
+    }
+}
+
 impl Report {
     /// Whether the checker found no faults.
     pub fn is_clean(&self) -> bool {
@@ -177,26 +202,7 @@ impl Report {
             rows.push(("journal", words));
             rows.push(("syncs", disk_syncs::to_text(&journal.syncs)));
         }
-        let stolen = self.cpu.stolen * 100.0;
-        rows.push(("machine", format!("{}; {stolen:.1} % steal time", self.floors.machine.to_text())));
-        rows.push((
-            "lone send",
-            format!(
-                "{:.0} µs until durable = {:.2} x (round trip {:.0} µs + one sync {:.0} µs)",
-                self.floors.lone_send_us,
-                self.floors.lone_send_ratio,
-                self.floors.loopback_us,
-                self.floors.page_sync.p50_us
-            ),
-        ));
-        if let (Some(block), Some(ratio)) = (&self.floors.block_sync, self.floors.group_commit_ratio) {
-            let words = format!(
-                "{ratio:.2} x the time of a plain write-and-fsync loop with blocks of {} KiB ({:.0}/s)",
-                block.block_bytes / 1024,
-                block.blocks_per_s
-            );
-            rows.push(("group commit", words));
-        }
+        rows.extend(self.floors.iter().flat_map(|floors| floors.rows(self.cpu.stolen)));
         if let Some(WebSocketReport { share_of_tcp, run }) = &self.websocket {
             rows.push(("over WebSocket", format!("{:.0} messages/s; {}", run.sends_per_s, share_of_tcp.to_text())));
             rows.push(("  checked", run.format_check_results()));
