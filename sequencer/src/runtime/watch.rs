@@ -4,7 +4,6 @@
 //! Invariants: a waiter is notified of any change since the version that it last saw, and when all senders are dropped.
 //! Dropping a waiter removes its waker from the channel.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -13,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 use openraft::OptionalSend;
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use smallvec::SmallVec;
 
 /// Implements openraft's `Watch` trait with this module's watch channel.
 pub struct OrderedWatch;
@@ -29,8 +29,16 @@ struct Shared<T> {
 #[derive(Default)]
 struct Waiters {
     next: u64,
-    /// The waiters' wakers, in registration order.
-    wakers: BTreeMap<u64, Waker>,
+    /// The waiters' wakers, in registration order. A channel has about one waiter per follower, and a shard's
+    /// channels change with every entry, so waiting does not allocate.
+    wakers: SmallVec<[(u64, Waker); 4]>,
+}
+
+impl Waiters {
+    /// The position of a waiter's waker, or the position at which to insert it.
+    fn position(&self, number: u64) -> Result<usize, usize> {
+        self.wakers.binary_search_by_key(&number, |(number, _)| *number)
+    }
 }
 
 /// The sending half, which updates the value.
@@ -62,7 +70,7 @@ impl Watch for OrderedWatch {
 impl<T> Shared<T> {
     fn wake_all(&self) {
         let woken = std::mem::take(&mut self.waiters.lock().wakers);
-        woken.into_values().for_each(Waker::wake);
+        woken.into_iter().for_each(|(_, waker)| waker.wake());
     }
 
     /// Returns the new version if the value has changed since version `seen`, or an error if the channel is closed.
@@ -180,7 +188,10 @@ impl<T> WaiterRegistration<'_, T> {
             waiters.next += 1;
             waiters.next
         });
-        waiters.wakers.insert(number, context.waker().clone());
+        match waiters.position(number) {
+            Ok(at) => waiters.wakers[at].1.clone_from(context.waker()),
+            Err(at) => waiters.wakers.insert(at, (number, context.waker().clone())),
+        }
         Poll::Pending
     }
 }
@@ -188,7 +199,10 @@ impl<T> WaiterRegistration<'_, T> {
 impl<T> Drop for WaiterRegistration<'_, T> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
-            self.shared.waiters.lock().wakers.remove(&number);
+            let mut waiters = self.shared.waiters.lock();
+            if let Ok(at) = waiters.position(number) {
+                waiters.wakers.remove(at);
+            }
         }
     }
 }
