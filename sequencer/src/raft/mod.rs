@@ -14,6 +14,7 @@ pub(crate) mod catch_up;
 pub(crate) mod change;
 pub(crate) mod checkpoint;
 pub(crate) mod clock;
+pub(crate) mod commit_notices;
 pub(crate) mod group;
 mod leader_policy;
 mod learner;
@@ -26,7 +27,7 @@ mod receive;
 pub(crate) mod replica_id;
 pub(crate) mod state_machine;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod ticker;
 mod transfer;
 pub(crate) mod transport;

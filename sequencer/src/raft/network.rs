@@ -10,7 +10,7 @@
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures::stream::{self, Stream};
@@ -30,6 +30,7 @@ use tokio::sync::oneshot;
 
 use crate::raft::acknowledged::{AckTracker, ReplicaAck};
 use crate::raft::catch_up::{self, CatchUpProgress};
+use crate::raft::commit_notices::coalesce_commit_notices;
 use crate::raft::leader_policy::LeaderPolicy;
 use crate::raft::state_machine::SnapshotContents;
 use crate::raft::transport::{
@@ -40,9 +41,6 @@ use crate::runtime;
 
 /// Delay before retrying an unreachable peer.
 const UNREACHABLE_PEER_BACKOFF: Duration = Duration::from_millis(500);
-/// How long to delay a request that only tells a follower the new commit index. The delay applies when a new entry is
-/// expected, because the request with that entry would carry the commit index too.
-const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(1);
 
 /// Creates connections to a shard's other replicas.
 #[derive(Clone)]
@@ -187,21 +185,6 @@ impl Peer {
     }
 }
 
-/// Avoids sending append requests that carry no entries and only advance the commit index. Such a request is delayed
-/// briefly, and dropped if another request follows, because that one carries the commit index too. The delay applies
-/// only while commands are queued, so the commit of a lone message is sent at once.
-fn coalesce_commit_notices(requests: AppendRequestStream, queued: Arc<AtomicUsize>) -> AppendRequestStream {
-    let leaving = stream::unfold((requests.fuse(), queued), async |(mut requests, queued)| {
-        let request = requests.next().await?;
-        if !request.entries.is_empty() || queued.load(Ordering::Relaxed) == 0 {
-            return Some((request, (requests, queued)));
-        }
-        let next = runtime::within(COMMIT_NOTICE_DELAY, requests.next()).await.flatten();
-        Some((next.unwrap_or(request), (requests, queued)))
-    });
-    leaving.boxed()
-}
-
 /// Ends the replication session when the response stream is dropped. openraft takes all requests for a replica from one
 /// source. If the transport kept reading the old request stream, it would consume requests that the next session needs.
 fn end_session_on_drop(answers: AppendResponseStream, session: oneshot::Sender<()>) -> AppendResponseStream {
@@ -301,51 +284,5 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(UNREACHABLE_PEER_BACKOFF)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-    use tokio::sync::mpsc;
-
-    use super::*;
-    use crate::raft::types::{Payload, RaftEntry, RaftLeader, RaftLogId, RaftPayload, RaftVote};
-    use crate::runtime::Simulation;
-
-    /// Builds an append request that commits everything before `index`. It contains the entry at `index` only if
-    /// `has_entry` is true.
-    fn append(index: u64, has_entry: bool) -> AppendEntriesRequest<TypeConfig> {
-        let id = |index| RaftLogId { leader_id: RaftLeader::from(1), index };
-        let entry = RaftEntry { log_id: id(index), payload: RaftPayload::Normal(Payload(Bytes::new())) };
-        AppendEntriesRequest {
-            vote: RaftVote::new_committed(1, 1),
-            prev_log_id: Some(id(index - 1)),
-            entries: has_entry.then_some(entry).into_iter().collect(),
-            leader_commit: Some(id(index - 1)),
-        }
-    }
-
-    /// Queues an append that only announces a commit and then, after the delay `after`, an append with an entry.
-    /// Returns the number of entries in each append that is actually sent.
-    fn sent_append_sizes(queued: usize, after: Duration) -> Vec<usize> {
-        Simulation::new(1).run(async {
-            let (sender, received) = mpsc::unbounded_channel();
-            runtime::spawn(async move {
-                sender.send(append(5, false)).unwrap();
-                runtime::sleep(after).await;
-                sender.send(append(5, true)).unwrap();
-            });
-            let requests = stream::unfold(received, async |mut received| Some((received.recv().await?, received)));
-            let leaving = coalesce_commit_notices(requests.boxed(), Arc::new(AtomicUsize::new(queued)));
-            leaving.map(|request| request.entries.len()).collect().await
-        })
-    }
-
-    #[test]
-    fn a_commit_notification_waits_for_an_imminent_entry() {
-        assert_eq!(sent_append_sizes(1, COMMIT_NOTICE_DELAY / 2), [1]);
-        assert_eq!(sent_append_sizes(0, COMMIT_NOTICE_DELAY / 2), [0, 1], "nobody knows of another entry");
-        assert_eq!(sent_append_sizes(1, COMMIT_NOTICE_DELAY * 2), [0, 1], "it is late");
     }
 }

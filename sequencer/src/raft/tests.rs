@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use bytes::Bytes;
 use logstore::id::ShardId;
 use logstore::{Journal, JournalOptions};
 use openraft::StorageError;
@@ -10,7 +11,9 @@ use openraft::testing::log::{StoreBuilder, Suite};
 
 use crate::raft::log_store::LogStore;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::types::TypeConfig;
+use crate::raft::types::{
+    AppendEntriesRequest, Payload, RaftEntry, RaftLeader, RaftLogId, RaftPayload, RaftVote, TypeConfig,
+};
 use crate::shard::core::ShardCore;
 use crate::store::NothingSealed;
 
@@ -36,4 +39,17 @@ async fn openrafts_own_suite_passes_on_our_log_store() {
     let shards = TestStoreBuilder { journal: journal.clone(), next: AtomicU16::new(0) };
     Suite::test_all(shards).await.unwrap();
     journal.close();
+}
+
+/// Builds an append request that commits everything before `index`. With a payload, it contains the entry at `index`.
+pub(crate) fn append_at(index: u64, payload: Option<&'static [u8]>) -> AppendEntriesRequest<TypeConfig> {
+    let id = |index| RaftLogId { leader_id: RaftLeader::from(1), index };
+    let entry =
+        |bytes| RaftEntry { log_id: id(index), payload: RaftPayload::Normal(Payload(Bytes::from_static(bytes))) };
+    AppendEntriesRequest {
+        vote: RaftVote::new_committed(1, 1),
+        prev_log_id: Some(id(index - 1)),
+        entries: payload.map(entry).into_iter().collect(),
+        leader_commit: Some(id(index - 1)),
+    }
 }

@@ -19,7 +19,7 @@ use crate::raft::witness::ReplicaReport;
 /// Carries calls to replicas on other nodes. On the receiving node, [`Group`](super::group::Group) handles them.
 pub(crate) trait Transport: Send + Sync + 'static {
     /// Sends Raft `AppendEntries` requests without waiting for the responses to earlier ones. The response stream ends
-    /// at the first error.
+    /// at the first error. An accepted [commit notice](super::commit_notices) may get no response.
     fn append(&self, to: Replica, requests: AppendRequestStream) -> RpcFuture<AppendResponseStream>;
     /// Sends a heartbeat: an append without entries. It may be delayed to be batched with other shards' heartbeats to
     /// the same node.

@@ -7,22 +7,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{FutureExt, Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
 use super::client::rpc_error_from_status;
+use crate::raft::commit_notices::NoticeDetector;
 use crate::raft::transport::{AppendRequestStream, AppendResponseStream, Replica, RpcError, unreachable};
-use crate::raft::types::{StreamAppendResult, TypeConfig};
-use crate::rpc::codec::raft::{Append, decode_append_result, encode_append};
+use crate::rpc::codec::raft::{Append, AppendResult};
 use crate::runtime;
 
 /// Maximum appends in flight, of about 1 MiB each: enough to keep the link full, but few enough that a slow replica
 /// ties up little memory.
-const APPENDS_IN_FLIGHT_MAX: usize = 4;
+pub(super) const APPENDS_IN_FLIGHT_MAX: usize = 4;
 /// Timeout for a replica's response to an append. The actual wait can be up to twice this long. A working disk never
 /// stalls for so long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,23 +34,45 @@ impl InFlightWindow {
         InFlightWindow(Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_MAX)))
     }
 
-    /// Encodes Raft append requests. The next request is yielded only once the number of appends in flight is below the
-    /// limit.
-    pub(super) fn encode_requests(
-        &self,
-        to: Replica,
-        requests: AppendRequestStream,
-    ) -> impl Stream<Item = Bytes> + Send + use<> {
-        let room = self.0.clone();
-        requests.then(move |request| encode_when_window_has_room(room.clone(), to, request))
+    /// Yields each request only once the number of appends in flight is below the limit.
+    pub(super) fn admit_all(&self, requests: AppendRequestStream) -> impl Stream<Item = Append> + Send + use<> {
+        self.admit(requests, |_| true)
     }
 
-    /// Decodes the stream of responses to Raft append requests from the replica `to`. The stream ends after the first
+    /// Like `admit_all`, for a peer that does not answer commit notices. These pass without taking room.
+    pub(super) fn admit_except_notices(
+        &self,
+        requests: AppendRequestStream,
+    ) -> impl Stream<Item = Append> + Send + use<> {
+        let mut notices = NoticeDetector::default();
+        self.admit(requests, move |request| !notices.is_notice(request))
+    }
+
+    fn admit<F: FnMut(&Append) -> bool + Send>(
+        &self,
+        requests: AppendRequestStream,
+        mut gets_response: F,
+    ) -> impl Stream<Item = Append> + Send + use<F> {
+        let room = self.0.clone();
+        requests.then(move |request| {
+            let room = gets_response(&request).then(|| room.clone());
+            async move {
+                if let Some(room) = room
+                    && let Ok(permit) = room.acquire_owned().await
+                {
+                    permit.forget();
+                }
+                request
+            }
+        })
+    }
+
+    /// Makes room for another request whenever the replica `to` responds. The returned stream ends after the first
     /// error.
-    pub(super) fn decode_responses(
+    pub(super) fn track_responses(
         self,
         to: Replica,
-        answers: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
+        answers: impl Stream<Item = Result<AppendResult, Status>> + Send + 'static,
     ) -> AppendResponseStream {
         let waiting = AppendResponses { to, window: self, answers: answers.boxed() };
         let answered = stream::unfold(Some(waiting), async |waiting| {
@@ -75,29 +95,19 @@ impl Drop for InFlightWindow {
     }
 }
 
-fn encode_when_window_has_room(room: Arc<Semaphore>, to: Replica, request: Append) -> BoxFuture<'static, Bytes> {
-    async move {
-        if let Ok(room) = room.acquire().await {
-            room.forget();
-        }
-        encode_append(to.shard, &request)
-    }
-    .boxed()
-}
-
 /// The receiving side of a stream of Raft append requests: it yields the peer's responses.
 struct AppendResponses {
     to: Replica,
     window: InFlightWindow,
-    answers: BoxStream<'static, Result<Bytes, Status>>,
+    answers: BoxStream<'static, Result<AppendResult, Status>>,
 }
 
 impl AppendResponses {
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+    async fn next(&mut self) -> Option<Result<AppendResult, RpcError>> {
         let mut is_late = false;
         loop {
             match runtime::within(RESPONSE_TIMEOUT, self.answers.next()).await {
-                Some(answer) => return answer.map(|answer| self.decode_response(answer)),
+                Some(answer) => return answer.map(|answer| self.release_room(answer)),
                 None if is_late => return Some(Err(unreachable(self.to, "no response to a Raft append request"))),
                 // The wait timed out, but a request that is in flight may have been sent only just now. So fail only if
                 // the next wait times out too.
@@ -106,10 +116,9 @@ impl AppendResponses {
         }
     }
 
-    fn decode_response(&self, answer: Result<Bytes, Status>) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+    fn release_room(&self, answer: Result<AppendResult, Status>) -> Result<AppendResult, RpcError> {
         self.window.0.add_permits(1);
-        let bytes = answer.map_err(|status| rpc_error_from_status(self.to, &status))?;
-        decode_append_result(&bytes).map_err(|malformed| unreachable(self.to, &format!("{malformed:?}")))
+        answer.map_err(|status| rpc_error_from_status(self.to, &status))
     }
 }
 
@@ -122,7 +131,6 @@ mod tests {
 
     use super::*;
     use crate::raft::types::RaftVote;
-    use crate::rpc::codec::raft::encode_append_result;
     use crate::runtime::Simulation;
 
     const TARGET_REPLICA: Replica = Replica::on_node(NodeId(2), ShardId(1));
@@ -140,10 +148,10 @@ mod tests {
     }
 
     /// A response that arrives after the given delay.
-    fn delayed_response(seconds: u64) -> impl Stream<Item = Result<Bytes, Status>> + Send {
+    fn delayed_response(seconds: u64) -> impl Stream<Item = Result<AppendResult, Status>> + Send {
         stream::once(async move {
             runtime::sleep(Duration::from_secs(seconds)).await;
-            Ok(encode_append_result(&Ok(None)))
+            Ok(Ok(None))
         })
     }
 
@@ -152,8 +160,8 @@ mod tests {
         Simulation::new(1).run(async {
             let ((requests, taken), window) = (counted_requests(), InFlightWindow::new());
             // Simulates a connection that is alive and accepts every request.
-            let connection = runtime::spawn(window.encode_requests(TARGET_REPLICA, requests).for_each(|_| ready(())));
-            let mut answers = window.decode_responses(TARGET_REPLICA, stream::pending());
+            let connection = runtime::spawn(window.admit_all(requests).for_each(|_| ready(())));
+            let mut answers = window.track_responses(TARGET_REPLICA, stream::pending());
             let answer = answers.next().await;
             assert_eq!(
                 taken.load(Ordering::Relaxed),
@@ -168,12 +176,12 @@ mod tests {
     #[test]
     fn a_slow_or_idle_replica_does_not_time_out() {
         Simulation::new(1).run(async {
-            let idle = InFlightWindow::new().decode_responses(TARGET_REPLICA, delayed_response(100)).next().await;
+            let idle = InFlightWindow::new().track_responses(TARGET_REPLICA, delayed_response(100)).next().await;
             assert!(matches!(idle, Some(Ok(Ok(None)))), "nothing was on its way");
             let window = InFlightWindow::new();
-            assert!(window.encode_requests(TARGET_REPLICA, counted_requests().0).boxed().next().await.is_some());
+            assert!(window.admit_all(counted_requests().0).boxed().next().await.is_some());
             let slow =
-                window.decode_responses(TARGET_REPLICA, delayed_response(RESPONSE_TIMEOUT.as_secs() + 1)).next().await;
+                window.track_responses(TARGET_REPLICA, delayed_response(RESPONSE_TIMEOUT.as_secs() + 1)).next().await;
             assert!(matches!(slow, Some(Ok(Ok(None)))));
         });
     }

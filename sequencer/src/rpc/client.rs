@@ -41,7 +41,10 @@ use crate::raft::witness::ReplicaReport;
 use crate::rpc::codec::acknowledged::{decode_ack_report, decode_replica_report, encode_ack_query};
 use crate::rpc::codec::clean_shards::decode_shard_erasure_progress;
 use crate::rpc::codec::hold::encode_hold;
-use crate::rpc::codec::raft::{Append, ElectionRequest, decode_time, decode_transfer_response, decode_vote_response};
+use crate::rpc::codec::raft::{
+    Append, ElectionRequest, decode_append_result, decode_time, decode_transfer_response, decode_vote_response,
+    encode_append,
+};
 use crate::{Error, Malformed};
 
 /// Fallback timeout for a call to a peer. It is longer than any timeout that callers set themselves.
@@ -117,11 +120,15 @@ impl RpcClient {
 impl Transport for RpcClient {
     fn append(&self, to: Replica, requests: AppendRequestStream) -> RpcFuture<AppendResponseStream> {
         let Some(way) = self.ways.get(&to.node) else { return unknown_node_error(to) };
-        let line = way.bulk.to_replica(to);
         async move {
-            let window = InFlightWindow::new();
-            let answers = line.stream(APPEND_PATH, window.encode_requests(to, requests)).await;
-            Ok(window.decode_responses(to, answers.map_err(|status| rpc_error_from_status(to, &status))?))
+            let responses = match way.replication.stream().await {
+                Ok(stream) => stream.open_session(to, requests),
+                Err(status) if status.code() == Code::Unimplemented => {
+                    append_on_own_stream(&way.bulk, to, requests).await
+                }
+                Err(status) => Err(status),
+            };
+            responses.map_err(|status| rpc_error_from_status(to, &status))
         }
         .boxed()
     }
@@ -233,6 +240,19 @@ impl Transport for RpcClient {
         let line = self.ways.get(&of).map(|way| way.urgent.clone());
         async move { decode_time(&line?.call(CLOCK_QUERY_PATH, Bytes::new()).await.ok()?).ok() }.boxed()
     }
+}
+
+/// Sends appends to a peer with an older release, which needs a stream for each shard and answers every request.
+async fn append_on_own_stream(
+    line: &LazyChannel,
+    to: Replica,
+    requests: AppendRequestStream,
+) -> Result<AppendResponseStream, Status> {
+    let window = InFlightWindow::new();
+    let requests = window.admit_all(requests).map(move |append| encode_append(to.shard, &append));
+    let responses = line.to_replica(to).stream(APPEND_PATH, requests).await?;
+    let decode = |bytes: Bytes| decode_append_result(&bytes).map_err(|wrong| Status::internal(format!("{wrong:?}")));
+    Ok(window.track_responses(to, responses.map(move |response| response.and_then(decode))))
 }
 
 /// Whether the status means that the peer will never accept this node.

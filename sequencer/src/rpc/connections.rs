@@ -13,6 +13,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use super::client::LazyChannel;
 use super::heartbeats::HeartbeatSender;
 use super::proposals::ProposalSender;
+use super::replication::ReplicationSender;
 use super::segments::SegmentSender;
 use super::{ClusterIdentity, ClusterNode};
 use crate::Result;
@@ -38,6 +39,7 @@ pub(super) struct PeerConnections {
     pub(super) urgent: LazyChannel,
     pub(super) queries: LazyChannel,
     pub(super) segments: SegmentSender,
+    pub(super) replication: ReplicationSender,
     pub(super) proposals: ProposalSender,
     pub(super) beats: HeartbeatSender,
 }
@@ -95,8 +97,8 @@ impl PeerConnections {
     ) -> Result<Arc<PeerConnections>> {
         let line = || LazyChannel::for_peer(us, peer.node, &peer.address);
         let (bulk, urgent, segments) = (line()?, line()?, SegmentSender::new(line()?, segment_rate.clone()));
-        let queries = line()?;
+        let (queries, replication) = (line()?, ReplicationSender::new(bulk.clone()));
         let (proposals, beats) = (ProposalSender::new(bulk.clone()), HeartbeatSender::over(urgent.clone()));
-        Ok(Arc::new(PeerConnections { peer, bulk, urgent, queries, segments, proposals, beats }))
+        Ok(Arc::new(PeerConnections { peer, bulk, urgent, queries, segments, replication, proposals, beats }))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   connection   carries                                            stream or call
-//!   bulk         entries, proposals and their responses             one stream per shard, one for all proposals
+//!   bulk         entries, proposals and their responses             one stream for all entries, one for all proposals
 //!                requests of higher layers                          calls
 //!   urgent       votes, leadership transfers, heartbeats, time,     calls, one stream for all shards' heartbeats
 //!                peer lists
@@ -40,6 +40,7 @@ mod peer_list;
 mod proposals;
 mod raw;
 mod replicas;
+mod replication;
 mod requests;
 mod segments;
 mod server;
@@ -95,6 +96,8 @@ const JOIN_PATH: &str = "/skein.Peer/Join";
 const ADMISSION_PATH: &str = "/skein.Peer/Admit";
 const STATUS_PATH: &str = "/skein.Peer/Status";
 const REPLICA_QUERY_PATH: &str = "/skein.Peer/Replica";
+const REPLICATION_PATH: &str = "/skein.Peer/Replicate";
+/// One stream of appends per shard, for peers whose release does not have `REPLICATION_PATH`.
 const APPEND_PATH: &str = "/skein.Peer/Append";
 const ELECTION_PATH: &str = "/skein.Peer/Ask";
 const REQUESTED_TRANSFER_PATH: &str = "/skein.Peer/RequestedTransfer";

@@ -30,12 +30,13 @@ use super::link::{LINK_PATH_PREFIX, handle_link_call};
 use super::node_level::FormatLevelHeaders;
 use super::proposals::PROPOSALS_IN_FLIGHT_MAX;
 use super::raw::RawCodec;
+use super::replication::serve_sessions;
 use super::{
     ACK_QUERY_PATH, ADMISSION_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECTION_WINDOW_BYTES, ClusterIdentity,
     ELECTION_PATH, ERASURE_PROGRESS_PATH, HEARTBEATS_PATH, HELLO_PATH, JOIN_PATH, JoinRequest, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, MAINTENANCE_PATH, MESSAGE_BYTES_MAX, NodeIdAllocator, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH,
-    PROPOSALS_PATH, REPLICA_QUERY_PATH, REQUESTED_TRANSFER_PATH, RequestHandler, SEGMENTS_PATH, SHARD_QUERIES_PATH,
-    STATUS_PATH, STREAM_WINDOW_BYTES,
+    PROPOSALS_PATH, REPLICA_QUERY_PATH, REPLICATION_PATH, REQUESTED_TRANSFER_PATH, RequestHandler, SEGMENTS_PATH,
+    SHARD_QUERIES_PATH, STATUS_PATH, STREAM_WINDOW_BYTES,
 };
 use crate::raft::group::Group;
 use crate::raft::transport::TransferCause;
@@ -53,7 +54,7 @@ use crate::rpc::codec::raft::{
 };
 use crate::{Clock, Malformed};
 
-/// Maximum number of concurrent RPC streams from one node. A node needs one stream per shard, plus a few more.
+/// Maximum number of concurrent RPC streams from one node. An older release needs one stream per shard.
 const STREAMS_MAX: u32 = 4096;
 /// Maximum heartbeats from one stream that are handled concurrently. It exceeds the number of shards on a node.
 const CONCURRENT_HEARTBEATS_MAX: usize = 4096;
@@ -183,6 +184,9 @@ impl Service<http::Request<Body>> for PeerService {
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         async move {
             Ok(match request.uri().path() {
+                REPLICATION_PATH => {
+                    grpc.streaming(StreamHandler(called, PeerService::handle_replication), request).await
+                }
                 APPEND_PATH => grpc.streaming(StreamHandler(called, PeerService::handle_appends), request).await,
                 HEARTBEATS_PATH => grpc.streaming(StreamHandler(called, PeerService::handle_heartbeats), request).await,
                 PROPOSALS_PATH => grpc.streaming(StreamHandler(called, PeerService::handle_proposals), request).await,
@@ -331,14 +335,20 @@ impl PeerService {
         let group = self
             .target_generation
             .and_then(|generation| self.replicas.raft_group_if_generation_matches(shard, generation));
-        group.ok_or_else(|| {
-            Status::unavailable(format!(
-                "the addressed replica of shard {shard} is not on this node, or is not open yet"
-            ))
-        })
+        group.ok_or_else(|| Status::unavailable(missing_replica_reason(shard)))
     }
 
-    /// Handles a stream of Raft appends for one shard. The first message identifies the shard.
+    /// Handles the stream of Raft appends for all shards.
+    async fn handle_replication(self, messages: Streaming<Bytes>) -> Result<MessageStream, Status> {
+        let messages = messages.scan((), |(), message| future::ready(message.ok()));
+        let responses = serve_sessions(messages, move |shard, generation, requests| {
+            let group = self.replicas.raft_group_if_generation_matches(shard, generation);
+            Ok(group.ok_or_else(|| missing_replica_reason(shard))?.receive_appends(requests))
+        });
+        Ok(responses.map(Ok).boxed())
+    }
+
+    /// Handles a stream of Raft appends for one shard, from an older release. The first message identifies the shard.
     async fn handle_appends(self, mut messages: Streaming<Bytes>) -> Result<MessageStream, Status> {
         // Return the stream at once, because the caller sends only after it knows that the stream is open.
         let opened = async move {
@@ -523,6 +533,10 @@ fn decode_next_append(shard: ShardId, message: Result<Bytes, Status>) -> Option<
             None
         }
     }
+}
+
+fn missing_replica_reason(shard: ShardId) -> String {
+    format!("the addressed replica of shard {shard} is not on this node, or is not open yet")
 }
 
 fn malformed_status(wrong: &Malformed) -> Status {

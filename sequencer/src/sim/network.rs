@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::effect_gate::Hold;
 use crate::raft::catch_up::{self, CatchUpResponse};
+use crate::raft::commit_notices::skip_repeated_acks;
 use crate::raft::group::Group;
 use crate::raft::transport::{
     AppendRequestStream, AppendResponseStream, ErasedUptoByShard, PendingReason, Replica, RpcError, RpcFuture,
@@ -226,7 +227,7 @@ impl Transport for SimulatedTransport {
                 }
             });
             let arrives = stream::unfold(received, async |mut received| Some((received.recv().await?, received)));
-            let answers = group.receive_appends(arrives.boxed());
+            let answers = skip_repeated_acks(group.receive_appends(arrives.boxed()));
             let returns = answers.then(move |answer| {
                 let wires = wires.clone();
                 async move {

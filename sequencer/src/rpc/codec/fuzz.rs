@@ -6,6 +6,7 @@ use logstore::id::{LogId, LogIndex, NodeId, ShardId, Term, UserId};
 use super::proposals::ProposalFrame;
 use super::query::{Answer, Query, decode_batch, encode_batch};
 use super::raft::{Append, ElectionRequest, Heartbeat};
+use super::replication::{SessionRequest, SessionResponse, decode_message, encode_message};
 use super::{Forwarded, ForwardedAnswer, acknowledged, catch_up, clean_shards, hold, peers, proposals, raft};
 use crate::raft::types::{Payload, RaftEntry, RaftPayload, RaftVote, VoteRequest, raft_log_id_of};
 use crate::rpc::{JoinRequest, Register};
@@ -48,6 +49,8 @@ pub const CODECS: &[Recode] = &[
     |bytes| hold::decode_effect_pause_request(bytes).map(hold::encode_hold),
     |bytes| JoinRequest::decode(bytes).ok().map(|request| request.encode()),
     |bytes| Register::decode(bytes).ok().map(|(register, placement)| register.encode(placement.as_ref())),
+    |bytes| decode_message::<SessionRequest>(bytes).ok().map(|requests| encode_message(&requests)),
+    |bytes| decode_message::<SessionResponse>(bytes).ok().map(|responses| encode_message(&responses)),
 ];
 
 /// Returns valid sample messages for the fuzzer, of the kinds that are too long for it to discover by itself.
@@ -58,8 +61,13 @@ pub fn fuzz_seed_messages() -> Vec<Bytes> {
     let entry = RaftEntry { log_id: id(5), payload: RaftPayload::Normal(Payload(Bytes::from_static(b"entry"))) };
     let commands = vec![Command::Probe, Command::OpenDirect { initiator: UserId(1), peer: UserId(2) }];
     let proposal = Forwarded::Proposal { commands, pipeline: Vec::new() }.encode();
+    let append = Append { entries: vec![entry], ..empty.clone() };
     vec![
-        raft::encode_append(shard, &Append { entries: vec![entry], ..empty.clone() }),
+        raft::encode_append(shard, &append),
+        encode_message(&[
+            (1, SessionRequest::Open { shard, generation: 1 }),
+            (1, SessionRequest::Append(shard, append)),
+        ]),
         raft::encode_heartbeats(&[Heartbeat { number: 1, shard, generation: 1, append: empty }]),
         ElectionRequest::Vote(VoteRequest::new(RaftVote::new(2, 3), Some(id(4)))).encode(shard),
         proposals::encode_proposals(&[ProposalFrame { shard, number: 1, bytes: proposal.clone() }]),

@@ -15,5 +15,6 @@ pub(super) mod peers;
 pub(super) mod proposals;
 pub(crate) mod query;
 pub(super) mod raft;
+pub(super) mod replication;
 
 pub(crate) use forward::{Forwarded, ForwardedAnswer};

@@ -78,14 +78,19 @@ pub(crate) struct HeartbeatResponse {
 }
 
 pub(crate) fn encode_append(shard: ShardId, append: &Append) -> Bytes {
+    let mut out = BytesMut::new();
+    put_append(&mut out, shard, append);
+    out.freeze()
+}
+
+pub(super) fn put_append(out: &mut BytesMut, shard: ShardId, append: &Append) {
     let entries: Vec<Entry> = append.entries.iter().cloned().map(journal_entry).collect();
     let frames: usize = entries.iter().map(Entry::frame_len).sum();
-    let mut out = BytesMut::with_capacity(4 + VOTE_BYTES + 2 * LOG_ID_LEN + frames);
+    out.reserve(4 + VOTE_BYTES + 2 * LOG_ID_LEN + frames);
     out.put(&[VERSION, 0]);
     out.u16(shard.0);
-    put_append_header(&mut out, append);
-    entries.iter().for_each(|entry| entry.put_frame(shard, &mut out));
-    out.freeze()
+    put_append_header(out, append);
+    entries.iter().for_each(|entry| entry.put_frame(shard, out));
 }
 
 pub(crate) fn decode_append(mut bytes: Bytes) -> Result<(ShardId, Append), Malformed> {
@@ -303,7 +308,7 @@ fn read_append_header(fields: &mut Fields<'_>) -> Result<Append, Malformed> {
     Ok(Append { vote, prev_log_id, entries: Vec::new(), leader_commit: read_log_id(fields)? })
 }
 
-fn put_append_result(out: &mut BytesMut, appended: &AppendResult) {
+pub(super) fn put_append_result(out: &mut BytesMut, appended: &AppendResult) {
     match appended {
         Ok(upto) => {
             out.u8(0);
@@ -320,7 +325,7 @@ fn put_append_result(out: &mut BytesMut, appended: &AppendResult) {
     }
 }
 
-fn read_append_result(fields: &mut Fields<'_>) -> Result<AppendResult, Malformed> {
+pub(super) fn read_append_result(fields: &mut Fields<'_>) -> Result<AppendResult, Malformed> {
     match fields.u8()? {
         0 => Ok(Ok(read_log_id(fields)?)),
         1 => match read_log_id(fields)? {
