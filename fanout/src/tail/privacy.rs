@@ -21,7 +21,7 @@ use crate::read::unwritten::is_shown_to;
 pub(super) struct RecipientRestrictions {
     /// One item per receipt. `Some` holds a block list, and the receipt goes to all other members who are not on it.
     /// `None` means that the receipt goes only to the user who sent it.
-    pub receipts: SmallVec<[Option<BlockedUsers>; 16]>,
+    pub receipts: Vec<Option<BlockedUsers>>,
     /// The positions of the records that only their sender receives, in ascending order.
     pub sender_only: Vec<usize>,
     /// The recipients who have blocked the sender of a message that mentions them or replies to them. Each pair is (the
@@ -54,7 +54,7 @@ impl RecipientRestrictions {
 pub(super) fn forwarded_receipt_restrictions(
     sequencer: &Sequencer,
     cursors: &[CursorMoved],
-) -> SmallVec<[Option<BlockedUsers>; 16]> {
+) -> Vec<Option<BlockedUsers>> {
     cursors
         .iter()
         .map(|moved| blocked_users_for_receipt(moved, |user| BlockedUsers::in_memory(sequencer, user)))
@@ -70,15 +70,15 @@ pub(super) fn needs_remote_blocks(sequencer: &Sequencer, moved: &CursorMoved) ->
 pub(super) async fn load_receipt_restrictions(
     sequencer: &Sequencer,
     cursors: &[CursorMoved],
-) -> SmallVec<[Option<BlockedUsers>; 16]> {
+) -> Vec<Option<BlockedUsers>> {
     let readers: Vec<UserId> = cursors.iter().map(|moved| moved.user).collect();
     let blocks = BlockedUsers::load_all(sequencer, &readers).await;
     cursors.iter().map(|moved| blocked_users_for_receipt(moved, |user| blocks.get(&user).cloned())).collect()
 }
 
-async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> SmallVec<[Option<BlockedUsers>; 16]> {
+async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> Vec<Option<BlockedUsers>> {
     if cursors.is_empty() {
-        return SmallVec::new();
+        return Vec::new();
     }
     let are_pushed = |state: &StateView<'_>| -> SmallVec<[bool; 16]> {
         let is_pushed = |moved: &CursorMoved| is_activity_pushed(state, moved.conversation, moved.user);
