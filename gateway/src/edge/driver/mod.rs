@@ -20,6 +20,7 @@ mod send;
 mod single_request;
 mod state_machine;
 mod task;
+mod write_coalescing;
 
 pub(crate) use before_hello::{LargeFrameBuffering, SMALL_FRAME_BYTES};
 pub(crate) use single_request::SingleRequest;

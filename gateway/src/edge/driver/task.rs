@@ -14,7 +14,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -29,6 +29,7 @@ use super::read_buffers::ReadBuffers;
 use super::renewal::TokenRenewalRequest;
 use super::send::ConnectionSendState;
 use super::state_machine::{End, StateMachine, Timeouts};
+use super::write_coalescing::WriteCoalescer;
 use super::{before_hello, hello, request};
 use crate::auth::Claims;
 use crate::edge::abuse::LargeFramePermit;
@@ -69,6 +70,7 @@ pub(crate) async fn run_connection_until_closed<S: AsyncRead + AsyncWrite + Unpi
         writing: BytesMut::new(),
         written: 0,
         unflushed: false,
+        coalescer: WriteCoalescer::default(),
         timer,
     };
     driver.run().await;
@@ -127,6 +129,7 @@ struct Driver<S> {
     writing: BytesMut,
     written: usize,
     unflushed: bool,
+    coalescer: WriteCoalescer,
     timer: Pin<Box<Sleep>>,
 }
 
@@ -155,6 +158,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionEvent> {
+        // This comes before the waker is registered, so that further output does not cut the wait short.
+        ready!(self.coalescer.poll_turn(cx, || self.connection.queued_bytes()));
         self.connection.register_waker(cx.waker());
         if let Poll::Ready(event) = self.poll_write(cx) {
             return Poll::Ready(event);
@@ -248,7 +253,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         match Pin::new(&mut self.stream).poll_flush(cx) {
             Poll::Ready(Ok(())) => {
                 self.unflushed = false;
-                self.machine.progressed(false, Instant::now());
+                let now = Instant::now();
+                self.machine.progressed(false, now);
+                self.coalescer.record_write(now);
                 // Check whether the connection was told to close while this flush was still pending.
                 if self.machine.is_open() { Poll::Pending } else { Poll::Ready(ConnectionEvent::Finished) }
             }
