@@ -6,6 +6,7 @@
 
 pub mod disk;
 pub mod faulty;
+mod mapped;
 #[cfg(feature = "plants")]
 mod page_cache;
 pub mod private;
@@ -22,6 +23,9 @@ use std::time::Duration;
 use crate::{Error, Result};
 
 pub use written::{Part, Parts, Written, counted};
+
+/// The suffix of a sealed segment file, which never changes once it has this name.
+pub(crate) const SEGMENT_FILE_SUFFIX: &str = ".segment";
 
 /// A directory of data files. `disk::RealDisk` implements it on the real file system, and `faulty::FaultyDisk`
 /// implements it for tests.
@@ -85,6 +89,12 @@ pub fn real(root: &Path) -> Arc<dyn Disk> {
 /// A read-only view of the real file system, rooted at a directory.
 pub fn read_only(root: &Path) -> Arc<dyn Disk> {
     Arc::new(read_only::ReadOnlyDisk::new(root))
+}
+
+/// Like [`read_only`], but reads sealed segments through memory mappings. Only for offline scans: if the device fails,
+/// or another program truncates a segment, the process ends with SIGBUS instead of getting an error.
+pub fn read_only_mapped(root: &Path) -> Arc<dyn Disk> {
+    Arc::new(read_only::ReadOnlyDisk::new(root).with_mapped_segments())
 }
 
 /// Returns a copy-on-write overlay on the disk `below`. Changes stay in memory, and `below` is only read.

@@ -9,18 +9,25 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::disk::{RealDisk, RealFile};
-use super::{DataFile, Disk};
+use super::mapped::MappedFile;
+use super::{DataFile, Disk, SEGMENT_FILE_SUFFIX};
 
 /// A directory of the file system, opened for reading only.
 pub(super) struct ReadOnlyDisk {
     root: PathBuf,
     real: RealDisk,
+    maps_segments: bool,
 }
 
 impl ReadOnlyDisk {
     /// Creates a read-only disk whose paths are relative to `root`.
     pub(super) fn new(root: &Path) -> ReadOnlyDisk {
-        ReadOnlyDisk { root: root.to_owned(), real: RealDisk::new(root) }
+        ReadOnlyDisk { root: root.to_owned(), real: RealDisk::new(root), maps_segments: false }
+    }
+
+    /// Makes the disk map sealed segments into memory.
+    pub(super) fn with_mapped_segments(self) -> ReadOnlyDisk {
+        ReadOnlyDisk { maps_segments: true, ..self }
     }
 }
 
@@ -38,7 +45,15 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn open(&self, path: &str) -> io::Result<Arc<dyn DataFile>> {
-        Ok(Arc::new(RealFile { file: File::open(self.root.join(path))? }))
+        let file = File::open(self.root.join(path))?;
+        // Mapping fails on some file systems, and beyond the limit on a process's mappings. Ordinary reads still work.
+        if self.maps_segments
+            && path.ends_with(SEGMENT_FILE_SUFFIX)
+            && let Ok(mapped) = MappedFile::of_sealed_segment(&file)
+        {
+            return Ok(Arc::new(mapped));
+        }
+        Ok(Arc::new(RealFile { file }))
     }
 
     fn create(&self, _path: &str) -> io::Result<Arc<dyn DataFile>> {
@@ -58,7 +73,7 @@ impl Disk for ReadOnlyDisk {
     }
 }
 
-fn read_only_error<T>() -> io::Result<T> {
+pub(super) fn read_only_error<T>() -> io::Result<T> {
     Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the directory is open read-only"))
 }
 

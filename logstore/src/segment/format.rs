@@ -151,9 +151,6 @@ pub fn file_name(span: &Span, identity: &Identity) -> String {
 /// The suffix of a file that is being written. Such files are removed at startup.
 pub(crate) const TEMP_FILE_SUFFIX: &str = ".tmp";
 
-/// The suffix of a finished segment.
-pub(crate) const SEGMENT_FILE_SUFFIX: &str = ".segment";
-
 /// The temporary path of a segment that is being written.
 pub(super) fn temp_segment_path(span: &Span) -> String {
     format!("{}/{:010}-{:010}.{}{TEMP_FILE_SUFFIX}", shard_dir(span.shard), span.first.0, span.last.0, span.level)

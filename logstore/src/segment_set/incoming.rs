@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use super::{Manifest, SegmentSet, open_and_check_segment};
 use crate::id::ShardId;
-use crate::io::{Context, DataFile, Disk};
-use crate::segment::format::{SEGMENT_FILE_SUFFIX, TEMP_FILE_SUFFIX};
+use crate::io::{Context, DataFile, Disk, SEGMENT_FILE_SUFFIX};
+use crate::segment::format::TEMP_FILE_SUFFIX;
 use crate::segment::{BlockCache, SegmentInfo, shard_dir};
 use crate::{Error, Result};
 

@@ -16,9 +16,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::id::{ClientMsgId, ConversationId, LogIndex, SegmentOrdinal, SeqId, ShardId, TimeMs, UserId};
-use crate::io::{Context, Disk};
+use crate::io::{Context, Disk, SEGMENT_FILE_SUFFIX};
 use crate::manifest::Manifest;
-use crate::segment::format::{SEGMENT_FILE_SUFFIX, TEMP_FILE_SUFFIX};
+use crate::segment::format::TEMP_FILE_SUFFIX;
 use crate::segment::{
     BlockCache, DirectoryRow, HeadRow, Page, PageBuilder, PageEnd, PageRequest, SealedRecord, Segment, SegmentInfo,
     shard_dir,

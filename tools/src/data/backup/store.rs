@@ -98,7 +98,7 @@ impl Store {
     pub fn disk(&self) -> Arc<dyn Disk> {
         match &self.bucket {
             Some(bucket) => Arc::new(bucket.clone()),
-            None => logstore::io::read_only(&self.root),
+            None => logstore::io::read_only_mapped(&self.root),
         }
     }
 

@@ -55,7 +55,7 @@ enum MessageIdFilter {
 
 /// Prints the matches. Fails if there are none.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
-    let offline = OfflineDataDir::open(&args.data)?;
+    let offline = OfflineDataDir::open_for_scan(&args.data)?;
     let sealed = offline.open_all_segment_sets()?;
     let wanted = MessageIdFilter::from_args(args.wanted, &sealed)?;
     let mut found = MatchPrinter { printer, left: args.limit, more: false };

@@ -54,6 +54,12 @@ impl OfflineDataDir {
         Ok(OfflineDataDir { disk, cache, path: args.data_dir.clone(), _held: held })
     }
 
+    /// Like `open`, but maps the segments into memory. Commands that look for damage use `open`, which reports a read
+    /// error instead of crashing on it.
+    pub fn open_for_scan(args: &DataArgs) -> Result<OfflineDataDir, Failure> {
+        Ok(OfflineDataDir { disk: io::read_only_mapped(&args.data_dir), ..OfflineDataDir::open(args)? })
+    }
+
     /// Returns the directory's path.
     pub fn data_dir(&self) -> &Path {
         &self.path

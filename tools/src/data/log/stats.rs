@@ -66,7 +66,7 @@ struct LargestConversations {
 
 /// Prints the statistics.
 pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
-    let offline = OfflineDataDir::open(&args.data)?;
+    let offline = OfflineDataDir::open_for_scan(&args.data)?;
     let sets = offline.open_all_segment_sets()?;
     let rows = sets.iter().flat_map(|set| set.manifest().segments()).map(|info| info.counts.conversations).sum();
     let progress = Progress::begin("directories", rows);
