@@ -1,4 +1,4 @@
-"""Reads instructions and call counts from a callgrind profile written with `--compress-strings=no`."""
+"""Reads instructions and call counts from a callgrind profile written with `OPTIONS`."""
 
 import re
 from collections import Counter
@@ -10,8 +10,20 @@ from .errors import Failure
 ALLOCATE, ALLOCATE_ZEROED, REALLOCATE = "mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"
 # tokio calls this through a task's vtable each time that it runs the task, so it is never inlined.
 POLL_TASK = "tokio::runtime::task::raw::poll"
-# The recursion depth that callgrind appends to a name, and the type arguments of Rust's v0 mangling.
-NAME_SUFFIX = re.compile(r"(::<.*>)?('\d+)?$")
+# Makes tens of thousands of allocations every ten seconds. On a slow machine, most windows would hold such a burst.
+HEAP_CLEAN_UP = "skein::allocator::collect_if_due"
+# The recursion depth or callers that callgrind appends to a name, and the type arguments of Rust's v0 mangling.
+NAME_SUFFIX = re.compile(r"(::<|').*")
+
+OPTIONS = [
+    "--compress-strings=no",
+    "--dump-line=no",
+    # In this order, these two count the instructions of everything except the clean-up.
+    f"--toggle-collect={HEAP_CLEAN_UP}",
+    "--collect-atstart=yes",
+    # Its calls are counted all the same, so the names of the callers have to tell its allocations apart.
+    f"--separate-callers4={ALLOCATE}",
+]
 
 
 @dataclass(frozen=True)
@@ -25,7 +37,7 @@ class Profile:
         calls: Counter[str] = Counter()
         for key, value in re.findall(r"^(cfn=|calls=|totals: )(.*)$", text, re.MULTILINE):
             if key == "cfn=":
-                callee = NAME_SUFFIX.sub("", value)
+                callee = HEAP_CLEAN_UP if HEAP_CLEAN_UP in value else NAME_SUFFIX.sub("", value)
             elif key == "calls=":
                 calls[callee] += int(value.split()[0])
             else:
@@ -48,7 +60,10 @@ class Profile:
 
 
 def require_symbols(binary: bytes) -> None:
-    """Fails unless the binary names all of the allocator's functions, some of which a workload may never call."""
-    for name in (ALLOCATE, ALLOCATE_ZEROED, REALLOCATE):
-        if name.encode() + b"\0" not in binary:
-            raise Failure(f"the binary has no symbol {name}: it is stripped, or uses another allocator")
+    """Fails unless the binary has the symbols of the functions that a profile need not contain."""
+    symbols = {name: name + "\0" for name in (ALLOCATE, ALLOCATE_ZEROED, REALLOCATE)}
+    # A mangled path has each name's length before it.
+    symbols[HEAP_CLEAN_UP] = "".join(f"{len(name)}{name}" for name in HEAP_CLEAN_UP.split("::"))
+    for name, symbol in symbols.items():
+        if symbol.encode() not in binary:
+            raise Failure(f"the binary has no symbol {name}: it is stripped, or the function has been renamed")

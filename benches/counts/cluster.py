@@ -116,7 +116,7 @@ class Cluster:
                 node.start(wrapper(node), join)
                 stack.callback(node.kill)
             wait_until(lambda: all([node.is_ready() for node in cluster.nodes]), "the nodes to be ready")
-            wait_until(cluster.is_balanced, "each node to lead its share of the shards")
+            wait_until(cluster.has_preferred_leaders, "every shard to be led by its preferred leader")
             try:
                 yield cluster
             except (Failure, OSError):
@@ -126,9 +126,11 @@ class Cluster:
                     node.require_running()
                 raise
 
-    def is_balanced(self) -> bool:
-        led = [len(self.terms_led_by(node)) for node in self.nodes]
-        return sum(led) == SHARDS and max(led) - min(led) <= 1
+    def has_preferred_leaders(self) -> bool:
+        """The nodes are the preferred leaders of the shards in turn. Any other leader hands over within seconds."""
+        size = len(self.nodes)
+        led = sorted(sorted(self.terms_led_by(node)) for node in self.nodes)
+        return led == [list(range(first, SHARDS, size)) for first in range(size)]
 
     def terms_led_by(self, node: Node) -> dict[int, int]:
         """Returns the Raft term of each shard that the node leads."""

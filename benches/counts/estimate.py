@@ -20,7 +20,7 @@ class Estimate:
 
 def per_message(rounds: list[tuple[Window, Window]], messages: int) -> dict[str, Estimate]:
     """Each round is a window in which `messages` messages were sent, and an idle one. Subtracts the work that a node
-    does anyway. Both steps take a median, so that rare work, such as the allocator's clean-up, has no effect."""
+    does anyway. Both steps take a median, so that rare work, such as starting a journal file, has no effect."""
     estimates = {}
     for name in rounds[0][0].counts:
         idle_per_second = median(idle.counts[name] / idle.seconds for _, idle in rounds)

@@ -23,7 +23,7 @@ def measure(skein: Path, workload: Workload, kind: type[Meter]) -> dict[str, Est
         meters.append(kind(node, is_clustered=workload.nodes > 1))
         return meters[-1].wrapper()
 
-    frames = kind.frames[workload.name]
+    frames = kind.frames_for(workload)
     with Cluster.start(skein, workload.nodes, attach_meter) as cluster, Load.connect(cluster, workload) as load:
         terms = [cluster.terms_led_by(node) for node in cluster.nodes]
         for meter in meters:

@@ -9,7 +9,8 @@ from typing import ClassVar
 
 from . import callgrind, metrics, strace
 from .cluster import Node, run
-from .errors import Failure
+from .errors import Failure, Unsupported
+from .load import Workload
 
 TITLES = {
     "instructions": "Instructions",
@@ -28,7 +29,7 @@ class Meter(ABC):
     counts: ClassVar[tuple[str, ...]]
     # The programs that the meter runs, and their Debian packages.
     programs: ClassVar[dict[str, str]] = {}
-    # Frames in one window, by workload. On an idle machine they take well under the shortest window.
+    # Frames in one window, by workload. On an idle machine they take about a second, or less.
     frames: ClassVar[dict[str, int]]
 
     def __init__(self, node: Node, is_clustered: bool) -> None:
@@ -40,6 +41,10 @@ class Meter(ABC):
         for program, package in cls.programs.items():
             if not shutil.which(program):
                 raise Failure(f"{program} is not on the path: install the package {package}")
+
+    @classmethod
+    def frames_for(cls, workload: Workload) -> int:
+        return cls.frames[workload.name]
 
     @abstractmethod
     def wrapper(self) -> list[str]:
@@ -56,13 +61,19 @@ class Meter(ABC):
 class Callgrind(Meter):
     counts = ("instructions", "allocations", "task_wakeups")
     programs = {"valgrind": "valgrind", "vgdb": "valgrind"}
-    frames = {"lone": 128, "frames": 4, "replicated": 44}
+    frames = {"lone": 128, "frames": 8}
+
+    @classmethod
+    def frames_for(cls, workload: Workload) -> int:
+        if workload.nodes > 1:
+            raise Unsupported("a node under callgrind is too slow to keep its Raft leases, whose length is fixed")
+        return super().frames_for(workload)
 
     def wrapper(self) -> list[str]:
         callgrind.require_symbols(self.node.skein.read_bytes())
         control = ["--instr-atstart=no", "--vgdb-poll=500", self.vgdb_prefix()]
-        output = [f"--callgrind-out-file={self.node.directory}/profile", "--compress-strings=no", "--dump-line=no"]
-        return ["valgrind", "--tool=callgrind", "--quiet", *control, *output]
+        output = f"--callgrind-out-file={self.node.directory}/profile"
+        return ["valgrind", "--tool=callgrind", "--quiet", *control, *callgrind.OPTIONS, output]
 
     def begin(self) -> None:
         self.command("instrumentation", "on")

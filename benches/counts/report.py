@@ -4,7 +4,7 @@ import json
 from dataclasses import asdict
 
 from .check import Measure
-from .errors import Disturbed
+from .errors import Disturbed, Unsupported
 from .estimate import Estimate
 from .load import Workload
 from .meters import METERS, TITLES
@@ -18,7 +18,7 @@ def measure_all(workload: Workload, measure: Measure) -> Column:
     for meter in METERS:
         try:
             column |= measure(workload, meter)
-        except Disturbed as why:
+        except (Disturbed, Unsupported) as why:
             column |= dict.fromkeys(meter.counts, str(why))
     return column
 
@@ -26,12 +26,7 @@ def measure_all(workload: Workload, measure: Measure) -> Column:
 def to_markdown(columns: dict[Workload, Column]) -> str:
     lines = [row("Per message", [workload.title for workload in columns]), "|---|" + "---:|" * len(columns)]
     lines += [row(title, [cell(column.get(name)) for column in columns.values()]) for name, title in TITLES.items()]
-    reasons = [
-        f"- {workload.title}, {TITLES[name].lower()}: {result}"
-        for workload, column in columns.items()
-        for name, result in column.items()
-        if isinstance(result, str)
-    ]
+    reasons = [line for workload, column in columns.items() for line in reason_lines(workload, column)]
     return "\n".join([*lines, "", "Not measured:", "", *reasons] if reasons else lines)
 
 
@@ -41,6 +36,14 @@ def to_json(columns: dict[Workload, Column]) -> str:
 
     entries = {load.name: {name: entry(result) for name, result in column.items()} for load, column in columns.items()}
     return json.dumps(entries, indent=2)
+
+
+def reason_lines(workload: Workload, column: Column) -> list[str]:
+    titles: dict[str, list[str]] = {}
+    for name, result in column.items():
+        if isinstance(result, str):
+            titles.setdefault(result, []).append(TITLES[name].lower())
+    return [f"- {workload.title} ({', '.join(some)}): {reason}" for reason, some in titles.items()]
 
 
 def row(title: str, cells: list[str]) -> str:

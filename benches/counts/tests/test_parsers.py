@@ -10,9 +10,12 @@ summary: 1200
 
 fn=alloc::raw_vec::finish_grow
 0 40
-cfn=mi_malloc_aligned
+cfn=mi_malloc_aligned'alloc::raw_vec::finish_grow'run
 calls=3 0
 0 90
+cfn=mi_malloc_aligned'alloc::raw_vec::finish_grow'skein::allocator::collect_if_due'run
+calls=11000 0
+0 0
 cfn=mi_realloc_aligned
 calls=2 0
 0 70
@@ -69,7 +72,7 @@ class Callgrind(unittest.TestCase):
     def test_instructions_are_the_totals(self) -> None:
         self.assertEqual(Profile.parse(PROFILE).instructions, 1200)
 
-    def test_allocations_leave_out_calls_inside_the_allocator(self) -> None:
+    def test_allocations_leave_out_the_clean_up_and_calls_inside_the_allocator(self) -> None:
         self.assertEqual(Profile.parse(PROFILE).allocations(), 6)
 
     def test_polls_include_every_instance_of_the_function(self) -> None:
@@ -81,9 +84,12 @@ class Callgrind(unittest.TestCase):
             Profile.parse(PROFILE.replace("raw::poll", "raw::run")).require_calls()
 
     def test_a_missing_symbol_is_an_error(self) -> None:
-        require_symbols(b"\0mi_malloc_aligned\0mi_zalloc_aligned\0mi_realloc_aligned\0")
+        table = b"mi_malloc_aligned\0mi_zalloc_aligned\0mi_realloc_aligned\0_ZN5skein9allocator14collect_if_due17h0E\0"
+        require_symbols(table)
         with self.assertRaisesRegex(Failure, "mi_zalloc_aligned"):
-            require_symbols(b"\0mi_malloc_aligned\0mi_zalloc_aligned_at\0mi_realloc_aligned\0")
+            require_symbols(table.replace(b"mi_zalloc_aligned", b"mi_zalloc_aligned_at"))
+        with self.assertRaisesRegex(Failure, "collect_if_due"):
+            require_symbols(table.replace(b"9allocator", b"4heap"))
 
     def test_a_truncated_profile_is_an_error(self) -> None:
         with self.assertRaisesRegex(Failure, "incomplete"):

@@ -21,7 +21,7 @@ class Report(unittest.TestCase):
     def test_the_table_says_why_a_count_is_missing(self) -> None:
         lines = report.to_markdown(self.columns).splitlines()
         self.assertEqual(lines[2:4], ["| Instructions | 1,234 |", "| System calls | not measured |"])
-        self.assertEqual(lines[-1], "- One node, lone messages, system calls: an election")
+        self.assertEqual(lines[-1], "- One node, lone messages (system calls): an election")
 
     def test_a_missing_count_has_no_value_in_json(self) -> None:
         lone = json.loads(report.to_json(self.columns))["lone"]
