@@ -4,8 +4,13 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Runs a benchmark, which must report no findings.
+/// Runs a benchmark, which must report no findings. Other tests keep the cores busy, so its clients would not run within
+/// the measured second at idle priority.
 fn run_benchmark(args: &[&str]) -> Value {
+    run_with_default_priority(&[&["--normal-priority"], args].concat())
+}
+
+fn run_with_default_priority(args: &[&str]) -> Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_skein"));
     let output = command.args(["bench", "-o", "json"]).args(args).output().unwrap();
     let words = String::from_utf8_lossy(&output.stderr);
@@ -150,7 +155,8 @@ fn throughput_over_websocket_is_compared_with_tcp() {
 
 #[test]
 fn idle_websockets_are_measured_on_a_node_of_their_own() {
-    let report = run_benchmark(&["connections", "--with-websocket", "--count", "20", "--steps", "2", "--settle", "0"]);
+    let args = ["connections", "--with-websocket", "--count", "20", "--steps", "2", "--settle", "0"];
+    let report = run_with_default_priority(&args);
     assert_eq!((&report["resident_websocket"][1][0], report.get("resident_tls")), (&Value::from(20), None));
     assert!(report["kib_each_websocket"].is_number());
 }

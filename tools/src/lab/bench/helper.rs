@@ -12,6 +12,8 @@ use anyhow::Context;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::priority;
+
 /// Handle to a helper process that replies with messages of type `S`.
 pub struct HelperProcess<S> {
     child: Child,
@@ -23,7 +25,9 @@ impl<S: DeserializeOwned + Send + 'static> HelperProcess<S> {
     /// Starts `skein bench COMMAND` as a child process, and writes `plan` (its instructions) to its standard input.
     pub fn start(command: &str, plan: &impl Serialize) -> anyhow::Result<HelperProcess<S>> {
         let mut child = Command::new(std::env::current_exe()?)
-            .args(["bench", command])
+            .arg("bench")
+            .args(priority::helper_flag())
+            .arg(command)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

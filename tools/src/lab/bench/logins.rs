@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::arrivals::SendSchedule;
+use super::priority;
 use super::report::{MeasurementTarget, Printable, print_report};
 use super::send::plan::Window;
 use super::side_load::{SideLoadReport, measure_alternating};
@@ -101,9 +102,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     );
     let answers = Arc::new(Mutex::new(LoginOutcomes::default()));
     let beside = measure_alternating((args.beside, args.seconds), &target, &target.servers(&server)?, |window| {
-        // Run the simulated logins at idle priority, so that they do not compete for CPU. Real logins would come from
-        // other machines.
-        fanout::run_when_idle();
+        priority::apply_to_thread();
         runtime.block_on(send_logins(&connections, &name, args.rate, window, &answers));
         Ok(())
     })?;

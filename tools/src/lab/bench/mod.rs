@@ -23,6 +23,7 @@ mod helper;
 mod logins;
 mod machine;
 mod memory;
+mod priority;
 mod quorum_baseline;
 mod reader;
 mod reconnect;
@@ -45,6 +46,9 @@ mod zipf;
 pub struct Args {
     #[command(subcommand)]
     what: Command,
+    /// Run simulated clients at normal instead of idle priority, so that they make progress on a busy machine
+    #[arg(long)]
+    normal_priority: bool,
 }
 
 #[derive(Subcommand)]
@@ -87,6 +91,7 @@ enum Command {
 /// Runs the command.
 pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     require_linux("bench", "epoll and /proc")?;
+    priority::set_normal(args.normal_priority);
     match args.what {
         Command::Send(args) => send::run(&args, globals),
         Command::Background(args) => background::run(&args, globals),

@@ -13,6 +13,7 @@ use hashbrown::HashMap;
 use serde::Serialize;
 
 use super::cpu::CpuSecondsByThread;
+use super::priority;
 use super::reader::Reader;
 use super::report::{MeasurementTarget, Printable, print_report};
 use super::send::plan::MessageTexts;
@@ -114,9 +115,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
         eprintln!("bench: {rate} messages/s between two users, alternately with and without a device catching up");
         let mut times = 0;
         let beside = measure_alternating((rate, args.seconds), &target, &target.servers(&reader.server)?, |window| {
-            // Run the simulated device at idle priority, so that it does not compete for CPU. A real device would run
-            // on another machine.
-            fanout::run_when_idle();
+            priority::apply_to_thread();
             while monotonic_ns() < window.to_ns {
                 runtime.block_on(connect_and_catch_up(&reader, Some(before.cursor.clone())))?;
                 times += 1;

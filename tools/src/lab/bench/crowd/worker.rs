@@ -25,6 +25,7 @@ use super::tally::DeliveryTracker;
 use super::tls;
 use crate::lab::bench::check::Checker;
 use crate::lab::bench::helper::{listen, reply};
+use crate::lab::bench::priority;
 use crate::lab::bench::send::plan::{MessageTexts, Window};
 use crate::lab::bench::stamp::MessageStamp;
 use crate::lab::load::latency::Latency;
@@ -50,9 +51,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(1);
 /// Runs a worker process. Its plan and commands arrive on stdin.
 pub fn run() -> anyhow::Result<()> {
     let (plan, orders) = listen()?;
-    // These clients simulate other machines, so run at idle priority: sharing the server's cores must not delay other
-    // traffic.
-    fanout::run_when_idle();
+    priority::apply_to_thread();
     Worker::new(plan)?.run_event_loop(&orders)
 }
 
@@ -199,7 +198,7 @@ impl Worker {
             })?;
         for (read, at) in ready.drain(..).enumerate() {
             if read % READS_BEFORE_YIELD == 0 {
-                std::thread::yield_now();
+                priority::yield_to_server();
             }
             if let Err(error) = self.handle_socket_event(at) {
                 self.on_connection_lost(at, error)?;
@@ -223,7 +222,7 @@ impl Worker {
             // measured from now, so that time spent in the connect queue does not count.
             let due_ns = if self.back_within_ms.is_some() { due_ns } else { self.now_ns };
             self.connect_member(at, due_ns)?;
-            std::thread::yield_now();
+            priority::yield_to_server();
         }
         self.attach_over_tls()
     }
