@@ -282,6 +282,12 @@ impl TailReader {
         }
     }
 
+    /// Whether entries have been applied since the last read.
+    pub fn has_unread_entries(&self) -> bool {
+        let ring = self.kept.ring.lock();
+        self.after.0 < ring.floor.0 + ring.batches.len() as u64
+    }
+
     /// How long ago the oldest entry of the last read was applied. `None` if that read returned no entries.
     pub fn time_since_applied(&self) -> Option<Duration> {
         self.applied_at.map(|at| Instant::runtime_now() - at)
@@ -382,7 +388,9 @@ mod tests {
         (1..=3).for_each(|i| tail.push(batch(i, 10)));
         assert_eq!(log_indexes_of(reader.try_next()), [1, 2, 3]);
         assert!(reader.try_next().is_none());
+        assert!(!reader.has_unread_entries());
         tail.push(batch(4, 10));
+        assert!(reader.has_unread_entries());
         assert_eq!(log_indexes_of(reader.try_next()), [4]);
         assert_eq!(log_indexes_of(tail.reader(LogIndex(2)).try_next()), [3, 4]);
     }

@@ -103,8 +103,11 @@ pub(super) async fn run_dispatcher(
             Some(DispatcherWork::Join(joining)) => joining.merge_into_shard_subscribers(&tail, &sinks).await,
             None => return tail.closed.store(true, Ordering::Release),
         }
-        // Yield so that a constantly busy shard does not starve the connection tasks on the same worker thread.
-        tokio::task::yield_now().await;
+        // Yield so that a constantly busy shard does not starve the connection tasks on the same worker thread. Without
+        // more work, the task is about to sleep anyway.
+        if reader.has_unread_entries() || !joining.is_empty() {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

@@ -130,7 +130,6 @@ fn spawn_lookup(
             }
         };
         proposer.notify_task([ProposerEvent::LookedUp(id, connection, answer)]);
-        proposer.wake.notify_one();
     });
 }
 

@@ -111,8 +111,7 @@ impl InFlightEntry {
 impl Drop for InFlightEntry {
     fn drop(&mut self) {
         self.refuse_all();
-        self.proposer.in_flight.fetch_sub(1, Ordering::AcqRel);
-        self.proposer.wake.notify_one();
+        self.proposer.finish_entry();
     }
 }
 

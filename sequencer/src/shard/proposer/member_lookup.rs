@@ -116,7 +116,6 @@ fn spawn_lookup(
             ProposalError::QueueFull
         });
         proposer.notify_task([ProposerEvent::FoundOfChange(id, connection, answer)]);
-        proposer.wake.notify_one();
     });
 }
 

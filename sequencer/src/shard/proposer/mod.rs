@@ -208,7 +208,7 @@ impl Proposer {
 
     /// Waits until none of this proposer's log entries is in flight.
     async fn wait_for_in_flight_entries(&self) {
-        while self.in_flight.load(Ordering::Acquire) > 0 {
+        while self.in_flight.load(Ordering::SeqCst) > 0 {
             self.wake.notified().await;
         }
     }
@@ -236,8 +236,19 @@ impl Proposer {
         }
     }
 
+    /// Records that an entry is no longer in flight. An idle task is not waiting for that, and is not woken.
+    fn finish_entry(&self) {
+        // The task clears `idle` before it reads `in_flight`, so it either sees the new count or is woken.
+        self.in_flight.fetch_sub(1, Ordering::SeqCst);
+        if !self.idle.load(Ordering::SeqCst) {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Passes events to the task, and wakes it even if it is idle, because they may release commands that it holds back.
     fn notify_task(&self, news: impl IntoIterator<Item = ProposerEvent>) {
         self.news.lock().extend(news);
+        self.wake.notify_one();
     }
 }
 

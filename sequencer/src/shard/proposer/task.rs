@@ -138,7 +138,7 @@ impl ProposerTask {
     }
 
     fn is_full(&self) -> bool {
-        self.proposer.in_flight.load(Ordering::Acquire) >= self.proposer.limits.entries_in_flight
+        self.proposer.in_flight.load(Ordering::SeqCst) >= self.proposer.limits.entries_in_flight
     }
 
     /// Sleeps until there is work. A proposal that arrives just before the task goes to sleep still wakes it.

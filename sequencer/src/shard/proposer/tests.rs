@@ -1,5 +1,7 @@
 //! Tests the proposer's queue while the proposer task is idle.
 
+use futures::FutureExt;
+
 use super::*;
 
 fn idle_proposer() -> Arc<Proposer> {
@@ -25,4 +27,20 @@ fn closed_connections_do_not_pile_up_at_an_idle_shard() {
     assert!(!is_woken(), "one by one they are not worth it");
     proposer.forget(ConnectionId(PENDING_EVENTS_MAX as u64));
     assert!(is_woken(), "its task takes them all");
+}
+
+#[test]
+fn a_finished_entry_wakes_the_task_only_if_it_has_work() {
+    let proposer = idle_proposer();
+    let is_woken = || proposer.wake.notified().now_or_never().is_some();
+    proposer.in_flight.store(2, Ordering::SeqCst);
+    proposer.finish_entry();
+    assert!(!is_woken());
+
+    proposer.notify_task([ProposerEvent::Closed(ConnectionId(1))]);
+    assert!(is_woken(), "an event may release commands");
+
+    proposer.idle.store(false, Ordering::SeqCst);
+    proposer.finish_entry();
+    assert!(is_woken(), "the task may be waiting for room");
 }
