@@ -27,7 +27,7 @@ const VERSION: u8 = 1;
 /// Identifies a session, that is, the appends of one leader to one replica, within its replication stream.
 pub(crate) type SessionId = u64;
 
-/// What a leader sends in a session.
+/// A leader's request in a session.
 #[derive(Clone, Debug)]
 pub(crate) enum SessionRequest {
     /// Starts a session with a replica. The generation tells apart a node's successive replicas of the shard.
@@ -38,7 +38,7 @@ pub(crate) enum SessionRequest {
     Close,
 }
 
-/// What a follower sends in a session.
+/// A follower's response in a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SessionResponse {
     /// The result of an append.
