@@ -13,8 +13,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use argon2::password_hash::phc::{Output, ParamsString, PasswordHash, Salt};
-use argon2::{Algorithm, Argon2, Block, Params, Version, password_hash};
+use argon2::password_hash::phc::{Output, PasswordHash};
+use argon2::{Algorithm, Argon2, Block, Params, PasswordHasher, Version};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -61,35 +61,19 @@ pub(in crate::service) struct PasswordHashPool {
 struct Argon2BufferPool(Mutex<Vec<Vec<Block>>>);
 
 impl Argon2BufferPool {
-    /// Hashes a password with a new random salt and argon2's default parameters.
-    fn hash(&self, password: &str) -> password_hash::Result<PasswordHash> {
-        let (argon2, salt) = (Argon2::default(), Salt::new(&password_hash::try_generate_salt()?)?);
-        Ok(PasswordHash {
-            algorithm: Algorithm::default().ident(),
-            version: Some(Version::default().into()),
-            params: ParamsString::try_from(argon2.params())?,
-            hash: Some(self.compute(&argon2, password, &salt, Params::DEFAULT_OUTPUT_LEN)?),
-            salt: Some(salt),
-        })
-    }
-
     /// Whether a password matches a hash. `None` if the hash is malformed.
     fn matches_hash(&self, password: &str, hash: &PasswordHash) -> Option<bool> {
         let (salt, expected, params) = (hash.salt.as_ref()?, hash.hash.as_ref()?, Params::try_from(hash).ok()?);
         let algorithm = Algorithm::try_from(hash.algorithm.as_str()).ok()?;
         let version = hash.version.map_or(Ok(Version::default()), Version::try_from).ok()?;
-        let output = self.compute(&Argon2::new(algorithm, version, params), password, salt, expected.len()).ok()?;
-        // Outputs are compared in constant time.
-        Some(output == *expected)
-    }
-
-    fn compute(&self, argon2: &Argon2, password: &str, salt: &[u8], bytes: usize) -> password_hash::Result<Output> {
-        let (mut blocks, mut output) = (self.0.lock().pop().unwrap_or_default(), vec![0; bytes]);
-        blocks.resize(argon2.params().block_count(), Block::default());
-        let hashed = argon2.hash_password_into_with_memory(password.as_bytes(), salt, &mut output, &mut blocks);
+        let (mut blocks, mut made) = (self.0.lock().pop().unwrap_or_default(), vec![0; expected.len()]);
+        blocks.resize(params.block_count(), Block::default());
+        let argon2 = Argon2::new(algorithm, version, params);
+        let hashed = argon2.hash_password_into_with_memory(password.as_bytes(), salt, &mut made, &mut blocks);
         self.0.lock().push(blocks);
-        hashed?;
-        Ok(Output::new(&output)?)
+        hashed.ok()?;
+        // Outputs are compared in constant time.
+        Some(Output::new(&made).ok()? == *expected)
     }
 
     fn release_spare_buffers(&self) {
@@ -130,8 +114,10 @@ impl PasswordHashPool {
 
     /// Hashes a password and returns the hash in PHC string format.
     pub async fn hash(&self, password: &str) -> Result<String, RequestError> {
-        let (password, memory) = (password.to_owned(), Arc::clone(&self.memory));
-        let phc = self.run_on_pool(move || memory.hash(&password).map(|hash| hash.to_string())).await?;
+        let password = password.to_owned();
+        let phc = self
+            .run_on_pool(move || Argon2::default().hash_password(password.as_bytes()).map(|h| h.to_string()))
+            .await?;
         phc.map_err(|error| {
             tracing::error!(%error, "a password could not be hashed");
             RequestError::new(Code::Internal, "the password could not be hashed")
@@ -253,19 +239,7 @@ mod tests {
     use std::pin::Pin;
     use std::task::{Context, Waker};
 
-    use argon2::PasswordHasher;
-
     use super::*;
-
-    #[tokio::test]
-    async fn a_new_hash_is_made_in_reused_memory_and_equals_the_librarys() {
-        let pool = PasswordHashPool::with_threads(1, &Limits::default());
-        let phc = pool.hash("correct horse").await.unwrap();
-        assert!(!pool.memory.0.lock().is_empty());
-        let salt = PasswordHash::new(&phc).unwrap().salt.unwrap();
-        assert_eq!(phc, Argon2::default().hash_password_with_salt(b"correct horse", &salt).unwrap().to_string());
-        assert_ne!(phc, pool.hash("correct horse").await.unwrap(), "each hash has its own salt");
-    }
 
     #[tokio::test]
     async fn only_the_right_password_matches_a_hash() {
