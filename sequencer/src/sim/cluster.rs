@@ -18,6 +18,7 @@ use super::network::{Net, SimulatedTransport};
 use super::try_open_journal;
 use crate::rpc::Replicas;
 use crate::runtime::{self, Machine, Simulation};
+use crate::shard::host::opening::ShardOpener;
 use crate::shard::{RemoteReplicas, Sequencer, SequencerOptions, Shard};
 
 pub(crate) use super::running::RunningNodes;
@@ -242,8 +243,10 @@ async fn run_node(node: NodeId, voters: Vec<NodeId>, parts: MachineState, net: A
             run_member(node, files, others, journal, clock, &net, &open).await;
             return Ok(());
         }
-        let opened = Sequencer::open_with(options(node), others, journal, clock).await;
-        open.register_node(node, opened.map_err(|error| error.to_string())?);
+        let opener = ShardOpener::begin(options(node), None, others, journal, clock);
+        let opener = Arc::new(opener.map_err(|error| error.to_string())?);
+        open.register_starting_node(node, &opener);
+        open.register_node(node, Arc::new(opener.open().await.map_err(|error| error.to_string())?));
         failed.notified().await;
         Err::<(), _>("a journal file cannot be written".to_string())
     };

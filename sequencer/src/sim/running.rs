@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::invariants::{Ack, Invariants};
 use super::members::Members;
 use crate::runtime::Simulation;
+use crate::shard::host::opening::ShardOpener;
 use crate::shard::{Sequencer, Shard, ShardStatus};
 use crate::tail::{TailBatch, TailReader, TailStep};
 
@@ -19,6 +20,8 @@ use crate::tail::{TailBatch, TailReader, TailStep};
 #[derive(Default)]
 pub(crate) struct RunningNodes {
     pub(super) sequencers: Mutex<BTreeMap<NodeId, Arc<Sequencer>>>,
+    /// The nodes without a cluster map that are still opening their shards.
+    starting: Mutex<BTreeMap<NodeId, Weak<ShardOpener>>>,
     seen: Mutex<Observations>,
     pub(super) members: Members,
 }
@@ -84,7 +87,7 @@ impl RunningNodes {
         let (running, mut seen) = (self.members.running_replicas(), self.seen.lock());
         let mut entries = seen.take_new_entries();
         if !seen.has_ended {
-            running.iter().for_each(|(node, shard)| seen.follow(*node, shard));
+            running.iter().chain(&self.starting_replicas()).for_each(|(node, shard)| seen.follow(*node, shard));
             entries.extend(seen.take_new_entries());
         }
         // A replica that began with another replica's segments lacks the earlier entries.
@@ -131,7 +134,20 @@ impl RunningNodes {
         self.seen.lock().invariants.redelivered_effect_count()
     }
 
+    /// Observes a node before it is ready. It may lead one shard, and acknowledge forwarded messages, while another
+    /// shard still has no leader.
+    pub(super) fn register_starting_node(&self, node: NodeId, opener: &Arc<ShardOpener>) {
+        self.starting.lock().insert(node, Arc::downgrade(opener));
+    }
+
+    fn starting_replicas(&self) -> Vec<(NodeId, Arc<Shard>)> {
+        let starting = self.starting.lock();
+        let nodes = starting.iter().filter_map(|(node, opener)| Some((*node, opener.upgrade()?.replicas.running())));
+        nodes.flat_map(|(node, shards)| shards.into_iter().map(move |shard| (node, shard))).collect()
+    }
+
     pub(super) fn register_node(&self, node: NodeId, sequencer: Arc<Sequencer>) {
+        self.starting.lock().remove(&node);
         sequencer.local_replicas().iter().for_each(|shard| self.seen.lock().follow(node, shard));
         self.sequencers.lock().insert(node, sequencer);
     }
@@ -139,6 +155,7 @@ impl RunningNodes {
     /// Unregisters a node's sequencer. The caller drops it once its tasks are gone.
     pub(super) fn unregister_node(&self, node: NodeId) -> Option<Arc<Sequencer>> {
         self.check_new_entries();
+        self.starting.lock().remove(&node);
         self.members.unregister(node);
         self.seen.lock().tails.retain(|(of, _), _| *of != node);
         self.sequencers.lock().remove(&node)
