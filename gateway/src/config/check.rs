@@ -208,6 +208,9 @@ impl Config {
         require_valid_key(journal.queue_bytes_max >= journal.block_bytes_max, "journal.queue_bytes_max", || {
             format!("must be at least journal.block_bytes_max ({})", journal.block_bytes_max)
         })?;
+        require_valid_key(journal.commit_pause.0 <= Duration::from_millis(20), "journal.commit_pause", || {
+            "must be at most 20ms: it delays messages and elections".into()
+        })?;
         require_valid_key(sequencer.entry_bytes_max.0 >= 64 << 10, "sequencer.entry_bytes_max", || {
             "must be at least 64KiB".into()
         })?;

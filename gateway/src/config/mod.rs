@@ -243,6 +243,9 @@ pub struct JournalConfig {
     /// Whether the journal keeps entries after they were written to segment files, so that a backup can include all
     /// entries since the previous backup. `held_files_max` limits how many are kept.
     pub keep_for_backups: bool,
+    /// How long the journal waits after syncing a small block, so that the next block holds more entries.
+    #[serde(default)]
+    pub commit_pause: Span,
 }
 
 /// The `[sequencer]` configuration section.
@@ -420,6 +423,7 @@ impl Default for Config {
                 // Off by default, because keeping entries for backups makes the journal longer, and startup reads the
                 // whole journal. Operators who take no backups should not pay that cost.
                 keep_for_backups: false,
+                commit_pause: Span(journal.commit_pause),
             },
             sequencer: SequencerConfig {
                 // Benchmarks show that two 64 KiB entries in flight saturate the journal, and that more only add
@@ -546,6 +550,7 @@ impl Config {
             held_files_max: self.journal.held_files_max,
             tail_cache_bytes: self.journal.tail_cache_bytes.bytes(),
             queue_bytes_max: self.journal.queue_bytes_max.bytes(),
+            commit_pause: self.journal.commit_pause.0,
             // The random source and the executor are set later, by the code that starts the node.
             ..JournalOptions::default()
         }

@@ -16,6 +16,10 @@ use crate::{Error, Result};
 use super::state::SharedJournalState;
 use super::writer::{Writer, WriterNext};
 
+/// The writer does not pause after a block of this size or more. Padding is a small share of such a block, and a pause
+/// would limit throughput.
+const LARGE_BLOCK_BYTES: u32 = 64 << 10;
+
 /// Stops the writer when the last handle is dropped.
 pub(super) struct WriterGuard {
     shared: Arc<SharedJournalState>,
@@ -26,7 +30,8 @@ impl WriterGuard {
     /// Starts the writer on a new thread.
     pub fn spawn_thread(writer: Writer, shared: Arc<SharedJournalState>) -> Result<WriterGuard> {
         let thread = std::thread::Builder::new().name("journal".to_owned());
-        let thread = thread.spawn(move || run(writer)).context("start", "the journal's writer thread")?;
+        let for_thread = shared.clone();
+        let thread = thread.spawn(move || run(writer, &for_thread)).context("start", "the journal's writer thread")?;
         Ok(WriterGuard { shared, thread: Mutex::new(Some(thread)) })
     }
 
@@ -46,6 +51,7 @@ impl WriterGuard {
             // thread: it exits by itself when the callback returns.
             return;
         }
+        thread.thread().unpark();
         // A writer panic has already been reported through `on_fatal`.
         let _ = thread.join();
         let mut state = self.shared.state.lock();
@@ -62,8 +68,8 @@ impl Drop for WriterGuard {
 }
 
 /// The body of the writer thread. Runs until the journal is closed or fails.
-fn run(mut writer: Writer) {
-    let ended = catch_unwind(AssertUnwindSafe(|| run_until_closed(&mut writer)));
+fn run(mut writer: Writer, shared: &SharedJournalState) {
+    let ended = catch_unwind(AssertUnwindSafe(|| run_until_closed(&mut writer, shared)));
     let error = match ended {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error,
@@ -72,9 +78,18 @@ fn run(mut writer: Writer) {
     writer.fail(&error);
 }
 
-fn run_until_closed(writer: &mut Writer) -> Result<()> {
-    while writer.step_or_wait()? != WriterNext::Ended {}
-    Ok(())
+fn run_until_closed(writer: &mut Writer, shared: &SharedJournalState) -> Result<()> {
+    let pause = shared.options.commit_pause;
+    loop {
+        let syncs_small_block = writer.unsynced_block_bytes().is_some_and(|bytes| bytes < LARGE_BLOCK_BYTES);
+        if writer.step_or_wait()? == WriterNext::Ended {
+            return Ok(());
+        }
+        if syncs_small_block && !pause.is_zero() && !shared.state.lock().closing {
+            // Appends do not wake a parked thread, but closing the journal does.
+            std::thread::park_timeout(pause);
+        }
+    }
 }
 
 /// The writer of a journal without a thread. It makes progress only when the caller calls `step`.

@@ -25,6 +25,9 @@ pub struct JournalOptions {
     pub tail_cache_bytes: usize,
     /// The maximum number of bytes that may be queued for the journal's writer.
     pub queue_bytes_max: usize,
+    /// How long the writer's thread pauses after it has synced a small block, so that the next block collects more
+    /// operations. This trades latency for fewer syncs and fewer bytes written. A stepped writer does not pause.
+    pub commit_pause: Duration,
     /// After this much idle time, the journal's writer appends an empty block, called a proof block. Its presence
     /// proves that the last acknowledged block before it was synced.
     pub proof_after: Duration,
@@ -46,6 +49,7 @@ impl Default for JournalOptions {
             held_files_max: 8,
             tail_cache_bytes: 256 << 20,
             queue_bytes_max: 64 << 20,
+            commit_pause: Duration::ZERO,
             proof_after: Duration::from_secs(1),
             zero_recycled: false,
             salt_seed: 0,

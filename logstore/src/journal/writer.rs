@@ -6,9 +6,9 @@
 //! - An operation is acknowledged only after the sync that covers its frames has returned.
 //! - After a failed write or sync, nothing more is written or acknowledged.
 //!
-//! Operations that arrive during a sync form the next block, so there is no timer on the append path. When the queue is
-//! empty, the writer appends a proof block: an empty block that records that the previous block was synced. The proof
-//! block is synced after a short idle period, and the next block overwrites it.
+//! Operations that arrive during a sync form the next block, so an append to an idle journal waits for no timer. When
+//! the queue is empty, the writer appends a proof block: an empty block that records that the previous block was synced.
+//! The proof block is synced after a short idle period, and the next block overwrites it.
 //!
 //! The writer runs as a sequence of steps, such as one write or one sync. A step never waits for work and never reads
 //! the clock. The `driver` module determines which thread runs the steps and how it waits between them.
@@ -155,6 +155,11 @@ impl Writer {
         let shared = self.shared.clone();
         let step = self.choose_next_step(&mut shared.state.lock(), is_idle);
         self.execute_step(step)
+    }
+
+    /// The size of the block that the next step will sync, if there is one.
+    pub fn unsynced_block_bytes(&self) -> Option<u32> {
+        self.unsynced.map(|block| block.bytes)
     }
 
     /// Performs the writer's next action, and blocks the thread until there is work to do.

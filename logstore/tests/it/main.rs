@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod commit_pause;
 mod crash;
 mod damage;
 mod faults;
