@@ -114,10 +114,15 @@ fn disable_huge_pages() {
 /// Builds a tokio runtime with `workers` threads, or one per CPU core if `workers` is 0. A single worker runs tasks
 /// strictly in turn, which improves batching.
 fn build_runtime(workers: u16) -> std::io::Result<Runtime> {
+    /// How many tasks a busy worker runs before it polls sockets and timers, and resumes the tasks that have yielded.
+    /// A proposer yields to let its batch fill, and tokio's default of 61 is less than one task for each shard.
+    const EVENT_INTERVAL: u32 = 512;
+
     let mut builder = if workers == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
     if workers > 1 {
         builder.worker_threads(workers.into());
     }
+    builder.event_interval(EVENT_INTERVAL);
     builder.on_thread_park(crate::allocator::collect_if_due);
     builder.thread_keep_alive(crate::allocator::IDLE_THREADS_END_AFTER).enable_all().build()
 }
