@@ -13,6 +13,7 @@
 //!   verdicts.
 
 mod before_send;
+mod shard_batch;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,7 +24,7 @@ use hashbrown::hash_map::Entry;
 use logstore::RecordKind;
 use logstore::id::{BodyHash, ConnectionId, ConversationId, ConversationName, UserId};
 use parking_lot::Mutex;
-use sequencer::{Command, Outcome, PipelineSlot, Proposal, ProposalResult, ShardHandle};
+use sequencer::{Outcome, ProposalResult};
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
@@ -37,6 +38,7 @@ use crate::service::{ServiceContext, no_such_conversation, timeout};
 use crate::{Code, RequestError};
 
 use before_send::MessagesAwaitingHook;
+use shard_batch::{ShardBatch, split_by_shard};
 
 /// The callback that receives the result of a send request. It is called once, with one outcome per message, in order.
 pub type Done = Box<dyn FnOnce(Vec<SendOutcome>) + Send>;
@@ -227,19 +229,18 @@ impl Sender {
     /// Groups the request's messages by shard, and submits one proposal to each of those shards.
     fn propose(&self, request: SendRequest) {
         let SendRequest { sender, origin, messages, hashes, done, .. } = request;
-        let mut parts = self.split_by_shard((sender, origin), messages, &hashes);
-        match parts.len() {
+        let count = messages.len();
+        let mut batches = split_by_shard((sender, origin), messages, &hashes, |to| self.core.shard_of(to).id());
+        match batches.len() {
             0 => done(Vec::new()),
-            1 => {
-                let part = parts.remove(0);
-                part.propose(|_, results| done(results.into_iter().map(to_send_outcome).collect()));
-            }
-            count => {
-                let messages = parts.iter().map(|part| part.commands.len()).sum();
-                let answer = Arc::new(Gathering::new(messages, count, done));
-                for part in parts {
+            1 => self.propose_batch(batches.remove(0), |_, results| {
+                done(results.into_iter().map(to_send_outcome).collect())
+            }),
+            parts => {
+                let answer = Arc::new(Gathering::new(count, parts, done));
+                for batch in batches {
                     let answer = Arc::clone(&answer);
-                    part.propose(move |positions, results| {
+                    self.propose_batch(batch, move |positions, results| {
                         answer.add(&positions, results.into_iter().map(to_send_outcome))
                     });
                 }
@@ -247,24 +248,8 @@ impl Sender {
         }
     }
 
-    fn split_by_shard(
-        &self,
-        from: (UserId, ConnectionId),
-        messages: Vec<Outgoing>,
-        hashes: &[BodyHash],
-    ) -> SmallVec<[ShardBatch<'_>; 4]> {
-        let mut parts: SmallVec<[ShardBatch; 4]> = SmallVec::new();
-        let count = messages.len();
-        for (position, message) in messages.into_iter().enumerate() {
-            let shard = self.core.shard_of(message.conversation);
-            let known = parts.iter().position(|part| Arc::ptr_eq(part.shard, shard));
-            let at = known.unwrap_or_else(|| {
-                parts.push(ShardBatch::new(shard, count - position));
-                parts.len() - 1
-            });
-            parts[at].push(position as u32, from, message, hashes.get(position).copied());
-        }
-        parts
+    fn propose_batch(&self, batch: ShardBatch, answer: impl FnOnce(Vec<u32>, ProposalResult) + Send + 'static) {
+        self.core.shard(batch.shard).propose(batch.into_proposal(answer));
     }
 }
 
@@ -295,56 +280,6 @@ fn direct_conversations_of(messages: &[Outgoing]) -> impl Iterator<Item = Conver
         let repeated = std::mem::replace(&mut previous, conversation) == conversation;
         !repeated && matches!(conversation.name(), Some(ConversationName::Direct(..)))
     })
-}
-
-/// The messages of one request that go to one shard.
-struct ShardBatch<'a> {
-    shard: &'a Arc<ShardHandle>,
-    commands: Vec<Command>,
-    pipeline: Vec<PipelineSlot>,
-    positions: Vec<u32>,
-}
-
-impl<'a> ShardBatch<'a> {
-    fn new(shard: &'a Arc<ShardHandle>, capacity: usize) -> ShardBatch<'a> {
-        ShardBatch {
-            shard,
-            commands: Vec::with_capacity(capacity),
-            pipeline: Vec::with_capacity(capacity),
-            positions: Vec::with_capacity(capacity),
-        }
-    }
-
-    fn push(
-        &mut self,
-        position: u32,
-        (sender, origin): (UserId, ConnectionId),
-        message: Outgoing,
-        hash: Option<BodyHash>,
-    ) {
-        let Outgoing { conversation, client_msg_id, kind, body, epoch, n } = message;
-        let body_hash = hash.unwrap_or_else(|| sequencer::Send::hash_of(kind, &body));
-        self.commands.push(Command::Send(sequencer::Send {
-            conversation,
-            sender,
-            origin,
-            client_msg_id,
-            kind,
-            body_hash,
-            checked_upto: 0,
-            body,
-        }));
-        if origin != ConnectionId(0) {
-            self.pipeline.push(PipelineSlot { connection: origin, epoch, n });
-        }
-        self.positions.push(position);
-    }
-
-    fn propose(self, answer: impl FnOnce(Vec<u32>, ProposalResult) + Send + 'static) {
-        let ShardBatch { shard, commands, pipeline, positions } = self;
-        let reply = Box::new(move |results| answer(positions, results));
-        shard.propose(Proposal { commands, pipeline, reply });
-    }
 }
 
 /// Collects the per-message outcomes of a send request that was split into several parts.
