@@ -1,6 +1,7 @@
 //! The dispatcher: a task that reads one shard's newly applied log entries (its tail) and hands deliveries to the
 //! gateways.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -76,11 +77,13 @@ pub(super) async fn run_dispatcher(
     mut stop: watch::Receiver<bool>,
 ) {
     let latency = metrics::histogram!("skein_commit_to_delivery_seconds");
+    // All shards wait on this channel, so each registers with it once instead of for every entry.
+    let mut stopped = pin!(async { drop(stop.wait_for(|stop| *stop).await) });
     loop {
         let next = tokio::select! {
             step = reader.next() => step.map(DispatcherWork::Step),
             Some(joining) = joining.recv() => Some(DispatcherWork::Join(joining)),
-            _ = stop.wait_for(|stop| *stop) => None,
+            () = &mut stopped => None,
         };
         match next {
             Some(DispatcherWork::Step(TailStep::Batches(batches))) => {
