@@ -79,8 +79,8 @@ pub struct Args {
     /// Replicas of each shard, 3 or 5; the nodes are divided among as many zones [default: one on every node]
     #[arg(long, value_name = "N", conflicts_with = "server_binary")]
     replicas: Option<u8>,
-    /// Number of shards [default: 4, or two for each node with --replicas]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=32))]
+    /// Number of shards, at most the 64 of a production node [default: 4, or two for each node with --replicas]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: Option<u16>,
     /// Number of standalone gateways, which serve some of the clients
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=9))]
