@@ -447,7 +447,7 @@ async fn receipts_reach_the_other_side() {
     let (mut to_ada, _) = Raw::attached(&node, &ada.access_token, None).await;
     let mut raw = Raw::signed_in(&node, &ben.access_token).await;
     let chat = open(&mut to_ada, "ben").await;
-    to_ada.send_texts(&chat, &["read me"]).await;
+    to_ada.send_and_receive(&node, &ada.access_token, &chat, "read me").await;
     let ahead = proto::Cursors { moves: vec![proto::CursorMove { conversation: chat.clone(), seq_id: 9 }] };
     let refused: proto::CursorsReply = raw.call(Operation::Read, &ahead).await.unwrap();
     assert_eq!(code(refused.refusals[0].error.as_ref().unwrap()), Code::CursorAhead);

@@ -49,7 +49,7 @@ async fn acquaintances_see_presence_and_typing_and_strangers_do_not() {
     let of = |user: u64| proto::AskPresence { users: vec![user] };
     let unwritten = to_ada.call::<proto::Presences>(Operation::WatchPresence, &of(ben.user)).await;
     assert_eq!(code(unwritten), Some(Code::NotAllowed), "opening a 1:1 grants nothing");
-    to_ada.send_texts(&chat, &["hello"]).await;
+    to_ada.send_and_receive(&node, &ada.access_token, &chat, "hello").await;
     let known: proto::Presences = to_ada.call(Operation::WatchPresence, &of(ben.user)).await.unwrap();
     assert_eq!((known.presences[0].standing, known.presences[0].last_seen_ms), (0, 0));
     assert_eq!(
@@ -179,7 +179,7 @@ async fn the_readers_of_a_message_are_counted_and_listed_for_those_who_see_it() 
     let (ada, ben, eve) = (register(&node, "ada").await, register(&node, "ben").await, register(&node, "eve").await);
     let (mut to_ada, _) = Raw::attached(&node, &ada.access_token, None).await;
     let chat = create_group(&mut to_ada, "g", &[ben.user, eve.user]).await;
-    let seq_id = to_ada.send_texts(&chat, &["who reads this?"]).await.seq_ids[0];
+    let seq_id = to_ada.send_and_receive(&node, &ada.access_token, &chat, "who reads this?").await;
 
     let mut to_ben = Raw::signed_in(&node, &ben.access_token).await;
     let moves = vec![proto::CursorMove { conversation: chat.clone(), seq_id }];

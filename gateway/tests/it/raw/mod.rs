@@ -272,6 +272,17 @@ impl Raw {
         self.call(Operation::Send, &proto::Send { messages, ..Default::default() }).await.unwrap()
     }
 
+    /// Sends a text from a second connection, and returns its seq_id once this attached connection has received it.
+    ///
+    /// With placed shards, a connection subscribes to a new conversation's shard in the background, and misses
+    /// best-effort pushes such as receipts until then. A message always arrives, and shows that it has subscribed.
+    pub async fn send_and_receive(&mut self, node: &Node, token: &str, conversation: &Bytes, text: &str) -> u64 {
+        let seq_id = Raw::signed_in(node, token).await.send_texts(conversation, &[text]).await.seq_ids[0];
+        let is_sent = |record: &proto::Record| record.conversation == conversation && record.seq_id == seq_id;
+        while !self.deliver().await.records.iter().any(is_sent) {}
+        seq_id
+    }
+
     pub async fn history(&mut self, conversation: &Bytes) -> Vec<proto::Record> {
         let request = proto::History { conversation: conversation.clone(), ..Default::default() };
         self.call::<proto::HistoryReply>(Operation::History, &request).await.unwrap().records
