@@ -17,11 +17,11 @@ const WRITE_AMPLIFICATION: f64 = 1.94;
 /// CPU seconds to seal and compact one byte of log entries. A short run of `skein bench scale` ends before either.
 const STORAGE_CPU_SECONDS_PER_BYTE: f64 = 1.0 / 96e6 + 1.0 / (167.0 * MIB);
 /// CPU seconds for each further recipient of a message.
-const DELIVERY_CPU_SECONDS: f64 = 1.0 / 1.6e6;
+const DELIVERY_CPU_SECONDS: f64 = 1.0 / 1.9e6;
 /// CPU seconds for an attach of a user with one conversation.
-const ATTACH_CPU_SECONDS: f64 = 1.0 / 2450.0;
+const ATTACH_CPU_SECONDS: f64 = 1.0 / 1630.0;
 /// CPU seconds that each conversation adds to an attach.
-const ATTACH_CPU_SECONDS_PER_CONVERSATION: f64 = 8.5e-3 / 2000.0;
+const ATTACH_CPU_SECONDS_PER_CONVERSATION: f64 = 15e-3 / 2000.0;
 /// CPU seconds to accept a connection with a full TLS handshake.
 const HANDSHAKE_CPU_SECONDS: f64 = 1.0 / 1700.0;
 /// Memory of a process that has no load.
@@ -29,9 +29,9 @@ const PROCESS_BYTES: f64 = 256.0 * MIB;
 /// Memory for each message per second that a node applies: the dedup window, unsealed data and caches.
 const BYTES_PER_MESSAGE_RATE: f64 = 40.0 * MIB / 1000.0;
 /// A node's memory for one conversation of one connected user.
-const SUBSCRIPTION_BYTES: f64 = 254.0;
+const SUBSCRIPTION_BYTES: f64 = 769.0;
 /// A gateway's memory for one idle TLS connection.
-const CONNECTION_BYTES: f64 = 10.9 * 1024.0;
+const CONNECTION_BYTES: f64 = 11.2 * 1024.0;
 
 const MIB: f64 = 1024.0 * 1024.0;
 const SECONDS_PER_DAY: f64 = 86_400.0;
