@@ -32,8 +32,8 @@ const QUIET_NODE_SETTINGS: [Setting; 4] = [
     ("sequencer.seal_age", "7d"),
     ("journal.held_files_max", "65536"),
 ];
-/// A node counts as idle once it has written nothing for this long. `IDLE_TIMEOUT` limits the wait for a node to become
-/// idle.
+/// A node counts as idle once its background work has written nothing for this long. `IDLE_TIMEOUT` limits the wait for
+/// a node to become idle.
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Target for the ratio of two p99 latencies: that of the node with background work, divided by that of the node
@@ -167,16 +167,11 @@ impl NodeWithResults {
         let after = MetricsPage::of(self.node.http);
         self.add_fault_counts(&report);
         self.wait_until_idle()?;
-        let grew = |name: &str| after.since(&before, name).unwrap_or(0.0);
-        let segments = ["seals", "merges_l1", "merges_l2", "store"]
-            .map(|part| grew(&written_bytes_metric(part)))
-            .iter()
-            .sum::<f64>();
         Ok(RoundResult {
             send_to_durable_ms: report.send_to_durable_ms,
             send_to_receive_ms: report.send_to_receive_ms,
-            background_mb: segments / 1e6,
-            merges: grew("skein_merges_total"),
+            background_mb: (background_bytes(&after) - background_bytes(&before)) / 1e6,
+            merges: after.since(&before, "skein_merges_total").unwrap_or(0.0),
         })
     }
 
@@ -189,7 +184,7 @@ impl NodeWithResults {
     fn wait_until_idle(&self) -> anyhow::Result<()> {
         let (began, mut before) = (Instant::now(), f64::NAN);
         while began.elapsed() < IDLE_TIMEOUT {
-            let now = MetricsPage::of(self.node.http).get("skein_written_bytes_total").unwrap_or(0.0);
+            let now = background_bytes(&MetricsPage::of(self.node.http));
             if now == before {
                 return Ok(());
             }
@@ -200,9 +195,11 @@ impl NodeWithResults {
     }
 }
 
-/// Returns the name, in a [`MetricsPage`], of the bytes-written counter for one part of the storage.
-fn written_bytes_metric(part: &str) -> String {
-    format!("skein_written_bytes_total{{part=\"{part}\"}}")
+/// The bytes that sealing, compaction and the state store have written. The journal is left out: after a load, shards
+/// keep writing small entries until their dedup windows are empty, and with many shards those writes never pause.
+fn background_bytes(page: &MetricsPage) -> f64 {
+    let written = |part| page.sum_with_label("skein_written_bytes_total", "part", part);
+    ["seals", "merges_l1", "merges_l2", "store"].into_iter().map(written).sum()
 }
 
 fn summarize_runs(args: &Args, [quiet, busy]: [NodeWithResults; 2]) -> Summary {
@@ -266,5 +263,15 @@ mod tests {
         };
         assert_eq!(median_p99(&[round(2.0), round(90.0), round(1.0)]), 2.0);
         assert!(median_p99(&[]).is_nan());
+    }
+
+    #[test]
+    fn journal_writes_are_not_background_work() {
+        let page = MetricsPage::parse(
+            r#"skein_written_bytes_total{part="journal_blocks"} 4096
+skein_written_bytes_total{part="seals"} 100
+skein_written_bytes_total{part="merges_l1"} 20"#,
+        );
+        assert_eq!(background_bytes(&page), 120.0);
     }
 }

@@ -30,7 +30,8 @@ impl MetricsPage {
         MetricsPage(all)
     }
 
-    fn parse(text: &str) -> MetricsPage {
+    /// Reads a page in the Prometheus text format.
+    pub fn parse(text: &str) -> MetricsPage {
         let mut values = BTreeMap::new();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let Some((name, value)) = line.rsplit_once(' ') else { continue };
