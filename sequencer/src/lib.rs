@@ -73,28 +73,24 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod clock;
-pub mod cluster;
-mod codec;
-mod command;
 mod effect_gate;
-mod error;
 mod health;
-mod outcome;
 mod proposal;
 mod raft;
 pub mod redaction;
-mod request_error;
 pub mod restore;
-mod row;
 mod rpc;
 mod runtime;
 mod shard;
 #[cfg(test)]
 mod sim;
-pub mod state;
 pub mod store;
-mod table;
 mod tail;
+
+use skein_state::{codec, command, row, table};
+
+#[doc(inline)]
+pub use skein_state::{cluster, state};
 
 pub use clock::{Clock, SystemClock};
 pub use codec::Malformed;
@@ -104,11 +100,7 @@ pub use command::{
     Personal, PersonalChange, PlaceIndexStep, React, Recall, Redaction, Send, Sessions, TokenChange, TokenHeld,
     TokenOf, Woken, encoded_len,
 };
-/// The former name of [`ProposalError`].
-pub use error::ProposalError as Capacity;
-pub use error::{Error, ProposalError, Result};
 pub use health::NodeHealth;
-pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
 pub use proposal::{PipelineSlot, Proposal, ProposalResult};
 pub use raft::transport::PendingReason;
 /// The former name of [`restore::bootstrap`].
@@ -151,4 +143,8 @@ pub use shard::{
 pub use skein_model::{
     FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks, Retention,
 };
+/// The former name of [`ProposalError`].
+pub use skein_state::ProposalError as Capacity;
+pub use skein_state::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
+pub use skein_state::{Error, ProposalError, Result};
 pub use tail::{TailBatch, TailReader, TailStep};

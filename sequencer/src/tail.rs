@@ -14,8 +14,8 @@ use logstore::id::LogIndex;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::outcome::{Applied, CommittedRecord, Outcome};
 use crate::runtime::Instant;
+use crate::{Applied, CommittedRecord, Outcome};
 
 /// Maximum number of log entries that a reader gets per read. Their total size is bounded by the size of the in-memory
 /// tail.

@@ -1,12 +1,16 @@
 //! The code of the `skein` binary: the server, and the command-line tools for operators and users. It is not an API.
 //!
 //! The commands are in `cli` (run, use and administer a server), `data` (backup, export, import and inspection) and
-//! `lab` (demos, benchmarks and fault injection). All three modules build on `common`, and none of them imports the
-//! other two.
+//! the crate `skein-lab` (demos, benchmarks and fault injection). All three build on the crate `skein-cli-common`, and
+//! none of them imports the other two.
 //!
 //! JSON and tables go to stdout, messages to stderr. Exit codes are in `common::exit`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
+
+// Its print macros replace the standard ones.
+#[macro_use]
+extern crate skein_cli_common as common;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -14,16 +18,11 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use cli::{admin, cluster, config, diagnostics, documentation, help, push, server, user};
 use common::{exit, open_files, output, variables};
 use data::{backup, export, import, log};
-use lab::{bench, demo, dev, replay, sizing, torture};
-
-// Declared first, because its macros are visible only in the modules declared after it.
-#[macro_use]
-mod common;
+use skein_lab::{bench, demo, dev, replay, sizing, torture};
 
 mod allocator;
 mod cli;
 mod data;
-mod lab;
 #[cfg(test)]
 mod tests;
 

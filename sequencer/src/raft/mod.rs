@@ -21,6 +21,7 @@ mod learner;
 pub(crate) mod log_store;
 pub(crate) mod lost_entries;
 pub(crate) mod membership;
+pub(crate) mod moves;
 pub(crate) mod network;
 mod preferred_leader;
 mod receive;

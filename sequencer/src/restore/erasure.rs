@@ -126,6 +126,7 @@ fn plan_redactions(set: &SegmentSet, erased: &Erased) -> Result<(RedactionRules,
             }
             Redaction::Row { key, .. } => copies.rows.extend([key.encode()]),
             Redaction::Searched { .. } => {}
+            other => unreachable!("a restore cannot apply {other:?}"),
         }
     }
     let mut rows = found.rows;

@@ -37,6 +37,7 @@ use super::{
 use crate::cluster::FoundingPlacement;
 use crate::cluster::join::JoinError;
 use crate::rpc::Replicas;
+use crate::rpc::codec::join::encode_join_request;
 use crate::{Level, Result, SystemClock, runtime};
 
 /// Maximum size of a join response, which only lists nodes, addresses and zones.
@@ -211,7 +212,7 @@ pub(super) async fn join_as_founder(
     zone: &str,
     tls: Option<&PeerTls>,
 ) -> std::result::Result<Founders, JoinError> {
-    let mut request = Request::new(who.encode());
+    let mut request = Request::new(encode_join_request(who));
     if !zone.is_empty() {
         request.metadata_mut().insert_bin(ZONE_HEADER, MetadataValue::from_bytes(zone.as_bytes()));
     }

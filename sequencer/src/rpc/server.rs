@@ -33,7 +33,7 @@ use super::raw::RawCodec;
 use super::replication::serve_sessions;
 use super::{
     ACK_QUERY_PATH, ADMISSION_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECTION_WINDOW_BYTES, ClusterIdentity,
-    ELECTION_PATH, ERASURE_PROGRESS_PATH, HEARTBEATS_PATH, HELLO_PATH, JOIN_PATH, JoinRequest, KEEP_ALIVE_INTERVAL,
+    ELECTION_PATH, ERASURE_PROGRESS_PATH, HEARTBEATS_PATH, HELLO_PATH, JOIN_PATH, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, MAINTENANCE_PATH, MESSAGE_BYTES_MAX, NodeIdAllocator, OPAQUE_REQUEST_PATH, PAUSE_EFFECTS_PATH,
     PROPOSALS_PATH, REPLICA_QUERY_PATH, REPLICATION_PATH, REQUESTED_TRANSFER_PATH, RequestHandler, SEGMENTS_PATH,
     SHARD_QUERIES_PATH, STATUS_PATH, STREAM_WINDOW_BYTES,
@@ -46,6 +46,7 @@ use crate::rpc::codec::acknowledged::{decode_ack_query, encode_ack_report, encod
 use crate::rpc::codec::catch_up::{decode_catch_up_request, encode_catch_up_response};
 use crate::rpc::codec::clean_shards::encode_shard_erasure_progress;
 use crate::rpc::codec::hold::decode_effect_pause_request;
+use crate::rpc::codec::join::decode_join_request;
 use crate::rpc::codec::peers::{decode_peer_list, encode_node_status};
 use crate::rpc::codec::proposals::{ProposalFrame, ResponseFrame, decode_proposals, encode_proposal_answers};
 use crate::rpc::codec::raft::{
@@ -264,7 +265,7 @@ impl UnaryService<Bytes> for JoinHandler {
         let (places, own) = (self.0.places.clone(), self.0.us.level().get());
         async move {
             let caller = FormatLevelHeaders::read_and_validate(own, request.metadata())?;
-            let who = JoinRequest::decode(request.get_ref()).map_err(|wrong| malformed_status(&wrong))?;
+            let who = decode_join_request(request.get_ref()).map_err(|wrong| malformed_status(&wrong))?;
             let (register, placement) = places.handle_join(&request, who, caller.known).await?;
             let mut answer = Response::new(register.encode(placement.as_ref()));
             FormatLevelHeaders::write(register.level.max(own), answer.metadata_mut());

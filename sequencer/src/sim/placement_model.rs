@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use logstore::id::{NodeId, ReplicaId, ShardId};
 
-use crate::cluster::moves::{MembershipStep, next_move_of_shard};
 use crate::cluster::targets::{self, PlacementChange};
 use crate::cluster::{Change, ChangeRefused, ClusterHealth, ClusterLoad, ClusterMap, FoundingPlacement};
 use crate::cluster::{NodeState, ReplicaRole, admission, change, lifecycle, placement, schedule};
 use crate::raft::change::MembershipView;
+use crate::raft::moves::{MembershipStep, next_move_of_shard};
 use crate::rpc::JoinCall;
 use crate::{ClusterNode, JoinError, JoinRequest};
 

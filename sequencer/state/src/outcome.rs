@@ -43,7 +43,8 @@ pub enum Outcome {
 
 impl Outcome {
     /// Heap memory owned by this value, in bytes.
-    pub(crate) fn heap_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn heap_bytes(&self) -> usize {
         match self {
             Outcome::Group { added, removed, .. } => size_of_val(&added[..]) + size_of_val(&removed[..]),
             _ => 0,
@@ -127,6 +128,41 @@ pub enum Refusal {
     Malformed,
     /// The command needs a newer data format level than the shard has. Only `skein cluster upgrade` raises the level.
     NeedsUpgrade,
+}
+
+impl Refusal {
+    /// The number that identifies this refusal in messages between nodes.
+    #[doc(hidden)]
+    pub fn wire_code(self) -> u8 {
+        match self {
+            Refusal::WrongShard => 0,
+            Refusal::NoSuchConversation => 1,
+            Refusal::NotMember => 2,
+            Refusal::NotAllowed => 3,
+            Refusal::NoSuchUser => 4,
+            Refusal::NameTaken => 5,
+            Refusal::IdempotencyConflict => 6,
+            Refusal::ClockSkew => 7,
+            Refusal::Expired => 8,
+            Refusal::Retry => 9,
+            Refusal::SessionOver => 10,
+            Refusal::CursorAhead => 11,
+            Refusal::LimitReached => 12,
+            Refusal::EffectGap => 13,
+            Refusal::MergeMisfit => 14,
+            Refusal::NoSuchRecord => 15,
+            Refusal::Importing => 16,
+            Refusal::NotEmpty => 17,
+            Refusal::ImportMisfit => 18,
+            Refusal::Malformed => 19,
+            Refusal::Muted => 20,
+            Refusal::AdminsPost => 21,
+            Refusal::Dissolved => 22,
+            Refusal::TooSoon { .. } => 27,
+            Refusal::NoSuchLink => 28,
+            Refusal::NeedsUpgrade => 29,
+        }
+    }
 }
 
 impl Refusal {

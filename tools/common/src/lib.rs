@@ -1,5 +1,10 @@
 //! Code that all commands share: global options and output, exit codes, saved profiles and connecting to a server.
 
+// Only the `skein` binary uses this crate.
+#![doc(hidden)]
+#![allow(missing_docs)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
 // Declared first, because its macros are visible only in the modules declared after it.
 #[macro_use]
 mod macros;

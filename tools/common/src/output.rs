@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 use fanout::text::{escape_output, escape_value};
 use serde::Serialize;
 
-use crate::common::exit::Failure;
+use crate::exit::Failure;
 
 /// Output format on stdout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -13,10 +13,10 @@ use gateway::node::DEMO_ACCOUNTS;
 use crate::common::admin::AdminArgs;
 use crate::common::exit::Outcome;
 use crate::common::output::GlobalOptions;
-use crate::lab::harness::local::LocalNode;
-use crate::lab::load::chat::Chat;
-use crate::lab::platform::require_linux;
-use crate::lab::replay;
+use crate::harness::local::LocalNode;
+use crate::load::chat::Chat;
+use crate::platform::require_linux;
+use crate::replay;
 
 /// About 500 invented messages in many languages and scripts.
 const SAMPLE_CHAT: &[u8] = include_bytes!("../../sample/sample.jsonl");

@@ -176,7 +176,7 @@ fn put_outcome(out: &mut BytesMut, outcome: &Outcome) {
             out.u64(*last);
         }
         Outcome::Refused(refusal) => {
-            out.put(&[6, refusal_code(*refusal)]);
+            out.put(&[6, refusal.wire_code()]);
             if let Refusal::TooSoon { wait_ms } = refusal {
                 out.u32(*wait_ms);
             }
@@ -208,7 +208,7 @@ fn read_result(fields: &mut Fields<'_>) -> Result<Result<Outcome, ProposalError>
 
 fn read_refusal(fields: &mut Fields<'_>) -> Result<Refusal, Malformed> {
     let code = fields.u8()?;
-    match REFUSALS.iter().find(|refusal| refusal_code(**refusal) == code) {
+    match REFUSALS.iter().find(|refusal| refusal.wire_code() == code) {
         Some(Refusal::TooSoon { .. }) => Ok(Refusal::TooSoon { wait_ms: fields.u32()? }),
         Some(refusal) => Ok(*refusal),
         None => fields.expected("a refusal"),
@@ -272,37 +272,6 @@ const REFUSALS: &[Refusal] = &[
     Refusal::NoSuchLink,
     Refusal::NeedsUpgrade,
 ];
-
-fn refusal_code(refusal: Refusal) -> u8 {
-    match refusal {
-        Refusal::WrongShard => 0,
-        Refusal::NoSuchConversation => 1,
-        Refusal::NotMember => 2,
-        Refusal::NotAllowed => 3,
-        Refusal::NoSuchUser => 4,
-        Refusal::NameTaken => 5,
-        Refusal::IdempotencyConflict => 6,
-        Refusal::ClockSkew => 7,
-        Refusal::Expired => 8,
-        Refusal::Retry => 9,
-        Refusal::SessionOver => 10,
-        Refusal::CursorAhead => 11,
-        Refusal::LimitReached => 12,
-        Refusal::EffectGap => 13,
-        Refusal::MergeMisfit => 14,
-        Refusal::NoSuchRecord => 15,
-        Refusal::Importing => 16,
-        Refusal::NotEmpty => 17,
-        Refusal::ImportMisfit => 18,
-        Refusal::Malformed => 19,
-        Refusal::Muted => 20,
-        Refusal::AdminsPost => 21,
-        Refusal::Dissolved => 22,
-        Refusal::TooSoon { .. } => 27,
-        Refusal::NoSuchLink => 28,
-        Refusal::NeedsUpgrade => 29,
-    }
-}
 
 #[cfg(test)]
 mod tests {
@@ -415,7 +384,7 @@ mod tests {
 
     #[test]
     fn every_code_has_exactly_one_reason() {
-        assert!(REFUSALS.is_sorted_by(|one, next| refusal_code(*one) < refusal_code(*next)));
+        assert!(REFUSALS.is_sorted_by(|one, next| one.wire_code() < next.wire_code()));
         assert!(PROPOSAL_ERRORS.iter().enumerate().all(|(code, why)| usize::from(proposal_error_code(*why)) == code));
     }
 }

@@ -9,6 +9,7 @@ use super::raft::{Append, ElectionRequest, Heartbeat};
 use super::replication::{SessionRequest, SessionResponse, decode_message, encode_message};
 use super::{Forwarded, ForwardedAnswer, acknowledged, catch_up, clean_shards, hold, peers, proposals, raft};
 use crate::raft::types::{Payload, RaftEntry, RaftPayload, RaftVote, VoteRequest, raft_log_id_of};
+use crate::rpc::codec::join::{decode_join_request, encode_join_request};
 use crate::rpc::{JoinRequest, Register};
 use crate::{Command, Outcome};
 
@@ -47,7 +48,7 @@ pub const CODECS: &[Recode] = &[
     |bytes| peers::decode_admission_request(bytes).ok().map(|(who, key)| peers::encode_admission_request(&who, key)),
     |bytes| peers::decode_admission(bytes).ok().map(|admission| peers::encode_admission(&admission)),
     |bytes| hold::decode_effect_pause_request(bytes).map(hold::encode_hold),
-    |bytes| JoinRequest::decode(bytes).ok().map(|request| request.encode()),
+    |bytes| decode_join_request(bytes).ok().map(|request| encode_join_request(&request)),
     |bytes| Register::decode(bytes).ok().map(|(register, placement)| register.encode(placement.as_ref())),
     |bytes| decode_message::<SessionRequest>(bytes).ok().map(|requests| encode_message(&requests)),
     |bytes| decode_message::<SessionResponse>(bytes).ok().map(|responses| encode_message(&responses)),
@@ -73,6 +74,6 @@ pub fn fuzz_seed_messages() -> Vec<Bytes> {
         proposals::encode_proposals(&[ProposalFrame { shard, number: 1, bytes: proposal.clone() }]),
         proposal,
         ForwardedAnswer { leader: Some(NodeId(3)), applied: LogIndex(5), results: vec![Ok(Outcome::Done)] }.encode(),
-        JoinRequest { key: 7, address: "127.0.0.1:7402".into(), common: "ab".into() }.encode(),
+        encode_join_request(&JoinRequest { key: 7, address: "127.0.0.1:7402".into(), common: "ab".into() }),
     ]
 }

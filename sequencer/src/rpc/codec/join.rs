@@ -26,21 +26,19 @@ const VERSION: u8 = 1;
 /// Encoded length of a node with an empty address.
 const NODE_LEN_MIN: usize = 8 + 16 + 4;
 
-impl JoinRequest {
-    pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
-        out.put(&[VERSION, 0]);
-        out.u128(self.key);
-        out.text(&self.address);
-        out.text(&self.common);
-        out.freeze()
-    }
+pub(crate) fn encode_join_request(request: &JoinRequest) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put(&[VERSION, 0]);
+    out.u128(request.key);
+    out.text(&request.address);
+    out.text(&request.common);
+    out.freeze()
+}
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<JoinRequest, Malformed> {
-        let mut fields = Fields::of_version_1(bytes)?;
-        let applicant = JoinRequest { key: fields.u128()?, address: fields.text()?, common: fields.text()? };
-        fields.finish().map(|()| applicant)
-    }
+pub(crate) fn decode_join_request(bytes: &[u8]) -> Result<JoinRequest, Malformed> {
+    let mut fields = Fields::of_version_1(bytes)?;
+    let request = JoinRequest { key: fields.u128()?, address: fields.text()?, common: fields.text()? };
+    fields.finish().map(|()| request)
 }
 
 impl Register {
@@ -64,7 +62,7 @@ impl Register {
         let nodes = read_nodes(&mut fields)?;
         let placement = match fields.is_at_end() {
             true => None,
-            false => Some(FoundingPlacement { replicas: fields.u8()?, zones: fields.field()? }),
+            false => Some(FoundingPlacement::unchecked(fields.u8()?, fields.field()?)),
         };
         fields.finish().map(|()| (Register { cluster, shards, wanted, nodes, level: Level::FIRST }, placement))
     }
@@ -102,19 +100,18 @@ mod tests {
             nodes: vec![node(1), node(3)],
             level: Level::FIRST,
         };
-        let (one, other) = (applicant.encode(), register.encode(None));
-        let placement =
-            FoundingPlacement { replicas: 3, zones: vec![(NodeId(1), "a".into()), (NodeId(3), String::new())] };
+        let (one, other) = (encode_join_request(&applicant), register.encode(None));
+        let placement = FoundingPlacement::unchecked(3, vec![(NodeId(1), "a".into()), (NodeId(3), String::new())]);
         assert_eq!(Register::decode(&register.encode(Some(&placement))), Ok((register.clone(), Some(placement))));
-        assert_eq!((JoinRequest::decode(&one), Register::decode(&other)), (Ok(applicant), Ok((register, None))));
-        assert!((0..one.len()).all(|cut| JoinRequest::decode(&one[..cut]).is_err()));
+        assert_eq!((decode_join_request(&one), Register::decode(&other)), (Ok(applicant), Ok((register, None))));
+        assert!((0..one.len()).all(|cut| decode_join_request(&one[..cut]).is_err()));
         assert!((0..other.len()).all(|cut| Register::decode(&other[..cut]).is_err()));
     }
 
     proptest! {
         #[test]
         fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = (JoinRequest::decode(&bytes), Register::decode(&bytes));
+            let _ = (decode_join_request(&bytes), Register::decode(&bytes));
         }
     }
 }

@@ -9,7 +9,7 @@ pub(super) mod clean_shards;
 mod forward;
 pub mod fuzz;
 pub(super) mod hold;
-mod join;
+pub(crate) mod join;
 pub(crate) mod maintenance;
 pub(super) mod peers;
 pub(super) mod proposals;

@@ -19,6 +19,7 @@ use super::join::{put_nodes, read_nodes};
 use crate::Level;
 use crate::codec::Malformed;
 use crate::codec::field::{Fields, Sink};
+use crate::rpc::codec::join::encode_join_request;
 use crate::rpc::{Admission, JoinRequest, PeerList};
 
 const VERSION: u8 = 1;
@@ -49,7 +50,7 @@ pub(crate) fn decode_node_status(bytes: &[u8]) -> Result<(PeerList, bool), Malfo
 }
 
 pub(crate) fn encode_admission_request(who: &JoinRequest, former_key: Option<u128>) -> Bytes {
-    let mut out = BytesMut::from(&who.encode()[..]);
+    let mut out = BytesMut::from(&encode_join_request(who)[..]);
     out.option(former_key.as_ref(), |out, key| out.u128(*key));
     out.freeze()
 }

@@ -8,13 +8,11 @@
 //! Invariants: there is one answer per query, in the same order. Decoding never panics on any input, and checks each
 //! length before allocating.
 
-use std::time::Duration;
-
 use bytes::{Bytes, BytesMut};
 use logstore::id::{LogIndex, NodeId, ShardId, TimeMs};
-use skein_model::{Code, RequestError};
+use skein_model::RequestError;
 
-use crate::codec::{Field, Fields, ListItem, Malformed, Sink, SizedBytes, layout, layouts};
+use crate::codec::{Fields, ListItem, Malformed, Sink, SizedBytes, layout, layouts};
 
 const VERSION: u8 = 1;
 
@@ -102,20 +100,6 @@ impl ListItem for Answer {
     const LEN_MIN: usize = 1;
 }
 
-impl Field for RequestError {
-    fn write_to(&self, out: &mut impl Sink) {
-        out.u32(self.code.number());
-        out.text(&self.message);
-        out.u64(self.retry_after.as_millis() as u64);
-    }
-
-    fn read_from(f: &mut Fields<'_>) -> Result<RequestError, Malformed> {
-        // A newer release may send a code that this one does not know.
-        let code = Code::from_number(f.u32()?).unwrap_or(Code::Internal);
-        Ok(RequestError::later(code, f.text()?, Duration::from_millis(f.u64()?)))
-    }
-}
-
 /// Encodes queries or answers.
 pub(crate) fn encode_batch<T: ListItem>(items: &[T]) -> Bytes {
     let mut out = BytesMut::new();
@@ -133,8 +117,11 @@ pub(crate) fn decode_batch<T: ListItem>(bytes: &[u8]) -> Result<Vec<T>, Malforme
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use skein_model::Code;
 
     use super::*;
 

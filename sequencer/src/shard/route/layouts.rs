@@ -1,7 +1,5 @@
 //! Encodings of the built-in queries and of their responses.
 
-use logstore::{BodyPlace, RecordHead};
-
 use super::builtin::{BuiltinQuery, HistoryPage};
 use crate::codec::{ImpliedValue, ListItem, SizedBytes, layout, layouts};
 use crate::shard::{AccountIds, Record, ShardStatus};
@@ -25,30 +23,6 @@ layouts! {
     }
 }
 
-layouts! {
-    BodyPlace, unknown "a known location of a record's body";
-    since FIRST {
-        0 => BodyPlace::InEntry { offset, len };
-        1 => BodyPlace::Made;
-        2 => BodyPlace::Sealed;
-        3 => BodyPlace::Removed;
-    }
-}
-
-layout!(RecordHead {
-    conversation,
-    seq,
-    ordinal,
-    kind,
-    sender,
-    server_msg_id,
-    client_msg_id,
-    body_hash,
-    time,
-    index,
-    body,
-    expires
-});
 layout!(Record { head, body: SizedBytes });
 layout!(HistoryPage { records, may_have_more });
 layout!(AccountIds { users, next_after });

@@ -26,7 +26,7 @@ const NODE_NUMBER_MAX: u64 = u32::MAX as u64;
 
 /// Returns the cluster map after the joining node is admitted. In that map, the node's record is the one that has the
 /// key from its join request. [`JoinError::Unreachable`] means that the same request may succeed later.
-pub(crate) fn admit(map: &ClusterMap, call: &JoinCall, health: &ClusterHealth) -> Result<ClusterMap, JoinError> {
+pub fn admit(map: &ClusterMap, call: &JoinCall, health: &ClusterHealth) -> Result<ClusterMap, JoinError> {
     if call.request.address.len() > ADDRESS_BYTES_MAX {
         return refuse_join(format!("the joining node's address is longer than {ADDRESS_BYTES_MAX} bytes"));
     }

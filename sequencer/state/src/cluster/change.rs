@@ -84,7 +84,7 @@ impl NodeRemoval {
 }
 
 /// Validates the membership change `change`, and returns the cluster map that results from accepting it.
-pub(crate) fn decide(map: &ClusterMap, change: Change, health: &ClusterHealth) -> Result<ClusterMap, ChangeRefused> {
+pub fn decide(map: &ClusterMap, change: Change, health: &ClusterHealth) -> Result<ClusterMap, ChangeRefused> {
     if let Change::Remove { node, media } | Change::Replace { node, media, .. } = change
         && let Some(removed) = map.removed.iter().find(|removed| removed.node == node)
     {

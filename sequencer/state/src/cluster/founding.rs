@@ -33,6 +33,12 @@ impl FoundingPlacement {
         FoundingPlacement::awaiting(replicas, zones, 0)
     }
 
+    /// A placement that another founder has already checked.
+    #[doc(hidden)]
+    pub fn unchecked(replicas: u8, zones: Vec<(NodeId, String)>) -> FoundingPlacement {
+        FoundingPlacement { replicas, zones }
+    }
+
     /// Like [`FoundingPlacement::new`], while `missing` more founders have yet to join. Each of them may add a zone.
     pub fn awaiting(
         replicas: u8,

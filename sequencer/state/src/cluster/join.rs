@@ -27,13 +27,13 @@ pub struct JoinRequest {
 
 /// A request to join the cluster, as seen by the node that receives it.
 #[derive(Clone, Debug)]
-pub(crate) struct JoinCall {
-    pub(crate) request: JoinRequest,
+pub struct JoinCall {
+    pub request: JoinRequest,
     /// The node that the caller's certificate was issued to. `None` without TLS.
-    pub(crate) certified: Option<NodeId>,
+    pub certified: Option<NodeId>,
     /// If the caller is a cluster node that has lost its replicas and is rejoining, the old key by which the cluster
     /// identifies it.
-    pub(crate) former_key: Option<u128>,
+    pub former_key: Option<u128>,
 }
 
 /// The reason why a join request failed.

@@ -20,7 +20,7 @@ use crate::row::{NodeRemoval, Successor};
 
 /// Returns the cluster map after the next automatic change of node states. `is_down` tells whether a node has stopped
 /// answering, and so cannot report that it is drained.
-pub(crate) fn advance(map: &ClusterMap, is_down: impl Fn(NodeId) -> bool) -> ClusterMap {
+pub fn advance(map: &ClusterMap, is_down: impl Fn(NodeId) -> bool) -> ClusterMap {
     let mut next = map.clone();
     for record in &mut next.nodes {
         if record.state == NodeState::Draining && is_down(record.node) {
@@ -37,7 +37,7 @@ pub(crate) fn advance(map: &ClusterMap, is_down: impl Fn(NodeId) -> bool) -> Clu
 /// `finished`. For a joining node this means that it has caught up, and for a draining node that it is drained. A
 /// report changes nothing if it is about an earlier state, or comes from replicas that the node has since replaced (an
 /// earlier generation).
-pub(crate) fn report(map: &ClusterMap, replica: ReplicaId, finished: NodeState) -> ClusterMap {
+pub fn report(map: &ClusterMap, replica: ReplicaId, finished: NodeState) -> ClusterMap {
     let mut next = map.clone();
     if let Some(record) = next.node_mut(replica.node()).filter(|record| record.replica() == replica) {
         record.state = match (record.state, finished) {
@@ -50,7 +50,7 @@ pub(crate) fn report(map: &ClusterMap, replica: ReplicaId, finished: NodeState) 
 }
 
 /// Returns the cluster map as it is after the node that holds `replica` has reported `address` as its new address.
-pub(crate) fn change_address(map: &ClusterMap, replica: ReplicaId, address: &str) -> ClusterMap {
+pub fn change_address(map: &ClusterMap, replica: ReplicaId, address: &str) -> ClusterMap {
     let mut next = map.clone();
     if let Some(record) = next.node_mut(replica.node()).filter(|record| record.replica() == replica) {
         (record.address, record.has_moved) = (address.to_owned(), true);
@@ -59,7 +59,7 @@ pub(crate) fn change_address(map: &ClusterMap, replica: ReplicaId, address: &str
 }
 
 /// Returns the cluster map as it is after the node that holds `replica` has reported its zone, which may be empty.
-pub(crate) fn change_zone(map: &ClusterMap, replica: ReplicaId, zone: &str) -> ClusterMap {
+pub fn change_zone(map: &ClusterMap, replica: ReplicaId, zone: &str) -> ClusterMap {
     let (mut next, node) = (map.clone(), replica.node());
     if map.node(node).is_some_and(|record| record.replica() == replica) {
         next.placement.zones.retain(|(other, _)| *other != node);

@@ -10,18 +10,20 @@ pub(super) const IDLE_SHARD_WEIGHT: u64 = 100;
 
 /// One replica's report of its shard's load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ReplicaLoad {
+#[doc(hidden)]
+pub struct ReplicaLoad {
     /// The recent average of the messages that the shard stores.
-    pub(crate) messages_per_second: u32,
+    pub messages_per_second: u32,
     /// The number of samples in that average.
-    pub(crate) samples: u8,
+    pub samples: u8,
     /// The replica's Raft term, if it leads the shard.
-    pub(crate) leader_term: Option<u64>,
+    pub leader_term: Option<u64>,
 }
 
 /// The reports of all nodes that have answered.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ClusterLoad {
+#[doc(hidden)]
+pub struct ClusterLoad {
     /// For each shard, the report with the most samples.
     rates: BTreeMap<ShardId, ReplicaLoad>,
     /// For each shard, the highest term that has a leader, and that leader.
@@ -30,7 +32,7 @@ pub(crate) struct ClusterLoad {
 
 impl ClusterLoad {
     /// Adds the report of one node.
-    pub(crate) fn add(&mut self, node: NodeId, report: impl IntoIterator<Item = (ShardId, ReplicaLoad)>) {
+    pub fn add(&mut self, node: NodeId, report: impl IntoIterator<Item = (ShardId, ReplicaLoad)>) {
         for (shard, load) in report {
             if self.rates.get(&shard).is_none_or(|known| known.samples < load.samples) {
                 self.rates.insert(shard, load);

@@ -113,12 +113,14 @@ impl ClusterMap {
     }
 
     /// Whether a shard's leader has yet to report that its Raft membership matches the map.
-    pub(crate) fn is_pending(&self, shard: ShardId) -> bool {
+    #[doc(hidden)]
+    pub fn is_pending(&self, shard: ShardId) -> bool {
         self.placement.plan(shard).map_or_else(|| self.plan.is_pending(shard), |plan| plan.is_pending)
     }
 
     /// The data shards that are not yet on exactly the nodes of their target.
-    pub(crate) fn moving_shards(&self) -> impl Iterator<Item = ShardId> {
+    #[doc(hidden)]
+    pub fn moving_shards(&self) -> impl Iterator<Item = ShardId> {
         let plans = self.placement.shard_plans();
         plans.filter(move |(shard, plan)| !plan.has_reached(self.placement.target(*shard))).map(|(shard, _)| shard)
     }

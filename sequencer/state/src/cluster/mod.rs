@@ -12,7 +12,6 @@
 //! | `admission` | Whether a node may join, and its number and generation |
 //! | `lifecycle` | When a node advances to its next state |
 //! | `placement` | The voters, learners and preferred leaders that follow from the nodes' states |
-//! | `moves` | The next Raft membership change that brings a shard closer to the plan |
 //! | `progress` | How far a change has come |
 //! | `lookup` | Where a shard's replicas are |
 //!
@@ -30,7 +29,8 @@
 //! | `shard_plan` | The roles of a shard's replicas at each step of a move |
 //! | `report` | What each node holds, and what has yet to move |
 //!
-//! Everything here is a pure function. The tasks that call them are in `shard/host/membership/`, and the reasons are in
+//! Everything here is a pure function. The tasks that call them and make the moves are in `sequencer`, under
+//! `shard/host/membership/`. The reasons are in
 //! `docs/decisions/0016-membership-changes.md` and `docs/decisions/0017-placement.md`.
 //!
 //! Invariants:
@@ -40,23 +40,30 @@
 //!   without it.
 //! - Every step is derived from the map and a shard's membership alone, so any node can continue after a crash.
 
-pub(crate) mod admission;
+#[doc(hidden)]
+pub mod admission;
 mod balancer;
-pub(crate) mod change;
+#[doc(hidden)]
+pub mod change;
 mod founding;
-pub(crate) mod join;
-pub(crate) mod lifecycle;
+#[doc(hidden)]
+pub mod join;
+#[doc(hidden)]
+pub mod lifecycle;
 mod load;
 mod lookup;
-pub(crate) mod moves;
-pub(crate) mod placement;
-pub(crate) mod plants;
+#[doc(hidden)]
+pub mod placement;
+#[doc(hidden)]
+pub mod plants;
 mod progress;
 mod refusal;
 mod report;
-pub(crate) mod schedule;
+#[doc(hidden)]
+pub mod schedule;
 mod shard_plan;
-pub(crate) mod targets;
+#[doc(hidden)]
+pub mod targets;
 #[cfg(test)]
 mod tests;
 
@@ -70,7 +77,8 @@ pub use crate::row::{
 };
 pub use change::Change;
 pub use founding::{FoundingPlacement, REPLICA_COUNTS, ZONE_BYTES_MAX};
-pub(crate) use load::{ClusterLoad, ReplicaLoad};
+#[doc(hidden)]
+pub use load::{ClusterLoad, ReplicaLoad};
 pub use progress::{ChangeProgress, ChangeStage};
 pub use refusal::ChangeRefused;
 pub use report::{NodeShare, PlacementProgress};
@@ -85,13 +93,14 @@ pub const REBUILD_AFTER: Duration = Duration::from_secs(10 * 60);
 
 /// The health of the cluster's nodes at the time when a membership change is decided.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ClusterHealth {
+#[doc(hidden)]
+pub struct ClusterHealth {
     /// The nodes that are currently responding.
-    pub(crate) answering: BTreeSet<NodeId>,
+    pub answering: BTreeSet<NodeId>,
     /// The nodes whose disk is full.
-    pub(crate) full: BTreeSet<NodeId>,
+    pub full: BTreeSet<NodeId>,
     /// The only Raft voter of the meta shard (which holds the cluster map), or `None` if it does not have exactly one.
-    pub(crate) sole_voter: Option<ReplicaId>,
+    pub sole_voter: Option<ReplicaId>,
 }
 
 impl ClusterHealth {

@@ -19,7 +19,7 @@ const META_VOTERS_MAX: usize = 5;
 
 /// Creates the initial cluster map of a new cluster, from its founding nodes. Without `founding`, every node holds every
 /// shard.
-pub(crate) fn found_with(nodes: &[ClusterNode], shards: u16, founding: Option<&FoundingPlacement>) -> ClusterMap {
+pub fn found_with(nodes: &[ClusterNode], shards: u16, founding: Option<&FoundingPlacement>) -> ClusterMap {
     let record = |founder: &ClusterNode| NodeRecord {
         node: founder.node,
         address: founder.address.clone(),
@@ -96,7 +96,7 @@ pub(crate) fn preferred_leader(map: &ClusterMap, shard: ShardId) -> Option<NodeI
 }
 
 /// The nodes that should not lead `shard`: those that are out of service, and those that are giving up their replica.
-pub(crate) fn excluded_leaders(map: &ClusterMap, shard: ShardId) -> Vec<NodeId> {
+pub fn excluded_leaders(map: &ClusterMap, shard: ShardId) -> Vec<NodeId> {
     let out_of_service = map.nodes.iter().filter(|record| record.state.is_out_of_service()).map(|record| record.node);
     let mut nodes: Vec<NodeId> = out_of_service.collect();
     if let Some(plan) = map.placement.plan(shard) {

@@ -4,7 +4,7 @@
 
 /// A deliberate bug that can be switched on, to check that tests detect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum InjectedBug {
+pub enum InjectedBug {
     /// A deliberate bug for testing: a joining node becomes a voter without having caught up.
     PromoteBeforeCatchUp,
     /// A bug injected for testing: a node that rejoins with an empty disk keeps the ids of its lost replicas.
@@ -14,20 +14,12 @@ pub(crate) enum InjectedBug {
     DeleteBeforeRemovalCommits,
 }
 
-#[cfg(test)]
 thread_local! {
     /// The bug that is injected on this thread.
-    pub(crate) static PLANTED: std::cell::Cell<Option<InjectedBug>> = const { std::cell::Cell::new(None) };
+    pub static PLANTED: std::cell::Cell<Option<InjectedBug>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether this deliberate bug is enabled in the current test.
-#[cfg(test)]
-pub(crate) fn is_planted(plant: InjectedBug) -> bool {
+pub fn is_planted(plant: InjectedBug) -> bool {
     PLANTED.get() == Some(plant)
-}
-
-/// Whether this deliberate bug is enabled. Always false outside tests.
-#[cfg(not(test))]
-pub(crate) fn is_planted(_: InjectedBug) -> bool {
-    false
 }

@@ -54,7 +54,8 @@ impl PlacementProgress {
         self.shards_moving == 0
     }
 
-    pub(crate) fn of(map: &ClusterMap, load: &ClusterLoad) -> PlacementProgress {
+    #[doc(hidden)]
+    pub fn of(map: &ClusterMap, load: &ClusterLoad) -> PlacementProgress {
         let mut nodes: BTreeMap<NodeId, NodeShare> = BTreeMap::new();
         for record in map.nodes() {
             let (node, zone) = (record.node, map.zone_of(record.node).to_owned());

@@ -17,7 +17,7 @@ pub(super) const MOVES_PER_NODE_MAX: usize = 2;
 
 /// Returns the cluster map in which outdated moves are cancelled, and as many moves are started as the limit allows.
 /// Shards that have the fewest responding replicas go first.
-pub(crate) fn start_moves(map: &ClusterMap, health: &ClusterHealth) -> ClusterMap {
+pub fn start_moves(map: &ClusterMap, health: &ClusterHealth) -> ClusterMap {
     let mut next = map.clone();
     for (plan, target) in next.placement.plans.iter_mut().zip(&map.placement.targets) {
         plan.cancel_move_unless_towards(target);
@@ -69,7 +69,7 @@ pub(super) fn busy_nodes(plan: &ShardPlan, health: &ClusterHealth) -> Vec<NodeId
 ///
 /// No node becomes silent while all the nodes of its zone are down, if there are several. A zone usually comes back with
 /// its data, and copying all of it would load the other zones just when they carry its traffic.
-pub(crate) fn mark_silent_nodes(map: &ClusterMap, overdue: &BTreeSet<NodeId>, health: &ClusterHealth) -> ClusterMap {
+pub fn mark_silent_nodes(map: &ClusterMap, overdue: &BTreeSet<NodeId>, health: &ClusterHealth) -> ClusterMap {
     let mut next = map.clone();
     if map.replica_count().is_none() {
         return next;

@@ -72,7 +72,7 @@ impl ShardPlan {
 
     /// Issues a new replica id to a node that should hold the shard and has no log of it. Any earlier replica of the node
     /// is discarded. `None` if the node should not hold the shard.
-    pub(crate) fn claim(&mut self, node: NodeId) -> Option<ReplicaId> {
+    pub fn claim(&mut self, node: NodeId) -> Option<ReplicaId> {
         self.generation = self.generation.checked_add(1).filter(|_| self.wants(node))?;
         self.discard_replicas_of(node);
         self.assigned.retain(|assigned| *assigned != node);
@@ -94,7 +94,7 @@ impl ShardPlan {
     }
 
     /// Records that the shard has committed a membership with these `members`, in which the wanted replicas vote.
-    pub(crate) fn mark_reached(&mut self, members: &BTreeSet<ReplicaId>) {
+    pub fn mark_reached(&mut self, members: &BTreeSet<ReplicaId>) {
         self.change_roles(|id, role| match role {
             Joining | Voter => Voter,
             _ if members.contains(&id) => Leaving,
@@ -104,7 +104,7 @@ impl ShardPlan {
     }
 
     /// Stops listing the retired replicas that satisfy `is_deleted`.
-    pub(crate) fn forget_retired(&mut self, is_deleted: impl Fn(ReplicaId) -> bool) {
+    pub fn forget_retired(&mut self, is_deleted: impl Fn(ReplicaId) -> bool) {
         self.replicas.retain(|(id, role)| *role != Retired || !is_deleted(*id));
     }
 

@@ -15,7 +15,7 @@ use crate::row::{ShardPlan, Successor};
 
 /// A change of the shards' targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PlacementChange {
+pub enum PlacementChange {
     /// Replaces the replicas on nodes that are silent or being removed, and those that share a zone.
     Repair,
     /// Repairs, and then evens out replicas and leaders.
@@ -27,7 +27,7 @@ pub(crate) enum PlacementChange {
 }
 
 /// Returns the cluster map after `change`, or the reason for refusing it.
-pub(crate) fn decide(
+pub fn decide(
     map: &ClusterMap,
     change: PlacementChange,
     health: &ClusterHealth,
@@ -53,7 +53,7 @@ pub(crate) fn decide(
 
 /// Applies the decision that turned `before` into `after` to the newer map `current`. `None` if the decision is out of
 /// date. The progress of moves does not outdate it.
-pub(crate) fn carry_over(before: &ClusterMap, after: &ClusterMap, current: &ClusterMap) -> Option<ClusterMap> {
+pub fn carry_over(before: &ClusterMap, after: &ClusterMap, current: &ClusterMap) -> Option<ClusterMap> {
     let (old, now) = (&before.placement, &current.placement);
     let has_same_nodes = before.nodes == current.nodes && before.removal == current.removal;
     let has_same_rules = (old.replica_count, &old.zones, &old.silent) == (now.replica_count, &now.zones, &now.silent);

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
+use logstore::id::{NodeId, ReplicaId, ShardId};
 
-use super::moves::{MembershipStep, next_move};
 use super::{Change, ChangeRefused, ChangeStage, ClusterHealth, ClusterMap, MediaDisposition, NodeState};
 use super::{admission, change, lifecycle, placement};
-use crate::cluster::join::JoinCall;
-use crate::raft::change::MembershipView;
+use crate::cluster::join::{ClusterNode, JoinCall, JoinError, JoinRequest};
 use crate::state::ShardState;
-use crate::{Batch, ClusterNode, Command, JoinError, JoinRequest, Level, MapStep, Outcome, Refusal};
+use crate::{Batch, Command, Level, MapStep, Outcome, Refusal};
 
 const NO_FILES: MediaDisposition = MediaDisposition::NoFiles;
 
@@ -252,23 +250,11 @@ fn a_drain_moves_only_the_drained_nodes_leaderships_and_spreads_them() {
 }
 
 #[test]
-fn a_lost_replica_is_demoted_and_removed_before_its_successor_is_added_and_promoted() {
+fn the_successor_of_a_lost_replica_takes_its_place_in_the_plan() {
     let admitted = admission::admit(&cluster_of(3), &join_call(100, "n2:1", None, Some(2)), &all_answer_but(&[2]));
     let plan = settle(admitted.unwrap()).plan;
-    let (one, old, new, three) = (replica(1, 0), replica(2, 0), replica(2, 1), replica(3, 0));
-    let step = |voter_sets: &[&[ReplicaId]], learners: &[ReplicaId], is_committed| {
-        let voter_sets = voter_sets.iter().map(|voters| voters.iter().copied().collect()).collect();
-        let learners = learners.iter().copied().collect();
-        let view = MembershipView { index: LogIndex(1), term: 1, voter_sets, learners, is_committed, log_id: None };
-        next_move(&plan, ShardId(0), &view, one)
-    };
-    assert_eq!(step(&[&[one, old, three]], &[], true), MembershipStep::SetVoters([one, three].into()));
-    assert_eq!(step(&[&[one, old, three], &[one, three]], &[], true), MembershipStep::FinishJointChange);
-    assert_eq!(step(&[&[one, three]], &[old], true), MembershipStep::RemoveLearners([old].into()));
-    assert_eq!(step(&[&[one, three]], &[], true), MembershipStep::AddLearner(new));
-    assert_eq!(step(&[&[one, three]], &[new], true), MembershipStep::SetVoters([one, new, three].into()));
-    assert_eq!(step(&[&[one, new, three]], &[], false), MembershipStep::Wait);
-    assert_eq!(step(&[&[one, new, three]], &[], true), MembershipStep::Report);
+    assert_eq!(plan.voters, [replica(1, 0), replica(2, 1), replica(3, 0)]);
+    assert_eq!(plan.replicas, plan.voters);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use logstore::id::UserId;
 use super::{Field, Malformed};
 
 /// A destination for encoded fields.
-pub(crate) trait Sink: Sized {
+pub trait Sink: Sized {
     /// Appends bytes.
     fn put(&mut self, bytes: &[u8]);
 
@@ -70,7 +70,7 @@ impl Sink for BytesMut {
 
 /// A sink that only counts bytes.
 #[derive(Default)]
-pub(crate) struct ByteCounter(pub usize);
+pub struct ByteCounter(pub usize);
 
 impl Sink for ByteCounter {
     fn put(&mut self, bytes: &[u8]) {
@@ -79,7 +79,7 @@ impl Sink for ByteCounter {
 }
 
 /// Reads fields in sequence. `bytes[at..]` is the unread part.
-pub(crate) struct Fields<'a> {
+pub struct Fields<'a> {
     bytes: &'a [u8],
     at: usize,
 }
@@ -220,10 +220,10 @@ impl<'a> Fields<'a> {
     }
 }
 
-pub(crate) fn put_users<S: Sink>(out: &mut S, users: &[UserId]) {
+pub fn put_users<S: Sink>(out: &mut S, users: &[UserId]) {
     out.list(users, |out, user| out.u64(user.0));
 }
 
-pub(crate) fn read_users(f: &mut Fields<'_>) -> Result<Vec<UserId>, Malformed> {
+pub fn read_users(f: &mut Fields<'_>) -> Result<Vec<UserId>, Malformed> {
     f.list(8, |f| f.u64().map(UserId))
 }

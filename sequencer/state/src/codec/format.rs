@@ -10,7 +10,7 @@ use super::{Field, Fields, Malformed, Sink};
 use crate::Level;
 
 /// An encoding for a field of type `T`.
-pub(crate) trait Format<T>: Sized {
+pub trait Format<T>: Sized {
     /// Writes the value.
     fn write(self, value: &T, out: &mut impl Sink);
 
@@ -24,7 +24,7 @@ pub(crate) trait Format<T>: Sized {
 }
 
 /// Selects the default encoding of the field's type.
-pub(crate) struct DefaultEncoding;
+pub struct DefaultEncoding;
 
 impl<T: Field> Format<T> for DefaultEncoding {
     fn write(self, value: &T, out: &mut impl Sink) {
@@ -42,7 +42,7 @@ impl<T: Field> Format<T> for DefaultEncoding {
 
 /// An encoding for a field that is not stored: it writes nothing, and decodes to the given value. The layout that uses
 /// it must have an `if` guard which ensures that the field has this value.
-pub(crate) struct ImpliedValue<T>(pub T);
+pub struct ImpliedValue<T>(pub T);
 
 impl<T> Format<T> for ImpliedValue<T> {
     fn write(self, _value: &T, _out: &mut impl Sink) {}
@@ -53,7 +53,7 @@ impl<T> Format<T> for ImpliedValue<T> {
 }
 
 /// Encodes an `Option` that is always `Some`, so the byte that distinguishes `Some` from `None` is omitted.
-pub(crate) struct AlwaysSome;
+pub struct AlwaysSome;
 
 impl<T: Field> Format<Option<T>> for AlwaysSome {
     fn write(self, value: &Option<T>, out: &mut impl Sink) {
@@ -74,7 +74,7 @@ impl<T: Field> Format<Option<T>> for AlwaysSome {
 
 /// Encodes a field in the default way, but rejects an empty or zero value when decoding. Such values must be written
 /// with an earlier version of the layout. The string describes the expected input in the decoding error.
-pub(crate) struct NonDefaultFormat(pub &'static str);
+pub struct NonDefaultFormat(pub &'static str);
 
 impl<T: Field + Default + PartialEq> Format<T> for NonDefaultFormat {
     fn write(self, value: &T, out: &mut impl Sink) {
@@ -92,7 +92,7 @@ impl<T: Field + Default + PartialEq> Format<T> for NonDefaultFormat {
 }
 
 /// The encoding of a seq_id that must not be `u64::MAX`, so that it can be incremented. See [`Fields::counter`].
-pub(crate) struct IncrementableSeqId;
+pub struct IncrementableSeqId;
 
 impl Format<SeqId> for IncrementableSeqId {
     fn write(self, value: &SeqId, out: &mut impl Sink) {
@@ -106,7 +106,7 @@ impl Format<SeqId> for IncrementableSeqId {
 
 /// An encoding that uses all remaining bytes of the input, with no length prefix, so it is valid only for the last
 /// field. An optional value is preceded by a presence byte.
-pub(crate) struct RemainingBytes;
+pub struct RemainingBytes;
 
 impl Format<Bytes> for RemainingBytes {
     fn write(self, value: &Bytes, out: &mut impl Sink) {
@@ -129,7 +129,7 @@ impl Format<Option<Bytes>> for RemainingBytes {
 }
 
 /// An encoding for bytes that are prefixed by their length.
-pub(crate) struct SizedBytes;
+pub struct SizedBytes;
 
 impl Format<Bytes> for SizedBytes {
     fn write(self, value: &Bytes, out: &mut impl Sink) {

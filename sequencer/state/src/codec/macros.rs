@@ -10,6 +10,8 @@ use crate::Level;
 
 /// Generates a struct's binary encoder and decoder (its [`Field`](super::Field) implementation) from a list of its
 /// fields, for example `layout!(Token { provider, token });`
+#[doc(hidden)]
+#[macro_export]
 macro_rules! layout {
     ($name:ident { $($field:ident $(: $format:expr)?),* $(,)? }) => {
         const _: () = {
@@ -45,6 +47,8 @@ macro_rules! layout {
 ///     nested Other(OtherStep);         // a variant that is stored with the tags of its own `Tagged` type
 /// }
 /// ```
+#[doc(hidden)]
+#[macro_export]
 macro_rules! layouts {
     (
         $name:ident $(, unknown $unknown:literal)?;
@@ -130,6 +134,8 @@ macro_rules! layouts {
 
 /// Chooses how a field is encoded: expands to the format that the layout gives for the field, or else to
 /// [`DefaultEncoding`](super::Plain).
+#[doc(hidden)]
+#[macro_export]
 macro_rules! format_of {
     () => {
         $crate::codec::DefaultEncoding
@@ -139,10 +145,10 @@ macro_rules! format_of {
     };
 }
 
-pub(crate) use {format_of, layout, layouts};
+pub use {format_of, layout, layouts};
 
 /// A type with several layouts, each identified by a tag byte. A command's tag is its kind. Implemented by `layouts!`.
-pub(crate) trait Tagged: Sized {
+pub trait Tagged: Sized {
     /// The set of tag bytes that this type uses, one for each of its layouts (encodings).
     const TAGS: TagSet;
 
@@ -181,7 +187,7 @@ impl<T: Tagged> Tagged for Box<T> {
 
 /// A set of tag bytes, built at compile time.
 #[derive(Clone, Copy)]
-pub(crate) struct TagSet([u128; 2]);
+pub struct TagSet([u128; 2]);
 
 impl TagSet {
     /// Creates a set of the given tags. Panics if a tag is repeated.

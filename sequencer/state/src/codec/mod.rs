@@ -5,19 +5,21 @@
 //! `layout!` and `layouts!` generate its encoder, its decoder and the format level (version of the stored formats) that
 //! it requires.
 
-pub(crate) mod field;
+pub mod field;
+mod foreign;
 mod format;
 mod macros;
 mod value;
 
 use logstore::id::{LogIndex, ShardId};
 
-pub(crate) use field::{ByteCounter, Fields, Sink};
-pub(crate) use format::{
+pub use field::{ByteCounter, Fields, Sink};
+pub use format::{
     AlwaysSome, DefaultEncoding, Format, ImpliedValue, IncrementableSeqId, NonDefaultFormat, RemainingBytes, SizedBytes,
 };
-pub(crate) use macros::{TagSet, Tagged, format_of, layout, layouts};
-pub(crate) use value::{Field, ListItem, newtypes};
+pub use macros::{TagSet, Tagged, format_of, layout, layouts};
+pub(crate) use value::newtypes;
+pub use value::{Field, ListItem};
 
 use crate::Error;
 

@@ -22,7 +22,7 @@ use super::{Fields, Malformed, Sink};
 use crate::Level;
 
 /// A value that can be stored as a field. Decoding never panics, and checks each length before allocating.
-pub(crate) trait Field: Sized {
+pub trait Field: Sized {
     /// Writes the value.
     fn write_to(&self, out: &mut impl Sink);
 
@@ -36,7 +36,7 @@ pub(crate) trait Field: Sized {
 }
 
 /// A field that can be an item of a list.
-pub(crate) trait ListItem: Field {
+pub trait ListItem: Field {
     /// A lower bound on the encoded length of one list item. The decoder uses it to avoid allocating room for more
     /// items than the remaining input could hold.
     const LEN_MIN: usize;

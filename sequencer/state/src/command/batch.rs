@@ -34,11 +34,14 @@ const BATCH_HEADER_LEN: usize = 16;
 /// The size of the header that precedes each command's fields.
 const COMMAND_HEADER_LEN: usize = 8;
 /// The number of bytes before a send's body, including the command header.
-pub(crate) const SEND_HEADER_LEN: usize = COMMAND_HEADER_LEN + 64;
+#[doc(hidden)]
+pub const SEND_HEADER_LEN: usize = COMMAND_HEADER_LEN + 64;
 /// The number of bytes before an edit's record body, including the command header.
-pub(crate) const EDIT_HEADER_LEN: usize = COMMAND_HEADER_LEN + 56;
+#[doc(hidden)]
+pub const EDIT_HEADER_LEN: usize = COMMAND_HEADER_LEN + 56;
 /// The number of bytes before an imported record's body, including the command header.
-pub(crate) const IMPORTED_RECORD_HEADER_LEN: usize = COMMAND_HEADER_LEN + 98;
+#[doc(hidden)]
+pub const IMPORTED_RECORD_HEADER_LEN: usize = COMMAND_HEADER_LEN + 98;
 
 /// Kind bytes of the commands that are looked up by their offset in an entry. They match the tags in the layouts of
 /// [`Command`].
@@ -165,7 +168,8 @@ pub fn send_at(payload: &Bytes, offset: u32) -> Result<Send, Malformed> {
 
 /// Decodes the edit at `offset` in an entry's payload, and returns it with its record body. `None` if the command there
 /// is not an edit.
-pub(crate) fn decode_edit_at(payload: &Bytes, offset: u32) -> Result<Option<(Edit, Bytes)>, Malformed> {
+#[doc(hidden)]
+pub fn decode_edit_at(payload: &Bytes, offset: u32) -> Result<Option<(Edit, Bytes)>, Malformed> {
     let (head, end) = CommandHeader::read(payload, offset as usize)?;
     if head.kind != EDIT_COMMAND_KIND {
         return Ok(None);
@@ -175,7 +179,8 @@ pub(crate) fn decode_edit_at(payload: &Bytes, offset: u32) -> Result<Option<(Edi
 }
 
 /// Decodes the imported record at `offset` in an entry's payload. `None` if the command there is of another kind.
-pub(crate) fn decode_imported_record_at(payload: &Bytes, offset: u32) -> Result<Option<ImportedRecord>, Malformed> {
+#[doc(hidden)]
+pub fn decode_imported_record_at(payload: &Bytes, offset: u32) -> Result<Option<ImportedRecord>, Malformed> {
     let (head, end) = CommandHeader::read(payload, offset as usize)?;
     let mut fields = head.fields(&payload[..end]);
     let Some(record) = ImportedRecord::read_layout(head.kind, &mut fields)? else { return Ok(None) };
@@ -187,7 +192,8 @@ pub(crate) fn decode_imported_record_at(payload: &Bytes, offset: u32) -> Result<
 
 /// Validates a whole entry payload before any of its commands is applied. `Send` commands are only checked for length;
 /// other commands are decoded.
-pub(crate) fn check(payload: &[u8]) -> Result<ValidatedBatch<'_>, Malformed> {
+#[doc(hidden)]
+pub fn check(payload: &[u8]) -> Result<ValidatedBatch<'_>, Malformed> {
     let mut fields = Fields::new(payload, 0);
     let [version, flags, r0, r1] = fields.array("a batch")?;
     if version != BATCH_FORMAT_VERSION || flags != 0 || (r0, r1) != (0, 0) {
@@ -215,7 +221,8 @@ pub(crate) fn check(payload: &[u8]) -> Result<ValidatedBatch<'_>, Malformed> {
 }
 
 /// A validated payload. Yields its commands in order, each with its offset.
-pub(crate) struct ValidatedBatch<'a> {
+#[doc(hidden)]
+pub struct ValidatedBatch<'a> {
     /// The entry's timestamp, from the clock of the node that proposed it.
     pub time: TimeMs,
     /// The number of commands that have not been read yet.
@@ -242,7 +249,8 @@ impl<'a> ValidatedBatch<'a> {
 }
 
 /// A command as passed to the state machine: either a zero-copy view of a `Send`, or a decoded command.
-pub(crate) enum CommandView<'a> {
+#[doc(hidden)]
+pub enum CommandView<'a> {
     /// A send command, which is read in place from the log entry's payload, without copying.
     Send(SendView<'a>),
     /// A command that has no variant of its own here, fully decoded.
@@ -314,7 +322,8 @@ impl CommandHeader {
 ///      | u128            |            |               |
 ///      +-----------------+------------+---------------+--------
 /// ```
-pub(crate) struct SendView<'a> {
+#[doc(hidden)]
+pub struct SendView<'a> {
     fields: &'a [u8; 64],
     kind: u8,
     body_offset: usize,

@@ -30,7 +30,8 @@ pub enum MapStep {
 
 impl MapStep {
     /// The command that stores the map `after`, in place of one with the placement `before`.
-    pub(crate) fn storing(before: &Placement, after: ClusterMap) -> MapStep {
+    #[doc(hidden)]
+    pub fn storing(before: &Placement, after: ClusterMap) -> MapStep {
         if after.placement.is_empty() {
             MapStep::Write(after)
         } else {

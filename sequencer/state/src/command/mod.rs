@@ -20,7 +20,8 @@
 
 mod account;
 mod backend;
-pub(crate) mod batch;
+#[doc(hidden)]
+pub mod batch;
 mod bot;
 mod cluster;
 mod contact;
@@ -369,7 +370,8 @@ impl Command {
     /// Returns the fields used to detect a retry of this command: its conversation, and `checked_upto`, the newest
     /// segment file already searched for a duplicate. Only commands that have an idempotency key and append a record
     /// have these fields. Returns `None` for other commands, and also for sends.
-    pub(crate) fn dedup_fields_mut(&mut self) -> Option<(ConversationId, &mut u64)> {
+    #[doc(hidden)]
+    pub fn dedup_fields_mut(&mut self) -> Option<(ConversationId, &mut u64)> {
         match self {
             Command::Recall(recall) => Some((recall.conversation, &mut recall.checked_upto)),
             Command::GroupEdit(edit) => Some((edit.group, &mut edit.checked_upto)),

@@ -1,5 +1,5 @@
 //! The steps by which an erasure removes copies of a user's text, such as quotes and forwards. See
-//! [`crate::redaction`].
+//! `sequencer::redaction`.
 
 use logstore::id::{ConversationId, LogIndex, SeqId, UserId};
 

@@ -19,15 +19,22 @@ use crate::codec::{Field, Fields, ImpliedValue, ListItem, Malformed, Sink, layou
 pub struct ClusterMap {
     /// The map's version, which starts at 1 and rises with each write. It does not change when a shard reports that its
     /// membership matches the plan.
-    pub(crate) version: u64,
+    #[doc(hidden)]
+    pub version: u64,
     /// The number of data shards. Their ids start at 0.
-    pub(crate) shards: u16,
-    pub(crate) nodes: Vec<NodeRecord>,
-    pub(crate) removed: Vec<RemovedNode>,
+    #[doc(hidden)]
+    pub shards: u16,
+    #[doc(hidden)]
+    pub nodes: Vec<NodeRecord>,
+    #[doc(hidden)]
+    pub removed: Vec<RemovedNode>,
     /// The removal or replacement in progress.
-    pub(crate) removal: Option<NodeRemoval>,
-    pub(crate) plan: Plan,
-    pub(crate) placement: Placement,
+    #[doc(hidden)]
+    pub removal: Option<NodeRemoval>,
+    #[doc(hidden)]
+    pub plan: Plan,
+    #[doc(hidden)]
+    pub placement: Placement,
 }
 
 /// A node of the cluster.
@@ -93,7 +100,8 @@ pub enum MediaDisposition {
 
 /// A removal or replacement of a node that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct NodeRemoval {
+#[doc(hidden)]
+pub struct NodeRemoval {
     pub(crate) node: NodeId,
     pub(crate) successor: Successor,
     pub(crate) media: MediaDisposition,
@@ -101,7 +109,8 @@ pub(crate) struct NodeRemoval {
 
 /// The replacement for a node that is being removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Successor {
+#[doc(hidden)]
+pub enum Successor {
     /// The node is removed without a replacement.
     Nobody,
     /// The node will be replaced by whichever node joins the cluster next.
@@ -114,17 +123,18 @@ pub(crate) enum Successor {
 /// The placement plan: the replicas that each shard should have. In a cluster with a replica count it applies only to
 /// the meta shard, and `voters` are the nodes from which the meta shard's voters are chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Plan {
+#[doc(hidden)]
+pub struct Plan {
     /// The sequence number of this replica placement plan, starting at 1.
-    pub(crate) number: u64,
+    pub number: u64,
     /// The replicas that every shard should have. Those that are not listed as voters are Raft learners.
-    pub(crate) replicas: Vec<ReplicaId>,
+    pub replicas: Vec<ReplicaId>,
     /// The voting replicas of every shard other than the meta shard, which holds the cluster map.
-    pub(crate) voters: Vec<ReplicaId>,
+    pub voters: Vec<ReplicaId>,
     /// The voting replicas of the meta shard, which stores the cluster map.
-    pub(crate) meta_voters: Vec<ReplicaId>,
+    pub meta_voters: Vec<ReplicaId>,
     /// The shards whose leaders have not yet reported that their Raft membership matches this plan.
-    pub(crate) pending: Vec<ShardId>,
+    pub pending: Vec<ShardId>,
 }
 
 // The row and `MapUpdate` store the placement after these fields.
@@ -235,7 +245,8 @@ impl ClusterMap {
         std::iter::successors(Some(node), heir_of).take(self.removed.len() + 1).find(|node| !self.is_removed(*node))
     }
 
-    pub(crate) fn state_of(&self, node: NodeId) -> Option<NodeState> {
+    #[doc(hidden)]
+    pub fn state_of(&self, node: NodeId) -> Option<NodeState> {
         self.node(node).map(|record| record.state)
     }
 
@@ -287,7 +298,7 @@ impl NodeState {
 
 impl Plan {
     /// The replicas that should be the Raft voters of `shard`.
-    pub(crate) fn voters_of(&self, shard: ShardId) -> &[ReplicaId] {
+    pub fn voters_of(&self, shard: ShardId) -> &[ReplicaId] {
         if shard == ShardId::META { &self.meta_voters } else { &self.voters }
     }
 

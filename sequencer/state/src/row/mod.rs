@@ -56,9 +56,11 @@ pub use shard::unfinished::{Begun, Unfinished};
 pub use shard::{EndedGeneration, Figures, ShardRow};
 
 pub(crate) use account::is_valid_user_id;
-pub(crate) use cluster::{NodeRemoval, Plan, Successor};
+#[doc(hidden)]
+pub use cluster::{NodeRemoval, Plan, Successor};
 pub(crate) use message::changes::user_reactions_row_key;
 pub(crate) use message::key::MessageKey;
-pub(crate) use placement::{Placement, ShardPlan};
+#[doc(hidden)]
+pub use placement::{Placement, ShardPlan};
 
 pub use skein_model::{Friendship, WhoMayWrite, WhoSees};

@@ -19,7 +19,8 @@ use crate::codec::{ListItem, layout, layouts};
 
 /// Which nodes hold which shards. The default value means that every node holds every shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Placement {
+#[doc(hidden)]
+pub struct Placement {
     /// The number of nodes that hold each data shard. `None` means all nodes.
     pub(crate) replica_count: Option<u8>,
     /// The zone of each node that has one.
@@ -27,23 +28,24 @@ pub(crate) struct Placement {
     /// The nodes that have not answered for so long that their replicas are rebuilt elsewhere.
     pub(crate) silent: Vec<NodeId>,
     /// For each data shard, the nodes that should hold it. The first should lead it.
-    pub(crate) targets: Vec<Vec<NodeId>>,
+    pub targets: Vec<Vec<NodeId>>,
     /// The plan of each data shard.
-    pub(crate) plans: Vec<ShardPlan>,
+    pub plans: Vec<ShardPlan>,
 }
 
 /// The replicas of one data shard, and their roles in the move that is in progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct ShardPlan {
+#[doc(hidden)]
+pub struct ShardPlan {
     /// The number of times that this plan has been written. Each write is a compare-and-swap on it.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// The highest generation that a replica id of this shard has had.
-    pub(crate) generation: u32,
+    pub generation: u32,
     /// Whether the shard's leader has yet to report that the Raft membership matches this plan.
-    pub(crate) is_pending: bool,
+    pub is_pending: bool,
     /// The nodes that should create a replica, and have not claimed its id yet.
-    pub(crate) assigned: Vec<NodeId>,
-    pub(crate) replicas: Vec<(ReplicaId, ReplicaRole)>,
+    pub assigned: Vec<NodeId>,
+    pub replicas: Vec<(ReplicaId, ReplicaRole)>,
 }
 
 /// The role of a replica in its shard's plan.
@@ -84,8 +86,10 @@ pub struct MapUpdate {
 /// The next revision of one shard's plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanUpdate {
-    pub(crate) shard: ShardId,
-    pub(crate) plan: ShardPlan,
+    #[doc(hidden)]
+    pub shard: ShardId,
+    #[doc(hidden)]
+    pub plan: ShardPlan,
 }
 
 layout!(Placement { replica_count, zones, silent, targets, plans });
@@ -124,7 +128,7 @@ impl Placement {
     }
 
     /// The plan of a data shard. `None` for the meta shard, and if every node holds every shard.
-    pub(crate) fn plan(&self, shard: ShardId) -> Option<&ShardPlan> {
+    pub fn plan(&self, shard: ShardId) -> Option<&ShardPlan> {
         self.plans.get(usize::from(shard.0))
     }
 
@@ -208,19 +212,20 @@ impl ReplicaRole {
     }
 
     /// Whether a replica in this role should be a voter once the move in progress has ended.
-    pub(crate) fn is_wanted(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_wanted(self) -> bool {
         matches!(self, ReplicaRole::Joining | ReplicaRole::Voter)
     }
 }
 
 impl ShardPlan {
     /// The replicas whose role satisfies `holds`, in ascending order.
-    pub(crate) fn replicas_where(&self, holds: impl Fn(ReplicaRole) -> bool) -> impl Iterator<Item = ReplicaId> {
+    pub fn replicas_where(&self, holds: impl Fn(ReplicaRole) -> bool) -> impl Iterator<Item = ReplicaId> {
         self.replicas.iter().filter(move |(_, role)| holds(*role)).map(|(id, _)| *id)
     }
 
     /// The nodes of the replicas that have the role `wanted`.
-    pub(crate) fn nodes_with(&self, wanted: ReplicaRole) -> impl Iterator<Item = NodeId> {
+    pub fn nodes_with(&self, wanted: ReplicaRole) -> impl Iterator<Item = NodeId> {
         self.replicas_where(move |role| role == wanted).map(ReplicaId::node)
     }
 
@@ -230,11 +235,11 @@ impl ShardPlan {
     }
 
     /// The nodes to which the shard is being copied.
-    pub(crate) fn copying_nodes(&self) -> impl Iterator<Item = NodeId> {
+    pub fn copying_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.assigned.iter().copied().chain(self.nodes_with(ReplicaRole::Joining))
     }
 
-    pub(crate) fn role_of(&self, replica: ReplicaId) -> Option<ReplicaRole> {
+    pub fn role_of(&self, replica: ReplicaId) -> Option<ReplicaRole> {
         self.replicas.iter().find(|(id, _)| *id == replica).map(|(_, role)| *role)
     }
 

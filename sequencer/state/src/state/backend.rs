@@ -22,12 +22,14 @@ impl ShardState {
     }
 
     /// The ids of the accounts whose rows are in memory, unordered.
-    pub(crate) fn accounts_in_memory(&self) -> impl Iterator<Item = UserId> {
+    #[doc(hidden)]
+    pub fn accounts_in_memory(&self) -> impl Iterator<Item = UserId> {
         self.users.iter().map(|(user, _)| *user)
     }
 
     /// The ids of the conversations whose rows are in memory, unordered.
-    pub(crate) fn conversations_in_memory(&self) -> impl Iterator<Item = ConversationId> {
+    #[doc(hidden)]
+    pub fn conversations_in_memory(&self) -> impl Iterator<Item = ConversationId> {
         self.conversations.iter().map(|(id, _)| *id)
     }
 

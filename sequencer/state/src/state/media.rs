@@ -87,7 +87,8 @@ impl ShardState {
     }
 
     /// Overwrites a file's row without a log entry. Use it only during a restore, before any node runs the shard.
-    pub(crate) fn overwrite_media(&mut self, media: MediaId, row: MediaRow) {
+    #[doc(hidden)]
+    pub fn overwrite_media(&mut self, media: MediaId, row: MediaRow) {
         self.media.insert(media, row);
     }
 

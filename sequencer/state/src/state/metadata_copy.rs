@@ -10,18 +10,21 @@ use crate::state::ShardState;
 use crate::{Outcome, Refusal};
 
 /// The shard whose metadata is the cluster's.
-pub(crate) const METADATA_SHARD: ShardId = ShardId(0);
+#[doc(hidden)]
+pub const METADATA_SHARD: ShardId = ShardId(0);
 
 /// The cluster metadata at one point in the first shard's log.
 #[derive(Clone, Default)]
-pub(crate) struct VersionedMetadata {
-    pub(crate) items: ClusterMetadata,
-    pub(crate) index: LogIndex,
+#[doc(hidden)]
+pub struct VersionedMetadata {
+    pub items: ClusterMetadata,
+    pub index: LogIndex,
 }
 
 impl ShardState {
     /// The cluster metadata: the original in the first shard, or the copy in the meta shard.
-    pub(crate) fn versioned_metadata(&self) -> VersionedMetadata {
+    #[doc(hidden)]
+    pub fn versioned_metadata(&self) -> VersionedMetadata {
         let index = if self.shard() == ShardId::META { self.metadata_copied_upto() } else { self.applied() };
         VersionedMetadata { items: self.facts.clone(), index }
     }

@@ -28,7 +28,8 @@ mod bot;
 mod cluster;
 mod contact;
 mod conversation;
-pub(crate) mod engine;
+#[doc(hidden)]
+pub mod engine;
 mod group;
 mod import;
 mod media;
@@ -66,31 +67,38 @@ pub use crate::row::{
     Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees, name_home,
 };
 use account::redaction::UnsealedRedactions;
-pub(crate) use account::redaction::{greeting_author, redacted_rows, text_hash};
+#[doc(hidden)]
+pub use account::redaction::{greeting_author, redacted_rows, text_hash};
 pub(crate) use engine::apply::keys_of_entry;
 use engine::dedup::Dedup;
 pub use engine::dedup::SKEW_MS;
 pub use engine::effect::OutboxRow;
-pub(crate) use engine::excerpt::{ExcerptRequest, StateExcerpt};
+#[doc(hidden)]
+pub use engine::excerpt::{ExcerptRequest, StateExcerpt};
 pub use engine::frozen::FrozenGeneration;
 use engine::frozen::NonTableStateSnapshot;
 pub use engine::keys::keys;
 use engine::member_index::{MemberIndex, direct_conversation_users};
-pub(crate) use engine::memory::StateMemory;
+#[doc(hidden)]
+pub use engine::memory::StateMemory;
 /// The former name of [`prefetch_rows_of`].
 pub use engine::prefetch_user::prefetch_rows_of as ask_for_rows_of;
 pub use engine::prefetch_user::prefetch_rows_of;
 pub use engine::rebuild::{Rebuild, WindowPart};
-pub(crate) use engine::source::{NothingSealed, StateSource};
+#[doc(hidden)]
+pub use engine::source::{NothingSealed, StateSource};
 /// The former name of [`StateView`].
 pub use engine::view::StateView as Look;
 pub use engine::view::{Brought, MembersAfter, Missing, StateView};
-pub(crate) use engine::view::{MemberRangeRequest, StoredMembersPage};
+#[doc(hidden)]
+pub use engine::view::{MemberRangeRequest, StoredMembersPage};
 pub use group::succession::HeirSearch;
 pub use message::body::{changed_by, without_content};
-pub(crate) use message::generated::{RecordHeaderFields, duplicate_or_conflict, head_fields_of};
+#[doc(hidden)]
+pub use message::generated::{RecordHeaderFields, duplicate_or_conflict, head_fields_of};
 pub use message::signal::{UNREAD_SIGNALS_FOR_FRIENDS_MAX, UNREAD_SIGNALS_MAX};
-pub(crate) use metadata_copy::{METADATA_SHARD, VersionedMetadata};
+#[doc(hidden)]
+pub use metadata_copy::{METADATA_SHARD, VersionedMetadata};
 
 /// The state of one shard.
 pub struct ShardState {
@@ -148,7 +156,7 @@ impl ShardState {
     }
 
     /// Creates the state before the first entry, with `below` as the source of rows on disk. Applying an entry never
-    /// reads from `below`: it asserts that [`crate::store::Prefetch`] has already loaded the rows.
+    /// reads from `below`: it asserts that [`Prefetch`](engine::prefetch::Prefetch) has already loaded the rows.
     pub fn above(shard: ShardId, below: Arc<dyn StateSource>) -> ShardState {
         ShardState {
             own: OwnRow::new(shard),
@@ -306,7 +314,8 @@ impl ShardState {
 
     /// The users in partition number `class` of the in-memory membership index. A user may appear more than once, but
     /// always in the same partition. Partitions are numbered from 0, and `None` is returned for a number past the last.
-    pub(crate) fn users_in_index_partition(&self, class: usize) -> Option<impl Iterator<Item = UserId>> {
+    #[doc(hidden)]
+    pub fn users_in_index_partition(&self, class: usize) -> Option<impl Iterator<Item = UserId>> {
         self.index.users_in_partition(class)
     }
 

@@ -15,11 +15,11 @@ use logstore::segment::Level;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use push_and_followers::{follow, token_change, token_effect};
-use sequencer::state::{
+use skein_state::state::{
     AccountStatus, Changed, ConversationRow, DirectRow, Interval, MemberRow, MembershipBody, NameRow, News, Peer,
     PhcMark, Profile, Reaction, Reactor, RelationRow, Role, ShardState, UserRow, WhoMayWrite, WhoSees, send_at,
 };
-use sequencer::{
+use skein_state::{
     AccountSeed, Batch, BatchBuilder, Befriended, Command, ContactChange, CountReactions, CursorMove, Edit, Effect,
     FriendStep, GroupChange, GroupEdit, GroupEdited, GroupSet, Import, ImportId, ImportedRecord, Joining, LinkId,
     MediaAbout, MediaStep, MessageName, NewMarks, Outcome, People, Personal, PersonalChange, React, Recall, Refusal,
@@ -631,9 +631,9 @@ fn an_entry_has_the_documented_byte_layout() {
     assert_eq!(payload, expected);
 }
 
-fn arbitrary_redaction() -> impl Strategy<Value = sequencer::Redaction> {
-    use sequencer::Redaction::{Record, Row, Searched};
-    use sequencer::state::Key;
+fn arbitrary_redaction() -> impl Strategy<Value = skein_state::Redaction> {
+    use skein_state::Redaction::{Record, Row, Searched};
+    use skein_state::state::Key;
     prop_oneof![
         (arbitrary_conversation_id(), any::<[u64; 2]>()).prop_map(|(conversation, [seq, part])| Record {
             conversation,

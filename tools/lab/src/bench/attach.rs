@@ -22,8 +22,8 @@ use super::report::{MeasurementTarget, Printable, print_report};
 use super::target::{ShardsArg, Target, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::lab::harness::local::LocalCluster;
-use crate::lab::load::latency::{Latency, Percentiles};
+use crate::harness::local::LocalCluster;
+use crate::load::latency::{Latency, Percentiles};
 
 /// Target for the CPU time, summed over all server processes, to connect and catch up a user with 2,000 conversations.
 const TARGET_ATTACH_CPU_MS: f64 = 20.0;

@@ -17,10 +17,10 @@ use super::send::{self, OpenLoopParams, Report};
 use super::target::{ShardsArg, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Format, GlobalOptions};
-use crate::lab::harness::child::Setting;
-use crate::lab::harness::local::LocalNode;
-use crate::lab::harness::metrics_page::MetricsPage;
-use crate::lab::load::latency::Percentiles;
+use crate::harness::child::Setting;
+use crate::harness::local::LocalNode;
+use crate::harness::metrics_page::MetricsPage;
+use crate::load::latency::Percentiles;
 
 /// Settings for the busy node: writing a segment after every 1 MiB of log and merging segments in pairs keeps
 /// background work running at any useful message rate.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use crate::lab::load::latency::Latency;
+use crate::load::latency::Latency;
 
 /// Size of the scratch file that the fsync measurement overwrites repeatedly.
 const SCRATCH_FILE_BYTES: u64 = 64 << 20;

@@ -18,8 +18,8 @@ use super::target::{ShardsArg, Target, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::open_files::connections_max;
 use crate::common::output::GlobalOptions;
-use crate::lab::harness::local::LocalNode;
-use crate::lab::load::accounts;
+use crate::harness::local::LocalNode;
+use crate::load::accounts;
 
 /// Memory target for an idle connection without TLS. The next constant is the target with TLS.
 const TARGET_PLAIN_CONNECTION_KIB: f64 = 10.0;

@@ -11,8 +11,8 @@ use super::send::setup::greet;
 use super::target::Target;
 use crate::common::admin::connect;
 use crate::common::exit::Failure;
-use crate::lab::load::accounts::{self, Account};
-use crate::lab::load::wire::Id;
+use crate::load::accounts::{self, Account};
+use crate::load::wire::Id;
 
 /// Number of members added per request. This is below the server's limit, and such a request takes an eighth of the
 /// maximum frame size.

@@ -22,8 +22,8 @@ use super::target::{Target, TargetArgs};
 use crate::common::admin::connect;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::lab::load::latency::{Latency, Percentiles};
-use crate::lab::load::poll::monotonic_ns;
+use crate::load::latency::{Latency, Percentiles};
+use crate::load::poll::monotonic_ns;
 
 /// Target: the p99 message latency during logins is at most this multiple of the p99 without logins.
 const TARGET_MESSAGE_P99_RATIO: f64 = 1.3;

@@ -7,7 +7,7 @@ use clap::{Args as ClapArgs, Subcommand};
 
 use crate::common::exit::Outcome;
 use crate::common::output::GlobalOptions;
-use crate::lab::platform::require_linux;
+use crate::platform::require_linux;
 
 mod arrivals;
 mod attach;

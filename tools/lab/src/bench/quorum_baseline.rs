@@ -24,9 +24,9 @@ use anyhow::{Context, bail};
 use clap::Args as ClapArgs;
 
 use super::cpu::StealTime;
-use crate::lab::harness::disk_syncs::{self, SyncBucket};
-use crate::lab::load::latency::{Latency, Percentiles};
-use crate::lab::load::poll::monotonic_ns;
+use crate::harness::disk_syncs::{self, SyncBucket};
+use crate::load::latency::{Latency, Percentiles};
+use crate::load::poll::monotonic_ns;
 
 /// The size of a benchmark message in the log. Each message starts with its scheduled send time.
 const MESSAGE_BYTES: usize = 256;

@@ -5,7 +5,7 @@ use super::send::sender::{LoadParameters, Senders};
 use super::send::setup::open_pairs;
 use super::target::Target;
 use crate::common::exit::Failure;
-use crate::lab::load::accounts::{self, Account};
+use crate::load::accounts::{self, Account};
 
 /// Number of writers, with one connection each.
 const WRITERS: usize = 20;

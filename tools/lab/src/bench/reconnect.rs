@@ -24,11 +24,11 @@ use super::target::{ShardsArg, Target, TargetArgs};
 use super::verdict::Verdict;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::lab::harness::disk_syncs::{self, SyncBucket};
-use crate::lab::harness::local::LocalCluster;
-use crate::lab::harness::metrics_page::MetricsPage;
-use crate::lab::load::latency::{Latency, Percentiles};
-use crate::lab::load::poll::monotonic_ns;
+use crate::harness::disk_syncs::{self, SyncBucket};
+use crate::harness::local::LocalCluster;
+use crate::harness::metrics_page::MetricsPage;
+use crate::load::latency::{Latency, Percentiles};
+use crate::load::poll::monotonic_ns;
 
 /// Target: all clients are caught up within this many seconds after their gateway is killed.
 const TARGET_CATCH_UP_SECONDS: f64 = 15.0;

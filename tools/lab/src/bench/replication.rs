@@ -19,9 +19,9 @@ use super::send::{self, OpenLoopParams, Report};
 use super::target::{ShardsArg, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::lab::harness::disk_syncs::{self, SyncBucket};
-use crate::lab::harness::local::{LocalCluster, LocalNode};
-use crate::lab::load::latency::Percentiles;
+use crate::harness::disk_syncs::{self, SyncBucket};
+use crate::harness::local::{LocalCluster, LocalNode};
+use crate::load::latency::Percentiles;
 
 /// Throughput target in messages per second (durable and delivered), for a cluster on two CPU cores with 64 messages
 /// per frame.

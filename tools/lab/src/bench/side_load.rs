@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::bench::send::plan::Window;
+use crate::bench::send::{self, OpenLoopParams, SendersAndReceivers};
+use crate::bench::target::Target;
+use crate::bench::verdict::Verdict;
 use crate::common::exit::Failure;
-use crate::lab::bench::send::plan::Window;
-use crate::lab::bench::send::{self, OpenLoopParams, SendersAndReceivers};
-use crate::lab::bench::target::Target;
-use crate::lab::bench::verdict::Verdict;
-use crate::lab::load::latency::{Latency, Percentiles};
-use crate::lab::load::poll::monotonic_ns;
+use crate::load::latency::{Latency, Percentiles};
+use crate::load::poll::monotonic_ns;
 
 /// Number of connections; half send and half receive.
 const CONNECTIONS: usize = 20;

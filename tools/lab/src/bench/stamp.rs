@@ -7,8 +7,8 @@
 //! The encoded time wraps around after nine years of uptime, and the message number after 16 million messages in a
 //! conversation.
 
-use crate::lab::load::ids::uuid_v7;
-use crate::lab::load::wire::Id;
+use crate::load::ids::uuid_v7;
+use crate::load::wire::Id;
 
 const SEND_TIME_BITS: u32 = 50;
 const SEND_TIME_SHIFT: u32 = 8;

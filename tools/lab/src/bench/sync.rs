@@ -22,8 +22,8 @@ use super::stamp::MessageStamp;
 use super::target::{Target, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::lab::load::poll::monotonic_ns;
-use crate::lab::load::wire::Id;
+use crate::load::poll::monotonic_ns;
+use crate::load::wire::Id;
 
 /// Target: the catch-up sends at most this many records per conversation. A device reads older records on demand.
 const TARGET_RECORDS_PER_CONVERSATION: f64 = 200.0;

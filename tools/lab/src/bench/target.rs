@@ -10,9 +10,9 @@ use crate::common::admin::AdminArgs;
 use crate::common::connect::resolve_server_address;
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
-use crate::lab::harness::child::get;
-use crate::lab::harness::local::{LocalCluster, LocalNode};
-use crate::lab::load::accounts::refuse_tls;
+use crate::harness::child::get;
+use crate::harness::local::{LocalCluster, LocalNode};
+use crate::load::accounts::refuse_tls;
 
 /// The `--shards` option.
 #[derive(ClapArgs, Clone, Copy, Debug, Default)]

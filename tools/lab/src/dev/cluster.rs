@@ -15,10 +15,8 @@ use super::supervisor::Supervisor;
 use super::table;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::lab::harness::nodes::{
-    ClusterChild, ClusterSpec, GatewayChild, enable_cluster_tls, place_gateways, prepare,
-};
-use crate::lab::harness::ports::{BASE_PORT_MAX, PortAllocation};
+use crate::harness::nodes::{ClusterChild, ClusterSpec, GatewayChild, enable_cluster_tls, place_gateways, prepare};
+use crate::harness::ports::{BASE_PORT_MAX, PortAllocation};
 
 /// How often the processes and the control port are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -9,8 +9,8 @@ use gateway::node::is_removed_directory;
 
 use super::control::Request;
 use super::table::Row;
-use crate::lab::harness::child::{ChildNode, get, last_log_line};
-use crate::lab::harness::nodes::{ClusterChild, GatewayChild, drain_all};
+use crate::harness::child::{ChildNode, get, last_log_line};
+use crate::harness::nodes::{ClusterChild, GatewayChild, drain_all};
 
 /// The processes of a cluster: nodes first, then gateways. Dropping it kills them.
 pub struct Supervisor {

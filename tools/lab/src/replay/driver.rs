@@ -15,11 +15,11 @@ use super::player::{ConnectionState, Group, NonSendRequest, ReplayedUser, Shared
 use super::report::Counters;
 use super::schedule::{Pacer, Schedule};
 use crate::common::exit::Failure;
-use crate::lab::load::accounts::Account;
-use crate::lab::load::chat::Chat;
-use crate::lab::load::ids::MessageIds;
-use crate::lab::load::poll::Poller;
-use crate::lab::load::wire::{Id, Link, Malformed, SendAck};
+use crate::load::accounts::Account;
+use crate::load::chat::Chat;
+use crate::load::ids::MessageIds;
+use crate::load::poll::Poller;
+use crate::load::wire::{Id, Link, Malformed, SendAck};
 
 /// The replay gives up after this long without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);

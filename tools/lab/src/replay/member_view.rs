@@ -5,7 +5,7 @@
 //! A connection receives only acks for its own messages, while the user's other connections receive the messages. Any
 //! number of the member's own messages may therefore be present or absent between two messages from others.
 
-use crate::lab::load::chat::Chat;
+use crate::load::chat::Chat;
 
 /// A member's position in a conversation.
 #[derive(Debug)]
@@ -113,7 +113,7 @@ impl MemberView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::load::chat::tests::chat;
+    use crate::load::chat::tests::chat;
 
     fn sample_chat() -> Chat {
         chat(&[("c", "ann", "0"), ("c", "bob", "1"), ("c", "bob", "2"), ("c", "ann", "3"), ("c", "bob", "4")])

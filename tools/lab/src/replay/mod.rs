@@ -16,9 +16,9 @@ use crate::common::admin::AdminArgs;
 use crate::common::connect::resolve_server_address;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Format, GlobalOptions};
-use crate::lab::load::accounts;
-use crate::lab::load::chat::Chat;
-use crate::lab::platform::require_linux;
+use crate::load::accounts;
+use crate::load::chat::Chat;
+use crate::platform::require_linux;
 use driver::{DriverError, Phase, ProgressObserver, ReplayDriver};
 pub use report::Report;
 

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 
-use crate::lab::load::accounts::{Account, client_name};
-use crate::lab::load::chat::Chat;
-use crate::lab::load::ids::MessageIds;
-use crate::lab::load::wire::{Id, Link, outgoing_bytes_max};
+use crate::load::accounts::{Account, client_name};
+use crate::load::chat::Chat;
+use crate::load::ids::MessageIds;
+use crate::load::wire::{Id, Link, outgoing_bytes_max};
 
 /// Maximum send frames in flight per connection.
 const SEND_FRAMES_IN_FLIGHT_MAX: usize = 16;

@@ -14,7 +14,7 @@ use gateway::wire::proto;
 use super::driver::{DriverError, ReplayDriver};
 use super::member_view::{RecordArrival, RecordClass};
 use super::player::NonSendRequest;
-use crate::lab::load::wire::{RecordView, decode, error_of, for_each_record, parse_step};
+use crate::load::wire::{RecordView, decode, error_of, for_each_record, parse_step};
 
 /// Retry delay after a temporary refusal, if the server specifies no delay.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -264,7 +264,7 @@ impl ReplayDriver {
         &mut self,
         user: u32,
         messages: &[u32],
-        ack: &crate::lab::load::wire::SendAck,
+        ack: &crate::load::wire::SendAck,
     ) -> Result<(), DriverError> {
         for refused in &ack.refusals {
             let refusal = require_temporary_refusal("send", refused.error.clone().unwrap_or_default())?;
@@ -399,7 +399,7 @@ impl ReplayDriver {
 
 /// Returns the seq_id at which the next history page starts, or `Break` if this page is the last.
 fn next_page_start(body: &[u8]) -> Result<ControlFlow<(), u64>, DriverError> {
-    use crate::lab::load::wire::{Fields, Value};
+    use crate::load::wire::{Fields, Value};
     let mut fields = Fields(body);
     let mut next = 0;
     while let Some((field, value)) = fields.next_field()? {

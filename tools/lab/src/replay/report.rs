@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::lab::load::chat::Chat;
-use crate::lab::load::latency::{Latency, Percentiles};
+use crate::load::chat::Chat;
+use crate::load::latency::{Latency, Percentiles};
 
 /// Maximum number of mismatches to print. Further mismatches are only counted.
 const MISMATCHES_PRINTED_MAX: u64 = 20;

@@ -11,7 +11,7 @@ use std::collections::BinaryHeap;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::lab::load::chat::Chat;
+use crate::load::chat::Chat;
 
 /// Tracks which messages of each conversation have been released, that is, allowed to be sent.
 pub struct Schedule {
@@ -90,7 +90,7 @@ impl Pacer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::load::chat::tests::chat;
+    use crate::load::chat::tests::chat;
 
     #[test]
     fn consecutive_messages_are_sent_together_and_the_next_sender_waits_to_receive_them() {

@@ -180,9 +180,9 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::lab::sizing::Args;
-    use crate::lab::sizing::fit::CostModel;
-    use crate::lab::sizing::fit::tests::cluster;
+    use crate::sizing::Args;
+    use crate::sizing::fit::CostModel;
+    use crate::sizing::fit::tests::cluster;
 
     #[derive(Parser)]
     struct Command {

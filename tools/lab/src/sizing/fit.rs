@@ -143,7 +143,7 @@ fn extrapolate([x1, x2]: [f64; 2], [y1, y2]: [f64; 2], x: f64) -> f64 {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::lab::sizing::measurements::Work;
+    use crate::sizing::measurements::Work;
 
     /// An invented cluster that carries 900,000 messages in 10 s. Every counter of [`Work`] has the given costs.
     pub fn cluster(nodes: u64, per_message: u64, idle_per_second: u64) -> ClusterWork {

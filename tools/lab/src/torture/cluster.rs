@@ -17,9 +17,9 @@ use super::network::{self, LoadBalancer, Location, Network, Placement};
 use super::node::Node;
 use super::partition::Cut;
 use crate::common::exit::Failure;
-use crate::lab::harness::disk_syncs::{self, SyncBucket};
-use crate::lab::harness::metrics_page::MetricsPage;
-use crate::lab::harness::nodes::{ClusterSpec, arguments};
+use crate::harness::disk_syncs::{self, SyncBucket};
+use crate::harness::metrics_page::MetricsPage;
+use crate::harness::nodes::{ClusterSpec, arguments};
 
 /// The nodes and standalone gateways under test. Dropping the cluster kills their processes.
 pub struct Cluster {

@@ -7,8 +7,8 @@ use anyhow::Context;
 use rustix::process::Signal;
 
 use super::network::Location;
-use crate::lab::harness::child::ChildNode;
-use crate::lab::harness::nodes::GatewayChild;
+use crate::harness::child::ChildNode;
+use crate::harness::nodes::GatewayChild;
 
 /// A standalone gateway under test. Dropping it kills its process.
 pub struct Gateway {

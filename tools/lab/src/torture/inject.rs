@@ -22,7 +22,7 @@ use super::membership::is_settled;
 use super::partition::Cut;
 use super::plan::{Injection, RECOVERY_GAP};
 use super::recorder::Recorder;
-use crate::lab::harness::child::{POLL_INTERVAL, START_TIMEOUT};
+use crate::harness::child::{POLL_INTERVAL, START_TIMEOUT};
 
 /// Injects faults into a cluster.
 pub struct Injector {

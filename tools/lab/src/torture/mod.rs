@@ -48,7 +48,7 @@ use sequencer::Level;
 
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::lab::harness::nodes::ClusterSpec;
+use crate::harness::nodes::ClusterSpec;
 use fault::FaultKind;
 use history::{History, Op};
 use plan::{Injection, PlanOptions};

@@ -14,9 +14,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::disk::Disk;
 use super::fault::FaultKind;
 use super::network::Location;
-use crate::lab::harness::child::{ChildNode, Setting, get, last_log_line};
-use crate::lab::harness::metrics_page::MetricsPage;
-use crate::lab::harness::nodes::ClusterChild;
+use crate::harness::child::{ChildNode, Setting, get, last_log_line};
+use crate::harness::metrics_page::MetricsPage;
+use crate::harness::nodes::ClusterChild;
 
 /// Configuration overrides that move journal entries to segment files every two seconds, so that restarts load segments
 /// and kills interrupt segment writes.

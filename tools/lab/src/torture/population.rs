@@ -17,7 +17,7 @@ use super::recorder::Recorder;
 use crate::common::admin::AdminArgs;
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
-use crate::lab::load::accounts::prepare;
+use crate::load::accounts::prepare;
 
 /// Range of a group's initial member count.
 const GROUP_MEMBERS: std::ops::RangeInclusive<usize> = 3..=6;

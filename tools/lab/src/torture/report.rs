@@ -9,8 +9,8 @@ use super::check::{Report, ShardFaultRecovery};
 use super::history::{History, Op};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::Format;
-use crate::lab::harness::disk_syncs::{self, SyncBucket};
-use crate::lab::load::latency::Latency;
+use crate::harness::disk_syncs::{self, SyncBucket};
+use crate::load::latency::Latency;
 
 /// The results, as `-o json` prints them.
 #[derive(Clone, Debug, Serialize)]

@@ -30,7 +30,7 @@ use super::recorder::Recorder;
 use super::upgrade::RollingUpgrade;
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
-use crate::lab::harness::disk_syncs::SyncBucket;
+use crate::harness::disk_syncs::SyncBucket;
 
 /// How long after the planned end of the load the remaining faults may take to be healed. The load continues meanwhile.
 const LAST_FAULT_TIMEOUT: Duration = Duration::from_secs(300);

@@ -122,7 +122,8 @@ impl Membership {
                 }
                 Some(ReplicaRole::Leaving) if leads() => {}
                 Some(ReplicaRole::Leaving) if !self.has_finished_requests(opener, shard) => {}
-                Some(ReplicaRole::Leaving | ReplicaRole::Retired) | None => {
+                // Leaving, retired or not in the map.
+                _ => {
                     self.assignments.lock().withdrawn_at.remove(&shard);
                     opener.close_replica(shard);
                 }

@@ -73,7 +73,8 @@ const KEY_LEN_MAX: usize = 1 + 2 + 16 + 8;
 
 impl Key {
     /// The key prefixes of the state rows that are always kept in memory.
-    pub(crate) const IN_MEMORY_KEY_PREFIXES: [[u8; 1]; 8] = [
+    #[doc(hidden)]
+    pub const IN_MEMORY_KEY_PREFIXES: [[u8; 1]; 8] = [
         [TABLE_OUTBOX],
         [TABLE_OUTBOX_PAGE],
         [TABLE_INBOX],
@@ -85,7 +86,8 @@ impl Key {
     ];
 
     /// Key prefixes of the rows that track the delivery of messages between shards (effects).
-    pub(crate) const CROSS_SHARD_DELIVERY_KEY_PREFIXES: [[u8; 1]; 3] = [[TABLE_OUTBOX], [TABLE_INBOX], [TABLE_SHARD]];
+    #[doc(hidden)]
+    pub const CROSS_SHARD_DELIVERY_KEY_PREFIXES: [[u8; 1]; 3] = [[TABLE_OUTBOX], [TABLE_INBOX], [TABLE_SHARD]];
 
     /// The key's bytes.
     pub fn encode(&self) -> Bytes {
@@ -191,23 +193,27 @@ impl Key {
     }
 
     /// Start of the key range of the rows that record, for compaction, what was trimmed, recalled or erased.
-    pub(crate) fn removal_keys_start() -> Bytes {
+    #[doc(hidden)]
+    pub fn removal_keys_start() -> Bytes {
         Bytes::from_static(&[TABLE_TRIMMED])
     }
 
     /// The exclusive end of the key range that holds the removal rows. These rows tell compaction what was trimmed,
     /// recalled or erased.
-    pub(crate) fn removal_keys_end() -> Bytes {
+    #[doc(hidden)]
+    pub fn removal_keys_end() -> Bytes {
         Bytes::from_static(&[TABLE_ERASED + 1])
     }
 
     /// The key range of the rows that store each conversation's message lifetimes. Compaction reads these rows.
-    pub(crate) fn lifetime_key_range() -> [Bytes; 2] {
+    #[doc(hidden)]
+    pub fn lifetime_key_range() -> [Bytes; 2] {
         [TABLE_MESSAGE_LIFETIMES, TABLE_MESSAGE_LIFETIMES + 1].map(|table| Bytes::copy_from_slice(&[table]))
     }
 
     /// The key range of the redaction rows. Each such row tells compaction to drop a copy of an erased user's text.
-    pub(crate) fn redaction_key_range() -> [Bytes; 2] {
+    #[doc(hidden)]
+    pub fn redaction_key_range() -> [Bytes; 2] {
         [TABLE_REDACTED, TABLE_REDACTED + 1].map(|table| Bytes::copy_from_slice(&[table]))
     }
 

@@ -18,7 +18,8 @@ pub struct InboxRow {
 impl InboxRow {
     /// Returns the inbox row after it receives `count` cross-shard messages, whose sequence numbers start at `first`.
     /// Returns `None` if the messages come from an older `incarnation` of the sender (one from before a restore).
-    pub(crate) fn after(self, incarnation: u64, first: u64, count: u64) -> Result<Option<InboxRow>, Refusal> {
+    #[doc(hidden)]
+    pub fn after(self, incarnation: u64, first: u64, count: u64) -> Result<Option<InboxRow>, Refusal> {
         if incarnation < self.incarnation {
             return Ok(None);
         }

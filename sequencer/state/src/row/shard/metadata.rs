@@ -55,12 +55,14 @@ impl ClusterMetadata {
     }
 
     /// Whether `earlier` is a clone of this value, and no item has been set since, not even to a value that it had before.
-    pub(crate) fn is_untouched_since(&self, earlier: &ClusterMetadata) -> bool {
+    #[doc(hidden)]
+    pub fn is_untouched_since(&self, earlier: &ClusterMetadata) -> bool {
         self.by_name.as_ref().map(Arc::as_ptr) == earlier.by_name.as_ref().map(Arc::as_ptr)
     }
 
     /// Sets the cluster metadata item `name` to `value`, or deletes the item if `value` is `None`.
-    pub(crate) fn set(&mut self, name: String, value: Option<String>) -> Result<(), Refusal> {
+    #[doc(hidden)]
+    pub fn set(&mut self, name: String, value: Option<String>) -> Result<(), Refusal> {
         let is_new = self.get(&name).is_none();
         let is_refused = match &value {
             Some(value) => !is_within_size_limit(&name, value) || is_new && self.iter().count() >= ClusterMetadata::MAX,

@@ -28,7 +28,8 @@ pub struct OwnRow {
     /// The timestamp (ms since the epoch) and counter of the last user id issued.
     pub(crate) last_user: (u64, u16),
     /// The number of countable messages (those that count as unread) that the shard has ever accepted.
-    pub(crate) stored: u64,
+    #[doc(hidden)]
+    pub stored: u64,
     /// A running hash of all records that the shard has ever accepted, in order.
     pub(crate) accepted: u64,
     /// The segment merges (compactions) that commands in the shard's log have scheduled.
@@ -125,7 +126,8 @@ impl OwnRow {
 
     /// Returns the shard's log time after it applies an entry. `log` is the log time so far, and `entry` is the entry's
     /// timestamp.
-    pub(crate) fn advance_log_time(log: TimeMs, entry: TimeMs) -> TimeMs {
+    #[doc(hidden)]
+    pub fn advance_log_time(log: TimeMs, entry: TimeMs) -> TimeMs {
         log.max(entry.min(TIME_MAX))
     }
 
@@ -146,7 +148,8 @@ impl OwnRow {
 
     /// Marks all record ids up to `record` and all user ids up to `user` as used, whichever shard issued them, so that
     /// later ids are higher.
-    pub(crate) fn reserve_ids_upto(&mut self, record: ServerMsgId, user: UserId) {
+    #[doc(hidden)]
+    pub fn reserve_ids_upto(&mut self, record: ServerMsgId, user: UserId) {
         let taken = |ms: u64, per_ms: u16| (ms, per_ms - 1);
         self.last_record = self.last_record.max(taken(record.0 >> 22, OwnRow::RECORD_IDS_PER_MS));
         self.last_user = self.last_user.max(taken(user.0 >> 21, OwnRow::USER_IDS_PER_MS));

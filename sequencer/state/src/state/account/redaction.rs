@@ -78,7 +78,8 @@ impl ShardState {
 /// Returns the rows to write when a [`Redaction::Row`] in log entry `index` removes an erased user's text from the row
 /// at `key`. Returns none if that row does not exist. `get` is called to read that row and, if it is a `ReactorsRow`,
 /// also the message's `ChangesRow`.
-pub(crate) fn redacted_rows(
+#[doc(hidden)]
+pub fn redacted_rows(
     user: UserId,
     key: &Key,
     texts: &[u64],
@@ -112,7 +113,8 @@ pub(crate) fn redacted_rows(
 }
 
 /// If the effect carries the greeting text of a friend request, returns the author of that text.
-pub(crate) fn greeting_author(effect: &Effect) -> Option<UserId> {
+#[doc(hidden)]
+pub fn greeting_author(effect: &Effect) -> Option<UserId> {
     match effect {
         Effect::Befriended(change) if !change.greeting.is_empty() => Some(change.by),
         _ => None,
@@ -192,6 +194,7 @@ fn clear_unused_reactions(changes: &mut ChangesRow) {
 }
 
 /// Hashes a text, so that a redaction can identify the text without containing it.
-pub(crate) fn text_hash(text: &str) -> u64 {
+#[doc(hidden)]
+pub fn text_hash(text: &str) -> u64 {
     xxh3_64(text.as_bytes())
 }

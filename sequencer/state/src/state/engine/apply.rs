@@ -99,7 +99,8 @@ impl ShardState {
     }
 
     /// Whether all state rows that the log entry uses are in memory.
-    pub(crate) fn has_rows_in_memory(&self, payload: &Bytes) -> bool {
+    #[doc(hidden)]
+    pub fn has_rows_in_memory(&self, payload: &Bytes) -> bool {
         let mut near = true;
         if !self.is_whole() {
             keys_of_entry(payload, &mut |key| near = near && self.is_near(&key));

@@ -167,7 +167,8 @@ impl ShardState {
 
     /// Overwrites the record of which messages were received from shard `from`, without writing a log entry. Use it
     /// only during a restore, before any node runs the shard.
-    pub(crate) fn overwrite_effect_inbox(&mut self, from: ShardId, row: InboxRow) {
+    #[doc(hidden)]
+    pub fn overwrite_effect_inbox(&mut self, from: ShardId, row: InboxRow) {
         self.inboxes.insert(from, row);
     }
 

@@ -27,7 +27,8 @@ const RESIDENT_KEYS: [Key; 3] = [Key::Shard, Key::Figures, Key::Followers];
 
 /// The rows and index lookups that a reader asks a replica for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ExcerptRequest {
+#[doc(hidden)]
+pub struct ExcerptRequest {
     rows: Vec<Key>,
     /// The users whose conversations are wanted.
     places: Vec<UserId>,
@@ -35,7 +36,8 @@ pub(crate) struct ExcerptRequest {
 }
 
 /// A replica's response to an [`ExcerptRequest`]. Each list is in the order of the request.
-pub(crate) struct ExcerptResponse {
+#[doc(hidden)]
+pub struct ExcerptResponse {
     /// The rows of `RESIDENT_KEYS`, followed by the requested rows.
     rows: Vec<Option<Row>>,
     places: Vec<Vec<ConversationId>>,
@@ -46,7 +48,8 @@ pub(crate) struct ExcerptResponse {
 }
 
 /// A part of a remote shard's state.
-pub(crate) struct StateExcerpt {
+#[doc(hidden)]
+pub struct StateExcerpt {
     /// A state with empty tables, which holds only the resident rows.
     state: ShardState,
     rows: Brought,
@@ -55,7 +58,7 @@ pub(crate) struct StateExcerpt {
 
 impl ExcerptRequest {
     /// Adds the rows that a read found missing.
-    pub(crate) fn add(&mut self, missing: Missing) {
+    pub fn add(&mut self, missing: Missing) {
         fn merge<T: Ord>(all: &mut Vec<T>, more: Vec<T>) {
             all.extend(more);
             all.sort_unstable();
@@ -67,7 +70,7 @@ impl ExcerptRequest {
     }
 
     /// Copies the requested rows from a view of a local replica.
-    pub(crate) fn read(&self, view: &StateView<'_>) -> ExcerptResponse {
+    pub fn read(&self, view: &StateView<'_>) -> ExcerptResponse {
         let page = |range: &MemberRangeRequest| {
             let page = view.members_after(range.group, range.after, range.rows_max);
             StoredMembersPage { users: page.users, upto: page.next_after }
@@ -85,7 +88,7 @@ impl ExcerptRequest {
 
 impl ExcerptResponse {
     /// Encodes the response for [`StateExcerpt::decode`].
-    pub(crate) fn write_to(&self, out: &mut impl Sink) {
+    pub fn write_to(&self, out: &mut impl Sink) {
         for row in &self.rows {
             out.option(row.as_ref(), |out, row| out.sized_bytes(&row.encode()));
         }
@@ -98,7 +101,7 @@ impl ExcerptResponse {
 
 impl StateExcerpt {
     /// A view in which every row is missing. Running a read on it finds the first rows to fetch.
-    pub(crate) fn empty_view() -> StateView<'static> {
+    pub fn empty_view() -> StateView<'static> {
         static EMPTY: LazyLock<StateExcerpt> = LazyLock::new(|| StateExcerpt::empty(ShardId(0)));
         let view = LazyLock::force(&EMPTY).view();
         view.list_as_missing(Key::Shard);
@@ -106,7 +109,7 @@ impl StateExcerpt {
     }
 
     /// Decodes a replica's response to `request`.
-    pub(crate) fn decode(shard: ShardId, request: &ExcerptRequest, bytes: &Bytes) -> Result<StateExcerpt, Malformed> {
+    pub fn decode(shard: ShardId, request: &ExcerptRequest, bytes: &Bytes) -> Result<StateExcerpt, Malformed> {
         let (mut excerpt, mut f) = (StateExcerpt::empty(shard), Fields::new(bytes, 0));
         for key in RESIDENT_KEYS.iter().chain(&request.rows) {
             let row = f.option(|f| Row::decode(key, f.sized_bytes()?))?;
@@ -126,7 +129,7 @@ impl StateExcerpt {
     }
 
     /// A view of the excerpt.
-    pub(crate) fn view(&self) -> StateView<'_> {
+    pub fn view(&self) -> StateView<'_> {
         StateView::of_remote_shard(&self.state, &self.rows, &self.outbox_targets)
     }
 

@@ -14,19 +14,21 @@ use crate::state::{Brought, ShardState, StateSource};
 
 /// Estimates of the memory that a shard's state holds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct StateMemory {
+#[doc(hidden)]
+pub struct StateMemory {
     /// Memory, in bytes, used by the message ids kept to recognize retries (the dedup window), plus older ids whose
     /// segment file is not yet listed in the manifest.
-    pub(crate) dedup_bytes: u64,
+    pub dedup_bytes: u64,
     /// Bytes of the state rows changed since the last `Seal` command (a flush of the journal to a segment).
-    pub(crate) written_row_bytes: u64,
+    pub written_row_bytes: u64,
     /// Bytes of the cached state rows that have not changed since the last `Seal` command, plus unused table capacity.
-    pub(crate) cached_row_bytes: u64,
+    pub cached_row_bytes: u64,
 }
 
 impl ShardState {
     /// The memory that the state holds now.
-    pub(crate) fn memory(&self) -> StateMemory {
+    #[doc(hidden)]
+    pub fn memory(&self) -> StateMemory {
         let tables = [
             self.conversations.memory_bytes(),
             self.members.memory_bytes(),
@@ -51,19 +53,22 @@ impl ShardState {
 
     /// The log timestamp at which the oldest message ids in the dedup window expire. They are removed when an entry
     /// with a later timestamp is applied. `None` if the window has no ids from before the last `Seal` command.
-    pub(crate) fn dedup_expiry(&self) -> Option<TimeMs> {
+    #[doc(hidden)]
+    pub fn dedup_expiry(&self) -> Option<TimeMs> {
         self.dedup.expiry()
     }
 
     /// Whether [`ShardState::compact_dedup`] has work to do on the table of message ids that is used to recognize
     /// retries.
-    pub(crate) fn can_compact_dedup(&self) -> bool {
+    #[doc(hidden)]
+    pub fn can_compact_dedup(&self) -> bool {
         self.dedup.can_compact(self.released)
     }
 
     /// Frees the memory of message ids that are too old for the deduplication window and can already be read from
     /// segment files. Also shrinks the hash index of ids incrementally. The window itself does not change.
-    pub(crate) fn compact_dedup(&mut self) {
+    #[doc(hidden)]
+    pub fn compact_dedup(&mut self) {
         self.dedup.compact(self.released);
     }
 
@@ -87,7 +92,8 @@ impl ShardState {
 
     /// Sets the source from which on-disk state rows are read. The source must have every row written up to the last
     /// flush to a segment (`Seal` command).
-    pub(crate) fn set_on_disk_state_source(&mut self, below: Arc<dyn StateSource>) {
+    #[doc(hidden)]
+    pub fn set_on_disk_state_source(&mut self, below: Arc<dyn StateSource>) {
         self.released = self.generation() - 1;
         self.below = below;
     }
@@ -218,7 +224,8 @@ impl ShardState {
     /// `brought` holds state rows that were just read from disk. This method caches those of them that every sign-in,
     /// subscription and list request needs, as far as the cache has room. It does nothing if newer versions of the rows
     /// may have been evicted since the read.
-    pub(crate) fn cache_loaded_rows(&mut self, brought: Brought) {
+    #[doc(hidden)]
+    pub fn cache_loaded_rows(&mut self, brought: Brought) {
         if brought.as_of < self.released {
             return;
         }

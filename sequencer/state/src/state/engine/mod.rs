@@ -7,8 +7,9 @@
 //! | `dedup` | The recently accepted message ids |
 //! | `effect` | Outboxes and inboxes, which apply each cross-shard message once and in order |
 //! | `memory`, `source` | Which rows are in memory, and the interface to those that are only in files |
-//! | `view`, `member_index` | Reads of a state whose rows may be in files; the index of memberships |
+//! | `view`, `view_rows`, `member_index` | Reads of a state whose rows may be in files; the index of memberships |
 //! | `excerpt` | The rows that a replica sends to a reader on another node |
+//! | `prefetch` | Loading the rows of an entry before it is applied |
 //! | `prefetch_sends`, `prefetch_user` | CPU cache prefetching for applying sends and for subscribing a user |
 //! | `frozen`, `rebuild` | The changed rows that a `Seal` command writes to a segment; rebuilding a state from segments |
 //! | `digest` | A hash of the state that is equal on all replicas |
@@ -22,9 +23,13 @@ pub(super) mod frozen;
 pub(super) mod keys;
 pub(super) mod member_index;
 pub(super) mod memory;
+pub mod prefetch;
 pub(super) mod prefetch_sends;
 pub(super) mod prefetch_user;
 pub(super) mod rebuild;
-pub(crate) mod row;
-pub(crate) mod source;
+#[doc(hidden)]
+pub mod row;
+#[doc(hidden)]
+pub mod source;
 pub(super) mod view;
+mod view_rows;

@@ -27,7 +27,8 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use logstore::id::LogIndex;
 
-use super::{Row, StateSource};
+use super::row::Row;
+use super::source::StateSource;
 use crate::state::{Key, ShardState, keys_of_entry};
 
 /// The memory overhead of keeping a prefetched row pinned in memory, excluding the row itself. Its key takes one entry

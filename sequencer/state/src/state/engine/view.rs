@@ -35,23 +35,29 @@ use crate::{GroupChange, Outcome, Refusal};
 pub struct Brought {
     /// The loaded rows all include the changes up to the `Seal` command (a flush of the journal to a segment) with this
     /// number. It is the highest number for which that holds.
-    pub(crate) as_of: u64,
-    pub(crate) rows: HashMap<Key, Option<Row>>,
-    pub(crate) places: HashMap<UserId, Vec<ConversationId>>,
-    pub(crate) members: HashMap<MemberRangeRequest, StoredMembersPage>,
+    #[doc(hidden)]
+    pub as_of: u64,
+    #[doc(hidden)]
+    pub rows: HashMap<Key, Option<Row>>,
+    #[doc(hidden)]
+    pub places: HashMap<UserId, Vec<ConversationId>>,
+    #[doc(hidden)]
+    pub members: HashMap<MemberRangeRequest, StoredMembersPage>,
 }
 
 impl Brought {
     /// Whether the loaded rows are likely to be needed again. Rows loaded for a scan of a group's members are not,
     /// because the scan reads each row only once.
-    pub(crate) fn is_worth_caching(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_worth_caching(&self) -> bool {
         self.members.is_empty() && (!self.places.is_empty() || self.rows.values().any(Option::is_some))
     }
 }
 
 /// A request to read a range of a group's members from disk, in user id order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct MemberRangeRequest {
+#[doc(hidden)]
+pub struct MemberRangeRequest {
     pub(crate) group: ConversationId,
     /// Only users with a greater id are returned.
     pub(crate) after: UserId,
@@ -60,7 +66,8 @@ pub(crate) struct MemberRangeRequest {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct StoredMembersPage {
+#[doc(hidden)]
+pub struct StoredMembersPage {
     pub(crate) users: Vec<UserId>,
     /// The member list is complete up to this user id. `None` if the list extends to the group's last member.
     pub(crate) upto: Option<UserId>,
@@ -69,9 +76,12 @@ pub(crate) struct StoredMembersPage {
 /// The rows that a read of the shard's state needed but did not find in memory.
 #[derive(Debug, Default)]
 pub struct Missing {
-    pub(crate) rows: Vec<Key>,
-    pub(crate) places: Vec<UserId>,
-    pub(crate) members: Vec<MemberRangeRequest>,
+    #[doc(hidden)]
+    pub rows: Vec<Key>,
+    #[doc(hidden)]
+    pub places: Vec<UserId>,
+    #[doc(hidden)]
+    pub members: Vec<MemberRangeRequest>,
 }
 
 impl Missing {
@@ -387,7 +397,8 @@ impl<'a> StateView<'a> {
 
     /// Returns the result for a retry of a group membership change that was already accepted as the record `seq`.
     /// `asked` is the hash of the original request.
-    pub(crate) fn retried_change_outcome(
+    #[doc(hidden)]
+    pub fn retried_change_outcome(
         &self,
         change: &GroupChange,
         seq: SeqId,

@@ -88,7 +88,8 @@ impl SignalBody {
     }
 
     /// The record header fields that derive from the body: kind, sender, id and hash.
-    pub(crate) fn header_fields(&self, bytes: &[u8]) -> (RecordKind, UserId, ClientMsgId, BodyHash) {
+    #[doc(hidden)]
+    pub fn header_fields(&self, bytes: &[u8]) -> (RecordKind, UserId, ClientMsgId, BodyHash) {
         let kind = self.news.kind();
         (kind, self.from, self.id, Send::hash_of(kind, bytes))
     }

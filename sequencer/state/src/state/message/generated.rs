@@ -14,7 +14,8 @@ use crate::state::group::membership::{hash_of_creation, hash_of_membership_chang
 use crate::{Applied, Command, Outcome, Refusal, Stored};
 
 /// The record header fields that come from a command.
-pub(crate) struct RecordHeaderFields {
+#[doc(hidden)]
+pub struct RecordHeaderFields {
     /// The record's kind.
     pub kind: RecordKind,
     /// The record's sender.
@@ -26,7 +27,8 @@ pub(crate) struct RecordHeaderFields {
 }
 
 /// The header fields of the record that a command appends. `None` if it appends no record.
-pub(crate) fn head_fields_of(command: &Command) -> Option<RecordHeaderFields> {
+#[doc(hidden)]
+pub fn head_fields_of(command: &Command) -> Option<RecordHeaderFields> {
     let membership = |sender, request, hash| RecordHeaderFields { kind: RecordKind::MEMBERSHIP, sender, request, hash };
     match command {
         Command::GroupCreate { creator, request, name, members, .. } => {
@@ -71,7 +73,8 @@ pub(crate) fn head_fields_of(command: &Command) -> Option<RecordHeaderFields> {
 
 /// Returns the result for a command whose id was already accepted. The command is a duplicate if the hash of the
 /// earlier request (`before`) equals the hash of this request (`asked`). Otherwise it is an idempotency conflict.
-pub(crate) fn duplicate_or_conflict(stored: Stored, before: BodyHash, asked: BodyHash) -> Result<Outcome, Refusal> {
+#[doc(hidden)]
+pub fn duplicate_or_conflict(stored: Stored, before: BodyHash, asked: BodyHash) -> Result<Outcome, Refusal> {
     if before == asked {
         Ok(Outcome::Sent(Stored { duplicate: true, ..stored }))
     } else {

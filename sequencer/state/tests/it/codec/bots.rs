@@ -3,8 +3,8 @@
 use logstore::id::{TimeMs, UserId};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use sequencer::state::{Bot, BotKey, Bots};
-use sequencer::{BotStep, Effect};
+use skein_state::state::{Bot, BotKey, Bots};
+use skein_state::{BotStep, Effect};
 
 use super::{arbitrary_text, arbitrary_user};
 

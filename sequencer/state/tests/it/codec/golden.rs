@@ -11,13 +11,13 @@ use logstore::id::{
     BodyHash, Bucket, ClientMsgId, ConnectionId, ConversationId, HistoryId, LogIndex, MediaId, NodeId, Ordinal,
     SegmentOrdinal, SeqId, ServerMsgId, ShardId, TimeMs, UserId,
 };
-use sequencer::cluster::{Change, MediaDisposition, NodeState, ReplicaRole};
-use sequencer::state::{
+use skein_state::cluster::{Change, MediaDisposition, NodeState, ReplicaRole};
+use skein_state::state::engine::row::Row;
+use skein_state::state::{
     AccountStatus, BotKey, Changed, ConversationRow, Interval, Key, MemberRow, NameRow, News, Peer, PhcMark,
     PlaceIndexStage, Profile, Reaction, Reactor, RelationRow, Role, UserRow, WhoMayWrite, WhoSees,
 };
-use sequencer::store::Row;
-use sequencer::{
+use skein_state::{
     AccountSeed, BackendStep, Batch, Befriended, BotStep, Command, ContactChange, CountReactions, CursorMove, Edit,
     Effect, Follow, FriendStep, GroupChange, GroupEdit, GroupEdited, GroupSet, Import, ImportId, ImportedRecord,
     Joining, Level, LinkId, MapStep, MediaAbout, MediaStep, MessageName, NewMarks, People, Personal, PersonalChange,

@@ -2,7 +2,7 @@
 
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use proptest::prelude::*;
-use sequencer::{Effect, Follow, Token, TokenChange, TokenHeld, TokenOf, Woken};
+use skein_state::{Effect, Follow, Token, TokenChange, TokenHeld, TokenOf, Woken};
 
 use super::{arbitrary_text, arbitrary_user};
 

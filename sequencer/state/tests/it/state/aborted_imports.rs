@@ -2,8 +2,8 @@
 
 use logstore::id::{ConversationId, LogIndex, Ordinal, SeqId, ShardId, TimeMs, UserId};
 use proptest::prelude::*;
-use sequencer::state::{Brought, MemberRow, StateView};
-use sequencer::{Command, Effect, Import, ImportId, Outcome, Refusal};
+use skein_state::state::{Brought, MemberRow, StateView};
+use skein_state::{Command, Effect, Import, ImportId, Outcome, Refusal};
 
 use super::imports::{IMPORT, ORIGINAL_TIME_MS, all, begin, end, group, is_seen, members, put, step};
 use super::log::{Log, START_MS, create, id_at, refused, send};

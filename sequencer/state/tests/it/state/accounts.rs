@@ -1,8 +1,8 @@
 //! Tests of user name claims, accounts and sessions in the shard state machine.
 
 use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
-use sequencer::state::{NameRow, PhcMark, SessionRow, UserRow, name_home};
-use sequencer::{AccountSeed, Command, Outcome, People, Refusal};
+use skein_state::state::{NameRow, PhcMark, SessionRow, UserRow, name_home};
+use skein_state::{AccountSeed, Command, Outcome, People, Refusal};
 
 use super::log::{Cluster, Log, START_MS, claim, refused};
 

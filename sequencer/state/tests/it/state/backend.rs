@@ -1,8 +1,8 @@
 //! Service keys, broadcasts and the system user's permissions.
 
 use logstore::id::{ConversationId, UserId};
-use sequencer::state::{AccountStatus, Broadcast, ServiceKey};
-use sequencer::{BackendStep, Command, GroupEdited, Level, Outcome, People, Refusal};
+use skein_state::state::{AccountStatus, Broadcast, ServiceKey};
+use skein_state::{BackendStep, Command, GroupEdited, Level, Outcome, People, Refusal};
 
 use super::log::{Cluster, Log, START_MS, change, edit, id_at, refused, send};
 

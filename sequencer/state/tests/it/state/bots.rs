@@ -1,8 +1,8 @@
 //! Tests of bot accounts and their API keys in the shard state machine.
 
 use logstore::id::{ShardId, TimeMs, UserId};
-use sequencer::state::{AccountStatus, Bot, BotKey, Bots, OutboxRow};
-use sequencer::{AccountSeed, BotStep, Command, Effect, Outcome, People, Refusal};
+use skein_state::state::{AccountStatus, Bot, BotKey, Bots, OutboxRow};
+use skein_state::{AccountSeed, BotStep, Command, Effect, Outcome, People, Refusal};
 
 use super::log::{Cluster, START_MS, id_at, refused};
 
@@ -17,7 +17,7 @@ impl Cluster {
     fn create_passwordless_account(&mut self, name: &str) -> UserId {
         let (seed, request) = (AccountSeed::default(), id_at(START_MS, 1));
         let claim = Command::ClaimName { name: name.into(), looks: Vec::new(), seed, request };
-        let Outcome::Claimed { user, .. } = self.at(sequencer::state::name_home(name)).one(claim) else {
+        let Outcome::Claimed { user, .. } = self.at(skein_state::state::name_home(name)).one(claim) else {
             panic!("claimed")
         };
         self.settle();

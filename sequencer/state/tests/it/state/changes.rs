@@ -2,9 +2,9 @@
 
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, TimeMs, UserId};
-use sequencer::state::{Changed, ChangesRow, EditBody, Key, Reacted, ReactedBody, Reaction, ReactorsRow};
-use sequencer::store::Row;
-use sequencer::{Command, CountReactions, Edit, GroupEdited, GroupSet, Outcome, React, Recall, Refusal};
+use skein_state::state::engine::row::Row;
+use skein_state::state::{Changed, ChangesRow, EditBody, Key, Reacted, ReactedBody, Reaction, ReactorsRow};
+use skein_state::{Command, CountReactions, Edit, GroupEdited, GroupSet, Outcome, React, Recall, Refusal};
 
 use super::log::{Log, START_MS, change, edit as edit_group, id_at, refused, send};
 
@@ -255,7 +255,7 @@ fn different_spellings_of_a_reaction_count_as_one_from_format_level_3() {
     }
     assert_eq!(reaction_counts(&mut log, group), [(plain.to_owned(), 1), (emoji.to_owned(), 2)]);
 
-    for level in [sequencer::Level::SECOND, sequencer::Level::THIRD] {
+    for level in [skein_state::Level::SECOND, skein_state::Level::THIRD] {
         assert_eq!(log.one(Command::Level(level)), Outcome::Done);
     }
     assert_eq!(log.one(react(group, 11, 2, (plain, true), id_at(START_MS, 20))), Outcome::Done);

@@ -3,7 +3,7 @@
 //! ... replay them.
 
 use logstore::id::{SeqId, UserId};
-use sequencer::{Command, Outcome, Refusal, Send};
+use skein_state::{Command, Outcome, Refusal, Send};
 
 use super::log::{Log, START_MS, change, id_at, refused, send, send_of};
 

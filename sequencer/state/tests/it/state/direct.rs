@@ -1,8 +1,8 @@
 //! Tests of opening direct (1:1) conversations across several shards.
 
 use logstore::id::{ConversationId, SeqId, UserId};
-use sequencer::state::{DirectRow, Interval, Peer};
-use sequencer::{Command, Effect, Outcome, Refusal};
+use skein_state::state::{DirectRow, Interval, Peer};
+use skein_state::{Command, Effect, Outcome, Refusal};
 
 use super::log::{Cluster, START_MS, id_at, refused, send};
 
@@ -77,7 +77,7 @@ fn a_conversation_with_an_unknown_user_is_reported_and_can_be_retried() {
     assert_eq!(row.exists.count_ones(), 1);
     assert_eq!(cluster.home(a).state.relation(a, nobody).unwrap().peer, Peer::Unknown);
 
-    let seed = sequencer::AccountSeed::default();
+    let seed = skein_state::AccountSeed::default();
     let effects = vec![Effect::CreateAccount { user: nobody, name: "late".into(), look: None, seed }];
     let from = logstore::id::ShardId(77);
     cluster.home(nobody).one(Command::Effects { from, incarnation: 1, first: 1, effects });

@@ -3,8 +3,8 @@
 //! model of those rules.
 
 use logstore::id::{ShardId, UserId};
-use sequencer::state::{InboxRow, OutboxRow};
-use sequencer::{AccountSeed, Command, Effect, Outcome, Refusal};
+use skein_state::state::{InboxRow, OutboxRow};
+use skein_state::{AccountSeed, Command, Effect, Outcome, Refusal};
 
 use super::log::{Log, claim, refused};
 

@@ -2,8 +2,8 @@
 //! notifications).
 
 use logstore::id::{LogIndex, SeqId, UserId};
-use sequencer::state::{Follower, Followers};
-use sequencer::{Command, Follow, Outcome, Refusal, Woken};
+use skein_state::state::{Follower, Followers};
+use skein_state::{Command, Follow, Outcome, Refusal, Woken};
 
 use super::log::{Log, refused};
 

@@ -3,9 +3,9 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use logstore::id::{ConversationId, UserId};
-use sequencer::state::{Key, MemberRow};
-use sequencer::store::Row;
-use sequencer::{Command, GroupEdited, GroupSet, Import, ImportId, Level, Outcome};
+use skein_state::state::engine::row::Row;
+use skein_state::state::{Key, MemberRow};
+use skein_state::{Command, GroupEdited, GroupSet, Import, ImportId, Level, Outcome};
 
 use super::log::{Log, START_MS, change, edit, id_at, users};
 

@@ -2,8 +2,8 @@
 
 use logstore::RecordKind;
 use logstore::id::{ConversationId, Ordinal, SeqId, ShardId, TimeMs, UserId};
-use sequencer::state::{Begun, GroupSettings, News, Role, Unfinished};
-use sequencer::{Command, Effect, GroupChange, GroupEdited, GroupSet, Joining, LinkId, Outcome, Recall, Refusal};
+use skein_state::state::{Begun, GroupSettings, News, Role, Unfinished};
+use skein_state::{Command, Effect, GroupChange, GroupEdited, GroupSet, Joining, LinkId, Outcome, Recall, Refusal};
 
 use super::log::{Log, START_MS, change, edit, id_at, refused, send, users};
 

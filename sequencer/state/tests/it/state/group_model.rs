@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use logstore::id::{ConversationId, TimeMs, UserId};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use sequencer::state::Role;
-use sequencer::{Command, GroupEdited, GroupSet, Joining, Outcome, Refusal};
+use skein_state::state::Role;
+use skein_state::{Command, GroupEdited, GroupSet, Joining, Outcome, Refusal};
 
 use super::log::{Log, START_MS, change, edit, id_at, send, users};
 

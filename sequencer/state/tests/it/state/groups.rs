@@ -3,8 +3,8 @@
 
 use logstore::RecordKind;
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
-use sequencer::state::{Interval, MEMBERS_MAX, MemberRow, MembershipBody, Role};
-use sequencer::{Command, CursorMove, GroupChange, GroupEdited, GroupSet, Outcome, Refusal};
+use skein_state::state::{Interval, MEMBERS_MAX, MemberRow, MembershipBody, Role};
+use skein_state::{Command, CursorMove, GroupChange, GroupEdited, GroupSet, Outcome, Refusal};
 
 use super::log::{Log, START_MS, change, create, edit, id_at, refused, send, users};
 

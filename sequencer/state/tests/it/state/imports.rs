@@ -4,10 +4,10 @@ use bytes::Bytes;
 use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
 use logstore::{BodyPlace, RecordKind};
 use proptest::prelude::*;
-use sequencer::state::{
+use skein_state::state::{
     Brought, ConversationRow, DirectRow, GroupRow, Interval, MemberRow, NameRow, Role, StateView, UserRow,
 };
-use sequencer::{Command, CursorMove, Import, ImportId, ImportedRecord, Outcome, Refusal, Send};
+use skein_state::{Command, CursorMove, Import, ImportId, ImportedRecord, Outcome, Refusal, Send};
 
 use super::log::{Log, START_MS, change, create, id_at, refused, send};
 

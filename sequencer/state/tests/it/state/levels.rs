@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use logstore::id::{LogIndex, ShardId, TimeMs};
-use sequencer::state::{Key, OwnRow, ShardRow};
-use sequencer::store::Row;
-use sequencer::{Batch, Command, Level, Outcome, Refusal};
+use skein_state::state::engine::row::Row;
+use skein_state::state::{Key, OwnRow, ShardRow};
+use skein_state::{Batch, Command, Level, Outcome, Refusal};
 
 use super::log::{Log, START_MS};
 

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use logstore::id::{ConversationId, Ordinal, SeqId, TimeMs, UserId};
 use logstore::{Lifetime, RecordHead, RecordKind};
 use proptest::prelude::*;
-use sequencer::state::{Key, Upkeep};
-use sequencer::store::Row;
-use sequencer::{Command, Edit, GroupEdited, Outcome, Refusal};
+use skein_state::state::engine::row::Row;
+use skein_state::state::{Key, Upkeep};
+use skein_state::{Command, Edit, GroupEdited, Outcome, Refusal};
 
 use super::changes::react;
 use super::log::{Cluster, Log, START_MS, edit, id_at, refused, send};

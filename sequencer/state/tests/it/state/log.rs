@@ -6,8 +6,8 @@ use logstore::RecordKind;
 use logstore::id::{
     Bucket, ClientMsgId, ConnectionId, ConversationId, HistoryId, LogIndex, SeqId, ShardId, TimeMs, UserId,
 };
-use sequencer::state::{Brought, HeirSearch, ShardState, StateView, name_home};
-use sequencer::{
+use skein_state::state::{Brought, HeirSearch, ShardState, StateView, name_home};
+use skein_state::{
     AccountSeed, Applied, BatchBuilder, Command, GroupChange, GroupEdit, GroupEdited, Outcome, Refusal, Send, Stored,
 };
 

@@ -1,8 +1,8 @@
 //! Uploads: quotas, references from messages, and when a file may be deleted.
 
 use logstore::id::{ConversationId, MediaId, NodeId, SeqId, TimeMs, UserId};
-use sequencer::state::{MediaRow, UploadsRow};
-use sequencer::{Command, Level, MediaAbout, MediaStep, MessageName, Outcome, Refusal, UploadTerms};
+use skein_state::state::{MediaRow, UploadsRow};
+use skein_state::{Command, Level, MediaAbout, MediaStep, MessageName, Outcome, Refusal, UploadTerms};
 
 use super::log::{Cluster, Log, START_MS, id_at, refused};
 

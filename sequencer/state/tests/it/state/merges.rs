@@ -3,8 +3,8 @@
 
 use logstore::id::{LogIndex, SegmentOrdinal};
 use logstore::segment::Level;
-use sequencer::state::MergedSpan;
-use sequencer::{Command, Outcome, Refusal};
+use skein_state::state::MergedSpan;
+use skein_state::{Command, Outcome, Refusal};
 
 use super::log::Log;
 

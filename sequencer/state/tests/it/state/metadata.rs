@@ -1,7 +1,7 @@
 //! Cluster metadata.
 
-use sequencer::state::ClusterMetadata;
-use sequencer::{Command, Outcome, Refusal};
+use skein_state::state::ClusterMetadata;
+use skein_state::{Command, Outcome, Refusal};
 
 use super::log::{Log, refused};
 

@@ -2,8 +2,8 @@
 
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
-use sequencer::state::{AccountStatus, Contact, Friendship, News, Person, SignalBody, WhoMayWrite, WhoSees};
-use sequencer::{
+use skein_state::state::{AccountStatus, Contact, Friendship, News, Person, SignalBody, WhoMayWrite, WhoSees};
+use skein_state::{
     Applied, Command, ContactChange, CursorMove, FriendStep, GroupEdited, GroupSet, Joining, Outcome, People, Refusal,
     Sessions,
 };
@@ -53,13 +53,13 @@ impl Cluster {
 
 /// Returns the signals (system log notifications) that a log entry produced, and whether each counts as unread.
 fn system_notifications_in(applied: &Applied) -> Vec<(ConversationId, News, bool)> {
-    let body = |record: &sequencer::CommittedRecord| SignalBody::decode(record.made_body.as_ref().unwrap()).unwrap();
+    let body = |record: &skein_state::CommittedRecord| SignalBody::decode(record.made_body.as_ref().unwrap()).unwrap();
     applied.records.iter().map(|r| (r.head.conversation, body(r).news, r.head.kind == RecordKind::SIGNAL)).collect()
 }
 
 fn assert_replay_gives_same_state(cluster: &Cluster) {
     for log in &cluster.logs {
-        let mut state = sequencer::state::ShardState::new(log.state.shard());
+        let mut state = skein_state::state::ShardState::new(log.state.shard());
         for (place, payload) in log.entries.iter().enumerate() {
             state.apply(logstore::id::LogIndex(place as u64 + 1), payload);
         }

@@ -1,8 +1,8 @@
 //! Per-user conversation settings, which no other user can observe.
 
 use logstore::id::{ConversationId, Ordinal, SeqId, TimeMs, UserId};
-use sequencer::state::MemberRow;
-use sequencer::{Command, CursorMove, Kept, Marks, NewMarks, Outcome, Personal, PersonalChange, Refusal};
+use skein_state::state::MemberRow;
+use skein_state::{Command, CursorMove, Kept, Marks, NewMarks, Outcome, Personal, PersonalChange, Refusal};
 
 use super::log::{Cluster, Log, START_MS, change, id_at, refused, send};
 

@@ -1,9 +1,9 @@
 //! Tests of the place index, which lists the shards on which each user has a conversation.
 
 use logstore::id::{ConversationId, HistoryId, ShardId, UserId};
-use sequencer::state::{Brought, Key, OutboxRow, PlaceIndexStage, Rebuild, StateView, UserShardsRow};
-use sequencer::store::Row;
-use sequencer::{Command, Effect, Level, Outcome, PlaceIndexStep, Refusal};
+use skein_state::state::engine::row::Row;
+use skein_state::state::{Brought, Key, OutboxRow, PlaceIndexStage, Rebuild, StateView, UserShardsRow};
+use skein_state::{Command, Effect, Level, Outcome, PlaceIndexStep, Refusal};
 
 use super::log::{Cluster, Log, START_MS, change, create, id_at, refused};
 

@@ -7,9 +7,11 @@ use std::{collections::BTreeMap, io};
 
 use bytes::Bytes;
 use logstore::id::{BodyHash, ConversationId, LogIndex, Ordinal, SeqId, ShardId, TimeMs, UserId};
-use sequencer::state::{ConversationRow, GroupRow, Key, MemberRow, Role, ShardState};
-use sequencer::store::{NothingSealed, Prefetch, Row, Scanned, StateSource};
-use sequencer::{BatchBuilder, Command, Outcome, Refusal};
+use skein_state::state::engine::prefetch::Prefetch;
+use skein_state::state::engine::row::Row;
+use skein_state::state::engine::source::{NothingSealed, Scanned, StateSource};
+use skein_state::state::{ConversationRow, GroupRow, Key, MemberRow, Role, ShardState};
+use skein_state::{BatchBuilder, Command, Outcome, Refusal};
 
 use super::log::{START_MS, id_at, init, refused, send};
 
@@ -66,7 +68,7 @@ fn disk_only_group() -> Arc<DiskOnlyGroup> {
         group: Some(Box::new(group)),
     };
     let member = MemberRow {
-        intervals: [sequencer::state::Interval { join: SeqId(1), end: None }].into_iter().collect(),
+        intervals: [skein_state::state::Interval { join: SeqId(1), end: None }].into_iter().collect(),
         visible_from: SeqId(1),
         role: Role::Owner,
         delivered: SeqId(0),

@@ -7,8 +7,8 @@ use logstore::id::{
     BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, ShardId, TimeMs, UserId,
 };
 use proptest::prelude::*;
-use sequencer::state::{MembershipBody, Role, ShardState};
-use sequencer::{Applied, BatchBuilder, Command, CursorMove, GroupChange, Outcome, Refusal, Send};
+use skein_state::state::{MembershipBody, Role, ShardState};
+use skein_state::{Applied, BatchBuilder, Command, CursorMove, GroupChange, Outcome, Refusal, Send};
 
 use super::log::{Log, START_MS, change, create, id_at, init, send_of, users};
 

@@ -1,8 +1,8 @@
 //! Push notification tokens.
 
 use logstore::id::{ShardId, TimeMs, UserId};
-use sequencer::state::{AccountStatus, Brought, PushToken, PushTokensRow, StateView};
-use sequencer::{Command, Effect, Outcome, People, Refusal, Sessions, Token, TokenChange, TokenOf};
+use skein_state::state::{AccountStatus, Brought, PushToken, PushTokensRow, StateView};
+use skein_state::{Command, Effect, Outcome, People, Refusal, Sessions, Token, TokenChange, TokenOf};
 
 use super::log::{Cluster, refused};
 

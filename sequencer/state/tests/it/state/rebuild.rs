@@ -8,8 +8,8 @@ use logstore::RecordHead;
 use logstore::id::{ConversationId, LogIndex, Ordinal, SegmentOrdinal, SeqId, ShardId, TimeMs, UserId};
 use logstore::segment::Level;
 use proptest::prelude::*;
-use sequencer::state::{FrozenGeneration, Key, OutboxRow, Rebuild, ShardState, WindowPart};
-use sequencer::{Applied, Command, CursorMove, Effect, Error, Follow, Recall, Token, TokenChange};
+use skein_state::state::{FrozenGeneration, Key, OutboxRow, Rebuild, ShardState, WindowPart};
+use skein_state::{Applied, Command, CursorMove, Effect, Error, Follow, Recall, Token, TokenChange};
 
 use super::changes::{edit, react};
 use super::log::{Log, START_MS, change, claim, create, id_at, send};
@@ -286,7 +286,7 @@ proptest! {
                 later.push(send(ConversationId::group(1), 10, id_at(sealed.log.now, 100 + n), "x"));
                 later.push(claim(&format!("later {n}"), n));
             }
-            state.apply(state.applied().next(), &sequencer::Batch { time: TimeMs(sealed.log.now), commands: later }.encode());
+            state.apply(state.applied().next(), &skein_state::Batch { time: TimeMs(sealed.log.now), commands: later }.encode());
             state.digest();
         }
     }

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, TimeMs, UserId};
-use sequencer::state::{MEMBERS_MAX, PersonalRow, UNREAD_SIGNALS_FOR_FRIENDS_MAX};
-use sequencer::{Command, Edit, GroupEdited, Outcome, People, Personal, PersonalChange, React, Recall, Refusal};
+use skein_state::state::{MEMBERS_MAX, PersonalRow, UNREAD_SIGNALS_FOR_FRIENDS_MAX};
+use skein_state::{Command, Edit, GroupEdited, Outcome, People, Personal, PersonalChange, React, Recall, Refusal};
 
 use super::imports::{all, begin, group, ids, members};
 use super::log::{Cluster, Log, START_MS, change, edit, id_at, refused, send};

@@ -2,8 +2,8 @@
 
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, TimeMs, UserId};
-use sequencer::state::{Erasure, RecallBody, Recalled, ShardState, Upkeep};
-use sequencer::{Command, GroupEdited, Outcome, Recall, Refusal, Retention, Send};
+use skein_state::state::{Erasure, RecallBody, Recalled, ShardState, Upkeep};
+use skein_state::{Command, GroupEdited, Outcome, Recall, Refusal, Retention, Send};
 
 use super::log::{Log, START_MS, change, edit, id_at, refused, send, send_of};
 
@@ -258,7 +258,7 @@ fn an_erasure_is_listed_until_it_is_done() {
 #[test]
 fn concurrent_erasures_are_bounded() {
     let (mut log, _) = log_with_group();
-    let most = sequencer::state::Erasures::MAX as u64;
+    let most = skein_state::state::Erasures::MAX as u64;
     (1..=most).for_each(|user| assert_eq!(log.one(Command::Erase { user: UserId(user) }), Outcome::Done));
     assert_eq!(log.one(Command::Erase { user: UserId(most + 1) }), refused(Refusal::LimitReached));
     assert_eq!(log.one(Command::Erase { user: UserId(1) }), Outcome::Done, "one that is listed is extended");

@@ -12,7 +12,8 @@ use logstore::segment::Level;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use sequencer::state::{
+use skein_state::state::engine::row::Row;
+use skein_state::state::{
     AccountStatus, AvatarRef, Begun, Changed, ChangesRow, ClusterMetadata, Contact, ConversationRow, DirectRow,
     EndedGeneration, ErasedRow, Erasure, Erasures, Figures, Floor, Follower, Followers, Friendship, GroupRow,
     GroupSettings, Importing, InGroup, InboxRow, Interval, JoinLink, Key, Layout, MediaRow, MemberRow, MergedSpan,
@@ -20,8 +21,7 @@ use sequencer::state::{
     PushTokensRow, Reaction, Reactor, ReactorsRow, Recalled, RedactionTarget, RelationRow, Role, SessionRow, ShardRow,
     Silenced, Trimmed, Unfinished, Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees,
 };
-use sequencer::store::Row;
-use sequencer::{AccountSeed, Effect, ImportId, Joining, LinkId, Marks, MediaAbout, MessageName, Retention, Token};
+use skein_state::{AccountSeed, Effect, ImportId, Joining, LinkId, Marks, MediaAbout, MessageName, Retention, Token};
 
 use crate::codec::bots::bots;
 
@@ -366,7 +366,7 @@ fn any_shard_own_row() -> impl Strategy<Value = OwnRow> {
             own.layout = layout;
             own.unfinished = unfinished;
             if incarnation % 2 == 1 {
-                (own.level, own.place_index) = (sequencer::Level::SIXTH, PlaceIndexStage::Filled);
+                (own.level, own.place_index) = (skein_state::Level::SIXTH, PlaceIndexStage::Filled);
             }
             if let Some(erasures) = erasures {
                 own.trimmed = Trimmed { day: 1, on_day: epoch / 2, ever: epoch / 2 };

@@ -2,8 +2,8 @@
 
 use logstore::id::{ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, ShardId, TimeMs, UserId};
 use logstore::{BodyPlace, RecordKind};
-use sequencer::state::{ShardState, send_at};
-use sequencer::{BatchBuilder, Command, Outcome, Refusal};
+use skein_state::state::{ShardState, send_at};
+use skein_state::{BatchBuilder, Command, Outcome, Refusal};
 
 use super::log::{Log, START_MS, change, id_at, init, refused, send, send_of};
 
@@ -96,7 +96,7 @@ fn a_send_without_content_is_valid_only_as_a_retry() {
     let first = log.stored(send(group, 10, id_at(START_MS, 1), "x"));
     let without_content = |id| {
         let sent = send_of(group, 10, id, "x");
-        Command::Send(sequencer::Send { kind: RecordKind::NOTE, body: Default::default(), ..sent })
+        Command::Send(skein_state::Send { kind: RecordKind::NOTE, body: Default::default(), ..sent })
     };
     let again = log.stored(without_content(id_at(START_MS, 1)));
     assert!(again.duplicate && again.seq == first.seq);

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 
-use crate::lab::load::accounts::client_name;
-use crate::lab::load::link::Link;
+use crate::load::accounts::client_name;
+use crate::load::link::Link;
 
 /// Connections per source address. Each address has about 28,000 ephemeral ports.
 const CONNECTIONS_PER_ADDRESS: usize = 1000;

@@ -43,7 +43,7 @@ impl ClientWorkerPool {
     pub fn start(plan: &CrowdPlan, processes: usize) -> anyhow::Result<ClientWorkerPool> {
         let room = open_files_max().saturating_sub(RESERVED_DESCRIPTORS).max(1);
         let each = plan.members.len().div_ceil(processes.max(1)).clamp(1, room);
-        let start = |(at, some): (usize, &[crate::lab::load::accounts::Account])| {
+        let start = |(at, some): (usize, &[crate::load::accounts::Account])| {
             let plan = CrowdPlan { members: some.to_vec(), before: plan.before + at * each, ..plan.clone() };
             Ok(WorkerHandle { process: HelperProcess::start("crowd", &plan)?, members: some.len(), through: 0 })
         };

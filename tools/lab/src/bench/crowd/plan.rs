@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::lab::bench::check::Findings;
-use crate::lab::bench::send::plan::Window;
-use crate::lab::load::accounts::Account;
-use crate::lab::load::wire::Id;
+use crate::bench::check::Findings;
+use crate::bench::send::plan::Window;
+use crate::load::accounts::Account;
+use crate::load::wire::Id;
 
 /// Configuration of a worker process: its simulated clients and the group whose messages they receive.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -23,15 +23,15 @@ use super::member::{ConnectionState, Member};
 use super::plan::{ConnectParams, ConnectProgress, CrowdPlan, CrowdReport, WorkerCommand, WorkerMessage};
 use super::tally::DeliveryTracker;
 use super::tls;
-use crate::lab::bench::check::Checker;
-use crate::lab::bench::helper::{listen, reply};
-use crate::lab::bench::priority;
-use crate::lab::bench::send::plan::{MessageTexts, Window};
-use crate::lab::bench::stamp::MessageStamp;
-use crate::lab::load::latency::Latency;
-use crate::lab::load::link::{Link, ReceiveBuffer};
-use crate::lab::load::poll::{Poller, monotonic_ns};
-use crate::lab::load::wire::{Malformed, RecordView, decode, error_of, for_each_record, parse_step};
+use crate::bench::check::Checker;
+use crate::bench::helper::{listen, reply};
+use crate::bench::priority;
+use crate::bench::send::plan::{MessageTexts, Window};
+use crate::bench::stamp::MessageStamp;
+use crate::load::latency::Latency;
+use crate::load::link::{Link, ReceiveBuffer};
+use crate::load::poll::{Poller, monotonic_ns};
+use crate::load::wire::{Malformed, RecordView, decode, error_of, for_each_record, parse_step};
 
 /// After sending ends, missing records count as lost once nothing has arrived for this long.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,13 +13,13 @@ use gateway::wire::frame::{self, FLAG_PUSH, FLAG_RESPONSE};
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 
-use crate::lab::bench::arrivals::SendSchedule;
-use crate::lab::bench::crowd::plan::WorkerCommand;
-use crate::lab::bench::crowd::{ClientWorkerPool, CrowdReport};
-use crate::lab::bench::group::Group;
-use crate::lab::bench::send::plan::{MessageTexts, Window};
-use crate::lab::bench::stamp::MessageStamp;
-use crate::lab::load::poll::monotonic_ns;
+use crate::bench::arrivals::SendSchedule;
+use crate::bench::crowd::plan::WorkerCommand;
+use crate::bench::crowd::{ClientWorkerPool, CrowdReport};
+use crate::bench::group::Group;
+use crate::bench::send::plan::{MessageTexts, Window};
+use crate::bench::stamp::MessageStamp;
+use crate::load::poll::monotonic_ns;
 
 /// Maximum messages per second that the baseline sends. Writing one message to 10,000 sockets takes about 50 ms.
 const MESSAGES_PER_SECOND_MAX: f64 = 5.0;

@@ -5,13 +5,13 @@ use serde::Serialize;
 use super::Args;
 use super::round::Round;
 use super::stalled::StalledReport;
-use crate::lab::bench::crowd::CrowdReport;
-use crate::lab::bench::report::{MeasurementTarget, Printable};
-use crate::lab::bench::send::plan::Window;
-use crate::lab::bench::send::sender::LoadParameters;
-use crate::lab::bench::side_load::SideLoadReport;
-use crate::lab::bench::verdict::Verdict;
-use crate::lab::load::latency::{Latency, Percentiles};
+use crate::bench::crowd::CrowdReport;
+use crate::bench::report::{MeasurementTarget, Printable};
+use crate::bench::send::plan::Window;
+use crate::bench::send::sender::LoadParameters;
+use crate::bench::side_load::SideLoadReport;
+use crate::bench::verdict::Verdict;
+use crate::load::latency::{Latency, Percentiles};
 
 /// Target: the latency until the last group member receives a message is at most this many times the latency of the
 /// baseline, a plain loop that writes to each socket.

@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::Args;
+use crate::bench::cpu::CpuSecondsByThread;
+use crate::bench::crowd::plan::WorkerCommand;
+use crate::bench::crowd::{ClientWorkerPool, ConnectProgress, CrowdReport};
+use crate::bench::group::Group;
+use crate::bench::send::plan::{MessageTexts, Window};
+use crate::bench::send::sender::{LoadParameters, Senders};
+use crate::bench::side_load::{SideLoadReport, measure_alternating};
+use crate::bench::target::Target;
+use crate::bench::verdict::Verdict;
 use crate::common::exit::Failure;
-use crate::lab::bench::cpu::CpuSecondsByThread;
-use crate::lab::bench::crowd::plan::WorkerCommand;
-use crate::lab::bench::crowd::{ClientWorkerPool, ConnectProgress, CrowdReport};
-use crate::lab::bench::group::Group;
-use crate::lab::bench::send::plan::{MessageTexts, Window};
-use crate::lab::bench::send::sender::{LoadParameters, Senders};
-use crate::lab::bench::side_load::{SideLoadReport, measure_alternating};
-use crate::lab::bench::target::Target;
-use crate::lab::bench::verdict::Verdict;
-use crate::lab::load::latency::{Latency, Percentiles};
+use crate::load::latency::{Latency, Percentiles};
 
 /// How long to wait for all members to receive the messages sent in one period of load. After this time, the delivery
 /// checker reports any message that is still missing.

@@ -13,14 +13,14 @@ use logstore::id::{ConversationId, SeqId};
 use serde::Serialize;
 
 use super::round::Round;
+use crate::bench::crowd::plan::WorkerCommand;
+use crate::bench::crowd::{ClientWorkerPool, CrowdPlan};
+use crate::bench::group::Group;
+use crate::bench::memory::resident_bytes;
+use crate::bench::send::setup::greet;
+use crate::bench::target::Target;
 use crate::common::exit::Failure;
-use crate::lab::bench::crowd::plan::WorkerCommand;
-use crate::lab::bench::crowd::{ClientWorkerPool, CrowdPlan};
-use crate::lab::bench::group::Group;
-use crate::lab::bench::memory::resident_bytes;
-use crate::lab::bench::send::setup::greet;
-use crate::lab::bench::target::Target;
-use crate::lab::load::latency::Percentiles;
+use crate::load::latency::Percentiles;
 
 /// The number and size of the messages sent to each member that has stopped reading. Their total size is more than four
 /// times that of the kernel's socket buffers, and a third of the server's limit on queued output for one connection.

@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 
 use super::Args;
+use crate::bench::cpu::process_cpu_seconds;
+use crate::bench::memory::resident_bytes;
+use crate::bench::send::plan::Window;
+use crate::bench::send::{self, OpenLoopParams, SendersAndReceivers};
+use crate::bench::target::Target;
+use crate::bench::verdict::Verdict;
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
-use crate::lab::bench::cpu::process_cpu_seconds;
-use crate::lab::bench::memory::resident_bytes;
-use crate::lab::bench::send::plan::Window;
-use crate::lab::bench::send::{self, OpenLoopParams, SendersAndReceivers};
-use crate::lab::bench::target::Target;
-use crate::lab::bench::verdict::Verdict;
-use crate::lab::harness::local::{LocalAddress, LocalCluster};
-use crate::lab::harness::metrics_page::MetricsPage;
-use crate::lab::harness::nodes::ClusterSpec;
-use crate::lab::sizing::measurements::{ClusterWork, ProcessWork, Work};
+use crate::harness::local::{LocalAddress, LocalCluster};
+use crate::harness::metrics_page::MetricsPage;
+use crate::harness::nodes::ClusterSpec;
+use crate::sizing::measurements::{ClusterWork, ProcessWork, Work};
 
 /// Interval between a receiver's receipts.
 const RECEIPT_INTERVAL_MS: u64 = 1000;

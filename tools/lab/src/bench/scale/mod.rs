@@ -11,7 +11,7 @@ use super::target::TargetArgs;
 use super::verdict::Verdict;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::lab::sizing::measurements::Measurements;
+use crate::sizing::measurements::Measurements;
 use report::ScaleReport;
 
 mod measure;

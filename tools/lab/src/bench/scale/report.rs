@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
-use crate::lab::bench::report::{MeasurementTarget, Printable};
-use crate::lab::bench::verdict::Verdict;
-use crate::lab::sizing::fit::{CostModel, Prediction};
-use crate::lab::sizing::measurements::{ClusterWork, Counter, Measurements, ProcessWork};
+use crate::bench::report::{MeasurementTarget, Printable};
+use crate::bench::verdict::Verdict;
+use crate::sizing::fit::{CostModel, Prediction};
+use crate::sizing::measurements::{ClusterWork, Counter, Measurements, ProcessWork};
 
 /// Bound: the busiest node does at most this multiple of an even share, which is `replicas / nodes` of the messages.
 const BUSIEST_SHARE_MAX: f64 = 1.2;
@@ -149,7 +149,7 @@ fn process_row(id: usize, process: &ProcessWork) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::sizing::measurements::Work;
+    use crate::sizing::measurements::Work;
 
     /// A cluster in which each of 900 messages is stored by `copies` nodes, and sent to all but one of them.
     fn cluster(nodes: u64, copies: u64) -> ClusterWork {

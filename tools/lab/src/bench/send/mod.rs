@@ -9,16 +9,16 @@ use std::path::PathBuf;
 
 use clap::Args as ClapArgs;
 
+use crate::bench::baselines::{BaselineFile, loopback_round_trip_us};
+use crate::bench::cpu::{CpuSecondsByThread, StealTime};
+use crate::bench::machine::Machine;
+use crate::bench::target::{Target, TargetArgs};
+use crate::bench::verdict::Verdict;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Format, GlobalOptions};
-use crate::lab::bench::baselines::{BaselineFile, loopback_round_trip_us};
-use crate::lab::bench::cpu::{CpuSecondsByThread, StealTime};
-use crate::lab::bench::machine::Machine;
-use crate::lab::bench::target::{Target, TargetArgs};
-use crate::lab::bench::verdict::Verdict;
-use crate::lab::harness::disk_syncs;
-use crate::lab::harness::local::{LocalCluster, LocalNode};
-use crate::lab::harness::metrics_page::MetricsPage;
+use crate::harness::disk_syncs;
+use crate::harness::local::{LocalCluster, LocalNode};
+use crate::harness::metrics_page::MetricsPage;
 use plan::Window;
 use receiver::ReceiverReport;
 pub use report::Report;

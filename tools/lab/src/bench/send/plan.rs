@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
-use crate::lab::load::accounts::Account;
-use crate::lab::load::chat::Chat;
-use crate::lab::load::poll::monotonic_ns;
-use crate::lab::load::wire::Id;
+use crate::load::accounts::Account;
+use crate::load::chat::Chat;
+use crate::load::poll::monotonic_ns;
+use crate::load::wire::Id;
 
 /// Number of generated texts when no file is given. They differ, so that a misplaced text is detected.
 const GENERATED_TEXT_COUNT: usize = 64;

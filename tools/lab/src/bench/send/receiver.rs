@@ -14,13 +14,13 @@ use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
 use super::plan::{MessageTexts, ReceiverCommand, ReceiverPlan, Window};
-use crate::lab::bench::check::{Checker, Findings};
-use crate::lab::bench::helper::{listen, reply};
-use crate::lab::bench::stamp::MessageStamp;
-use crate::lab::load::accounts::client_name;
-use crate::lab::load::latency::{Latency, Percentiles};
-use crate::lab::load::poll::{Poller, monotonic_ns};
-use crate::lab::load::wire::{Id, Link, RecordView, decode, error_of, for_each_record};
+use crate::bench::check::{Checker, Findings};
+use crate::bench::helper::{listen, reply};
+use crate::bench::stamp::MessageStamp;
+use crate::load::accounts::client_name;
+use crate::load::latency::{Latency, Percentiles};
+use crate::load::poll::{Poller, monotonic_ns};
+use crate::load::wire::{Id, Link, RecordView, decode, error_of, for_each_record};
 
 /// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -229,7 +229,7 @@ impl ReceiverProcess {
                 self.frames += 1;
                 for_each_record(body, |record| {
                     self.on_record(at, &record);
-                    Ok::<(), crate::lab::load::wire::Malformed>(())
+                    Ok::<(), crate::load::wire::Malformed>(())
                 })?;
             }
             Some(Operation::CaughtUp) => self.connections[at].caught_up |= decode::<proto::CaughtUp>(body)?.all,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::lab::bench::baselines::SyncBaseline;
-use crate::lab::bench::machine::Machine;
-use crate::lab::bench::report::MeasurementTarget;
-use crate::lab::bench::verdict::Verdict;
-use crate::lab::harness::disk_syncs::{self, SyncBucket};
-use crate::lab::load::latency::Percentiles;
+use crate::bench::baselines::SyncBaseline;
+use crate::bench::machine::Machine;
+use crate::bench::report::MeasurementTarget;
+use crate::bench::verdict::Verdict;
+use crate::harness::disk_syncs::{self, SyncBucket};
+use crate::load::latency::Percentiles;
 
 /// Target for the throughput over WebSocket, as a share of the throughput over TCP.
 const TARGET_WEBSOCKET_SHARE: f64 = 0.8;

@@ -17,14 +17,14 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use super::plan::{MessageTexts, Pair, Window};
+use crate::bench::arrivals::SendSchedule;
+use crate::bench::stamp::{MessageStamp, NUMBERS};
+use crate::bench::zipf::Zipf;
 use crate::common::time::now_ms;
-use crate::lab::bench::arrivals::SendSchedule;
-use crate::lab::bench::stamp::{MessageStamp, NUMBERS};
-use crate::lab::bench::zipf::Zipf;
-use crate::lab::load::accounts::{Account, client_name};
-use crate::lab::load::latency::Latency;
-use crate::lab::load::poll::{Poller, monotonic_ns};
-use crate::lab::load::wire::{Link, SendAck, decode, error_of};
+use crate::load::accounts::{Account, client_name};
+use crate::load::latency::Latency;
+use crate::load::poll::{Poller, monotonic_ns};
+use crate::load::wire::{Link, SendAck, decode, error_of};
 
 /// Skew of the distribution of messages over conversations: the busiest of 1,000 conversations gets one message in
 /// nine.
@@ -195,7 +195,7 @@ impl Senders {
         }
         let Some(welcome) = self.sockets[0].welcome.as_ref() else { bail!("the benchmark has no sender connections") };
         self.clock_ahead_ms = welcome.server_time_ms as i64 - now_ms() as i64;
-        let frame_bytes = self.load.batch * crate::lab::load::wire::outgoing_bytes_max(self.texts.bytes_max()) + 32;
+        let frame_bytes = self.load.batch * crate::load::wire::outgoing_bytes_max(self.texts.bytes_max()) + 32;
         if self.load.batch > welcome.batch_messages_max as usize || frame_bytes > welcome.frame_bytes_max as usize {
             bail!(
                 "frames of {} messages do not fit the server's limits of {} messages and {} bytes per frame",

@@ -11,8 +11,8 @@ use super::plan::{Pair, assign_sender_receiver_pairs};
 use crate::common::admin::AdminArgs;
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
-use crate::lab::load::accounts::{self, Account};
-use crate::lab::load::wire::Id;
+use crate::load::accounts::{self, Account};
+use crate::load::wire::Id;
 
 /// The number of conversations that each connection opens concurrently.
 const CONCURRENT_OPENS: usize = 16;

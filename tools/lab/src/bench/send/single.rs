@@ -7,11 +7,11 @@ use anyhow::{Context, bail};
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 
-use crate::lab::load::accounts::{Account, client_name};
-use crate::lab::load::ids::MessageIds;
-use crate::lab::load::latency::{Latency, Percentiles};
-use crate::lab::load::poll::Poller;
-use crate::lab::load::wire::{Id, Link, SendAck, decode, error_of};
+use crate::load::accounts::{Account, client_name};
+use crate::load::ids::MessageIds;
+use crate::load::latency::{Latency, Percentiles};
+use crate::load::poll::Poller;
+use crate::load::wire::{Id, Link, SendAck, decode, error_of};
 
 /// The measurement ends after this duration or after `SENDS_MAX` sends, whichever comes first.
 const MEASURE_DURATION: Duration = Duration::from_millis(700);
@@ -70,7 +70,7 @@ impl SingleSender {
     fn wait_for_response<T>(
         &mut self,
         id: u32,
-        read: impl FnOnce(&[u8]) -> Result<T, crate::lab::load::wire::Malformed>,
+        read: impl FnOnce(&[u8]) -> Result<T, crate::load::wire::Malformed>,
     ) -> anyhow::Result<T> {
         self.link.flush()?;
         let deadline = Instant::now() + NETWORK_TIMEOUT;

@@ -10,9 +10,9 @@ use super::receiver::{ReceiverMessage, ReceiverReport};
 use super::sender::{LoadParameters, Senders};
 use super::setup::Participants;
 use super::{Args, setup};
+use crate::bench::helper::HelperProcess;
+use crate::bench::target::Target;
 use crate::common::exit::Failure;
-use crate::lab::bench::helper::HelperProcess;
-use crate::lab::bench::target::Target;
 
 /// Timeout for the receivers to connect and catch up, and at the end of the run to receive the messages still in
 /// flight.

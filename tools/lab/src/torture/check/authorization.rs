@@ -1,7 +1,7 @@
 //! Check 10, authorization: no user sees a record outside their membership intervals in the log.
 
-use crate::lab::torture::conversation_history::{ConversationHistory, Observation};
-use crate::lab::torture::finding::{Finding, Findings, Reader};
+use crate::torture::conversation_history::{ConversationHistory, Observation};
+use crate::torture::finding::{Finding, Findings, Reader};
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     let feeds = history.feeds.iter().map(|(&user, seen)| (Reader { user, replica: None }, seen));

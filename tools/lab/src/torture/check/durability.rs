@@ -2,8 +2,8 @@
 
 use hashbrown::HashSet;
 
-use crate::lab::torture::conversation_history::{ConversationHistory, Observation};
-use crate::lab::torture::finding::{Finding, Findings, Id, Reader};
+use crate::torture::conversation_history::{ConversationHistory, Observation};
+use crate::torture::finding::{Finding, Findings, Id, Reader};
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     if history.observers.readers.is_empty() {

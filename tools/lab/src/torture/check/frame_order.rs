@@ -2,8 +2,8 @@
 
 use hashbrown::HashMap;
 
-use crate::lab::torture::conversation_history::{ConversationHistory, PushedRecord};
-use crate::lab::torture::finding::{Finding, Findings};
+use crate::torture::conversation_history::{ConversationHistory, PushedRecord};
+use crate::torture::finding::{Finding, Findings};
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     let mut previous = HashMap::new();

@@ -3,9 +3,9 @@
 //! Recovery time runs from the injected fault to the first ack of a message sent after it. If no ack arrives, it runs
 //! to the end of the load. The check fails if no ack arrives within [`AFTER_HEAL_MAX_NS`] of the fault's end.
 
-use crate::lab::torture::conversation_history::ConversationHistory;
-use crate::lab::torture::finding::{Finding, Findings};
-use crate::lab::torture::history::{Fault, History};
+use crate::torture::conversation_history::ConversationHistory;
+use crate::torture::finding::{Finding, Findings};
+use crate::torture::history::{Fault, History};
 
 /// Maximum time for a shard to accept writes again after a fault ends. A killed single node restarts, replays its
 /// journal and has its clients reconnected within 5 s; the limit is twice that, to allow for a busy machine.

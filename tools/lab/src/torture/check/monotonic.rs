@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use logstore::id::{SeqId, UserId};
 
-use crate::lab::torture::conversation_history::{ConversationHistory, Read};
-use crate::lab::torture::finding::{Finding, Findings};
+use crate::torture::conversation_history::{ConversationHistory, Read};
+use crate::torture::finding::{Finding, Findings};
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     let mut of_user: BTreeMap<UserId, Vec<&Read>> = BTreeMap::new();

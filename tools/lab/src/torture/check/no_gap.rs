@@ -3,8 +3,8 @@
 
 use logstore::id::SeqId;
 
-use crate::lab::torture::conversation_history::{ConversationHistory, Observation};
-use crate::lab::torture::finding::{Finding, Findings, Reader};
+use crate::torture::conversation_history::{ConversationHistory, Observation};
+use crate::torture::finding::{Finding, Findings, Reader};
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     let settled = !history.observers.readers.is_empty();

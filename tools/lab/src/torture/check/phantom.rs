@@ -1,8 +1,8 @@
 //! Check 7, no phantom records: every observed record was sent to this conversation before anyone saw it, and was not
 //! refused.
 
-use crate::lab::torture::conversation_history::{ConversationHistory, Observation};
-use crate::lab::torture::finding::{Finding, Findings, Id, PhantomReason};
+use crate::torture::conversation_history::{ConversationHistory, Observation};
+use crate::torture::finding::{Finding, Findings, Id, PhantomReason};
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     for seen in history.observations() {

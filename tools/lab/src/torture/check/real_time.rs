@@ -2,8 +2,8 @@
 
 use logstore::id::SeqId;
 
-use crate::lab::torture::conversation_history::ConversationHistory;
-use crate::lab::torture::finding::{Finding, Findings};
+use crate::torture::conversation_history::ConversationHistory;
+use crate::torture::finding::{Finding, Findings};
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     let positions = history.positions();

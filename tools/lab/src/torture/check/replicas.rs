@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use logstore::id::{SeqId, UserId};
 
-use crate::lab::torture::conversation_history::{ConversationHistory, Observation};
-use crate::lab::torture::finding::{Finding, Findings};
-use crate::lab::torture::history::Replica;
+use crate::torture::conversation_history::{ConversationHistory, Observation};
+use crate::torture::finding::{Finding, Findings};
+use crate::torture::history::Replica;
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     let mut first_of: BTreeMap<UserId, (Replica, &[Observation<'_>])> = BTreeMap::new();

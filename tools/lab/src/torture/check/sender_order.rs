@@ -3,8 +3,8 @@
 
 use hashbrown::HashMap;
 
-use crate::lab::torture::conversation_history::ConversationHistory;
-use crate::lab::torture::finding::{Finding, Findings, Id};
+use crate::torture::conversation_history::ConversationHistory;
+use crate::torture::finding::{Finding, Findings, Id};
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
     let positions = history.positions();

@@ -2,8 +2,8 @@
 
 use logstore::id::SeqId;
 
-use crate::lab::torture::conversation_history::{ConversationHistory, ObservedUnreadCount};
-use crate::lab::torture::finding::{Finding, Findings};
+use crate::torture::conversation_history::{ConversationHistory, ObservedUnreadCount};
+use crate::torture::finding::{Finding, Findings};
 
 /// The most unread records for which a replica's unread count is exact. Above this, the count also includes the user's
 /// own messages, so it is not checked.

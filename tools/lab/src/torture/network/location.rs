@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::namespace::Namespace;
-use crate::lab::harness::child::{free_port, get};
-use crate::lab::harness::nodes::{ClusterChild, GatewayChild, place_gateways, prepare_alone};
-use crate::lab::harness::ports::PortAllocation;
+use crate::harness::child::{free_port, get};
+use crate::harness::nodes::{ClusterChild, GatewayChild, place_gateways, prepare_alone};
+use crate::harness::ports::PortAllocation;
 
 /// The network namespace and client address of one process under test.
 #[derive(Clone)]

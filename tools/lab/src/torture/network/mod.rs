@@ -14,11 +14,11 @@ mod runtime;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::lab::harness::child::free_port;
-use crate::lab::harness::nodes::{
+use crate::harness::child::free_port;
+use crate::harness::nodes::{
     ClusterChild, ClusterSpec, enable_cluster_tls, place_gateways, place_gateways_with, prepare, prepare_with,
 };
-use crate::lab::harness::ports::PortAllocation;
+use crate::harness::ports::PortAllocation;
 pub use load_balancer::LoadBalancer;
 pub use location::{Location, Placement};
 use namespaces::Namespaces;

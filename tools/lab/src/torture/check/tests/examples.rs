@@ -3,9 +3,9 @@
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 
 use super::violated_checks;
-use crate::lab::torture::check::check;
-use crate::lab::torture::fault::FaultKind;
-use crate::lab::torture::history::{Event, Fault, History, MembershipChange, Op, Replica};
+use crate::torture::check::check;
+use crate::torture::fault::FaultKind;
+use crate::torture::history::{Event, Fault, History, MembershipChange, Op, Replica};
 
 const ANN: u64 = 1;
 const BEN: u64 = 2;

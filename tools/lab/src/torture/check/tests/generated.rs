@@ -7,8 +7,8 @@ use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::lab::torture::fault::FaultKind;
-use crate::lab::torture::history::{Event, Fault, History, MembershipChange, Op, Replica};
+use crate::torture::fault::FaultKind;
+use crate::torture::history::{Event, Fault, History, MembershipChange, Op, Replica};
 
 /// The user who creates the groups and never leaves them.
 pub const OWNER: UserId = UserId(1);

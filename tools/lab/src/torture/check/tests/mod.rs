@@ -9,8 +9,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{Report, aborted_run_report, check};
-use crate::lab::torture::finding::Finding;
-use crate::lab::torture::history::{Event, History, Op, Replica};
+use crate::torture::finding::Finding;
+use crate::torture::history::{Event, History, Op, Replica};
 use generated::{GROUPS, OWNER, valid_history};
 
 fn violated_checks(report: &Report) -> Vec<&'static str> {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use logstore::id::{ReplicaId, ShardId};
 
-use super::ReplicaRole;
+use crate::cluster::ReplicaRole;
 use crate::raft::change::MembershipView;
 use crate::row::{Plan, ShardPlan};
 
@@ -73,7 +73,8 @@ pub(crate) fn next_move_of_shard(
     let stays = |id: &ReplicaId| match plan.role_of(*id) {
         Some(ReplicaRole::Joining | ReplicaRole::Voter | ReplicaRole::Outgoing) => true,
         Some(ReplicaRole::Leaving) => !released.contains(id),
-        Some(ReplicaRole::Discarded | ReplicaRole::Retired) | None => false,
+        // Discarded, retired or not in the plan.
+        _ => false,
     };
     let strays: BTreeSet<ReplicaId> = view.learners.iter().copied().filter(|id| !stays(id)).collect();
     if !strays.is_empty() {
@@ -100,4 +101,36 @@ fn add_or_make_room_for(missing: ReplicaId, view: &MembershipView) -> Membership
     let Some(older) = view.replica_on(missing.node()) else { return MembershipStep::AddLearner(missing) };
     let mut voters = view.voters();
     if voters.remove(&older) && !voters.is_empty() { MembershipStep::SetVoters(voters) } else { MembershipStep::Wait }
+}
+
+#[cfg(test)]
+mod tests {
+    use logstore::id::{LogIndex, NodeId};
+
+    use super::*;
+
+    #[test]
+    fn a_lost_replica_is_demoted_and_removed_before_its_successor_is_added_and_promoted() {
+        let replica = |node, generation| ReplicaId::new(NodeId(node), generation);
+        let (one, old, new, three) = (replica(1, 0), replica(2, 0), replica(2, 1), replica(3, 0));
+        let plan = Plan {
+            replicas: vec![one, new, three],
+            voters: vec![one, new, three],
+            pending: vec![ShardId(0)],
+            ..Plan::default()
+        };
+        let step = |voter_sets: &[&[ReplicaId]], learners: &[ReplicaId], is_committed| {
+            let voter_sets = voter_sets.iter().map(|voters| voters.iter().copied().collect()).collect();
+            let learners = learners.iter().copied().collect();
+            let view = MembershipView { index: LogIndex(1), term: 1, voter_sets, learners, is_committed, log_id: None };
+            next_move(&plan, ShardId(0), &view, one)
+        };
+        assert_eq!(step(&[&[one, old, three]], &[], true), MembershipStep::SetVoters([one, three].into()));
+        assert_eq!(step(&[&[one, old, three], &[one, three]], &[], true), MembershipStep::FinishJointChange);
+        assert_eq!(step(&[&[one, three]], &[old], true), MembershipStep::RemoveLearners([old].into()));
+        assert_eq!(step(&[&[one, three]], &[], true), MembershipStep::AddLearner(new));
+        assert_eq!(step(&[&[one, three]], &[new], true), MembershipStep::SetVoters([one, new, three].into()));
+        assert_eq!(step(&[&[one, new, three]], &[], false), MembershipStep::Wait);
+        assert_eq!(step(&[&[one, new, three]], &[], true), MembershipStep::Report);
+    }
 }

@@ -4,7 +4,8 @@ use std::io;
 
 use logstore::id::{ConversationId, UserId};
 
-use super::{Row, StateSource};
+use super::row::Row;
+use super::source::StateSource;
 use crate::state::{Brought, Key, MemberRangeRequest, Missing, StoredMembersPage};
 
 /// Number of on-disk state rows read per batch.

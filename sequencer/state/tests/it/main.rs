@@ -1,0 +1,6 @@
+//! Integration tests of the state machine, and of the encodings of its commands and rows.
+
+#![allow(clippy::unwrap_used)]
+
+mod codec;
+mod state;
