@@ -1,6 +1,6 @@
 """The cases of the race: their loads, contestants and targets."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from .capacity import P99_LIMIT_MS
@@ -29,15 +29,20 @@ class Contestant:
 
     key: str
     label: str
-    server: Literal["skein", "redis", "nats"]
+    server: Literal["skein", "baseline", "redis", "nats"]
     fsync: bool = True
     shards: int | None = None
     """Overrides --shards."""
+
+    @property
+    def is_skein(self) -> bool:
+        return self.server in ("skein", "baseline")
 
 
 SKEIN = Contestant("skein", "Skein, fsync", "skein")
 SKEIN_64_SHARDS = Contestant("skein-64-shards", "Skein, 64 shards", "skein", shards=64)
 SKEIN_4_SHARDS = Contestant("skein-4-shards", "Skein, 4 shards", "skein", shards=4)
+BASELINE = Contestant("baseline-64-shards", "Baseline, 64 shards", "baseline", shards=64)
 REDIS = Contestant("redis-fsync", "Redis, fsync", "redis")
 NATS_FSYNC = Contestant("nats-fsync", "NATS, fsync", "nats")
 NATS_NO_FSYNC = Contestant("nats-no-fsync", "NATS, no fsync", "nats", fsync=False)
@@ -153,3 +158,18 @@ CASES = {
         ),
     )
 }
+
+
+def _with_64_shards(case: Case) -> Case:
+    contestants = (SKEIN_64_SHARDS, case.contestants[1])
+    return replace(case, name=f"{case.name}-64", title=f"{case.title}, 64 shards", contestants=contestants)
+
+
+def _against_baseline(case: Case) -> Case:
+    metrics = (P50, P99, CPU) if case.load.rate else (ACKED, CPU)
+    title, contestants = f"{case.title}, two builds", (SKEIN_64_SHARDS, BASELINE)
+    return Case(f"{case.name}-baseline", title, case.load, contestants, tuple(map(Comparison, metrics)))
+
+
+_MAIN_CASES = [CASES[name] for name in ("one-batched", "one-single", "three-batched", "three-paced")]
+CASES |= {case.name: case for variant in (_with_64_shards, _against_baseline) for case in map(variant, _MAIN_CASES)}

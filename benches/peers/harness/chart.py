@@ -56,8 +56,8 @@ def render(results: Results) -> str:
 
 
 def _is_charted(row: Row) -> bool:
-    """Leaves out Skein against itself, and the delivery rates, which repeat the acknowledgement rates."""
-    return row.case.contestants[1].server != "skein" and row.comparison.metric != DELIVERED
+    """Leaves out the cases with a fixed number of shards, and the delivery rates, which repeat the acknowledgement rates."""
+    return row.case.contestants[0].shards is None and row.comparison.metric != DELIVERED
 
 
 def _panel(row: Row, x: int, y: int) -> list[str]:

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from . import chart, machine, programs, table, text
-from .cases import CASES, Case
+from .cases import BASELINE, CASES, Case
 from .errors import SetupError
 from .processes import Interrupted, raise_on_stop_signals
 from .results import Outcome, Results, Round
@@ -39,16 +39,21 @@ def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="race", description=__doc__, epilog=EXIT_CODES)
     add = parser.add_argument
     add("--skein", type=Path, metavar="BIN", help="the skein binary (default: build it with cargo, in release mode)")
-    add("--cases", nargs="+", choices=CASES, default=list(CASES), metavar="CASE", help="%(choices)s (default: all)")
+    add("--baseline", type=Path, metavar="BIN", help="another skein binary, which the *-baseline cases need")
+    add("--cases", nargs="+", choices=CASES, metavar="CASE", help="%(choices)s (default: all that can run)")
     add("--rounds", type=int, default=5, metavar="N", help="rounds per case; capacity cases run half (default: 5)")
     add("--seconds", type=float, default=5.0, metavar="S", help="measured time of a run (default: 5)")
-    add("--shards", type=int, default=64, metavar="N", help="Skein's number of shards (default: 64)")
+    add("--shards", type=int, metavar="N", help="Skein's number of shards (default: its own default)")
     add("--out", type=Path, metavar="DIR", help="where to write (default: target/race, or beside the --report file)")
     add("--report", type=Path, metavar="RESULTS.json", help="only render the table and chart of stored results")
     options = parser.parse_args()
     for name in ("rounds", "seconds", "shards"):
-        if not 0 < getattr(options, name) < math.inf:
+        if (value := getattr(options, name)) is not None and not 0 < value < math.inf:
             parser.error(f"--{name} must be above 0")
+    available = [name for name, case in CASES.items() if options.baseline or BASELINE not in case.contestants]
+    options.cases = options.cases or available
+    if unavailable := [name for name in options.cases if name not in available]:
+        parser.error(f"the case {unavailable[0]} needs --baseline")
     return options
 
 
@@ -56,7 +61,7 @@ def _race(options: argparse.Namespace, out: Path) -> Results:
     cases = [case for case in CASES.values() if case.name in options.cases]
     machine.raise_open_file_limit(max(case.load.connections for case in cases))
     out.mkdir(parents=True, exist_ok=True)
-    found = _find_programs(cases, options.skein)
+    found = _find_programs(cases, options.skein, options.baseline)
     versions = {name: program.version for name, program in found.items()}
     started = datetime.now(UTC).isoformat(timespec="seconds")
     results = Results(started, machine.describe(), versions, options.seconds, options.shards)
@@ -73,10 +78,10 @@ def _race(options: argparse.Namespace, out: Path) -> Results:
     return results
 
 
-def _find_programs(cases: list[Case], skein: Path | None) -> dict[str, programs.Program]:
+def _find_programs(cases: list[Case], skein: Path | None, baseline: Path | None) -> dict[str, programs.Program]:
     """Looks for the peers first, so that a missing one is reported before the long build of Skein."""
     servers = {contestant.server for case in cases for contestant in case.contestants}
-    finders = {"Redis": programs.redis, "NATS": programs.nats}
+    finders = {"Redis": programs.redis, "NATS": programs.nats, "Baseline": lambda: programs.skein(baseline)}
     peers = {name: find() for name, find in finders.items() if name.lower() in servers}
     return {"Skein": programs.skein(skein)} | peers
 

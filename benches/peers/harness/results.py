@@ -4,12 +4,14 @@ import json
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from .cases import CASES
+from .cases import CASES, SKEIN
 from .errors import SetupError
 from .machine import Machine
 
 Figures = dict[str, float]
 """Values by metric key."""
+SHARDS_KEY = "shards"
+"""The figure that holds the number of shards that Skein reported."""
 
 
 @dataclass(frozen=True)
@@ -30,7 +32,8 @@ class Results:
     machine: Machine
     versions: dict[str, str]
     seconds: float
-    shards: int
+    shards: int | None
+    """The value of --shards."""
     cases: dict[str, list[Round]] = field(default_factory=dict)
     """The completed rounds, by case name."""
 
@@ -38,9 +41,16 @@ class Results:
         """Sentences that belong beside any figure of this race."""
         versions = ", ".join(f"{name} {version}" for name, version in self.versions.items())
         return [
-            f"{versions}. Skein has {self.shards} shards. Runs of {self.seconds:g} s on {self.started[:10]}.",
+            f"{versions}. Skein has {self._shards()}. Runs of {self.seconds:g} s on {self.started[:10]}.",
             f"Servers and load share {self.machine}.",
         ]
+
+    def _shards(self) -> str:
+        if self.shards:
+            return f"{self.shards} shards"
+        runs = (each[SKEIN.key].figures for rounds in self.cases.values() for each in rounds if SKEIN.key in each)
+        counts = " or ".join(map(str, sorted({run[SHARDS_KEY] for run in runs if SHARDS_KEY in run})))
+        return f"its default {counts or 'number of'} shards unless noted"
 
     def has_failures(self) -> bool:
         return any(outcome.failure for rounds in self.cases.values() for each in rounds for outcome in each.values())

@@ -12,7 +12,7 @@ from . import capacity, servers
 from .cases import ACKED, CAPACITY, CPU, DELIVERED, P50, P99, Case, Contestant, Load
 from .errors import Overloaded, RunFailed
 from .processes import Child
-from .results import Figures, Outcome
+from .results import SHARDS_KEY, Figures, Outcome
 
 WARMUP_SECONDS = 1.0
 # Time for a run to start its nodes, create accounts and wait for the last messages.
@@ -31,7 +31,8 @@ class Runner:
     binaries: Mapping[str, Path]
     """By server name, and "load" for the load generator."""
     seconds: float
-    shards: int
+    shards: int | None
+    """None leaves the number to Skein."""
 
     def measure(self, case: Case, contestant: Contestant) -> Outcome:
         try:
@@ -61,15 +62,17 @@ class Runner:
             "seconds": seconds,
         }
         arguments = [f"{word}" for name, value in options.items() for word in (f"--{name}", value)]
-        run = self._run_skein if contestant.server == "skein" else self._run_peer
+        run = self._run_skein if contestant.is_skein else self._run_peer
         with tempfile.TemporaryDirectory(prefix="skein-race-") as directory, ExitStack() as cleanup:
             return figures_of(run(contestant, load.nodes, arguments, Path(directory), cleanup), load)
 
     def _run_skein(
         self, contestant: Contestant, nodes: int, arguments: list[str], directory: Path, cleanup: ExitStack
     ) -> Report:
-        command = [self.binaries["skein"], "bench", "send", "--no-baselines", "-o", "json", *arguments]
-        command += ["--nodes", str(nodes), "--shards", str(contestant.shards or self.shards)]
+        command = [self.binaries[contestant.server], "bench", "send", "--no-baselines", "-o", "json", *arguments]
+        command += ["--nodes", str(nodes)]
+        if shards := contestant.shards or self.shards:
+            command += ["--shards", str(shards)]
         bench = Child("skein", command, directory, cleanup)
         code = bench.wait(self.seconds + OVERHEAD_SECONDS_MAX)
         if code == CHECKER_EXIT_CODE:
@@ -106,6 +109,8 @@ def figures_of(report: Report, load: Load) -> Figures:
         raise RunFailed("no message was acknowledged and delivered in the measured time")
     if cpu := report.get("cpu", {}).get("server_us_per_msg"):
         figures[CPU.key] = cpu
+    if shards := report.get("shards"):
+        figures[SHARDS_KEY] = shards
     return figures
 
 

@@ -33,6 +33,11 @@ class TableTest(unittest.TestCase):
             table.render(results_of("one-single", (1000, 1000), (2000, 1000), (4000, 1000))),
         )
 
+    def test_the_default_number_of_shards_is_the_one_that_skein_reported(self) -> None:
+        results = replace(results_of("one-single", (1, 1)), shards=None)
+        results.cases["one-single"][0]["skein"].figures["shards"] = 3
+        self.assertIn("Skein has its default 3 shards", table.render(results))
+
     def test_a_missed_target_is_bold(self) -> None:
         self.assertIn("**at most 1.3 ×: missed**", table.render(results_of("shard-cost", (20, 10))))
 

@@ -33,6 +33,15 @@ class RunnerTest(unittest.TestCase):
         skein.chmod(0o700)
         return Runner({"skein": skein}, seconds=1, shards=64).measure(CASES[case], SKEIN)
 
+    def test_each_contestant_runs_its_own_binary_with_its_own_shards(self) -> None:
+        binaries = {name: self.directory / name for name in ("skein", "baseline")}
+        for name, path in binaries.items():
+            path.write_text(f'#!/usr/bin/env bash\necho {name} "${{@: -2}}" >&2; exit 1\n')
+            path.chmod(0o700)
+        runner, case = Runner(binaries, seconds=1, shards=None), CASES["one-single-baseline"]
+        endings = [str(runner.measure(case, each).failure).split(": ")[1] for each in (SKEIN, *case.contestants)]
+        self.assertEqual(endings, ["skein --nodes 1", "skein --shards 64", "baseline --shards 64"])
+
     def test_only_an_open_loop_has_latencies(self) -> None:
         rates = {"acked_per_s": 10_000.0, "delivered_per_s": 9990.0}
         self.assertEqual(self.measure("one-single", print_report()), Outcome(rates))
