@@ -56,7 +56,7 @@ def render(results: Results) -> str:
 
 
 def _is_charted(row: Row) -> bool:
-    """Leaves out the cases with a fixed number of shards, and the delivery rates, which repeat the acknowledgement rates."""
+    """Leaves out cases that fix the shard count, and the delivery rates, which repeat the acknowledgement rates."""
     return row.case.contestants[0].shards is None and row.comparison.metric != DELIVERED
 
 

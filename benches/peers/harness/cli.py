@@ -81,8 +81,10 @@ def _race(options: argparse.Namespace, out: Path) -> Results:
 def _find_programs(cases: list[Case], skein: Path | None, baseline: Path | None) -> dict[str, programs.Program]:
     """Looks for the peers first, so that a missing one is reported before the long build of Skein."""
     servers = {contestant.server for case in cases for contestant in case.contestants}
-    finders = {"Redis": programs.redis, "NATS": programs.nats, "Baseline": lambda: programs.skein(baseline)}
+    finders = {"Redis": programs.redis, "NATS": programs.nats}
     peers = {name: find() for name, find in finders.items() if name.lower() in servers}
+    if BASELINE.server in servers:
+        peers["Baseline"] = programs.skein(baseline)
     return {"Skein": programs.skein(skein)} | peers
 
 
