@@ -63,8 +63,8 @@ impl Config {
                  cluster.tls.cert and cluster.tls.key (skein cluster ca creates them)"
             )
         })?;
-        require_valid_key((1..=4096).contains(&self.shards), "shards", || {
-            "must be 1 to 4096: a shard's id has 12 bits".into()
+        require_valid_key(self.shards <= 4096, "shards", || {
+            "must be 1 to 4096, or 0 for the default: a shard's id has 12 bits".into()
         })
     }
 

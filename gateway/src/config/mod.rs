@@ -30,6 +30,7 @@ mod media;
 mod memory;
 mod optional;
 mod origin;
+mod shard_count;
 mod units;
 mod web;
 
@@ -42,6 +43,7 @@ pub use media::{MediaConfig, MediaStoreName, S3Config};
 pub use memory::MemoryPlan;
 pub(crate) use memory::resident_bytes;
 pub use origin::Origin;
+pub(crate) use shard_count::DEFAULT_SHARDS_MAX;
 pub use units::{Size, Span};
 pub use web::WebFile;
 
@@ -80,7 +82,7 @@ pub struct Config {
     pub web: bool,
     /// The roles this process runs.
     pub roles: Vec<RoleName>,
-    /// Number of shards for a new node. A node with existing data keeps its shard count.
+    /// Number of shards for a new node or cluster, or 0 to follow its worker threads. Existing data keeps its count.
     pub shards: u16,
     /// How long a stopping node waits for requests in flight.
     pub drain_timeout: Span,
@@ -392,7 +394,7 @@ impl Default for Config {
             admin_listen: None,
             web: web::is_served_by_default(),
             roles: vec![RoleName::Gateway, RoleName::Core],
-            shards: 64,
+            shards: 0,
             drain_timeout: Span(Duration::from_secs(10)),
             process: ProcessConfig { workers: 0, huge_pages: true, memory: None },
             tls: TlsConfig {
@@ -482,9 +484,9 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The defaults for `--dev`: few shards, small files and small caches.
+    /// The defaults for `--dev`: small files and small caches.
     pub fn dev() -> Config {
-        let mut config = Config { dev: true, shards: 4, ..Config::default() };
+        let mut config = Config { dev: true, ..Config::default() };
         config.journal.file_bytes = Size(64 << 20);
         config.journal.tail_cache_bytes = Size(128 << 20);
         config.sequencer.queue_bytes_max = Size(16 << 20);

@@ -106,7 +106,7 @@ fn prepare_first_node(
             "start the node in this directory with: skein server",
         ));
     }
-    let plan = ClusterFile::plan(config.shards, &[address]);
+    let plan = ClusterFile::plan(config.shards_for_new_cluster(wanted), &[address]);
     if let Some(placement) = placement {
         plan.write_placement(&config.data_dir, placement)?;
     }
@@ -384,6 +384,8 @@ pub(super) fn remove_if_exists(path: &Path) -> Result<(), StartError> {
 
 #[cfg(test)]
 mod tests {
+    use skein_test_support::reserve_port;
+
     use super::*;
 
     #[tokio::test]
@@ -392,7 +394,7 @@ mod tests {
         keys::create_dev_keys(dir.path()).unwrap();
         let names = || -> Vec<_> { dir.path().read_dir().unwrap().map(|entry| entry.unwrap().file_name()).collect() };
         let before = names();
-        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let closed = reserve_port().to_string();
         let mut config = Config { data_dir: dir.path().into(), ..Config::dev() };
         config.cluster.listen = ([127, 0, 0, 1], 7512).into();
         config.cluster.join = vec![closed.clone()];

@@ -6,6 +6,7 @@
 
 use super::data_dir::{DataDir, DataDirError, Identity, io, new_history, owner_of_this_process, write_synced};
 use super::placement_file::{self, PLACEMENT_FILE};
+use crate::config::Config;
 use std::path::Path;
 
 use logstore::id::{HistoryId, NodeId};
@@ -68,8 +69,10 @@ struct StoredNode {
 }
 
 impl ClusterFile {
-    /// Describes a new cluster with nodes at these addresses, numbered from 1.
+    /// Describes a new cluster with nodes at these addresses, numbered from 1. As in the configuration, 0 `shards`
+    /// stands for the default.
     pub fn plan(shards: u16, addresses: &[String]) -> ClusterFile {
+        let shards = Config { shards, ..Config::default() }.shards_for_new_cluster(addresses.len() as u16);
         let node = |(number, address): (u64, &String)| ClusterNode {
             node: NodeId(number),
             address: address.clone(),

@@ -84,6 +84,7 @@ mod seed;
 mod space;
 mod standalone_gateway;
 mod status;
+mod stored_shards;
 mod validity;
 mod webhooks;
 
@@ -97,6 +98,7 @@ pub use providers::{open_provider, open_providers};
 pub use reload::{Reloader, is_read_once};
 pub use seed::{DEMO_ACCOUNTS, DEMO_GROUP};
 pub use standalone_gateway::GatewayNode;
+pub use stored_shards::memory_plan_for_data_dir;
 pub use validity::CertificateReport;
 
 /// The exit code after a failed disk write or sync. The process exits because it can no longer assume that its
@@ -175,8 +177,6 @@ impl Node {
 
     async fn open(config: Config) -> Result<Node, StartError> {
         check(&config)?;
-        let plan = MemoryPlan::of(&config);
-        let config = plan.effective();
         let now = humantime::format_rfc3339_seconds(std::time::SystemTime::now()).to_string();
         let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, &now))?;
         lost_majority::require_no_unfinished_recovery(&config.data_dir)?;
@@ -185,7 +185,7 @@ impl Node {
         // for a node that will not start.
         match lock.known_identity()? {
             Some(identity) => require_matching_dev_mode(&config, &identity)?,
-            None => space::require_disk_space_for_new_node(&config)?,
+            None => space::require_disk_space_for_new_node(&MemoryPlan::of(&config).effective())?,
         }
         checks::warn_if_exposed(&config);
         // Open the push providers and token issuers now, so that invalid credentials are reported at startup and not at
@@ -209,6 +209,9 @@ impl Node {
                 "the node belongs to a cluster, but cluster.toml is missing",
             ));
         }
+        // A joining node has only now learned its number of shards.
+        let plan = stored_shards::load_memory_plan(config).await?;
+        let config = plan.effective();
         let mut ready = PreparedNode::new(config, &plan, identity, DirectoryLock::Exclusive(lock), keys, certificates)?;
         if let DirectoryLock::Exclusive(lock) = &mut ready.lock {
             lock.set_owner(&owner_of_this_process(ready.client_addr, &now))?;

@@ -11,8 +11,8 @@ use super::certificates::Certificates;
 use super::checks::{check, require_matching_dev_mode};
 use super::data_dir::HeldDataDir;
 use super::error::{self, StartError};
-use super::{DirectoryLock, Node, PreparedNode, journal_options, keys, sequencer_options};
-use crate::config::{Config, MemoryPlan};
+use super::{DirectoryLock, Node, PreparedNode, journal_options, keys, sequencer_options, stored_shards};
+use crate::config::Config;
 
 impl Node {
     /// Serves the intact parts of a corrupt data directory, read-only. Nothing in it is written, removed or renamed.
@@ -30,9 +30,9 @@ impl Node {
 
     async fn open_in_recovery_mode(config: Config) -> Result<Node, StartError> {
         check(&config)?;
-        let plan = MemoryPlan::of(&config);
-        let config = plan.effective();
         let lock = HeldDataDir::hold(&config.data_dir)?;
+        let plan = stored_shards::load_memory_plan(config).await?;
+        let config = plan.effective();
         let identity = lock.identity().clone();
         require_matching_dev_mode(&config, &identity)?;
         let keys = keys::open_existing(&config)?;

@@ -14,6 +14,7 @@ mod bot;
 mod client;
 mod contact;
 mod end_to_end;
+mod entries_per_frame;
 mod explain;
 mod external_login;
 mod http;
@@ -34,6 +35,11 @@ mod remote_snapshot;
 mod slow_reader;
 mod sources;
 mod standalone_gateway;
+mod stopped_node;
 mod token_renewal;
 mod websocket;
 mod wire;
+
+/// The allocator of the `skein` binary. Some versions of glibc do not reuse the aligned 19 MiB of a password hash.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

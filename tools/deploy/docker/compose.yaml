@@ -3,7 +3,7 @@
 name: skein
 
 x-skein: &skein
-  image: skein:0.1.0
+  image: skein:0.3.0
   pull_policy: never
   read_only: true
   cap_drop: [ALL]
@@ -36,7 +36,7 @@ services:
       args: [SKEIN_COMMIT]
     entrypoint: [sh, -c]
     command:
-      - test -d files || skein config prepare --out files --hosts node-1,node-2,node-3 --public-host localhost --shards 8
+      - test -d files || skein config prepare --out files --hosts node-1,node-2,node-3 --public-host localhost
     volumes: ["configuration:/var/lib/skein"]
 
   # A media file is stored on one node, so each node's HTTP port is also published by itself.

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Args as ClapArgs, Subcommand};
-use gateway::config::{Config, MemoryPlan, Sources, keys_of, load};
+use gateway::config::{Config, Sources, keys_of, load};
+use gateway::node::memory_plan_for_data_dir;
 
 use crate::common::exit::Outcome;
 use crate::common::output::{Format, GlobalOptions, Printer};
@@ -143,7 +144,7 @@ fn check_config(sources: &SourceArgs, globals: &GlobalOptions) -> Outcome {
             path.display()
         );
     }
-    MemoryPlan::of(&config).warnings().iter().for_each(|warning| eprintln!("skein: warning: {warning}"));
+    memory_plan_for_data_dir(&config).warnings().iter().for_each(|warning| eprintln!("skein: warning: {warning}"));
     let keys = keys_of(&config).len();
     match globals.output {
         Format::Json => println!("{}", serde_json::json!({ "ok": true, "keys": keys })),

@@ -12,7 +12,7 @@ use self::reload::SighupListener;
 use self::web_client::WEB_FILES;
 use crate::cli::config::{SourceArgs, environment};
 use crate::common::exit::{Failure, Outcome};
-use crate::common::open_files;
+use crate::common::{open_files, optimization};
 
 mod logging;
 mod reload;
@@ -37,7 +37,7 @@ Examples:
   skein server --roles gateway --core 127.0.0.1:7403 --listen 127.0.0.1:7500 --http 127.0.0.1:7501
 
 --dev creates keys in the data directory, adds three demo accounts with published passwords and a group, and
-uses 4 shards and smaller files. It listens only on loopback addresses, and still fsyncs every write.
+uses smaller files and caches. It listens only on loopback addresses, and still fsyncs every write.
 
 On SIGTERM or SIGINT the node asks clients to reconnect, finishes requests in progress and exits with code 0.
 A second signal stops it immediately. On SIGHUP it reloads its certificates, its keys and log.level.
@@ -54,6 +54,9 @@ pub struct Args {
     /// Read-only recovery: serve the intact parts of a corrupt data directory without changing it
     #[arg(long)]
     read_around_damage: bool,
+    /// Exit when the parent process, which has this id, does (Linux only)
+    #[arg(long, value_name = "PID", hide = true)]
+    exit_with_parent: Option<u32>,
     /// Inject a deliberate bug, to test that `skein torture` detects it
     #[cfg(feature = "plants")]
     #[arg(long, value_name = "NAME", hide = true)]
@@ -62,6 +65,7 @@ pub struct Args {
 
 /// Runs `skein server`.
 pub fn run(mut args: Args) -> Outcome {
+    args.exit_with_parent.map_or(Ok(()), exit_with_parent)?;
     if !args.join.is_empty() {
         args.sources.set.push(("cluster.join".into(), args.join.join(",")));
     }
@@ -82,6 +86,11 @@ pub fn run(mut args: Args) -> Outcome {
     config.value_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     // Use huge pages only with the core role, because a standalone gateway has no large tables that would benefit from
     // them.
+    // Tests run many nodes on saturated CPUs, where a low-priority hash takes seconds. The name lacks the `SKEIN_`
+    // prefix, so that it is not taken for a setting, and so that the nodes of a local cluster inherit it.
+    if std::env::var_os("TEST_SKEIN_NORMAL_PRIORITY").is_some() {
+        fanout::hash_passwords_at_normal_priority();
+    }
     if !(MemoryPlan::of(&config).effective().process.huge_pages && config.has_role(RoleName::Core)) {
         disable_huge_pages();
     }
@@ -97,6 +106,15 @@ pub fn run(mut args: Args) -> Outcome {
     })?;
     // Any remaining tasks belong to connections that did not close in time.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+    Ok(())
+}
+
+/// Has the kernel kill this process when its parent ends.
+fn exit_with_parent(parent: u32) -> anyhow::Result<()> {
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    // The parent may have ended before the signal was set.
+    anyhow::ensure!(std::os::unix::process::parent_id() == parent, "process {parent} is not this process's parent");
     Ok(())
 }
 
@@ -136,7 +154,7 @@ async fn serve(config: Config, around_damage: bool, hangups: SighupListener) -> 
     };
     tokio::spawn(hangups.serve(node.reloader()));
     let describe = if around_damage { read_only_start_message } else { start_message };
-    eprintln!("{}", describe(&node, &config));
+    print_start_message(&describe(&node, &config), &config);
     systemd::report_ready();
     let is_removed = tokio::select! {
         () = signals.next() => false,
@@ -166,7 +184,7 @@ async fn serve_standalone_gateway(config: Config, hangups: SighupListener) -> Re
         () = signals.next() => return Ok(()),
     };
     tokio::spawn(hangups.serve(gateway.reloader()));
-    eprintln!("{}", gateway_start_message(&gateway, &config, &cores));
+    print_start_message(&gateway_start_message(&gateway, &config, &cores), &config);
     systemd::report_ready();
     signals.next().await;
     systemd::report_stopping();
@@ -198,6 +216,14 @@ impl ShutdownSignals {
             _ = self.interrupt.recv() => {}
         }
     }
+}
+
+/// Prints a startup message. A production server first warns if it is not optimized, whatever the log level.
+fn print_start_message(message: &str, config: &Config) {
+    if !config.dev {
+        optimization::warn();
+    }
+    eprintln!("{message}");
 }
 
 /// Builds the startup message: addresses, durability, relaxed dev settings and suggested commands.

@@ -1,25 +1,34 @@
 //! Small runs of the benchmarks, to check that they work and verify their results. The measurements are ignored.
 
-use std::process::Command;
-
 use serde_json::Value;
+use skein_test_support::wait_for_blocking;
+
+use crate::support::test_node::unconfigured;
 
 /// Runs a benchmark, which must report no findings. Other tests keep the cores busy, so its clients would not run within
 /// the measured second at idle priority.
 fn run_benchmark(args: &[&str]) -> Value {
-    run_with_default_priority(&[&["--normal-priority"], args].concat())
-}
-
-fn run_with_default_priority(args: &[&str]) -> Value {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_skein"));
-    let output = command.args(["bench", "-o", "json"]).args(args).output().unwrap();
+    let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
+    command.args(["bench", "--normal-priority", "-o", "json"]).args(args);
+    let output = command.arg("--set=journal.file_bytes=4MiB").output().unwrap();
     let words = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{args:?}: {words}");
-    serde_json::from_slice(&output.stdout).unwrap()
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["optimized"], skein_cli_common::optimization::is_optimized(), "{args:?}");
+    report
 }
 
 fn numeric_field(told: &Value, name: &str) -> f64 {
     told[name].as_f64().unwrap_or_else(|| panic!("no {name} in {told}"))
+}
+
+#[test]
+fn the_default_shard_count_follows_the_nodes_and_their_workers() {
+    let load = ["send", "--no-baselines", "--rate", "200", "--batch", "1", "--seconds", "0.5", "--conversations", "10"];
+    for (nodes, shards) in [("1", 3.0), ("3", 6.0)] {
+        let report = run_benchmark(&[&load[..], &["--set", "process.workers=4", "--nodes", nodes]].concat());
+        assert_eq!(numeric_field(&report, "shards"), shards);
+    }
 }
 
 #[test]
@@ -34,6 +43,15 @@ fn the_shard_count_can_be_chosen_and_the_baselines_skipped() {
 
 #[test]
 fn every_member_of_a_group_gets_every_message() {
+    let mut sent = 0.0;
+    wait_for_blocking("40 messages", || {
+        sent += run_and_check_fanout();
+        sent >= 40.0
+    });
+}
+
+/// Returns the number of messages sent, which depends on the machine.
+fn run_and_check_fanout() -> f64 {
     let told = run_benchmark(&[
         "fanout",
         "--members",
@@ -47,7 +65,6 @@ fn every_member_of_a_group_gets_every_message() {
         "--beside",
         "100",
     ]);
-    assert!(numeric_field(&told, "sent") >= 40.0);
     assert_eq!(numeric_field(&told, "deliveries"), 40.0 * numeric_field(&told, "sent"));
     assert_eq!(numeric_field(&told, "log_bytes"), numeric_field(&told, "log_bytes_of_two"));
     for name in ["last_member_ms", "receive_ms", "floor_last_member_ms"] {
@@ -55,6 +72,7 @@ fn every_member_of_a_group_gets_every_message() {
     }
     assert!(told["beside"]["alone_ms"]["p99"].as_f64().unwrap() > 0.0);
     assert!(numeric_field(&told, "deliveries_per_server_cpu_s") > 0.0);
+    numeric_field(&told, "sent")
 }
 
 #[test]
@@ -139,7 +157,7 @@ fn logins_succeed_while_others_write() {
 #[test]
 fn a_cluster_under_load_has_the_number_of_shards_that_was_set() {
     let load = ["--connections", "6", "--conversations", "6", "--rate", "200", "--seconds", "0.5", "--warmup", "0"];
-    let report = run_benchmark(&[&["send", "--nodes", "3", "--set", "shards=6"][..], &load].concat());
+    let report = run_benchmark(&[&["send", "--nodes", "3", "--set", "shards=6", "--no-baselines"][..], &load].concat());
     assert_eq!((numeric_field(&report, "nodes"), numeric_field(&report, "shards")), (3.0, 6.0));
 }
 
@@ -156,7 +174,7 @@ fn throughput_over_websocket_is_compared_with_tcp() {
 #[test]
 fn idle_websockets_are_measured_on_a_node_of_their_own() {
     let args = ["connections", "--with-websocket", "--count", "20", "--steps", "2", "--settle", "0"];
-    let report = run_with_default_priority(&args);
+    let report = run_benchmark(&args);
     assert_eq!((&report["resident_websocket"][1][0], report.get("resident_tls")), (&Value::from(20), None));
     assert!(report["kib_each_websocket"].is_number());
 }
@@ -191,7 +209,7 @@ fn cluster_sizes_that_cannot_be_compared_are_refused() {
         ("--replicas=2", "must be 3 or 5"),
         ("--rate=0", "--rate must be a number above 0"),
     ] {
-        let output = Command::new(env!("CARGO_BIN_EXE_skein")).args(["bench", "scale", flag]).output().unwrap();
+        let output = unconfigured(env!("CARGO_BIN_EXE_skein")).args(["bench", "scale", flag]).output().unwrap();
         let words = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && words.contains(why), "{flag}: {words}");
     }

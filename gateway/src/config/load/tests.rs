@@ -162,7 +162,7 @@ fn dev_mode_listens_on_loopback_only() {
 fn values_that_cannot_work_together_are_refused() {
     for (key, text) in [
         ("roles", "core"),
-        ("shards", "0"),
+        ("shards", "-1"),
         ("shards", "4097"),
         ("tls.cert", "only.pem"),
         ("journal.reserve_files", "1"),

@@ -4,15 +4,17 @@
 //!   | fixed: program, shards | shared by all shards: three quarters of the rest | connections, buffers, allocator |
 //! ```
 //!
-//! Invariants: an explicit setting is never changed, no setting is raised above its default, and a configuration that
-//! passes [`Config::check`] still does afterwards.
+//! Invariants: an explicit setting is never changed, no setting is raised above its default for the
+//! [number of shards](per_shard), and a configuration that passes [`Config::check`] still does afterwards.
 
 use std::collections::BTreeSet;
 
 use sequencer::{CacheLimit, MemoryBudget};
 
+use super::shard_count::DEFAULT_SHARDS_MIN;
 use super::{Config, RoleName, Size, keys_of};
 
+mod per_shard;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -68,17 +70,18 @@ pub struct MemoryPlan {
     source: &'static str,
     system: SystemMemory,
     explicit: BTreeSet<&'static str>,
-    /// The configuration as the operator wrote it, before its sizes are adjusted to fit the memory budget.
+    /// The configuration with the defaults for its number of shards, before its sizes are lowered to fit the budget.
     config: Config,
 }
 
 impl MemoryPlan {
-    /// Computes the memory plan for a configuration on this machine.
+    /// Computes the memory plan for a configuration on this machine, without looking at its data directory.
     pub fn of(config: &Config) -> MemoryPlan {
         MemoryPlan::for_system(config, SystemMemory::read())
     }
 
     fn for_system(config: &Config, system: SystemMemory) -> MemoryPlan {
+        let config = &Config { shards: config.shards_for_new_cluster(1), ..config.clone() };
         let (derived, source) = system.default_budget();
         let (budget, source) = match config.process.memory {
             Some(size) => (size.0, "process.memory"),
@@ -87,8 +90,8 @@ impl MemoryPlan {
             None => ((derived / MIB * MIB).max(config.memory_min().0), source),
         };
         let mut explicit = changed_keys(config);
-        explicit.extend(BUDGET_CONTROLLED_KEYS.into_iter().filter(|key| config.explicit_defaults.contains(*key)));
-        MemoryPlan { budget, source, system, explicit, config: config.clone() }
+        explicit.extend(derived_keys().filter(|key| config.explicit_defaults.contains(*key)));
+        MemoryPlan { budget, source, system, explicit, config: config.clone() }.with_scaled_defaults()
     }
 
     /// The total memory budget.
@@ -175,7 +178,8 @@ impl MemoryPlan {
                 each.join(", ")
             )
         });
-        beyond_system.into_iter().chain(beyond_budget).collect()
+        let too_small = self.config.check_memory().err().map(|(key, why)| format!("{key}: {why}"));
+        beyond_system.into_iter().chain(beyond_budget).chain(too_small).collect()
     }
 
     fn explicitly_configured_bytes(&self) -> u64 {
@@ -213,11 +217,16 @@ impl Config {
         let least = self.memory_min();
         let Some(budget) = self.process.memory.filter(|budget| *budget < least) else { return Ok(()) };
         let who = match self.has_role(RoleName::Core) {
-            true => format!("a node with {} shards", self.shards),
+            true => format!("a node with {} shards", self.shards_min()),
             false => "a gateway".to_owned(),
         };
         let why = format!("{budget} is too small: {who} needs at least {least}; leave it out to use the default");
         Err(("process.memory", why))
+    }
+
+    /// The configured number of shards, or else the lowest default: a configuration is valid whatever the cores are.
+    fn shards_min(&self) -> u16 {
+        if self.shards == 0 { DEFAULT_SHARDS_MIN } else { self.shards }
     }
 
     fn memory_min(&self) -> Size {
@@ -225,7 +234,7 @@ impl Config {
     }
 
     fn fixed_overhead_bytes(&self) -> u64 {
-        let shards = if self.has_role(RoleName::Core) { u64::from(self.shards) } else { 0 };
+        let shards = if self.has_role(RoleName::Core) { u64::from(self.shards_min()) } else { 0 };
         PROCESS_OVERHEAD_BYTES + shards * SHARD_OVERHEAD_BYTES
     }
 }
@@ -239,12 +248,17 @@ pub(super) fn explicit_defaults(config: &Config, sources: &[Vec<String>]) -> BTr
     let changed = changed_keys(config);
     let named = sources.iter().filter(|keys| !is_template(keys)).flatten();
     named
-        .filter(|key| BUDGET_CONTROLLED_KEYS.contains(&key.as_str()) && !changed.contains(key.as_str()))
+        .filter(|key| derived_keys().any(|derived| derived == *key) && !changed.contains(key.as_str()))
         .cloned()
         .collect()
 }
 
-/// Returns the configuration keys that the memory budget controls and whose values differ from the defaults.
+/// The keys whose values follow the budget or the number of shards, unless they are set explicitly.
+fn derived_keys() -> impl Iterator<Item = &'static str> {
+    BUDGET_CONTROLLED_KEYS.into_iter().chain(per_shard::SCALED_KEYS)
+}
+
+/// Returns the [derived keys](derived_keys) whose values differ from the defaults.
 fn changed_keys(config: &Config) -> BTreeSet<&'static str> {
     let defaults = if config.dev { Config::dev() } else { Config::default() };
     // Compare only these configuration sections, because the other sections may hold paths that are not UTF-8.
@@ -252,5 +266,5 @@ fn changed_keys(config: &Config) -> BTreeSet<&'static str> {
     let values = keys_of(&Config { process, journal, sequencer, limits, ..defaults.clone() });
     let defaults = keys_of(&defaults);
     let is_changed = |key: &&str| values.iter().any(|value| value.0 == *key && !defaults.contains(value));
-    BUDGET_CONTROLLED_KEYS.into_iter().filter(is_changed).collect()
+    derived_keys().filter(is_changed).collect()
 }

@@ -6,14 +6,15 @@ const LARGE_MACHINE: SystemMemory = SystemMemory { machine: Some(64 * GIB), cgro
 const V1_MOUNT: &str = "40 36 0:36 / /sys/fs/cgroup/memory rw,relatime - cgroup cgroup rw,memory\n";
 const V2_MOUNT: &str = "46 36 0:42 / /sys/fs/cgroup rw,relatime shared:4 - cgroup2 cgroup2 rw\n";
 
+/// Sources for a node with 64 shards, unless `flags` set another number.
 fn sources_with_flags(flags: &[(&str, &str)]) -> Sources {
     Sources {
-        flags: flags.iter().map(|(key, text)| (key.to_string(), text.to_string())).collect(),
+        flags: [("shards", "64")].iter().chain(flags).map(|(key, text)| (key.to_string(), text.to_string())).collect(),
         ..Sources::default()
     }
 }
 
-fn plan_with_settings(settings: &[(&str, &str)]) -> MemoryPlan {
+pub(super) fn plan_with_settings(settings: &[(&str, &str)]) -> MemoryPlan {
     MemoryPlan::for_system(&load(&sources_with_flags(settings)).unwrap(), LARGE_MACHINE)
 }
 
@@ -67,7 +68,8 @@ fn without_a_cgroup_limit_the_default_is_half_of_the_machine() {
 
 #[test]
 fn a_derived_budget_never_keeps_a_node_from_starting() {
-    let plan = MemoryPlan::for_system(&Config::default(), SystemMemory { cgroup: Some(100 * MIB), ..LARGE_MACHINE });
+    let config = Config { shards: 64, ..Config::default() };
+    let plan = MemoryPlan::for_system(&config, SystemMemory { cgroup: Some(100 * MIB), ..LARGE_MACHINE });
     assert_eq!(plan.budget(), Size(160 * MIB));
     assert_eq!(plan.warnings(), ["the memory budget of 160MiB exceeds the 100MiB available in the cgroup"]);
 }
@@ -95,7 +97,7 @@ fn process_memory_is_serialized_only_if_it_is_set() {
 
 #[test]
 fn a_large_machine_keeps_the_default_caches_and_gets_smaller_journal_files() {
-    let mut expected = Config::default();
+    let mut expected = Config { shards: 64, ..Config::default() };
     expected.journal.file_bytes = Size(64 * MIB);
     assert_eq!(plan_with_settings(&[]).effective(), expected);
     for key in

@@ -11,8 +11,9 @@ use crate::node::bootstrap::own_address;
 use crate::node::checks::{check, require_matching_dev_mode};
 use crate::node::cluster_file::ClusterFile;
 use crate::node::data_dir::{DataDir, DataDirError, Identity, known_identity, owner_of_this_process};
-use crate::node::error::{StartError, from_sequencer};
+use crate::node::error::{StartError, from_logstore, from_sequencer};
 use crate::node::keys;
+use crate::node::stored_shards::standalone_shard_count;
 
 /// Makes the stopped standalone node in the configured data directory a cluster of one node, with all its data. Changes
 /// nothing if this was done before.
@@ -29,9 +30,10 @@ pub fn convert_to_cluster(config: &Config, now: &str) -> Result<ClusterFile, Sta
         return cluster_file_of_prior_conversion(config, &identity);
     }
     require_convertible(config, &identity)?;
+    let shards = standalone_shard_count(config).map_err(|error| from_logstore(error, dir))?;
     let own = ClusterNode { node: identity.node, address, key: rand::random() };
     let identity = Identity { key: Some(own.key), ..identity };
-    let file = ClusterFile { cluster: identity.history, shards: config.shards, nodes: vec![own] };
+    let file = ClusterFile { cluster: identity.history, shards, nodes: vec![own] };
     file.write(dir)?;
     lock.write_identity(&identity)?;
     Ok(file)

@@ -110,7 +110,7 @@ struct MeasuredProcesses<'a> {
 pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let settings = [format!("limits.group_members={}", args.users.max(10_000) + 1)];
     let asked = TargetArgs::for_own_nodes(&args.settings, args.shards);
-    let cluster = LocalCluster::start_with_gateways(1, 1, asked.shard_count()?, &asked.arguments(&settings))?;
+    let cluster = LocalCluster::start_with_gateways(1, 1, asked.shard_count(1)?, &asked.arguments(&settings))?;
     let target = Target::of_all(globals, &cluster);
     let (first, again) = measure_one_user(args, &target, &cluster)?;
     let (crowd, crowd_again, announced_user_bytes) = measure_many_users(args, &target, &cluster)?;

@@ -131,7 +131,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let mut storms = ReconnectStormTotals::default();
     for storm in 1..=args.storms {
         eprintln!("bench: reconnect storm {storm} of {}: {} members connect to a gateway", args.storms, args.members);
-        let cluster = LocalCluster::start_with_gateways(1, 2, asked.shard_count()?, &asked.arguments(&settings))?;
+        let cluster = LocalCluster::start_with_gateways(1, 2, asked.shard_count(1)?, &asked.arguments(&settings))?;
         storms.measure_storm(args, &Target::of_all(globals, &cluster), &cluster)?;
     }
     print_report(&storms.report(args.members), globals.output)

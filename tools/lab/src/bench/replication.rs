@@ -116,7 +116,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let own = TargetArgs::for_own_nodes(&[], args.shards);
     let node = LocalNode::start_with(None, None, None, &[], &own.arguments(&[]))?;
     let single_alone = send::measure_on_local_node(&single, globals, &node)?;
-    let cluster = LocalCluster::start(args.nodes, own.shard_count()?, &[])?;
+    let cluster = LocalCluster::start(args.nodes, own.shard_count(args.nodes)?, &[])?;
     let QuorumBaseline { ms: floor_ms, syncs: floor_syncs, stolen: floor_stolen } =
         quorum_baseline::measure(&cluster.data_dir, args.rate, args.seconds)?;
     let single = send::measure_on_cluster(&single, globals, &cluster)?;

@@ -17,7 +17,7 @@ use crate::load::accounts::refuse_tls;
 /// The `--shards` option.
 #[derive(ClapArgs, Clone, Copy, Debug, Default)]
 pub struct ShardsArg {
-    /// Number of shards on the nodes that the benchmark starts; a production node has 64 [default: 4]
+    /// Number of shards on the nodes that the benchmark starts [default: as for any new node or cluster]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
     shards: Option<u16>,
 }
@@ -85,7 +85,7 @@ impl Target {
         }
         let settings = args.arguments(settings);
         if nodes > 1 {
-            let cluster = LocalCluster::start(nodes, args.shard_count()?, &settings)?;
+            let cluster = LocalCluster::start(nodes, args.shard_count(nodes)?, &settings)?;
             let target = Target::of_all(&globals, &cluster);
             return Ok(Target { _own: Some(OwnedProcesses::Cluster(cluster)), ..target });
         }
@@ -152,12 +152,13 @@ impl TargetArgs {
 
     /// The number of shards to create a cluster with. Its nodes take that number from `cluster.toml`, so passing
     /// `--set shards=N` on to them is not enough.
-    pub fn shard_count(&self) -> Result<u16, Failure> {
+    pub fn shard_count(&self, nodes: u16) -> Result<u16, Failure> {
         let settings = self.all_settings();
-        let shards =
-            settings.iter().filter_map(|setting| setting.split_once('=')).filter(|(key, _)| key.trim() == "shards");
-        let flags = shards.map(|(_, value)| ("shards".to_owned(), value.trim().to_owned())).collect();
-        Ok(load(&Sources { dev: true, flags, ..Sources::default() })?.shards)
+        let given = settings.iter().filter_map(|setting| setting.split_once('='));
+        let given = given.filter(|(key, _)| ["shards", "process.workers"].contains(&key.trim()));
+        let mut flags = vec![("process.workers".to_owned(), LocalCluster::workers_per_node(nodes)?.to_string())];
+        flags.extend(given.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned())));
+        Ok(load(&Sources { dev: true, flags, ..Sources::default() })?.shards_for_new_cluster(nodes))
     }
 }
 

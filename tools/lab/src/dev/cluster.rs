@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use gateway::config::Config;
 use gateway::node::{DEMO_ACCOUNTS, is_removed_directory};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -49,9 +48,9 @@ pub struct Args {
     /// Number of standalone gateways, whose clients stay connected when a node fails
     #[arg(long, value_name = "N", default_value_t = 0)]
     gateways: u16,
-    /// Number of shards in a new cluster
-    #[arg(long, value_name = "N", default_value_t = Config::dev().shards, value_parser = clap::value_parser!(u16).range(1..=4096))]
-    shards: u16,
+    /// Number of shards in a new cluster [default: one for every two worker threads of each node, at least 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    shards: Option<u16>,
     /// Directory for the nodes' data
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
@@ -109,9 +108,10 @@ fn check_size(args: &Args) -> Outcome {
 /// Creates or finds the directories, keys and ports of all processes.
 fn prepare_processes(args: &Args) -> anyhow::Result<(Vec<ClusterChild>, Vec<GatewayChild>)> {
     let ports = args.base_port.map_or(PortAllocation::Default, PortAllocation::From);
+    let dev = ClusterSpec::dev(args.nodes);
     let mut nodes = prepare(
         &args.data_dir,
-        ClusterSpec { shards: args.shards, replicas: args.replicas, ports, ..ClusterSpec::dev(args.nodes) },
+        ClusterSpec { shards: args.shards.unwrap_or(dev.shards), replicas: args.replicas, ports, ..dev },
     )?;
     let mut gateways = place_gateways(&args.data_dir, &mut nodes, args.gateways, ports)?;
     if !args.plain {

@@ -18,6 +18,9 @@ const EXIT_INTERRUPTED: i32 = 130;
 
 /// Number of running nodes and clusters. The signal handler that stops the last of them also exits the process.
 static RUNNING_CLUSTER_COUNT: AtomicUsize = AtomicUsize::new(0);
+/// Set once this process has finished its work and only keeps a node running. From then on, a stop signal is not a
+/// failure.
+static IS_IDLE: AtomicBool = AtomicBool::new(false);
 
 /// A node that runs as a child of this process.
 pub struct LocalNode {
@@ -57,9 +60,6 @@ pub struct LocalAddress {
 /// Child processes that exit when this process does.
 struct ChildProcesses {
     running: Arc<Mutex<Option<RunningNodes>>>,
-    /// Set once this process has finished its work and only keeps the nodes running. From then on, a stop signal is not
-    /// a failure.
-    idle: Arc<AtomicBool>,
 }
 
 struct RunningNodes {
@@ -70,11 +70,14 @@ struct RunningNodes {
 
 impl LocalNode {
     /// Starts a node, in a temporary directory unless one is given. Uses the given ports if they are free.
+    ///
+    /// The node ends with the calling thread, even after `kill -9`, so that it does not keep its directory locked.
     pub fn start(data_dir: Option<&Path>, port: Option<u16>, http_port: Option<u16>) -> anyhow::Result<LocalNode> {
-        LocalNode::start_with(data_dir, port, http_port, &[], &[])
+        let arguments = [format!("--exit-with-parent={}", std::process::id())];
+        LocalNode::start_with(data_dir, port, http_port, &[], &arguments)
     }
 
-    /// Like `start`, with extra settings and arguments.
+    /// Like `start`, with extra settings and arguments. The node may outlive the calling thread.
     pub fn start_with(
         data_dir: Option<&Path>,
         port: Option<u16>,
@@ -104,7 +107,7 @@ impl LocalNode {
 
     /// Keeps the node running until a signal ends both it and this process. Fails if the node exits by itself.
     pub fn wait(&self) -> anyhow::Result<()> {
-        self.beside.idle.store(true, Ordering::Relaxed);
+        IS_IDLE.store(true, Ordering::Relaxed);
         loop {
             std::thread::sleep(std::time::Duration::from_millis(200));
             let mut running = self.beside.running.lock().unwrap_or_else(PoisonError::into_inner);
@@ -131,10 +134,15 @@ impl LocalCluster {
         gateways: u16,
         arguments: &[String],
     ) -> anyhow::Result<LocalCluster> {
-        let workers = (std::thread::available_parallelism()?.get() / usize::from(spec.nodes)).max(1);
+        let workers = LocalCluster::workers_per_node(spec.nodes)?;
         let sharing =
             nodes::arguments([("process.workers", workers.to_string()), ("process.huge_pages", "false".into())]);
         LocalCluster::start_processes(spec, gateways, &[&sharing, arguments].concat())
+    }
+
+    /// Each node's share of this machine's CPU cores.
+    pub fn workers_per_node(nodes: u16) -> std::io::Result<usize> {
+        Ok((std::thread::available_parallelism()?.get() / usize::from(nodes)).max(1))
     }
 
     /// Starts a local cluster with standalone gateways. The command-line `arguments` are passed to the gateways as well
@@ -192,7 +200,7 @@ fn create_temp_dir() -> std::io::Result<TempDir> {
 
 impl ChildProcesses {
     fn new(running: RunningNodes) -> anyhow::Result<ChildProcesses> {
-        let beside = ChildProcesses { running: Arc::new(Mutex::new(Some(running))), idle: Arc::default() };
+        let beside = ChildProcesses { running: Arc::new(Mutex::new(Some(running))) };
         RUNNING_CLUSTER_COUNT.fetch_add(1, Ordering::SeqCst);
         beside.stop_on_signals()?;
         Ok(beside)
@@ -206,17 +214,19 @@ impl ChildProcesses {
             let _inside = runtime.enter();
             (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
         };
-        let (running, idle) = (self.running.clone(), self.idle.clone());
+        let running = self.running.clone();
         std::thread::spawn(move || {
             runtime.block_on(async {
                 tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} }
             });
-            eprintln!("skein: stopping the node");
+            if running.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
+                eprintln!("skein: stopping the node");
+            }
             let drained = drain(&running);
             if let Err(error) = &drained {
                 eprintln!("skein: {error:#}");
             }
-            let code = if idle.load(Ordering::Relaxed) { i32::from(drained.is_err()) } else { EXIT_INTERRUPTED };
+            let code = if IS_IDLE.load(Ordering::Relaxed) { i32::from(drained.is_err()) } else { EXIT_INTERRUPTED };
             if RUNNING_CLUSTER_COUNT.load(Ordering::SeqCst) == 0 {
                 std::process::exit(code);
             }

@@ -58,12 +58,11 @@ pub struct ClusterSpec {
 }
 
 impl ClusterSpec {
-    /// Returns the specification of a cluster that listens on any free ports and has the default shard count of a
-    /// development node.
+    /// Returns the specification of a cluster that listens on any free ports and has the default shard count.
     pub fn dev(nodes: u16) -> ClusterSpec {
         ClusterSpec {
             nodes,
-            shards: Config::dev().shards,
+            shards: Config::dev().shards_for_new_cluster(nodes),
             replicas: None,
             level: Level::NEWEST,
             ports: PortAllocation::Any,

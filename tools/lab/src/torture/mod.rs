@@ -79,7 +79,7 @@ pub struct Args {
     /// Replicas of each shard, 3 or 5; the nodes are divided among as many zones [default: one on every node]
     #[arg(long, value_name = "N", conflicts_with = "server_binary")]
     replicas: Option<u8>,
-    /// Number of shards, at most the 64 of a production node [default: 4, or two for each node with --replicas]
+    /// Number of shards, at most 64 [default: 4, or two for each node with --replicas]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: Option<u16>,
     /// Number of standalone gateways, which serve some of the clients
@@ -214,12 +214,12 @@ impl FaultName {
 impl Args {
     /// Returns the kind of cluster to start.
     fn cluster_spec(&self) -> ClusterSpec {
-        let dev = ClusterSpec::dev(self.nodes);
-        let shards = self.shards.unwrap_or(if self.replicas.is_some() { 2 * self.nodes } else { dev.shards });
+        // The count does not follow the CPU cores, so that a seed gives the same cluster on every machine.
+        let shards = self.shards.unwrap_or(if self.replicas.is_some() { 2 * self.nodes } else { 4 });
         // A binary given by the user may be from any release, so use the first storage format level, which all releases
         // support.
         let level = if self.server_binary.is_some() { Level::FIRST } else { Level::NEWEST };
-        ClusterSpec { shards, level, replicas: self.replicas, ..dev }
+        ClusterSpec { shards, level, replicas: self.replicas, ..ClusterSpec::dev(self.nodes) }
     }
 
     /// Checks that every shard can have an odd number of replicas.

@@ -51,9 +51,9 @@ pub struct Args {
     /// The nodes' data directory; {name} stands for node-N
     #[arg(long, value_name = "DIR", default_value = "/var/lib/skein")]
     data_dir: String,
-    /// Number of shards, which cannot be changed later
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=4096))]
-    shards: u16,
+    /// Number of shards, which cannot be changed later [default: the first node derives it from its CPU cores]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    shards: Option<u16>,
     /// Validity period of the certificates, in days
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
@@ -164,14 +164,14 @@ impl Args {
         format!(
             "# Node {node}. `skein config print` explains every key.\n\
              data_dir = {data_dir}\n\
-             shards = {shards}\n\
+             {shards}\
              {client_settings}\n\
              [auth]\ntoken_key_file = {token_key}\nadmin_key_file = {admin_key}\n\n\
              [cluster]\nlisten = \"{cluster}\"\naddress = \"{address}\"\njoin = {join}\n\n\
              [core]\nlisten = \"{core}\"\n\n\
              [media]\nurl = \"https://{http}\"\n",
             data_dir = toml_string(&self.data_dir.replace("{name}", &name)),
-            shards = self.shards,
+            shards = self.shards.map_or_else(String::new, |shards| format!("shards = {shards}\n")),
             client_settings = self.client_settings(&name, host.ip(), Some(self.public_host.as_ref().unwrap_or(host))),
             token_key = self.install_path_as_toml_string(&name, "token.pem"),
             admin_key = self.install_path_as_toml_string(&name, "admin.pem"),

@@ -19,6 +19,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use clap::Args as ClapArgs;
+use gateway::config::Config;
 use gateway::data_dir::owner_of_this_process;
 use gateway::new_data_dir::{NewDataDir, new_history};
 use logstore::JournalOptions;
@@ -39,9 +40,6 @@ mod fill;
 mod live;
 mod source;
 
-/// Default shard counts for a production node and for a dev node.
-const DEFAULT_SHARD_COUNT: u16 = 64;
-const DEFAULT_DEV_SHARD_COUNT: u16 = 4;
 /// Size of the initial journal files. A node creates larger ones when it needs them.
 const JOURNAL_FILE_BYTES: u64 = 4 << 20;
 /// Size of the read buffer.
@@ -80,7 +78,7 @@ pub struct Args {
     /// Admin key file of the running cluster
     #[arg(long, value_name = "FILE", requires = "live", conflicts_with = "data_dir")]
     admin_key: Option<PathBuf>,
-    /// Number of shards [default: 64, or 4 with --dev]
+    /// Number of shards [default: one for every two CPU cores, at least 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
     shards: Option<u16>,
     /// Create a directory for `skein server --dev`
@@ -134,7 +132,7 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
         };
     }
     let data_dir = args.data_dir.clone().context("--data-dir is missing")?;
-    let shards = args.shards.unwrap_or(if args.dev { DEFAULT_DEV_SHARD_COUNT } else { DEFAULT_SHARD_COUNT });
+    let shards = args.shards.unwrap_or_else(|| Config::default().shards_for_new_cluster(1));
     let history = match args.dry_run {
         true => String::new(),
         false => create_data_dir(&data_dir, args.dev, shards, &mut input, &verified, &erased).with_context(|| name)?,

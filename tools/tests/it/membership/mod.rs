@@ -4,13 +4,15 @@ mod cluster;
 mod load;
 mod placement;
 mod resize;
+mod shard_count;
 
 use std::process::Command;
 
 use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
+use skein_test_support::wait_for_blocking;
 
-use self::cluster::{Cluster, wait_until};
+use self::cluster::Cluster;
 use self::load::{Load, stored_texts};
 use crate::recovery_mode::corrupt_journal;
 use crate::released_data::{assert_exports, unpack};
@@ -66,9 +68,9 @@ fn drain_and_return_the_followed_node(cluster: &mut Cluster) {
     cluster.kill(node);
     cluster.spawn(node, &[]);
     cluster.wait_until_ready(node);
-    wait_until("the node is drained again", || get_json(&machine.http, "/readyz")["state"] == "drained");
+    wait_for_blocking("the node to be drained again", || get_json(&machine.http, "/readyz")["state"] == "drained");
     assert_eq!(cluster.run(&format!("drain {node} --cancel --wait"))["state"], "active");
-    wait_until("the node is ready", || get_json(&machine.http, "/readyz")["ready"] == true);
+    wait_for_blocking("the node to be ready", || get_json(&machine.http, "/readyz")["ready"] == true);
     cluster.assert_refused(&format!("cancel {node}"), "nothing to cancel");
     cluster.assert_refused("drain 9", "no node 9");
 }
@@ -146,7 +148,7 @@ fn nodes_return_after_losing_their_journal_or_address_and_strangers_are_refused(
     cluster.spawn(3, &[]);
     cluster.running[&3].wait_for_line("the old replicas are set aside");
     cluster.wait_for_members(&[1, 2, 3]);
-    wait_until("the old replicas are deleted", || !cluster.data(3).join("damaged").exists());
+    wait_for_blocking("the old replicas to be deleted", || !cluster.data(3).join("damaged").exists());
 
     cluster.kill(1);
     std::fs::remove_dir_all(cluster.data(1).join("journal")).unwrap();
@@ -170,7 +172,7 @@ fn move_node_2_to_a_host_name(cluster: &mut Cluster) {
     cluster.spawn(2, &["--set", &format!("cluster.address={address}")]);
     cluster.wait_until_ready(2);
     cluster.run("cancel 2 --wait");
-    wait_until("the new address is recorded", || cluster.run("status")["nodes"][1]["address"] == *address);
+    wait_for_blocking("the new address to be recorded", || cluster.run("status")["nodes"][1]["address"] == *address);
 }
 
 fn refuse_a_node_with_other_keys(cluster: &mut Cluster) {
@@ -192,7 +194,7 @@ fn postpone_a_new_disk_until_the_node_is_replaced(cluster: &mut Cluster) {
 
 fn remove_node_3_while_it_is_down(cluster: &mut Cluster) {
     cluster.kill(3);
-    wait_until("node 3 counts as down", || {
+    wait_for_blocking("node 3 to count as down", || {
         let answer = cluster.command("remove 2 --dry-run");
         answer.stderr_text().contains("no answer from 3")
     });

@@ -1,7 +1,7 @@
 //! Checks of the configuration, and of the keys and certificates that it names.
 
-use gateway::config::{Config, MemoryPlan};
-use gateway::node::{CertificateReport, inspect_files};
+use gateway::config::Config;
+use gateway::node::{CertificateReport, inspect_files, memory_plan_for_data_dir};
 
 use super::{Finding, Verdict};
 use crate::cli::config::environment;
@@ -14,7 +14,7 @@ const CERTIFICATES: &str = "certificates";
 pub(super) fn check_configuration(config: &Config) -> Vec<Finding> {
     let mut warnings = config.value_warnings.clone();
     warnings.extend(environment().1);
-    warnings.extend(MemoryPlan::of(config).warnings());
+    warnings.extend(memory_plan_for_data_dir(config).warnings());
     if config.dev {
         warnings.push("--dev creates accounts with published passwords, so it is not for production".into());
     }
