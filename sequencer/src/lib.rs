@@ -73,6 +73,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod clock;
+mod compat;
 mod effect_gate;
 mod health;
 mod proposal;
@@ -82,6 +83,7 @@ pub mod restore;
 mod rpc;
 mod runtime;
 mod shard;
+mod shard_scale;
 #[cfg(test)]
 mod sim;
 pub mod store;
@@ -100,51 +102,35 @@ pub use command::{
     Personal, PersonalChange, PlaceIndexStep, React, Recall, Redaction, Send, Sessions, TokenChange, TokenHeld,
     TokenOf, Woken, encoded_len,
 };
+#[doc(hidden)]
+pub use compat::*;
 pub use health::NodeHealth;
 pub use proposal::{PipelineSlot, Proposal, ProposalResult};
 pub use raft::transport::PendingReason;
-/// The former name of [`restore::bootstrap`].
-pub use restore::bootstrap as founding;
 pub use restore::causality;
-/// The former name of [`restore::erasure`].
-pub use restore::erasure as erased_again;
 pub use restore::inspect::{sealed_history, sealed_level, sealed_level_of};
-/// The former name of [`restore::point_in_time`].
-pub use restore::point_in_time as points;
 pub use row::{MessageName, Token, UploadTerms};
-/// The former name of [`JoinError`].
-pub use rpc::JoinError as NoPlace;
-/// The former name of [`JoinRequest`].
-pub use rpc::JoinRequest as Applicant;
 #[doc(hidden)]
 pub use rpc::TrafficCounter;
-/// The former name of [`assign_node_ids`].
-pub use rpc::assign_node_ids as give_places;
 #[doc(hidden)]
 pub use rpc::codec::fuzz as peer_fuzz;
 pub use rpc::codec::query::Freshness;
-/// The former name of [`request_node_id`].
-pub use rpc::request_node_id as ask_for_place;
 pub use rpc::{
     Admission, Answers, ClusterNode, JoinError, JoinRequest, Joined, LinkCall, LinkChannel, LinkHandler,
     MOVE_BYTES_PER_SECOND, NodeLevel, PeerList, PeerTls, Peering, Register, StorePeers, admit_founders,
     assign_node_ids, request_join, request_join_in_zone, request_node_id,
 };
 pub use runtime::{Machine, Simulation};
-/// The former name of [`ConsistentSnapshot`].
-pub use shard::ConsistentSnapshot as Cut;
-/// The former name of [`MemberScan`].
-pub use shard::MemberScan as Survey;
 pub use shard::{
     AccountIds, CacheLimit, CompactPlan, ConsistentSnapshot, MemberOptions, MemberScan, MemoryBudget, MemoryUsage,
     Pause, PendingReplica, Pressure, Record, ReplicaTasks, Sequencer, SequencerOptions, Shard, ShardFiles, ShardHandle,
     ShardStatus, Startup,
 };
+#[doc(hidden)]
+pub use shard_scale::ShardScale;
 pub use skein_model::{
     FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks, Retention,
 };
-/// The former name of [`ProposalError`].
-pub use skein_state::ProposalError as Capacity;
 pub use skein_state::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
 pub use skein_state::{Error, ProposalError, Result};
 pub use tail::{TailBatch, TailReader, TailStep};

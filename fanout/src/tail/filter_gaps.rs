@@ -126,7 +126,7 @@ async fn fill_filter_from_members(shard: &Shard, filters: &MembershipFilters) ->
     let (mut survey, mut found) = (shard.survey(), 0);
     while let Some(users) = survey.next().await? {
         found += users.len();
-        if found > MembershipFilters::USERS_MAX {
+        if found > filters.users_max() {
             return Ok(false);
         }
         users.into_iter().for_each(|user| filters.set(user, shard.id()));

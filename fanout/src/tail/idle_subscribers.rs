@@ -20,6 +20,7 @@ use std::hash::BuildHasher;
 use hashbrown::DefaultHashBuilder;
 use logstore::id::{ShardId, UserId};
 use parking_lot::Mutex;
+use sequencer::ShardScale;
 use smallvec::SmallVec;
 
 use super::filter_gaps::IncompleteMembershipFilters;
@@ -48,10 +49,10 @@ pub(super) struct IdleSubscribers {
 
 impl IdleSubscribers {
     /// Creates an empty table of idle subscribers. Every shard's Bloom filter of members starts empty too.
-    pub fn new() -> IdleSubscribers {
+    pub fn new(scale: ShardScale) -> IdleSubscribers {
         let waiting = std::iter::repeat_with(Mutex::default).take(LOCK_STRIPES).collect();
         IdleSubscribers {
-            filters: MembershipFilters::new(),
+            filters: MembershipFilters::new(scale),
             gaps: IncompleteMembershipFilters::default(),
             hasher: DefaultHashBuilder::default(),
             waiting,
@@ -142,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_parked_connection_is_subscribed_when_its_user_gets_a_first_conversation() {
-        let idle = IdleSubscribers::new();
+        let idle = IdleSubscribers::new(ShardScale::default());
         assert!(idle.park_connection(listener(1, 1), ANN).has(SHARD));
         assert_eq!(connections_subscribed_on_join(&idle), [1]);
         assert_eq!(idle.park_connection(listener(1, 2), ANN), !ShardMask::of(SHARD));
@@ -155,7 +156,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_detached_connection_or_lost_gateway_leaves_nothing_behind() {
-        let idle = IdleSubscribers::new();
+        let idle = IdleSubscribers::new(ShardScale::default());
         for listener in [listener(1, 1), listener(1, 2), listener(2, 3)] {
             idle.park_connection(listener, ANN);
         }
@@ -168,7 +169,7 @@ mod tests {
 
     #[test]
     fn no_connection_is_parked_on_a_shard_with_an_incomplete_filter() {
-        let idle = IdleSubscribers::new();
+        let idle = IdleSubscribers::new(ShardScale::default());
         idle.gaps.open(SHARD);
         assert_eq!(idle.park_connection(listener(1, 1), ANN), !ShardMask::of(SHARD));
     }

@@ -43,13 +43,16 @@ mod watches;
 mod watching_nodes;
 
 /// The former name of [`Subscription`].
+#[doc(hidden)]
 pub use self::Subscription as Announcement;
 pub use audience::Listener;
 pub use hub::{Deliveries, Generation, Hub, ReceiptsOut};
 /// The former name of [`LargeGroupSubscribers`].
+#[doc(hidden)]
 pub use large_group::LargeGroupSubscribers as Crowd;
 pub use large_group::LargeGroupSubscribers;
 /// The former name of [`PresenceStatus`].
+#[doc(hidden)]
 pub use presence::PresenceStatus as Standing;
 pub use presence::{Device, DeviceClass, Presence, PresenceStatus, Presences};
 pub use resume::Resume;
@@ -240,7 +243,8 @@ impl Tails {
     /// Starts one dispatcher task per local replica, and the member scan that fills the membership Bloom filters.
     pub fn start(sequencer: Arc<Sequencer>, limits: Arc<Limits>) -> Arc<Tails> {
         let (stop, mut stopped) = watch::channel(false);
-        let (sinks, idle) = (Arc::new(GatewayDeliverySinks::default()), Arc::new(IdleSubscribers::new()));
+        let (sinks, idle) =
+            (Arc::new(GatewayDeliverySinks::default()), Arc::new(IdleSubscribers::new(sequencer.shard_scale())));
         let tails = Arc::new(LocalTails::default());
         let dispatchers =
             Dispatchers::start(Arc::clone(&sequencer), Arc::clone(&tails), Arc::clone(&idle), Arc::clone(&sinks));
@@ -410,7 +414,7 @@ impl Tails {
         }
     }
 
-    /// Stops the background tasks.
+    /// Stops the background tasks, and releases the gateways.
     pub async fn shutdown(&self) {
         self.stop.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
@@ -419,6 +423,8 @@ impl Tails {
                 tracing::error!(%error, "a delivery task failed");
             }
         }
+        // A local gateway refers back to this value. That cycle would keep the whole stopped node in memory.
+        self.sinks.clear();
     }
 
     fn shard_tail(&self, shard: ShardId) -> Option<Arc<ShardTail>> {

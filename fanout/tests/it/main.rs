@@ -9,6 +9,7 @@ mod bots;
 mod changes;
 mod conversations;
 mod edits;
+mod few_shards;
 mod forwards;
 mod group_edits;
 mod groups;
@@ -34,3 +35,7 @@ mod succession;
 mod text;
 mod unread;
 mod world;
+
+/// The allocator of the `skein` binary. Some versions of glibc do not reuse the aligned 19 MiB of a password hash.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -29,7 +29,7 @@ use crate::store::SealedRows;
 #[cfg(test)]
 use crate::store::StateSource;
 use crate::tail::{AppliedLogTail, TailBatch};
-use crate::{Applied, Level, Result};
+use crate::{Applied, Level, Result, ShardScale};
 
 /// A shard's state, together with the components that process its applied log entries.
 pub(crate) struct ShardCore {
@@ -39,6 +39,7 @@ pub(crate) struct ShardCore {
     rows: Arc<SealedRows>,
     tail: AppliedLogTail,
     tallies: SenderCountCache,
+    scale: ShardScale,
     applied: AtomicU64,
     sealing: SealingTracker,
     repairs: Arc<ReplicaRepairState>,
@@ -80,6 +81,8 @@ pub(crate) struct CoreOptions {
     pub(crate) tail_bytes: usize,
     /// Bytes of new entries after which they are sealed (written to a segment file).
     pub(crate) seal_bytes: u64,
+    /// Scales the limits that have no setting.
+    pub(crate) scale: ShardScale,
 }
 
 impl ShardCore {
@@ -91,7 +94,7 @@ impl ShardCore {
         let disk = logstore::io::faulty::FaultyDisk::new().handle();
         let sealed = Arc::new(SegmentSet::open(&disk, shard, &cache).unwrap());
         let rows = Arc::new(SealedRows::new(sealed.clone(), 1 << 20));
-        let options = CoreOptions { row_cache_bytes: 1 << 20, tail_bytes, seal_bytes };
+        let options = CoreOptions { row_cache_bytes: 1 << 20, tail_bytes, seal_bytes, scale: ShardScale::default() };
         let mut core = ShardCore::from_segments(ShardState::above(shard, source.clone()), sealed, rows, None, options);
         core.staging = RowPrefetcher::new(source);
         core
@@ -107,7 +110,7 @@ impl ShardCore {
         options: CoreOptions,
     ) -> ShardCore {
         let (shard, applied, published) = (state.shard(), state.applied(), state.generation() - 1);
-        let CoreOptions { row_cache_bytes, tail_bytes, seal_bytes } = options;
+        let CoreOptions { row_cache_bytes, tail_bytes, seal_bytes, scale } = options;
         state.keep_frozen();
         state.keep_at_most(row_cache_bytes);
         let stored = metrics::counter!("skein_messages_stored_total");
@@ -121,7 +124,8 @@ impl ShardCore {
             staging: RowPrefetcher::new(rows.clone()),
             rows,
             tail,
-            tallies: SenderCountCache::new(),
+            tallies: SenderCountCache::new(scale, row_cache_bytes),
+            scale,
             applied: AtomicU64::new(applied.0),
             sealing: SealingTracker::new(published, checkpoint, unneeded),
             repairs: Arc::default(),
@@ -138,6 +142,11 @@ impl ShardCore {
             halted: OnceLock::new(),
             stored,
         }
+    }
+
+    /// The factor by which this shard multiplies the limits that have no setting.
+    pub(crate) fn scale(&self) -> ShardScale {
+        self.scale
     }
 
     /// The id of this shard.

@@ -140,8 +140,7 @@ impl LogReader {
     /// Whether this log reader is obsolete, because the log consumer (follower) that it reads for has been removed or
     /// moved to another log position.
     pub fn is_over(&self) -> bool {
-        let noted = self.shard.read(|state, _| state.follower(&self.name));
-        noted.is_none_or(|noted| noted.begun != self.noted.begun)
+        is_moved_or_removed(&self.shard, &self.name, self.noted.begun)
     }
 
     /// The number of log entries by which this log consumer lags. 0 if it has processed every entry that contains
@@ -150,6 +149,11 @@ impl LogReader {
         let is_behind = self.noted.upto < self.newest;
         if is_behind { self.shard.applied().0.saturating_sub(self.noted.upto.0) } else { 0 }
     }
+}
+
+/// Whether a log follower has been removed or moved to another position since the log entry `begun`.
+pub(crate) fn is_moved_or_removed(shard: &Shard, name: &str, begun: LogIndex) -> bool {
+    shard.read(|state, _| state.follower(name)).is_none_or(|follower| follower.begun != begun)
 }
 
 /// What one shard stores about a log follower.

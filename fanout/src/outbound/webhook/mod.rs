@@ -14,6 +14,7 @@
 
 mod bot_filter;
 mod disabled;
+mod partitions;
 mod position;
 mod presence_changes;
 mod sender;
@@ -35,6 +36,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 /// The former name of [`WebhookEvent`].
+#[doc(hidden)]
 pub use self::WebhookEvent as Told;
 pub use position::Position;
 
@@ -435,7 +437,7 @@ impl Hooks {
         let home = |bot| Arc::clone(self.sequencer.handle_of(ConversationId::system(bot)));
         let listener = hook.bot().map(|bot| BotAccount { bot, home: home(bot) });
         let disabled = DisabledFlag::of(&self.sequencer, hook);
-        let sending = HookSender::new(hook, disabled, listener, receiver, outside, clock);
+        let sending = HookSender::new(hook, disabled, listener, receiver, outside, clock, self.sequencer.shard_scale());
         let presence_changes = Arc::new(PresenceChanges::new(hook.wanted));
         let presence = tokio::spawn(Arc::clone(&sending).deliver_presence(Arc::clone(&presence_changes)));
         let follow = move |shard| Arc::clone(&sending).follow(shard);

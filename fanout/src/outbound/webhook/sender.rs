@@ -2,7 +2,9 @@
 //!
 //! Invariants:
 //!
-//! - A request is retried until the receiver accepts it, and only then is the next request sent.
+//! - A request is retried until the receiver accepts it, and only then is the next request of its
+//!   [partition](super::partitions) sent.
+//! - Delivery restarts from the stored position only after all requests in flight have ended.
 //! - A failed request is logged with the log position of its events, once and not for every retry.
 //! - Nothing is sent while the hook is disabled.
 //! - The webhook's stored log position only advances past events that the receiver has accepted.
@@ -13,27 +15,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use logstore::RecordKind;
 use logstore::id::{ConversationName, LogIndex, TimeMs};
-use sequencer::{Clock, Record, Shard};
+use sequencer::{Clock, Record, Shard, ShardScale};
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use super::bot_filter::BotAccount;
+use super::bot_filter::{BotAccount, BotFilter};
 use super::disabled::DisabledFlag;
+use super::partitions::{PartitionId, Partitions};
 use super::presence_changes::PresenceChanges;
 use super::{Hook, Outside, Position, Post, Wanted, WebhookEvent, follower};
 use crate::RequestError;
-use crate::outbound::follower::{LogBatch, LogReader};
+use crate::outbound::follower::{LogBatch, LogReader, is_moved_or_removed};
 use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::http::retry;
 use crate::read::quotes::strip_stale_quotes_in_shard;
 
 /// Interval for checking that this node still leads the shard, and for storing the webhook's log position.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of records and of content bytes per webhook request. Encoded as JSON, such a batch stays far below
-/// 256 KiB, even if every character needs escaping.
-const BATCH_RECORDS_MAX: usize = 50;
-const BATCH_BYTES_MAX: usize = 32 << 10;
+/// Maximum requests in flight for one webhook and shard. [`ShardScale`] multiplies it.
+const REQUESTS_IN_FLIGHT_MAX: usize = 1;
 /// The first retry delay.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 /// Maximum number of delivery attempts for a batch of presence events. After that, the events are stale and are
@@ -50,7 +55,20 @@ pub(super) struct HookSender {
     receiver: Arc<dyn Post>,
     outside: Arc<dyn Outside>,
     clock: Arc<dyn Clock>,
+    scale: ShardScale,
 }
+
+/// One period of delivery from a shard. It ends with a change of leader, a replay or an error.
+struct DeliveryPeriod<'a> {
+    shard: &'a Shard,
+    /// The name of the webhook's log follower, and the log entry that created or last moved it.
+    follower: String,
+    begun: LogIndex,
+    has_ended: watch::Sender<bool>,
+}
+
+/// The requests in flight. Each yields its partition once it is accepted, or `None` if delivery must stop.
+type Requests<'a> = FuturesUnordered<BoxFuture<'a, Result<Option<PartitionId>, RequestError>>>;
 
 /// The failed attempts to deliver one webhook request.
 #[derive(Default)]
@@ -81,6 +99,7 @@ impl HookSender {
         receiver: Arc<dyn Post>,
         outside: Arc<dyn Outside>,
         clock: Arc<dyn Clock>,
+        scale: ShardScale,
     ) -> Arc<HookSender> {
         Arc::new(HookSender {
             name: hook.name.clone(),
@@ -90,6 +109,7 @@ impl HookSender {
             receiver,
             outside,
             clock,
+            scale,
         })
     }
 
@@ -118,37 +138,59 @@ impl HookSender {
         // removed only after the webhook is removed. A missing position therefore means that there is no webhook, and
         // nothing to deliver.
         let Some(mut reader) = LogReader::open(shard, &follower(&self.name), TimeMs(0)) else { return Ok(()) };
-        let mut event_filter = match &self.listener {
+        let event_filter = match &self.listener {
             Some(listener) => {
                 reader.restrict_to_member(listener.bot);
                 Some(listener.filter_for(shard).await?)
             }
             None => None,
         };
-        let mut upto = reader.begins_after();
+        let has_ended = watch::Sender::new(false);
+        let period = DeliveryPeriod { shard, follower: follower(&self.name), begun: reader.begun(), has_ended };
+        let mut requests = Requests::new();
+        let result = self.read_and_send(&period, reader, event_filter, &mut requests).await;
+        period.has_ended.send_replace(true);
+        while requests.next().await.is_some() {}
+        result
+    }
+
+    /// Reads the log, and keeps a request in flight for each partition that has events, until the period ends.
+    async fn read_and_send<'a>(
+        &'a self,
+        period: &'a DeliveryPeriod<'a>,
+        mut reader: LogReader,
+        mut event_filter: Option<BotFilter>,
+        requests: &mut Requests<'a>,
+    ) -> Result<(), RequestError> {
+        let shard = period.shard;
+        let mut partitions = Partitions::new(self.scale.apply(REQUESTS_IN_FLIGHT_MAX), reader.begins_after());
         // Store the webhook's log position periodically. Storing it after every request would cost one log entry per
         // request.
         let mut look = tokio::time::interval(POLL_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while shard.leads() && !reader.is_over() {
+        while period.is_current() {
+            for (partition, records) in partitions.start_requests() {
+                requests.push(Box::pin(async move { Ok(self.deliver(period, &records).await?.then_some(partition)) }));
+            }
             tokio::select! {
                 _ = look.tick() => {
                     if !self.is_active().await? {
                         return Ok(());
                     }
-                    reader.reached(upto).await?;
+                    reader.reached(partitions.delivered_upto()).await?;
                     self.report_lag(shard, reader.lag_entries());
                 }
-                stretch = reader.next() => {
-                    let Some(LogBatch { mut records, upto: read }) = stretch? else { return Ok(()) };
+                Some(accepted) = requests.next() => {
+                    let Some(partition) = accepted? else { return Ok(()) };
+                    partitions.finish_request(partition);
+                }
+                batch = reader.next(), if partitions.wants_records() => {
+                    let Some(LogBatch { mut records, upto }) = batch? else { return Ok(()) };
                     records.retain(|record| self.subscribes_to_record(record));
                     if let Some(event_filter) = &mut event_filter {
                         records = event_filter.filter(shard, records).await?;
                     }
-                    if !self.deliver(shard, &reader, &records).await? {
-                        return Ok(());
-                    }
-                    upto = read;
+                    partitions.push(records, upto);
                 }
             }
         }
@@ -184,36 +226,27 @@ impl HookSender {
         }
     }
 
-    /// Delivers records, and returns whether the receiver accepted all of them. If a message is recalled or erased
-    /// between retries, later retries omit its content.
-    async fn deliver(&self, shard: &Shard, reader: &LogReader, mut records: &[Record]) -> Result<bool, RequestError> {
-        let told = WebhookEvent { hook: &self.name, shard: shard.id(), begun: reader.begun() };
-        while !records.is_empty() {
-            let (some, rest) = records.split_at(batch_len(records));
-            let upto = some.last().map_or(LogIndex(0), |last| last.head.index);
-            let position = Position::At(shard.id(), upto).to_string();
-            let mut failures = FailedAttempts::default();
-            loop {
-                if !self.is_active().await? {
-                    return Ok(false);
-                }
-                let rest = if self.disabled.is_set() {
-                    POLL_INTERVAL
-                } else {
-                    let mut shown = shard.without_removed(some).await?;
-                    strip_stale_quotes_in_shard(shard, &mut shown).await?;
-                    let body = self.outside.records(&told, &shown);
-                    let Err(rest) = self.post(body, Some(&position), &mut failures).await else { break };
-                    rest
-                };
-                self.report_lag(shard, reader.lag_entries());
-                if !wait_unless_interrupted(rest, shard, reader).await {
-                    return Ok(false);
-                }
-            }
-            records = rest;
+    /// Delivers records in one request, and returns whether the receiver accepted it before the period ended. If a
+    /// message is recalled or erased between retries, later retries omit its content.
+    async fn deliver(&self, period: &DeliveryPeriod<'_>, records: &[Record]) -> Result<bool, RequestError> {
+        let shard = period.shard;
+        let event = WebhookEvent { hook: &self.name, shard: shard.id(), begun: period.begun };
+        let upto = records.last().map_or(LogIndex(0), |last| last.head.index);
+        let position = Position::At(shard.id(), upto).to_string();
+        let mut failures = FailedAttempts::default();
+        while period.is_current() && self.is_active().await? {
+            let delay = if self.disabled.is_set() {
+                POLL_INTERVAL
+            } else {
+                let mut shown = shard.without_removed(records).await?;
+                strip_stale_quotes_in_shard(shard, &mut shown).await?;
+                let body = self.outside.records(&event, &shown);
+                let Err(delay) = self.post(body, Some(&position), &mut failures).await else { return Ok(true) };
+                delay
+            };
+            period.sleep(delay).await;
         }
-        Ok(true)
+        Ok(false)
     }
 
     /// Posts a batch of events whose last event has the log position `position`. If the receiver does not accept the
@@ -276,26 +309,13 @@ impl HookSender {
     }
 }
 
-/// Sleeps for the duration `rest`. Returns `false` early if a periodic check finds that a replay has started or the
-/// shard's leader has changed.
-async fn wait_unless_interrupted(mut rest: Duration, shard: &Shard, reader: &LogReader) -> bool {
-    while shard.leads() && !reader.is_over() {
-        if rest.is_zero() {
-            return true;
-        }
-        let some = rest.min(POLL_INTERVAL);
-        tokio::time::sleep(some).await;
-        rest -= some;
+impl DeliveryPeriod<'_> {
+    fn is_current(&self) -> bool {
+        !*self.has_ended.borrow() && self.shard.leads() && !is_moved_or_removed(self.shard, &self.follower, self.begun)
     }
-    false
-}
 
-/// Returns how many of the leading records fit in one webhook request. Always at least one.
-fn batch_len(records: &[Record]) -> usize {
-    let mut bytes = 0;
-    let fits = records.iter().take(BATCH_RECORDS_MAX).take_while(|record| {
-        bytes += record.body.len();
-        bytes <= BATCH_BYTES_MAX
-    });
-    fits.count().max(1)
+    /// Sleeps for `delay`, or until the period has ended.
+    async fn sleep(&self, delay: Duration) {
+        let _ = tokio::time::timeout(delay, self.has_ended.subscribe().wait_for(|has_ended| *has_ended)).await;
+    }
 }

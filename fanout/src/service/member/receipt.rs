@@ -19,7 +19,7 @@ use hashbrown::HashMap;
 use logstore::id::{ConversationId, Ordinal, SeqId, ShardId, UserId};
 use parking_lot::Mutex;
 use sequencer::state::StateView;
-use sequencer::{Command, CursorMove, CursorMoved, Proposal, ProposalError, ShardHandle};
+use sequencer::{Command, CursorMove, CursorMoved, Proposal, ProposalError, ShardHandle, ShardScale};
 use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -41,7 +41,7 @@ const BATCH_PAUSE_MAX: Duration = Duration::from_secs(1);
 const BATCH_PAUSE_PER_UPDATE: Duration = Duration::from_micros(200);
 
 /// The maximum number of buffered cursors (members' read and delivered positions) per shard, which take about 6 MiB.
-/// When the buffer is full, clients are told to retry later.
+/// [`ShardScale`] multiplies it. When the buffer is full, clients are told to retry later.
 const PENDING_CURSORS_MAX: usize = 1 << 16;
 
 /// The maximum number of cursor updates per command, which keeps the command below the 64 KiB size limit of a log
@@ -63,7 +63,6 @@ struct ReceiptsInner {
 
 /// One shard's pending updates of delivered and read positions (cursors), and the notifications that wake the task that
 /// stores them.
-#[derive(Default)]
 struct CursorBuffer {
     pending: Mutex<PendingCursors>,
     /// Notified when a cursor update is buffered.
@@ -76,6 +75,7 @@ struct CursorBuffer {
 /// One shard's cursor updates that have not been replicated yet. They form its next batch.
 #[derive(Default)]
 struct PendingCursors {
+    scale: ShardScale,
     cursors: HashMap<MemberKey, BufferedCursors>,
     outcome: watch::Sender<BatchOutcome>,
 }
@@ -94,7 +94,8 @@ impl Receipts {
     /// Starts the tasks that replicate receipts through the Raft log. They end when the last `Receipts` handle is
     /// dropped.
     pub(in crate::service) fn start(core: Arc<ServiceContext>) -> Receipts {
-        let buffers = core.sequencer.handles().iter().map(|shard| (shard.id(), Arc::default())).collect();
+        let scale = core.sequencer.shard_scale();
+        let buffers = core.sequencer.handles().iter().map(|shard| (shard.id(), CursorBuffer::new(scale))).collect();
         let inner = Arc::new(ReceiptsInner { core, buffers, tails: OnceLock::new(), badges: OnceLock::new() });
         for (position, (_, buffer)) in inner.buffers.iter().enumerate() {
             tokio::spawn(run_replication_loop(Arc::downgrade(&inner), position, Arc::clone(buffer)));
@@ -345,10 +346,17 @@ async fn build_cursor_update(
     CursorMove { conversation, user, delivered: noted.delivered, read, read_ordinal: ordinal.unwrap_or_default() }
 }
 
+impl CursorBuffer {
+    fn new(scale: ShardScale) -> Arc<CursorBuffer> {
+        let pending = Mutex::new(PendingCursors { scale, ..PendingCursors::default() });
+        Arc::new(CursorBuffer { pending, filled: Notify::new(), crowded: Notify::new() })
+    }
+}
+
 impl PendingCursors {
     /// Merges a cursor update into the buffer. Returns `false` if it does not advance the buffered cursor.
     fn buffer_update(&mut self, key: MemberKey, new: BufferedCursors) -> Result<bool, RequestError> {
-        if self.cursors.len() >= PENDING_CURSORS_MAX && !self.cursors.contains_key(&key) {
+        if self.cursors.len() >= self.scale.apply(PENDING_CURSORS_MAX) && !self.cursors.contains_key(&key) {
             return Err(RequestError::later(Code::Busy, "too many receipt updates are pending", BATCH_PAUSE_MAX));
         }
         let kept = self.cursors.entry(key).or_default();
@@ -427,5 +435,13 @@ mod tests {
         }
         assert_eq!(pending.buffer_update(MEMBER_KEY, delivered(1)).unwrap_err().code, Code::Busy);
         assert_eq!(pending.buffer_update((MEMBER_KEY.0, UserId(2)), delivered(2)), Ok(true));
+    }
+
+    #[test]
+    fn few_shards_buffer_as_many_cursors_as_64() {
+        let buffer = CursorBuffer::new(ShardScale::for_shards(32));
+        let fits =
+            |user: &u64| buffer.pending.lock().buffer_update((MEMBER_KEY.0, UserId(*user)), delivered(1)).is_ok();
+        assert_eq!((1..1 << 20).take_while(fits).count(), 2 * PENDING_CURSORS_MAX);
     }
 }

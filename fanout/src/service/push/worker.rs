@@ -18,7 +18,7 @@ use futures::{FutureExt, StreamExt};
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::state::PushToken;
-use sequencer::{Command, Follow, Sequencer, Shard, Token, TokenChange, TokenOf, Woken};
+use sequencer::{Command, Follow, Sequencer, Shard, ShardScale, Token, TokenChange, TokenOf, Woken};
 
 use super::backoff;
 use super::backoff::Backoff;
@@ -41,7 +41,8 @@ use crate::{Limits, RequestError};
 pub(in crate::service) const PUSH_FOLLOWER_NAME: &str = "push";
 /// How often the push worker checks whether this node leads the shard, and stores its log position.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of push notifications per shard that are being evaluated or sent concurrently.
+/// Maximum number of push notifications per shard that are being evaluated or sent concurrently. [`ShardScale`]
+/// multiplies it.
 const CONCURRENT_PUSHES_MAX: usize = 64;
 /// How many members one log command records as notified. Such a command is about 16 KiB.
 const NOTIFIED_MEMBERS_PER_COMMAND: usize = 500;
@@ -110,14 +111,23 @@ pub fn start(
         return;
     }
     let (clock, sequencer) = (sequencer.clock(), Arc::clone(sequencer));
-    let badges = Arc::new(Mutex::new(BadgeTracker::new(limits.push_waiting as usize)));
+    let scale = sequencer.shard_scale();
+    let in_flight_max = scale.apply(CONCURRENT_PUSHES_MAX);
+    let badges = Arc::new(Mutex::new(BadgeTracker::new(badge_users_max(&limits, scale))));
     let decider = PushDecider { services, sequencer: Arc::clone(&sequencer), there, clock, limits };
-    let pushes = Arc::new(PushContext { decider, providers, backoff: Mutex::default(), badges });
+    let pushes = Arc::new(PushContext { decider, providers, backoff: Mutex::default(), badges, in_flight_max });
     if pushes.providers.names().into_iter().any(|name| pushes.providers.supports_badge(name)) {
         pushes.decider.services.receipts.set_badge_tracker(Arc::clone(&pushes.badges));
         tokio::spawn(badge_update::run_badge_updates(Arc::clone(&pushes)));
     }
     sequencer.for_each_replica(move |shard| run_while_leader(shard, Arc::clone(&pushes), options));
+}
+
+/// Returns the capacity of the badge tracker, which is `push_waiting`. A node has only one tracker, so the scaling of
+/// that limit's default does not apply to it.
+fn badge_users_max(limits: &Limits, scale: ShardScale) -> usize {
+    let default = Limits::default().push_waiting;
+    (if limits.push_waiting == scale.apply_u64(default) { default } else { limits.push_waiting }) as usize
 }
 
 /// State shared by all shards' push workers.
@@ -126,6 +136,8 @@ pub(super) struct PushContext {
     pub(super) providers: Providers,
     backoff: Mutex<Backoff>,
     pub(super) badges: Arc<Mutex<BadgeTracker>>,
+    /// Maximum number of notifications that one worker evaluates or sends concurrently.
+    in_flight_max: usize,
 }
 
 /// The outcome of a pending push.
@@ -199,7 +211,7 @@ impl<'a> LeaderPushWorker<'a> {
                     None => break,
                 },
                 Some((place, flown)) = self.in_flight.next(), if !self.in_flight.is_empty() => self.handle_push_result(place, flown),
-                () = tokio::time::sleep(due), if self.in_flight.len() < CONCURRENT_PUSHES_MAX => {}
+                () = tokio::time::sleep(due), if self.in_flight.len() < self.pushes.in_flight_max => {}
                 _ = look.tick() => self.save_progress().await?,
             }
         }
@@ -228,7 +240,7 @@ impl<'a> LeaderPushWorker<'a> {
     }
 
     fn start_due_pushes(&mut self) {
-        while self.in_flight.len() < CONCURRENT_PUSHES_MAX {
+        while self.in_flight.len() < self.pushes.in_flight_max {
             let Some(call) = self.queue.take(self.now()) else { return };
             let (shard, pushes, place) = (self.shard, self.pushes, call.place);
             self.in_flight.push(async move { (place, pushes.push_or_retry(shard, call).await) }.boxed());

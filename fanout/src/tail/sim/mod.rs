@@ -16,7 +16,7 @@ use logstore::id::*;
 use logstore::{RecordKind, Records};
 use parking_lot::Mutex;
 use sequencer::state::{Brought, ShardState, StateView};
-use sequencer::{AccountSeed, Applied, Batch, Command, GroupChange, Outcome, Record, TailBatch};
+use sequencer::{AccountSeed, Applied, Batch, Command, GroupChange, Outcome, Record, ShardScale, TailBatch};
 
 mod random;
 mod traces;
@@ -95,7 +95,7 @@ impl World {
             log: Vec::new(),
             dispatched: 0,
             hub: Mutex::new(Hub::new(SHARD)),
-            idle: IdleSubscribers::new(),
+            idle: IdleSubscribers::new(ShardScale::for_shards(1)),
             gap: None,
             joining: None,
             devices: Vec::new(),
@@ -328,7 +328,7 @@ impl World {
     fn change_replica(&mut self, dispatched: usize) {
         let (goes_on, upto) = (self.joining.take().is_none(), self.dispatched);
         let (mut hub, mut connections) = (Hub::new(SHARD), Vec::new());
-        (self.idle, self.gap) = (IdleSubscribers::new(), None);
+        (self.idle, self.gap) = (IdleSubscribers::new(ShardScale::for_shards(1)), None);
         let placed = self.log[..dispatched].iter().flat_map(|entry| &entry.applied.placed);
         placed.for_each(|user| self.idle.filters.set(*user, SHARD));
         let mut brought = Brought::default();

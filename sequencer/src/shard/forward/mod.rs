@@ -349,7 +349,7 @@ impl Forwarder {
         let (sender, answered) = oneshot::channel();
         let asks = {
             let mut reads = self.reads.lock();
-            if reads.waiting.len() >= PENDING_READS_MAX {
+            if reads.waiting.len() >= self.leader.core.scale().apply(PENDING_READS_MAX) {
                 return false;
             }
             reads.waiting.push(sender);
@@ -535,7 +535,7 @@ impl Forwarder {
     fn track_connection(&self, pipeline: &[PipelineSlot]) {
         let Some(slot) = pipeline.first() else { return };
         let mut known = self.known_elsewhere.lock();
-        if known.len() >= TRACKED_CONNECTIONS_MAX {
+        if known.len() >= self.leader.core.scale().apply(TRACKED_CONNECTIONS_MAX) {
             known.clear();
         }
         known.insert(slot.connection);

@@ -20,7 +20,7 @@ use crate::shard::proposer::Proposer;
 use crate::shard::sealing::{CompactionPolicy, SalvagedShard};
 use crate::shard::{SequencerOptions, Shard, sealing};
 use crate::store::SealedRows;
-use crate::{Error, Result, SystemClock, runtime};
+use crate::{Error, Result, ShardScale, SystemClock, runtime};
 
 /// The directory of segment files.
 const SEGMENTS_DIR: &str = "segments";
@@ -77,8 +77,12 @@ impl RecoveryModeShardOpener {
         let around = around.map_err(|_| node_stopping_error(id))?;
         let SalvagedShard { state, sealed, mut damage, is_newest, is_alone } = around;
         // Make the row cache unlimited. All state rows then stay in memory, so none is ever loaded from segment files.
-        let options =
-            CoreOptions { row_cache_bytes: usize::MAX, tail_bytes: self.options.tail_bytes, seal_bytes: u64::MAX };
+        let options = CoreOptions {
+            row_cache_bytes: usize::MAX,
+            tail_bytes: self.options.tail_bytes,
+            seal_bytes: u64::MAX,
+            scale: ShardScale::default(),
+        };
         let rows = Arc::new(SealedRows::new(sealed.clone(), 0));
         let core = Arc::new(ShardCore::from_segments(state, sealed, rows, None, options));
         if is_newest {

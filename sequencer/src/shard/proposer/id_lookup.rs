@@ -16,7 +16,7 @@ use crate::shard::core::ShardCore;
 use crate::shard::proposer::lookup_limit::{SenderLookupRateLimiter, message_id_timestamp};
 use crate::shard::proposer::{Proposer, ProposerEvent};
 use crate::state::SKEW_MS;
-use crate::{Error, ProposalError, Stored, runtime};
+use crate::{Error, ProposalError, ShardScale, Stored, runtime};
 
 /// A message's idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -45,7 +45,6 @@ pub(super) enum PendingLookupReason {
 }
 
 /// A proposer's duplicate checks for message ids that are too old to be in the in-memory deduplication window.
-#[derive(Default)]
 pub(super) struct IdLookups {
     limit: SenderLookupRateLimiter,
     /// Lookups of message ids in segment files. The value is `None` while the lookup runs, and then its result until
@@ -54,6 +53,10 @@ pub(super) struct IdLookups {
 }
 
 impl IdLookups {
+    pub(super) fn new(scale: ShardScale) -> IdLookups {
+        IdLookups { limit: SenderLookupRateLimiter::new(scale), reads: HashMap::new() }
+    }
+
     /// Searches for an earlier attempt to send the message with this id.
     pub(super) fn look_up(
         &mut self,

@@ -9,6 +9,7 @@
 use hashbrown::HashMap;
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 
+use crate::ShardScale;
 use crate::state::SKEW_MS;
 
 /// The minimum length of the dedup window, the period for which a shard remembers message ids to recognize retries.
@@ -45,6 +46,7 @@ const SENDERS_MAX: usize = 16_384;
 /// Limits the rate at which each sender's old message ids are looked up, with one token bucket per sender.
 #[derive(Default)]
 pub(crate) struct SenderLookupRateLimiter {
+    scale: ShardScale,
     senders: HashMap<UserId, TokenBucket>,
 }
 
@@ -55,22 +57,26 @@ struct TokenBucket {
 }
 
 impl SenderLookupRateLimiter {
+    pub(crate) fn new(scale: ShardScale) -> SenderLookupRateLimiter {
+        SenderLookupRateLimiter { scale, senders: HashMap::new() }
+    }
+
     /// Whether the sender's rate limit allows another lookup of an old message id now.
     pub(crate) fn allows(&mut self, sender: UserId, now: TimeMs) -> bool {
-        if self.senders.len() >= SENDERS_MAX {
+        if self.senders.len() >= self.scale.apply(SENDERS_MAX) {
             self.senders.clear();
         }
         self.senders
             .entry(sender)
-            .or_insert(TokenBucket { tokens: LOOKUP_BURST_MAX * 1000, at: now })
-            .try_take_token(now)
+            .or_insert(TokenBucket { tokens: self.scale.apply_u64(LOOKUP_BURST_MAX) * 1000, at: now })
+            .try_take_token(now, self.scale)
     }
 }
 
 impl TokenBucket {
-    fn try_take_token(&mut self, now: TimeMs) -> bool {
-        let earned = now.0.saturating_sub(self.at.0).saturating_mul(LOOKUPS_PER_SECOND);
-        self.tokens = self.tokens.saturating_add(earned).min(LOOKUP_BURST_MAX * 1000);
+    fn try_take_token(&mut self, now: TimeMs, scale: ShardScale) -> bool {
+        let earned = now.0.saturating_sub(self.at.0).saturating_mul(scale.apply_u64(LOOKUPS_PER_SECOND));
+        self.tokens = self.tokens.saturating_add(earned).min(scale.apply_u64(LOOKUP_BURST_MAX) * 1000);
         self.at = self.at.max(now);
         let enough = self.tokens >= 1000;
         if enough {
@@ -108,5 +114,12 @@ mod tests {
         assert!(limit.allows(UserId(2), TimeMs(5_000)));
         assert!((0..LOOKUPS_PER_SECOND).all(|_| limit.allows(sender, TimeMs(6_000))));
         assert!(!limit.allows(sender, TimeMs(6_000)));
+    }
+
+    #[test]
+    fn a_sender_gets_as_many_lookups_from_few_shards_as_from_64() {
+        let mut limit = SenderLookupRateLimiter::new(ShardScale::for_shards(4));
+        let mut allowed_at = |now| (0..100_000).take_while(|_| limit.allows(UserId(1), TimeMs(now))).count() as u64;
+        assert_eq!((allowed_at(5_000), allowed_at(6_000)), (16 * LOOKUP_BURST_MAX, 16 * LOOKUPS_PER_SECOND));
     }
 }

@@ -19,7 +19,7 @@ use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use logstore::id::{ConnectionId, ConversationId};
 
-use crate::PipelineSlot;
+use crate::{PipelineSlot, ShardScale};
 
 /// Maximum number of tracked pipelines. A pipeline keeps one connection's sends to one conversation in order, and takes
 /// 56 bytes. Above this limit all pipelines are dropped, and their clients resend with a higher epoch number.
@@ -41,6 +41,7 @@ pub(crate) enum SendOrderVerdict {
 /// The send order state of one shard, for every pair of connection and conversation.
 #[derive(Default)]
 pub(crate) struct Pipelines {
+    scale: ShardScale,
     term: u64,
     places: HashMap<(ConnectionId, ConversationId), PipelineState>,
     conversations: HashMap<ConnectionId, Vec<ConversationId>>,
@@ -90,6 +91,10 @@ impl PipelineState {
 }
 
 impl Pipelines {
+    pub(crate) fn new(scale: ShardScale) -> Pipelines {
+        Pipelines { scale, ..Pipelines::default() }
+    }
+
     /// Clears all pipeline state if `term` is a new Raft term. Returns whether the state was cleared.
     pub(crate) fn enter_term(&mut self, term: u64) -> bool {
         let is_new = self.term != term;
@@ -110,7 +115,7 @@ impl Pipelines {
 
     /// Accepts a message if it is the next one in its connection's send order for this conversation.
     pub(crate) fn accept_if_in_order(&mut self, slot: PipelineSlot, conversation: ConversationId) -> SendOrderVerdict {
-        if self.places.len() >= PIPELINES_MAX {
+        if self.places.len() >= self.scale.apply(PIPELINES_MAX) {
             metrics::counter!("skein_pipelines_forgotten_total").increment(self.places.len() as u64);
             self.clear();
         }

@@ -92,14 +92,15 @@ impl ProposerTask {
         journal: Journal,
         clock: Arc<ClusterClock>,
     ) -> ProposerTask {
+        let scale = core.scale();
         ProposerTask {
             proposer,
             core,
             group,
             journal,
             clock,
-            pipelines: Pipelines::default(),
-            old_ids: IdLookups::default(),
+            pipelines: Pipelines::new(scale),
+            old_ids: IdLookups::new(scale),
             changes: MemberLookups::default(),
             pending: VecDeque::new(),
             held: HashMap::new(),

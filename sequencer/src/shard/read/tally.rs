@@ -13,9 +13,9 @@ use logstore::{BodyPlace, RecordHead};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::Result;
 use crate::shard::Shard;
 use crate::state::Upkeep;
+use crate::{Result, ShardScale};
 
 /// Message counts are cached in pages of this many records. When a range of records is counted, only the partial pages
 /// at its two ends bypass the cache.
@@ -112,11 +112,11 @@ impl Shard {
 }
 
 impl SenderCountCache {
-    pub(crate) fn new() -> SenderCountCache {
-        SenderCountCache {
-            pages: Cache::with_weighter(1024, CACHE_BYTES, SenderCountsWeigher),
-            erased_at: AtomicU64::new(0),
-        }
+    /// Creates an empty cache. Scaling takes it to at most a quarter of the shard's row cache, whose size follows the
+    /// memory budget.
+    pub(crate) fn new(scale: ShardScale, row_cache_bytes: usize) -> SenderCountCache {
+        let bytes = (row_cache_bytes as u64 / 4).clamp(CACHE_BYTES, scale.apply_u64(CACHE_BYTES));
+        SenderCountCache { pages: Cache::with_weighter(1024, bytes, SenderCountsWeigher), erased_at: AtomicU64::new(0) }
     }
 
     /// Invalidates the message counts that were cached before log entry `index`. Call it when that entry may have

@@ -49,7 +49,7 @@ use crate::raft::clock::ClusterClock;
 use crate::raft::transport::Transport;
 pub(crate) use crate::shard::forward::ForwardLimits;
 use crate::shard::{Sequencer, Shard};
-use crate::{Error, Result};
+use crate::{Error, Result, ShardScale};
 
 /// Maximum calls with queries that one node has in flight. Further queries are refused as busy.
 const QUERY_CALLS_MAX: usize = 1 << 14;
@@ -153,6 +153,12 @@ impl Sequencer {
     /// The handles of all data shards of the cluster, in order of shard id.
     pub fn handles(&self) -> &[Arc<ShardHandle>] {
         self.router.handles()
+    }
+
+    /// The factor by which this cluster multiplies its limits per shard.
+    #[doc(hidden)]
+    pub fn shard_scale(&self) -> ShardScale {
+        ShardScale::for_shards(self.handles().len())
     }
 
     /// The handle of a data shard. `None` if the cluster has no such shard.

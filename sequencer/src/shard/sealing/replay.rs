@@ -19,7 +19,7 @@ use crate::raft::membership::decode_membership;
 use crate::raft::types::{log_id_from_raft, raft_log_id_of};
 use crate::shard::core::{CoreOptions, ShardCore};
 use crate::state::{InboxRow, ShardState};
-use crate::{BatchBuilder, Command, Error, Result};
+use crate::{BatchBuilder, Command, Error, Result, ShardScale};
 
 /// The size of the block cache. A small cache is enough, because there are no other readers during a replay.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
@@ -50,7 +50,12 @@ impl ReplayedShard {
             Some(checkpoint) => (log_id_from_raft(&checkpoint.sealed), checkpoint.membership),
             None => (LogId::default(), Membership::default()),
         };
-        let options = CoreOptions { row_cache_bytes: ROW_CACHE_BYTES, tail_bytes: TAIL_BYTES, seal_bytes: u64::MAX };
+        let options = CoreOptions {
+            row_cache_bytes: ROW_CACHE_BYTES,
+            tail_bytes: TAIL_BYTES,
+            seal_bytes: u64::MAX,
+            scale: ShardScale::default(),
+        };
         let core =
             ShardCore::from_segments(restored.state, restored.sealed, restored.rows, restored.checkpoint, options);
         let entries = GenerationEntries::empty_starting_after_index(shard, last.index);

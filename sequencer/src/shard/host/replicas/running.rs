@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use logstore::id::{ReplicaId, ShardId};
 
-use crate::Result;
 use crate::raft::group::Group;
 use crate::runtime::{self, Task};
 use crate::shard::core::{CoreOptions, ShardCore};
@@ -18,6 +17,7 @@ use crate::shard::proposer::{Proposer, ProposerLimits, ProposerTask};
 use crate::shard::route::ShardRouter;
 use crate::shard::sealing::{self, CompactionPause, CompactionPolicy, RestoredShard, SealPolicy};
 use crate::shard::{SequencerOptions, Shard, outbox};
+use crate::{Result, ShardScale};
 
 /// The ratio of the size of a shard's row cache to the size of the redb page cache of its state store. The page cache
 /// holds mostly interior B-tree pages.
@@ -52,6 +52,7 @@ impl ShardOpener {
             row_cache_bytes: (self.options.row_cache_bytes / self.expected_replica_count()) as usize,
             tail_bytes: self.options.tail_bytes,
             seal_bytes: self.options.seal_bytes,
+            scale: ShardScale::for_shards(self.options.shards.into()),
         };
         let store_bytes = options.row_cache_bytes / ROW_CACHE_TO_PAGE_CACHE_RATIO;
         let restored = self.maintenance.restore(shard, self.cache.clone(), store_bytes).await;

@@ -20,7 +20,7 @@ use crate::shard::sealing::compaction::task::MergeJob;
 use crate::shard::sealing::permit::BuildPermits;
 use crate::shard::sealing::{RestoredShard, restore, task};
 use crate::state::{MergedSpan, ShardState, StateView};
-use crate::{BatchBuilder, Command, GroupChange, Outcome, Send};
+use crate::{BatchBuilder, Command, GroupChange, Outcome, Send, ShardScale};
 
 pub(in crate::shard::sealing) const SHARD: ShardId = ShardId(3);
 const START_TIME_MS: u64 = 1_800_000_000_000;
@@ -138,7 +138,8 @@ impl Replica {
         let options = JournalOptions { file_bytes: 1 << 20, ..JournalOptions::default() };
         let journal = Journal::open(disk.handle(), options, Box::new(|_| {})).unwrap();
         let RestoredShard { state, sealed, rows, checkpoint } = restore_from_disk(disk);
-        let options = CoreOptions { row_cache_bytes, tail_bytes: 1 << 20, seal_bytes: u64::MAX };
+        let options =
+            CoreOptions { row_cache_bytes, tail_bytes: 1 << 20, seal_bytes: u64::MAX, scale: ShardScale::default() };
         let core = Arc::new(ShardCore::from_segments(state, sealed, rows, checkpoint, options));
         Replica { disk: disk.clone(), journal, core, turns: BuildPermits::new() }
     }
