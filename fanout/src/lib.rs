@@ -27,6 +27,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod compat;
 pub mod device_limits;
 mod exact_number;
 pub mod extras;
@@ -43,11 +44,11 @@ pub mod service;
 pub mod tail;
 pub mod text;
 
+#[doc(hidden)]
+pub use compat::*;
 pub use extras::{Extras, Quote};
 pub use outbound::{before_send, webhook as hook};
 pub use place_index::shards_of_user;
-pub use scheduling::idle_pool::run_when_idle;
-/// The former name of [`yield_now`].
-pub use scheduling::yielding::yield_now as give_way;
+pub use scheduling::idle_pool::{hash_passwords_at_normal_priority, run_when_idle};
 pub use scheduling::yielding::yield_now;
 pub use skein_model::{Changes, Code, Fault, Forwarded, ForwardedMessage, Limit, Limits, ReactionCount, RequestError};

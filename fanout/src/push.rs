@@ -7,6 +7,7 @@ pub use crate::outbound::http::client::{Bounds, Caller, Http};
 pub use crate::outbound::http::outcome::{AttemptResult, Pushed};
 pub use crate::outbound::http::signed as webhook;
 /// The former name of [`Notification`].
+#[doc(hidden)]
 pub use crate::outbound::push::Notification as Notice;
 pub use crate::outbound::push::{InLog, Notification, Provider, ProviderOptions, Providers, PushTarget, options};
 pub use crate::outbound::settings::{Secret, SetupError, read_secret};

@@ -36,6 +36,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod compat;
 pub mod entries;
 mod error;
 pub mod id;
@@ -54,6 +55,8 @@ mod segment_id;
 mod segment_set;
 mod unsealed;
 
+#[doc(hidden)]
+pub use compat::*;
 pub use error::{Error, Result};
 #[doc(hidden)]
 pub use journal::fuzz as journal_fuzz;
@@ -67,7 +70,5 @@ pub use manifest::{CHECKPOINT_STATE_BYTES_MAX, Checkpoint, Manifest};
 pub use record::{BodyPlace, RecordHead, RecordKind};
 pub use records::Records;
 pub use scan::{ItemScan, Rows, items_of, rows_of};
-/// The former name of [`ConversationSegment`].
-pub use segment_set::ConversationSegment as Held;
 pub use segment_set::{Arriving, ConversationSegment, SegmentSet};
 pub use unsealed::{Slot, Unsealed};

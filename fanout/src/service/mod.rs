@@ -46,6 +46,7 @@ mod tags;
 pub use crate::outgoing::Outgoing;
 pub use crate::read::summary::ConversationSummary;
 /// The former name of [`confusable_skeletons`].
+#[doc(hidden)]
 pub use account::skeleton::confusable_skeletons as looks_of;
 pub use account::skeleton::{NameMatch, confusable_skeletons, is_same_name, name_keys};
 pub use account::{Accounts, Named, SessionGrant};

@@ -28,6 +28,7 @@ pub use admin::AdminKey;
 pub use claims::Purpose;
 pub use cluster_keys::ClusterKeys;
 /// The former name of [`ClusterKeys`].
+#[doc(hidden)]
 pub use cluster_keys::ClusterKeys as ToldKeys;
 pub use key::{KeyError, KeyFile};
 pub(crate) use key::{create_private_file, derived_key};

@@ -19,4 +19,5 @@ pub(crate) use skein_protocol::bounds;
 use skein_protocol::reader;
 pub use skein_protocol::{frame, json, limits as fixed_limits, operation, proto, schema, scope, service_scope};
 /// The former name of [`webhook`].
+#[doc(hidden)]
 pub use webhook as told;

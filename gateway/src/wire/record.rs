@@ -52,6 +52,7 @@ const EXPIRES_AT_TAG: u64 = 30 << 3;
 const IDS_BYTES: usize = 2 * 18;
 
 /// The former name of [`KindFields`].
+#[doc(hidden)]
 pub use KindFields as Said;
 
 /// A record's kind-specific fields.

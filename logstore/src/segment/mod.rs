@@ -43,6 +43,7 @@ mod verify;
 
 pub use builder::{NewSegment, Previous, SegmentBuilder, build};
 /// The former name of [`CacheStats`].
+#[doc(hidden)]
 pub use cache::CacheStats as CacheFigures;
 pub use cache::{BlockCache, CacheStats};
 pub use delta::{DeltaRow, KEY_BYTES_MAX, VALUE_BYTES_MAX};

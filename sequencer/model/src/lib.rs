@@ -23,6 +23,7 @@
 //! assert_eq!(GroupEdited::decode(&edit.encode()), Some(edit));
 //! ```
 
+mod compat;
 mod contact;
 mod conversation;
 mod error;
@@ -35,10 +36,10 @@ mod member;
 mod message;
 mod presence;
 
+#[doc(hidden)]
+pub use compat::*;
 pub use contact::{ContactView, FriendStep, Friendship, WantedContacts, WhoMayWrite, WhoSees};
 pub use conversation::Retention;
-/// The former name of [`RequestError`].
-pub use error::RequestError as Fault;
 pub use error::{Code, RequestError};
 pub use group::{GroupEdited, GroupSet, Joining, LinkId};
 pub use import::ImportId;
@@ -48,7 +49,5 @@ pub use media::{Download, MediaAbout, SignedRequest, UPLOAD_OFFSET, UPLOAD_TAKES
 pub use member::{Kept, Marks, NewMarks};
 pub use message::extras::{self, Extras, Quote};
 pub use message::{Changes, Forwarded, ForwardedMessage, ReactionCount};
-/// The former name of [`PresenceStatus`].
-pub use presence::PresenceStatus as Standing;
 pub use presence::{DeviceClass, Presence, PresenceStatus};
 pub use skein_ids::*;

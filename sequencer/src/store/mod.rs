@@ -11,6 +11,7 @@ pub use crate::state::engine::prefetch::{LoadJob, Loaded, Prefetch};
 pub use crate::state::engine::row::Row;
 pub use crate::state::engine::source::{NothingSealed, Scanned, StateSource};
 /// The former name of [`prefetch_lines`].
+#[doc(hidden)]
 pub use crate::table::prefetch_lines as ask_for_lines;
 pub use crate::table::{Table, Weigh, prefetch_lines};
 pub use sealed::{RawScanned, SealedRows};

@@ -14,8 +14,10 @@ use crate::media::base_url;
 use crate::wire::{convert, proto};
 
 /// The former name of [`NodeInfo`].
+#[doc(hidden)]
 pub use NodeInfo as About;
 /// The former name of [`NodeMetadata`].
+#[doc(hidden)]
 pub use NodeMetadata as Known;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -52,8 +52,10 @@ use crate::{Effect, Level, Stored};
 
 pub use crate::command::batch::send_at;
 /// The former name of [`AccountStatus`].
+#[doc(hidden)]
 pub use crate::row::AccountStatus as Standing;
 /// The former name of [`ClusterMetadata`].
+#[doc(hidden)]
 pub use crate::row::ClusterMetadata as Facts;
 pub(crate) use crate::row::MessageKey;
 pub use crate::row::{
@@ -82,12 +84,14 @@ use engine::member_index::{MemberIndex, direct_conversation_users};
 #[doc(hidden)]
 pub use engine::memory::StateMemory;
 /// The former name of [`prefetch_rows_of`].
+#[doc(hidden)]
 pub use engine::prefetch_user::prefetch_rows_of as ask_for_rows_of;
 pub use engine::prefetch_user::prefetch_rows_of;
 pub use engine::rebuild::{Rebuild, WindowPart};
 #[doc(hidden)]
 pub use engine::source::{NothingSealed, StateSource};
 /// The former name of [`StateView`].
+#[doc(hidden)]
 pub use engine::view::StateView as Look;
 pub use engine::view::{Brought, MembersAfter, Missing, StateView};
 #[doc(hidden)]

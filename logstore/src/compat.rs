@@ -1,0 +1,3 @@
+//! Former names of items in the crate root. They keep compiling, but are hidden from the documentation.
+
+pub use crate::ConversationSegment as Held;
