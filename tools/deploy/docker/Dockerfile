@@ -1,11 +1,11 @@
 # Build from the repository's root:
 #
-#   docker build -f tools/deploy/docker/Dockerfile --build-arg SKEIN_COMMIT=$(git rev-parse --short=12 HEAD) -t skein:0.1.0 .
+#   docker build -f tools/deploy/docker/Dockerfile --build-arg SKEIN_COMMIT=$(git rev-parse --short=12 HEAD) -t skein:0.3.0 .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 ARG SKEIN_COMMIT=unknown
-RUN cargo build --release --locked
+RUN cargo build --profile dist --locked
 
 FROM debian:bookworm-slim
 # The image should get the distribution's current root certificates, so their version is not pinned.
@@ -15,8 +15,13 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 RUN useradd --uid 7400 --user-group --home-dir /var/lib/skein --shell /usr/sbin/nologin skein \
     && install -d -o skein -g skein -m 700 /var/lib/skein
-COPY --from=build /src/target/release/skein /usr/local/bin/skein
+COPY --from=build /src/target/dist/skein /usr/local/bin/skein
 COPY tools/deploy/docker/skein-entrypoint /usr/local/bin/skein-entrypoint
+ARG SKEIN_COMMIT=unknown
+LABEL org.opencontainers.image.title="Skein" \
+    org.opencontainers.image.version="0.3.0" \
+    org.opencontainers.image.revision="$SKEIN_COMMIT" \
+    org.opencontainers.image.licenses="MIT OR Apache-2.0"
 USER 7400:7400
 WORKDIR /var/lib/skein
 ENV SKEIN_DATA_DIR=/var/lib/skein/data

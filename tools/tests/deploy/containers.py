@@ -35,7 +35,7 @@ class Container:
             self.machine.shell(arguments)
         elif instruction == "COPY":
             *_, source, target = arguments.split()
-            is_binary = source.endswith("/target/release/skein")
+            is_binary = source.endswith("/target/dist/skein")
             self.machine.mount(SKEIN if is_binary else REPOSITORY / source, target, read_only=True)
         elif instruction == "ENV":
             name, value = arguments.split("=", 1)

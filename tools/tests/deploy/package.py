@@ -60,7 +60,7 @@ def check_package(network: Network) -> None:
         service.check_life_cycle()
 
     single = empty_machine(network, "debian-4", "10.0.0.4")
-    page["Build the package"] = 'rm -r skein-files; export PATH="$PWD/target/release:$PATH"\n'
+    page["Build the package"] = 'rm -r skein-files; export PATH="$PWD/target/dist:$PATH"\n'
     del page["Create the cluster"]
     [service] = follow_page(network, "".join(page.values()).replace(PAGE_HOSTS, single.address), [single])
     service.check_life_cycle()
@@ -85,7 +85,7 @@ def follow_page(network: Network, commands: str, machines: list[Machine]) -> lis
     stand_ins = f"""
         cd {shlex.quote(str(work))}
         export DPKG_DEB_COMPRESSOR_TYPE=none
-        cargo() {{ mkdir -p target/release && ln -s {shlex.quote(str(SKEIN))} target/release/skein; }}
+        cargo() {{ mkdir -p target/dist && ln -s {shlex.quote(str(SKEIN))} target/dist/skein; }}
         ssh() {{ case "$1" in {hosts} *) return 1;; esac; }}
     """
     shell = network.start("install.md", ["bash", "-euo", "pipefail", "-c", stand_ins + commands])
@@ -100,6 +100,8 @@ def follow_page(network: Network, commands: str, machines: list[Machine]) -> lis
 def check_installed_files(machine: Machine) -> None:
     assert machine.shell(f"systemd-analyze verify {UNIT_FILE}") == ""
     assert machine.shell("stat -c '%U:%G %a' /etc/skein /var/lib/skein") == "root:skein 750\nskein:skein 700\n"
+    assert machine.shell("dpkg-query --show skein").split() == machine.shell("skein --version").split()[:2]
+    assert ".symtab" not in machine.shell("readelf --sections /usr/bin/skein"), "the binary must be stripped"
     assert "--cluster-config" in machine.shell("man skein-backup-restore")
     machine.shell("source /usr/share/bash-completion/completions/skein; complete -p skein")
 
