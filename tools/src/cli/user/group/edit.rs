@@ -341,16 +341,21 @@ pub async fn show(connection: &Connection, group: ConversationId, printer: &mut 
     printer.one(&group_info_row(group, info, &names))
 }
 
+/// Returns a join policy's name in output.
+pub fn joining_name(joining: Joining) -> &'static str {
+    match joining {
+        Joining::Invited => "invited",
+        Joining::Requested => "requested",
+        Joining::Open => "open",
+    }
+}
+
 fn group_info_row(group: ConversationId, info: GroupInfo, names: &UserNameCache) -> GroupInfoRow {
     let pending = |is_invited: bool| {
         let of = info.pending.iter().filter(|pending| pending.invited_by.is_some() == is_invited);
         of.map(|pending| names.of(pending.user)).collect::<Vec<_>>()
     };
-    let joining = match info.set.joining.unwrap_or_default() {
-        Joining::Invited => "invited",
-        Joining::Requested => "requested",
-        Joining::Open => "open",
-    };
+    let joining = joining_name(info.set.joining.unwrap_or_default());
     let (invited, asking) = (pending(true), pending(false));
     let set = info.set;
     GroupInfoRow {

@@ -11,6 +11,7 @@ use super::target::{find_group, resolve_user_ids};
 use crate::common::exit::Failure;
 use crate::common::output::{GlobalOptions, Printer, Row};
 use edit::GroupUsersArgs;
+pub(super) use edit::joining_name;
 
 mod confirm;
 mod edit;

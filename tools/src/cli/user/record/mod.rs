@@ -10,6 +10,7 @@ use logstore::id::UserId;
 use prost::Message;
 use sequencer::state::SYSTEM_USER;
 use serde::Serialize;
+use serde_json::Value;
 
 use super::expire::{has_disappeared, lifetime};
 use super::message::forward::{self, ForwardedRow};
@@ -17,6 +18,8 @@ use crate::common::exit::Failure;
 use crate::common::ids::{format_as_uuid, kind_name};
 use crate::common::output::{Format, Printer, Row, escape_controls};
 use crate::common::time::log_time;
+
+mod structured;
 
 /// Maximum number of user ids in one request to look up users.
 const IDS_PER_REQUEST: usize = 256;
@@ -57,6 +60,9 @@ pub struct RecordRow {
     /// Description of the change, if the record changes a group's settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
+    /// The structured form of `group`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_change: Option<Value>,
     /// A short text that summarizes the content.
     #[serde(skip_serializing_if = "String::is_empty")]
     preview: String,
@@ -78,12 +84,18 @@ pub struct RecordRow {
     /// Description of the notification (such as a friend request), if the record is from the user's system log.
     #[serde(skip_serializing_if = "Option::is_none")]
     signal: Option<String>,
+    /// The structured form of `signal`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    signal_event: Option<Value>,
     /// The seq_id of the message that this edit or reaction record applies to.
     #[serde(skip_serializing_if = "Option::is_none")]
     changes: Option<u64>,
     /// For a reaction record, a description of how the target message's reactions changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     reacted: Option<String>,
+    /// The structured form of `reacted`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reaction_change: Option<Value>,
     /// Number of times the message had been edited when it was fetched.
     #[serde(skip_serializing_if = "is_zero_count")]
     edits: u32,
@@ -129,8 +141,7 @@ fn describe_reaction(change: Option<&MessageChange>) -> Option<String> {
 /// Describes a system log record. Returns `None` for other records.
 fn describe_signal(record: &Record, names: &UserNameCache) -> Option<String> {
     let signal = decode_signal(record)?;
-    let other = if signal.about == 0 { record.sender } else { UserId(signal.about) };
-    let (who, text) = (names.of(other), &signal.text);
+    let (who, text) = (names.of(signal_subject(record, &signal)), &signal.text);
     Some(match signal.news {
         1 => format!("{who} sent you a friend request: {text}"),
         2 => format!("you and {who} are friends"),
@@ -148,6 +159,11 @@ fn describe_signal(record: &Record, names: &UserNameCache) -> Option<String> {
         13 => format!("{who} approved your request to join {text:?}"),
         other => format!("(signal {other})"),
     })
+}
+
+/// Returns the user whom a signal is about.
+fn signal_subject(record: &Record, signal: &proto::Signal) -> UserId {
+    if signal.about == 0 { record.sender } else { UserId(signal.about) }
 }
 
 /// Decodes a system log record. Returns `None` for other records.
@@ -196,6 +212,7 @@ impl RecordRow {
             removed: record.removed,
             recalls: recalled.map(|recalled| recalled.seq_id.0),
             group,
+            group_change: record.group.as_ref().map(|change| structured::group_change(change, names)),
             preview: extras.preview.clone(),
             reply_to: extras.reply_to.as_ref().map(|quote| quote.seq_id),
             mentions: extras.mentions.iter().map(|user| names.of(UserId(*user))).collect(),
@@ -203,8 +220,10 @@ impl RecordRow {
             media: extras.media.iter().map(u64::to_string).collect(),
             forwarded,
             signal,
+            signal_event: structured::signal_event(record, names),
             changes: record.change.as_ref().map(|change| change.seq_id().0),
             reacted,
+            reaction_change: record.change.as_ref().and_then(structured::reaction_change),
             edits: record.changes.edits,
             edited_at: log_time(record.changes.edited_at),
             reactions: record.changes.reactions.iter().map(ReactionRow::from).collect(),
@@ -428,7 +447,7 @@ mod tests {
 
     use super::*;
 
-    fn record(kind: RecordKind, content: &[u8], membership: Option<Membership>) -> Record {
+    pub(super) fn record(kind: RecordKind, content: &[u8], membership: Option<Membership>) -> Record {
         Record {
             conversation: ConversationId::group(1),
             seq_id: SeqId(3),
@@ -450,7 +469,7 @@ mod tests {
         }
     }
 
-    fn sample_user_names() -> UserNameCache {
+    pub(super) fn sample_user_names() -> UserNameCache {
         UserNameCache { known: [(UserId(7), "alice".into()), (UserId(8), "bob".into())].into_iter().collect() }
     }
 
