@@ -17,6 +17,7 @@ pub mod ids;
 pub mod log_escape;
 mod log_writer;
 pub mod open_files;
+pub mod optimization;
 pub mod output;
 pub mod profile;
 pub mod progress;

@@ -12,6 +12,7 @@ use fanout::text::{escape_output, escape_value};
 use serde::Serialize;
 
 use crate::exit::Failure;
+use crate::optimization;
 
 /// Output format on stdout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -56,6 +57,8 @@ impl GlobalOptions {
 pub trait Row: Serialize {
     /// Column headings.
     const COLUMNS: &'static [&'static str];
+    /// Whether the row says how fast Skein was. An unoptimized binary then adds its warning.
+    const HAS_SPEEDS: bool = false;
     /// Returns this item as a table row, with one text cell per column.
     fn cells(&self) -> Vec<String>;
 }
@@ -83,7 +86,7 @@ impl Printer {
             Format::Table => self.print_table(rows)?,
             _ => rows.iter().try_for_each(|row| self.print_row(row))?,
         }
-        self.flush()
+        self.finish::<R>()
     }
 
     /// Prints a single result. In table format, each column gets its own line.
@@ -97,7 +100,7 @@ impl Printer {
             }
             _ => self.print_row(row)?,
         }
-        self.flush()
+        self.finish::<R>()
     }
 
     /// Prints one row of streamed output. In table format, all cells of the row go on one line.
@@ -121,8 +124,17 @@ impl Printer {
         handle_stdout_error(self.out.flush())
     }
 
+    fn finish<R: Row>(&mut self) -> Result<(), Failure> {
+        self.flush()?;
+        if R::HAS_SPEEDS && self.format != Format::Json {
+            optimization::warn();
+        }
+        Ok(())
+    }
+
     fn print_row<R: Row>(&mut self, row: &R) -> Result<(), Failure> {
         let line = match self.format {
+            Format::Json if R::HAS_SPEEDS => optimization::to_json(row)?,
             Format::Json => serde_json::to_string(row)?,
             _ => row.cells().iter().map(|cell| escape_controls(cell)).collect::<Vec<_>>().join("\t"),
         };
@@ -145,6 +157,19 @@ impl Printer {
         }
         Ok(())
     }
+}
+
+/// Prints a report with rates or latencies, as JSON or as its labelled `rows`. An unoptimized binary adds its warning.
+pub fn print_speeds(report: &impl Serialize, rows: &[(&str, String)], format: Format) -> Result<(), Failure> {
+    match format {
+        Format::Json => println!("{}", optimization::to_json(report)?),
+        Format::Table => rows.iter().for_each(|(label, text)| println!("{label:<16} {text}")),
+        Format::Plain => rows.iter().for_each(|(label, text)| println!("{label}\t{text}")),
+    }
+    if format != Format::Json {
+        optimization::warn();
+    }
+    Ok(())
 }
 
 /// Escapes control characters, including newlines and tabs, and bidirectional overrides.

@@ -147,7 +147,7 @@ fn a_backup_or_restore_without_room_leaves_everything_as_it_was() {
     let listed = env.run(&["backup", "status", saves, "--deep", "-o", "json"]).done().json();
     assert!(listed.len() == 1 && listed[0]["state"] == "verified", "{listed:?}");
     assert!(first.iter().all(|(path, bytes)| std::fs::read(path).unwrap() == *bytes), "what was saved stays");
-    assert_eq!(env.run(&["health"]).done().stderr_text(), "", "a full disk of saves is not the node's");
+    assert_eq!(env.run(&["health", "-o", "json"]).done().stderr_text(), "", "a full disk of saves is not the node's");
 
     // The disk has no room for a restored node either.
     let restored = disk.path.join("restored");

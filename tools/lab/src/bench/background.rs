@@ -16,6 +16,7 @@ use serde::Serialize;
 use super::send::{self, OpenLoopParams, Report};
 use super::target::{ShardsArg, TargetArgs};
 use crate::common::exit::{Failure, Outcome};
+use crate::common::optimization;
 use crate::common::output::{Format, GlobalOptions};
 use crate::harness::child::Setting;
 use crate::harness::local::LocalNode;
@@ -226,7 +227,7 @@ fn median_p99(rounds: &[RoundResult]) -> f64 {
 
 fn print_summary(summary: &Summary, format: Format) -> Outcome {
     if format == Format::Json {
-        println!("{}", serde_json::to_string(summary)?);
+        println!("{}", optimization::to_json(summary)?);
         return Ok(());
     }
     for (name, rounds) in [("quiet", &summary.quiet), ("busy", &summary.busy)] {
@@ -246,6 +247,7 @@ fn print_summary(summary: &Summary, format: Format) -> Outcome {
          (target {TARGET_P99_RATIO}: {verdict})"
     );
     println!("checked {} messages lost, {} other faults at {} messages/s", summary.lost, summary.faults, summary.rate);
+    optimization::warn();
     Ok(())
 }
 

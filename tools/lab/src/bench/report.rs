@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::Format;
+use crate::common::output::{Format, print_speeds};
 
 /// A target for one measurement, and whether it was met.
 #[derive(Clone, Debug, Serialize)]
@@ -57,11 +57,7 @@ pub trait Printable: Serialize {
 /// Prints the results. Fails if the checker found any fault.
 pub fn print_report(report: &impl Printable, format: Format) -> Outcome {
     let rows = report.rows().into_iter().chain(report.gates().iter().map(|gate| ("gate", gate.to_text())));
-    match format {
-        Format::Json => println!("{}", serde_json::to_string(report)?),
-        Format::Table => rows.for_each(|(name, words)| println!("{name:<16} {words}")),
-        Format::Plain => rows.for_each(|(name, words)| println!("{name}\t{words}")),
-    }
+    print_speeds(report, &rows.collect::<Vec<_>>(), format)?;
     match report.faults() {
         0 => Ok(()),
         faults => Err(Failure::Mismatch(format!("the delivery checker found {faults} faults (see the results)"))),

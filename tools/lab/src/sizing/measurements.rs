@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The work that one load caused in clusters of several sizes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Measurements {
-    /// Whether the binary was built without debug assertions. If not, its CPU times are many times too high.
+    /// Whether the binary was optimized and had no debug assertions. If not, its CPU times are many times too high.
     pub release_build: bool,
     /// Replicas of each shard.
     pub replicas: u8,

@@ -8,7 +8,7 @@ use super::Args;
 use super::check::{Report, ShardFaultRecovery};
 use super::history::{History, Op};
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::Format;
+use crate::common::output::{Format, print_speeds};
 use crate::harness::disk_syncs::{self, SyncBucket};
 use crate::load::latency::Latency;
 
@@ -150,12 +150,7 @@ impl Summary {
 
     /// Prints the results to stdout.
     pub fn print(&self, format: Format) -> Outcome {
-        match format {
-            Format::Json => println!("{}", serde_json::to_string(self)?),
-            Format::Table => self.table_rows().iter().for_each(|(name, words)| println!("{name:<16} {words}")),
-            Format::Plain => self.table_rows().iter().for_each(|(name, words)| println!("{name}\t{words}")),
-        }
-        Ok(())
+        print_speeds(self, &self.table_rows(), format)
     }
 
     /// Returns an error if the checker found any violation.

@@ -90,6 +90,7 @@ struct ErasureResultRow {
 impl Row for ErasureResultRow {
     const COLUMNS: &'static [&'static str] =
         &["user", "erased from disk", "shards pending", "took ms", "nodes pending", "copies"];
+    const HAS_SPEEDS: bool = true;
 
     fn cells(&self) -> Vec<String> {
         let done = if self.done { "yes" } else { "no" };

@@ -89,6 +89,7 @@ struct SealedShardRow {
 impl Row for SealedShardRow {
     const COLUMNS: &'static [&'static str] =
         &["shard", "seals", "up to", "segments", "records", "file bytes", "took ms"];
+    const HAS_SPEEDS: bool = true;
 
     fn cells(&self) -> Vec<String> {
         let numbers = [self.seals, self.upto_index, self.segments, self.records, self.file_bytes, self.took_ms];

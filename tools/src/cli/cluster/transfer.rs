@@ -38,6 +38,7 @@ struct LeadershipTransferRow {
 
 impl Row for LeadershipTransferRow {
     const COLUMNS: &'static [&'static str] = &["shard", "from", "to", "result"];
+    const HAS_SPEEDS: bool = true;
 
     fn cells(&self) -> Vec<String> {
         let result = if self.moved { format!("became leader after {:.1} ms", self.took_ms) } else { self.why.clone() };

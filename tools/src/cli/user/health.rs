@@ -44,6 +44,7 @@ struct HealthRow {
 impl Row for HealthRow {
     const COLUMNS: &'static [&'static str] =
         &["healthy", "server", "shards", "durable append", "slowest shard", "round trip", "trouble"];
+    const HAS_SPEEDS: bool = true;
 
     fn cells(&self) -> Vec<String> {
         vec![

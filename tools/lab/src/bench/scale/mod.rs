@@ -10,6 +10,7 @@ use super::send::plan::TEXT_BYTES;
 use super::target::TargetArgs;
 use super::verdict::Verdict;
 use crate::common::exit::{Failure, Outcome};
+use crate::common::optimization::is_optimized;
 use crate::common::output::GlobalOptions;
 use crate::sizing::measurements::Measurements;
 use report::ScaleReport;
@@ -74,7 +75,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
         verdict.add(faults);
     }
     let Args { replicas, shards, batch, rate, .. } = *args;
-    let release_build = !cfg!(debug_assertions);
+    let release_build = is_optimized() && !cfg!(debug_assertions);
     let measured = Measurements { release_build, replicas, shards, batch, rate, message_bytes: TEXT_BYTES, clusters };
     let report = ScaleReport::new(measured, verdict);
     print_report(&report, globals.output)?;

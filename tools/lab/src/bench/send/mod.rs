@@ -15,7 +15,7 @@ use crate::bench::machine::Machine;
 use crate::bench::target::{Target, TargetArgs};
 use crate::bench::verdict::Verdict;
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Format, GlobalOptions};
+use crate::common::output::{Format, GlobalOptions, print_speeds};
 use crate::harness::disk_syncs;
 use crate::harness::local::{LocalCluster, LocalNode};
 use crate::harness::metrics_page::MetricsPage;
@@ -378,10 +378,5 @@ fn stage_cpu_us_per_message(
 }
 
 fn print_send_report(report: &Report, format: Format) -> Outcome {
-    match format {
-        Format::Json => println!("{}", serde_json::to_string(report)?),
-        Format::Table => report.table().iter().for_each(|(name, words)| println!("{name:<16} {words}")),
-        Format::Plain => report.table().iter().for_each(|(name, words)| println!("{name}\t{words}")),
-    }
-    Ok(())
+    print_speeds(report, &report.table(), format)
 }
