@@ -113,7 +113,8 @@ impl fmt::Display for Exposed {
 }
 
 /// Formats the path as a single shell argument that works from any directory.
-fn quote_for_shell(path: &Path) -> String {
+#[doc(hidden)]
+pub fn quote_for_shell(path: &Path) -> String {
     let text = std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string();
     let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-".contains(letter));
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }

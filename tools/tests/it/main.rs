@@ -1,7 +1,6 @@
 //! Tests of the real binary: every command, killed nodes, and the files they leave.
 //!
-//! These tests share one test binary, because compiling and linking another takes longer than most tests. Tests that
-//! must run alone have their own binaries in `tools/tests/`.
+//! These tests share one test binary, so that their waiting overlaps. None may assume that it runs alone.
 
 #![allow(clippy::unwrap_used)]
 
@@ -20,6 +19,8 @@ mod call;
 mod chat;
 mod cluster_backup;
 mod conversation_settings;
+#[cfg(target_os = "linux")]
+mod demo;
 mod dev_cluster;
 mod diagnostics;
 mod environment;
@@ -32,6 +33,7 @@ mod full_disk;
 mod input_encodings;
 mod installation;
 mod ipconf;
+mod json_output;
 mod live_import;
 mod live_import_interrupted;
 mod load_balancer;
@@ -53,13 +55,18 @@ mod released_data;
 mod reload;
 mod removal;
 mod repair;
+mod replay_survives_kill;
 mod server;
 mod shard_access;
 mod standalone_gateways;
 mod support;
 mod tls;
+mod torture;
+mod torture_plants;
 mod tutorial;
+mod unoptimized;
 mod upgrade;
 mod user_commands;
+mod versions;
 mod web_client;
 mod webhooks;

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
+use rustix::process::Signal;
+
+use crate::support::process::send_signal;
 use crate::support::test_node::{TestNode, unconfigured};
 use crate::support::three_nodes::free_addresses;
 
@@ -86,7 +89,11 @@ fn the_content_security_policy_allows_connecting_to_the_media_store() {
 #[test]
 fn the_demo_ends_with_a_url_and_two_accounts_that_can_log_in() {
     let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
-    command.arg("demo").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    command
+        .args(["demo", "--port", "0", "--http-port", "0"])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
     let mut demo = RunningDemo(command.spawn().unwrap());
     let output = BufReader::new(demo.0.stderr.as_mut().unwrap());
     let lines = output.lines().map(Result::unwrap).inspect(|line| eprintln!("{line}"));
@@ -107,7 +114,7 @@ struct RunningDemo(Child);
 
 impl Drop for RunningDemo {
     fn drop(&mut self) {
-        let _ = Command::new("kill").args(["-TERM", &self.0.id().to_string()]).status();
+        send_signal(self.0.id(), Signal::TERM);
         let _ = self.0.wait();
     }
 }
@@ -116,10 +123,10 @@ fn start_with_setting(setting: &str) -> TestNode {
     TestNode::with(tempfile::tempdir().unwrap(), vec!["--set".into(), setting.into()])
 }
 
-struct Response {
-    status: u16,
+pub struct Response {
+    pub status: u16,
     headers: BTreeMap<String, String>,
-    body: String,
+    pub body: String,
 }
 
 fn get(http: &str, path: &str) -> Response {
@@ -127,7 +134,7 @@ fn get(http: &str, path: &str) -> Response {
 }
 
 /// Makes an HTTP request. Each line of `headers` must end in CRLF.
-fn request(http: &str, method_and_path: &str, headers: &str, body: &str) -> Response {
+pub fn request(http: &str, method_and_path: &str, headers: &str, body: &str) -> Response {
     let mut stream = TcpStream::connect(http).unwrap();
     let common = format!("Host: {http}\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
     stream.write_all(format!("{method_and_path} HTTP/1.1\r\n{common}{headers}\r\n{body}").as_bytes()).unwrap();

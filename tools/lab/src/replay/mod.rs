@@ -15,7 +15,7 @@ use logstore::id::ConversationId;
 use crate::common::admin::AdminArgs;
 use crate::common::connect::resolve_server_address;
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{Format, GlobalOptions};
+use crate::common::output::{Format, GlobalOptions, print_speeds};
 use crate::load::accounts;
 use crate::load::chat::Chat;
 use crate::platform::require_linux;
@@ -61,14 +61,20 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     } else {
         Chat::open(&args.file).with_context(|| args.file.display().to_string())?
     };
-    let report = replay(chat, &args.admin, globals, args.rate, args.map.as_deref())?;
+    let report = replay(chat, unique_group_prefix(), &args.admin, globals, args.rate, args.map.as_deref())?;
     print(&report, globals.output)?;
     verdict(&report)
 }
 
-/// Replays a chat against a server. Messages and progress go to stderr.
+/// Returns a prefix for group names that tells one replay's groups from another's.
+pub fn unique_group_prefix() -> String {
+    format!("replay {:08x} ", rand::random::<u32>())
+}
+
+/// Replays a chat against a server, in new groups. Messages and progress go to stderr.
 pub fn replay(
     chat: Chat,
+    group_prefix: String,
     admin: &AdminArgs,
     globals: &GlobalOptions,
     rate: Option<f64>,
@@ -78,8 +84,7 @@ pub fn replay(
     let (server, accounts) = runtime.block_on(accounts::prepare(admin, globals, &chat.users))?;
     drop(runtime);
     let addr = resolve_server_address(&server)?;
-    let run = format!("replay {:08x}", rand::random::<u32>());
-    let driver = ReplayDriver::new(chat, accounts, addr, run, rate).map_err(DriverError::into_failure)?;
+    let driver = ReplayDriver::new(chat, accounts, addr, group_prefix, rate).map_err(DriverError::into_failure)?;
     let mut show = ProgressDisplay { map, bar: ProgressBar::hidden(), said: 0, failed: None };
     let tally = driver.play(&mut show).map_err(DriverError::into_failure)?;
     show.bar.finish_and_clear();
@@ -91,12 +96,7 @@ pub fn replay(
 
 /// Prints the results to stdout.
 pub fn print(report: &Report, format: Format) -> Outcome {
-    match format {
-        Format::Json => println!("{}", serde_json::to_string(report)?),
-        Format::Table => report.table().iter().for_each(|(name, words)| println!("{name:<16} {words}")),
-        Format::Plain => report.table().iter().for_each(|(name, words)| println!("{name}\t{words}")),
-    }
-    Ok(())
+    print_speeds(report, &report.table(), format)
 }
 
 /// Fails if the replay found any difference between the chat file and what the server returned.

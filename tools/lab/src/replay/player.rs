@@ -420,7 +420,7 @@ impl ReplayedUser {
 fn create_group_request(shared: &SharedState<'_>, conversation: u32) -> proto::CreateGroup {
     let planned = &shared.chat.conversations[conversation as usize];
     proto::CreateGroup {
-        name: format!("{} {}", shared.run, planned.id),
+        name: format!("{}{}", shared.run, planned.id),
         members: planned.members[1..].iter().map(|&user| shared.accounts[user as usize].user).collect(),
         request_id: Bytes::copy_from_slice(&shared.groups[conversation as usize].request),
     }
