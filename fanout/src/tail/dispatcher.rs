@@ -43,6 +43,12 @@ impl GatewayDeliverySinks {
         self.0.write().remove(&gateway)
     }
 
+    /// Removes all gateways. Their sinks are dropped outside the lock.
+    pub fn clear(&self) {
+        let removed = std::mem::take(&mut *self.0.write());
+        drop(removed);
+    }
+
     /// Calls `use_it` with a gateway's sink, if it is registered. No lock is held during the call.
     pub fn with(&self, gateway: GatewayId, use_it: impl FnOnce(&dyn TailSink)) {
         let registered = self.0.read().get(&gateway).cloned();
