@@ -12,6 +12,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,19 @@ use thread_priority::{
 /// How often the caller wakes up while it waits for the idle-priority thread. This bounds how long other threads can be
 /// stuck behind that thread. Each wakeup delays the job by a few microseconds.
 const POLL_INTERVAL: Duration = Duration::from_micros(150);
+
+static KEEPS_NORMAL_PRIORITY: AtomicBool = AtomicBool::new(false);
+
+/// Makes the nodes that this process starts from now on hash passwords at normal priority. It is for test programs, in
+/// which many nodes saturate the CPUs and would starve each other's logins.
+#[doc(hidden)]
+pub fn hash_passwords_at_normal_priority() {
+    KEEPS_NORMAL_PRIORITY.store(true, Ordering::Relaxed);
+}
+
+pub(crate) fn keeps_normal_priority() -> bool {
+    KEEPS_NORMAL_PRIORITY.load(Ordering::Relaxed)
+}
 
 /// Moves the current thread to the idle scheduling class. If the OS refuses, this logs a warning and the thread keeps
 /// its priority.
@@ -52,6 +66,10 @@ impl IdlePriorityThread {
     pub(crate) fn start(name: &str, core: usize, patience: Duration) -> io::Result<IdlePriorityThread> {
         let (work, queue) = sync_channel::<Box<dyn FnOnce() + Send>>(1);
         std::thread::Builder::new().name(name.into()).spawn(move || {
+            if keeps_normal_priority() {
+                // With the queue closed, callers run their jobs themselves.
+                return;
+            }
             run_when_idle();
             run_pinned_to_core(core, || queue.iter().for_each(|work| work()));
         })?;

@@ -5,8 +5,9 @@ use fanout::{Code, Limits};
 use logstore::id::{ConversationId, UserId};
 use sequencer::state::name_home;
 use sequencer::{AccountSeed, Command, Outcome};
+use skein_test_support::TIMEOUT;
 
-use crate::world::{TIMEOUT, World, all, id_now};
+use crate::world::{World, all, id_now};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_registered_account_signs_in_with_its_password_only() {
@@ -210,10 +211,8 @@ async fn an_account_lookup_over_the_size_limit_is_refused() {
 async fn a_bulk_import_of_thousands_of_accounts_is_idempotent() {
     let world = World::new().await;
     let names: Vec<(String, String)> = (0..3000).map(|n| (format!("user-{n}"), String::new())).collect();
-    let started = std::time::Instant::now();
     let users: Vec<UserId> =
         world.services.accounts.import(names.clone()).await.into_iter().map(Result::unwrap).collect();
-    println!("3,000 accounts in {:?}", started.elapsed());
     let mut distinct = users.clone();
     distinct.sort_unstable();
     distinct.dedup();

@@ -1,12 +1,13 @@
 use std::os::unix::fs::FileExt;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fanout::Code;
 use fanout::service::HistoryQuery;
 use fanout::tail::Subscription;
 use logstore::id::{ConversationId, LogIndex, SeqId, ShardId, UserId};
+use skein_test_support::{wait_for, with_paused_clock};
 
-use crate::world::{GATEWAY, World, eventually};
+use crate::world::{GATEWAY, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_device_of_every_member_is_sent_each_message_once_and_in_order() {
@@ -25,12 +26,15 @@ async fn every_device_of_every_member_is_sent_each_message_once_and_in_order() {
         last
     };
     for (_, connection) in devices {
-        let got = eventually(|| Some(world.sink.of(connection)).filter(|got| got.last() == Some(&(group, last)))).await;
+        let got = wait_for("the last record", async || {
+            Some(world.sink.of(connection)).filter(|got| got.last() == Some(&(group, last)))
+        })
+        .await;
         assert_eq!(got, (2..=last.0).map(|seq| (group, SeqId(seq))).collect::<Vec<_>>());
     }
     world.detach(devices[1].1, ben);
     let next = world.say(ann, group, "one more").await;
-    eventually(|| world.sink.of(devices[2].1).contains(&(group, next)).then_some(())).await;
+    wait_for("the next record", async || world.sink.of(devices[2].1).contains(&(group, next))).await;
     assert!(!world.sink.of(devices[1].1).contains(&(group, next)));
     world.stop().await;
 }
@@ -60,9 +64,12 @@ async fn a_subscription_with_a_cursor_ahead_of_the_log_waits_briefly_and_then_fa
     let shard = world.replicas()[0].id();
     let connection = world.connection();
     let ahead = Subscription { gateway: GATEWAY, connection, user: ann, cursor: LogIndex(1 << 40), bodies: true };
-    let started = Instant::now();
-    assert_eq!(world.node_of(shard).tails.announce(shard, ahead).await.unwrap_err().code, Code::Timeout);
-    assert!(started.elapsed() >= Duration::from_millis(200));
+    let tails = &world.node_of(shard).tails;
+    with_paused_clock(async {
+        let started = tokio::time::Instant::now();
+        assert_eq!(tails.announce(shard, ahead).await.unwrap_err().code, Code::Timeout);
+        assert!(started.elapsed() >= Duration::from_millis(200));
+    });
     assert!(world.tails.announce(ShardId(999), ahead).await.is_err());
 }
 
@@ -78,12 +85,12 @@ async fn a_subscriber_who_missed_nothing_is_answered_at_once_and_receives_later_
     let is_answered = |user, cursor| !world.attach_unchanged(user, connection, &[(shard.id(), cursor)]).is_empty();
     assert!(!is_answered(ben, LogIndex(0)) && !is_answered(ben, LogIndex(1)), "there is something to tell");
     assert!(!is_answered(ben, LogIndex(1 << 40)), "this replica is behind");
-    eventually(|| world.tails.is_surveyed().then_some(())).await;
+    wait_for("the membership filters", async || world.tails.is_surveyed()).await;
     assert!(is_answered(UserId(u64::MAX), LogIndex(0)), "who is nowhere has missed nothing");
     assert!(!is_answered(UserId(u64::MAX), LogIndex(1 << 40)), "unless this replica is behind");
-    eventually(|| is_answered(ben, shard.applied()).then_some(())).await;
+    wait_for("an immediate answer", async || is_answered(ben, shard.applied())).await;
     let next = world.say(ann, direct, "news").await;
-    eventually(|| world.sink.of(connection).contains(&(direct, next)).then_some(())).await;
+    wait_for("the next record", async || world.sink.of(connection).contains(&(direct, next))).await;
     world.stop().await;
 }
 
@@ -100,14 +107,14 @@ async fn subscribing_to_all_shards_is_answered_at_once_for_unchanged_shards_and_
     // The user has missed the creation of every second group.
     let cursor = |n: usize, group| if n.is_multiple_of(2) { LogIndex(1) } else { world.replica_of(group).applied() };
     let connection = world.connection();
-    eventually(|| {
+    wait_for("an immediate answer", async || {
         let cursors: Vec<_> = groups.iter().enumerate().map(|(n, &(shard, group))| (shard, cursor(n, group))).collect();
-        (world.attach_unchanged(ben, connection, &cursors) == [groups[1].0, groups[3].0]).then_some(())
+        world.attach_unchanged(ben, connection, &cursors) == [groups[1].0, groups[3].0]
     })
     .await;
     for (_, group) in [groups[1], groups[3]] {
         let next = world.say(ann, group, "news").await;
-        eventually(|| world.sink.of(connection).contains(&(group, next)).then_some(())).await;
+        wait_for("the next record", async || world.sink.of(connection).contains(&(group, next))).await;
     }
     world.stop().await;
 }
@@ -187,7 +194,7 @@ async fn after_startup_idle_subscribers_are_identified_and_receive_new_conversat
     world.seal().await;
     let unsealed = world.group(ann, &[cam]).await;
     let world = world.restarted().await;
-    eventually(|| world.tails.is_surveyed().then_some(())).await;
+    wait_for("the membership filters", async || world.tails.is_surveyed()).await;
     let nothing: Vec<_> = world.replicas().iter().map(|shard| (shard.id(), LogIndex(0))).collect();
     for (user, group) in [(cam, unsealed), (ben, sealed)] {
         let connection = world.connection();
@@ -204,7 +211,7 @@ async fn after_startup_idle_subscribers_are_identified_and_receive_new_conversat
             }
         };
         let first = world.say(ann, elsewhere, "welcome").await;
-        eventually(|| world.sink.of(connection).contains(&(elsewhere, first)).then_some(())).await;
+        wait_for("the first record", async || world.sink.of(connection).contains(&(elsewhere, first))).await;
         assert!(world.sink.of(connection).contains(&(elsewhere, SeqId(1))));
     }
     world.stop().await;

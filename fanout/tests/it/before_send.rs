@@ -10,11 +10,12 @@ use fanout::service::Outgoing;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConversationId, SeqId};
+use skein_test_support::{TIMEOUT, within_timeout};
 use tokio::sync::Notify;
 
 use crate::forwards::to;
 use crate::messages::{codes, query, texts};
-use crate::world::{TIMEOUT, World, id_now, outgoing};
+use crate::world::{World, id_now, outgoing};
 
 /// A mock pre-send hook. It refuses the text "no", and can be switched to refuse every message. It gives no verdict for
 /// "hm", and answers "first" only after it has seen "last".
@@ -101,7 +102,7 @@ async fn messages_keep_their_order_whichever_hook_verdict_arrives_first() {
     let sent = ["first", "2", "3", "4", "last"];
     let sending = sent.map(|text| world.start_send(ann, connection, world.counted(connection, vec![(group, text)])));
     for (seq, outcomes) in (2..).zip(sending) {
-        let outcomes = tokio::time::timeout(TIMEOUT, outcomes).await.unwrap().unwrap();
+        let outcomes = within_timeout("the outcomes of a send", outcomes).await.unwrap();
         assert_eq!(codes(&outcomes), [Ok(seq)]);
     }
     assert_eq!(texts(&world.services.messages.history(ann, query(group)).await.unwrap()), sent);
@@ -114,7 +115,7 @@ async fn a_retry_of_a_stored_message_is_acknowledged_whatever_the_hook_decides_n
     let group = world.group(ann, &[]).await;
     let send = async |message: &Outgoing| {
         let sent = world.start_send(ann, world.connection(), vec![message.clone()]);
-        tokio::time::timeout(TIMEOUT, sent).await.unwrap().unwrap().remove(0)
+        within_timeout("the outcomes of a send", sent).await.unwrap().remove(0)
     };
     let request = id_now();
     let edit = async |seq| {

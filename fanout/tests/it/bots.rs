@@ -4,8 +4,9 @@ use fanout::service::is_api_key;
 use fanout::{Code, Limits};
 use logstore::id::{ConversationId, UserId};
 use sequencer::state::{AccountStatus, StateView};
+use skein_test_support::TIMEOUT;
 
-use crate::world::{TIMEOUT, World, id_now};
+use crate::world::{World, id_now};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bot_creation_is_idempotent_and_its_keys_work_until_revoked() {

@@ -15,8 +15,9 @@ use proptest::test_runner::TestRunner;
 use prost::Message as _;
 use sequencer::Record;
 use sequencer::state::EditBody;
+use skein_test_support::wait_for;
 
-use crate::world::{World, eventually, id_now};
+use crate::world::{World, id_now};
 
 const REACTIONS: [&str; 3] = ["👍", "🎉", "no"];
 
@@ -396,7 +397,7 @@ async fn only_its_sender_edits_a_message_and_its_versions_can_be_read() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_can_be_edited_only_until_the_deadline() {
-    let world = World::with_limits(Limits { edit_seconds: 1, ..Limits::default() }).await;
+    let world = World::with_limits(Limits { edit_seconds: 120, ..Limits::default() }).await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let group = world.group(ann, &[ben]).await;
     let message = (group, world.say(ann, group, "a").await);
@@ -405,7 +406,7 @@ async fn a_message_can_be_edited_only_until_the_deadline() {
         world.services.messages.edit(ann, message, id_now(), new).await
     };
     edit("b").await.unwrap();
-    world.later(std::time::Duration::from_millis(1100)).await;
+    world.later(std::time::Duration::from_secs(121)).await;
     // A shard's clock advances only when a log entry is appended, so send a message.
     world.say(ben, group, "time goes by").await;
     assert_eq!(error_code(edit("c").await), Code::NotAllowed);
@@ -466,7 +467,7 @@ async fn reactions_in_a_large_group_are_batched() {
     let shard = world.replica_of(group);
     let last = shard.read(|state, _| state.conversation(group).unwrap().last_seq);
     assert!((4..8).contains(&last.0), "200 reactions are some records: {last}");
-    eventually(|| world.sink.of(connection).contains(&(group, last)).then_some(())).await;
+    wait_for("the last record", async || world.sink.of(connection).contains(&(group, last))).await;
     let query = HistoryQuery { conversation: group, from: SeqId(2), to: SeqId(2), limit: 1, newest_first: false };
     let page = world.services.messages.history(users[2], query).await.unwrap();
     let count = ReactionCount { text: "👋".into(), count: 199, is_own: true };

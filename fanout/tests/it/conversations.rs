@@ -3,8 +3,9 @@ use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId};
 use prost::Message;
 use sequencer::NewMarks;
+use skein_test_support::wait_for;
 
-use crate::world::{World, eventually, id_now, outgoing};
+use crate::world::{World, id_now, outgoing};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_conversation_list_is_paged_and_sorted_newest_first_across_shards() {
@@ -132,7 +133,7 @@ async fn pinned_conversations_come_first_on_every_page_and_pins_reach_all_device
     for pinned in [groups[1], groups[3]] {
         conversations.mark(ben, pinned, pin).await.unwrap();
         let told = || world.sink.receipts.lock().iter().find(|(_, c)| c.conversation == pinned).cloned();
-        let (to, cursor) = eventually(told).await;
+        let (to, cursor) = wait_for("the cursor update", async || told()).await;
         assert_eq!((to, cursor.kept.unwrap().marks.pinned), (phone, true));
     }
     assert!(world.sink.receipts.lock().iter().all(|(to, _)| *to == phone), "nobody else is told");
@@ -197,7 +198,7 @@ async fn a_draft_is_in_the_list_on_all_devices_until_something_is_sent() {
     for conversation in [group, direct] {
         conversations.keep_draft(ben, conversation, "well, ".into()).await.unwrap();
         let told = || world.sink.receipts.lock().iter().find(|(_, c)| c.conversation == conversation).cloned();
-        let (to, cursor) = eventually(told).await;
+        let (to, cursor) = wait_for("the cursor update", async || told()).await;
         assert_eq!((to, cursor.kept.unwrap().draft.as_deref()), (phone, Some("well, ")));
         assert_eq!(drafts(ben).await, [(conversation, "well, ".to_string())]);
         assert_eq!(drafts(ann).await, []);

@@ -1,14 +1,13 @@
 //! A group's settings, joining and dissolution, through the services.
 
-use std::time::{Duration, Instant};
-
 use fanout::service::{Groups, Unanswered};
 use fanout::{Code, Limits, RequestError};
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{Role, StateView};
 use sequencer::{GroupEdited, GroupSet, Joining};
+use skein_test_support::TIMEOUT;
 
-use crate::world::{World, id_now};
+use crate::world::{World, count_waits, id_now};
 
 fn set_join_policy(joining: Joining) -> GroupEdited {
     GroupEdited::Set(GroupSet { joining: Some(joining), ..GroupSet::default() })
@@ -302,22 +301,18 @@ async fn a_group_of_ten_thousand_is_filled_listed_and_dissolved() {
     let world = World::new().await;
     let users = create_users(&world, 10_000).await;
     let groups = &world.services.groups;
-    let began = Instant::now();
+    let log_entries = || world.replicas().iter().map(|shard| shard.applied().0).sum::<u64>();
+    let before = log_entries();
     let group = create_large_group(&world, &users).await;
-    let filled = began.elapsed();
-    let began = Instant::now();
-    let page = groups.members(users[7], group, None, Some(users[5000]), 500).await.unwrap();
-    let listed = began.elapsed();
+    let entries = log_entries() - before;
+    assert!(entries < 1000, "members must be added in batches, but took {entries} log entries");
+    let (page, waits) = count_waits(groups.members(users[7], group, None, Some(users[5000]), 500)).await;
+    assert!(waits < 50, "members must be read in batches, but the page waited {waits} times");
+    let page = page.unwrap();
     assert_eq!((page.members.len(), page.member_count), (500, 10_000));
     let last = world.say(users[3], group, "last").await;
-    let began = Instant::now();
     let request = id_now();
     let ended = groups.dissolve(users[0], group, request).await.unwrap();
-    println!("filled in {filled:?}, a page in {listed:?}, dissolved in {:?}", began.elapsed());
-    assert!(
-        filled < Duration::from_secs(5) && listed < Duration::from_millis(50),
-        "a debug build is some ten times slower"
-    );
 
     assert_eq!(ended, last.next());
     assert_eq!(groups.dissolve(users[0], group, request).await.unwrap(), ended);
@@ -352,7 +347,7 @@ async fn assert_dissolution_resumes_after_restart(members: usize) {
     let world = world.restarted().await;
     let groups = &world.services.groups;
     let has_left = |state: &StateView<'_>| (!state.member(group, owner)?.is_active()).then_some(());
-    world.replica_of(group).wait_for(Duration::from_secs(60), has_left).await.unwrap();
+    world.replica_of(group).wait_for(TIMEOUT, has_left).await.unwrap();
     for user in users {
         assert_eq!(error_code(groups.members(user, group, None, None, 0).await), Code::NotMember);
     }

@@ -17,9 +17,10 @@ use logstore::RecordKind;
 use logstore::id::*;
 use sequencer::state::{ConversationRow, GroupRow, Interval, MemberRow};
 use sequencer::{Clock, Import, ImportId, ImportedRecord, Record, Retention, SystemClock};
+use skein_test_support::{TIMEOUT, wait_for, within_timeout};
 use tokio::sync::mpsc;
 
-use crate::world::{TIMEOUT, World, eventually, id_now};
+use crate::world::{World, id_now};
 
 /// The URL of a mock webhook receiver that answers its first request with 410 Gone.
 const GONE_RECEIVER_URL: &str = "gone";
@@ -82,7 +83,7 @@ pub struct ReceivedRequests(mpsc::UnboundedReceiver<Bytes>);
 
 impl ReceivedRequests {
     async fn next_request(&mut self) -> ReceivedBody {
-        let body = tokio::time::timeout(TIMEOUT, self.0.recv()).await.unwrap().unwrap();
+        let body = within_timeout("a webhook request", self.0.recv()).await.unwrap();
         let text = String::from_utf8(body.to_vec()).unwrap();
         let mut lines = text.lines();
         let name = lines.next().unwrap().to_owned();
@@ -98,7 +99,7 @@ impl ReceivedRequests {
     pub async fn collect_until_text(&mut self, text: &str) -> String {
         let mut told = String::new();
         while !told.contains(text) {
-            let body = tokio::time::timeout(TIMEOUT, self.0.recv()).await.unwrap().unwrap();
+            let body = within_timeout("a webhook request", self.0.recv()).await.unwrap();
             told.push_str(std::str::from_utf8(&body).unwrap());
         }
         told
@@ -196,7 +197,10 @@ async fn a_webhook_whose_receiver_answers_410_gone_is_disabled_until_it_is_repla
     let gone = Hook { url: GONE_RECEIVER_URL.into(), ..mock_webhook("archive", 0) };
     let flag = async |is_set: bool| {
         let matches = |flag: Option<&str>| (flag.is_some() == is_set).then_some(());
-        eventually(|| matches(world.sequencer.facts().get("disabled/webhook/archive"))).await;
+        wait_for("the webhook's disabled state", async || {
+            matches(world.sequencer.facts().get("disabled/webhook/archive"))
+        })
+        .await;
     };
     hooks.set(gone.clone()).await.unwrap();
     let group = world.group(ann, &[ben]).await;
@@ -402,7 +406,7 @@ async fn a_bot_receives_only_messages_of_others_in_its_own_conversations() {
     assert_eq!(heard, BTreeMap::from(expected));
 
     services.remove_bot(ann, bot, false).await.unwrap();
-    crate::world::eventually(|| hooks.of_bot(bot).is_none().then_some(())).await;
+    wait_for("the bot's webhook to be removed", async || hooks.of_bot(bot).is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,8 +15,9 @@ use logstore::id::{ConversationId, MediaId, NodeId, SeqId, TimeMs, UserId};
 use parking_lot::Mutex;
 use prost::Message;
 use sequencer::{Command, MediaAbout, MediaStep, MessageName};
+use skein_test_support::{TIMEOUT, wait_for};
 
-use crate::world::{World, eventually, id_now, outgoing};
+use crate::world::{World, id_now, outgoing};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -164,7 +165,7 @@ impl Scenario {
         // The node that stores the files comes last, after the other nodes have marked the files of their shards.
         let (mut seen, mut removed) = (0, 0);
         for node in self.world.nodes.iter().rev() {
-            let swept = node.services.media.sweep(Instant::now() + Duration::from_secs(60)).await;
+            let swept = node.services.media.sweep(Instant::now() + TIMEOUT).await;
             (seen, removed) = (seen + swept.seen, removed + swept.removed);
         }
         assert!(seen > 0);
@@ -232,7 +233,7 @@ async fn a_file_is_deleted_with_the_last_message_that_refers_to_it() {
     assert!(story.can_download(ben, recalled).await, "by the other message");
     removals.recall(ann, direct, second, id_now()).await.unwrap();
     assert!(!story.can_download(ben, recalled).await && !story.can_download(ann, recalled).await);
-    eventually(|| (!story.is_stored(recalled)).then_some(())).await;
+    wait_for("the file to be deleted", async || !story.is_stored(recalled)).await;
 
     story.send(ann, direct, &[trimmed, kept]).await.unwrap();
     story.send(ben, group, &[kept]).await.unwrap_or_else(|fault| panic!("{fault}"));
@@ -277,7 +278,7 @@ async fn an_edit_may_keep_or_drop_its_messages_files_but_add_none() {
     assert!(story.is_stored(first) && story.is_stored(second));
     story.world.services.removals.recall(ann, group, seq, id_now()).await.unwrap();
     assert!(!story.can_download(ben, first).await && !story.can_download(ben, second).await);
-    eventually(|| (!story.is_stored(first) && !story.is_stored(second)).then_some(())).await;
+    wait_for("both files to be deleted", async || !story.is_stored(first) && !story.is_stored(second)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -308,7 +309,7 @@ async fn a_refused_message_with_several_files_leaves_no_pending_media_references
     assert_eq!(story.send(ann, direct, &[there, MediaId(9)]).await.unwrap_err().code, Code::NoSuchMedia);
     let shard = story.world.replica_of_media(there);
     let is_idle = || shard.look_in_memory(|state, _| state.media(there).is_some_and(|row| row.is_idle()));
-    eventually(|| is_idle().filter(|is_idle| *is_idle)).await;
+    wait_for("the references to be released", async || is_idle() == Some(true)).await;
     story.send(ann, direct, &[there]).await.unwrap();
 }
 

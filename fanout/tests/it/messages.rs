@@ -2,8 +2,9 @@ use fanout::service::{HistoryPage, HistoryQuery, Outgoing, SendOutcome, check_me
 use fanout::{Code, Limits};
 use logstore::RecordKind;
 use logstore::id::{ConnectionId, ConversationId, SeqId, UserId};
+use skein_test_support::within_timeout;
 
-use crate::world::{TIMEOUT, World, id_now, outgoing};
+use crate::world::{World, id_now, outgoing};
 
 pub fn codes(outcomes: &[SendOutcome]) -> Vec<Result<u64, Code>> {
     outcomes.iter().map(|o| o.as_ref().map(|stored| stored.seq.0).map_err(|fault| fault.code)).collect()
@@ -34,7 +35,7 @@ async fn the_first_message_opens_a_direct_conversation_and_later_messages_keep_t
         .collect();
     let mut seqs = Vec::new();
     for reply in replies {
-        let outcomes = tokio::time::timeout(TIMEOUT, reply).await.unwrap().unwrap();
+        let outcomes = within_timeout("the outcomes of a send", reply).await.unwrap();
         seqs.extend(codes(&outcomes).into_iter().map(Result::unwrap));
     }
     assert_eq!(seqs, (1..=90).collect::<Vec<u64>>());
@@ -216,7 +217,7 @@ async fn requests_queued_while_a_direct_conversation_opens_are_bounded() {
         (0..50).map(|_| world.start_send(ann, connection, world.counted(connection, vec![(direct, "hi")]))).collect();
     let mut outcomes = Vec::new();
     for reply in replies {
-        outcomes.extend(codes(&tokio::time::timeout(TIMEOUT, reply).await.unwrap().unwrap()));
+        outcomes.extend(codes(&within_timeout("the outcomes of a send", reply).await.unwrap()));
     }
     let taken = outcomes.iter().take_while(|o| o.is_ok()).count();
     assert!(taken >= 3 && outcomes[taken..].iter().all(|o| o.is_err()), "{outcomes:?}");

@@ -1,6 +1,5 @@
 //! The nodes of the test fixture: one standalone node, or a cluster in which each shard is on only one node.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +11,12 @@ use logstore::id::{HistoryId, NodeId};
 use logstore::{Journal, JournalOptions};
 use sequencer::cluster::FoundingPlacement;
 use sequencer::{Clock, ClusterNode, Level, MemberOptions, NodeLevel, Peering, Sequencer, SequencerOptions};
+use skein_test_support::{ReservedPort, wait_for, within_timeout};
 use tempfile::TempDir;
 
 const SHARDS: u16 = 4;
 const CLUSTER_NODES: u64 = 3;
 const HISTORY: HistoryId = HistoryId(7);
-/// A timeout long enough that only a hung start reaches it.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What a node keeps across restarts.
 pub struct Machine {
@@ -27,7 +25,7 @@ pub struct Machine {
     /// The number of shards of the whole cluster.
     pub shards: u16,
     /// The port for peers. It stays bound while the node is stopped, so that no other test can take it.
-    peer_port: Option<TcpListener>,
+    peer_port: Option<ReservedPort>,
 }
 
 /// A running node.
@@ -46,22 +44,21 @@ impl Machine {
 
     pub fn cluster() -> Vec<Machine> {
         let machine = |id| {
-            let peer_port = Some(TcpListener::bind("127.0.0.1:0").unwrap());
+            let peer_port = Some(ReservedPort::any());
             Machine { id: NodeId(id), dir: tempfile::tempdir().unwrap(), shards: SHARDS, peer_port }
         };
         (1..=CLUSTER_NODES).map(machine).collect()
     }
 
     fn as_cluster_node(&self) -> Option<ClusterNode> {
-        let address = self.peer_port.as_ref()?.local_addr().unwrap().to_string();
+        let address = self.peer_port.as_ref()?.address().to_string();
         Some(ClusterNode { node: self.id, address, key: u128::from(self.id.0) })
     }
 
     async fn open_sequencer(&self, nodes: &[ClusterNode], journal: Journal, clock: Arc<dyn Clock>) -> Arc<Sequencer> {
         let options = sequencer_options(self.id, self.shards);
         let Some(port) = &self.peer_port else { return Sequencer::open(options, journal, clock).await.unwrap() };
-        port.set_nonblocking(true).unwrap();
-        let listener = tokio::net::TcpListener::from_std(port.try_clone().unwrap()).unwrap();
+        let listener = tokio::net::TcpListener::bind(port.address()).await.unwrap();
         let peering = Peering { cluster: HISTORY, node: self.id, nodes: nodes.to_vec(), tls: None };
         let mut member = MemberOptions::new(NodeLevel::new(Level::NEWEST, |_| Ok(())));
         let zones = nodes.iter().map(|node| (node.node, String::new())).collect();
@@ -73,17 +70,13 @@ impl Machine {
 impl Node {
     /// Starts a node on each machine, and returns once every shard is served.
     pub async fn start_all(machines: Vec<Machine>, limits: Limits, clock: Arc<dyn Clock>) -> Vec<Node> {
+        fanout::hash_passwords_at_normal_priority();
         let peers: Vec<ClusterNode> = machines.iter().filter_map(Machine::as_cluster_node).collect();
         let limits = Arc::new(limits);
         let starts = machines.into_iter().map(|machine| Node::start(machine, &peers, &limits, clock.clone()));
-        let started = async {
-            let nodes = join_all(starts).await;
-            while nodes.iter().map(Node::shards_led).sum::<usize>() < usize::from(nodes[0].machine.shards) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            nodes
-        };
-        let nodes = tokio::time::timeout(START_TIMEOUT, started).await.expect("the nodes start");
+        let nodes = within_timeout("the nodes to start", join_all(starts)).await;
+        let shards = usize::from(nodes[0].machine.shards);
+        wait_for("a leader of every shard", async || nodes.iter().map(Node::shards_led).sum::<usize>() >= shards).await;
         if !peers.is_empty() {
             nodes[0].sequencer.upgrade_shard_formats(Level::NEWEST).await.unwrap();
         }

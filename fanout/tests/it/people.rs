@@ -7,8 +7,9 @@ use logstore::id::{ConversationId, LogIndex, SeqId, UserId};
 use logstore::{BodyPlace, RecordKind};
 use sequencer::state::{AccountStatus, Friendship, News, Profile, SignalBody, StateView, WhoMayWrite, WhoSees};
 use sequencer::{Command, FriendStep, GroupEdited, GroupSet, Joining, People, Record};
+use skein_test_support::{TIMEOUT, wait_for};
 
-use crate::world::{World, id_now};
+use crate::world::{World, count_waits, id_now};
 
 const ALL_CONTACTS: WantedContacts<'static> = WantedContacts { blocked: false, starred: false, tag: "" };
 
@@ -97,10 +98,10 @@ async fn a_policy_reaches_every_conversation_even_if_its_node_failed_midway() {
     home(&world).seal().await.unwrap();
     let world = world.restarted().await;
     let is_told = |state: &StateView<'_>| state.check_may_write(direct, ben).is_err().then_some(());
-    world.replica_of(direct).wait_for(Duration::from_secs(60), is_told).await.unwrap();
+    world.replica_of(direct).wait_for(TIMEOUT, is_told).await.unwrap();
     assert!(world.send(ben, world.connection(), vec![(direct, "and now?")]).await.remove(0).is_err());
     let nothing_left = || home(&world).read(|state, _| state.unfinished().list().is_empty().then_some(()));
-    crate::world::eventually(nothing_left).await;
+    wait_for("the unfinished work to complete", async || nothing_left()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -175,7 +176,7 @@ async fn the_system_log_is_restored_from_files() {
     assert_eq!((rows[0].conversation, rows[0].unread), (ConversationId::system(ben), 2));
     assert_eq!(after[2].head.kind, RecordKind::NOTE);
     relations.befriend(ben, ann, FriendStep::Accept).await.unwrap();
-    crate::world::eventually(|| world.sink.of(connection).first().copied()).await;
+    wait_for("the first record", async || world.sink.of(connection).first().copied()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -381,7 +382,7 @@ async fn an_unfinished_account_deletion_is_completed_in_the_background() {
     }
     let world = world.restarted().await;
     let left = async || {
-        world.services.removals.sweep(true, Instant::now() + Duration::from_secs(60)).await.unwrap();
+        world.services.removals.sweep(true, Instant::now() + TIMEOUT).await.unwrap();
         let home = world.replica_of(ConversationId::system(ann));
         let standing = home.look(|state, _| state.user(ann).map(|row| row.person().standing)).await.unwrap();
         (world.services.groups.members(ben, group, None, None, 0).await.unwrap().member_count, standing)
@@ -450,7 +451,7 @@ async fn requests_and_invitations_count_toward_the_signal_rate_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_thousand_friends_are_listed_quickly() {
+async fn five_thousand_friends_are_listed_without_a_read_for_each() {
     let world = World::new().await;
     let names: Vec<_> = (0..5_001).map(|n| (format!("user{n}"), String::new())).collect();
     let mut users = Vec::new();
@@ -462,12 +463,10 @@ async fn five_thousand_friends_are_listed_quickly() {
     for some in users[1..].chunks(500) {
         crate::world::all(some.iter().map(|peer| remark(*peer))).await.into_iter().for_each(|done| drop(done.unwrap()));
     }
-    let began = Instant::now();
-    let page = relations.contacts(ann, LogIndex(0), UserId(0), 0, ALL_CONTACTS).await.unwrap();
-    let took = began.elapsed();
-    println!("5,000 contacts in {took:?}");
+    let (page, waits) = count_waits(relations.contacts(ann, LogIndex(0), UserId(0), 0, ALL_CONTACTS)).await;
+    let page = page.unwrap();
     assert_eq!((page.contacts.len(), page.next_after), (5000, None));
-    assert!(took < Duration::from_millis(50), "{took:?}: a debug build is some ten times slower than 5 ms");
+    assert!(waits < 50, "the list waited {waits} times");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

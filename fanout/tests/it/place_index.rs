@@ -1,17 +1,15 @@
 //! The job that fills the place index of a node whose data is older than the index.
 
-use std::time::Duration;
-
 use fanout::shards_of_user;
 use logstore::id::{ConversationId, ShardId};
 use sequencer::state::PlaceIndexStage;
 use sequencer::{Command, Level};
+use skein_test_support::TIMEOUT;
 
-use crate::world::{TIMEOUT, World};
+use crate::world::World;
 
 /// The fewest shards with which a standalone node builds the index.
 const SHARDS: u16 = 65;
-const BUILD_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_an_upgrade_the_index_lists_conversations_from_segments_and_from_memory() {
@@ -31,8 +29,7 @@ async fn after_an_upgrade_the_index_lists_conversations_from_segments_and_from_m
     });
     futures::future::join_all(upgrades).await;
     // The first shard is the last to put the index to use.
-    let in_use =
-        shards[0].wait_for(BUILD_TIMEOUT, |state| (state.place_index() == PlaceIndexStage::InUse).then_some(()));
+    let in_use = shards[0].wait_for(TIMEOUT, |state| (state.place_index() == PlaceIndexStage::InUse).then_some(()));
     in_use.await.expect("the index is put to use");
 
     let later = world.group(ben, &[cy]).await;

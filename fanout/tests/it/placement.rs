@@ -8,13 +8,12 @@ use fanout::service::{ConversationSummary, ExplanationScope, HistoryQuery, Servi
 use fanout::{Code, Limits};
 use futures::{FutureExt, future};
 use logstore::id::{ConversationId, SeqId, ShardId, UserId};
+use skein_test_support::{TIMEOUT, wait_for, with_paused_clock};
 
 use crate::hooks::{mock_webhook, start_webhooks};
 use crate::node::Node;
-use crate::world::{TIMEOUT, World, id_now};
+use crate::world::{World, id_now};
 
-/// A timeout long enough that only a hung move or index build reaches it.
-const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of the query with which a node reads block lists from another node.
 const BLOCK_LIST_QUERY: u8 = 43;
 
@@ -46,14 +45,6 @@ impl World {
 
     async fn add_member(&self, owner: UserId, group: ConversationId, user: UserId) {
         self.services.groups.add(owner, group, vec![user], id_now()).await.unwrap();
-    }
-}
-
-async fn wait_until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so().await {
-        assert!(began.elapsed() < CLUSTER_TIMEOUT, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -122,7 +113,7 @@ async fn every_node_gives_the_same_answers() {
         let rows = listed_groups(&node.services, ben).await;
         assert!(rows.iter().all(|row| row.last.as_ref().is_none_or(|last| last.body != "the newest")), "{rows:?}");
     }
-    wait_until("the erasure is done", async || world.services.removals.pending_erasures().await == Ok(Vec::new()))
+    wait_for("the erasure to be done", async || world.services.removals.pending_erasures().await == Ok(Vec::new()))
         .await;
     assert!(world.nodes.iter().all(|node| node.services.removals.erasures().is_empty()));
     world.stop().await;
@@ -146,7 +137,7 @@ async fn an_unreachable_shard_is_named_or_fails_the_request_and_affects_only_its
     let (all, reachable) = (groups.len(), groups.len() - lost_shards.len());
     for (user, count) in [(elsewhere, reachable), (everywhere, all)] {
         let is_indexed = async || fanout::shards_of_user(&world.sequencer, user).await.unwrap().len() == count;
-        wait_until("the place index lists exactly the user's shards", is_indexed).await;
+        wait_for("the place index to list exactly the user's shards", is_indexed).await;
     }
     lost.stop().await;
 
@@ -159,7 +150,7 @@ async fn an_unreachable_shard_is_named_or_fails_the_request_and_affects_only_its
         conversations.badge(everywhere),
         world.services.messages.history(everywhere, whole_history(lost_group)),
         removals.pending_erasures(),
-        removals.sweep(true, Instant::now() + CLUSTER_TIMEOUT),
+        removals.sweep(true, Instant::now() + TIMEOUT),
         world.services.receipts.read(everywhere, &receipts),
     );
     for (page, missing) in [(partial.unwrap(), lost_shards.clone()), (complete.unwrap(), BTreeSet::new())] {
@@ -187,8 +178,12 @@ async fn a_typing_indicator_skips_a_member_whose_block_list_does_not_arrive() {
         node.sequencer.set_query_handler(BLOCK_LIST_QUERY, |_, _| future::pending().boxed());
     }
 
-    let relayed = tokio::time::timeout(TIMEOUT, world.tails.relay_typing(shard, group, ann)).await;
-    relayed.expect("the indicator does not wait until the query fails");
+    let relay = world.tails.relay_typing(shard, group, ann);
+    let (_, waited) = with_paused_clock(async {
+        let started = tokio::time::Instant::now();
+        (relay.await, started.elapsed())
+    });
+    assert!(waited < Duration::from_secs(10), "the indicator must not wait until the query fails");
     let recipients: Vec<_> = world.sink.hints.lock().iter().map(|(connection, _)| *connection).collect();
     assert_eq!(recipients, [anns]);
     world.stop().await;
@@ -207,11 +202,11 @@ async fn webhooks_and_notifications_follow_a_shard_to_another_node_and_back() {
     let second = world.nodes.iter().find(|node| node.machine.id != first.machine.id).unwrap();
     for (from, to, text) in [(first, second, "on the second node"), (second, first, "on the first node again")] {
         let start = async || world.sequencer.move_replica(shard, from.machine.id, to.machine.id, false).await.is_ok();
-        wait_until("the move is accepted", start).await;
+        wait_for("the move to be accepted", start).await;
         let (old, new) = (from.sequencer.handle(shard).unwrap(), to.sequencer.handle(shard).unwrap());
-        wait_until("the shard has moved", async || new.leads() && old.local().is_none()).await;
+        wait_for("the shard to have moved", async || new.leads() && old.local().is_none()).await;
         let nodes_known_to_sender = || world.sequencer.handle(shard).unwrap().nodes();
-        wait_until("the sender's node knows of the move", async || nodes_known_to_sender().contains(&to.machine.id))
+        wait_for("the sender's node to know of the move", async || nodes_known_to_sender().contains(&to.machine.id))
             .await;
         let seq = world.say(ann, group, text).await;
         received.collect_until_text(text).await;

@@ -17,9 +17,10 @@ use parking_lot::Mutex;
 use prost::Message;
 use sequencer::state::StateView;
 use sequencer::{NewMarks, Token};
+use skein_test_support::{TIMEOUT, within_timeout};
 use tokio::sync::mpsc;
 
-use crate::world::{GATEWAY, TIMEOUT, World, id_now, outgoing};
+use crate::world::{GATEWAY, World, id_now, outgoing};
 
 const NO_STARTUP_DELAY: PushOptions = PushOptions { settles: Duration::ZERO };
 
@@ -28,6 +29,8 @@ struct MockProvider {
     got: mpsc::UnboundedSender<Notification>,
     says: Mutex<VecDeque<AttemptResult>>,
     changes_badge: bool,
+    /// Responses wait while a test holds this lock.
+    gate: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Provider for MockProvider {
@@ -39,7 +42,7 @@ impl Provider for MockProvider {
         let said = self.says.lock().pop_front().unwrap_or(Pushed::Accepted.into());
         // Ignore a send error: a finished test has dropped the receiver.
         drop(self.got.send(notice.clone()));
-        std::future::ready(said).boxed()
+        self.gate.lock().map(|_| said).boxed()
     }
 
     fn changes_badge(&self) -> bool {
@@ -48,16 +51,21 @@ impl Provider for MockProvider {
 }
 
 /// Receives the notifications that the mock push provider was asked to send.
-pub struct Woken(mpsc::UnboundedReceiver<Notification>);
+pub struct Woken(mpsc::UnboundedReceiver<Notification>, Arc<tokio::sync::Mutex<()>>);
 
 impl Woken {
+    /// Keeps the provider from responding until the result is dropped.
+    async fn hold_responses(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        Arc::clone(&self.1).lock_owned().await
+    }
+
     /// Takes the notifications received since the last call.
     pub fn take(&mut self) -> Vec<Notification> {
         std::iter::from_fn(|| self.0.try_recv().ok()).collect()
     }
 
     pub async fn next_notification(&mut self) -> Notification {
-        tokio::time::timeout(TIMEOUT, self.0.recv()).await.unwrap().unwrap()
+        within_timeout("a notification", self.0.recv()).await.unwrap()
     }
 }
 
@@ -101,10 +109,12 @@ impl World {
 
     fn mock_provider_with_attempts(&self, says: Vec<AttemptResult>, changes_badge: bool) -> (Providers, Woken) {
         let (got, woken) = mpsc::unbounded_channel();
-        let phones: Arc<dyn Provider> = Arc::new(MockProvider { got, says: Mutex::new(says.into()), changes_badge });
+        let gate = Arc::default();
+        let phones: Arc<dyn Provider> =
+            Arc::new(MockProvider { got, says: Mutex::new(says.into()), changes_badge, gate: Arc::clone(&gate) });
         let providers: Providers = [("fake".to_owned(), phones)].into_iter().collect();
         self.services.devices.wake_by(providers.clone());
-        (providers, Woken(woken))
+        (providers, Woken(woken, gate))
     }
 
     fn start_pushes(&self, providers: Providers, limits: Limits, options: PushOptions) {
@@ -293,12 +303,14 @@ async fn log_reading_pauses_while_the_push_queue_is_full() {
     while shard_of(to_cam) != shard_of(to_ben) {
         to_cam = world.group(ann, &[cam]).await;
     }
+    let held = woken.hold_responses().await;
     world.say(ann, to_ben, "one").await;
     assert_eq!(woken.next_notification().await.user, ben);
-    // The queue has room for one notification, and Ben's stays in it for three seconds, so Cam's must wait.
+    // The queue has room for one notification, and Ben's stays in it until the provider responds, so Cam's must wait.
     world.say(ann, to_cam, "one more").await;
     let more = tokio::time::timeout(Duration::from_millis(300), woken.0.recv()).await;
     assert!(more.is_err(), "{more:?}");
+    drop(held);
     assert_eq!(woken.next_notification().await.user, cam);
 }
 
@@ -390,10 +402,12 @@ async fn a_notification_shows_the_messages_current_text() {
     );
     world.register_phone(ben).await;
     let direct = world.open_direct(ann, ben).await;
+    let held = woken.hold_responses().await;
     let message = (direct, world.say(ann, direct, "frist").await);
     assert_eq!(woken.next_notification().await.body, "frist");
     let new = (Default::default(), "first".into());
     world.services.messages.edit(ann, message, id_now(), new).await.unwrap();
+    drop(held);
     assert_eq!(woken.next_notification().await.body, "first");
 }
 
@@ -410,10 +424,12 @@ async fn a_user_who_is_no_longer_mentioned_is_not_notified() {
     let group = world.group(ann, &[ben]).await;
     let muted = NewMarks { muted_until: Some(TimeMs(u64::MAX)), ..NewMarks::default() };
     world.services.conversations.mark(ben, group, muted).await.unwrap();
+    let held = woken.hold_responses().await;
     let message = (group, world.send_mention(ann, group, ben).await);
     assert!(woken.next_notification().await.is_mention, "the provider does not take it yet");
     let new = (Default::default(), "never mind".into());
     world.services.messages.edit(ann, message, id_now(), new).await.unwrap();
+    drop(held);
     world.wait_for_notifications(group, message.1).await;
     assert!(woken.0.try_recv().is_err());
 }

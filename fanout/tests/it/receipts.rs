@@ -1,8 +1,9 @@
 use fanout::Code;
 use fanout::service::ReadersQuery;
 use logstore::id::{ConnectionId, ConversationId, SeqId, UserId};
+use skein_test_support::wait_for;
 
-use crate::world::{World, eventually};
+use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delivery_receipt_is_forwarded_immediately_and_replicated_at_the_next_flush() {
@@ -25,7 +26,10 @@ async fn a_delivery_receipt_is_forwarded_immediately_and_replicated_at_the_next_
     world.services.receipts.flush().await;
     let shard = world.replica_of(direct);
     assert_eq!(shard.read(|state, _| state.member(direct, ben).unwrap().delivered), SeqId(1));
-    eventually(|| world.sink.receipts.lock().iter().find(|(to, c)| *to == anns && c.user == ben).cloned()).await;
+    wait_for("the receipt", async || {
+        world.sink.receipts.lock().iter().find(|(to, c)| *to == anns && c.user == ben).cloned()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,7 +45,7 @@ async fn a_read_cursor_is_replicated_within_a_second_and_sent_to_all_devices() {
     assert_eq!(world.services.receipts.read(ben, &[(group, SeqId(2))]).await, vec![]);
     for connection in [anns, phone, laptop] {
         let told = || world.sink.receipts.lock().iter().find(|(to, _)| *to == connection).map(|(_, c)| c.clone());
-        let cursor = eventually(told).await;
+        let cursor = wait_for("the receipt", async || told()).await;
         assert_eq!((cursor.user, cursor.read, cursor.read_ordinal.0), (ben, SeqId(2), 1));
     }
 }
@@ -69,7 +73,7 @@ async fn a_blocked_user_sees_neither_read_receipts_nor_typing() {
     let told = |to: ConnectionId, of: UserId| {
         world.sink.receipts.lock().iter().any(|(connection, moved)| (*connection, moved.user) == (to, of))
     };
-    eventually(|| (told(bens, ben) && told(anns, ann)).then_some(())).await;
+    wait_for("both receipts", async || told(bens, ben) && told(anns, ann)).await;
     assert!(told(bens, ann) && !told(anns, ben));
     assert!(world.sink.passed_on.lock().iter().all(|(_, moved)| moved.user == ann));
     let query = ReadersQuery { conversation: direct, seq: SeqId(1), without: false, after: UserId(0), limit: 0 };

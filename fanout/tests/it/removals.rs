@@ -12,6 +12,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use sequencer::{Clock, GroupEdited, Record, Retention, SystemClock};
+use skein_test_support::{TIMEOUT, wait_for};
 
 use crate::world::{World, id_now};
 
@@ -202,7 +203,7 @@ async fn only_the_sender_recalls_and_an_online_recipient_receives_the_recall() {
     let request = id_now();
     let by = removals.recall(ann, group, seq, request).await.unwrap();
     assert_eq!(removals.recall(ann, group, seq, request).await.unwrap(), by, "a retry is the same recall");
-    crate::world::eventually(|| world.sink.of(connection).contains(&(group, by)).then_some(())).await;
+    wait_for("the recall record", async || world.sink.of(connection).contains(&(group, by))).await;
     let shard = world.replica_of(group);
     let record = shard.history(group, by, by, 1, usize::MAX).await.unwrap().remove(0);
     assert_eq!((record.head.kind, record.head.sender), (RecordKind::RECALL, ann));
@@ -255,14 +256,14 @@ async fn a_recall_counts_toward_the_conversations_rate_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn senders_can_recall_until_the_deadline_and_admins_at_any_time() {
-    let world = World::with_limits(Limits { recall_seconds: 1, ..Limits::default() }).await;
+    let world = World::with_limits(Limits { recall_seconds: 120, ..Limits::default() }).await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let group = world.group(ann, &[ben]).await;
     let [early, late] = [world.say(ben, group, "early").await, world.say(ben, group, "late").await];
     let (removals, request) = (&world.services.removals, id_now());
     let by = removals.recall(ben, group, early, request).await.unwrap();
     let shard = world.replica_of(group);
-    world.later(Duration::from_millis(1100)).await;
+    world.later(Duration::from_secs(121)).await;
     shard.probe().await.unwrap();
     assert_eq!(removals.recall(ben, group, late, id_now()).await.unwrap_err().code, Code::NotAllowed);
     assert_eq!(removals.recall(ben, group, early, request).await.unwrap(), by, "it was in time");
@@ -299,7 +300,7 @@ async fn retention_keeps_the_newest_records_and_removes_no_more_than_a_twentieth
     let keep = Some(Retention { age_ms: 0, records: 20 });
     removals.retain(group, keep).await.unwrap();
     let sweep = async |force| {
-        let swept = removals.sweep(force, Instant::now() + Duration::from_secs(60)).await.unwrap();
+        let swept = removals.sweep(force, Instant::now() + TIMEOUT).await.unwrap();
         let of = world.replica_of(group).id();
         let swept = swept.into_iter().find(|swept| swept.shard == of).unwrap();
         (swept.messages, swept.held_back, swept.complete)
@@ -336,7 +337,7 @@ async fn retention_trims_conversations_that_exist_only_on_disk() {
     world.services.removals.retain(group, Some(Retention { age_ms: 0, records: 4 })).await.unwrap();
     world.seal().await;
     let world = world.restarted().await;
-    let swept = world.services.removals.sweep(true, Instant::now() + Duration::from_secs(60)).await.unwrap();
+    let swept = world.services.removals.sweep(true, Instant::now() + TIMEOUT).await.unwrap();
     assert_eq!(swept.iter().map(|swept| swept.messages).sum::<u64>(), 6);
 }
 
@@ -352,7 +353,7 @@ async fn retention_keeps_a_users_system_notifications_until_they_are_read() {
     removals.retain(log, Some(Retention { age_ms: 0, records: 1 })).await.unwrap();
     world.seal().await;
     let floor = async || {
-        removals.sweep(true, Instant::now() + Duration::from_secs(60)).await.unwrap();
+        removals.sweep(true, Instant::now() + TIMEOUT).await.unwrap();
         world.replica_of(log).read(|state, _| state.conversation(log).unwrap().floor().before)
     };
     assert_eq!(floor().await, SeqId(0));
@@ -379,7 +380,7 @@ async fn retention_by_age_uses_the_log_timestamps() {
     let removals = &world.services.removals;
     let age_ms = times[39] - times[20];
     removals.retain(group, Some(Retention { age_ms, records: 0 })).await.unwrap();
-    removals.sweep(true, Instant::now() + Duration::from_secs(60)).await.unwrap();
+    removals.sweep(true, Instant::now() + TIMEOUT).await.unwrap();
     let row = |conversation| {
         let shard = world.replica_of(conversation);
         shard.read(|state, _| (state.conversation(conversation).unwrap().floor(), state.time().0))

@@ -7,8 +7,9 @@ use fanout::tail::{Delivery, Device, DeviceClass, GatewayId, Hint, ShardSource, 
 use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::CursorMoved;
+use skein_test_support::wait_for;
 
-use crate::world::{World, eventually};
+use crate::world::World;
 
 const PHONE: ConnectionId = ConnectionId(901);
 
@@ -43,7 +44,7 @@ fn subscription(user: UserId) -> Subscription {
 /// Waits until every applied entry of every shard has been dispatched.
 async fn dispatched(world: &World) {
     let is_done = |(shard, index): (ShardId, LogIndex)| index >= world.replicas()[usize::from(shard.0)].applied();
-    eventually(|| world.tails.dispatched().into_iter().all(is_done).then_some(())).await;
+    wait_for("all entries to be dispatched", async || world.tails.dispatched().into_iter().all(is_done)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -117,7 +118,10 @@ async fn a_device_ends_with_its_source_and_a_source_with_its_replica() {
     presences.come(ann, old.adopt_device(ann, &device(tablet)));
     presences.come(ann, new.adopt_device(ann, &device(PHONE)));
     drop(old);
-    let remaining = eventually(|| Some(presences.devices_of(ann)).filter(|devices| devices.len() < 2)).await;
+    let remaining = wait_for("a device to be removed", async || {
+        Some(presences.devices_of(ann)).filter(|devices| devices.len() < 2)
+    })
+    .await;
     assert_eq!(remaining.iter().map(|device| device.connection).collect::<Vec<_>>(), [PHONE]);
     new.detach(PHONE, ann);
     assert!(presences.devices_of(ann).is_empty());

@@ -6,8 +6,9 @@ use fanout::service::{WantedContacts, confusable_skeletons};
 use logstore::id::{LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::{claimed, name_home};
 use sequencer::{AccountSeed, Command, FriendStep, GroupEdited, Level, NewMarks, Outcome};
+use skein_test_support::TIMEOUT;
 
-use crate::world::{TIMEOUT, World, id_now};
+use crate::world::{World, id_now};
 
 const NFC_TEXT: &str = "caf\u{e9} cr\u{e8}me";
 const NFD_TEXT: &str = "cafe\u{301} cre\u{300}me";

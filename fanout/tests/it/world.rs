@@ -20,12 +20,11 @@ use parking_lot::Mutex;
 use prost::Message;
 use sequencer::state::StateView;
 use sequencer::{Clock, CursorMoved, Sequencer, Shard, SystemClock};
+use skein_test_support::{TIMEOUT, wait_for, within_timeout};
 use tokio::sync::oneshot;
 
 use crate::node::{Machine, Node};
 
-/// A timeout long enough that only a hung operation reaches it.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
 pub const GATEWAY: GatewayId = GatewayId(1);
 
 pub struct World {
@@ -137,7 +136,7 @@ impl World {
     pub async fn later(&self, by: Duration) {
         self.clock.0.fetch_add(by.as_millis() as u64, Ordering::Relaxed);
         let now = self.clock.now();
-        eventually(|| self.replicas.iter().all(|shard| shard.now() >= now).then_some(())).await;
+        wait_for("the shards' clocks to advance", async || self.replicas.iter().all(|shard| shard.now() >= now)).await;
     }
 
     /// Seals every shard, which moves its journal entries to segment files.
@@ -194,7 +193,7 @@ impl World {
         messages: Vec<(ConversationId, &str)>,
     ) -> Vec<SendOutcome> {
         let messages = self.counted(connection, messages);
-        tokio::time::timeout(TIMEOUT, self.start_send(sender, connection, messages)).await.unwrap().unwrap()
+        within_timeout("the outcomes of a send", self.start_send(sender, connection, messages)).await.unwrap()
     }
 
     /// Waits until a user's system log has `count` records. These notifications are written shortly after the request
@@ -286,16 +285,15 @@ pub fn id_now() -> ClientMsgId {
     ClientMsgId(u128::from(SystemClock.now().0) << 80 | 7 << 76 | 2 << 62 | counter)
 }
 
-/// Polls `look` until it returns `Some`.
-pub async fn eventually<T>(mut look: impl FnMut() -> Option<T>) -> T {
-    let started = std::time::Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(started.elapsed() < TIMEOUT, "it does not come");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+/// Returns a future's output, and how often it had to wait: for a commit, another node, the disk or its turn.
+pub async fn count_waits<F: Future>(future: F) -> (F::Output, usize) {
+    let (mut future, mut polls) = (Box::pin(future), 0);
+    let output = std::future::poll_fn(|cx| {
+        polls += 1;
+        future.as_mut().poll(cx)
+    })
+    .await;
+    (output, polls - 1)
 }
 
 /// Runs the futures concurrently and returns their outputs in order.

@@ -84,7 +84,7 @@ mod tests {
         assert_eq!(checked.load(Ordering::Relaxed), 100);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_unanswered_check_delays_the_next_only_briefly() {
         let (turns, began) = (Throttle::new(1), tokio::time::Instant::now());
         let (tell, told) = tokio::sync::oneshot::channel();

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::tail::{Delivery, LargeGroupSubscribers, TailSink, Target};
@@ -13,6 +12,7 @@ use logstore::id::{
 };
 use logstore::{BodyPlace, RecordHead, RecordKind};
 use sequencer::{Applied, CommittedRecord, CursorMoved, TailBatch};
+use skein_test_support::wait_for;
 use tokio::task::unconstrained;
 
 use super::Node;
@@ -23,13 +23,14 @@ use crate::edge::session::{ConnectionGuard, Gateway};
 use crate::wire::frame;
 use crate::wire::operation::Operation;
 
+mod timeouts;
+
 const CONNECTIONS: usize = 200;
-/// Test timeout: longer than any step here takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// A log index above every index in a new node's log.
 const FUTURE_LOG_INDEX: LogIndex = LogIndex(1 << 40);
 
 async fn node(dir: &Path) -> Node {
+    fanout::hash_passwords_at_normal_priority();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut config = Config { data_dir: dir.into(), listen: any, http: any, shards: 1, ..Config::dev() };
     config.journal.file_bytes = Size(8 << 20);
@@ -64,17 +65,9 @@ fn start_attaching_connections(gateway: &Arc<Gateway>, count: usize, cursor: Log
 /// Waits until each connection has been sent the notice that its catch-up is complete.
 async fn wait_until_caught_up(connections: &[ConnectionGuard]) {
     for connection in connections.iter().map(ConnectionGuard::connection) {
-        wait_until(|| drain_output(connection)).await;
+        wait_for("the end of the catch-up", async || drain_output(connection)).await;
         // Wait for this connection's catch-up task to finish.
         drop(connection.rounds().await);
-    }
-}
-
-async fn wait_until(mut is_so: impl FnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while !is_so() {
-        assert!(tokio::time::Instant::now() < deadline, "it does not come");
-        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -173,7 +166,7 @@ async fn resubscribing_after_a_delivery_reset_is_limited_by_catch_up_permits() {
 
     gateway.reset(gateway.shards()[0], LogIndex(1));
     for connection in connections.iter().map(ConnectionGuard::connection) {
-        wait_until(|| unconstrained(connection.rounds()).now_or_never().is_none()).await;
+        wait_for("the catch-up to start", async || unconstrained(connection.rounds()).now_or_never().is_none()).await;
     }
     assert!(!connections.iter().any(|one| drain_output(one.connection())), "all want to, and none does");
     drop(places);
@@ -217,7 +210,7 @@ async fn in_a_large_group_a_receipt_arrives_after_its_record_and_all_members_sti
     let told = std::iter::from_fn(|| frame::decode(&mut out, 1 << 20).unwrap()).map(|frame| frame.header.operation);
     assert_eq!(told.collect::<Vec<_>>(), [Operation::Deliver, Operation::Receipts].map(Operation::number));
     for member in &members {
-        wait_until(|| drain_output(member.connection())).await;
+        wait_for("output", async || drain_output(member.connection())).await;
     }
     assert!(!drain_output(last.connection()), "it was already delivered");
     drop((members, last));

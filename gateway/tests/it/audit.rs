@@ -5,10 +5,11 @@ use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 use sequencer::state::AuditLog;
 use serde_json::{Value, json};
+use skein_test_support::wait_for;
 
 use crate::backend_api::{Api, text};
 use crate::raw::{Raw, register, start, start_with, text_message};
-use crate::standalone_gateway::{WAIT_TIMEOUT, any, gateway_of, node};
+use crate::standalone_gateway::{any, gateway_of, node};
 
 /// Lists all matching entries, two to a page, oldest first, as "ACTOR OPERATION OUTCOME NAME=VALUE...".
 async fn entries(api: &Api, mut request: Value) -> Vec<String> {
@@ -31,15 +32,11 @@ async fn entries(api: &Api, mut request: Value) -> Vec<String> {
 
 /// Waits until the log has `count` entries. A request waits only briefly for its entry to be stored.
 async fn wait_for_entries(api: &Api, count: usize) -> Vec<String> {
-    let poll = async {
-        loop {
-            let lines = entries(api, json!({})).await;
-            if lines.len() >= count {
-                return lines;
-            }
-        }
-    };
-    tokio::time::timeout(WAIT_TIMEOUT, poll).await.unwrap()
+    wait_for(format!("{count} audit entries"), async || {
+        let lines = entries(api, json!({})).await;
+        if lines.len() >= count { Ok(lines) } else { Err(lines) }
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

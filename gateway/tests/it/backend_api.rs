@@ -1,7 +1,6 @@
 //! The backend API over HTTP: service keys, `Skein-Act-As`, the user directory, groups, moderation and system messages.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use gateway::auth::AdminKey;
 use gateway::config::Registration;
@@ -10,11 +9,12 @@ use gateway::wire::operation::{Operation, Who};
 use gateway::wire::proto;
 use sequencer::{Clock, SystemClock};
 use serde_json::{Value, json};
+use skein_test_support::wait_for;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::raw::{Raw, hello, register, start, start_with};
-use crate::standalone_gateway::{WAIT_TIMEOUT, any, gateway_of, node};
+use crate::standalone_gateway::{any, gateway_of, node};
 
 const ALL_SCOPES: &[&str] = &["act-as", "users", "tokens", "groups", "moderation", "system"];
 
@@ -338,12 +338,8 @@ async fn system_messages_reach_a_user_a_group_and_everyone() {
         let is_expected = |record: &proto::Record| record.sender == 0 && record.content.ends_with(expected.as_bytes());
         while !connection.deliver().await.records.iter().any(is_expected) {}
     }
-    let until_done = async {
-        while key.ok("system.broadcasts", json!({})).await["broadcasts"][0]["done"] != true {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(WAIT_TIMEOUT, until_done).await.unwrap();
+    let is_done = async || key.ok("system.broadcasts", json!({})).await["broadcasts"][0]["done"] == true;
+    wait_for("the broadcast to finish", is_done).await;
     assert_eq!((ann.count_system_messages().await, ben.count_system_messages().await), (2, 1));
     assert_eq!(key.acting_as(&bot).count_system_messages().await, 0);
     let list = ann.ok("conversation.list", json!({})).await;

@@ -1,13 +1,12 @@
 //! Tests that invalid input gets a specific error or closes the connection with a reason, and that other clients are
 //! unaffected.
 
-use std::time::Duration;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use fanout::Code;
 use gateway::node::Node;
 use gateway::wire::operation::Operation;
 use gateway::wire::{frame, proto};
+use skein_test_support::wait_for;
 use tokio::io::AsyncWriteExt;
 
 use crate::raw::{Raw, create_group, hello, new_id, open, register, start, start_with, text_message, texts};
@@ -251,32 +250,15 @@ async fn sign_in_failures_have_distinct_errors() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_connection_is_closed_unless_it_sends_pings() {
+async fn a_connection_that_sends_no_frame_is_closed() {
     let dir = tempfile::tempdir().unwrap();
-    let node = start_with(dir.path(), |config| {
-        config.limits.handshake_seconds = 1;
-        config.limits.idle_seconds = 2;
-    })
-    .await;
+    let node = start_with(dir.path(), |config| config.limits.handshake_seconds = 1).await;
     let mut silent = Raw::connect(&node).await;
-    let mut lively = Raw::connect(&node).await;
     let mut dribbling = Raw::connect(&node).await;
     // Bytes that never complete a frame do not reset the idle timeout.
-    let dribble = async {
-        while dribbling.stream.write_all(&[0]).await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    let ping = async {
-        for _ in 0..10 {
-            let _: proto::Pong = lively.call(Operation::Ping, &proto::Ping::default()).await.unwrap();
-            tokio::time::sleep(Duration::from_millis(400)).await;
-        }
-    };
-    let (reason, (), dribbled) =
-        tokio::join!(silent.closing(), ping, tokio::time::timeout(Duration::from_secs(10), dribble));
+    let dribble = wait_for("the connection to close", async || dribbling.stream.write_all(&[0]).await.is_err());
+    let (reason, ()) = tokio::join!(silent.closing(), dribble);
     assert_eq!(code(&reason.unwrap()), Code::Timeout);
-    dribbled.expect("cut off in the end");
     node.drain().await;
 }
 
@@ -296,11 +278,13 @@ async fn connections_beyond_the_limits_are_refused_with_a_reason() {
     let mut others = Vec::new();
     let refused = loop {
         let mut raw = Raw::connect(&node).await;
-        let told = tokio::time::timeout(Duration::from_millis(300), raw.closing()).await;
-        match told {
-            Ok(reason) => break reason.unwrap(),
-            Err(_) => others.push(raw),
+        raw.send(Operation::Ping, &proto::Ping::default()).await;
+        let frame = raw.frame().await.unwrap();
+        if frame.header.operation == Operation::Closing.number() {
+            assert!(raw.frame().await.is_none());
+            break <proto::Error as prost::Message>::decode(frame.body).unwrap();
         }
+        others.push(raw);
         assert!(others.len() <= 5);
     };
     assert_eq!(code(&refused), Code::Busy);

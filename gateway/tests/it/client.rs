@@ -11,12 +11,9 @@ use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 use logstore::id::{ConversationId, SeqId, UserId};
 use prost::Message;
+use skein_test_support::{TIMEOUT, reserve_port, within_timeout};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
-
-/// Timeout for each wait. It expires only when something is broken.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The scripted server's end of one connection.
 struct ScriptedServer {
@@ -26,7 +23,7 @@ struct ScriptedServer {
 
 impl ScriptedServer {
     async fn accept(listener: &TcpListener) -> ScriptedServer {
-        let (stream, _) = timeout(WAIT_TIMEOUT, listener.accept()).await.unwrap().unwrap();
+        let (stream, _) = within_timeout("a connection", listener.accept()).await.unwrap();
         ScriptedServer { stream, buffer: BytesMut::new() }
     }
 
@@ -35,7 +32,7 @@ impl ScriptedServer {
             if let Some(frame) = frame::decode(&mut self.buffer, frame::CLIENT_FRAME_BYTES_MAX).unwrap() {
                 return frame;
             }
-            let read = timeout(WAIT_TIMEOUT, self.stream.read_buf(&mut self.buffer)).await.unwrap().unwrap();
+            let read = within_timeout("bytes from the peer", self.stream.read_buf(&mut self.buffer)).await.unwrap();
             assert_ne!(read, 0, "the client closed");
         }
     }
@@ -155,13 +152,25 @@ fn record(seq: u64) -> proto::Record {
 }
 
 async fn listener() -> (TcpListener, String) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    // A session keeps dialing after its listener is dropped, so no other test may get the port.
+    let listener = TcpListener::bind(reserve_port()).await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     (listener, addr)
 }
 
+/// A time limit that a test reaches only by moving the clock.
+const LONG_LIMIT: Duration = Duration::from_secs(60);
+
+/// Moves the clock of the test's runtime forward. It then runs on, because a paused clock does not wait for sockets.
+async fn skip_time(by: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(by).await;
+    tokio::time::resume();
+}
+
 fn options() -> SessionOptions {
     SessionOptions {
+        connection: Options { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..Options::default() },
         device: "test".into(),
         backoff_base: Duration::from_millis(5),
         backoff_max: Duration::from_millis(20),
@@ -181,7 +190,7 @@ async fn session(options: SessionOptions, heartbeat_ms: u64) -> (Session, Script
 }
 
 pub async fn event(session: &mut Session) -> Event {
-    timeout(WAIT_TIMEOUT, session.next()).await.unwrap().unwrap()
+    within_timeout("a session event", session.next()).await.unwrap()
 }
 
 /// Collects the session's events until `wanted` returns true for an event.
@@ -234,7 +243,7 @@ async fn messages_in_flight_are_resent_in_order_with_the_same_ids() {
     peer.ack(id, &[(6, 0)]).await;
     let mut places = Vec::new();
     for ticket in tickets {
-        places.push(timeout(WAIT_TIMEOUT, ticket.settled()).await.unwrap().unwrap().unwrap().seq_id.0);
+        places.push(within_timeout("the outcome of a send", ticket.settled()).await.unwrap().unwrap().seq_id.0);
     }
     assert_eq!(places, [4, 5, 6]);
 }
@@ -252,7 +261,7 @@ async fn a_temporary_send_error_is_retried_in_a_new_epoch_and_a_permanent_error_
     peer.ack(again, &[(2, 0), (3, 0)]).await;
     let mut outcomes = Vec::new();
     for ticket in tickets {
-        let outcome = timeout(WAIT_TIMEOUT, ticket.settled()).await.unwrap().unwrap();
+        let outcome = within_timeout("the outcome of a send", ticket.settled()).await.unwrap();
         outcomes.push(outcome.map(|stored| stored.seq_id.0).map_err(|refusal| refusal.number));
     }
     assert_eq!(outcomes, [Ok(1), Ok(2), Ok(3), Err(307)]);
@@ -260,7 +269,7 @@ async fn a_temporary_send_error_is_retried_in_a_new_epoch_and_a_permanent_error_
 
 #[tokio::test]
 async fn the_client_gives_up_on_a_server_that_refuses_everything_and_reports_the_reason() {
-    let give_up_after = Some(Duration::from_millis(1500));
+    let give_up_after = Some(LONG_LIMIT + Duration::from_millis(1500));
     let (mut session, mut peer, _listener) =
         session(SessionOptions { attach: false, give_up_after, ..options() }, 0).await;
     let tickets = submit_texts(&session, &["a", "b"]).await;
@@ -274,15 +283,18 @@ async fn the_client_gives_up_on_a_server_that_refuses_everything_and_reports_the
     });
     let mut told = Vec::new();
     let end = loop {
-        match timeout(WAIT_TIMEOUT, session.next()).await.unwrap() {
-            Ok(Event::Stalled(refusal)) => told.push(refusal.code()),
+        match within_timeout("a session event", session.next()).await {
+            Ok(Event::Stalled(refusal)) => {
+                told.push(refusal.code());
+                skip_time(LONG_LIMIT).await;
+            }
             Ok(_) => {}
             Err(error) => break error,
         }
     };
     assert_eq!((told, end.code()), (vec![Some(fanout::Code::NoSpace)], Some(fanout::Code::NoSpace)));
     for ticket in tickets {
-        assert!(timeout(WAIT_TIMEOUT, ticket.settled()).await.unwrap().is_err());
+        assert!(within_timeout("the outcome of a send", ticket.settled()).await.is_err());
     }
     server.abort();
 }
@@ -375,7 +387,7 @@ async fn own_messages_are_delivered_in_order_among_others() {
     let (id, _, _) = peer.send().await;
     peer.ack(id, &[(3, 0)]).await;
     for ticket in tickets {
-        timeout(WAIT_TIMEOUT, ticket.settled()).await.unwrap().unwrap().unwrap();
+        within_timeout("the outcome of a send", ticket.settled()).await.unwrap().unwrap();
     }
     peer.deliver(&[2], 2).await;
     let events = events_until(&mut session, |event| matches!(event, Event::Record(r) if r.seq_id == SeqId(3))).await;
@@ -413,7 +425,7 @@ async fn a_session_resumed_from_saved_progress_misses_and_repeats_nothing() {
 #[tokio::test]
 async fn a_silent_server_causes_a_reconnect() {
     let mut options = options();
-    options.connection.request_timeout = Duration::from_millis(500);
+    options.connection.request_timeout = LONG_LIMIT;
     let (mut session, mut peer, listener) = session(options, 30).await;
     // The server counts as alive while it answers pings.
     for _ in 0..3 {
@@ -421,7 +433,9 @@ async fn a_silent_server_causes_a_reconnect() {
         assert_eq!(ping.header.operation, Operation::Ping.number());
         peer.answer(Operation::Ping, ping.header.request_id, &proto::Pong::default()).await;
     }
+    tokio::time::pause();
     let events = events_until(&mut session, |event| matches!(event, Event::Offline { .. })).await;
+    tokio::time::resume();
     let Some(Event::Offline { error, .. }) = events.last() else { panic!() };
     assert!(error.to_string().contains("stopped responding"), "{error}");
     ScriptedServer::accept(&listener).await.answer_hello(0).await;
@@ -450,7 +464,7 @@ async fn a_session_ends_when_its_token_is_no_longer_accepted() {
         peer.refuse(Operation::Hello, id, 200).await;
     }
     let error = loop {
-        if let Err(error) = timeout(WAIT_TIMEOUT, session.next()).await.unwrap() {
+        if let Err(error) = within_timeout("a session event", session.next()).await {
             break error;
         }
     };
@@ -464,7 +478,7 @@ async fn a_session_without_a_server_gives_up_after_the_configured_time() {
     let tickets = submit_texts(&session, &["a"]).await;
     drop((peer, listener));
     for ticket in tickets {
-        assert!(timeout(WAIT_TIMEOUT, ticket.settled()).await.unwrap().is_err());
+        assert!(within_timeout("the outcome of a send", ticket.settled()).await.is_err());
     }
 }
 
@@ -508,7 +522,7 @@ async fn responses_match_their_requests_in_any_order() {
     }
     let mut answers = Vec::new();
     for asked in asked {
-        answers.push(timeout(WAIT_TIMEOUT, asked).await.unwrap().unwrap());
+        answers.push(within_timeout("a response", asked).await.unwrap());
     }
     assert_eq!(answers[0].as_ref().unwrap()[0].name, "a");
     assert_eq!(answers[1].as_ref().unwrap_err().code(), Some(fanout::Code::RateLimited));
@@ -526,7 +540,7 @@ async fn pending_requests_get_the_reason_why_the_server_closed() {
     let closing = proto::Error { code: 104, message: "too much".into(), retry_after_ms: 0 };
     peer.push(Operation::Closing, &closing).await;
     drop(peer);
-    let error = timeout(WAIT_TIMEOUT, waiting).await.unwrap().unwrap().unwrap_err();
+    let error = within_timeout("a response", waiting).await.unwrap().unwrap_err();
     assert_eq!(error, Error::Closed { reason: "the server closed the connection: bad_frame: too much".into() });
     assert_eq!(connection.ping().await.unwrap_err(), error);
 }
@@ -536,7 +550,7 @@ async fn garbage_ends_the_connection_without_an_allocation() {
     for nonsense in [&b"SSH-2.0-server\r\n"[..], &[0xff, 0xff, 0xff, 0x7f, 1], &[1, 0, 0, 0, 1]] {
         let (connection, _pushes, mut peer) = connected(Options::default()).await;
         peer.stream.write_all(nonsense).await.unwrap();
-        let error = timeout(WAIT_TIMEOUT, connection.closed()).await.unwrap();
+        let error = within_timeout("the connection to close", connection.closed()).await;
         assert!(matches!(&error, Error::Closed { reason } if reason.contains("frame")), "{error}");
     }
 }
@@ -545,7 +559,7 @@ async fn garbage_ends_the_connection_without_an_allocation() {
 async fn an_http_response_ends_the_connection_and_is_named_as_such() {
     let (connection, _pushes, mut peer) = connected(Options::default()).await;
     peer.stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
-    assert_eq!(timeout(WAIT_TIMEOUT, connection.closed()).await.unwrap(), Error::SpeaksHttp);
+    assert_eq!(within_timeout("the connection to close", connection.closed()).await, Error::SpeaksHttp);
 }
 
 #[tokio::test]
@@ -553,15 +567,17 @@ async fn unknown_pushes_are_skipped() {
     let (_connection, mut pushes, mut peer) = connected(Options::default()).await;
     peer.write(FLAG_PUSH, 299, 0, &proto::Ping { echo: 5 }).await;
     peer.push_caught_up(3).await;
-    let push = timeout(WAIT_TIMEOUT, pushes.next()).await.unwrap().unwrap();
+    let push = within_timeout("a push", pushes.next()).await.unwrap();
     assert_eq!(push, gateway::client::Push::CaughtUp { step: Step { slot: 0, value: 3 }, all: true });
 }
 
 #[tokio::test]
 async fn a_missing_response_times_out_and_a_late_one_is_harmless() {
-    let options = Options { request_timeout: Duration::from_millis(500), ..Options::default() };
+    let options = Options { request_timeout: LONG_LIMIT, ..Options::default() };
     let (connection, _pushes, mut peer) = connected(options).await;
+    tokio::time::pause();
     assert!(matches!(connection.ping().await, Err(Error::Timeout { .. })));
+    tokio::time::resume();
     let late = peer.next().await;
     peer.answer(Operation::Ping, late.header.request_id, &proto::Pong::default()).await;
     let again = tokio::spawn(async move { connection.ping().await });

@@ -1,7 +1,5 @@
 //! Tests friends, blocking, user notifications (signals) and sessions over real sockets.
 
-use std::time::Duration;
-
 use bytes::{Bytes, BytesMut};
 use fanout::Code;
 use gateway::node::Node;
@@ -11,6 +9,7 @@ use logstore::id::{ConversationId, TimeMs, UserId};
 use prost::Message;
 use sequencer::Command;
 use sequencer::state::UserRow;
+use skein_test_support::wait_for;
 
 use crate::raw::{Raw, create_group, hello, new_id, open, register, start, start_with, text_message, texts};
 
@@ -213,7 +212,7 @@ async fn a_signed_out_user_is_refused_along_with_pipelined_requests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unattached_connection_also_ends_with_its_session() {
     let dir = tempfile::tempdir().unwrap();
-    let node = start_with(dir.path(), |config| config.limits.idle_seconds = 5).await;
+    let node = start_with(dir.path(), check_sessions_every_second).await;
     let ada = register(&node, "ada").await;
     let mut asking = Raw::signed_in(&node, &ada.access_token).await;
     let mut leaving = Raw::signed_in(&node, &ada.access_token).await;
@@ -222,24 +221,26 @@ async fn an_unattached_connection_also_ends_with_its_session() {
     node.drain().await;
 }
 
+/// A connection checks its timeouts and its session at least once per stall timeout.
+fn check_sessions_every_second(config: &mut gateway::config::Config) {
+    config.limits.stalled_seconds = 1;
+}
+
 /// Pings until the connection closes, and returns the reason. The server checks the session of an active connection as
 /// often as that of an idle one.
 async fn ping_until_closed(raw: &mut Raw) -> Option<Code> {
-    for _ in 0..150 {
+    let closing = wait_for("the connection to close", async || {
         raw.send(Operation::Ping, &proto::Ping::default()).await;
         let frame = raw.frame().await.expect("a reason before it closes");
-        if frame.header.operation == Operation::Closing.number() {
-            return Code::from_number(proto::Error::decode(frame.body).unwrap().code);
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    None
+        (frame.header.operation == Operation::Closing.number()).then_some(frame)
+    });
+    Code::from_number(proto::Error::decode(closing.await.body).unwrap().code)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscribed_connection_closes_when_its_session_is_silently_evicted() {
     let dir = tempfile::tempdir().unwrap();
-    let node = start_with(dir.path(), |config| config.limits.idle_seconds = 5).await;
+    let node = start_with(dir.path(), check_sessions_every_second).await;
     let ada = register(&node, "ada").await;
     let (mut attached, _) = Raw::attached(&node, &ada.access_token, None).await;
     let user = UserId(ada.user);

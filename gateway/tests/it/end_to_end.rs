@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::{Code, Extras, Quote};
@@ -12,6 +11,7 @@ use gateway::wire::proto;
 use logstore::id::ConversationId;
 use prost::Message;
 use sequencer::Pause;
+use skein_test_support::within_timeout;
 
 use crate::raw::{
     Raw, ReceivedPushes, create_group, hello, leader_of, new_id, open, register, start, start_with, text_message, texts,
@@ -436,7 +436,7 @@ async fn a_draining_node_notifies_clients_and_answers_requests_in_flight() {
     let push = raw.push().await;
     assert_eq!(push.header.operation, Operation::Drain.number());
     assert!(raw.frame().await.is_none(), "then it closes");
-    tokio::time::timeout(Duration::from_secs(20), drained).await.unwrap().unwrap();
+    within_timeout("the node to stop", drained).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -483,7 +483,6 @@ async fn with_a_certificate_frames_travel_over_tls_and_plain_tcp_is_refused() {
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
     let node = start_with(&dir.path().join("data"), |config| {
         (config.tls.cert, config.tls.key) = (cert, key);
-        config.limits.handshake_seconds = 2;
     })
     .await;
     let mut raw = Raw::connect_tls(&node, made.cert.der().clone()).await;

@@ -1,14 +1,10 @@
 //! `admin.explain_message`: what it reports after each thing that can keep a message from a user.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
+use skein_test_support::wait_for;
 
 use crate::backend_api::{Api, text};
 use crate::raw::{Raw, register, start};
-use crate::standalone_gateway::WAIT_TIMEOUT;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The flags that are set for a recipient, followed by the codes of its findings.
 fn summarize(recipient: &Value) -> String {
@@ -61,12 +57,7 @@ async fn each_member_is_explained_by_what_happened_to_them() {
 
     let of_sleeper = json!({"conversation": group, "seq_id": seq, "user": sleeper.1});
     let summary = async || summarize(&admin.ok("admin.explain_message", of_sleeper.clone()).await["recipients"][0]);
-    let pushed = async {
-        while !summary().await.contains("pushed") {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(3 * WAIT_TIMEOUT, pushed).await.unwrap();
+    wait_for("the push notification", async || summary().await.contains("pushed")).await;
     assert_eq!(summary().await, "may_see pushed offline");
 
     admin.ok("admin.seal_shards", json!({})).await;
@@ -90,12 +81,7 @@ async fn each_way_to_remove_a_message_is_told_apart() {
     ann.ok("message.recall", json!({"conversation": group, "seq_id": recalled})).await;
     ann.ok("conversation.expire", json!({"conversation": group, "lifetime_ms": 1000})).await;
     let expired = send().await;
-    let expiry = async {
-        while state(&expired).await == "stored" {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(WAIT_TIMEOUT, expiry).await.unwrap();
+    wait_for("the message to expire", async || state(&expired).await != "stored").await;
     admin.ok("admin.erase_user", json!({"name": "ann"})).await;
     assert_eq!(
         [state(&recalled).await, state(&erased).await, state(&expired).await],

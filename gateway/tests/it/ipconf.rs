@@ -2,18 +2,18 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use gateway::client::{Connection, Event, Options, Session, SessionOptions};
 use gateway::config::{Config, RoleName};
 use gateway::node::{GatewayNode, Node};
 use serde_json::Value;
+use skein_test_support::{TIMEOUT, wait_for, within_timeout};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::raw::http::{Answer, read_response};
 use crate::raw::start_with;
-use crate::standalone_gateway::{WAIT_TIMEOUT, any};
+use crate::standalone_gateway::any;
 
 async fn start_core(dir: &tempfile::TempDir) -> Node {
     start_with(dir.path(), |config| {
@@ -39,15 +39,11 @@ async fn get(server: SocketAddr, query: &str, headers: &str) -> Answer {
 
 /// Waits until the listed gateways meet a condition, and returns the answer.
 async fn wait_for_answer(server: SocketAddr, query: &str, headers: &str, holds: impl Fn(&[Value]) -> bool) -> Answer {
-    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
-    loop {
+    wait_for(format!("{server} to list the expected gateways"), async || {
         let answer = get(server, query, headers).await;
-        if holds(answer.json["gateways"].as_array().unwrap()) {
-            return answer;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "{server} still answers {}", answer.json);
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        if holds(answer.json["gateways"].as_array().unwrap()) { Ok(answer) } else { Err(answer.json) }
+    })
+    .await
 }
 
 /// Waits until the listed gateways have these zones, in this order.
@@ -103,9 +99,9 @@ async fn a_session_passes_over_a_silent_gateway_and_outlives_the_url_that_it_was
     wait_for_zones(first.http_addr(), "?zone=first", "", &["first", "second"]).await;
 
     let url = format!("http://{}?zone=first", first.http_addr());
-    let patient = Options { connect_timeout: WAIT_TIMEOUT, request_timeout: WAIT_TIMEOUT, ..Options::default() };
+    let patient = Options { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..Options::default() };
     let (connection, _) = Connection::connect(&url, patient).await.unwrap();
-    tokio::time::timeout(WAIT_TIMEOUT, silent.accept()).await.expect("the first gateway was tried").unwrap();
+    within_timeout("a connection", silent.accept()).await.unwrap();
     let token = connection.login("alice", "alice-demo").await.unwrap().access_token;
     let options = SessionOptions { device: "phone".into(), ..SessionOptions::default() };
     let mut session = Session::start(&url, options, Arc::new(token)).await.unwrap();
@@ -118,7 +114,7 @@ async fn a_session_passes_over_a_silent_gateway_and_outlives_the_url_that_it_was
     second.drain().await;
     let mut connections = 0;
     while connections < 2 {
-        let event = tokio::time::timeout(WAIT_TIMEOUT, session.next()).await.unwrap().unwrap();
+        let event = within_timeout("a session event", session.next()).await.unwrap();
         connections += usize::from(matches!(event, Event::Online { .. }));
     }
     drop(session);

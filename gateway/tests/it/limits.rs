@@ -92,8 +92,8 @@ const TESTS_BY_LIMIT: &[(&str, &str, &str)] = &[
         "gateway/src/edge/driver/state_machine.rs",
         "a_client_that_reads_nothing_for_a_minute_is_disconnected",
     ),
-    ("handshake_seconds", "gateway/tests/it/bad_input.rs", "an_idle_connection_is_closed_unless_it_sends_pings"),
-    ("idle_seconds", "gateway/tests/it/bad_input.rs", "an_idle_connection_is_closed_unless_it_sends_pings"),
+    ("handshake_seconds", "gateway/src/node/tests/timeouts.rs", "an_idle_connection_is_closed_unless_it_sends_pings"),
+    ("idle_seconds", "gateway/src/node/tests/timeouts.rs", "an_idle_connection_is_closed_unless_it_sends_pings"),
     (
         "requests_in_flight",
         "gateway/tests/it/limits.rs",

@@ -13,13 +13,13 @@ use gateway::wire::{convert, proto};
 use logstore::id::{ConversationId, SeqId};
 use prost::Message;
 use sequencer::{Clock, SystemClock};
-use tokio::time::timeout;
+use skein_test_support::within_timeout;
 
 use crate::raw::link::{
     Announce, AnnounceToAll, Answer, Ask, Here, Outgoing, Question, Resume, ScriptedGateway, Sends,
 };
 use crate::raw::new_id;
-use crate::standalone_gateway::{WAIT_TIMEOUT, any, caught_up, gateway_of, node, send, sign_in};
+use crate::standalone_gateway::{any, caught_up, gateway_of, node, send, sign_in};
 
 /// The client connection id that the scripted gateway puts in all its requests.
 const CLAIMED_CONNECTION_ID: u64 = 7 << 20;
@@ -186,7 +186,7 @@ async fn gateway_clients_stay_signed_in_across_cores_until_the_token_key_is_repl
     std::fs::remove_file(key).unwrap();
     let core = node(dir.path(), listen).await;
     let why = loop {
-        if let Push::Closing(why) = timeout(WAIT_TIMEOUT, to_ann.next()).await.unwrap().expect("it is told why") {
+        if let Push::Closing(why) = within_timeout("a push", to_ann.next()).await.expect("it is told why") {
             break why;
         }
     };

@@ -13,12 +13,11 @@ use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 use logstore::id::{ConversationId, UserId};
 use sequencer::state::PlaceIndexStage;
+use skein_test_support::{TIMEOUT, reserve_port, wait_for};
 use tokio::net::TcpStream;
 
-use crate::placement::reserve_port;
 use crate::raw::{Raw, ReceivedPushes, hello, new_id, register};
-use crate::sources::until;
-use crate::standalone_gateway::{WAIT_TIMEOUT, any, gateway_of};
+use crate::standalone_gateway::{any, gateway_of};
 
 /// The fewest shards with which a standalone node builds the index.
 const SHARDS: u16 = 65;
@@ -30,7 +29,7 @@ async fn indexed_node(dir: &Path, listen: SocketAddr) -> Node {
     config.core.listen = Some(listen);
     let node = Node::start(config).await.unwrap();
     let first = &node.sequencer().handles()[0];
-    let in_use = first.wait_for(WAIT_TIMEOUT, |state| (state.place_index() == PlaceIndexStage::InUse).then_some(()));
+    let in_use = first.wait_for(TIMEOUT, |state| (state.place_index() == PlaceIndexStage::InUse).then_some(()));
     in_use.await.expect("the index is put to use");
     node
 }
@@ -63,7 +62,7 @@ async fn write_in_new_place(node: &Node, creator: &proto::Tokens, member: &proto
         let slot = slot_of(node, &group);
         if !known.contains(&slot) {
             raw.send_texts(&group, &[text]).await;
-            until("the index lists the shard", async || indexed_slots(node, member).await.contains(&slot)).await;
+            wait_for("the index to list the shard", async || indexed_slots(node, member).await.contains(&slot)).await;
             return group;
         }
     }
@@ -131,8 +130,7 @@ async fn new_and_older_clients_get_every_conversation_and_keep_their_cursors() {
 async fn a_standalone_gateway_learns_of_new_places_live_after_a_resume_and_after_a_lost_tail() {
     let dir = tempfile::tempdir().unwrap();
     // The port stays reserved while the node is down, so that no other test gets it.
-    let port = reserve_port();
-    let listen = port.local_addr().unwrap();
+    let listen = reserve_port();
     let mut core = indexed_node(dir.path(), listen).await;
     let gateway = gateway_of(vec![listen]).await;
     // Ben has no conversation on his home shard, so only the index gives it a reason to keep his subscription.

@@ -8,10 +8,11 @@ use gateway::wire::operation::Operation;
 use gateway::wire::{convert, proto};
 use logstore::id::{ConversationId, UserId};
 use prost::Message;
+use skein_test_support::wait_for;
 
 use crate::presence::next_push;
 use crate::raw::{Raw, create_group, hello, open, register};
-use crate::sources::{start_cluster, until};
+use crate::sources::start_cluster;
 
 /// The index in `nodes` of the node that holds a conversation.
 fn holder(nodes: &[Node], conversation: ConversationId) -> usize {
@@ -46,9 +47,9 @@ async fn next_presence(watcher: &mut Raw) -> proto::Presence {
 }
 
 /// Repeats a typing indicator until `reader` gets it, because nodes drop one that takes them too long.
-async fn type_until_told(typist: &mut Raw, reader: &mut Raw, typing: &proto::Typing) -> proto::Typing {
+pub async fn type_until_told(typist: &mut Raw, reader: &mut Raw, typing: &proto::Typing) -> proto::Typing {
     let mut hint = None;
-    until("the typing indicator arrives", async || {
+    wait_for("the typing indicator to arrive", async || {
         let _ = typist.call::<proto::TypingReply>(Operation::Typing, typing).await;
         // Waiting for a response collects the pushes that were queued before it.
         reader.call::<proto::Pong>(Operation::Ping, &proto::Ping::default()).await.unwrap();
@@ -88,7 +89,7 @@ async fn hints_reach_users_whose_accounts_connections_and_conversations_are_on_d
     while !next_push::<proto::Receipts>(&mut to_ann, Operation::Receipts).await.receipts.iter().any(is_bens) {}
 
     let mut other_device = Raw::signed_in(&nodes[0], &ben.access_token).await;
-    until("Ben's attached device is listed", async || {
+    wait_for("Ben's attached device to be listed", async || {
         let list = other_device.call::<proto::DeviceList>(Operation::ListDevices, &proto::ListDevices::default()).await;
         list.is_ok_and(|list| list.devices.iter().any(|device| !device.this_one))
     })

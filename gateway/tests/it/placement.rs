@@ -16,7 +16,7 @@ use gateway::config::Config;
 use gateway::node::{Node, create_dev_keys};
 use sequencer::Sequencer;
 use sequencer::cluster::FoundingPlacement;
-use tokio::net::TcpSocket;
+use skein_test_support::ReservedPort;
 use tokio::sync::oneshot;
 
 /// The shards of the nodes that run beside a test's own node, in all tests of this process.
@@ -28,12 +28,13 @@ struct OtherNodes {
     thread: Option<JoinHandle<()>>,
     /// The peer ports of all nodes. They stay bound, so that the system gives them to no other socket while a node is
     /// down.
-    _ports: Vec<TcpSocket>,
+    _ports: Vec<ReservedPort>,
     _dir: tempfile::TempDir,
 }
 
 /// Starts a node with this configuration, and the rest of its cluster if `SKEIN_TEST_PLACEMENT` is set.
 pub async fn start_node(mut config: Config) -> Node {
+    fanout::hash_passwords_at_normal_priority();
     let Ok(replicas) = std::env::var("SKEIN_TEST_PLACEMENT") else { return Node::start(config).await.unwrap() };
     let replicas: u8 = replicas.parse().expect("SKEIN_TEST_PLACEMENT must be a number of replicas");
     config.shards = config.shards.max(u16::from(replicas) + 1);
@@ -45,8 +46,8 @@ pub async fn start_node(mut config: Config) -> Node {
 
 /// Creates the data directories of a cluster whose first node has the configuration `first`, and starts the others.
 fn found_cluster(first: &Config, replicas: u8) -> ClusterFile {
-    let (dir, ports) = (tempfile::tempdir().unwrap(), Vec::from_iter((0..=replicas).map(|_| reserve_port())));
-    let addresses: Vec<String> = ports.iter().map(|port| port.local_addr().unwrap().to_string()).collect();
+    let (dir, ports) = (tempfile::tempdir().unwrap(), Vec::from_iter((0..=replicas).map(|_| ReservedPort::any())));
+    let addresses: Vec<String> = ports.iter().map(|port| port.address().to_string()).collect();
     let cluster = ClusterFile::plan(first.shards, &addresses);
     let zones = cluster.nodes.iter().enumerate().map(|(index, node)| (node.node, zone_of(index))).collect();
     let placement = FoundingPlacement::new(replicas, zones).unwrap();
@@ -106,13 +107,6 @@ pub fn on_free_ports(first: &Config) -> Config {
 
 pub fn zone_of(index: usize) -> String {
     format!("zone-{}", index + 1)
-}
-
-pub fn reserve_port() -> TcpSocket {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    socket
 }
 
 impl Drop for OtherNodes {

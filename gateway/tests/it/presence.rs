@@ -14,6 +14,7 @@ use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 use prost::Message;
 
+use crate::placed_presence::type_until_told;
 use crate::raw::{Raw, create_group, hello, new_id, open, register, start_with, text_message, texts};
 
 async fn start(dir: &Path) -> Node {
@@ -76,7 +77,7 @@ async fn acquaintances_see_presence_and_typing_and_strangers_do_not() {
 
     let typing = proto::Typing { conversation: chat.clone(), user: 0 };
     to_ben.call::<proto::TypingReply>(Operation::Typing, &typing).await.unwrap();
-    let told: proto::Typing = next_push(&mut to_ada, Operation::TypingHint).await;
+    let told = type_until_told(&mut to_ben, &mut to_ada, &typing).await;
     assert_eq!((told.conversation, told.user), (chat, ben.user));
     let mut to_eve = Raw::signed_in(&node, &eve.access_token).await;
     assert_eq!(code(to_eve.call::<proto::TypingReply>(Operation::Typing, &typing).await), Some(Code::NotMember));

@@ -7,8 +7,9 @@ use gateway::config::{Config, Size};
 use gateway::node::{Node, create_dev_keys};
 use sequencer::ShardFiles;
 use sequencer::cluster::FoundingPlacement;
+use skein_test_support::reserve_port;
 
-use crate::placement::{config_of_node, on_free_ports, reserve_port, zone_of};
+use crate::placement::{config_of_node, on_free_ports, zone_of};
 
 async fn snapshot(node: &Node) -> Vec<ShardFiles> {
     node.sequencer().cut(true).await.unwrap().files().await.unwrap()
@@ -21,7 +22,7 @@ async fn read_first_segment(files: &ShardFiles) -> sequencer::Result<Bytes> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_files_of_a_restarted_node_are_reported_as_gone_and_a_new_snapshot_has_them() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), [reserve_port(), reserve_port()]);
-    let cluster = ClusterFile::plan(2, &ports.each_ref().map(|port| port.local_addr().unwrap().to_string()));
+    let cluster = ClusterFile::plan(2, &ports.map(|port| port.to_string()));
     let zones = cluster.nodes.iter().enumerate().map(|(index, node)| (node.node, zone_of(index))).collect();
     let placement = FoundingPlacement::new(1, zones).unwrap();
     let mut common = Config { data_dir: dir.path().into(), shards: 2, ..Config::dev() };

@@ -16,20 +16,20 @@ use gateway::wire::{convert, proto};
 use logstore::id::{NodeId, ShardId};
 use prost::Message;
 use sequencer::cluster::FoundingPlacement;
-use tokio::net::{TcpSocket, TcpStream};
+use skein_test_support::{reserve_port, wait_for};
+use tokio::net::TcpStream;
 
-use crate::placement::reserve_port;
 use crate::raw::link::{ScriptedGateway, greet_as_older_gateway};
 use crate::raw::{Raw, create_group, hello, open, register, text_message};
-use crate::standalone_gateway::{WAIT_TIMEOUT, any, gateway_of};
+use crate::standalone_gateway::{any, gateway_of};
 use crate::token_renewal::admin_token;
 
 const SHARDS: u16 = 4;
 
-/// Starts a cluster in this process. Also returns its peer ports, which must stay reserved while it runs.
-pub async fn start_cluster(dir: &Path, nodes: usize, replicas: Option<u8>) -> (Vec<Node>, Vec<TcpSocket>) {
+/// Starts a cluster in this process. Also returns its peer addresses.
+pub async fn start_cluster(dir: &Path, nodes: usize, replicas: Option<u8>) -> (Vec<Node>, Vec<SocketAddr>) {
     let ports: Vec<_> = (0..nodes).map(|_| reserve_port()).collect();
-    let addresses: Vec<_> = ports.iter().map(|port| port.local_addr().unwrap().to_string()).collect();
+    let addresses: Vec<_> = ports.iter().map(ToString::to_string).collect();
     let cluster = ClusterFile::plan(SHARDS, &addresses);
     let zones: Vec<_> = cluster.nodes.iter().map(|one| (one.node, format!("zone-{}", one.node))).collect();
     let placement = replicas.map(|count| FoundingPlacement::new(count, zones.clone()).unwrap());
@@ -50,15 +50,6 @@ pub async fn start_cluster(dir: &Path, nodes: usize, replicas: Option<u8>) -> (V
         starts.push(Node::start(config));
     }
     (join_all(starts).await.into_iter().map(Result::unwrap).collect(), ports)
-}
-
-/// Repeats `attempt` until it returns `true`.
-pub async fn until(what: &str, mut attempt: impl AsyncFnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
-    while !attempt().await {
-        assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 /// Ann, who writes in one group on each shard, and Ben, who reads them with one device at each of several servers.
@@ -111,7 +102,7 @@ impl Chat {
     async fn exchange(&mut self) {
         for (group, head) in self.groups.iter().zip(&mut self.heads) {
             let send = proto::Send { messages: vec![text_message(group, "hello")], ..Default::default() };
-            until("the message is stored", async || {
+            wait_for("the message to be stored", async || {
                 *head =
                     self.ann.call::<proto::SendReply>(Operation::Send, &send).await.map_or(0, |sent| sent.seq_ids[0]);
                 *head != 0
@@ -131,7 +122,7 @@ impl Chat {
 
     /// Keeps exchanging messages until `node` reports that no replica is moving.
     async fn exchange_while_moving(&mut self, node: &Node) {
-        until("the replicas have moved", async || {
+        wait_for("the replicas to have moved", async || {
             self.exchange().await;
             node.sequencer().placement_progress().await.is_ok_and(|progress| progress.is_done())
         })
@@ -143,7 +134,7 @@ impl Chat {
     async fn expect_all_devices(&mut self) {
         let connected = self.readers.len();
         for reader in &mut self.readers {
-            until("each device is listed once", async || {
+            wait_for("each device to be listed once", async || {
                 let list =
                     reader.raw.call::<proto::DeviceList>(Operation::ListDevices, &proto::ListDevices::default()).await;
                 list.is_ok_and(|list| list.devices.len() == connected)
@@ -189,7 +180,7 @@ async fn clients_miss_nothing_while_their_sources_move_and_a_node_stops() {
         let holders = nodes[0].sequencer().handle(shard).unwrap().nodes();
         let free = (1..=4).map(NodeId).find(|node| !holders.contains(node)).unwrap();
         let start = async || nodes[0].sequencer().move_replica(shard, holders[0], free, false).await.is_ok();
-        until("the move has begun", start).await;
+        wait_for("the move to have begun", start).await;
     }
     chat.exchange_while_moving(&nodes[0]).await;
     chat.expect_all_devices().await;
@@ -223,7 +214,7 @@ async fn clients_stay_connected_when_the_replica_count_is_lowered_and_older_gate
     };
     greet_as_older_gateway(core).await.unwrap();
     let older = ScriptedGateway::follow_as_older_gateway(core, "127.0.0.1:7").await;
-    until("the older gateway prevents the change", async || {
+    wait_for("the older gateway to prevent the change", async || {
         let refusal = set_replicas(1, true).await.err().unwrap_or_default();
         Code::from_number(refusal.code) == Some(Code::NotAllowed) && refusal.message.contains("127.0.0.1:7")
     })
@@ -231,11 +222,13 @@ async fn clients_stay_connected_when_the_replica_count_is_lowered_and_older_gate
     let refusal = set_replicas(3, true).await.err().unwrap_or_default();
     assert!(refusal.message.contains("127.0.0.1:7"), "as many replicas as nodes: {}", refusal.message);
     drop(older);
-    until("the change has begun", async || set_replicas(1, false).await.is_ok()).await;
+    wait_for("the change to have begun", async || set_replicas(1, false).await.is_ok()).await;
     chat.exchange_while_moving(&nodes[0]).await;
     for node in &nodes {
-        until("the node has dropped shards", async || node.sequencer().local_replicas().len() < usize::from(SHARDS))
-            .await;
+        wait_for("the node to have dropped shards", async || {
+            node.sequencer().local_replicas().len() < usize::from(SHARDS)
+        })
+        .await;
     }
     chat.exchange().await;
     chat.expect_all_devices().await;
@@ -250,7 +243,7 @@ async fn clients_stay_connected_when_the_replica_count_is_lowered_and_older_gate
 async fn the_cluster_port_refuses_a_gateway_link_from_a_caller_that_is_not_a_node() {
     let dir = tempfile::tempdir().unwrap();
     let (nodes, ports) = start_cluster(dir.path(), 1, None).await;
-    let refusal = greet_as_older_gateway(ports[0].local_addr().unwrap()).await.unwrap_err();
+    let refusal = greet_as_older_gateway(ports[0]).await.unwrap_err();
     assert!(refusal.message().contains("is missing"), "{refusal}");
     join_all(nodes.into_iter().map(Node::drain)).await;
 }

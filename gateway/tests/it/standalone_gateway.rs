@@ -13,14 +13,12 @@ use gateway::node::{GatewayNode, Node};
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 use logstore::id::{ConversationId, SeqId};
+use skein_test_support::{wait_for, within_timeout};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Status};
-
-/// Timeout for each wait; long enough for a busy machine.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn any() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
@@ -69,7 +67,7 @@ pub async fn send(connection: &Connection, conversation: ConversationId, text: &
 async fn next_records(pushes: &mut Pushes, conversation: ConversationId, count: usize) -> Vec<(u64, String)> {
     let mut heard = Vec::new();
     while heard.len() < count {
-        let push = tokio::time::timeout(WAIT_TIMEOUT, pushes.next()).await.unwrap().expect("the connection stands");
+        let push = within_timeout("a push", pushes.next()).await.expect("the connection stands");
         let Push::Deliver { records, .. } = push else { continue };
         let of_it = records.into_iter().filter(|record| record.conversation == conversation);
         heard.extend(of_it.map(|record| (record.seq_id.0, String::from_utf8(record.content.to_vec()).unwrap())));
@@ -102,10 +100,7 @@ async fn clients_stay_connected_and_miss_nothing_while_the_only_core_restarts() 
 
 /// Waits until the server reports that it has sent the connection everything it missed.
 pub async fn caught_up(pushes: &mut Pushes) {
-    while !matches!(
-        tokio::time::timeout(WAIT_TIMEOUT, pushes.next()).await.unwrap(),
-        Some(Push::CaughtUp { all: true, .. })
-    ) {}
+    while !matches!(within_timeout("a push", pushes.next()).await, Some(Push::CaughtUp { all: true, .. })) {}
 }
 
 /// Returns the next pushed text message, and whether a `Push::Attached` (the list of changed conversations) arrived
@@ -113,7 +108,7 @@ pub async fn caught_up(pushes: &mut Pushes) {
 async fn next_text(pushes: &mut Pushes) -> (String, bool) {
     let mut is_announced = false;
     loop {
-        match tokio::time::timeout(WAIT_TIMEOUT, pushes.next()).await.unwrap().expect("the connection stands") {
+        match within_timeout("a push", pushes.next()).await.expect("the connection stands") {
             Push::Attached { .. } => is_announced = true,
             Push::Deliver { records, .. } if !records.is_empty() => {
                 assert_eq!(records.len(), 1, "nothing twice");
@@ -160,14 +155,6 @@ async fn connections_resume_at_another_core_node_and_resubscribe_only_if_it_lack
     core.drain().await;
 }
 
-async fn wait_until(mut condition: impl FnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
-    while !condition() {
-        assert!(tokio::time::Instant::now() < deadline, "it has not come");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_core_lists_a_gateway_and_its_load_until_it_disconnects() {
     let dir = tempfile::tempdir().unwrap();
@@ -175,11 +162,13 @@ async fn a_core_lists_a_gateway_and_its_load_until_it_disconnects() {
     let gateway = gateway_of(vec![core.gateways_addr().unwrap()]).await;
     let name = format!("gateway/{}", gateway.client_addr());
     let known = || core.sequencer().facts().get(&name).map(str::to_owned);
-    wait_until(|| known().is_some_and(|known| known.contains("\"connections\":0"))).await;
+    wait_for("the gateway to be listed", async || known().is_some_and(|known| known.contains("\"connections\":0")))
+        .await;
     let _alice = sign_in(gateway.client_addr(), "alice").await;
-    wait_until(|| known().is_some_and(|known| known.contains("\"connections\":1"))).await;
+    wait_for("the connection to be counted", async || known().is_some_and(|known| known.contains("\"connections\":1")))
+        .await;
     gateway.drain().await;
-    wait_until(|| known().is_none()).await;
+    wait_for("the gateway to be removed", async || known().is_none()).await;
     core.drain().await;
 }
 
@@ -262,7 +251,7 @@ async fn send_on_stream(
         Err(refused) => return Some(refused),
     };
     loop {
-        match tokio::time::timeout(WAIT_TIMEOUT, answers.message()).await.expect("it ends") {
+        match within_timeout("a response on the link", answers.message()).await {
             Ok(Some(_)) => {}
             Ok(None) => return None,
             Err(status) => return Some(status),
@@ -288,7 +277,7 @@ async fn invalid_input_on_the_gateway_port_ends_only_its_own_stream() {
         let mut stream = TcpStream::connect(listen).await.unwrap();
         let _ = stream.write_all(garbage).await;
         let _ = stream.shutdown().await;
-        let _ = tokio::time::timeout(WAIT_TIMEOUT, stream.read_to_end(&mut Vec::new())).await.expect("it is closed");
+        let _ = within_timeout("the connection to close", stream.read_to_end(&mut Vec::new())).await;
     }
     let refused = send_on_stream(listen, "/skein.Core/Sends", None, vec![vec![1, 2, 3]]).await.unwrap();
     assert_eq!(refused.code(), tonic::Code::InvalidArgument);

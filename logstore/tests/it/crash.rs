@@ -8,8 +8,9 @@ use logstore::id::{LogId, ShardId};
 use logstore::io::Disk;
 use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::{Entry, Journal, JournalOptions, Vote};
+use skein_test_support::TIMEOUT;
 
-use crate::support::{TIMEOUT, append, entries, id, open, purge, read_all, small, truncate_after, vote};
+use crate::support::{append, entries, id, open, purge, read_all, small, truncate_after, vote};
 
 /// The expected contents of one shard.
 #[derive(Clone, Debug, Default, PartialEq)]

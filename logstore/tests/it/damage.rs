@@ -4,8 +4,9 @@
 use logstore::id::{LogIndex, ShardId};
 use logstore::io::faulty::{FaultyDisk, Operation, Survives};
 use logstore::{Error, Journal, JournalOptions};
+use skein_test_support::{TIMEOUT, wait_for_blocking};
 
-use crate::support::{TIMEOUT, append, entries, id, open, purge, read_all, small, vote};
+use crate::support::{append, entries, id, open, purge, read_all, small, vote};
 
 const FIRST_JOURNAL_FILE: &str = "journal/0000000001.journal";
 /// The offset of the first appended block. A file holds its header, the checkpoint block, then one block per append.
@@ -117,11 +118,7 @@ fn an_idle_writer_records_that_the_last_block_was_synced() {
     let journal = open(&disk.handle(), JournalOptions { reserve_files: 0, ..small() }).unwrap();
     append(&journal, 1, entries(1, 1..4, 1, 100)).unwrap();
     let acknowledged = disk.syncs();
-    let deadline = std::time::Instant::now() + TIMEOUT;
-    while disk.syncs() == acknowledged {
-        assert!(std::time::Instant::now() < deadline, "the proof is never synced");
-        std::thread::yield_now();
-    }
+    wait_for_blocking("the proof to be synced", || disk.syncs() != acknowledged);
     // The sync counter is incremented when a sync begins. The next call that locks the disk therefore runs only after
     // that sync has finished.
     let after = std::iter::repeat_with(|| disk.crash(Survives::Nothing))

@@ -3,14 +3,14 @@
 
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::Instant;
 
 use bytes::Bytes;
 use logstore::id::{LogIndex, ShardId};
 use logstore::io::faulty::{FaultyDisk, Operation, Survives};
 use logstore::{Completion, Entry, Error, Executor, Journal, JournalOptions, Refused, Vote};
+use skein_test_support::{TIMEOUT, wait_for_blocking};
 
-use crate::support::{TIMEOUT, append, entries, entry, id, open, open_watched, purge, range, read_all, small, vote};
+use crate::support::{append, entries, entry, id, open, open_watched, purge, range, read_all, small, vote};
 
 fn options() -> JournalOptions {
     JournalOptions { reserve_files: 0, proof_after: TIMEOUT, ..small() }
@@ -20,14 +20,6 @@ fn options() -> JournalOptions {
 fn completion(to: &mpsc::Sender<(&'static str, bool)>, name: &'static str) -> Completion {
     let to = to.clone();
     Box::new(move |result| to.send((name, result.is_ok())).unwrap())
-}
-
-fn wait_until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{what} never came");
-        std::thread::sleep(std::time::Duration::from_millis(1));
-    }
 }
 
 #[test]
@@ -48,7 +40,7 @@ fn a_failed_sync_or_write_stops_the_journal_permanently() {
         journal.append(ShardId(1), vec![entry(1, 5, 1, 100)], completion(&told, "queued"));
         journal.save_vote(ShardId(2), Vote(Bytes::from_static(b"v")), completion(&told, "vote"));
         disk.release_syncs();
-        wait_until("the end", || !deaths.lock().unwrap().is_empty());
+        wait_for_blocking("the journal to stop", || !deaths.lock().unwrap().is_empty());
         let outcomes: Vec<_> = order.try_iter().collect();
         assert_eq!(outcomes.len(), 3, "{operation:?}: every waiter is told: {outcomes:?}");
         if operation == Operation::Sync {
@@ -95,7 +87,7 @@ fn a_failed_fsync_of_the_block_that_records_the_last_sync_stops_the_journal() {
     let (journal, deaths) = open_watched(&disk.handle(), short);
     disk.fail(Operation::Sync, 2, ErrorKind::Other);
     append(&journal, 1, entries(1, 1..2, 1, 100)).unwrap();
-    wait_until("the end", || !deaths.lock().unwrap().is_empty());
+    wait_for_blocking("the journal to stop", || !deaths.lock().unwrap().is_empty());
     assert!(append(&journal, 1, entries(1, 2..3, 1, 100)).is_err());
 }
 
@@ -177,7 +169,7 @@ fn a_full_disk_rejects_new_appends_up_front_and_allows_other_operations() {
 fn a_journal_recovers_by_itself_when_there_is_room_again() {
     let (disk, journal) = journal_on_full_disk();
     disk.heal();
-    wait_until("room", || journal.check_room(2048).is_ok());
+    wait_for_blocking("room in the journal", || journal.check_room(2048).is_ok());
     let last = journal.last_index(ShardId(1)).0;
     append(&journal, 1, entries(1, last + 1..last + 100, 1, 2000)).unwrap();
 }
@@ -196,7 +188,7 @@ fn failed_file_creation_rejects_appends_and_is_retried() {
         }
         assert_eq!(journal.check_room(2048), Err(Refused::NoSpace), "{operation:?}");
         disk.heal();
-        wait_until("room", || journal.check_room(2048).is_ok());
+        wait_for_blocking("room in the journal", || journal.check_room(2048).is_ok());
         append(&journal, 1, entries(1, next..next + 60, 1, 2000)).unwrap();
         assert_eq!(*deaths.lock().unwrap(), Vec::<String>::new());
         drop(journal);
@@ -279,7 +271,7 @@ fn a_failed_recycling_step_does_not_look_like_a_missing_file_on_restart() {
         purge(&journal, 1, id(239, 1)).unwrap();
         // Wait until every journal file is either in use or prepared for future writes. At most two may be in use: the
         // active file and the one before it.
-        wait_until(&format!("{operation:?}: the job's end"), || {
+        wait_for_blocking(format!("{operation:?}: the job's end"), || {
             let (usage, names) = (journal.usage(), disk.handle().list("journal").unwrap());
             usage.files <= 2 && usage.files_ready >= 2 && usage.files + usage.files_ready == names.len()
         });
@@ -319,7 +311,7 @@ fn purged_entries_leave_no_trace_once_recycled_files_are_zeroed() {
             if index % 3 == 0 {
                 let before = journal.newest_file();
                 journal.begin_next_file();
-                wait_until("the next file", || journal.newest_file() > before);
+                wait_for_blocking("the next file", || journal.newest_file() > before);
             }
         }
         assert!(is_in_any_file(&disk, SECRET) && journal.oldest_trace() <= kept, "recycled files keep it");
@@ -332,7 +324,7 @@ fn purged_entries_leave_no_trace_once_recycled_files_are_zeroed() {
         let done = journal.newest_file();
         journal.zero_recycled(true);
         journal.begin_next_file();
-        wait_until("the trace's end", || journal.oldest_trace() > done);
+        wait_for_blocking("the trace's end", || journal.oldest_trace() > done);
         assert!(!is_in_any_file(&disk, SECRET));
         journal.close();
         let after = disk.crash(Survives::Nothing);

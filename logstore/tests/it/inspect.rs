@@ -3,8 +3,9 @@
 use logstore::id::{LogIndex, ShardId};
 use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::{Error, JournalFileRole, JournalInspection, JournalOptions, JournalReplay};
+use skein_test_support::TIMEOUT;
 
-use crate::support::{TIMEOUT, append, entries, id, open, purge, small, vote};
+use crate::support::{append, entries, id, open, purge, small, vote};
 
 const FIRST_JOURNAL_FILE: &str = "journal/0000000001.journal";
 const BLOCK_BYTES: usize = 4096;

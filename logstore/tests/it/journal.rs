@@ -5,10 +5,9 @@ use std::sync::Arc;
 use logstore::id::{LogIndex, ShardId};
 use logstore::io::Disk;
 use logstore::{Entry, EntryKind, Refused, Vote};
+use skein_test_support::wait_for_blocking;
 
-use crate::support::{
-    TIMEOUT, append, entries, entry, id, open, purge, range, read_all, small, truncate_after, vote, wait,
-};
+use crate::support::{append, entries, entry, id, open, purge, range, read_all, small, truncate_after, vote, wait};
 
 fn disk() -> (tempfile::TempDir, Arc<dyn Disk>) {
     let root = tempfile::tempdir().unwrap();
@@ -278,11 +277,10 @@ fn an_idle_journal_frees_its_old_files_too() {
     assert!(journal.usage().files > 6 && journal.usage().copied_bytes == 0, "{:?}", journal.usage());
     journal.close();
     let journal = open(&disk, logstore::JournalOptions { held_files_max: 2, ..small() }).unwrap();
-    let deadline = std::time::Instant::now() + TIMEOUT;
-    while journal.usage().files > 2 {
-        assert!(std::time::Instant::now() < deadline, "{:?}", journal.usage());
-        std::thread::sleep(std::time::Duration::from_millis(1));
-    }
+    wait_for_blocking("old files to be released", || {
+        let usage = journal.usage();
+        (usage.files <= 2).then_some(()).ok_or(usage)
+    });
     assert_unpurged_shard_intact(&journal, 9);
     journal.close();
     assert_unpurged_shard_intact(&open(&disk, small()).unwrap(), 9);

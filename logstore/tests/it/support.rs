@@ -10,8 +10,7 @@ use bytes::Bytes;
 use logstore::id::{LogId, LogIndex, NodeId, ShardId, Term};
 use logstore::io::Disk;
 use logstore::{Entry, EntryKind, Journal, JournalOptions, Vote};
-
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+use skein_test_support::TIMEOUT;
 
 /// Options with 64 KiB files, so that a few entries fill a file.
 pub fn small() -> JournalOptions {

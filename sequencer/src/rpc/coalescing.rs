@@ -117,6 +117,7 @@ impl Connected for CoalescingSocket {
 
 #[cfg(test)]
 mod tests {
+    use skein_test_support::within_timeout;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -155,7 +156,7 @@ mod tests {
     async fn a_write_to_a_stalled_peer_times_out() {
         let (mut near, _far) = connected_socket_pair().await;
         let writing = async { while near.write_all(&[0; 1 << 16]).await.is_ok() {} };
-        tokio::time::timeout(Duration::from_secs(60), writing).await.expect("it would wait for ever");
+        within_timeout("the write to end", writing).await;
     }
 
     #[tokio::test]

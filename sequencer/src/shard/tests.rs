@@ -8,13 +8,12 @@ use futures::future::join_all;
 use logstore::id::{ClientMsgId, ConnectionId, ConversationId, HistoryId, NodeId, UserId};
 use logstore::io::faulty::FaultyDisk;
 use logstore::{Journal, JournalOptions, RecordKind};
+use skein_test_support::{wait_for, within_timeout};
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
 
 use super::{Sequencer, SequencerOptions, Shard};
 use crate::{Clock, ClusterNode, Command, Outcome, Peering, Send, SystemClock};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const HISTORY: HistoryId = HistoryId(7);
 const JOURNAL_FILE_BYTES: u64 = 128 << 10;
 const HELD_FILES_MAX: usize = 4;
@@ -58,19 +57,11 @@ async fn start_three_nodes() -> Vec<(Arc<Sequencer>, Journal)> {
             Sequencer::open_among(options(own.node), peering, listener, journal.clone(), Arc::new(SystemClock));
         (opened.await.unwrap(), journal)
     };
-    timeout(TIMEOUT, join_all(nodes.iter().zip(listeners).map(start))).await.unwrap()
+    within_timeout("the nodes to start", join_all(nodes.iter().zip(listeners).map(start))).await
 }
 
 async fn commit(shard: &Shard, command: Command) -> Outcome {
-    let committed = async {
-        loop {
-            match shard.execute(command.clone()).await {
-                Ok(outcome) => return outcome,
-                Err(_) => sleep(Duration::from_millis(50)).await,
-            }
-        }
-    };
-    timeout(TIMEOUT, committed).await.expect("the shard commits")
+    wait_for("the command to be committed", async || shard.execute(command.clone()).await).await
 }
 
 fn message_id(number: u128) -> ClientMsgId {
@@ -111,12 +102,7 @@ async fn a_shard_without_a_majority_neither_fills_the_journal_nor_blocks_other_s
         assert!(matches!(commit(healthy, Command::Send(send)).await, Outcome::Sent(_)));
     }
     for (_, journal) in &nodes {
-        let shrinks = async {
-            while journal.usage().files > HELD_FILES_MAX + 1 {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(TIMEOUT, shrinks).await.expect("the stalled shard's entries keep no old journal file");
+        wait_for("old journal files to be released", async || journal.usage().files <= HELD_FILES_MAX + 1).await;
     }
     assert!(journal.last_index(stalled.id()).0 <= last_index.0 + 2, "only the entries in flight were appended");
     assert_eq!(leader.shard(stalled.id()).unwrap().status().term, term, "no election was held");

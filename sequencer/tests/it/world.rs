@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use logstore::id::{ClientMsgId, ConnectionId, ConversationId, HistoryId, NodeId, SeqId, TimeMs, UserId};
@@ -16,18 +16,21 @@ use sequencer::{
     AccountSeed, Clock, Command, Outcome, PipelineSlot, Proposal, ProposalResult, Send, Sequencer, SequencerOptions,
     Shard, Stored, SystemClock,
 };
+use skein_test_support::{TIMEOUT, wait_for};
 use tempfile::TempDir;
 
-/// A timeout long enough for any operation that works correctly.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Commits a command, and proposes it again after a failure such as an election.
+pub async fn commit(shard: &Shard, command: Command) -> Outcome {
+    wait_for("the command to be committed", async || shard.execute(command.clone()).await).await
+}
 
-/// Waits until the condition holds.
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+/// Waits until the shard has no merge left to do.
+pub async fn wait_for_compaction(shard: &Arc<Shard>) {
+    wait_for("compaction", async || {
+        let plans = shard.compact_plans().await.unwrap();
+        plans.is_empty().then_some(()).ok_or(plans)
+    })
+    .await;
 }
 
 /// A clock that tests advance manually.
@@ -185,7 +188,7 @@ impl World {
     pub async fn confirmed(&self, name: &str) -> UserId {
         let shard = self.shard_of(name_home(name));
         let confirmed =
-            shard.wait_for(WAIT_TIMEOUT, |state| state.name(name).filter(|row| row.confirmed).map(|row| row.user));
+            shard.wait_for(TIMEOUT, |state| state.name(name).filter(|row| row.confirmed).map(|row| row.user));
         let user = confirmed.await.unwrap_or_else(|| panic!("{name} is never confirmed"));
         let home = self.shard_of(ConversationId::system(user));
         let there = home.look(|state, _| state.user(user).map(|row| row.name.clone())).await.unwrap();
@@ -196,7 +199,7 @@ impl World {
     /// Waits until no shard has undelivered messages for another shard in its outbox.
     pub async fn outboxes_are_empty(&self) {
         for shard in self.sequencer.shards() {
-            let empty = shard.wait_for(WAIT_TIMEOUT, |state| state.outbox_targets().is_empty().then_some(()));
+            let empty = shard.wait_for(TIMEOUT, |state| state.outbox_targets().is_empty().then_some(()));
             assert!(empty.await.is_some(), "shard {} still has effects waiting", shard.id());
         }
     }
@@ -265,7 +268,7 @@ pub fn propose(shard: &Shard, sends: Vec<Send>, pipeline: Vec<PipelineSlot>) -> 
 
 /// Proposes sends and waits for the result.
 pub fn proposed(shard: &Shard, sends: Vec<Send>, pipeline: Vec<PipelineSlot>) -> ProposalResult {
-    tokio::task::block_in_place(|| propose(shard, sends, pipeline).recv_timeout(WAIT_TIMEOUT).unwrap())
+    tokio::task::block_in_place(|| propose(shard, sends, pipeline).recv_timeout(TIMEOUT).unwrap())
 }
 
 /// Copies a directory recursively.

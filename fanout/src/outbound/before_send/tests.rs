@@ -2,6 +2,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use logstore::id::{ClientMsgId, ConversationId};
 use parking_lot::Mutex;
+use skein_test_support::{TIMEOUT, wait_for};
 use tokio::sync::Semaphore;
 
 use super::queue::QUEUED_MESSAGES_MAX;
@@ -37,9 +38,7 @@ impl GatedHook {
         let mut waiting = Vec::new();
         while waiting.len() < REQUESTS_MAX {
             waiting.push(before.ask(questions(&["yes"])));
-            while self.asked.lock().len() < waiting.len() {
-                tokio::task::yield_now().await;
-            }
+            wait_for("the hook to be asked", async || self.asked.lock().len() >= waiting.len()).await;
         }
         waiting
     }
@@ -77,13 +76,10 @@ fn options(on_failure: OnFailure, deadline: Duration) -> BeforeSendOptions {
     BeforeSendOptions { deadline, on_failure, conversations: AskedIn::All, kinds: Vec::new() }
 }
 
-/// A deadline long enough that only a hung operation misses it.
-const LONG_DEADLINE: Duration = Duration::from_secs(60);
-
 #[tokio::test]
 async fn messages_are_batched_while_all_requests_are_in_flight_and_each_gets_its_own_verdict() {
     let judge = GatedHook::with(0);
-    let before = BeforeSend::new(judge.clone(), options(OnFailure::Refuse, LONG_DEADLINE));
+    let before = BeforeSend::new(judge.clone(), options(OnFailure::Refuse, TIMEOUT));
     let first = judge.start_max_concurrent_requests(&before).await;
     let then = [&["yes", "no"][..], &["no"], &["yes"]].map(|texts| before.ask(questions(texts)));
     judge.turns.add_permits(REQUESTS_MAX + 1);
@@ -112,14 +108,14 @@ async fn a_hook_that_misses_the_deadline_is_not_waited_for() {
 
 #[tokio::test]
 async fn a_response_with_missing_verdicts_fails_at_once() {
-    let before = BeforeSend::new(Arc::new(SilentHook), options(OnFailure::Allow, LONG_DEADLINE));
+    let before = BeforeSend::new(Arc::new(SilentHook), options(OnFailure::Allow, TIMEOUT));
     assert_eq!(before.ask(questions(&["no"])).verdicts().await, Ok(vec![Verdict::Allow]));
 }
 
 #[tokio::test]
 async fn the_queue_is_bounded_and_skips_callers_that_gave_up() {
     let judge = GatedHook::with(0);
-    let before = BeforeSend::new(judge.clone(), options(OnFailure::Allow, LONG_DEADLINE));
+    let before = BeforeSend::new(judge.clone(), options(OnFailure::Allow, TIMEOUT));
     let first = judge.start_max_concurrent_requests(&before).await;
     let waiting = before.ask(flooding_user_messages(QUEUED_MESSAGES_MAX));
     assert_eq!(before.ask(questions(&["no"])).verdicts().await, Ok(vec![Verdict::Allow]));
@@ -135,7 +131,7 @@ async fn the_queue_is_bounded_and_skips_callers_that_gave_up() {
 
 #[tokio::test]
 async fn a_sender_who_floods_the_hook_cannot_bypass_it_or_delay_other_senders() {
-    let before = BeforeSend::new(GatedHook::with(REQUESTS_MAX), options(OnFailure::Allow, LONG_DEADLINE));
+    let before = BeforeSend::new(GatedHook::with(REQUESTS_MAX), options(OnFailure::Allow, TIMEOUT));
     let first = before.ask(flooding_user_messages(PENDING_MESSAGES_PER_SENDER_MAX));
     assert_eq!(before.ask(flooding_user_messages(1)).verdicts().await.unwrap_err().code, Code::Unchecked);
     assert_eq!(before.ask(questions(&["no"])).verdicts().await, Ok(vec![refused()]));
@@ -147,8 +143,7 @@ async fn a_sender_who_floods_the_hook_cannot_bypass_it_or_delay_other_senders() 
 fn the_hook_is_asked_only_about_configured_kinds_and_conversations() {
     let (direct, group) = (ConversationId::direct(UserId(1), UserId(2)), ConversationId::group(1));
     let asks = |conversations, kinds: &[RecordKind], message| {
-        let options =
-            BeforeSendOptions { conversations, kinds: kinds.to_vec(), ..options(OnFailure::Allow, LONG_DEADLINE) };
+        let options = BeforeSendOptions { conversations, kinds: kinds.to_vec(), ..options(OnFailure::Allow, TIMEOUT) };
         BeforeSend::new(Arc::new(SilentHook), options).applies_to(&message)
     };
     let text = |to| message(RecordKind::TEXT, to, "x");

@@ -22,6 +22,7 @@ use rustls::ServerConfig;
 use rustls_pki_types::PrivateKeyDer;
 use sequencer::Clock;
 use serde_json::Value;
+use skein_test_support::TIMEOUT;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -222,7 +223,7 @@ impl Clock for ManualClock {
 
 /// HTTP client limits that are high enough for any mock server that responds normally.
 pub(super) const TEST_CLIENT_LIMITS: Bounds =
-    Bounds { requests: 64, within: Duration::from_secs(20), request_bytes: 64 << 10, answer_bytes: 16 << 10 };
+    Bounds { requests: 64, within: TIMEOUT, request_bytes: 64 << 10, answer_bytes: 16 << 10 };
 
 /// Creates a temporary file that only its owner can read.
 pub(super) fn secret_file(text: &str) -> tempfile::TempPath {

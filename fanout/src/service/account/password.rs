@@ -183,7 +183,9 @@ fn run_hashing_worker(queue: &Mutex<Receiver<HashJob>>, idle_thread: &IdlePriori
     // Lower this thread's priority, which Linux allows per thread. If that fails, password hashing competes with other
     // work for the CPU.
     #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), HASH_THREAD_NICE) {
+    if !crate::scheduling::idle_pool::keeps_normal_priority()
+        && let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), HASH_THREAD_NICE)
+    {
         tracing::warn!(%error, "cannot lower the priority of password hashing; it may delay messages");
     }
     loop {

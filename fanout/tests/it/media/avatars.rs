@@ -6,9 +6,10 @@ use fanout::{Code, Limits};
 use logstore::id::{ConversationId, MediaId, UserId};
 use sequencer::state::Profile;
 use sequencer::{Command, GroupEdited, GroupSet, Joining, Level, MediaStep, People};
+use skein_test_support::wait_for;
 
 use super::{DAY, Scenario};
-use crate::world::{World, eventually, id_now};
+use crate::world::{World, id_now};
 
 const NO_CONVERSATION: ConversationId = ConversationId(0);
 
@@ -157,7 +158,7 @@ async fn avatars_are_deleted_with_an_erased_user_or_a_deleted_account() {
     services.delete_account(cam, false).await.unwrap();
     services.removals.erase(ann).await.unwrap();
     let is_erased = || story.world.nodes.iter().all(|node| node.services.removals.erasures().is_empty());
-    eventually(|| is_erased().then_some(())).await;
+    wait_for("the erasure", async || is_erased()).await;
     for media in gone {
         assert!(!story.can_download(ben, media).await);
     }

@@ -6,9 +6,10 @@ use fanout::tail::Hint;
 use logstore::id::{ConnectionId, ConversationId, SeqId, UserId};
 use prost::Message;
 use sequencer::CursorMoved;
+use skein_test_support::wait_for;
 
 use super::conversation_summary;
-use crate::world::{World, eventually, id_now};
+use crate::world::{World, id_now};
 
 /// Ann, Ben and Cam in one group, each with a connection. Ann has blocked Ben.
 async fn shared_group(world: World) -> (World, ConversationId, [UserId; 3], [ConnectionId; 3]) {
@@ -73,8 +74,8 @@ async fn the_blockers_receipts_reach_everyone_but_the_blocked_user() {
     for sent in [&world.sink.passed_on, &world.sink.receipts] {
         // All recipients of a receipt get it at the same time.
         let told = |user| Some(receipt_recipients(user, &sent.lock())).filter(|told| !told.is_empty());
-        assert_eq!(eventually(|| told(ann)).await, [anns, cams]);
-        assert_eq!(eventually(|| told(ben)).await, [anns, bens, cams]);
+        assert_eq!(wait_for("the pushes", async || told(ann)).await, [anns, cams]);
+        assert_eq!(wait_for("the pushes", async || told(ben)).await, [anns, bens, cams]);
     }
     let readers = async |user, without| {
         let query = ReadersQuery { conversation: group, seq, without, after: UserId(0), limit: 0 };

@@ -2,9 +2,10 @@
 //! is sent.
 
 use logstore::id::{ConversationId, SeqId};
+use skein_test_support::wait_for;
 
 use super::{conversation_summary, upgrade_to_format_level_3};
-use crate::world::{World, eventually, id_now};
+use crate::world::{World, id_now};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_opener_sees_a_direct_conversation_before_its_first_message() {
@@ -62,10 +63,10 @@ async fn a_lifetime_set_before_the_first_message_reaches_only_a_peer_who_has_ope
     let first = groups.set_lifetime(ann, direct, 3_600_000, id_now()).await.unwrap();
     let has = |connection, seq: SeqId| world.sink.of(connection).contains(&(direct, seq)).then_some(());
     // All recipients of a record get it at the same time.
-    eventually(|| has(anns, first)).await;
+    wait_for("the record", async || has(anns, first)).await;
     assert_eq!((has(bens, first), conversation_summary(&world, ben, direct).await), (None, None));
 
     assert_eq!(conversations.open_direct(ben, ann).await.unwrap().lifetime_ms, 3_600_000);
     let second = groups.set_lifetime(ann, direct, 0, id_now()).await.unwrap();
-    eventually(|| has(bens, second)).await;
+    wait_for("the record", async || has(bens, second)).await;
 }

@@ -4,9 +4,10 @@ use fanout::Code;
 use logstore::id::{ConversationId, SeqId, UserId};
 use sequencer::state::StateView;
 use sequencer::{GroupEdited, GroupSet};
+use skein_test_support::wait_for;
 
 use super::{conversation_summary, upgrade_to_format_level_3};
-use crate::world::{World, eventually, id_now};
+use crate::world::{World, id_now};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -67,8 +68,8 @@ async fn an_inviter_is_notified_of_answers_to_invitations_only_while_they_are_a_
     groups.answer(dan, group, false, id_now()).await.unwrap();
     // The place index also sends effects, to the shards of new members.
     assert!(sent() == before || world.sequencer.has_placement());
-    eventually(|| {
-        world.replica_of(group).read(|state, _| state.has_carried(home, state.last_effect_for(home))).then_some(())
+    wait_for("the effects to be delivered", async || {
+        world.replica_of(group).read(|state, _| state.has_carried(home, state.last_effect_for(home)))
     })
     .await;
     assert!(world.replica_of(log).read(|state, _| state.conversation(log).is_none_or(|row| row.last_seq.0 == 0)));

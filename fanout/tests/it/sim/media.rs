@@ -3,10 +3,10 @@
 
 use fanout::service::Outgoing;
 use logstore::id::MediaId;
+use skein_test_support::TIMEOUT;
 
 use super::*;
 use crate::media::{Store, picture};
-use crate::world::TIMEOUT;
 
 /// The test's uploaded pictures, and the numbers of allowed and refused downloads.
 pub struct Pictures {

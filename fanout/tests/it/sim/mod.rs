@@ -24,8 +24,9 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use sequencer::state::Role;
 use sequencer::{GroupEdited, GroupSet, Joining, Level};
+use skein_test_support::wait_for;
 
-use crate::world::{World, eventually, id_now, outgoing};
+use crate::world::{World, id_now, outgoing};
 use media::Pictures;
 use notifications::Phones;
 use rules::{Act, Blocks, Rules};
@@ -265,7 +266,7 @@ impl Scenario {
             self.devices.iter().map(|(user, device)| (*device, *user)).collect();
         let wanted: usize = expected.values().map(Vec::len).sum();
         let (mut heard, mut count) = (ExpectedRecords::new(), 0);
-        let enough = || {
+        let mut enough = || {
             for (connection, conversation, seq) in self.world.sink.take() {
                 // Ignore connections that have since closed. They may have received records of their user's system log.
                 let Some(&user) = owners.get(&connection) else { continue };
@@ -276,7 +277,7 @@ impl Scenario {
             }
             (count >= wanted).then_some(())
         };
-        eventually(enough).await;
+        wait_for("all deliveries", async || enough()).await;
         assert_eq!(heard, expected, "what was heard, and what there was to hear");
     }
 

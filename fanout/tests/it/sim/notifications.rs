@@ -1,11 +1,12 @@
 //! Checks push notifications. Every user has a registered phone and is offline. Each recipient of a message must be
 //! notified of it, or of a later message if they were notified very recently. No other user may be notified.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use skein_test_support::wait_for;
 
 use super::*;
 use crate::pushes::Woken;
-use crate::world::TIMEOUT;
 
 /// The minimum interval between two notifications for one user and conversation.
 const NOTIFICATION_INTERVAL_MIN: Duration = Duration::from_secs(3);
@@ -64,16 +65,17 @@ impl Scenario {
         self.advance_clock_and_send(&says).await;
         // A user who was recently notified of an older message is notified of the new messages only after the minimum
         // interval.
-        let (mut asleep, started) = (self.users_to_notify(&says), Instant::now());
-        loop {
+        let mut asleep = self.users_to_notify(&says);
+        wait_for("notifications of these or later messages", async || {
             self.check_notifications();
             asleep.retain(|(place, seq)| self.phones.newest.get(place).is_none_or(|newest| newest < seq));
             if asleep.is_empty() {
-                break;
+                return Ok(());
             }
-            assert!(started.elapsed() < TIMEOUT, "woken neither for these nor for anything later: {asleep:?}");
             self.advance_clock_and_send(&says).await;
-        }
+            Err(asleep.clone())
+        })
+        .await;
         // Advance the clock past the minimum notification interval, so that the next round of actions also triggers
         // notifications.
         self.world.later(NOTIFICATION_INTERVAL_MIN).await;

@@ -6,6 +6,7 @@
 
 use fanout::service::{HistoryQuery, ReadersQuery};
 use logstore::BodyPlace;
+use skein_test_support::wait_for;
 
 use super::*;
 
@@ -173,12 +174,12 @@ impl Scenario {
             }
         }
         let mut told = BTreeSet::new();
-        let enough = || {
+        let mut enough = || {
             let news = self.world.sink.take_cursors().into_iter();
             told.extend(news.map(|(to, moved)| (to, moved.conversation, moved.user, moved.read)));
             (told.len() >= expected.len()).then_some(())
         };
-        eventually(enough).await;
+        wait_for("all deliveries", async || enough()).await;
         assert_eq!(told, expected, "who is told how far who has read");
     }
 }

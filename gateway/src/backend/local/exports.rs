@@ -174,16 +174,16 @@ fn read_error(error: sequencer::Error) -> RequestError {
 
 #[cfg(test)]
 mod tests {
+    use skein_test_support::wait_for;
+
     use super::*;
 
     #[tokio::test]
     async fn an_idle_export_expires_and_no_longer_counts_towards_the_limit() {
         let exports = Arc::new(Exports { idle: Duration::from_millis(20), held: Mutex::default() });
         for _ in 0..2 * EXPORTS_MAX {
-            while let Err(fault) = exports.begin() {
-                assert_eq!(fault.code, Code::Busy);
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            let begin = async || exports.begin().inspect_err(|fault| assert_eq!(fault.code, Code::Busy)).is_ok();
+            wait_for("an export to expire", begin).await;
         }
     }
 

@@ -53,7 +53,7 @@ pub(crate) async fn run_connection_until_closed<S: AsyncRead + AsyncWrite + Unpi
     connection: Arc<Connection>,
     large_frames: LargeFrameBuffering,
 ) {
-    let machine = StateMachine::new(Timeouts::new(gateway.limits()), connection.id(), Instant::now());
+    let machine = StateMachine::new(Timeouts::new(gateway.limits()), connection.id(), timer_now());
     let timer = Box::pin(tokio::time::sleep(Duration::ZERO));
     let mut driver = Driver {
         stream,
@@ -76,6 +76,11 @@ pub(crate) async fn run_connection_until_closed<S: AsyncRead + AsyncWrite + Unpi
     driver.run().await;
     driver.connection.mark_closed();
     driver.linger_and_close().await;
+}
+
+/// Reads the clock that the connection's timer follows, which a test can pause.
+fn timer_now() -> Instant {
+    TokioInstant::now().into_std()
 }
 
 /// An event on a connection.
@@ -208,7 +213,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
                 Poll::Ready(Ok(_)) => return Poll::Ready(ConnectionEvent::Gone),
                 Poll::Ready(Err(error)) => return Poll::Ready(ConnectionEvent::Broken(error)),
                 Poll::Pending => {
-                    self.machine.blocked(Instant::now());
+                    self.machine.blocked(timer_now());
                     return Poll::Pending;
                 }
             }
@@ -223,7 +228,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             return Some(ConnectionEvent::Drain);
         }
         if orders.close && self.machine.is_open() {
-            self.machine.close(Instant::now());
+            self.machine.close(timer_now());
             self.reset_timer();
         }
         if orders.close && self.writing.is_empty() && !self.unflushed {
@@ -237,7 +242,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         self.unflushed = true;
         let left = self.written < self.writing.len();
         if left || self.machine.is_stalled() {
-            self.machine.progressed(left, Instant::now());
+            self.machine.progressed(left, timer_now());
         }
         if !left {
             self.writing.clear();
@@ -253,7 +258,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         match Pin::new(&mut self.stream).poll_flush(cx) {
             Poll::Ready(Ok(())) => {
                 self.unflushed = false;
-                let now = Instant::now();
+                let now = timer_now();
                 self.machine.progressed(false, now);
                 self.coalescer.record_write(now);
                 // Check whether the connection was told to close while this flush was still pending.
@@ -261,7 +266,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             }
             Poll::Ready(Err(error)) => Poll::Ready(ConnectionEvent::Broken(error)),
             Poll::Pending => {
-                self.machine.blocked(Instant::now());
+                self.machine.blocked(timer_now());
                 Poll::Pending
             }
         }
@@ -304,7 +309,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
     /// Decodes the client's buffered frames and starts their requests, for as long as the connection's limits allow.
     fn process_frames(&mut self) {
         self.more = false;
-        let now = Instant::now();
+        let now = timer_now();
         while self.machine.is_open() {
             let frame_bytes_max = self.frame_bytes_max();
             match frame::decode(self.inbound.bytes(), frame_bytes_max) {
@@ -376,7 +381,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         self.pause = None;
         match resume {
             ResumeAction::Reading => {}
-            ResumeAction::Held(frame) => self.start_or_delay_request(frame, Instant::now()),
+            ResumeAction::Held(frame) => self.start_or_delay_request(frame, timer_now()),
             ResumeAction::LargeFrame(permit) => self.large_frame = Some(permit),
         }
     }
@@ -442,13 +447,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
 
     fn close(&mut self, fault: &RequestError) {
         self.connection.close(Some(fault));
-        self.machine.close(Instant::now());
+        self.machine.close(timer_now());
         self.reset_timer();
     }
 
     /// Handles timeouts. Returns `false` if the connection must end.
     fn handle_timeouts(&mut self) -> bool {
-        let now = Instant::now();
+        let now = timer_now();
         let late = || End::Tell(RequestError::new(Code::Timeout, "hello was not sent in time"));
         let without_hello = self.hello_deadline().filter(|deadline| now >= *deadline).map(|_| late());
         match self.machine.elapsed(now, self.gateway.now()).or(without_hello) {
@@ -477,7 +482,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
     }
 
     fn reset_timer(&mut self) {
-        let deadline = self.machine.deadline(Instant::now(), self.gateway.now());
+        let deadline = self.machine.deadline(timer_now(), self.gateway.now());
         let deadline = self.hello_deadline().map_or(deadline, |hello| hello.min(deadline));
         self.timer.as_mut().reset(TokioInstant::from_std(deadline));
     }

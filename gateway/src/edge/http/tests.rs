@@ -1,6 +1,5 @@
-use std::time::Duration;
-
 use futures::FutureExt;
+use skein_test_support::within_timeout;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -127,5 +126,5 @@ async fn an_unknown_page_is_not_found_and_the_server_can_be_stopped() {
     let server = start().await;
     assert!(server.get("/nothing").await.starts_with("HTTP/1.1 404"));
     server.stop.cancel();
-    tokio::time::timeout(Duration::from_secs(5), server.task).await.unwrap().unwrap();
+    within_timeout("the server to stop", server.task).await.unwrap();
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gateway::config::Span;
 use gateway::wire::frame::FLAG_PUSH;
+use skein_test_support::within_timeout;
 
 use super::*;
 use crate::raw::hello;
@@ -57,7 +58,7 @@ async fn pings_do_not_keep_a_connection_open_without_hello() {
             }
         }
     };
-    let closing = tokio::time::timeout(Duration::from_secs(60), closing).await.unwrap();
+    let closing = within_timeout("the connection to close", closing).await;
     assert!(closing.message.contains("hello"), "{}", closing.message);
     assert_eq!(code(closing), Code::Timeout);
     ping(&mut signed_in).await;

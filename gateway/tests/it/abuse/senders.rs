@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use gateway::auth::AdminKey;
+use gateway::config::Span;
 use prost::Message;
 use sequencer::{Clock, SystemClock};
+use skein_test_support::wait_for;
 
 use super::*;
 use crate::raw::{hello, open, text_message};
@@ -91,7 +93,8 @@ async fn minted_token(server: &Server, name: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn overload_sheds_typing_presence_and_history_but_loses_no_acknowledged_message() {
-    let server = Server::node().await;
+    // Any queueing counts as overload, so that a fast machine is overloaded too.
+    let server = Server::node_with_config(|config| config.abuse.overload_delay = Span(Duration::from_micros(1))).await;
     let mut flooder = signed_in(&server, 1, &minted_token(&server, "alice").await).await;
     let mut reader = signed_in(&server, 2, &token_of(&server, "bob").await).await;
     let chat = open(&mut flooder, "bob").await;
@@ -100,22 +103,26 @@ async fn overload_sheds_typing_presence_and_history_but_loses_no_acknowledged_me
         server.metric(&format!("skein_requests_shed_total{{operation=\"{operation}\"}}")).await > 0
     };
     let newest = proto::History { conversation: chat.clone(), limit: 1, newest_first: true, ..Default::default() };
-    let overload = async {
-        let mut epoch = 0;
-        while !(shed("conversation.typing").await && shed("presence.get").await && shed("message.history").await) {
-            epoch += 1;
-            flood(&mut flooder, &chat, epoch, 60).await;
-            for _ in 0..60 {
-                stored.extend(read_acknowledged_seq_ids(&mut flooder).await);
-            }
-            let typing = proto::Typing { conversation: chat.clone(), user: 0 };
-            reader.call::<proto::TypingReply>(Operation::Typing, &typing).await.unwrap();
-            reader.call::<proto::Presences>(Operation::AskPresence, &proto::AskPresence::default()).await.unwrap();
-            let page: proto::HistoryReply = reader.call(Operation::History, &newest).await.unwrap();
-            assert_eq!(page.head_seq, stored.len() as u64);
+    let mut epoch = 0;
+    let mut flood_and_read = async |batches| {
+        epoch += 1;
+        flood(&mut flooder, &chat, epoch, batches).await;
+        for _ in 0..batches {
+            stored.extend(read_acknowledged_seq_ids(&mut flooder).await);
         }
+        let typing = proto::Typing { conversation: chat.clone(), user: 0 };
+        reader.call::<proto::TypingReply>(Operation::Typing, &typing).await.unwrap();
+        reader.call::<proto::Presences>(Operation::AskPresence, &proto::AskPresence::default()).await.unwrap();
+        let page: proto::HistoryReply = reader.call(Operation::History, &newest).await.unwrap();
+        assert_eq!(page.head_seq, stored.len() as u64);
     };
-    tokio::time::timeout(Duration::from_secs(120), overload).await.expect("the node notices the overload");
+    // Short rounds leave no long gaps between the node's latency samples, even on a slow machine.
+    wait_for("all three kinds of request to be shed", async || {
+        flood_and_read(8).await;
+        shed("conversation.typing").await && shed("presence.get").await && shed("message.history").await
+    })
+    .await;
+    flood_and_read(60).await;
     stored.sort_unstable();
     assert!(stored.iter().copied().eq(1..=stored.len() as u64));
     drop((flooder, reader));

@@ -14,6 +14,7 @@ use gateway::node::Node;
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, MediaId, UserId};
 use sequencer::{Clock, SystemClock};
+use skein_test_support::{wait_for, within_timeout};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -170,8 +171,7 @@ async fn a_url_is_valid_until_it_expires() {
     let (ada, ada_id) = signed_in(&node, "ada").await;
     let about = upload_metadata(ConversationId::direct(ada_id, ada_id), b"a duck").await;
     let upload = ada.create_media(&about, new_client_msg_id()).await.unwrap();
-    let left = upload.request.expires.0.saturating_sub(SystemClock.now().0);
-    tokio::time::sleep(Duration::from_millis(left + 1)).await;
+    wait_for("the URL to expire", async || SystemClock.now() > upload.request.expires).await;
     let refused = Transfers::new(None).unwrap().upload(&upload.request, Cursor::new(b"a duck")).await.unwrap_err();
     assert!(refused.code() == Some(Code::Forbidden) && refused.to_string().contains("expired"), "{refused}");
     node.drain().await;
@@ -292,7 +292,7 @@ async fn an_interrupted_upload_resumes_even_after_a_restart() {
             received_bytes(&node, &request).await;
         }
     };
-    timeout(Duration::from_secs(60), ended).await.expect("it is ended");
+    within_timeout("the abandoned upload to end", ended).await;
     let second = received_bytes(&node, &request).await;
     assert!((first..=600_000).contains(&second), "{second}");
     let beyond = format!("{kind}Content-Range: bytes {}-{}/{size}\r\n", size - 1, size - 1);

@@ -3,17 +3,16 @@
 //! The environment variable `MINIO` gives the MinIO executable, as in `.ci/run`. If it is unset, `PATH` is searched,
 //! and the tests are skipped if MinIO is not found.
 
-use std::io::{Cursor, ErrorKind};
-use std::net::TcpListener;
+use std::io::Cursor;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use fanout::Code;
 use gateway::client::Transfers;
 use gateway::config::{MediaStoreName, S3Config};
 use gateway::node::Node;
 use logstore::id::{ConversationId, SeqId};
+use skein_test_support::{has_programs, reserve_port, wait_for};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -21,8 +20,6 @@ use tokio::net::TcpStream;
 use super::{media_message, new_client_msg_id, signed_in, transfer_ordinary_files, upload_metadata};
 use crate::raw::start_with;
 
-/// Timeout for each wait; far longer than any local operation takes.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const MINIO_USER_AND_PASSWORD: &str = "skein-test";
 /// The S3 host name is `bucket.domain`. These two values make it `127.0.0.1`, which needs no name resolution.
 const LOOPBACK_HOST_BUCKET: &str = "127";
@@ -40,11 +37,14 @@ impl MinioServer {
     /// Starts a MinIO (S3) server. If `domain` is given, the server expects the bucket name as a subdomain of it
     /// (virtual-hosted style). Returns `None` if the test must be skipped.
     async fn start(bucket: &'static str, domain: Option<&str>) -> Option<MinioServer> {
-        let (dir, required) = (tempfile::tempdir().unwrap(), std::env::var_os("MINIO"));
+        let minio = std::env::var("MINIO").unwrap_or_else(|_| "minio".into());
+        if !has_programs(&[&minio]) {
+            return None;
+        }
+        let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("store").join(bucket)).unwrap();
-        // MinIO cannot choose its own port, so pick a port that is currently free.
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let mut command = Command::new(required.clone().unwrap_or_else(|| "minio".into()));
+        let port = reserve_port().port();
+        let mut command = Command::new(minio);
         command.args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}")]).arg(dir.path().join("store"));
         command
             .env("HOME", dir.path())
@@ -53,20 +53,12 @@ impl MinioServer {
         // Disable MinIO's update check and web console, and make it reserve little memory.
         command.env("MINIO_UPDATE", "off").env("MINIO_BROWSER", "off").env("MINIO_CI_CD", "1");
         command.envs(domain.map(|domain| ("MINIO_DOMAIN", domain))).stdout(Stdio::null());
-        let mut store = match command.spawn() {
-            Ok(process) => MinioServer { process, port, bucket, dir },
-            Err(error) if error.kind() == ErrorKind::NotFound && required.is_none() => {
-                eprintln!("skipped: minio is not installed, so media in S3 is not tested");
-                return None;
-            }
-            Err(error) => panic!("cannot start MinIO: {error}"),
-        };
-        let began = Instant::now();
-        while !store.is_ready().await.unwrap_or(false) {
+        let mut store = MinioServer { process: command.spawn().expect("cannot start MinIO"), port, bucket, dir };
+        wait_for("MinIO to be ready", async || {
             assert!(store.process.try_wait().unwrap().is_none(), "MinIO has exited");
-            assert!(began.elapsed() < WAIT_TIMEOUT, "MinIO does not become ready");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            store.is_ready().await.unwrap_or(false)
+        })
+        .await;
         Some(store)
     }
 
@@ -149,10 +141,7 @@ async fn send_and_recall(node: &Node) -> String {
     assert_eq!(bytes, b"a duck");
     ada.recall(direct, SeqId(1), new_client_msg_id()).await.unwrap();
     assert_eq!(ben.get_media(upload.media, None).await.unwrap_err().code(), Some(Code::NoSuchMedia));
-    let began = Instant::now();
-    while transfers.download(&got.request, &mut Vec::new()).await.is_ok() {
-        assert!(began.elapsed() < WAIT_TIMEOUT, "it stays in the store");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait_for("the object to be deleted", async || transfers.download(&got.request, &mut Vec::new()).await.is_err())
+        .await;
     got.request.url
 }

@@ -8,14 +8,14 @@ use fanout::Code;
 use futures::{Stream, StreamExt};
 use gateway::wire::proto;
 use prost::Message;
-use tokio::time::timeout;
+use skein_test_support::within_timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-use crate::standalone_gateway::{RawCodec, WAIT_TIMEOUT};
+use crate::standalone_gateway::RawCodec;
 
 /// A fake gateway that the test controls. The core node that it connects to has not seen it before.
 pub struct ScriptedGateway {
@@ -49,7 +49,7 @@ impl ScriptedGateway {
     pub async fn call(&mut self, path: &'static str, questions: Vec<Question>) -> BTreeMap<u64, Answer> {
         let said = futures::stream::iter([Questions { questions }.encode_to_vec()]);
         let (mut answers, mut all) = (open(&mut self.grpc, path, said).await, BTreeMap::new());
-        while let Some(batch) = timeout(WAIT_TIMEOUT, answers.message()).await.unwrap().unwrap() {
+        while let Some(batch) = within_timeout("a response on the link", answers.message()).await.unwrap() {
             let batch = Answers::decode(&batch[..]).unwrap();
             all.extend(batch.answers.into_iter().map(|answer| (answer.number, answer)));
         }
@@ -59,7 +59,8 @@ impl ScriptedGateway {
     /// Waits until the core node asks to close client connections. Returns the error code and the connection ids.
     pub async fn closed(&mut self) -> (Option<Code>, Vec<u64>) {
         loop {
-            let told = timeout(WAIT_TIMEOUT, self.told.message()).await.unwrap().unwrap().expect("it is followed");
+            let told =
+                within_timeout("a delivery on the link", self.told.message()).await.unwrap().expect("it is followed");
             let mut news = Told::decode(&told[..]).unwrap().news.into_iter();
             if let Some(close) = news.find_map(|news| news.close) {
                 return (Code::from_number(close.why.unwrap().code), close.connections);

@@ -6,7 +6,6 @@ pub mod websocket;
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use gateway::config::{Config, Size};
@@ -17,13 +16,11 @@ use gateway::wire::{convert, proto};
 use logstore::id::ConversationId;
 use prost::Message;
 use sequencer::Shard;
+use skein_test_support::{wait_for, within_timeout};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::placement::{OTHER_NODES, start_node};
-
-/// Timeout for each wait; far longer than any local operation takes.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Starts a dev node on free ports.
 pub async fn start(data_dir: &Path) -> Node {
@@ -52,15 +49,7 @@ pub async fn leader_of(node: &Node, conversation: ConversationId) -> Arc<Shard> 
         let cluster = others.iter().filter(|other| other.history() == node.history()).chain([node.sequencer()]);
         cluster.filter_map(|member| member.handle_of(conversation).local()).find(|replica| replica.leads())
     };
-    let wait = async {
-        loop {
-            match find() {
-                Some(leader) => return leader,
-                None => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
-        }
-    };
-    tokio::time::timeout(WAIT_TIMEOUT, wait).await.expect("the shard has a leader")
+    wait_for("a leader", async || find()).await
 }
 
 /// A UUIDv7 with the current time.
@@ -244,14 +233,13 @@ impl Raw {
                 }
             }
         };
-        tokio::time::timeout(WAIT_TIMEOUT, read).await.expect("an answer within 20 s")
+        within_timeout("a frame", read).await
     }
 
     /// Returns the next bytes received, or `None` if the server has closed the connection.
     pub async fn raw_bytes(&mut self) -> Option<Vec<u8>> {
         let mut bytes = vec![0; 4096];
-        let read =
-            tokio::time::timeout(WAIT_TIMEOUT, self.stream.read(&mut bytes)).await.expect("something within 20 s");
+        let read = within_timeout("bytes from the peer", self.stream.read(&mut bytes)).await;
         read.ok().filter(|count| *count > 0).map(|count| bytes[..count].to_vec())
     }
 

@@ -5,13 +5,14 @@ use std::io;
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
+use skein_test_support::within_timeout;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tungstenite::protocol::{CloseFrame, Role};
 use tungstenite::{Message, WebSocket};
 
 use super::http::{Answer, read_response};
-use super::{Raw, Stream, WAIT_TIMEOUT};
+use super::{Raw, Stream};
 
 /// The header that asks for the JSON subprotocol.
 pub const JSON_SUBPROTOCOL: &str = "Sec-WebSocket-Protocol: other, skein.json.v1\r\n";
@@ -68,7 +69,7 @@ impl WebSocketClient {
 
     /// Waits for the next message.
     pub async fn receive(&mut self) -> Message {
-        tokio::time::timeout(WAIT_TIMEOUT, self.next()).await.expect("a message in time").expect("an open WebSocket")
+        within_timeout("a WebSocket message", self.next()).await.expect("an open WebSocket")
     }
 
     pub async fn receive_json(&mut self) -> Value {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use logstore::id::{HistoryId, NodeId};
+use skein_test_support::Authority;
 use tokio::net::TcpListener;
 
-use super::authority::Authority;
 use super::issue_tls;
 use crate::raft::transport::Transport;
 use crate::rpc::{
@@ -133,7 +133,7 @@ async fn peers_learn_that_a_node_avoids_leadership() {
 
 #[tokio::test]
 async fn a_join_reaches_the_handler_with_the_certified_node_and_a_founder_gets_the_bootstrap_answer() {
-    let (authority, mut one) = (Authority::new(), plan(1).await);
+    let (authority, mut one) = (Authority::generate(), plan(1).await);
     one.entry.address = one.listener.local_addr().unwrap().to_string();
     let (address, peers) = (one.entry.address.clone(), list(0, &[&one]));
     let [ca, cert, key] = authority.issue_for(&[&PeerTls::name_of(NodeId(1)), "127.0.0.1"]);

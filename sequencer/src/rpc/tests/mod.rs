@@ -6,6 +6,7 @@ use logstore::id::{HistoryId, NodeId};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use skein_test_support::Authority;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -14,10 +15,7 @@ use super::{ClusterIdentity, ClusterNode, NodeIdAllocator, PeerTls, Peering, Req
 use crate::rpc::Replicas;
 use crate::{Level, SystemClock};
 
-mod authority;
 mod changing_peers;
-
-use authority::Authority;
 
 fn issue_tls(authority: &Authority, node: u64) -> PeerTls {
     let [ca, cert, key] = authority.issue(&PeerTls::name_of(NodeId(node)));
@@ -67,7 +65,7 @@ fn identity_of(address: &str, node: u64, tls: Option<PeerTls>) -> ClusterIdentit
 
 #[tokio::test]
 async fn a_node_with_its_own_certificate_is_accepted() {
-    let authority = Authority::new();
+    let authority = Authority::generate();
     let called = TestServer::start_with_tls(Some(issue_tls(&authority, 1))).await;
     assert_eq!(called.send_hello_as(2, Some(issue_tls(&authority, 2))).await, "taken");
 }
@@ -86,7 +84,7 @@ async fn only_a_call_from_a_cluster_member_raises_the_format_level_of_the_called
 
 #[tokio::test]
 async fn a_wrong_or_missing_certificate_is_refused_with_a_reason() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let (authority, other) = (Authority::generate(), Authority::generate());
     let called = TestServer::start_with_tls(Some(issue_tls(&authority, 1))).await;
     let another_cluster = called.send_hello_as(2, Some(issue_tls(&other, 2))).await;
     assert!(another_cluster.contains("is not valid for node-1.skein"), "{another_cluster}");
@@ -98,7 +96,7 @@ async fn a_wrong_or_missing_certificate_is_refused_with_a_reason() {
 
 #[tokio::test]
 async fn a_server_with_another_nodes_identity_is_refused() {
-    let authority = Authority::new();
+    let authority = Authority::generate();
     let called = TestServer::start_with_tls(Some(issue_tls(&authority, 3))).await;
     let refused = called.send_hello_as(2, Some(issue_tls(&authority, 2))).await;
     assert!(refused.contains("is not valid for node-1.skein"), "{refused}");
@@ -107,14 +105,14 @@ async fn a_server_with_another_nodes_identity_is_refused() {
 #[tokio::test]
 async fn a_node_with_certificates_refuses_a_plaintext_peer() {
     let called = TestServer::start_with_tls(None).await;
-    let refused = called.send_hello_as(2, Some(issue_tls(&Authority::new(), 2))).await;
+    let refused = called.send_hello_as(2, Some(issue_tls(&Authority::generate(), 2))).await;
     assert!(refused.contains("the peer does not use TLS"), "{refused}");
 }
 
 /// The caller has only the CA certificate, which is public.
 #[tokio::test]
 async fn the_handshake_fails_without_a_client_certificate() {
-    let authority = Authority::new();
+    let authority = Authority::generate();
     let called = TestServer::start_with_tls(Some(issue_tls(&authority, 1))).await;
     let mut roots = RootCertStore::empty();
     let [ca, ..] = authority.issue("nobody");

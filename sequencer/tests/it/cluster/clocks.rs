@@ -7,10 +7,10 @@ use logstore::id::{HistoryId, NodeId, TimeMs};
 use logstore::io::faulty::FaultyDisk;
 use logstore::{Journal, JournalOptions};
 use sequencer::{Clock, ClusterNode, Peering, Sequencer, SequencerOptions, SystemClock};
+use skein_test_support::{wait_for, within_timeout};
 use tokio::net::TcpListener;
-use tokio::time::timeout;
 
-use crate::world::{WAIT_TIMEOUT, options, until};
+use crate::world::options;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -48,20 +48,23 @@ async fn start_three_nodes() -> Vec<Node> {
     }
     let peering = |node| Peering { cluster: HistoryId(7), node, nodes: nodes.clone(), tls: None };
     let starts = nodes.iter().zip(listeners).map(|(node, listener)| start_node(peering(node.node), listener));
-    timeout(WAIT_TIMEOUT, futures::future::join_all(starts)).await.unwrap()
+    within_timeout("the nodes to start", futures::future::join_all(starts)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_wrong_clock_transfers_leadership_and_uses_the_cluster_time() {
     let nodes = start_three_nodes().await;
-    until("all know of the others' clocks", || nodes.iter().all(|node| node.sequencer.clock_off_ms().is_some())).await;
+    wait_for("all nodes to know their clock offset", async || {
+        nodes.iter().all(|node| node.sequencer.clock_off_ms().is_some())
+    })
+    .await;
     let leads = |node: &Node| node.sequencer.shards()[0].leads();
-    until("somebody leads", || nodes.iter().any(leads)).await;
+    wait_for("a leader", async || nodes.iter().any(leads)).await;
     let wrong = nodes.iter().find(|node| leads(node)).unwrap();
     wrong.clock.0.store(HOUR_MS, Ordering::Relaxed);
     assert!(wrong.sequencer.clock_off_ms().unwrap() > HOUR_MS as i64 / 2, "it is known before anybody is asked again");
     assert!(wrong.sequencer.clock().now().0 < SystemClock.now().0 + HOUR_MS / 2);
-    until("another one leads", || !leads(wrong) && nodes.iter().any(leads)).await;
+    wait_for("another leader", async || !leads(wrong) && nodes.iter().any(leads)).await;
     for node in nodes {
         node.sequencer.shutdown().await;
         node.journal.close();

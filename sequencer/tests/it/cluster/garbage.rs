@@ -5,9 +5,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use logstore::id::{LogId, LogIndex, NodeId, ShardId, Term};
 use logstore::{Entry, EntryKind};
+use skein_test_support::within_timeout;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
@@ -15,7 +15,6 @@ use tonic::{Request, Status};
 
 use super::raw::RawBytesCodec;
 use super::{CLUSTER_HISTORY_ID, Cluster};
-use crate::world::WAIT_TIMEOUT;
 
 const APPEND_PATH: &str = "/skein.Peer/Append";
 const STREAMING_RPC_PATHS: [&str; 3] = [APPEND_PATH, "/skein.Peer/Beats", "/skein.Peer/Proposals"];
@@ -69,7 +68,7 @@ impl Impostor {
     async fn call(&self, path: &'static str, message: Bytes) -> Result<Bytes, Status> {
         let mut grpc = self.grpc().await;
         let answered = grpc.unary(self.request(message), PathAndQuery::from_static(path), RawBytesCodec);
-        timeout(WAIT_TIMEOUT, answered).await.unwrap().map(|answer| answer.into_inner())
+        within_timeout("a response", answered).await.map(|answer| answer.into_inner())
     }
 
     /// Returns all responses until the stream ends.
@@ -82,7 +81,7 @@ impl Impostor {
                 Err(refused) => vec![Err(refused)],
             }
         };
-        timeout(WAIT_TIMEOUT, answered).await.unwrap()
+        within_timeout("a response", answered).await
     }
 }
 
@@ -140,7 +139,7 @@ async fn appends_that_no_leader_could_send_are_refused() {
     let cluster = Cluster::start().await;
     let group = cluster.create_group(1).await;
     cluster.assert_converged().await;
-    let leader = cluster.leader_index(group);
+    let leader = cluster.leader_index(group).await;
     let hit = (leader + 1) % 3;
     let (shard, status) = (cluster.nodes[leader].shard(group).id(), cluster.nodes[leader].shard(group).status());
     let id = |term, ahead| LogId { term: Term(term), leader: NodeId(0), index: LogIndex(status.last_index.0 + ahead) };

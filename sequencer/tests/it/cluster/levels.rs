@@ -1,10 +1,10 @@
 //! Tests of storage format levels (versions) in a three-node cluster.
 
 use sequencer::{Level, Outcome, Refusal, Sequencer};
+use skein_test_support::wait_for;
 
 use super::{Cluster, Node};
 use crate::shard::levels::level_2_command;
-use crate::world::until;
 
 fn sequencer(node: &Node) -> &Sequencer {
     &node.up.as_ref().unwrap().0
@@ -39,7 +39,7 @@ async fn a_node_that_was_down_gets_the_format_level_from_transferred_segments() 
     let shard = cluster.nodes[0].shard(group).id();
     let is_purged =
         |journal: &logstore::Journal| journal.shard_log(shard).purged.is_some_and(|id| id.index >= raised_at);
-    until("the entry of the level is purged", || journals.iter().all(is_purged)).await;
+    wait_for("the entry of the level to be purged", async || journals.iter().all(is_purged)).await;
     cluster.nodes[2].start().await;
     cluster.assert_converged().await;
     assert_eq!(sequencer(&cluster.nodes[2]).level(), Level::NEWEST);

@@ -8,19 +8,17 @@ mod raw;
 mod snapshots;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use logstore::id::{ConversationId, HistoryId, NodeId, SeqId, UserId};
 use logstore::{Journal, JournalOptions};
 use sequencer::{
     ClusterNode, Command, Error, Outcome, PeerTls, Peering, Sequencer, SequencerOptions, Shard, Stored, SystemClock,
 };
+use skein_test_support::{Authority, reserve_port, wait_for, within_timeout};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
 
-use crate::authority::Authority;
-use crate::world::{WAIT_TIMEOUT, copy, id_now, options, stored, text, until};
+use crate::world::{commit, copy, id_now, options, stored, text};
 
 const CLUSTER_HISTORY_ID: HistoryId = HistoryId(0x1234_5678_9abc);
 
@@ -75,15 +73,7 @@ impl Node {
         // An election may be in progress. A send that is not part of an ordered pipeline can be retried with the same
         // id.
         let send = text(conversation, 1, body);
-        let sent = async {
-            loop {
-                match self.shard(conversation).execute(Command::Send(send.clone())).await {
-                    Ok(outcome) => return stored(&outcome),
-                    Err(_) => sleep(Duration::from_millis(50)).await,
-                }
-            }
-        };
-        timeout(WAIT_TIMEOUT, sent).await.unwrap()
+        stored(&commit(self.shard(conversation), Command::Send(send)).await)
     }
 
     async fn read_message_bodies(&self, conversation: ConversationId) -> Vec<String> {
@@ -108,7 +98,7 @@ impl Cluster {
         let mut listeners = Vec::new();
         let mut nodes = Vec::new();
         for n in 1..=3u64 {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let listener = TcpListener::bind(reserve_port()).await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
             nodes.push(ClusterNode { node: NodeId(n), address, key: u128::from(n) });
             listeners.push(listener);
@@ -136,7 +126,7 @@ impl Cluster {
     async fn start_nodes(mut self, listeners: Vec<TcpListener>) -> Cluster {
         let cluster = &mut self;
         let starts = cluster.nodes.iter_mut().zip(listeners).map(|(node, listener)| node.start_on(listener));
-        for started in timeout(WAIT_TIMEOUT, futures::future::join_all(starts)).await.unwrap() {
+        for started in within_timeout("the nodes to start", futures::future::join_all(starts)).await {
             started.unwrap();
         }
         self
@@ -151,25 +141,25 @@ impl Cluster {
             name: "three".to_string(),
             members: vec![UserId(2)],
         };
-        let made = self.nodes[0].shard(group).execute(command).await.unwrap();
+        let made = commit(self.nodes[0].shard(group), command).await;
         assert!(matches!(made, Outcome::Group { .. }), "{made:?}");
         group
     }
 
-    fn leader_index(&self, conversation: ConversationId) -> usize {
+    async fn leader_index(&self, conversation: ConversationId) -> usize {
         let leads = |node: &Node| node.up.is_some() && node.shard(conversation).leads();
-        self.nodes.iter().position(leads).unwrap()
+        wait_for("a leader", async || self.nodes.iter().position(leads)).await
     }
 
     /// Seals every shard, and waits until all running nodes have the segment.
     async fn seal_all(&self) {
         let up = || self.nodes.iter().filter_map(|node| node.up.as_ref());
         for shard in up().next().unwrap().0.shards() {
-            let seals = timeout(WAIT_TIMEOUT, shard.seal()).await.unwrap().unwrap();
+            let seals = within_timeout("the seal", shard.seal()).await.unwrap();
             for (sequencer, _) in up() {
                 let replica = sequencer.shard(shard.id()).unwrap();
                 let is_sealed = || replica.read(|_, records| records.sealed().manifest().last().0 >= seals);
-                until("everybody has the segment", is_sealed).await;
+                wait_for("every node to have the segment", async || is_sealed()).await;
             }
         }
     }
@@ -180,7 +170,7 @@ impl Cluster {
         for shard in up[0].0.shards() {
             let of = |sequencer: &Arc<Sequencer>| sequencer.shard(shard.id()).unwrap().clone();
             let are_level = || up.iter().all(|(sequencer, _)| of(sequencer).applied() == shard.applied());
-            until("all have applied the same", are_level).await;
+            wait_for("all nodes to apply the same entries", async || are_level()).await;
             let digest = |sequencer: &Arc<Sequencer>| of(sequencer).status_with_digest().unwrap().digest;
             assert!(up.iter().all(|(sequencer, _)| digest(sequencer) == digest(&up[0].0)));
         }
@@ -194,7 +184,7 @@ impl Cluster {
         is_current: bool,
     ) {
         let shard = self.nodes[node].shard(conversation);
-        until("it is current, or not any more", || shard.is_current() == is_current).await;
+        wait_for("the replica to become current or stale", async || shard.is_current() == is_current).await;
     }
 
     async fn stop(mut self) {
@@ -228,7 +218,7 @@ async fn a_shard_survives_its_leader_and_the_old_leader_catches_up() {
     let mut cluster = Cluster::start().await;
     let group = cluster.create_group(1).await;
     cluster.nodes[0].send(group, "before".to_string()).await;
-    let leader = cluster.leader_index(group);
+    let leader = cluster.leader_index(group).await;
     cluster.nodes[leader].stop().await;
     let other = (leader + 1) % 3;
     cluster.nodes[other].send(group, "without".to_string()).await;
@@ -283,7 +273,7 @@ async fn a_foreign_node_is_refused_with_a_reason_and_changes_nothing() {
     for (peering, expected) in cases {
         let mut node = Node { dir: tempfile::tempdir().unwrap(), peering, up: None };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let error = timeout(WAIT_TIMEOUT, node.start_on(listener)).await.unwrap().unwrap_err();
+        let error = within_timeout("the node to start or fail", node.start_on(listener)).await.unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
     cluster.assert_converged().await;
@@ -317,7 +307,7 @@ async fn a_node_down_for_three_seals_catches_up_from_segments() {
         let shards = journal.shards();
         shards.into_iter().all(|shard| journal.shard_log(shard).purged.is_some())
     };
-    until("the journals let go", || journals.iter().all(let_go)).await;
+    wait_for("the journals to purge entries", async || journals.iter().all(let_go)).await;
     cluster.nodes[2].start().await;
     cluster.nodes[2].send(groups[0], "again".to_string()).await;
     cluster.assert_converged().await;
@@ -350,7 +340,7 @@ async fn the_journal_keeps_entries_for_a_node_that_is_briefly_down() {
         let last = journal.last_index(shard);
         drop(journal);
         cluster.nodes[0].send(group, "away".to_string()).await;
-        let leader = &cluster.nodes[cluster.leader_index(group)];
+        let leader = &cluster.nodes[cluster.leader_index(group).await];
         let term = leader.shard(group).status().term;
         for round in 0..3 {
             cluster.nodes[0].send(group, round.to_string()).await;
@@ -370,7 +360,7 @@ async fn the_journal_keeps_entries_for_a_node_that_is_briefly_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_with_certificates_works_and_refuses_outsiders() {
-    let authority = Authority::new();
+    let authority = Authority::generate();
     let cluster = Cluster::start_with_tls(&authority).await;
     let group = cluster.create_group(1).await;
     for n in 0..9 {
@@ -378,14 +368,14 @@ async fn a_cluster_with_certificates_works_and_refuses_outsiders() {
     }
     let third = cluster.nodes[2].peering.clone();
     let cases = [
-        (Some(tls_config_for(&Authority::new(), NodeId(3))), "is not valid for node-"),
+        (Some(tls_config_for(&Authority::generate(), NodeId(3))), "is not valid for node-"),
         (Some(tls_config_for(&authority, NodeId(2))), "the certificate is not valid for node-3.skein"),
         (None, "the peer uses TLS, but this node does not"),
     ];
     for (tls, expected) in cases {
         let mut node = Node { dir: tempfile::tempdir().unwrap(), peering: Peering { tls, ..third.clone() }, up: None };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let error = timeout(WAIT_TIMEOUT, node.start_on(listener)).await.unwrap().unwrap_err();
+        let error = within_timeout("the node to start or fail", node.start_on(listener)).await.unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
     cluster.assert_converged().await;

@@ -13,10 +13,10 @@ use sequencer::{
     AccountSeed, Command, ContactChange, FriendStep, GroupEdit, GroupEdited, Outcome, People, Sequencer,
     SequencerOptions, SystemClock,
 };
-use tokio::time::timeout;
+use skein_test_support::{TIMEOUT, wait_for};
 
 use super::{CLUSTER_HISTORY_ID, Cluster};
-use crate::world::{WAIT_TIMEOUT, id_now, options, until};
+use crate::world::{commit, id_now, options};
 
 const USER_PAIR_COUNT: u64 = 12;
 const SNAPSHOT_COUNT: usize = 6;
@@ -102,23 +102,14 @@ impl UserPair {
 /// Executes a command, retrying through elections. If a retry applies the command twice, the second attempt may be
 /// refused, which changes nothing.
 async fn execute(node: &Sequencer, place: ConversationId, command: Command) -> Outcome {
-    let answered = async {
-        loop {
-            if let Ok(outcome) = node.shard_of(place).execute(command.clone()).await {
-                return outcome;
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(3 * WAIT_TIMEOUT, answered).await.unwrap()
+    commit(node.shard_of(place), command).await
 }
 
 async fn register(node: &Sequencer, name: String) -> UserId {
     let home = name_home(&name);
     let claim = Command::ClaimName { name, looks: Vec::new(), seed: AccountSeed::default(), request: id_now() };
     let Outcome::Claimed { user, .. } = execute(node, home, claim).await else { panic!("the name is taken") };
-    let created =
-        node.shard_of(ConversationId::system(user)).wait_for(WAIT_TIMEOUT, |state| state.user(user).map(drop));
+    let created = node.shard_of(ConversationId::system(user)).wait_for(TIMEOUT, |state| state.user(user).map(drop));
     created.await.unwrap();
     user
 }
@@ -137,7 +128,7 @@ async fn wait_for_cross_shard_delivery(node: &Sequencer) {
     // Check all shards twice, because a cross-shard message (an effect) may cause another one in a shard that was
     // already checked.
     for _ in 0..2 {
-        until("all effects arrive", is_idle).await;
+        wait_for("all effects to arrive", async || is_idle()).await;
     }
 }
 
@@ -170,12 +161,13 @@ async fn friend_requests_blocks_and_invitations_are_applied_on_both_shards_after
     let pairs = join_all((0..USER_PAIR_COUNT).map(|number| UserPair::register(&nodes[0], number))).await;
     wait_for_cross_shard_delivery(&nodes[0]).await;
     for (place, heir) in nodes.iter().take(2).enumerate() {
-        while !heir.shards()[place].leads() {
+        wait_for("the leadership transfer", async || {
             for node in nodes.iter().filter(|node| node.shards()[place].leads()) {
                 let _ = node.shards()[place].hand_over(NodeId(place as u64 + 1)).await;
             }
-            tokio::task::yield_now().await;
-        }
+            heir.shards()[place].leads()
+        })
+        .await;
     }
     let is_done = AtomicBool::new(false);
     let traffic = join_all(pairs.iter().map(async |pair| {
@@ -187,7 +179,7 @@ async fn friend_requests_blocks_and_invitations_are_applied_on_both_shards_after
         let mut cuts = Vec::new();
         for node in nodes.iter().cycle().take(SNAPSHOT_COUNT) {
             let begun = pairs[0].rounds.load(Ordering::Relaxed);
-            until("the traffic goes on", || pairs[0].rounds.load(Ordering::Relaxed) > begun + 1).await;
+            wait_for("more traffic", async || pairs[0].rounds.load(Ordering::Relaxed) > begun + 1).await;
             cuts.push(node.cut(false).await.unwrap().sealed().await.unwrap());
         }
         is_done.store(true, Ordering::Relaxed);

@@ -4,39 +4,26 @@ mod health;
 mod repair;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use logstore::id::{ConversationId, NodeId, SeqId, UserId};
 use logstore::io::faulty::FaultyDisk;
 use logstore::{Journal, JournalOptions, Manifest};
 use sequencer::{ClusterNode, Command, NodeHealth, Outcome, Peering, Sequencer, SequencerOptions, Shard, SystemClock};
+use skein_test_support::{reserve_port, wait_for, within_timeout};
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
 
-use crate::world::{id_now, options, text};
-
-/// Detecting a slow disk, and returning a leadership, each take several seconds by design.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::world::{commit, id_now, options, text};
 
 fn group() -> ConversationId {
     ConversationId::group(1)
-}
-
-/// Waits until the condition holds.
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// Runs a scrub, and returns the node's health once every finding is repaired or has failed to be.
 async fn scrub(sequencer: &Sequencer, node: NodeId) -> NodeHealth {
     sequencer.start_scrub(node).await.unwrap();
     let is_done = |health: NodeHealth| !health.is_scrubbing && health.corrupt_segments == health.unrepaired_segments;
-    until("the scrub ends", || is_done(sequencer.health())).await;
+    wait_for("the scrub to end", async || is_done(sequencer.health())).await;
     sequencer.health()
 }
 
@@ -62,7 +49,7 @@ impl Node {
             SequencerOptions { node: self.peering.node, shards: self.shards, block_cache_bytes: 0, ..options() };
         let opened =
             Sequencer::open_among(options, self.peering.clone(), listener, journal.clone(), Arc::new(SystemClock));
-        self.up = Some((timeout(TIMEOUT, opened).await.unwrap().unwrap(), journal));
+        self.up = Some((within_timeout("the node to start or fail", opened).await.unwrap(), journal));
     }
 
     async fn stop(&mut self) {
@@ -94,15 +81,7 @@ impl Node {
 
     /// Commits a command, retrying during elections.
     async fn execute(&self, command: Command) -> Outcome {
-        let committed = async {
-            loop {
-                match self.shard().execute(command.clone()).await {
-                    Ok(outcome) => return outcome,
-                    Err(_) => sleep(Duration::from_millis(50)).await,
-                }
-            }
-        };
-        timeout(TIMEOUT, committed).await.unwrap()
+        commit(self.shard(), command).await
     }
 }
 
@@ -121,7 +100,7 @@ impl Cluster {
     async fn with_shards(shards: u16) -> Cluster {
         let (mut listeners, mut members) = (Vec::new(), Vec::new());
         for number in 1..=3u64 {
-            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let listener = TcpListener::bind(reserve_port()).await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
             members.push(ClusterNode { node: NodeId(number), address, key: u128::from(number) });
             listeners.push(listener);
@@ -151,7 +130,7 @@ impl Cluster {
         self.nodes[0].execute(Command::Seal).await;
         let seals = self.nodes[0].shard().read(|state, _| state.generation() - 1);
         for node in self.nodes.iter().filter(|node| node.up.is_some()) {
-            until("every node has the segment", || node.manifest().last().0 >= seals).await;
+            wait_for("every node to have the segment", async || node.manifest().last().0 >= seals).await;
         }
     }
 

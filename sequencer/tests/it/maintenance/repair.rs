@@ -9,8 +9,9 @@ use logstore::io::faulty::{FaultyDisk, Operation, Survives};
 use logstore::segment::Level;
 use sequencer::store::cache::StateCache;
 use sequencer::{Command, Error, SequencerOptions};
+use skein_test_support::wait_for;
 
-use super::{Cluster, Node, group, scrub, until};
+use super::{Cluster, Node, group, scrub};
 use crate::world::{World, options, text};
 
 const SHARD_DIR: &str = "segments/00000";
@@ -29,11 +30,11 @@ async fn assert_intact(cluster: &Cluster, node: usize) {
     let node = &cluster.nodes[node];
     assert_eq!(node.read().await.unwrap(), cluster.sent);
     assert_eq!(node.scrub().await.scrub_findings, 0);
-    until("no temporary file is left", || temporary_files(&node.disk).is_empty()).await;
+    wait_for("temporary files to be removed", async || temporary_files(&node.disk).is_empty()).await;
 }
 
 async fn until_repaired(node: &Node) {
-    until("no segment is quarantined", || node.sequencer().health().corrupt_segments == 0).await;
+    wait_for("the quarantine to end", async || node.sequencer().health().corrupt_segments == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,7 +50,7 @@ async fn a_running_node_repairs_what_reads_and_scrubs_find() {
     third.disk.fail_under(SHARD_DIR, Operation::Create, ErrorKind::StorageFull);
     third.disk.flip(&path, IN_FIRST_BLOCK, 1);
     assert_eq!(third.read().await.unwrap(), cluster.sent);
-    until("the failed repair is reported", || third.sequencer().health().unrepaired_segments == 1).await;
+    wait_for("the failed repair to be reported", async || third.sequencer().health().unrepaired_segments == 1).await;
     third.disk.heal();
     until_repaired(third).await;
     assert_eq!(third.disk.bytes(&path), intact);
@@ -136,7 +137,10 @@ async fn a_start_that_waits_for_a_repair_does_not_disturb_other_shards() {
     let [first, second, third] = &mut cluster.nodes[..] else { unreachable!() };
     let sealed = |node: &Node| node.sequencer().shards()[1].read(|_, records| records.sealed().manifest().clone());
     first.sequencer().shards()[1].seal().await.unwrap();
-    until("all have the segment", || [&*second, &*third].iter().all(|node| sealed(node).last().0 == 1)).await;
+    wait_for("the peers to have the segment", async || {
+        [&*second, &*third].iter().all(|node| sealed(node).last().0 == 1)
+    })
+    .await;
     let path = sealed(first).segments()[0].path();
     first.stop().await;
     first.disk.handle().remove(&path).unwrap();
@@ -168,7 +172,7 @@ async fn merge_on_peers(cluster: &mut Cluster, first: u64) {
     cluster.nodes[0].execute(merge_two(first)).await;
     cluster.add_segment().await;
     for node in &cluster.nodes[..2] {
-        until("the peers have merged", || has_merged(node, first)).await;
+        wait_for("the peers to have merged", async || has_merged(node, first)).await;
     }
 }
 
@@ -244,10 +248,10 @@ async fn an_erasure_waits_until_the_quarantined_file_is_deleted() {
 
     node.execute(Command::Erase { user: UserId(1) }).await;
     let is_pending = || node.shard().read(|state, _| !state.erasures().list().is_empty());
-    until("the segment is rewritten", || segment_path(node, 0) != path).await;
+    wait_for("the segment to be rewritten", async || segment_path(node, 0) != path).await;
     assert!(is_pending());
     drop(reader);
-    until("the erasure completes", || !is_pending()).await;
+    wait_for("the erasure to complete", async || !is_pending()).await;
     let names = node.disk.handle().list(SHARD_DIR).unwrap();
     assert!(!names.iter().any(|name| format!("{SHARD_DIR}/{name}").starts_with(&path)), "{names:?}");
     cluster.stop().await;
@@ -266,22 +270,22 @@ async fn a_standalone_node_reports_corruption_until_the_file_is_restored_and_reb
     }
     shard.execute(merge_two(1)).await.unwrap();
     shard.seal().await.unwrap();
-    until("there is a state store", || shard.read(|_, records| records.sealed().manifest().store_mark().0 > 0)).await;
+    wait_for("a state store", async || shard.read(|_, records| records.sealed().manifest().store_mark().0 > 0)).await;
     let sequencer = &world.sequencer;
 
     let store = StateCache::path(ShardId(0));
     disk.damage(&store, |bytes| bytes.fill(0xFF));
     assert_eq!(scrub(sequencer, NodeId(1)).await.scrub_findings, 1);
-    until("the store is rebuilt", || disk.bytes(&store).iter().any(|byte| *byte != 0xFF)).await;
+    wait_for("the store to be rebuilt", async || disk.bytes(&store).iter().any(|byte| *byte != 0xFF)).await;
 
     let path = shard.read(|_, records| records.sealed().segments()[0].path().to_owned());
     let backup = disk.bytes(&path);
     disk.flip(&path, IN_FIRST_BLOCK, 1);
     sequencer.schedule_scrubs(Some(Duration::from_millis(50)), 1 << 20);
-    until("a scheduled scrub finds it", || sequencer.health().unrepaired_segments == 1).await;
+    wait_for("a scheduled scrub to find the corruption", async || sequencer.health().unrepaired_segments == 1).await;
     assert!(shard.troubles().iter().any(|what| what.contains(&path)), "{:?}", shard.troubles());
     disk.handle().remove(&path).unwrap();
     disk.handle().create(&path).unwrap().write_at(&backup, 0).unwrap();
-    until("the restored file is used", || sequencer.health().corrupt_segments == 0).await;
+    wait_for("the restored file to be used", async || sequencer.health().corrupt_segments == 0).await;
     world.stop().await;
 }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use logstore::id::{ConversationId, SegmentOrdinal, SeqId};
 use sequencer::{Clock, Record, SequencerOptions, Shard};
+use skein_test_support::wait_for;
 
-use crate::world::{ManualClock, WAIT_TIMEOUT, World, id_at, options, text_with_id};
+use crate::world::{ManualClock, World, id_at, options, text_with_id, wait_for_compaction};
 
 /// The start time of the test clocks.
 pub const START_MS: u64 = 1_800_000_000_000;
@@ -63,8 +63,7 @@ impl Scenario {
 
     /// Waits until every planned segment merge has finished and the state store has applied its result.
     async fn wait_for_merges(&self) {
-        let deadline = Instant::now() + WAIT_TIMEOUT;
-        loop {
+        wait_for("the merges", async || {
             let done = self.shard().read(|state, records| {
                 let (manifest, spans) = (records.sealed().manifest(), state.layout().spans());
                 let has =
@@ -76,12 +75,9 @@ impl Scenario {
                 let last = known.last().map_or(SegmentOrdinal(0), |span| span.last);
                 known.iter().all(|span| has(span.first, span.last)) && manifest.store_mark() == last
             });
-            if done {
-                return;
-            }
-            assert!(Instant::now() < deadline, "not merged in time: {:?}", self.segment_counts());
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+            done.then_some(()).ok_or_else(|| self.segment_counts())
+        })
+        .await;
     }
 
     async fn restart(self) -> Scenario {
@@ -129,11 +125,7 @@ async fn an_operator_can_force_the_merge_of_an_idle_shard() {
     }
     let before = visible_fields(&story.read_all_records().await);
     story.shard().compact();
-    let deadline = Instant::now() + WAIT_TIMEOUT * 3;
-    while !story.shard().compact_plans().await.unwrap().is_empty() {
-        assert!(Instant::now() < deadline, "not merged in time: {:?}", story.shard().compact_plans().await);
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait_for_compaction(story.shard()).await;
     let (segments, merged, _) = story.segment_counts();
     assert!(merged >= 1 && segments <= 8, "{segments} segments, {merged} of them merged");
     assert_eq!(visible_fields(&story.read_all_records().await), before);

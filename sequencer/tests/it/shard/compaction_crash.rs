@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use logstore::id::{ConversationId, SegmentOrdinal, SeqId};
 use logstore::io::faulty::{FaultyDisk, Survives};
 use sequencer::{Clock, Outcome, Record, Send, SequencerOptions, Stored};
+use skein_test_support::wait_for;
 
 use crate::shard::compaction::{PAUSE_MS, START_MS};
-use crate::world::{ManualClock, WAIT_TIMEOUT, World, id_at, options, proposed, text_with_id};
+use crate::world::{ManualClock, World, id_at, options, proposed, text_with_id};
 
 const GENERATIONS: u64 = 5;
 /// Distance between the tested crash points. Testing every step would take minutes, so each run uses a different
@@ -82,15 +82,17 @@ async fn cut_power_after(base: &PreparedDisk, steps: u64, survives: Survives) ->
     let world = World::on_with_clock(&disk, options_with_merge_inputs(2), base.clock.clone()).await;
     disk.power_off_after(steps);
     world.shard_of(base.groups[0]).compact();
-    let deadline = Instant::now() + WAIT_TIMEOUT;
     let is_on = || disk.handle().list("segments").is_ok();
-    while is_on() && !is_settled(&world, base.groups[0]) {
+    wait_for(format!("the merge or the power loss at step {steps}"), async || {
+        if !is_on() || is_settled(&world, base.groups[0]) {
+            return true;
+        }
         if let Ok(read) = history(&world, base.groups).await {
             assert_eq!(visible_fields(&read), visible_fields(&base.history), "step {steps}, while it merges");
         }
-        assert!(Instant::now() < deadline, "step {steps}: not merged in time");
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+        false
+    })
+    .await;
     let went_off = !is_on();
     let crashed = disk.crash(survives);
     world.sequencer.shutdown().await;
@@ -107,11 +109,7 @@ async fn cut_power_after(base: &PreparedDisk, steps: u64, survives: Survives) ->
         assert_eq!(retried, [Ok(Outcome::Sent(Stored { duplicate: true, ..*place }))], "step {steps}");
     }
     world.shard_of(base.groups[0]).compact();
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while !is_settled(&world, base.groups[0]) {
-        assert!(Instant::now() < deadline, "step {steps}: what was begun is not ended");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait_for(format!("the merge after step {steps}"), async || is_settled(&world, base.groups[0])).await;
     assert_eq!(
         visible_fields(&history(&world, base.groups).await.unwrap()),
         visible_fields(&base.history),

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use logstore::BodyPlace;
@@ -12,11 +11,10 @@ use proptest::prelude::any;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use sequencer::{Command, Outcome, Recall, Record, SequencerOptions, Shard, Stored, TailStep};
+use skein_test_support::wait_for;
 
-use crate::world::{World, id_now, options, text};
+use crate::world::{World, id_now, options, text, wait_for_compaction};
 
-/// How long to wait for an erasure. It allows a busy machine to write and rewrite segments and to zero old files.
-const ERASURE_TIMEOUT: Duration = Duration::from_secs(60);
 const ERASED_USER: u64 = 12;
 
 /// 64 random bytes to search for later.
@@ -118,16 +116,11 @@ impl Scenario {
 
     async fn wait_for_erasure(&self) {
         let is_pending = |shard: &Shard| shard.read(|state, _| !state.erasures().list().is_empty());
-        self.wait_while("erased", || self.world.sequencer.shards().iter().any(|shard| is_pending(shard))).await;
-    }
-
-    async fn wait_while(&self, what: &str, mut is_unfinished: impl FnMut() -> bool) {
-        let deadline = Instant::now() + ERASURE_TIMEOUT;
-        while is_unfinished() {
-            let waits: Vec<_> = self.world.sequencer.shards().iter().map(|shard| shard.erasing_waits_for()).collect();
-            assert!(Instant::now() < deadline, "not {what} in time: {waits:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        wait_for("the erasure", async || {
+            let pending = self.world.sequencer.shards().iter().find(|shard| is_pending(shard));
+            pending.map_or(Ok(()), |shard| Err(shard.erasing_waits_for()))
+        })
+        .await;
     }
 
     /// The payloads still available to a log follower that starts at the beginning.
@@ -145,13 +138,9 @@ impl Scenario {
     }
 
     async fn compact(&self) {
-        let deadline = Instant::now() + ERASURE_TIMEOUT;
         for shard in self.world.sequencer.shards() {
             shard.seal_and_compact().await.unwrap();
-            while !shard.compact_plans().await.unwrap().is_empty() {
-                assert!(Instant::now() < deadline, "not compacted: {:?}", shard.compact_plans().await);
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            wait_for_compaction(shard).await;
         }
     }
 

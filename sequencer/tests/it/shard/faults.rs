@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId};
 use logstore::io::faulty::{FaultyDisk, Operation, Survives};
 use parking_lot::Mutex;
 use sequencer::{Outcome, ProposalError, Send, Stored};
+use skein_test_support::wait_for;
 
-use crate::world::{WAIT_TIMEOUT, World, options, propose, proposed, stored, text};
+use crate::world::{World, options, propose, proposed, stored, text};
 
 /// Sends to some groups until stopped, recording each acknowledgement as it arrives.
 async fn keep_sending(world: &World, groups: &[ConversationId], stop: Arc<AtomicBool>) -> Arc<Mutex<Acked>> {
@@ -72,7 +72,7 @@ async fn acknowledged_messages_survive_every_crash() {
     for survives in survivors {
         let stop = Arc::new(AtomicBool::new(false));
         let acked = keep_sending(&world, &groups, stop.clone()).await;
-        tokio::time::sleep(Duration::from_millis(150)).await;
+        wait_for("1,000 acknowledgements", async || acked.lock().places.len() >= 1000).await;
         let before = acked.lock().clone();
         let crashed = disk.crash(survives);
         stop.store(true, Ordering::Relaxed);
@@ -141,13 +141,6 @@ async fn a_full_disk_refuses_before_the_append_and_recovers_when_there_is_room()
     let read = shard.history(group, SeqId(taken), SeqId(taken), 1, 1 << 20).await.unwrap();
     assert_eq!(read.len(), 1, "a full disk is read");
     disk.heal();
-    let deadline = std::time::Instant::now() + WAIT_TIMEOUT;
-    let seq = loop {
-        match proposed(shard, send(), vec![]).remove(0) {
-            Ok(outcome) => break stored(&outcome).seq,
-            Err(why) => assert!(std::time::Instant::now() < deadline, "still {why:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    let seq = stored(&wait_for("a send to be accepted", async || proposed(shard, send(), vec![]).remove(0)).await).seq;
     assert_eq!(seq, SeqId(taken + 1), "what was refused took no seq_id");
 }

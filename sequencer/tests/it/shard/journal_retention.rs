@@ -1,14 +1,13 @@
 //! Tests that entries already written to segment files stay in the journal for future backups, but only while the
 //! journal has room.
 
-use std::time::{Duration, Instant};
-
 use logstore::JournalOptions;
 use logstore::id::{LogIndex, ShardId};
 use logstore::io::faulty::FaultyDisk;
 use sequencer::{Command, SequencerOptions, Shard};
+use skein_test_support::{TIMEOUT, wait_for};
 
-use crate::world::{WAIT_TIMEOUT, World, options, text};
+use crate::world::{World, options, text};
 
 const FILE_BYTES: u64 = 256 << 10;
 const RETAINED_JOURNAL_FILES_MAX: usize = 4;
@@ -42,15 +41,6 @@ async fn seal_all(world: &World) {
     }
 }
 
-/// Waits for a condition that a background task brings about.
-async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let begin = Instant::now();
-    while !condition().await {
-        assert!(begin.elapsed() < WAIT_TIMEOUT, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sealed_entries_are_retained_while_there_is_room_and_across_a_restart() {
     for keeps in [true, false] {
@@ -69,7 +59,7 @@ async fn sealed_entries_are_retained_while_there_is_room_and_across_a_restart() 
                 let all = shard.entries(LogIndex(0), shard.applied(), 1 << 20).await.unwrap();
                 assert_eq!(all.len() as u64, shard.applied().0);
             } else {
-                wait_until("let go", async || oldest_entry(&shard).await > Some(LogIndex(1))).await;
+                wait_for("old entries to be purged", async || oldest_entry(&shard).await > Some(LogIndex(1))).await;
             }
             world = world.restart().await;
             seal_all(&world).await;
@@ -96,7 +86,10 @@ async fn retained_entries_are_purged_oldest_first_and_an_idle_shard_blocks_nothi
             world.send(text(busy, 10, vec![n; 8 << 10])).await;
         }
         world.shard_of(busy).seal().await.unwrap();
-        wait_until("files in use", async || world.journal.usage().files <= RETAINED_JOURNAL_FILES_MAX).await;
+        wait_for("old journal files to be released", async || {
+            world.journal.usage().files <= RETAINED_JOURNAL_FILES_MAX
+        })
+        .await;
         let now = oldest_entry(world.shard_of(busy)).await.unwrap();
         assert!(now >= before, "round {round}");
         before = now;
@@ -105,7 +98,7 @@ async fn retained_entries_are_purged_oldest_first_and_an_idle_shard_blocks_nothi
     let kept = world.shard_of(busy).applied().0 - before.0;
     assert!(kept > 40, "a few files full of it are there: {kept}");
     let shard = world.sequencer.shard(resting).unwrap();
-    wait_until("the shard at rest", async || oldest_entry(shard).await > Some(LogIndex(1))).await;
+    wait_for("the idle shard's entries to be purged", async || oldest_entry(shard).await > Some(LogIndex(1))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -119,8 +112,7 @@ async fn an_erasure_does_not_wait_for_backups() {
         shard.execute(Command::Erase { user: logstore::id::UserId(11) }).await.unwrap();
     }
     for shard in world.sequencer.shards() {
-        let done =
-            shard.wait_for(WAIT_TIMEOUT, |_| shard.read(|state, _| state.erasures().list().is_empty()).then_some(()));
+        let done = shard.wait_for(TIMEOUT, |_| shard.read(|state, _| state.erasures().list().is_empty()).then_some(()));
         assert!(done.await.is_some(), "shard {}: {}", shard.id(), shard.erasing_waits_for());
     }
     assert!(oldest_entry(world.shard_of(group)).await > Some(LogIndex(2)), "no entry of then is left");

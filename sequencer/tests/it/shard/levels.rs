@@ -7,8 +7,9 @@ use logstore::{Entry, EntryKind, Journal, JournalOptions};
 use sequencer::{
     Batch, Command, Error, Level, Outcome, Proposal, Refusal, Sequencer, SequencerOptions, Shard, SystemClock,
 };
+use skein_test_support::within_timeout;
 
-use crate::world::{WAIT_TIMEOUT, World, options};
+use crate::world::{World, options};
 
 fn one_shard() -> SequencerOptions {
     SequencerOptions { shards: 1, ..options() }
@@ -87,7 +88,7 @@ async fn at_level_2_a_replica_stops_at_an_unknown_command_and_names_the_entry() 
     synced.recv().unwrap().unwrap();
 
     let opening = Sequencer::open(one_shard(), journal.clone(), Arc::new(SystemClock));
-    let refused = tokio::time::timeout(WAIT_TIMEOUT, opening).await.unwrap().err().unwrap().to_string();
+    let refused = within_timeout("the node to start or fail", opening).await.err().unwrap().to_string();
     assert!(refused.contains("install a newer skein") && refused.contains(&format!("entry {}", id.index)), "{refused}");
     journal.close();
 }

@@ -9,8 +9,9 @@ use logstore::id::{ConversationId, SeqId};
 use sequencer::{
     Clock, Command, MemoryBudget, MemoryUsage, Pressure, ProposalError, Send, SequencerOptions, SystemClock,
 };
+use skein_test_support::wait_for;
 
-use crate::world::{ManualClock, World, id_at, options, proposed, stored, text, text_with_id, until};
+use crate::world::{ManualClock, World, id_at, options, proposed, stored, text, text_with_id};
 
 fn memory_usage(world: &World) -> MemoryUsage {
     world.sequencer.memory_usage().unwrap()
@@ -37,7 +38,7 @@ async fn the_caches_of_all_shards_share_the_budget_and_evicted_messages_stay_rea
     }
     let total = || memory_usage(&world).parts().iter().map(|(_, bytes)| bytes).sum::<u64>();
     let has_measured_all = || memory_usage(&world).dedup >= 1_600 * 80;
-    until("25 MB of messages fit", || has_measured_all() && total() <= budget).await;
+    wait_for("memory use to fall within the budget", async || has_measured_all() && total() <= budget).await;
     assert!(world.journal.memory().cache_bytes <= budget / 4);
     assert_eq!(seal_count(&world), 0, "eviction was enough");
     for group in groups {
@@ -53,7 +54,7 @@ async fn unsealed_records_beyond_their_share_are_sealed_early() {
     world.sequencer.limit_memory(MemoryBudget::new(1 << 20));
     let group = world.group(1, &[1, 2]).await;
     send_all(&world, group, 5_000, 10);
-    until("they are sealed", || world.shard_of(group).status().unsealed_records < 4_000).await;
+    wait_for("the messages to be sealed", async || world.shard_of(group).status().unsealed_records < 4_000).await;
     assert_eq!(seal_count(&world), 1, "other shards are left alone");
     world.stop().await;
 }
@@ -68,8 +69,8 @@ async fn a_full_dedup_window_is_kept_and_refuses_messages_until_it_expires() {
     send_all(&world, group, 4_000, 10);
     world.sequencer.limit_memory(MemoryBudget::new(256 << 10));
 
-    until("it is sealed", || seal_count(&world) == 1 && shard.status().unsealed_records == 0).await;
-    until("it refuses", || {
+    wait_for("the shard to be sealed", async || seal_count(&world) == 1 && shard.status().unsealed_records == 0).await;
+    wait_for("sends to be refused", async || {
         memory_usage(&world).pressure == Pressure::Refusing && memory_usage(&world).unsealed < 1_000
     })
     .await;
@@ -82,7 +83,7 @@ async fn a_full_dedup_window_is_kept_and_refuses_messages_until_it_expires() {
     // Message ids expire only when the log's timestamp advances. No client writes here, so the background task that
     // enforces the memory budget must advance it.
     clock.0.fetch_add(130_000, Ordering::Relaxed);
-    until("the window is freed", || {
+    wait_for("the window to be freed", async || {
         memory_usage(&world).dedup == 0 && memory_usage(&world).pressure < Pressure::Refusing
     })
     .await;
@@ -100,7 +101,7 @@ async fn a_bursts_memory_is_released_even_without_memory_pressure() {
     let mut budget = MemoryBudget::new(1 << 30);
     budget.turnover = Duration::from_millis(500);
     world.sequencer.limit_memory(budget);
-    until("only the dedup window is left", || {
+    wait_for("only the dedup window to be left", async || {
         let MemoryUsage { dedup, unsealed, tails, journal_cache, .. } = memory_usage(&world);
         dedup > 0 && unsealed + tails + journal_cache < 10_000
     })
@@ -117,10 +118,13 @@ async fn the_last_few_records_of_a_burst_are_sealed_and_leave_the_cache() {
     let mut budget = MemoryBudget::new(1 << 30);
     budget.turnover = Duration::from_millis(500);
     world.sequencer.limit_memory(budget);
-    until("the burst is sealed", || memory_usage(&world).dedup > 0 && memory_usage(&world).unsealed < 10_000).await;
+    wait_for("the burst to be sealed", async || {
+        memory_usage(&world).dedup > 0 && memory_usage(&world).unsealed < 10_000
+    })
+    .await;
     let seals_before = seal_count(&world);
     send_all(&world, group, 100, 500);
-    until("the remainder is sealed", || {
+    wait_for("the remainder to be sealed", async || {
         seal_count(&world) > seals_before && memory_usage(&world).journal_cache < 10_000
     })
     .await;

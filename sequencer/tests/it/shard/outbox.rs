@@ -6,8 +6,9 @@ use logstore::id::{ConversationId, HistoryId, SegmentOrdinal, UserId};
 use sequencer::state::{Key, name_home};
 use sequencer::store::Row;
 use sequencer::{Command, Outcome, SequencerOptions};
+use skein_test_support::TIMEOUT;
 
-use crate::world::{WAIT_TIMEOUT, World, options, text};
+use crate::world::{World, options, text};
 
 impl World {
     async fn register(&self, name: &str) -> UserId {
@@ -39,7 +40,7 @@ async fn a_direct_conversation_opens_across_shards_and_carries_messages() {
         assert!(!matches!(opened, Outcome::Refused(_)), "{opened:?}");
         let conversation = ConversationId::direct(initiator, peer);
         let shard = world.shard_of(conversation);
-        let open = shard.wait_for(WAIT_TIMEOUT, |state| state.direct_state(conversation).filter(|row| row.is_open()));
+        let open = shard.wait_for(TIMEOUT, |state| state.direct_state(conversation).filter(|row| row.is_open()));
         assert!(open.await.is_some(), "{initiator} and {peer}");
         world.send(text(conversation, initiator.0, "hello")).await;
     }

@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use sequencer::{Clock, Command, GroupChange, Outcome, ProposalError, Refusal, Send, SequencerOptions, Stored};
+use skein_test_support::TIMEOUT;
 
-use crate::world::{
-    ManualClock, WAIT_TIMEOUT, World, id_at, options, propose, proposed, slot, stored, text, text_with_id,
-};
+use crate::world::{ManualClock, World, id_at, options, propose, proposed, slot, stored, text, text_with_id};
 
 /// Summarizes each result as a seq_id or a refusal.
 fn summarize(results: &[Result<Outcome, ProposalError>]) -> Vec<String> {
@@ -105,7 +104,7 @@ async fn later_messages_wait_for_an_earlier_message_with_an_old_id() {
         (0..10).map(|n| text_with_id(group, 10, format!("{n}"), id_at(TimeMs(hour_ago + n)))).collect();
     let first = propose(shard, old, (1..=10).map(|n| slot(7, 1, n)).collect());
     let second = propose(shard, text_messages(group, 3), (11..=13).map(|n| slot(7, 1, n)).collect());
-    let results = tokio::task::block_in_place(|| [first, second].map(|r| r.recv_timeout(WAIT_TIMEOUT).unwrap()));
+    let results = tokio::task::block_in_place(|| [first, second].map(|r| r.recv_timeout(TIMEOUT).unwrap()));
     assert_eq!(summarize(&results.concat()), (2..=14).map(|seq| seq.to_string()).collect::<Vec<_>>());
 }
 
@@ -236,6 +235,6 @@ async fn a_shard_seals_automatically_when_its_unsealed_data_is_large() {
     for _ in 0..20 {
         world.send(text(group, 10, vec![b'x'; 10_000])).await;
     }
-    let sealed = shard.wait_for(WAIT_TIMEOUT, |state| (state.generation() >= 3).then_some(()));
+    let sealed = shard.wait_for(TIMEOUT, |state| (state.generation() >= 3).then_some(()));
     assert!(sealed.await.is_some());
 }

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use logstore::id::{SeqId, ShardId, UserId};
 use sequencer::store::cache::StateCache;
 use sequencer::{Clock, Command, GroupEdit, GroupEdited, Level, Outcome, SequencerOptions};
+use skein_test_support::{TIMEOUT, within_timeout};
 
 use crate::shard::compaction::{PAUSE_MS, START_MS};
 use crate::world::{ManualClock, World, id_at, options};
 
 const NICKNAME: &str = "a nickname that occurs nowhere else";
-const ERASURE_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn holds_nickname(bytes: &[u8]) -> bool {
     bytes.windows(NICKNAME.len()).any(|window| window == NICKNAME.as_bytes())
@@ -38,12 +37,12 @@ async fn an_erased_nickname_is_hidden_at_once_and_removed_from_the_state_store()
             shard.seal().await.unwrap();
         }
     };
-    tokio::time::timeout(ERASURE_TIMEOUT, absorbed).await.expect("the store absorbs the row");
+    within_timeout("the state store to hold the row", absorbed).await;
 
     shard.execute(Command::Erase { user }).await.unwrap();
     let record = shard.history(group, SeqId(2), SeqId(2), 1, usize::MAX).await.unwrap().remove(0);
     assert_eq!(GroupEdited::decode(&record.body), Some(GroupEdited::Nicknamed { user, name: String::new() }));
-    let done = shard.wait_for(ERASURE_TIMEOUT, |state| state.erasures().list().is_empty().then_some(())).await;
+    let done = shard.wait_for(TIMEOUT, |state| state.erasures().list().is_empty().then_some(())).await;
     assert!(done.is_some(), "it waits for {}", shard.erasing_waits_for());
     assert!(!is_in_store());
 

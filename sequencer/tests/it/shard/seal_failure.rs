@@ -8,8 +8,9 @@ use logstore::JournalOptions;
 use logstore::id::{ConversationId, SeqId};
 use logstore::io::faulty::{FaultyDisk, Operation};
 use sequencer::{Error, ProposalError, SequencerOptions, Shard};
+use skein_test_support::{wait_for, within_timeout};
 
-use crate::world::{WAIT_TIMEOUT, World, options, proposed, text, until};
+use crate::world::{World, options, proposed, text};
 
 fn two_shards() -> SequencerOptions {
     SequencerOptions { shards: 2, ..options() }
@@ -38,7 +39,7 @@ async fn create_group_per_shard(world: &World) -> [ConversationId; 2] {
 }
 
 async fn seal_with_timeout(shard: &Arc<Shard>) -> sequencer::Result<u64> {
-    tokio::time::timeout(WAIT_TIMEOUT, shard.seal()).await.expect("a seal is answered")
+    within_timeout("the seal", shard.seal()).await
 }
 
 /// The file and offset of the bytes in the journal.
@@ -82,7 +83,7 @@ async fn corruption_during_a_seal_fails_its_waiters_and_blocks_nothing_else() {
 
     disk.flip(&path, offset, 1);
     assert!(seal_with_timeout(&shard).await.unwrap() >= 1, "a request triggers a retry");
-    until("all is well again", || shard.status().troubles.is_empty()).await;
+    wait_for("the shard to recover", async || shard.status().troubles.is_empty()).await;
     let records = shard.history(group, SeqId(1), SeqId(9), 9, usize::MAX).await.unwrap();
     assert_eq!(records.iter().map(|record| record.head.seq.0).collect::<Vec<_>>(), [1, 2, 3]);
     world.stop().await;
@@ -101,7 +102,7 @@ async fn a_transient_error_is_retried_without_failing_waiters() {
             let shard = shard.clone();
             async move { seal_with_timeout(&shard).await }
         });
-        until("the shard says what is wrong", || !shard.status().troubles.is_empty()).await;
+        wait_for("the shard to report the failure", async || !shard.status().troubles.is_empty()).await;
         assert!(!sealing.is_finished(), "{operation:?}");
         world.send(text(group, 10, "meanwhile")).await;
         disk.heal();
@@ -125,7 +126,7 @@ async fn a_sync_that_fails_while_sealing_stops_the_node() {
             let shard = world.shard_of(group).clone();
             async move { shard.seal().await }
         });
-        until("the journal takes no more", || world.journal.check_room(0).is_err()).await;
+        wait_for("the journal to refuse appends", async || world.journal.check_room(0).is_err()).await;
         world.sequencer.shutdown().await;
         assert!(sealing.await.unwrap().is_err(), "{operation:?}");
     }
@@ -154,7 +155,10 @@ async fn a_shard_that_cannot_be_sealed_accepts_writes_up_to_its_unsealed_limit_a
     assert_eq!(refused, ProposalError::NoSpace);
     assert!(accepted >= 70, "{accepted} are less than the bound");
     assert!(matches!(stuck.probe().await, Err(Error::Refused { why: ProposalError::NoSpace, .. })));
-    until("it says why", || stuck.status().troubles.iter().any(|what| what.contains("segments/"))).await;
+    wait_for("the shard to report the cause", async || {
+        stuck.status().troubles.iter().any(|what| what.contains("segments/"))
+    })
+    .await;
 
     // Write many times the journal's file capacity through the other shard.
     let (mut files_max, rounds) = (0, 40 * file_bytes as usize / 4000 / 20);
@@ -163,8 +167,10 @@ async fn a_shard_that_cannot_be_sealed_accepts_writes_up_to_its_unsealed_limit_a
         // The healthy shard has its own limit on data that is not yet in a segment file. Near that limit it writes a
         // segment, which makes room again.
         let neighbour = world.shard_of(other);
-        until("the neighbour takes more", || proposed(neighbour, sends.clone(), vec![]).iter().all(Result::is_ok))
-            .await;
+        wait_for("the other shard to accept sends", async || {
+            proposed(neighbour, sends.clone(), vec![]).iter().all(Result::is_ok)
+        })
+        .await;
         files_max = files_max.max(world.journal.usage().files);
     }
     let live_files = 300_000 / file_bytes as usize + 1;
@@ -176,7 +182,7 @@ async fn a_shard_that_cannot_be_sealed_accepts_writes_up_to_its_unsealed_limit_a
 
     disk.heal();
     seal_with_timeout(&stuck).await.unwrap();
-    until("it has caught up", || proposed(&stuck, message(group), vec![])[0].is_ok()).await;
+    wait_for("the shard to accept sends again", async || proposed(&stuck, message(group), vec![])[0].is_ok()).await;
     let world = world.restart().await;
     let stuck = world.shard_of(group);
     let records = stuck.history(group, SeqId(1), SeqId(u64::MAX), usize::MAX, usize::MAX).await.unwrap();
@@ -202,7 +208,10 @@ async fn a_shard_with_corrupt_acknowledged_entries_refuses_writes_and_the_disk_d
     let sends = || (0..20).map(|_| text(other, 10, vec![b'x'; 4000])).collect::<Vec<_>>();
     let mut files_max = 0;
     for round in 0.. {
-        until("the neighbour takes more", || proposed(neighbour, sends(), vec![]).iter().all(Result::is_ok)).await;
+        wait_for("the other shard to accept sends", async || {
+            proposed(neighbour, sends(), vec![]).iter().all(Result::is_ok)
+        })
+        .await;
         files_max = files_max.max(world.journal.usage().files);
         let found = world.journal.has_lost(shard.id());
         if found && disk.handle().list("journal").unwrap().iter().any(|name| name.ends_with(".rotten")) {
@@ -212,7 +221,10 @@ async fn a_shard_with_corrupt_acknowledged_entries_refuses_writes_and_the_disk_d
     }
     let aside = path.replace(".journal", ".rotten");
     for _ in 0..60 {
-        until("the neighbour takes more", || proposed(neighbour, sends(), vec![]).iter().all(Result::is_ok)).await;
+        wait_for("the other shard to accept sends", async || {
+            proposed(neighbour, sends(), vec![]).iter().all(Result::is_ok)
+        })
+        .await;
         files_max = files_max.max(world.journal.usage().files);
     }
     assert!(files_max <= 2 * held_files_max + 3, "{files_max} files are held back");

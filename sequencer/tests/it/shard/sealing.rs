@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs};
 use sequencer::{Clock, Outcome, ProposalError, Record, Refusal, SequencerOptions, Shard, Stored};
+use skein_test_support::wait_for;
 
 use crate::world::{ManualClock, World, id_at, open_error, options, proposed, slot, stored, text, text_with_id};
 
@@ -76,10 +76,7 @@ async fn the_journal_purges_sealed_entries_only_after_the_next_seal() {
     }
     let shard = world.shard_of(group);
     let first = || world.journal.shard_log(shard.id()).first.unwrap();
-    let deadline = std::time::Instant::now() + Duration::from_secs(10);
-    while first() <= sealed_at[1] && std::time::Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    wait_for("sealed entries to be purged", async || first() > sealed_at[1]).await;
     assert_eq!(first(), sealed_at[1].next(), "of {sealed_at:?}");
     let mut tail = shard.tail(LogIndex(sealed_at[1].0));
     assert!(

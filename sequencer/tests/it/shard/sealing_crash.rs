@@ -1,12 +1,11 @@
 //! Tests power loss at every step of moving journal entries to a segment file (sealing): freezing the state, writing
 //! the segment, renaming it, updating the manifest and purging the journal.
 
-use std::time::Duration;
-
 use logstore::id::{ConversationId, SeqId};
 use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::{JournalOptions, Refused};
 use sequencer::{Outcome, Record, Send, SequencerOptions, Stored};
+use skein_test_support::wait_for;
 
 use crate::world::{World, options, proposed, text};
 
@@ -24,11 +23,7 @@ async fn history(world: &World, conversation: ConversationId) -> Vec<Record> {
 /// Seals, unless the node stops from power loss. Returns whether the seal finished.
 async fn seal_or_stop(world: &World, conversation: ConversationId) -> bool {
     let shard = world.shard_of(conversation).clone();
-    let stopped = async {
-        while world.journal.check_room(0) != Err(Refused::Stopped) {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
+    let stopped = wait_for("the seal or the power loss", async || world.journal.check_room(0) == Err(Refused::Stopped));
     tokio::select! {
         sealed = shard.seal() => sealed.is_ok(),
         () = stopped => false,

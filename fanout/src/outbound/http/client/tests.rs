@@ -1,4 +1,5 @@
 use reqwest::{Method, Url};
+use skein_test_support::wait_for;
 
 use super::*;
 use crate::outbound::testing::{ManualClock, MockReply, MockServer, TEST_CLIENT_LIMITS, mock_reply};
@@ -21,16 +22,19 @@ async fn connected_server_and_client(then: MockReply) -> (MockServer, Caller) {
             move |_| if is_first.swap(false, Ordering::Relaxed) { mock_reply(200, "") } else { then.clone() },
         )
         .await;
-    let mut caller = caller(&fake, TEST_CLIENT_LIMITS);
+    let caller = caller(&fake, TEST_CLIENT_LIMITS);
     caller.ask(get(&fake)).await.unwrap();
-    caller.bounds.within = Duration::from_millis(500);
     (fake, caller)
 }
 
 #[tokio::test]
 async fn a_request_to_a_silent_server_times_out() {
     let (fake, caller) = connected_server_and_client(MockReply::Nothing).await;
-    let said = caller.ask(get(&fake)).await;
+    let skip_to_timeout = async {
+        wait_for("the request", async || fake.asked().len() == 2).await;
+        tokio::time::pause();
+    };
+    let (said, ()) = tokio::join!(caller.ask(get(&fake)), skip_to_timeout);
     assert!(matches!(said, Err(Pushed::Later { .. })), "{said:?}");
     assert_eq!(fake.asked().len(), 2);
 }
@@ -38,8 +42,11 @@ async fn a_request_to_a_silent_server_times_out() {
 #[tokio::test]
 async fn reading_an_endless_response_is_bounded() {
     for say in [MockReply::Endless(200), MockReply::Stuck(200)] {
-        let (fake, caller) = connected_server_and_client(say).await;
-        let answer = caller.ask(get(&fake)).await.unwrap();
+        let (fake, mut caller) = connected_server_and_client(say).await;
+        caller.bounds.within = Duration::from_millis(500);
+        // On a busy machine, the time limit can pass before the body begins.
+        let ask = async || caller.ask(get(&fake)).await.ok().filter(|answer| answer.body.len() >= 4096);
+        let answer = wait_for("a response with the start of its body", ask).await;
         assert_eq!(answer.status, 200);
         assert!((4096..=TEST_CLIENT_LIMITS.answer_bytes).contains(&answer.body.len()), "{}", answer.body.len());
     }

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use gateway::config::{Config, Size};
 use gateway::node::Node;
@@ -12,13 +11,8 @@ use skein_client::{
     ClientMsgId, Connection, ConversationId, Event, Greeting, MessageClock, Options, Outgoing, Record, SeqId,
     SessionOptions, Tokens,
 };
+use skein_test_support::{reserve_port, within_timeout};
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
-
-/// Awaits something that must happen, so that a test fails instead of hanging.
-pub async fn within_deadline<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(120), future).await.expect("the awaited event did not happen")
-}
 
 pub struct Server {
     pub address: String,
@@ -82,11 +76,8 @@ impl Server {
 
     /// Starts a client on the user's store that cannot reach any server.
     pub async fn start_offline_device(&self, name: &str) -> Device {
-        let not_listening = TcpSocket::new_v4().unwrap();
-        not_listening.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        let address = not_listening.local_addr().unwrap().to_string();
+        let address = reserve_port().to_string();
         let mut device = Device::start(&address, String::new(), &self.store_path(name));
-        device._reserved_port = Some(not_listening);
         device.wait_for_update(|update| matches!(update, Update::Event(Event::Offline { .. }))).await;
         device
     }
@@ -96,7 +87,6 @@ pub struct Device {
     pub client: Client,
     pub updates: Updates,
     pub store: Store,
-    _reserved_port: Option<TcpSocket>,
 }
 
 impl Device {
@@ -104,23 +94,23 @@ impl Device {
         let store = Store::open(path).unwrap();
         let options = SessionOptions { device: "test".into(), ..SessionOptions::default() };
         let (client, updates) = Client::start(server, options, Arc::new(token), store.clone());
-        Device { client, updates, store, _reserved_port: None }
+        Device { client, updates, store }
     }
 
     /// Stops the client, and waits until it has.
     pub async fn stop(mut self) {
         self.client.close();
-        while within_deadline(self.updates.next()).await.is_ok() {}
+        while within_timeout("the client to stop", self.updates.next()).await.is_ok() {}
     }
 
     pub async fn wait_for_update(&mut self, is_wanted: impl Fn(&Update) -> bool) {
-        while !is_wanted(&within_deadline(self.updates.next()).await.unwrap()) {}
+        while !is_wanted(&within_timeout("an update", self.updates.next()).await.unwrap()) {}
     }
 
     /// Checks the store after each update, until it meets the condition.
     pub async fn wait_until(&mut self, holds: impl Fn(&Store) -> bool) {
         while !holds(&self.store) {
-            within_deadline(self.updates.next()).await.unwrap();
+            within_timeout("an update", self.updates.next()).await.unwrap();
         }
     }
 

@@ -10,3 +10,7 @@ mod renewal;
 mod search;
 mod store_file;
 mod sync;
+
+/// The allocator of the `skein` binary. Some versions of glibc do not reuse the aligned 19 MiB of a password hash.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -6,20 +6,21 @@ use std::time::Duration;
 use gateway::config::Span;
 use skein_client::protocol::operation::Operation;
 use skein_client::{Event, Options, Outgoing, RefreshingTokens, Session, SessionOptions, Tokens};
+use skein_test_support::within_timeout;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-use crate::harness::{Server, within_deadline};
+use crate::harness::Server;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_renews_its_token_without_reconnecting() {
     let server = start_with_short_tokens().await;
     let (mut session, mut refreshed) = start_session(&server, &server.address).await;
     // A connection that does not renew the second token shows when that token, and so the first, has expired.
-    let second = within_deadline(refreshed.recv()).await.unwrap();
-    within_deadline(server.connect_with(second.access_token).await.closed()).await;
+    let second = within_timeout("a refreshed token", refreshed.recv()).await.unwrap();
+    within_timeout("the token to expire", server.connect_with(second.access_token).await.closed()).await;
 
     let events = send_and_collect_events(&mut session).await;
     assert_eq!(events.iter().filter(|event| matches!(event, Event::Online { .. })).count(), 1, "{events:?}");
@@ -34,7 +35,7 @@ async fn a_session_reconnects_if_the_server_cannot_renew_tokens() {
     let older_server = listener.local_addr().unwrap().to_string();
     let proxy = tokio::spawn(proxy_without_token_renewal(listener, server.address.clone()));
     let (mut session, _refreshed) = start_session(&server, &older_server).await;
-    while !matches!(within_deadline(session.next()).await.unwrap(), Event::Offline { .. }) {}
+    while !matches!(within_timeout("a disconnect", session.next()).await.unwrap(), Event::Offline { .. }) {}
 
     let events = send_and_collect_events(&mut session).await;
     assert!(events.iter().any(|event| matches!(event, Event::Online { .. })), "{events:?}");
@@ -62,7 +63,7 @@ async fn send_and_collect_events(session: &mut Session) -> Vec<Event> {
     sender.send(Outgoing::text(chat, "still here", sender.clock())).await.unwrap();
     let mut events = Vec::new();
     while !matches!(events.last(), Some(Event::Record(record)) if record.text() == Some("still here")) {
-        events.push(within_deadline(session.next()).await.unwrap());
+        events.push(within_timeout("a session event", session.next()).await.unwrap());
     }
     events
 }

@@ -3,8 +3,9 @@
 
 use skein_client::store::{Store, StoreError};
 use skein_client::{ConversationId, SeqId};
+use skein_test_support::within_timeout;
 
-use crate::harness::{Device, Server, new_text, post, within_deadline};
+use crate::harness::{Device, Server, new_text, post};
 
 #[test]
 fn a_file_that_is_not_a_store_of_this_release_is_refused_and_left_alone() {
@@ -102,7 +103,7 @@ async fn a_full_queue_refuses_further_messages() {
 
 async fn wait_for_failure(device: &mut Device) -> StoreError {
     loop {
-        if let Err(error) = within_deadline(device.updates.next()).await {
+        if let Err(error) = within_timeout("the store to fail", device.updates.next()).await {
             return error;
         }
     }
