@@ -14,7 +14,7 @@ pub fn has_programs(programs: &[&str]) -> bool {
     assert!(!is_required && !missing.contains('/'), "this test needs {missing}, which is not installed");
     // The test harness would hide the output of `eprintln!`, because the test passes.
     let thread = std::thread::current();
-    writeln!(std::io::stderr(), "skipped {}: {missing} is not installed", thread.name().unwrap_or("a test")).unwrap();
+    let _ = writeln!(std::io::stderr(), "skipped {}: {missing} is not installed", thread.name().unwrap_or("a test"));
     false
 }
 
