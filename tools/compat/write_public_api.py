@@ -1,72 +1,164 @@
-"""Prints Rust source that names every public item of the library crates, for `tools/tests/public_api/`.
+"""Prints Rust source that uses the whole public API of the client crates, for `tools/tests/public_api/`.
 
-    RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='-Z unstable-options --output-format json' cargo doc --workspace --lib --no-deps
-    python3 tools/compat/write_public_api.py target/doc > tools/tests/public_api/RELEASE.rs
+    RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='-Z unstable-options --output-format json' \\
+        cargo doc --lib --no-deps --all-features -p skein-ids -p skein-model -p skein-protocol -p skein-client
+    python3 tools/compat/write_public_api.py target/doc --except tools/tests/public_api/client_*.rs > new.rs
 
-With `--except FILE...`, lines that earlier releases have pinned are left out.
+Lines that the files after `--except` have pinned are left out. Name the result `client_MAJOR_MINOR.rs`, and include it
+in `client.rs`, which defines the macros.
 """
 
 import argparse
-import json
+import re
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
-Json = dict[str, Any]
+from rustdoc import Crate, Export, Json, Syntax, angled, exports, named_parameters, tagged
 
-CRATES = ["logstore", "sequencer", "fanout", "gateway"]
+CRATES = ["skein_ids", "skein_model", "skein_protocol", "skein_client"]
+# Traits that stable Rust cannot name, or that only reflect private fields.
+UNPINNED_TRAITS = set("Drop Freeze RefUnwindSafe StructuralPartialEq TrivialClone UnsafeUnpin UnwindSafe".split())
+NO_GENERICS: Json = {"params": [], "where_predicates": []}
+# Matches a type that has no public path, and therefore cannot appear in a signature.
+INFERRED = re.compile(r"(?<![\w'])_(?!\w)")
 
 
-class Crate:
-    """Walks the rustdoc JSON of one crate."""
+def pin_item(syntax: Syntax, path: str, item: Json) -> Iterator[str]:
+    match tagged(item["inner"]):
+        case "function", function:
+            yield pin_function(syntax, path, function, NO_GENERICS)
+        case (("constant" | "static"), constant):
+            yield f"constant!({path}: {syntax.type(constant['type'])});"
+        case "type_alias", alias:
+            yield f"same_type!({instance(path, alias)}, {syntax.type(alias['type'])});"
+        case "trait", trait:
+            yield from pin_trait(syntax, path, trait)
+        case (("struct" | "enum"), definition):
+            yield from pin_fields(syntax, path, definition)
+            blocks = [it["inner"]["impl"] for it in syntax.crate.items(definition["impls"])]
+            yield from pin_implementations(syntax, [it for it in blocks if it["trait"]])
+            for block in blocks:
+                if not block["trait"]:
+                    yield from pin_members(syntax, block)
 
-    def __init__(self, docs: Json) -> None:
-        self.index: dict[str, Json] = docs["index"]
-        self.root = self.index[str(docs["root"])]
 
-    def items(self, ids: list[int | None]) -> list[Json]:
-        return [self.index[str(id)] for id in ids if str(id) in self.index]
+def instance(path: str, definition: Json) -> str:
+    """Writes a type or trait with its own generic parameters as arguments."""
+    return path + angled([it["name"] for it in definition["generics"]["params"]])
 
-    def module(self, module: Json, path: str) -> Iterator[str]:
-        for item in self.items(module["inner"]["module"]["items"]):
-            export = item["inner"].get("use")
-            if export is None:
-                yield from self.item(item, f"{path}::{item['name']}")
-            elif export["is_glob"]:
-                yield from self.module(self.index[str(export["id"])], path)
-            elif targets := self.items([export["id"]]):
-                yield from self.item(targets[0], f"{path}::{export['name']}")
-            else:
-                yield f"use {path}::{export['name']} as _;"
 
-    def item(self, item: Json, path: str) -> Iterator[str]:
-        [(kind, inner)] = item["inner"].items()
-        yield f"use {path} as _;"
-        if kind == "module":
-            yield from self.module(item, path)
-        if kind == "enum" and inner["variants"]:
-            yield f"use {path}::{{{', '.join(it['name'] + ' as _' for it in self.items(inner['variants']))}}};"
-        if kind in ("struct", "enum") and not is_generic(inner):
-            yield from self.members(inner, path)
+def pin_fields(syntax: Syntax, path: str, definition: Json) -> Iterator[str]:
+    syntax = replace(syntax, self_type=instance(path, definition))
+    parameters = syntax.parameters(definition["generics"])
+    owner = f"[{parameters}] " * bool(parameters) + syntax.self_type
+    if fields := typed_fields(syntax, definition.get("kind", "unit")):
+        yield f"typed_fields!({owner} {{ {fields} }});"
+    for variant in syntax.crate.items(definition.get("variants", [])):
+        inner = variant["inner"]["variant"]
+        if fields := typed_fields(syntax, inner["kind"]):
+            yield f"variant!({path}::{variant['name']} {{ {fields} }});"
+        elif inner["discriminant"]:
+            yield f"const _: () = assert!({path}::{variant['name']} as i64 == {inner['discriminant']['value']});"
+        else:
+            yield f"constant!({path}::{variant['name']}: {path});"
 
-    def members(self, inner: Json, path: str) -> Iterator[str]:
-        """Fields, methods and constants. A generic function cannot be named without arguments for its parameters."""
-        shape = inner.get("kind")
-        fields = self.items(shape["plain"]["fields"]) if isinstance(shape, dict) and "plain" in shape else []
-        if fields:
-            yield f"fields!({path}: {' '.join(escaped(it['name']) for it in fields)});"
-        blocks = [it["inner"]["impl"] for it in self.items(inner["impls"])]
-        members = [member for block in blocks if block["trait"] is None for member in self.items(block["items"])]
-        if names := [it["name"] for it in members if not is_generic(it["inner"].get("function", {}))]:
-            yield f"members!({path}: {' '.join(names)});"
+
+def typed_fields(syntax: Syntax, shape: Json | str) -> str:
+    if isinstance(shape, str):
+        return ""
+    kind, inner = tagged(shape)
+    fields = syntax.crate.items(inner if kind == "tuple" else inner["fields"])
+    return ", ".join(f"{escaped(it['name'])}: {syntax.type(it['inner']['struct_field'])}" for it in fields)
+
+
+def pin_implementations(syntax: Syntax, blocks: list[Json]) -> Iterator[str]:
+    traits: dict[tuple[str, str], list[str]] = {}
+    for block in blocks:
+        if block["blanket_impl"] or block["is_negative"] or block["trait"]["path"] in UNPINNED_TRAITS:
+            continue
+        owner = syntax.type(block["for"])
+        trait = replace(syntax, self_type=owner).path(block["trait"])
+        if (named := re.sub("&(?!')", "&'any ", trait)) != trait:
+            trait = f"for<'any> {named}"
+        if not INFERRED.search(f"{owner} {trait}"):
+            generics = syntax.parameters(block["generics"]), syntax.where(block["generics"])
+            traits.setdefault(("[{}] [{}] ".format(*generics) * any(generics), owner), []).append(trait)
+    for (prefix, owner), names in traits.items():
+        yield f"implements!({prefix}{owner}: {' + '.join(sorted(names))});"
+
+
+def pin_members(syntax: Syntax, block: Json) -> Iterator[str]:
+    syntax = replace(syntax, self_type=syntax.type(block["for"]))
+    for member in syntax.crate.items(block["items"]):
+        path = f"<{syntax.self_type}>::{escaped(member['name'])}"
+        match tagged(member["inner"]):
+            case "function", function:
+                yield pin_function(syntax, path, function, block["generics"])
+            case "assoc_const", constant:
+                yield f"constant!({path}: {syntax.type(constant['type'])});"
+
+
+def pin_function(syntax: Syntax, path: str, function: Json, outer: Json) -> str:
+    """Writes a caller that passes the released argument types, and expects the released result."""
+    generics, header, output = (outer, function["generics"]), function["header"], function["sig"]["output"]
+    inputs = {f"a{number}": syntax.type(type) for number, (_, type) in enumerate(function["sig"]["inputs"])}
+    arguments = ", ".join(f"{name}: {type}" for name, type in inputs.items())
+    if INFERRED.search(arguments):
+        return f"constant!({path}: _);"
+    explicit = angled([it["name"] for it in named_parameters(function["generics"]) if "lifetime" not in it["kind"]])
+    call = f"{path}{'::' * bool(explicit)}{explicit}({', '.join(inputs)})"
+    if header["is_async"]:
+        # Whether a generic future is `Send` depends on the caller's types.
+        is_generic = any("type" in it["kind"] for one in generics for it in one["params"])
+        call = f"{call}.await" if is_generic else f"sendable({call}).await"
+    if output and "impl_trait" in output:
+        result = f"&dyn {syntax.bound(output['impl_trait'][0])} = &{call}"
+    else:
+        result = f"{replace(syntax, infers_opaque_types=True).type(output)} = {call}"
+    qualifier = "async " * header["is_async"] + "const " * header["is_const"]
+    signature = f"{qualifier}fn f{syntax.parameters(*generics)}({arguments}){syntax.where(*generics)}"
+    return f"const _: () = {{ {signature} {{ let r: {result}; forget(r) }} }};"
+
+
+def pin_trait(syntax: Syntax, path: str, trait: Json) -> Iterator[str]:
+    """Implements a trait with only its required methods, and with all of them."""
+    members = syntax.crate.items(trait["items"])
+    required = [it for it in members if not it["inner"].get("function", {}).get("has_body")]
+    head = f"impl{syntax.parameters(trait['generics'])} {instance(path, trait)} for Own"
+    for methods in (required, members):
+        body = " ".join(member_definition(syntax, it) for it in methods)
+        yield f"const _: () = {{ #[derive(Debug)] struct Own; {head} {{ {body} }} }};"
+
+
+def member_definition(syntax: Syntax, member: Json) -> str:
+    name, function = member["name"], member["inner"].get("function")
+    if not function:
+        return f"type {name} = ();"
+    generics, signature = function["generics"], function["sig"]
+    inputs = ", ".join(f"{it if it == 'self' else '_'}: {syntax.type(type)}" for it, type in signature["inputs"])
+    tail = syntax.returns(signature["output"]) + syntax.where(generics)
+    return f"fn {name}{syntax.parameters(generics)}({inputs}){tail} {{ unreachable!() }}"
 
 
 def escaped(name: str) -> str:
     return "r#type" if name == "type" else name
 
 
-def is_generic(inner: Json) -> bool:
-    return any("lifetime" not in it["kind"] for it in inner.get("generics", {}).get("params", []))
+def pin_exports(public: list[Export]) -> Iterator[str]:
+    """Pins each item in full under its first public path, and its other paths as names of the same item."""
+    first = {it.definition: it for it in reversed(public) if it.item}
+    paths = {definition: it.path for definition, it in first.items()}
+    for export in public:
+        yield f"use {export.path} as _;"
+        original = first.get(export.definition)
+        if not original or not original.item:
+            continue
+        kind, inner = tagged(original.item["inner"])
+        if export is original or kind == "function":
+            yield from pin_item(Syntax(original.crate, paths), export.path, export.item or original.item)
+        elif kind in ("struct", "enum") and not inner["generics"]["params"]:
+            yield f"same_type!({export.path}, {original.path});"
 
 
 def main() -> None:
@@ -75,9 +167,9 @@ def main() -> None:
     parser.add_argument("--except", dest="earlier", type=Path, nargs="*", default=[])
     args = parser.parse_args()
     pinned = {line for path in args.earlier for line in path.read_text().splitlines()}
-    crates = {name: Crate(json.loads((args.docs / f"{name}.json").read_text())) for name in CRATES}
-    lines = {line for name, crate in crates.items() for line in crate.module(crate.root, name)}
-    print("\n".join(sorted(lines - pinned)))
+    crates = {name: Crate(args.docs / f"{name}.json") for name in CRATES}
+    public = [it for name, crate in crates.items() for it in exports(crates, crate, crate.root, name)]
+    print("\n".join(sorted(set(pin_exports(public)) - pinned)))
 
 
 if __name__ == "__main__":
