@@ -123,17 +123,16 @@ mod tests {
     fn a_busy_thread_is_counted_under_its_name_prefix() {
         let before = CpuSecondsByThread::of(std::process::id());
         let (stop, stopped) = std::sync::mpsc::channel::<()>();
-        let busy = std::thread::Builder::new().name("busy-7".into()).spawn(move || {
-            let begun = std::time::Instant::now();
-            while begun.elapsed() < std::time::Duration::from_millis(60) {}
-            stopped.recv()
+        let busy = std::thread::Builder::new()
+            .name("busy-7".into())
+            .spawn(move || while stopped.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {});
+        let used = skein_test_support::wait_for_blocking("CPU time of the busy thread", || {
+            let used = CpuSecondsByThread::of(std::process::id()).since(&before);
+            (used.micros_per_message(1).get("busy") > Some(&0.0)).then_some(used)
         });
-        std::thread::sleep(std::time::Duration::from_millis(150));
-        let used = CpuSecondsByThread::of(std::process::id()).since(&before);
         stop.send(()).unwrap();
-        busy.unwrap().join().unwrap().unwrap();
+        busy.unwrap().join().unwrap();
         let busy_micros = used.micros_per_message(1)["busy"];
-        assert!(busy_micros > 0.0, "{used:?}");
         assert!(used.seconds() * 1e6 >= busy_micros);
     }
 

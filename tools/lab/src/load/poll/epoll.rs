@@ -86,16 +86,17 @@ fn timespec(duration: Duration) -> Timespec {
 mod tests {
     use std::io::Write;
     use std::net::{TcpListener, TcpStream};
-    use std::time::Instant;
+
+    use skein_test_support::{TIMEOUT, wait_for_blocking};
 
     use super::*;
 
     #[test]
-    fn a_short_wait_ends_in_time_and_a_readable_socket_ends_it_early() {
+    fn a_short_wait_uses_the_timer_and_a_readable_socket_ends_it_early() {
         let mut poller = Poller::new().unwrap();
-        let begun = Instant::now();
+        // epoll alone would round this wait down to nothing.
+        assert_eq!(poller.arm_timer(Duration::from_micros(300)).unwrap(), timespec(PRECISE_TIMER_THRESHOLD));
         poller.wait(Duration::from_micros(300), |_| panic!("nothing is watched")).unwrap();
-        assert!(begun.elapsed() >= Duration::from_micros(300));
 
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -103,9 +104,10 @@ mod tests {
         poller.add(&far, 7).unwrap();
         near.write_all(b"x").unwrap();
         let mut ready = Vec::new();
-        while ready.is_empty() {
-            poller.wait(Duration::from_secs(5), |token| ready.push(token)).unwrap();
-        }
+        wait_for_blocking("the socket to be readable", || {
+            poller.wait(TIMEOUT, |token| ready.push(token)).unwrap();
+            !ready.is_empty()
+        });
         assert_eq!(ready, [7]);
     }
 }

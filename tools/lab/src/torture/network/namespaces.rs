@@ -107,11 +107,13 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
 
+    use skein_test_support::TIMEOUT;
+
     use super::*;
 
-    /// Whether a byte written to `from` arrives at `to` within a short timeout.
-    fn byte_arrives(from: &mut TcpStream, to: &mut TcpStream) -> bool {
-        to.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+    /// Whether a byte written to `from` arrives at `to` within `timeout`.
+    fn byte_arrives(from: &mut TcpStream, to: &mut TcpStream, timeout: Duration) -> bool {
+        to.set_read_timeout(Some(timeout)).unwrap();
         from.write_all(b"x").unwrap();
         to.read_exact(&mut [0]).is_ok()
     }
@@ -125,17 +127,19 @@ mod tests {
         let listener = nodes[1].inside(|| Ok(TcpListener::bind(address(1))?)).unwrap();
         let mut one = nodes[0].inside(|| Ok(TcpStream::connect(address(1))?)).unwrap();
         let (mut two, _) = listener.accept().unwrap();
-        assert!(byte_arrives(&mut one, &mut two) && byte_arrives(&mut two, &mut one));
+        assert!(byte_arrives(&mut one, &mut two, TIMEOUT) && byte_arrives(&mut two, &mut one, TIMEOUT));
         namespaces.cut(&[(1, 2)].into()).unwrap();
-        assert!(!byte_arrives(&mut one, &mut two) && byte_arrives(&mut two, &mut one));
+        assert!(
+            !byte_arrives(&mut one, &mut two, Duration::from_millis(300)) && byte_arrives(&mut two, &mut one, TIMEOUT)
+        );
         namespaces.cut(&BTreeSet::new()).unwrap();
-        two.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        two.set_read_timeout(Some(TIMEOUT)).unwrap();
         two.read_exact(&mut [0]).unwrap();
 
         let inner = nodes[0].inside(|| Ok(TcpListener::bind("127.0.0.1:0")?)).unwrap();
         let location = namespaces.location(1, inner.local_addr().unwrap()).unwrap();
         let mut client = TcpStream::connect(location.listen).unwrap();
         let (mut server, _) = inner.accept().unwrap();
-        assert!(byte_arrives(&mut client, &mut server) && byte_arrives(&mut server, &mut client));
+        assert!(byte_arrives(&mut client, &mut server, TIMEOUT) && byte_arrives(&mut server, &mut client, TIMEOUT));
     }
 }

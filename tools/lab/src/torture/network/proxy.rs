@@ -98,6 +98,8 @@ mod tests {
     use std::io::{Read, Write};
     use std::time::Duration;
 
+    use skein_test_support::TIMEOUT;
+
     use super::*;
 
     /// Starts an echo server.
@@ -124,12 +126,13 @@ mod tests {
         let address = proxy.add_link((1, 2), start_echo_server()).unwrap();
         for cut in [(1, 2), (2, 1)] {
             let mut stream = std::net::TcpStream::connect(address).unwrap();
-            stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
             echo_round_trip(&mut stream).unwrap();
             proxy.cut([cut].into());
+            stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
             assert!(echo_round_trip(&mut stream).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock));
             proxy.cut(BTreeSet::new());
-            stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+            stream.set_read_timeout(Some(TIMEOUT)).unwrap();
             assert!(!matches!(stream.read(&mut [0; 5]), Ok(1..)), "what was lost does not come later");
             echo_round_trip(&mut std::net::TcpStream::connect(address).unwrap()).unwrap();
         }
