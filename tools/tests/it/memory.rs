@@ -1,16 +1,18 @@
 //! Tests the memory budget (`process.memory`) against a real server process.
 
-use std::io::{BufWriter, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufWriter, Write};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use skein_test_support::wait_for_blocking;
 
-use crate::support::test_node::{TIMEOUT, TestNode};
+use crate::support::test_node::TestNode;
+use crate::support::three_nodes::get_text;
 
 const MEMORY_BUDGET_BYTES: u64 = 128 << 20;
 const OVERLOAD_BUDGET_BYTES: u64 = 240 << 20;
+/// Each worker thread has a heap of its own, and these budgets are too small for many.
+const TWO_WORKERS: &str = "--set=process.workers=2";
 
 /// Writes a chat file of 64 MB in 40 conversations. Replaying it takes 230 MB on a node without a memory budget.
 fn write_chat(path: &Path) {
@@ -34,29 +36,23 @@ fn process_bytes(pid: u32, field: &str) -> u64 {
     kib.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
 }
 
-fn get(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer.split_once("\r\n\r\n").unwrap().1.to_owned()
-}
-
 #[test]
 fn a_node_is_within_its_budget_after_a_burst_and_reports_its_use() {
-    let mut env =
-        TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", "process.memory=128MiB"]);
+    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&[
+        "--set",
+        "process.memory=128MiB",
+        TWO_WORKERS,
+    ]);
     env.start();
     let chat = env.path("chat.jsonl");
     write_chat(&chat);
     env.admin(&["replay", chat.to_str().unwrap()]);
 
-    let (pid, deadline) = (env.pid().unwrap(), Instant::now() + TIMEOUT);
-    while heap_bytes(pid) >= MEMORY_BUDGET_BYTES * 115 / 100 {
-        assert!(Instant::now() < deadline, "{} MiB stay resident", heap_bytes(pid) >> 20);
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    let status: Value = serde_json::from_str(&get(&env.http, "/status")).unwrap();
+    wait_for_blocking("the resident bytes to fall to the budget", || {
+        let bytes = heap_bytes(env.pid().unwrap());
+        if bytes < MEMORY_BUDGET_BYTES * 115 / 100 { Ok(()) } else { Err(bytes) }
+    });
+    let status: Value = serde_json::from_str(&get_text(&env.http, "/status")).unwrap();
     let memory = &status["memory"];
     assert_eq!(
         (&memory["budget_bytes"], &memory["budget_source"]),
@@ -64,36 +60,40 @@ fn a_node_is_within_its_budget_after_a_burst_and_reports_its_use() {
     );
     let used: u64 = memory["used_bytes"].as_object().unwrap().values().map(|bytes| bytes.as_u64().unwrap()).sum();
     assert!(used > 0 && used < MEMORY_BUDGET_BYTES && memory["resident_bytes"].is_u64(), "{memory}");
-    let metrics = get(&env.http, "/metrics");
+    let metrics = get_text(&env.http, "/metrics");
     assert!(metrics.contains(&format!("skein_memory_budget_bytes {MEMORY_BUDGET_BYTES}\n")), "{metrics}");
     assert!(metrics.contains("skein_memory_used_bytes{part=\"dedup\"}"), "{metrics}");
 }
 
 #[test]
 fn an_overloaded_node_refuses_messages_before_it_exceeds_its_budget_and_loses_none_that_it_acknowledged() {
-    let budget = format!("process.memory={OVERLOAD_BUDGET_BYTES}");
-    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", &budget]);
-    env.start();
-    // A slow machine needs several rounds to exhaust the budget. They add up, because ids are kept for two minutes.
-    let is_exhausted = (0..8).any(|_| overload(&env));
+    // A slow machine needs longer to exhaust the budget. Message ids add up for two minutes.
+    let is_exhausted = [30, 120].into_iter().any(overload);
     assert!(is_exhausted, "no message was refused for lack of memory");
 }
 
-/// Sends at the maximum rate for 15 s, and checks the node's peak memory and that every acknowledged message arrived.
+/// Sends at the maximum rate, and checks the node's peak memory and that every acknowledged message arrived.
 /// Returns whether the node has refused messages for lack of memory.
-fn overload(env: &TestNode) -> bool {
-    let load = "bench send --conversations 64 --batch 64 --window 32 --rate max --seconds 15";
+fn overload(seconds: u32) -> bool {
+    // On a used node, the receivers would first catch up on the earlier run, which is a different load.
+    let budget = format!("process.memory={OVERLOAD_BUDGET_BYTES}");
+    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", &budget, TWO_WORKERS]);
+    env.start();
+    let load = "bench --normal-priority send --no-baselines --conversations 64 --batch 64 --window 32 --rate max";
+    let load = format!("{load} --seconds {seconds}");
     let report = env.admin(&load.split(' ').collect::<Vec<_>>()).remove(0);
     assert_eq!((&report["lost"], &report["received"]), (&json!(0), &report["acked"]), "{report}");
     let peak = process_bytes(env.pid().unwrap(), "VmHWM:");
-    assert!(peak <= OVERLOAD_BUDGET_BYTES, "the node peaked at {} MiB: {}", peak >> 20, get(&env.http, "/status"));
-    !get(&env.http, "/metrics").contains("skein_memory_refused_total 0\n")
+    eprintln!("{} messages were acknowledged, and the node peaked at {} MiB", report["acked"], peak >> 20);
+    assert!(peak <= OVERLOAD_BUDGET_BYTES, "the node peaked at {} MiB: {}", peak >> 20, get_text(&env.http, "/status"));
+    !get_text(&env.http, "/metrics").contains("skein_memory_refused_total 0\n")
 }
 
 #[test]
 fn config_check_refuses_a_tiny_budget_and_warns_of_settings_that_exceed_the_budget() {
     let env = TestNode::unstarted(tempfile::tempdir().unwrap());
-    let refused = env.run(&["config", "check", "--set", "process.memory=16MiB"]).ended_with(1).stderr_text();
+    let refused =
+        env.run(&["config", "check", "--set", "process.memory=16MiB", "--set=shards=64"]).ended_with(1).stderr_text();
     assert!(refused.contains("process.memory") && refused.contains("at least 160MiB"), "{refused}");
     let settings = ["--set", "process.memory=512MiB", "--set", "sequencer.block_cache_bytes=1GiB"];
     let warned = env.run(&[&["config", "check"], &settings[..]].concat()).done().stderr_text();
