@@ -4,16 +4,19 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use bytes::BytesMut;
 use gateway::wire::operation::Operation;
 use gateway::wire::{frame, proto};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use skein_test_support::TIMEOUT;
+
 use socket2::{Domain, Socket, Type};
 
 use crate::memory::heap_bytes;
-use crate::support::test_node::{TIMEOUT, TestNode};
+use crate::support::ports::raise_open_file_limit;
+use crate::support::process::KillOnDrop;
+use crate::support::test_node::TestNode;
 
 /// Connects from 127.0.0.`host`.
 fn connect(host: u8, server: &str) -> TcpStream {
@@ -38,8 +41,7 @@ fn send_and_await_response(mut stream: TcpStream, request: &[u8]) {
 
 #[test]
 fn two_thousand_half_sent_frames_cost_less_than_32_mib() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    raise_open_file_limit();
     // Two sizes: just under the maximum frame size, and just under the amount that any connection is allowed to buffer.
     for token_bytes in [65_000, 4000] {
         let env = TestNode::new();
@@ -63,15 +65,6 @@ fn two_thousand_half_sent_frames_cost_less_than_32_mib() {
         let open: Vec<TcpStream> = (0..2000).map(half_send).collect();
         let cost = heap_bytes(env.pid().unwrap()).saturating_sub(before);
         assert!(cost < 32 << 20, "{} frames of {token_bytes} bytes cost {} MiB", open.len(), cost >> 20);
-    }
-}
-
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -1,11 +1,10 @@
 //! `skein audit` and `skein explain` on a cluster: before the upgrade to level 5, with a quorum, and without one.
 
-use std::time::{Duration, Instant};
-
 use sequencer::Level;
 use serde_json::Value;
+use skein_test_support::wait_for_blocking;
 
-use crate::support::test_node::{CommandOutput, TIMEOUT};
+use crate::support::test_node::CommandOutput;
 use crate::support::three_nodes::ThreeNodes;
 
 fn run_as_admin(cluster: &ThreeNodes, node: usize, args: &[&str]) -> CommandOutput {
@@ -14,15 +13,9 @@ fn run_as_admin(cluster: &ThreeNodes, node: usize, args: &[&str]) -> CommandOutp
 
 /// Waits until a node lists an entry for the operation, and returns all that it lists.
 fn wait_for_entries(cluster: &ThreeNodes, node: usize, operation: &str) -> Vec<Value> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let entries = cluster.admin(node, &["audit", "--operation", operation]);
-        if !entries.is_empty() {
-            return entries;
-        }
-        assert!(Instant::now() < deadline, "node {node} lists no entry for {operation}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    wait_for_blocking(format!("node {node} to list an entry for {operation}"), || {
+        Some(cluster.admin(node, &["audit", "--operation", operation])).filter(|entries| !entries.is_empty())
+    })
 }
 
 #[test]
@@ -55,8 +48,7 @@ fn entries_are_replicated_from_level_5_on_and_wait_for_a_quorum() {
     assert!(alone["state"] == "stored" && alone["replicas"][1]["unreachable"] != "", "{alone}");
     cluster.spawn(2);
     cluster.server(2).wait_for_line("is ready");
-    let deadline = Instant::now() + TIMEOUT;
-    while !wait_for_entries(&cluster, 2, "admin.explain_message").iter().any(|entry| entry["node"] == 1) {
-        assert!(Instant::now() < deadline, "the action without a quorum is never stored");
-    }
+    wait_for_blocking("the entry of the action without a quorum", || {
+        wait_for_entries(&cluster, 2, "admin.explain_message").iter().any(|entry| entry["node"] == 1)
+    });
 }

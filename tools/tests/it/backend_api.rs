@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
 
 use sequencer::Level;
 use serde_json::{Value, json};
+use skein_test_support::wait_for_blocking;
 
-use crate::support::test_node::{TIMEOUT, TestNode};
+use crate::support::test_node::TestNode;
 use crate::support::three_nodes::ThreeNodes;
 
 const CREATE_KEY: &[&str] = &["service-key", "create", "shop", "--scope", "act-as,users,groups,moderation,system"];
@@ -27,20 +27,11 @@ fn post(http: &str, key: &str, act_as: Option<&str>, operation: &str, body: Valu
 /// Like `post`, but repeats the request while its refusal is temporary, and fails if it is refused for good.
 fn call(http: &str, key: &str, act_as: Option<&str>, operation: &str, body: Value) -> Value {
     let is_final = |reply: &Value| reply["error"]["retry_after_ms"].as_u64().unwrap_or(0) == 0;
-    let reply = poll(|| Some(post(http, key, act_as, operation, body.clone())).filter(is_final));
+    let reply = wait_for_blocking(format!("a final response to {operation}"), || {
+        Some(post(http, key, act_as, operation, body.clone())).filter(is_final)
+    });
     assert!(reply["error"].is_null(), "{operation}: {reply}");
     reply
-}
-
-fn poll<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + 2 * TIMEOUT;
-    loop {
-        if let Some(result) = attempt() {
-            return result;
-        }
-        assert!(Instant::now() < deadline, "the condition never held");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 /// Creates a key with the CLI, which prints nothing but the key.
@@ -52,9 +43,9 @@ fn create_key(node: &TestNode) -> String {
 }
 
 fn wait_for_broadcasts(http: &str, key: &str) {
-    poll(|| {
+    wait_for_blocking("the broadcasts to finish", || {
         let list = call(http, key, None, "system.broadcasts", json!({}));
-        list["broadcasts"].as_array().unwrap().iter().all(|broadcast| broadcast["done"] == true).then_some(())
+        list["broadcasts"].as_array().unwrap().iter().all(|broadcast| broadcast["done"] == true)
     });
 }
 
@@ -98,7 +89,9 @@ fn a_broadcast_survives_kill_9_and_reaches_each_user_once() {
     // Kill the node twice: once early in the broadcast, and once just after the broadcast has reached the first user.
     node.kill();
     node.start();
-    poll(|| (count_system_messages(&node.http, &key, first_user.as_str().unwrap()) > 0).then_some(()));
+    wait_for_blocking("the broadcast to reach the first user", || {
+        count_system_messages(&node.http, &key, first_user.as_str().unwrap()) > 0
+    });
     node.kill();
     node.start();
     wait_for_broadcasts(&node.http, &key);

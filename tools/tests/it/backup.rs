@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
+use skein_test_support::wait_for_blocking;
 
+use crate::support::search::{found_in_bytes, secret};
 use crate::support::test_node::TestNode;
 
 impl TestNode {
@@ -175,14 +177,20 @@ fn a_native_export_holds_only_the_newest_state_and_reuses_its_files() {
 
 /// Starts a command and kills it as soon as it has begun to create a directory.
 fn kill_midway(env: &TestNode, args: &[&str], data: &Path) {
-    let mut child = env.skein(args).spawn().unwrap();
-    while !data.join("skein.unfinished").exists() {
-        assert!(child.try_wait().unwrap().is_none(), "it has ended before it was killed");
-        std::thread::yield_now();
-    }
-    child.kill().unwrap();
-    child.wait().unwrap();
-    assert!(!data.join("node.toml").exists(), "killed before it was whole");
+    wait_for_blocking("a kill that interrupts the command", || {
+        let mut child = env.skein(args).spawn().unwrap();
+        while !data.join("skein.unfinished").exists() && child.try_wait().unwrap().is_none() {
+            std::thread::yield_now();
+        }
+        child.kill().unwrap();
+        assert!(matches!(child.wait().unwrap().code(), None | Some(0)), "the command failed before it was killed");
+        // On a busy machine, the command can finish before this thread runs again.
+        let has_finished = data.join("node.toml").exists();
+        if has_finished {
+            std::fs::remove_dir_all(data).unwrap();
+        }
+        !has_finished
+    });
     let server =
         ["server", "--dev", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir", data.to_str().unwrap()];
     let words = env.run(&server).ended_with(1).stderr_text();
@@ -229,7 +237,7 @@ fn a_corrupt_segment_fails_every_backup() {
     }
 }
 
-/// Returns a unique message text to search for in files.
+/// Returns a random text, which compresses poorly.
 fn unique_text() -> String {
     format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>())
 }
@@ -244,12 +252,7 @@ fn files_contain(env: &TestNode, data: &Path, text: &str) -> bool {
         let is_log = path.extension().is_some_and(|ending| ending == "segment" || ending == "journal");
         is_log && shown(path).contains(text)
     };
-    let is_raw = |path: &PathBuf| {
-        let bytes = std::fs::read(path).unwrap();
-        let begin = text.as_bytes();
-        (0..bytes.len().saturating_sub(begin.len() - 1))
-            .any(|at| bytes[at] == begin[0] && bytes[at..].starts_with(begin))
-    };
+    let is_raw = |path: &PathBuf| !found_in_bytes(&std::fs::read(path).unwrap(), &[text]).is_empty();
     list_files(data).iter().any(|path| is_raw(path) || is_shown(path))
 }
 
@@ -257,7 +260,7 @@ fn files_contain(env: &TestNode, data: &Path, text: &str) -> bool {
 fn a_restore_does_not_bring_back_data_erased_after_the_backup() {
     let env = TestNode::new();
     ["alice", "bob"].iter().for_each(|name| env.sign_in(name));
-    let (erased, kept, later) = (unique_text(), unique_text(), unique_text());
+    let (erased, kept, later) = (secret("erased"), secret("kept"), secret("later"));
     let say = |text: &str| env.run(&["send", "--to", "alice", text, "--profile", "bob"]).done();
     env.send(&kept);
     say(&erased);

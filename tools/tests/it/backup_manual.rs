@@ -2,6 +2,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use skein_test_support::has_programs;
+
 use crate::support::manual::Operator;
 use crate::support::minio;
 
@@ -78,6 +80,9 @@ fn backups_in_an_s3_store_share_segments_and_restore_to_a_point_in_time() {
 
 #[test]
 fn a_cluster_is_backed_up_while_a_node_leaves_and_restored_to_three_nodes() {
+    if !has_programs(&["awk", "flock"]) {
+        return;
+    }
     let mut operator = Operator::with_cluster();
     operator.send("data-2", "one");
     let media = operator.upload("data-3", "quack");

@@ -1,13 +1,10 @@
 //! Manual cluster bootstrap: certificates, the first node, joining nodes and refusals.
 
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
-use std::process::{Child, Stdio};
-use std::sync::mpsc;
-
 use serde_json::Value;
+use skein_test_support::reserve_port;
 
-use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode};
+use crate::support::test_node::{CommandOutput, TestNode};
+use crate::support::three_nodes::Server;
 
 /// Four simulated machines, and the commands run on them.
 struct Machines {
@@ -16,33 +13,10 @@ struct Machines {
     ports: [[u16; 3]; 4],
 }
 
-/// A node's process and its log. Dropping it kills the process.
-struct NodeProcess {
-    process: Child,
-    lines: mpsc::Receiver<String>,
-}
-
-impl NodeProcess {
-    /// Waits until the log contains `words`.
-    fn wait_for_log(self, words: &str) -> NodeProcess {
-        while !self.lines.recv_timeout(TIMEOUT).expect("the node says nothing more").contains(words) {}
-        self
-    }
-}
-
-impl Drop for NodeProcess {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 impl Machines {
     /// Creates a certificate for each node, and shared keys. Node 4 gets its certificate from another CA.
     fn new() -> Machines {
-        let free = || TcpListener::bind("127.0.0.1:0").unwrap();
-        let taken: Vec<[TcpListener; 3]> = (0..4).map(|_| [free(), free(), free()]).collect();
-        let ports = [0, 1, 2, 3].map(|at: usize| [0, 1, 2].map(|of: usize| taken[at][of].local_addr().unwrap().port()));
+        let ports = [(); 4].map(|()| [(); 3].map(|()| reserve_port().port()));
         let site = Machines { env: TestNode::unstarted(tempfile::tempdir().unwrap()), ports };
         for ca in ["ca", "other-ca"] {
             site.run(&["cluster", "ca", "init", "--dir", &site.path(ca)]).done();
@@ -95,21 +69,11 @@ impl Machines {
         format!("127.0.0.1:{}", self.ports[0][2])
     }
 
-    fn start(&self, node: usize, joins: bool) -> NodeProcess {
+    fn start(&self, node: usize, joins: bool) -> Server {
         let first = self.first_node_peer_address();
         let (says, join) = (self.node_args(node, node), if joins { vec!["--join", &first] } else { Vec::new() });
         let args: Vec<&str> = ["server"].into_iter().chain(says.iter().map(String::as_str)).chain(join).collect();
-        let mut process = self.env.skein(&args).stderr(Stdio::piped()).spawn().unwrap();
-        let said = BufReader::new(process.stderr.take().unwrap()).lines().map(Result::unwrap);
-        let (say, lines) = mpsc::channel();
-        std::thread::spawn(move || {
-            said.for_each(|line| {
-                eprintln!("node {node}: {line}");
-                // Ignore the error: the test may have stopped reading the node's log.
-                let _ = say.send(line);
-            });
-        });
-        NodeProcess { process, lines }
+        Server::spawn(self.env.skein(&args))
     }
 
     /// Checks that a node's attempt to join the cluster is refused with the message `why`, and leaves no file behind
@@ -140,10 +104,12 @@ fn a_cluster_starts_once_all_three_nodes_have_joined_even_if_one_joins_twice() {
     site.run(&init).done();
     let again = site.run(&init).ended_with(1);
     assert!(again.stderr_text().contains("being bootstrapped"), "{again}");
-    let first = site.start(1, false).wait_for_log("waiting for nodes to join");
+    let first = site.start(1, false);
+    first.wait_for_line("waiting for nodes to join");
     site.assert_join_refused(3, 1, "node 1 has already joined, with a different data directory");
-    drop(site.start(3, true).wait_for_log("admitted to the cluster"));
-    let all = [site.start(2, true), site.start(3, true), first].map(|node| node.wait_for_log("is ready"));
+    site.start(3, true).wait_for_line("admitted to the cluster");
+    let all = [site.start(2, true), site.start(3, true), first];
+    all.iter().for_each(|node| drop(node.wait_for_line("is ready")));
     site.assert_join_refused(4, 4, "certificate");
     let status = site.status();
     let nodes = status["nodes"].as_array().unwrap();

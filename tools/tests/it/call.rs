@@ -2,11 +2,11 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use skein_test_support::wait_for_blocking;
 
-use crate::support::test_node::{TIMEOUT, TestNode};
+use crate::support::test_node::TestNode;
 
 fn call(env: &TestNode, args: &[&str]) -> Value {
     env.run(&[&["call"], args, &["-o", "json"]].concat()).done().json().remove(0)
@@ -83,11 +83,7 @@ fn an_upload_interrupted_by_a_kill_leaves_nothing_and_can_be_repeated() {
         let files = std::fs::read_dir(&incoming).unwrap();
         files.filter_map(|file| file.unwrap().metadata().ok()).map(|file| file.len()).collect()
     };
-    let began = Instant::now();
-    while lengths().iter().sum::<u64>() == 0 {
-        assert!(began.elapsed() < TIMEOUT, "nothing of it is written");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_for_blocking("a part of the upload to be written", || lengths().iter().sum::<u64>() > 0);
     env.kill();
     env.start();
     assert_eq!(lengths(), [0u64; 0]);

@@ -2,10 +2,13 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
+use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::support::ports::reserve_base_port;
+use crate::support::process::send_signal;
 use crate::support::test_node::{CommandOutput, TestNode};
 
 /// A running `skein dev cluster` in the data directory of a `TestNode`, whose commands go to node 1.
@@ -17,10 +20,11 @@ pub struct DevCluster {
 
 impl DevCluster {
     pub fn start(mut env: TestNode, args: &[&str]) -> DevCluster {
-        // Two clusters that start together would both find the default ports free.
-        static STARTING: std::sync::Mutex<()> = std::sync::Mutex::new(());
-        let _starting = STARTING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let mut command = env.skein(&["dev", "cluster", "-o", "json", "--data-dir"]);
+        let mut command = env.skein(&["dev", "cluster", "-o", "json"]);
+        if !args.contains(&"--base-port") {
+            command.arg(format!("--base-port={}", reserve_base_port(args.contains(&"--gateways"))));
+        }
+        command.arg("--data-dir");
         let mut supervisor = command.arg(env.data()).args(args).stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(supervisor.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
@@ -36,7 +40,7 @@ impl DevCluster {
 
     fn stop(&mut self) -> bool {
         if self.supervisor.try_wait().unwrap().is_none() {
-            Command::new("kill").args(["-TERM", &self.supervisor.id().to_string()]).status().unwrap();
+            send_signal(self.supervisor.id(), Signal::TERM);
         }
         self.supervisor.wait().unwrap().success()
     }
@@ -56,15 +60,16 @@ fn unstarted_node() -> TestNode {
     TestNode::unstarted(tempfile::tempdir().unwrap())
 }
 
-// Each test uses its own base port, below the operating system's ephemeral port range.
-
 #[test]
 fn one_process_is_stopped_killed_and_started_again_on_its_ports() {
-    let mut cluster = DevCluster::start(unstarted_node(), &["-n", "3", "--gateways", "1", "--base-port", "21400"]);
+    let base = reserve_base_port(true);
+    let address = |offset: u16| Value::from(format!("127.0.0.1:{}", base + offset));
+    let mut cluster =
+        DevCluster::start(unstarted_node(), &["-n", "3", "--gateways", "1", "--base-port", &base.to_string()]);
     let clients: Vec<&Value> = cluster.rows.iter().map(|row| &row["clients"]).collect();
-    assert_eq!(clients, ["127.0.0.1:21400", "127.0.0.1:21410", "127.0.0.1:21420", "127.0.0.1:21500"]);
-    assert_eq!(cluster.rows[1]["http"], "127.0.0.1:21411");
-    assert_eq!(cluster.rows[1]["peers"], "127.0.0.1:21412");
+    assert_eq!(clients, [0, 10, 20, 100].map(address).each_ref());
+    assert_eq!(cluster.rows[1]["http"], address(11));
+    assert_eq!(cluster.rows[1]["peers"], address(12));
     cluster.env.sign_in("alice");
     cluster.env.send("before");
 
@@ -96,9 +101,10 @@ fn one_process_is_stopped_killed_and_started_again_on_its_ports() {
 
 #[test]
 fn a_base_port_that_is_in_use_or_too_high_is_refused() {
-    let _taken = TcpListener::bind("127.0.0.1:21611").unwrap();
+    let base = reserve_base_port(false);
+    let _taken = TcpListener::bind(("127.0.0.1", base + 11)).unwrap();
     let env = unstarted_node();
-    let refused = dev(&env, &["cluster", "--base-port", "21600"]).ended_with(1);
-    assert!(refused.stderr_text().contains("port 21611 is in use"), "{refused}");
+    let refused = dev(&env, &["cluster", "--base-port", &base.to_string()]).ended_with(1);
+    assert!(refused.stderr_text().contains(&format!("port {} is in use", base + 11)), "{refused}");
     dev(&env, &["cluster", "--base-port", "65500"]).ended_with(2);
 }

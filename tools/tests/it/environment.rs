@@ -5,10 +5,13 @@ use std::fs::{File, Permissions};
 use std::io::Write;
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
-use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode, run_to_exit};
+use rustix::process::Signal;
+use skein_test_support::wait_for_blocking;
+
+use crate::support::process::{KillOnDrop, send_signal, wait_for_exit_code};
+use crate::support::test_node::{CommandOutput, NORMAL_PRIORITY_VARIABLE, TestNode, run_to_exit};
 use crate::support::three_nodes::{Server, ThreeNodes, free_addresses};
 
 fn unstarted_node() -> TestNode {
@@ -25,14 +28,6 @@ fn dev_server(env: &TestNode, clients: &str) -> Command {
     let mut command = env.skein(&["server", "--dev", "--listen", clients, "--http", "127.0.0.1:0"]);
     command.args(["--set", "journal.file_bytes=4MiB", "--data-dir"]).arg(env.data());
     command
-}
-
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 #[test]
@@ -61,6 +56,8 @@ fn a_node_starts_with_variables_that_are_injected_unknown_empty_or_numeric_boole
     let mut command = dev_server(&env, &clients);
     command.envs([("SKEIN_PORT", "tcp://127.0.0.1:1"), ("SKEIN_SERVICE_HOST", "127.0.0.1"), ("SKEIN_VERSION", "7")]);
     command.envs([("SKEIN_TLS", "1"), ("SKEIN_CA", ""), ("SKEIN_CONFIG", "")]);
+    // This one node hashes its demo passwords at the default priority.
+    command.env_remove(NORMAL_PRIORITY_VARIABLE);
     let server = Server::spawn(command);
     assert!(server.wait_for_line("Kubernetes").contains("SKEIN_SERVICE_HOST"));
     server.wait_for_line("SKEIN_VERSION");
@@ -110,16 +107,6 @@ fn a_relative_ca_path_works_from_any_directory_and_survives_another_login() {
     }
 }
 
-/// A child process that is killed if a test fails.
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
-
 fn closed_pipe() -> Stdio {
     std::io::pipe().unwrap().1.into()
 }
@@ -138,14 +125,13 @@ fn a_node_serves_reloads_and_drains_with_a_closed_full_or_unread_stderr() {
     for stderr in [closed_pipe(), full_disk_output(), stalled.into()] {
         let (mut env, [clients]) = (unstarted_node(), free_addresses());
         let mut node = KillOnDrop(dev_server(&env, &clients).stdout(closed_pipe()).stderr(stderr).spawn().unwrap());
-        wait_until("the node listens", || TcpStream::connect(&clients).is_ok());
+        wait_for_blocking("the node to listen", || TcpStream::connect(&clients).is_ok());
         env.listen = clients;
-        for signal in ["-HUP", "-TERM"] {
+        for signal in [Signal::HUP, Signal::TERM] {
             env.sign_in("alice");
-            assert!(Command::new("kill").args([signal, &node.0.id().to_string()]).status().unwrap().success());
+            send_signal(node.0.id(), signal);
         }
-        wait_until("the node exits", || node.0.try_wait().unwrap().is_some());
-        assert_eq!(node.0.wait().unwrap().code(), Some(0));
+        assert_eq!(wait_for_exit_code(&mut node.0), Some(0));
     }
 }
 

@@ -1,12 +1,11 @@
 //! Erasure in a cluster: it is reported as done only once the data is gone from every node's files.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use skein_test_support::wait_for_blocking;
 
 use crate::support::search::{found_in_files, secret};
-use crate::support::test_node::TIMEOUT;
 use crate::support::three_nodes::ThreeNodes;
 
 /// A three-node cluster that holds two messages from bob, one of them already in a segment file, and one from alice.
@@ -26,7 +25,9 @@ impl ClusterWithMessages {
         cluster.run(1, &["send", "--to", "alice", &texts[1], "--profile", "bob"]).done();
         cluster.run(1, &["send", "--to", "bob", &texts[2], "--profile", "alice"]).done();
         let chat = ClusterWithMessages { cluster, texts };
-        wait_until(|| (1..=3).all(|node| chat.texts_on_disk(node).len() == 3));
+        wait_for_blocking("every node to store the messages", || {
+            (1..=3).all(|node| chat.texts_on_disk(node).len() == 3)
+        });
         chat
     }
 
@@ -40,14 +41,6 @@ impl ClusterWithMessages {
 
     fn status(&self, node: usize) -> Vec<Value> {
         self.cluster.admin(node, &["user", "erase", "--status"])
-    }
-}
-
-fn wait_until(mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < TIMEOUT, "it does not happen in time");
-        std::thread::sleep(Duration::from_millis(100));
     }
 }
 
@@ -67,7 +60,7 @@ fn a_stopped_node_keeps_the_erasure_pending_until_it_returns() {
     chat.cluster.kill(3);
     chat.cluster.admin(1, &["user", "erase", "bob", "--no-wait"]);
     let only_node_3 = json!([{"node": 3, "reason": "unreachable"}]);
-    wait_until(|| {
+    wait_for_blocking("only node 3 to be pending", || {
         let pending = chat.status(2);
         assert_eq!(pending.len(), 2, "no shard is done without node 3: {pending:?}");
         pending.iter().all(|shard| shard["nodes_pending"] == only_node_3 && shard["waits_for"] == "replicas")
@@ -87,6 +80,6 @@ fn a_stopped_node_keeps_the_erasure_pending_until_it_returns() {
     assert!(row["nodes_pending"].as_array().unwrap().contains(&only_node_3[0]), "{row}");
 
     chat.cluster.spawn(3);
-    wait_until(|| chat.status(1).is_empty());
+    wait_for_blocking("the erasure to finish", || chat.status(1).is_empty());
     (1..=3).rev().for_each(|node| chat.assert_only_alices_text_remains(node));
 }

@@ -18,9 +18,8 @@ impl TestNode {
         bob(&["send", "--to", "alice", "line\nbreak \"quoted\" \u{1}\u{7f} ünïcode 🦢"]);
         alice(&["send", "--to", "alice", "a note to myself"]);
         alice(&["group", "create", "geese", "bob", "carol"]);
-        for n in 0..40 {
-            alice(&["send", "--group", "geese", &format!("message {n}")]);
-        }
+        let lines: String = (0..40).map(|n| format!("message {n}\n")).collect();
+        self.run_with_input(&["send", "--group", "geese", "--profile", "alice"], lines.as_bytes()).done();
         let list = self.run(&["conversations", "--profile", "alice", "-o", "json"]).done().json();
         let geese =
             list.iter().find(|row| row["name"] == "geese").unwrap()["conversation"].as_str().unwrap().to_owned();

@@ -1,9 +1,14 @@
 //! The commands that installations rely on. `.ci/checks/install` tests the package and the container files.
 
+use skein_test_support::has_programs;
+
 use crate::support::manual::Operator;
 
 #[test]
 fn the_version_names_the_commit() {
+    if !has_programs(&["git"]) {
+        return;
+    }
     let version = Operator::new().run("skein --version");
     let commit = version.strip_prefix(concat!("skein ", env!("CARGO_PKG_VERSION"), " (")).unwrap();
     let commit = commit.strip_suffix(")\n").unwrap();
@@ -28,6 +33,9 @@ fn bash_completes_subcommands_and_every_command_has_a_manual_page() {
 
 #[test]
 fn prepared_files_pass_the_configuration_check_and_bad_hosts_create_nothing() {
+    if !has_programs(&["cmp", "find"]) {
+        return;
+    }
     let mut operator = Operator::new();
     for (hosts, cause) in [
         ("a.example,A.example", "twice"),

@@ -1,11 +1,12 @@
 //! IPConf on three nodes, and commands that find their gateway through it.
 
-use crate::support::polling::wait_until;
+use skein_test_support::wait_for_blocking;
+
 use crate::support::three_nodes::{ThreeNodes, get_json};
 
 /// Waits until a node lists exactly these nodes, all of them healthy or all of them not.
 fn wait_for_list(cluster: &ThreeNodes, asked: usize, nodes: &[usize], healthy: bool) {
-    wait_until(&format!("node {asked} lists {nodes:?} with healthy = {healthy}"), || {
+    wait_for_blocking(format!("node {asked} to list {nodes:?} with healthy = {healthy}"), || {
         let answer = get_json(cluster.http(asked), "/v1/ipconf");
         let listed = answer["gateways"].as_array().unwrap();
         let has =

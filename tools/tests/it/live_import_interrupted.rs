@@ -1,20 +1,25 @@
 //! Tests that an interrupted import into a running node is invisible to users, and can be either resumed or aborted
 //! without leaving visible data.
 
+use std::io::Read;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Child;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use gateway::auth::AdminKey;
-use gateway::client::{Connection, Error, Greeting, HistoryQuery, ImportPlace, Options};
+use gateway::client::{Connection, Error, Greeting, HistoryQuery, ImportPlace};
 use logstore::id::{ConversationId, SeqId, TimeMs};
 use serde_json::{Value, json};
+use skein_test_support::wait_for;
 
 use crate::support::long_export::{LongExport, PEOPLE};
-use crate::support::test_node::{TIMEOUT, TestNode, run_to_exit};
+use crate::support::test_node::{TestNode, client_options, run_to_exit};
 
 /// Records per conversation, enough for the import to need about forty requests.
 const RECORDS_PER_CONVERSATION: u64 = 1000;
+/// About half of the first conversation.
+const BYTES_BEFORE_STALL: u64 = 1 << 20;
 
 impl TestNode {
     fn long_export(&self) -> LongExport {
@@ -26,10 +31,11 @@ impl TestNode {
         String::from_utf8(self.export_of(name, &ids)).unwrap()
     }
 
+    /// Starts an import that stalls within the first conversation.
     fn begin_import(&self, input: &LongExport) -> Child {
         let data = self.data();
         let args = ["import", input.arg(), "--live", "--data-dir", data.to_str().unwrap()];
-        self.skein(&args).spawn().unwrap()
+        self.skein(&args).args(["--server", &start_stalling_proxy(self.listen.clone())]).spawn().unwrap()
     }
 
     async fn connect_as_admin(&self) -> Connection {
@@ -39,7 +45,7 @@ impl TestNode {
     }
 
     async fn connect_with_token(&self, token: String) -> Connection {
-        let (connection, _) = Connection::connect(&self.listen, Options::default()).await.unwrap();
+        let (connection, _) = Connection::connect(&self.listen, client_options()).await.unwrap();
         connection.hello(Greeting { token, device: "test".into(), ..Greeting::default() }).await.unwrap();
         connection
     }
@@ -74,19 +80,31 @@ impl TestNode {
     }
 }
 
+/// Starts a proxy that forwards only the first [`BYTES_BEFORE_STALL`] of each client, and returns its address.
+fn start_stalling_proxy(server: String) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().map(Result::unwrap) {
+            let Ok(mut server) = TcpStream::connect(&server) else { return };
+            let (requests, mut responses) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+            std::thread::spawn(move || std::io::copy(&mut requests.take(BYTES_BEFORE_STALL), &mut server));
+            std::thread::spawn(move || {
+                let _ = std::io::copy(&mut responses, &mut client);
+                client.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    address
+}
+
 /// Waits until the import has stored some records of the first conversation.
 async fn wait_for_first_records(admin: &Connection, input: &LongExport) {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        match import_states(admin, input).await.first() {
-            Some(place) if place.last_seq > SeqId(0) => {
-                assert!(place.import.is_some_and(|(_, is_over)| !is_over), "{place:?}");
-                return;
-            }
-            _ => assert!(tokio::time::Instant::now() < deadline, "no record came"),
-        }
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    let place = wait_for("the first imported records", async || {
+        import_states(admin, input).await.into_iter().next().filter(|place| place.last_seq > SeqId(0))
+    })
+    .await;
+    assert!(place.import.is_some_and(|(_, is_over)| !is_over), "{place:?}");
 }
 
 async fn import_states(admin: &Connection, input: &LongExport) -> Vec<ImportPlace> {

@@ -11,14 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fanout::Code;
-use gateway::client::{
-    Backlog, Connection, ConversationId, Event, Options, Outgoing, Session, SessionOptions, SessionSender,
-};
+use gateway::client::{Backlog, Connection, ConversationId, Event, Outgoing, Session, SessionOptions, SessionSender};
+use skein_test_support::{has_programs, wait_for_blocking, within_timeout};
 use tokio::net::TcpSocket;
 use tokio::sync::watch;
 
-use crate::support::polling::wait_until;
-use crate::support::test_node::{TIMEOUT, TestNode};
+use crate::support::test_node::{TestNode, client_options};
 use crate::support::three_nodes::{Server, free_addresses, get_json};
 
 /// The number of messages that must arrive before each fault, and after the last.
@@ -37,7 +35,10 @@ struct Received {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_message_is_lost_when_one_gateway_is_killed_and_the_other_is_drained() {
-    let Some(haproxy) = find_haproxy() else { return eprintln!("skipped: HAProxy is not installed") };
+    let haproxy = std::env::var("HAPROXY").unwrap_or_else(|_| "haproxy".to_owned());
+    if !has_programs(&[&haproxy]) {
+        return;
+    }
     let [core_port] = free_addresses();
     let core = TestNode::with(tempfile::tempdir().unwrap(), vec!["--set".into(), format!("core.listen={core_port}")]);
     let [a, b, c, d, e, f, g, h] = free_addresses();
@@ -66,26 +67,21 @@ async fn no_message_is_lost_when_one_gateway_is_killed_and_the_other_is_drained(
     let connections: Vec<usize> = devices.iter().map(|device| device.borrow().connections).collect();
     second.terminate();
     for (device, before) in devices.iter_mut().zip(connections) {
-        wait_for(device, |received| received.connections > before).await;
+        wait_for_device(device, |received| received.connections > before).await;
     }
     // The sender may see its connection close before it reads the request to move.
     assert!(devices.iter().any(|device| device.borrow().was_asked_to_move), "the gateway did not drain");
     wait_for_more_messages(&mut devices).await;
 
     stop.store(true, Ordering::Relaxed);
-    let sent = tokio::time::timeout(TIMEOUT, sending).await.unwrap().unwrap();
+    let sent = within_timeout("the sender to stop", sending).await.unwrap();
     for device in &mut devices {
-        wait_for(device, |received| received.texts.last() == sent.last()).await;
+        wait_for_device(device, |received| received.texts.last() == sent.last()).await;
         assert_eq!(device.borrow().texts, sent, "each message arrives once, and in order");
     }
     for [tcp, _] in [&by_load, &by_source] {
         assert_gateway_sees_the_client_address(tcp).await;
     }
-}
-
-fn find_haproxy() -> Option<String> {
-    let on_path = || Command::new("haproxy").arg("-v").output().ok().map(|_| "haproxy".to_owned());
-    std::env::var("HAPROXY").ok().or_else(on_path)
 }
 
 fn start_gateway(core: &TestNode, core_port: &str, [tcp, http]: &Ports) -> Server {
@@ -105,7 +101,7 @@ fn start_balancer(haproxy: &str, name: &str, [tcp, http]: &Ports, gateways: &[Po
         command.env(format!("GATEWAY_{number}_TCP"), tcp).env(format!("GATEWAY_{number}_HTTP"), http);
     }
     let balancer = Server::spawn(command);
-    wait_until("HAProxy listens", || TcpStream::connect(http).is_ok());
+    wait_for_blocking("HAProxy to listen", || TcpStream::connect(http).is_ok());
     assert_eq!(get_json(http, "/readyz")["ready"], true);
     balancer
 }
@@ -115,7 +111,7 @@ async fn assert_gateway_sees_the_client_address(balancer: &str) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let stream = socket.connect(balancer.parse().unwrap()).await.unwrap();
-    let (connection, _pushes) = Connection::over(stream, &Options::default());
+    let (connection, _pushes) = Connection::over(stream, &client_options());
     connection.login("carol", "a wrong password").await.unwrap_err();
     assert_eq!(connection.login("carol", "a wrong password").await.unwrap_err().code(), Some(Code::RateLimited));
 }
@@ -158,10 +154,10 @@ fn receive(mut session: Session, conversation: ConversationId) -> watch::Receive
 async fn wait_for_more_messages(devices: &mut [watch::Receiver<Received>]) {
     let newest = devices.iter().map(|device| device.borrow().texts.len()).max().unwrap();
     for device in devices {
-        wait_for(device, |received| received.texts.len() >= newest + MESSAGES_PER_PHASE).await;
+        wait_for_device(device, |received| received.texts.len() >= newest + MESSAGES_PER_PHASE).await;
     }
 }
 
-async fn wait_for(device: &mut watch::Receiver<Received>, condition: impl FnMut(&Received) -> bool) {
-    drop(tokio::time::timeout(TIMEOUT, device.wait_for(condition)).await.unwrap().unwrap());
+async fn wait_for_device(device: &mut watch::Receiver<Received>, condition: impl FnMut(&Received) -> bool) {
+    drop(within_timeout("an event at a device", device.wait_for(condition)).await.unwrap());
 }

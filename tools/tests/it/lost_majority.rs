@@ -1,7 +1,8 @@
 //! Runs the procedure of `docs/operations/lost-majority.md` as written, on a cluster that has lost two of three nodes.
 
+use skein_test_support::wait_for_blocking;
+
 use crate::support::manual::{Operator, commands_of};
-use crate::support::polling::wait_until;
 use crate::support::search::{found_in_files, secret};
 use crate::support::test_node::snapshot;
 
@@ -38,7 +39,7 @@ fn one_survivor_becomes_a_new_cluster_that_others_join_and_old_nodes_cannot_ente
 
     // Kill the recovery once it has begun. It cannot get past writing cluster.toml, whose draft is a pipe.
     operator.run(&format!("mkfifo data-2/cluster.toml.new; ({}) &", recover(CONFIRMATION)));
-    wait_until("the recovery begins", || operator.path("data-2/recovery.toml").exists());
+    wait_for_blocking("the recovery to begin", || operator.path("data-2/recovery.toml").exists());
     operator.kill_node("data-2");
     assert_fails(&mut operator, "rm data-2/cluster.toml.new; skein server --config node-2.toml", "was interrupted");
     assert!(operator.run(&recover("")).contains("is now the only node"));
@@ -84,5 +85,5 @@ fn a_survivor_whose_logs_end_at_different_moments_repeats_erasures_and_delivers_
     operator.wait_for_node(2);
     operator.create_users("data-2", late);
     late.iter().for_each(|name| drop(operator.run(&format!("skein token mint {name} --data-dir data-2"))));
-    wait_until("the erased text is gone", || found_in_files(&operator.path("data-2"), &[&text]).is_empty());
+    wait_for_blocking("the erased text to be gone", || found_in_files(&operator.path("data-2"), &[&text]).is_empty());
 }

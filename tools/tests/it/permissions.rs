@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::ports::reserve_base_port;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit, unconfigured};
 use crate::support::three_nodes::{Server, free_addresses};
 
@@ -135,6 +136,7 @@ fn a_restore_does_not_inherit_the_permissions_of_a_world_readable_backup() {
 #[test]
 fn a_development_cluster_creates_only_private_files() {
     let place = WorkDir::new();
-    place.run("dev cluster -n 3 --shards 1 --gateways 1 --base-port 22700 --data-dir new/cluster --exit");
+    let base = reserve_base_port(true);
+    place.run(&format!("dev cluster -n 3 --shards 1 --gateways 1 --base-port {base} --data-dir new/cluster --exit"));
     place.assert_private_except(&[], &["node-3/cluster.toml", "node-3.log", "ca/ca.key", "gateway-1.log"]);
 }

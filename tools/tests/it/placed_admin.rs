@@ -4,9 +4,9 @@
 use std::time::SystemTime;
 
 use serde_json::Value;
+use skein_test_support::{has_programs, wait_for_blocking};
 
 use crate::support::manual::{Operator, commands_of};
-use crate::support::polling::wait_until;
 use crate::support::test_node::snapshot;
 use crate::support::three_nodes::get_json;
 
@@ -38,6 +38,9 @@ done
 
 #[test]
 fn a_cluster_in_which_no_node_has_every_shard_is_inspected_backed_up_and_recovered() {
+    if !has_programs(&["cmp"]) {
+        return;
+    }
     let mut operator = Operator::new();
     operator.run(CREATE_CLUSTER);
     (1..=6).for_each(|node| operator.wait_for_node(node));
@@ -68,7 +71,7 @@ fn assert_fails(operator: &mut Operator, commands: &str, cause: &str) {
 fn admin_commands_cover_every_shard(operator: &mut Operator) {
     // A shard serves as soon as two of its replicas have opened.
     let mut status = Value::Null;
-    wait_until("every node reports half of the shards", || {
+    wait_for_blocking("every node to report half of the shards", || {
         status = self::status(operator, 1);
         status["nodes"].as_array().unwrap().iter().all(|node| node["shards"] == SHARDS / 2)
     });
@@ -127,7 +130,9 @@ fn shards_without_a_quorum_are_named_and_leave_other_nodes_ready(operator: &mut 
     lost.iter().for_each(|node| operator.kill_node(&format!("data-{node}")));
     for node in &others {
         let address = operator.localize(&format!("127.0.0.1:75{node}1"));
-        wait_until("a node whose shards have a quorum is ready", || get_json(&address, "/readyz")["state"] == "ready");
+        wait_for_blocking("a node whose shards have a quorum to be ready", || {
+            get_json(&address, "/readyz")["state"] == "ready"
+        });
     }
     assert_eq!(status(operator, others[0])["shards"][0]["missing"], Value::from(lost));
     assert_fails(operator, &format!("skein health --data-dir data-{}", others[0]), "shard 0");

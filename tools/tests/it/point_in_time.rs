@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
+use skein_test_support::wait_for_blocking;
 
 use crate::support::test_node::{CommandOutput, TestNode};
 
@@ -28,9 +29,7 @@ impl TestNode {
     fn current_export_with_timestamp(&self) -> (String, u64) {
         let lines = self.lines();
         let now = now_ms();
-        while now_ms() <= now {
-            std::thread::yield_now();
-        }
+        wait_for_blocking("the next millisecond", || now_ms() > now);
         (lines, now)
     }
 

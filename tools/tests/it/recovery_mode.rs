@@ -6,6 +6,9 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::Signal;
+
+use crate::support::process::send_signal;
 use crate::support::test_node::{TestNode, run_to_exit, snapshot};
 
 /// Corrupts one byte of `needle` in the journal, and returns the file's name.
@@ -63,7 +66,7 @@ impl RecoveringNode {
     }
 
     fn stop(mut self) {
-        assert!(Command::new("kill").args(["-TERM", &self.child.id().to_string()]).status().unwrap().success());
+        send_signal(self.child.id(), Signal::TERM);
         assert!(self.child.wait().unwrap().success());
     }
 }

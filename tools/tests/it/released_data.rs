@@ -8,14 +8,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use gateway::client::{Connection, Error, Greeting, MessageClock, Options};
+use gateway::client::{Connection, Error, Greeting, MessageClock};
 use gateway::wire::json::{self, Body};
 use gateway::wire::operation::Operation;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::dev_cluster::DevCluster;
-use crate::support::test_node::{TIMEOUT, TestNode, run_to_exit};
+use crate::support::test_node::{TestNode, client_options, run_to_exit};
 use crate::support::three_nodes::free_addresses;
 
 /// One module of tests for each released format.
@@ -238,9 +238,8 @@ fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skippe
 }
 
 async fn connect(env: &TestNode, user: Option<&str>) -> Connection {
-    let options = Options { request_timeout: TIMEOUT, ..Options::default() };
     let token = user.map(|user| env.mint(user));
-    let (connection, _) = Connection::connect(&env.listen, options).await.unwrap();
+    let (connection, _) = Connection::connect(&env.listen, client_options()).await.unwrap();
     if let Some(token) = token {
         connection.hello(Greeting { token, ..Greeting::default() }).await.unwrap();
     }

@@ -4,14 +4,15 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use gateway::auth::KeyFile;
 use gateway::cluster_ca::{ClusterCa, NodeFiles};
 use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
+use skein_test_support::wait_for_blocking;
 
-use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode, run_to_exit};
+use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
 use crate::support::three_nodes::{Server, free_addresses};
 
 const RELOADED_LOG_TEXT: &str = "reloaded the certificates";
@@ -188,6 +189,10 @@ fn a_rotated_token_key_reaches_the_gateways_and_a_retired_one_works_until_it_is_
     configure("");
     node.reload(RELOADED_LOG_TEXT);
     for process in [&node, &gateway] {
+        // A gateway learns of the change only when it reconnects to its core.
+        wait_for_blocking("the old token to be refused", || {
+            whoami(process, &old).stderr_text().contains("unauthenticated")
+        });
         whoami(process, &old).ended_with(3);
         whoami(process, &new).done();
     }
@@ -248,8 +253,5 @@ fn a_node_calls_and_accepts_peers_and_gateways_with_its_new_cluster_certificate(
     let gateway = spawn_with_cluster_tls(&env, "tls-gateway", &["--roles=gateway", "--core", &cores[0]]);
     gateway.server.wait_for_line("is ready");
     // A commit needs both nodes. One of them may still be reconnecting.
-    let deadline = Instant::now() + TIMEOUT;
-    while !gateway.sign_in(&env, &[]).0.status.success() {
-        assert!(Instant::now() < deadline, "the cluster does not commit");
-    }
+    wait_for_blocking("the cluster to commit", || gateway.sign_in(&env, &[]).0.status.success());
 }

@@ -2,32 +2,19 @@
 //! files.
 
 use std::path::Path;
-use std::time::Instant;
 
 use serde_json::Value;
+use skein_test_support::wait_for_blocking;
 
-use crate::support::test_node::{TIMEOUT, TestNode};
+use crate::support::search::{found_in_files, secret};
+use crate::support::test_node::TestNode;
 
 fn seq_ids(records: &[Value]) -> Vec<u64> {
     records.iter().map(|record| record["seq_id"].as_u64().unwrap()).collect()
 }
 
-/// Returns a unique message text to search for in files.
-fn unique_text(name: &str) -> String {
-    format!("{name}-{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>())
-}
-
 fn any_file_contains(dir: &Path, text: &str) -> bool {
-    std::fs::read_dir(dir).unwrap().any(|entry| {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            return any_file_contains(&path, text);
-        }
-        let bytes = std::fs::read(&path).unwrap();
-        let begin = text.as_bytes();
-        (0..bytes.len().saturating_sub(begin.len() - 1))
-            .any(|at| bytes[at] == begin[0] && bytes[at..].starts_with(begin))
-    })
+    !found_in_files(dir, &[text]).is_empty()
 }
 
 #[test]
@@ -35,8 +22,7 @@ fn removed_messages_are_gone_for_everyone_and_from_every_file() {
     let env = TestNode::new();
     ["alice", "bob"].iter().for_each(|name| env.sign_in(name));
     let data = env.data().to_str().unwrap().to_owned();
-    let (recalled, erased, kept, trimmed) =
-        (unique_text("recalled"), unique_text("erased"), unique_text("kept"), unique_text("trimmed"));
+    let (recalled, erased, kept, trimmed) = (secret("recalled"), secret("erased"), secret("kept"), secret("trimmed"));
     let sent = env.run(&["send", "--to", "bob", &trimmed, "--profile", "alice", "-o", "json"]).done().json();
     let id = sent[0]["conversation"].as_str().unwrap().to_owned();
     env.run(&["send", "--to", "bob", &recalled, "--profile", "alice"]).done();
@@ -44,7 +30,7 @@ fn removed_messages_are_gone_for_everyone_and_from_every_file() {
     env.run(&["send", "--to", "bob", &kept, "--profile", "alice"]).done();
     assert!([&recalled, &erased, &kept, &trimmed].iter().all(|text| any_file_contains(&env.data(), text)));
 
-    let (edited, also_erased) = (unique_text("edited"), unique_text("also-erased"));
+    let (edited, also_erased) = (secret("edited"), secret("also-erased"));
     env.run(&["message", "edit", &id, "2", &edited, "--profile", "alice"]).done();
     env.run(&["message", "edit", &id, "3", &also_erased, "--profile", "bob"]).done();
     assert!([&edited, &also_erased].iter().all(|text| any_file_contains(&env.data(), text)));
@@ -93,10 +79,7 @@ fn expired_messages_are_gone_for_both_users_and_leave_nothing_to_compact() {
 
     env.run(&["expire", "--with", "alice", "--after", "1s", "--profile", "bob"]).done();
     env.send("a second");
-    let began = Instant::now();
-    while env.texts() != ["an hour"] {
-        assert!(began.elapsed() < TIMEOUT, "it is still there");
-    }
+    wait_for_blocking("the message to expire", || env.texts() == ["an hour"]);
     env.run(&["log", "compact", "--data-dir", &data, "--timeout", "60s"]).done();
     let due = env.run(&["log", "compact", "--dry-run", "--data-dir", &data, "-o", "json"]).done().json();
     assert_eq!(due.len(), 0, "{due:?}");

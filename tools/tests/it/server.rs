@@ -4,13 +4,13 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use rustix::process::Signal;
+use skein_test_support::wait_for_blocking;
+
+use crate::support::process::{send_signal, wait_for_exit_code};
 use crate::support::test_node::unconfigured;
-
-/// Timeout for a server to start or stop. It is ample even on a busy machine, so it expires only when something is
-/// broken.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Server {
     child: Child,
@@ -33,7 +33,13 @@ fn dev_args(data: &Path) -> Vec<&str> {
 impl Server {
     /// Starts a node and reads its whole startup message.
     fn start(data: &Path) -> Server {
-        let mut child = skein(&dev_args(data)).stderr(Stdio::piped()).spawn().unwrap();
+        // No timeout may close a connection that a test holds open.
+        let timeouts = ["drain_timeout=10m", "abuse.hello_timeout=10m", "limits.stalled_seconds=600"];
+        let mut child = skein(&dev_args(data))
+            .args(timeouts.map(|setting| format!("--set={setting}")))
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
         let mut said = Vec::new();
         while !said.last().is_some_and(|line: &String| line.contains(" send --to ")) {
@@ -54,20 +60,12 @@ impl Server {
         answer
     }
 
-    fn signal(&self, name: &str) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
+    fn signal(&self, signal: Signal) {
+        send_signal(self.child.id(), signal);
     }
 
     fn exit_code(&mut self) -> Option<i32> {
-        let began = Instant::now();
-        while began.elapsed() < TIMEOUT {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                return status.code();
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        panic!("the node has not ended within {TIMEOUT:?}");
+        wait_for_exit_code(&mut self.child)
     }
 }
 
@@ -99,11 +97,11 @@ fn the_start_message_lists_relaxed_settings_the_data_directory_and_next_steps() 
 #[test]
 fn sigterm_and_sigint_drain_and_exit_0() {
     let dir = tempfile::tempdir().unwrap();
-    for signal in ["-TERM", "-INT"] {
+    for signal in [Signal::TERM, Signal::INT] {
         let mut server = Server::start(dir.path());
         assert!(server.get("/readyz").starts_with("HTTP/1.1 200"));
         server.signal(signal);
-        assert_eq!(server.exit_code(), Some(0), "{signal}");
+        assert_eq!(server.exit_code(), Some(0), "{signal:?}");
     }
 }
 
@@ -116,20 +114,14 @@ fn a_second_signal_ends_a_drain_that_waits_for_a_client() {
     client.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
     // Send pings without reading the responses, until the server stops reading.
     let pings = [10, 0, 0, 0, 1, 0, 2, 0, 1, 0, 0, 0, 8, 7].repeat(1000);
-    let began = Instant::now();
-    let ended = loop {
-        if let Err(error) = client.write_all(&pings) {
-            break error.kind();
-        }
-        assert!(began.elapsed() < TIMEOUT, "the server takes pings for ever");
-    };
+    let ended =
+        wait_for_blocking("the server to stop reading", || (0..1000).find_map(|_| client.write_all(&pings).err()))
+            .kind();
     assert!(matches!(ended, ErrorKind::WouldBlock | ErrorKind::TimedOut), "the client is still there: {ended}");
-    server.signal("-TERM");
-    while server.get("/readyz").starts_with("HTTP/1.1 200") {
-        assert!(began.elapsed() < TIMEOUT, "it does not drain");
-    }
+    server.signal(Signal::TERM);
+    wait_for_blocking("the drain to begin", || !server.get("/readyz").starts_with("HTTP/1.1 200"));
     assert!(server.child.try_wait().unwrap().is_none(), "it waits for the client");
-    server.signal("-TERM");
+    server.signal(Signal::TERM);
     assert_eq!(server.exit_code(), Some(130));
 }
 
@@ -152,7 +144,7 @@ fn a_killed_node_releases_its_directory_and_restarts_as_the_same_node() {
     };
     let mut first = Server::start(dir.path());
     let before = history(&first);
-    first.signal("-KILL");
+    first.signal(Signal::KILL);
     first.exit_code();
     let second = Server::start(dir.path());
     assert_eq!(history(&second), before);

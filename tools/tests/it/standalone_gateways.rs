@@ -2,32 +2,30 @@
 //! restarted. Also tests access to media across nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 use gateway::client::{
-    Connection, Error, Event, Greeting, MediaAbout, MessageClock, Options, Outgoing, Push, Pushes, Session,
-    SessionOptions, Standing, Transfers, Welcome, sha256_of,
+    Connection, Error, Event, Greeting, MediaAbout, MessageClock, Outgoing, Push, Pushes, Session, SessionOptions,
+    Standing, Transfers, Welcome, sha256_of,
 };
 use logstore::id::{ConversationId, MediaId, TimeMs, UserId};
+use rustix::process::Signal;
 use serde_json::Value;
-use tokio::sync::Mutex;
+use skein_test_support::{wait_for, wait_for_blocking, within_timeout};
 
-use crate::support::test_node::unconfigured;
-
-/// Timeout for every wait in these tests. It is ample even on a busy machine, so it expires only when something is
-/// broken.
-const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::dev_cluster::DevCluster;
+use crate::support::process::send_signal;
+use crate::support::test_node::{TestNode, client_options, unconfigured};
 
 /// A test cluster of nodes and one standalone gateway, each in its own process.
 struct Cluster {
-    parent: Child,
     nodes: Vec<Node>,
     gateway: Value,
-    dir: tempfile::TempDir,
+    processes: DevCluster,
 }
 
 /// A node's process, with the information needed to restart it.
@@ -39,27 +37,18 @@ struct Node {
     again: Option<Child>,
 }
 
-/// Lets only one test run a cluster at a time. A cluster uses the default ports if they are free, so it could take the
-/// ports of another test's stopped node.
-static CLUSTER_LOCK: Mutex<()> = Mutex::const_new(());
-
 impl Cluster {
     fn start() -> Cluster {
-        let dir = tempfile::tempdir().unwrap();
-        let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
-        command.args(["dev", "cluster", "-n", "3", "--gateways", "1", "-o", "json", "--data-dir"]);
-        let mut parent = command.arg(dir.path().join("c")).stdout(Stdio::piped()).spawn().unwrap();
-        let mut line = String::new();
-        BufReader::new(parent.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let rows: Vec<Value> = serde_json::from_str(&line).expect("a table of processes");
-        let nodes = rows[..3].iter().map(Node::from_row).collect();
-        Cluster { parent, nodes, gateway: rows[3].clone(), dir }
+        let env = TestNode::unstarted(tempfile::tempdir().unwrap());
+        let processes = DevCluster::start(env, &["-n", "3", "--gateways", "1", "--shards", "4"]);
+        let nodes = processes.rows[..3].iter().map(Node::from_row).collect();
+        Cluster { nodes, gateway: processes.rows[3].clone(), processes }
     }
 
     /// The output of `skein cluster`.
     fn cluster_command(&self, words: &[&str]) -> Vec<u8> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_skein"));
-        command.arg("cluster").args(words).args(["-o", "json", "--data-dir"]).arg(self.dir.path().join("c"));
+        let mut command = self.processes.env.skein(&["cluster"]);
+        command.args(words).args(["-o", "json", "--data-dir"]).arg(self.processes.env.data());
         command.output().unwrap().stdout
     }
 
@@ -86,7 +75,8 @@ impl Cluster {
     }
 
     fn shard_count(&self) -> usize {
-        let status: Value = wait_for(|| serde_json::from_str(&get(&self.nodes[0].http, "/status")?).ok());
+        let status: Value =
+            wait_for_blocking("the node's status", || serde_json::from_str(&get(&self.nodes[0].http, "/status")?).ok());
         status["shards"].as_array().unwrap().len()
     }
 
@@ -97,7 +87,7 @@ impl Cluster {
     /// Returns the index of the node from which the gateway gets its live updates.
     fn followed_node_index(&self) -> usize {
         let http = self.gateway["http"].as_str().unwrap();
-        let status = wait_for(|| {
+        let status = wait_for_blocking("the gateway to follow a node", || {
             let status: Value = serde_json::from_str(&get(http, "/status")?).ok()?;
             status["core"].as_str().map(str::to_owned)
         });
@@ -114,8 +104,6 @@ impl Drop for Cluster {
                 let _ = again.wait();
             }
         }
-        signal(self.parent.id(), "TERM");
-        let _ = self.parent.wait();
     }
 }
 
@@ -129,14 +117,16 @@ impl Node {
         Node { pid, clients, http, command, again: None }
     }
 
-    fn stop_with_signal(&mut self, how: &str) {
-        signal(self.pid, how);
+    fn stop_with_signal(&mut self, signal: Signal) {
+        send_signal(self.pid, signal);
         match &mut self.again {
             Some(child) => drop(child.wait().unwrap()),
             // The node is another process's child and cannot be waited on, so poll until it is gone or a zombie.
-            None => wait_for(|| match std::fs::read_to_string(format!("/proc/{}/stat", self.pid)) {
-                Ok(stat) => stat.contains(") Z ").then_some(()),
-                Err(_) => Some(()),
+            None => wait_for_blocking("the node to exit", || {
+                match std::fs::read_to_string(format!("/proc/{}/stat", self.pid)) {
+                    Ok(stat) => stat.contains(") Z ").then_some(()),
+                    Err(_) => Some(()),
+                }
             }),
         }
     }
@@ -144,27 +134,12 @@ impl Node {
     fn start_again(&mut self) {
         let mut command = unconfigured(&self.command[0]);
         let mut child = command.args(&self.command[1..]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        wait_for(|| {
+        wait_for_blocking("the node to be ready", || {
             assert_eq!(child.try_wait().unwrap(), None, "it has ended by itself");
             get(&self.http, "/readyz").filter(|answer| answer.contains("\"ready\":true"))
         });
         self.pid = child.id();
         self.again = Some(child);
-    }
-}
-
-fn signal(pid: u32, how: &str) {
-    assert!(Command::new("kill").args([&format!("-{how}"), &pid.to_string()]).status().unwrap().success());
-}
-
-fn wait_for<T>(mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "it has not come");
-        std::thread::sleep(Duration::from_millis(20));
     }
 }
 
@@ -179,7 +154,7 @@ fn get(http: &str, path: &str) -> Option<String> {
 /// Signs in as `name` and subscribes to live delivery. Returns the session and the id of the 1:1 conversation with
 /// `peer`.
 async fn sign_in_and_subscribe(server: &str, name: &str, peer: &str) -> (Session, ConversationId) {
-    let (connection, _pushes) = Connection::connect(server, Options::default()).await.unwrap();
+    let (connection, _pushes) = Connection::connect(server, client_options()).await.unwrap();
     let tokens = connection.login(name, &format!("{name}-demo")).await.unwrap();
     let session = Session::start(server, SessionOptions::default(), Arc::new(tokens.access_token)).await.unwrap();
     let standing = session.sender().connection().await.unwrap();
@@ -205,20 +180,18 @@ async fn send_to_leader(
     sent: &mut usize,
     led_before: Option<usize>,
 ) -> usize {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    wait_for("a batch that goes directly to the leader", async || {
         let before = tokio::task::block_in_place(|| cluster.messages_sent_to_leaders());
         send(session, conversation, *sent..*sent + BATCH_SIZE).await;
         *sent += BATCH_SIZE;
         let now = tokio::task::block_in_place(|| cluster.messages_sent_to_leaders());
         let went = |node: &usize, count: &usize| count - before.get(node).copied().unwrap_or(0) >= BATCH_SIZE;
         match now.iter().find(|(node, count)| went(node, count)) {
-            Some((node, _)) if Some(*node) != led_before => return *node,
-            _ => {}
+            Some((node, _)) if Some(*node) != led_before => Ok(*node),
+            _ => Err(now.clone()),
         }
-        assert!(Instant::now() < deadline, "messages take a detour: {now:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    })
+    .await
 }
 
 /// The text of the last message, which tells the receiver to stop reading.
@@ -229,7 +202,7 @@ const LAST_MESSAGE_TEXT: &str = "end";
 async fn receive_until_end(session: &mut Session, conversation: ConversationId) -> usize {
     let mut heard = 0;
     loop {
-        match tokio::time::timeout(TIMEOUT, session.next()).await.expect("the next event").unwrap() {
+        match within_timeout("the next event", session.next()).await.unwrap() {
             Event::Record(record) if record.conversation == conversation && !record.content.is_empty() => {
                 if record.content == LAST_MESSAGE_TEXT.as_bytes() {
                     return heard;
@@ -247,7 +220,6 @@ const BATCH_SIZE: usize = 40;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateway_clients_are_unaffected_by_node_restarts_and_kills() {
-    let _alone = CLUSTER_LOCK.lock().await;
     let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
     let (alice, conversation) = sign_in_and_subscribe(&cluster.gateway_client_address(), "alice", "bob").await;
     let (mut bob, _) = sign_in_and_subscribe(&cluster.gateway_client_address(), "bob", "alice").await;
@@ -256,10 +228,12 @@ async fn gateway_clients_are_unaffected_by_node_restarts_and_kills() {
         let gateway = &gateways[0];
         (gateway["gateway"] == cluster.gateway["clients"] && gateway["connections"] == 2).then_some(())
     };
-    tokio::task::block_in_place(|| wait_for(|| is_listed(&cluster.gateways()?)));
+    tokio::task::block_in_place(|| wait_for_blocking("the gateway to be listed", || is_listed(&cluster.gateways()?)));
     let attaches = 2 * tokio::task::block_in_place(|| cluster.shard_count());
     tokio::task::block_in_place(|| {
-        wait_for(|| cluster.subscription_response_count().filter(|answers| *answers == attaches))
+        wait_for_blocking("all subscriptions", || {
+            cluster.subscription_response_count().filter(|answers| *answers == attaches)
+        })
     });
 
     let mut sent = 0;
@@ -270,7 +244,7 @@ async fn gateway_clients_are_unaffected_by_node_restarts_and_kills() {
     send_to_leader(&cluster, to_bob, &mut sent, Some(leader)).await;
 
     for at in 0..3 {
-        let stopped = async { tokio::task::block_in_place(|| cluster.nodes[at].stop_with_signal("TERM")) };
+        let stopped = async { tokio::task::block_in_place(|| cluster.nodes[at].stop_with_signal(Signal::TERM)) };
         tokio::join!(send(&alice, conversation, sent..sent + BATCH_SIZE), stopped);
         sent += BATCH_SIZE;
         send(&alice, conversation, sent..sent + BATCH_SIZE).await;
@@ -278,7 +252,7 @@ async fn gateway_clients_are_unaffected_by_node_restarts_and_kills() {
         tokio::task::block_in_place(|| cluster.nodes[at].start_again());
     }
     let followed = tokio::task::block_in_place(|| cluster.followed_node_index());
-    let killed = async { tokio::task::block_in_place(|| cluster.nodes[followed].stop_with_signal("KILL")) };
+    let killed = async { tokio::task::block_in_place(|| cluster.nodes[followed].stop_with_signal(Signal::KILL)) };
     tokio::join!(send(&alice, conversation, sent..sent + BATCH_SIZE), killed);
     sent += BATCH_SIZE;
     send(&alice, conversation, sent..sent + BATCH_SIZE).await;
@@ -287,7 +261,7 @@ async fn gateway_clients_are_unaffected_by_node_restarts_and_kills() {
     tokio::task::block_in_place(|| cluster.nodes[followed].start_again());
 
     let leader = send_to_leader(&cluster, to_bob, &mut sent, None).await;
-    let killed = async { tokio::task::block_in_place(|| cluster.nodes[leader - 1].stop_with_signal("KILL")) };
+    let killed = async { tokio::task::block_in_place(|| cluster.nodes[leader - 1].stop_with_signal(Signal::KILL)) };
     tokio::join!(send(&alice, conversation, sent..sent + BATCH_SIZE), killed);
     sent += BATCH_SIZE;
     send_to_leader(&cluster, to_bob, &mut sent, Some(leader)).await;
@@ -301,7 +275,7 @@ async fn gateway_clients_are_unaffected_by_node_restarts_and_kills() {
 /// Waits for the first session event for which `pick` returns a value, and returns that value.
 async fn next_matching<T>(session: &mut Session, pick: impl Fn(Event) -> Option<T>) -> T {
     loop {
-        let event = tokio::time::timeout(TIMEOUT, session.next()).await.expect("the next event").unwrap();
+        let event = within_timeout("the next event", session.next()).await.unwrap();
         if let Some(picked) = pick(event) {
             return picked;
         }
@@ -310,14 +284,14 @@ async fn next_matching<T>(session: &mut Session, pick: impl Fn(Event) -> Option<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delivery_receipt_reaches_another_node_before_it_is_committed() {
-    let _alone = CLUSTER_LOCK.lock().await;
     let cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
     let (mut alice, conversation) = sign_in_and_subscribe(&cluster.nodes[0].clients, "alice", "bob").await;
     let (mut bob, _) = sign_in_and_subscribe(&cluster.nodes[1].clients, "bob", "alice").await;
     let as_bob = bob.sender().connection().await.unwrap();
-    let (deadline, mut told) = (Instant::now() + TIMEOUT, BTreeSet::new());
-    for n in 0.. {
-        send(&alice, conversation, n..n + 1).await;
+    let (mut sent, mut receipts) = (0, BTreeSet::new());
+    wait_for("a receipt that bypasses the log", async || {
+        send(&alice, conversation, sent..sent + 1).await;
+        sent += 1;
         let seq_id = |event| match event {
             Event::Record(record) if record.conversation == conversation => Some(record.seq_id),
             _ => None,
@@ -327,16 +301,14 @@ async fn a_delivery_receipt_reaches_another_node_before_it_is_committed() {
         let delivered = |event| if let Event::Receipt(receipt) = event { Some(receipt.delivered) } else { None };
         // A receipt can arrive in two ways: forwarded directly before it is committed, and from the replicated log. The
         // log reports each position only once, so a duplicate proves that the direct path was used too.
-        if !told.insert(next_matching(&mut alice, delivered).await) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "whoever is at another node waits for the log");
-    }
+        !receipts.insert(next_matching(&mut alice, delivered).await)
+    })
+    .await;
 }
 
 /// Signs alice in on a new connection.
 async fn sign_in_alice(server: &str) -> Result<(Connection, Welcome), Error> {
-    let (connection, _pushes) = Connection::connect(server, Options::default()).await?;
+    let (connection, _pushes) = Connection::connect(server, client_options()).await?;
     let token = connection.login("alice", "alice-demo").await?.access_token;
     let welcome = connection.hello(Greeting { token, ..Greeting::default() }).await?;
     Ok((connection, welcome))
@@ -353,7 +325,6 @@ async fn download_via(server: &str, media: MediaId) -> Result<Vec<u8>, Error> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn media_is_available_through_any_node_while_the_node_storing_it_is_up() {
-    let _alone = CLUSTER_LOCK.lock().await;
     let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
     let (alice, Welcome { user, clock, .. }) = sign_in_alice(&cluster.gateway_client_address()).await.unwrap();
     let conversation = ConversationId::direct(user.id, user.id);
@@ -366,28 +337,20 @@ async fn media_is_available_through_any_node_while_the_node_storing_it_is_up() {
         assert_eq!(download_via(&node.clients, upload.media).await.unwrap(), b"a duck");
     }
 
-    tokio::task::block_in_place(|| cluster.nodes[holder].stop_with_signal("KILL"));
+    tokio::task::block_in_place(|| cluster.nodes[holder].stop_with_signal(Signal::KILL));
     let other = cluster.nodes[(holder + 1) % 3].clients.clone();
-    let deadline = Instant::now() + TIMEOUT;
-    while !download_via(&other, upload.media)
-        .await
-        .unwrap_err()
-        .to_string()
-        .contains("which stores this file, is unavailable")
-    {
-        assert!(Instant::now() < deadline, "nobody notices that the node is away");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    wait_for("the file to be reported as unavailable", async || {
+        let error = download_via(&other, upload.media).await.unwrap_err();
+        error.to_string().contains("which stores this file, is unavailable")
+    })
+    .await;
     tokio::task::block_in_place(|| cluster.nodes[holder].start_again());
-    while download_via(&other, upload.media).await.ok().as_deref() != Some(b"a duck") {
-        assert!(Instant::now() < deadline, "nobody notices that the node is back");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    assert_eq!(wait_for("the file to be back", async || download_via(&other, upload.media).await).await, b"a duck");
 }
 
 /// Connects a device of the user. Returns the connection, its stream of pushed frames and the user id.
 async fn connect_device(server: &str, name: &str) -> (Connection, Pushes, UserId) {
-    let (connection, pushes) = Connection::connect(server, Options::default()).await.unwrap();
+    let (connection, pushes) = Connection::connect(server, client_options()).await.unwrap();
     let token = connection.login(name, &format!("{name}-demo")).await.unwrap().access_token;
     let greeting = Greeting { token, device: name.into(), attach: true, ..Greeting::default() };
     let user = connection.hello(greeting).await.unwrap().user.id;
@@ -408,12 +371,11 @@ async fn wait_for_presence(pushes: &mut Pushes, user: UserId, standing: Standing
         _ => false,
     };
     let told = async { while !is_it(pushes.next().await) {} };
-    tokio::time::timeout(TIMEOUT, told).await.expect("nobody says it");
+    within_timeout(format!("the presence {standing:?}"), told).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watcher_sees_a_user_go_offline_when_their_gateway_or_node_dies() {
-    let _alone = CLUSTER_LOCK.lock().await;
     let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
     let (bob, mut to_bob, _) = connect_device(&cluster.nodes[0].clients, "bob").await;
     write_to(&bob, "alice").await;
@@ -422,18 +384,17 @@ async fn a_watcher_sees_a_user_go_offline_when_their_gateway_or_node_dies() {
 
     let _behind_the_gateway = connect_device(&cluster.gateway_client_address(), "alice").await;
     wait_for_presence(&mut to_bob, user, Standing::Online).await;
-    signal(cluster.gateway["pid"].as_u64().unwrap() as u32, "KILL");
+    send_signal(cluster.gateway["pid"].as_u64().unwrap() as u32, Signal::KILL);
     wait_for_presence(&mut to_bob, user, Standing::Offline).await;
 
     let _at_a_node = connect_device(&cluster.nodes[1].clients, "alice").await;
     wait_for_presence(&mut to_bob, user, Standing::Online).await;
-    tokio::task::block_in_place(|| cluster.nodes[1].stop_with_signal("KILL"));
+    tokio::task::block_in_place(|| cluster.nodes[1].stop_with_signal(Signal::KILL));
     wait_for_presence(&mut to_bob, user, Standing::Offline).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn background_presence_and_watches_survive_a_kill_of_the_gateways_core() {
-    let _alone = CLUSTER_LOCK.lock().await;
     let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
     let (alice, _to_alice, user) = connect_device(&cluster.gateway_client_address(), "alice").await;
     let (bob, mut to_bob, _) = connect_device(&cluster.gateway_client_address(), "bob").await;
@@ -443,7 +404,7 @@ async fn background_presence_and_watches_survive_a_kill_of_the_gateways_core() {
     wait_for_presence(&mut to_bob, user, Standing::Background).await;
 
     let followed = tokio::task::block_in_place(|| cluster.followed_node_index());
-    tokio::task::block_in_place(|| cluster.nodes[followed].stop_with_signal("KILL"));
+    tokio::task::block_in_place(|| cluster.nodes[followed].stop_with_signal(Signal::KILL));
     wait_for_presence(&mut to_bob, user, Standing::Background).await;
     alice.set_presence(false).await.unwrap();
     wait_for_presence(&mut to_bob, user, Standing::Online).await;

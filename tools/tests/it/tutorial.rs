@@ -5,56 +5,59 @@
 //! matches any text, and the amount of whitespace is ignored. The commands run as written, with two exceptions: the
 //! "Build" section is replaced by the binary under test, and the default ports are replaced by free ones.
 
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Stdio};
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use skein_test_support::{has_programs, wait_for_blocking};
 
-use crate::support::test_node::{TIMEOUT, unconfigured};
+use crate::support::ports::reserve_base_port;
+use crate::support::test_node::unconfigured;
 
 const TUTORIAL_PAGE: &str = include_str!("../../../docs/tutorial.md");
 const BACKEND_API_PAGE: &str = include_str!("../../../docs/backend-api.md");
 const MEMBERSHIP_PAGE: &str = include_str!("../../../docs/operations/membership.md");
-/// Timeout for the whole tutorial script. It expires only if a command hangs.
-const SCRIPT_TIMEOUT: Duration = Duration::from_secs(300);
-/// The number of consecutive ports that a page may use.
-const PORT_COUNT: u16 = 102;
 
 #[test]
 fn the_tutorial_runs_as_written() {
+    if !has_programs(&["curl", "jq", "flock"]) {
+        return;
+    }
     run_page(TUTORIAL_PAGE);
 }
 
 #[test]
 fn the_backend_api_page_runs_as_written() {
+    if !has_programs(&["curl", "jq"]) {
+        return;
+    }
     run_page(BACKEND_API_PAGE);
 }
 
 #[test]
 fn the_membership_page_runs_as_written() {
+    if !has_programs(&["curl"]) {
+        return;
+    }
     // The page names every address itself.
     run_page(&format!("```sh\nunset SKEIN_SERVER SKEIN_LISTEN SKEIN_HTTP\n```\n{MEMBERSHIP_PAGE}"));
 }
 
 fn run_page(page: &str) {
-    // One page runs at a time, because two pages would pick the same free ports.
-    static RUNNING: Mutex<()> = Mutex::new(());
-    let _running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-    let (home, port) = (tempfile::tempdir().unwrap(), free_base_port());
+    let (home, port) = (tempfile::tempdir().unwrap(), reserve_base_port(true));
     let steps = parse_steps(&replace_default_ports(&remove_build_section(page), port));
     assert!(steps.iter().any(|step| !step.expected.is_empty()), "the page shows no output");
 
     let mut shell = Shell::start(&build_script(&steps), home.path(), port);
-    let has_ended = wait_until(SCRIPT_TIMEOUT, || shell.has_ended());
-
     let read = |number: usize| std::fs::read_to_string(home.path().join(format!("{number}.out"))).ok();
+    for (number, step) in steps.iter().enumerate() {
+        wait_for_blocking(format!("this step to end:\n{}", step.commands), || {
+            if shell.has_ended() || read(number + 1).is_some() { Ok(()) } else { Err(read(number)) }
+        });
+    }
     let outputs: Vec<String> = (0..steps.len()).map_while(read).collect();
     let last = format!("{}\n{}", steps[outputs.len() - 1].commands, outputs[outputs.len() - 1]);
-    assert!(has_ended, "this step hangs:\n{last}");
     assert!(shell.child.wait().unwrap().success(), "this step fails:\n{last}");
     assert_eq!(outputs.len(), steps.len(), "this step ends the shell:\n{last}");
     for (step, output) in steps.iter().zip(&outputs) {
@@ -130,25 +133,6 @@ fn is_match(pattern: &str, line: &str) -> bool {
     (0..=rest.len()).filter_map(|at| rest.get(at..)).any(|rest| is_match(pattern, rest))
 }
 
-/// Finds a free base port above the ports of the other tests and below the ephemeral range.
-fn free_base_port() -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    // Concurrent test runs start their search at different ports.
-    let first = 24_000 + (std::process::id() % 30) as u16 * 200;
-    (first..32_000).step_by(200).find(|base| (0..PORT_COUNT).all(|offset| is_free(base + offset))).unwrap()
-}
-
-fn wait_until(timeout: Duration, mut is_done: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + timeout;
-    while !is_done() {
-        if Instant::now() > deadline {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    true
-}
-
 /// A shell in its own process group. Dropping it stops everything that it started.
 struct Shell {
     child: Child,
@@ -184,7 +168,9 @@ impl Drop for Shell {
         for signal in [Signal::TERM, Signal::KILL] {
             if !self.all_processes_ended() {
                 let _ = kill_process_group(Pid::from_child(&self.child), signal);
-                wait_until(TIMEOUT, || self.all_processes_ended());
+                // A timeout must lead to the next signal, and must not abort a test that is already panicking.
+                let wait = || wait_for_blocking("the shell's jobs to end", || self.all_processes_ended());
+                let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(wait));
             }
         }
     }

@@ -5,11 +5,13 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
+use skein_test_support::reserve_port;
 
-use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode, run_to_exit};
+use crate::support::process::wait_for_exit_code;
+use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
 
 fn seq_ids(records: &[Value]) -> Vec<u64> {
     records.iter().map(|record| record["seq_id"].as_u64().unwrap()).collect()
@@ -382,9 +384,10 @@ fn a_minted_token_has_the_requested_lifetime() {
     };
     let now_ms = || std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
     for (asked, seconds) in [("1s", 1), ("2h", 7200), ("30d", 30 * 86_400)] {
-        let minted = mint(asked).done();
-        let lasts_ms = minted.json()[0]["expires_at_ms"].as_u64().unwrap().saturating_sub(now_ms());
-        assert!(lasts_ms <= seconds * 1000 && lasts_ms + 60_000 > seconds * 1000, "{asked}: {lasts_ms} ms");
+        let (before_ms, minted) = (now_ms(), mint(asked).done());
+        let issued_ms = minted.json()[0]["expires_at_ms"].as_u64().unwrap() - seconds * 1000;
+        // A token's times are whole seconds.
+        assert!((before_ms / 1000 * 1000..=now_ms()).contains(&issued_ms), "{asked}: {minted}");
         assert_eq!(minted.stderr_text(), "");
     }
     assert!(mint("400d").done().stderr_text().contains("lifetime exceeds the server's limit"));
@@ -497,24 +500,13 @@ fn chat_shows_history_and_new_messages_and_ends_with_its_input() {
     writeln!(input, "//slash").unwrap();
     assert_eq!(next()["text"], "/slash");
     drop(input);
-    assert_eq!(wait(&mut chat), Some(0));
-}
-
-fn wait(child: &mut Child) -> Option<i32> {
-    let began = Instant::now();
-    while began.elapsed() < TIMEOUT {
-        if let Some(status) = child.try_wait().unwrap() {
-            return status.code();
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("it has not ended within {TIMEOUT:?}");
+    assert_eq!(wait_for_exit_code(&mut chat), Some(0));
 }
 
 /// Starts a mock HTTP server that answers one request with each of `statuses`. Returns its URL, and a thread that
 /// yields the requests.
 fn start_mock_http_server(statuses: &'static [&str]) -> (String, JoinHandle<Vec<String>>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(reserve_port()).unwrap();
     let url = format!("http://{}/notices", listener.local_addr().unwrap());
     let answering = std::thread::spawn(move || {
         let answer = |status: &&str| {

@@ -14,8 +14,9 @@ use logstore::id::TimeMs;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::Value;
+use skein_test_support::{TIMEOUT, reserve_port, wait_for_blocking};
 
-use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode};
+use crate::support::test_node::{CommandOutput, TestNode};
 use crate::support::three_nodes::Server;
 
 const SECRET: &[u8] = b"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n";
@@ -54,7 +55,7 @@ impl Receiver {
         let (status, dies, streams) = (AtomicU16::new(204), AtomicBool::new(false), Mutex::default());
         let says: fn(&Value) -> Option<String> = |_| Some(String::new());
         let answering = Arc::new(ReceiverState { tls, told: send, status, says: Mutex::new(says), dies, streams });
-        let address = SocketAddr::from(([127, 0, 0, 1], 0));
+        let address = reserve_port();
         let mut receiver = Receiver { address, ca_file, answering, told, life: None };
         receiver.open();
         receiver
@@ -67,7 +68,6 @@ impl Receiver {
     /// Starts listening. A restart reuses the address.
     fn open(&mut self) {
         let listener = TcpListener::bind(self.address).unwrap();
-        self.address = listener.local_addr().unwrap();
         let (is_over, answering) = (Arc::new(AtomicBool::new(false)), self.answering.clone());
         let over = is_over.clone();
         let accepting = std::thread::spawn(move || {
@@ -261,6 +261,7 @@ fn start_node_with_captured_log(env: &mut TestNode, receiver: &Receiver) -> Serv
 #[test]
 fn a_failing_receiver_is_logged_once_with_its_position_and_410_disables_the_webhook() {
     let mut env = TestNode::unstarted(tempfile::tempdir().unwrap());
+    env.listen = reserve_port().to_string();
     let receiver = Receiver::start(env.dir.path());
     let server = start_node_with_captured_log(&mut env, &receiver);
     ["alice", "bob"].iter().for_each(|name| env.sign_in(name));
@@ -350,10 +351,7 @@ fn a_device_is_notified_through_its_provider_until_that_reports_it_gone() {
     receiver.answering.status.store(410, Ordering::SeqCst);
     env.run(&["send", "--to", "bob", "hello?", "--profile", "alice"]).done();
     assert_eq!(receiver.next().1["body"], "hello?");
-    let began = std::time::Instant::now();
-    while !devices().is_empty() {
-        assert!(began.elapsed() < TIMEOUT, "the device is still known");
-    }
+    wait_for_blocking("the device to be removed", || devices().is_empty());
 }
 
 #[test]

@@ -2,6 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use rustix::process::Signal;
+use skein_test_support::has_programs;
+
 use super::terminal::TestTerminal;
 use super::{send_to_alice, start_node};
 use crate::support::test_node::TestNode;
@@ -17,6 +20,9 @@ fn open_chat(node: &TestNode, user: &str, peer: &str) -> TestTerminal {
 
 #[test]
 fn two_users_chat_and_see_receipts_replies_edits_reactions_and_recalls() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     let (mut alice, mut bob) = (open_chat(&node, "alice", "bob"), open_chat(&node, "bob", "alice"));
     alice.press("你世界 🦆\x01\x1b[C好\r");
@@ -36,12 +42,15 @@ fn two_users_chat_and_see_receipts_replies_edits_reactions_and_recalls() {
     alice.press("last words\r/quit\r");
     alice.wait_for_clean_exit();
     bob.wait_for(&["last words"]);
-    bob.signal("TERM");
+    bob.signal(Signal::TERM);
     bob.wait_for_clean_exit();
 }
 
 #[test]
 fn the_chat_starts_offline_and_a_queued_message_survives_a_kill_and_is_sent_once() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let mut node = start_node();
     send_to_alice(&node, "我们明天去北京开会");
     let mut alice = open_chat(&node, "alice", "bob");
@@ -50,7 +59,7 @@ fn the_chat_starts_offline_and_a_queued_message_survives_a_kill_and_is_sent_once
     alice.wait_for(&["○ offline"]);
     alice.press("first\r");
     alice.wait_for(&["first (queued)"]);
-    alice.signal("KILL");
+    alice.signal(Signal::KILL);
     alice.wait_for(&["exit 137"]);
 
     let mut alice = TestTerminal::run(&node, "chat --profile alice");
@@ -72,6 +81,9 @@ fn the_chat_starts_offline_and_a_queued_message_survives_a_kill_and_is_sent_once
 
 #[test]
 fn scrolling_up_reads_older_history_from_the_server_at_any_size() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     let lines: String = (1..=450).map(|number| format!("number {number}.\n")).collect();
     node.run_with_input(&["chat", "--with", "alice", "--profile", "bob"], lines.as_bytes()).done();
@@ -90,6 +102,9 @@ fn scrolling_up_reads_older_history_from_the_server_at_any_size() {
 
 #[test]
 fn a_group_is_created_and_a_mention_is_counted() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     let (mut alice, mut bob) = (open_chat(&node, "alice", "bob"), open_chat(&node, "bob", "alice"));
     alice.press("/group 周末爬山\r");
@@ -112,6 +127,9 @@ fn a_group_is_created_and_a_mention_is_counted() {
 
 #[test]
 fn a_refused_message_is_kept_until_it_is_retried_or_discarded() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     let mut alice = open_chat(&node, "alice", "bob");
     alice.press(&format!("\x1b[200~{}\x1b[201~\r", "x".repeat(20_000)));
@@ -129,6 +147,9 @@ fn a_refused_message_is_kept_until_it_is_retried_or_discarded() {
 
 #[test]
 fn a_friend_request_appears_under_notifications() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     node.run_with_input(&["register", "zoe", "--password-stdin"], b"correct-horse\n").done();
     let mut alice = open_chat(&node, "alice", "bob");
@@ -140,6 +161,9 @@ fn a_friend_request_appears_under_notifications() {
 
 #[test]
 fn a_message_cannot_control_the_terminal() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     let mut alice = open_chat(&node, "alice", "bob");
     send_to_alice(&node, "\x1b]0;title\x07\u{9b}2J\u{202e}end");
@@ -151,6 +175,9 @@ fn a_message_cannot_control_the_terminal() {
 
 #[test]
 fn the_local_database_has_owner_only_permissions_and_is_deleted_on_logout() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     let store = node.path("config/skein/alice.sqlite");
     let leave_chat = |mut terminal: TestTerminal| {
@@ -169,6 +196,9 @@ fn the_local_database_has_owner_only_permissions_and_is_deleted_on_logout() {
 
 #[test]
 fn without_a_terminal_or_with_a_damaged_store_the_error_says_so() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     assert!(node.run(&["chat"]).ended_with(2).stderr_text().contains("needs a terminal"));
     std::fs::write(node.path("config/skein/alice.sqlite"), "not a database, but long enough to have a header").unwrap();

@@ -1,10 +1,15 @@
 //! The line mode: line editing and `/help` on a terminal, and neither from a pipe.
 
+use skein_test_support::has_programs;
+
 use super::terminal::TestTerminal;
 use super::{send_to_alice, start_node};
 
 #[test]
 fn arrow_keys_edit_the_line_and_help_is_not_sent() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     let mut alice = TestTerminal::run(&node, "chat --with bob --profile alice");
     alice.wait_for(&["signed in as alice", "\n>"]);
@@ -18,6 +23,9 @@ fn arrow_keys_edit_the_line_and_help_is_not_sent() {
 
 #[test]
 fn an_incoming_message_is_printed_above_the_line_that_is_being_typed() {
+    if !has_programs(&["script"]) {
+        return;
+    }
     let node = start_node();
     let mut alice = TestTerminal::run(&node, "chat --with bob --profile alice");
     alice.wait_for(&["\n>"]);

@@ -3,10 +3,13 @@
 use std::io::{Read, Write};
 use std::num::NonZeroU16;
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::time::Instant;
+use std::sync::mpsc::{self, Receiver, TryRecvError};
 
-use crate::support::test_node::{TIMEOUT, TestNode, unconfigured};
+use rustix::process::Signal;
+use skein_test_support::wait_for_blocking;
+
+use crate::support::process::send_signal;
+use crate::support::test_node::{TestNode, unconfigured};
 
 /// A terminal of 80 columns and 24 rows in which `skein` runs.
 pub struct TestTerminal {
@@ -68,12 +71,16 @@ impl TestTerminal {
     /// Waits until the screen's text meets a condition.
     #[track_caller]
     pub fn wait_until(&mut self, description: &str, is_met: impl Fn(&str) -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !is_met(&self.screen()) {
-            if let Err(error) = self.read_output(deadline) {
-                panic!("waiting for {description}: {error}\n{}", self.screen());
+        wait_for_blocking(description, || {
+            while !is_met(&self.screen()) {
+                match self.read_output() {
+                    Ok(()) => {}
+                    Err(TryRecvError::Empty) => return Err(self.screen()),
+                    Err(TryRecvError::Disconnected) => panic!("exited before {description}:\n{}", self.screen()),
+                }
             }
-        }
+            Ok(())
+        });
     }
 
     /// Waits until `skein` has exited with code 0, and checks that it has left the terminal as it found it.
@@ -104,16 +111,16 @@ impl TestTerminal {
     }
 
     /// Sends a signal, such as `KILL`, to `skein`.
-    pub fn signal(&self, name: &str) {
-        assert!(Command::new("kill").args(["-s", name, &self.pid()]).status().unwrap().success());
+    pub fn signal(&self, signal: Signal) {
+        send_signal(self.pid().parse().unwrap(), signal);
     }
 
     fn pid(&self) -> String {
         std::fs::read_to_string(self.pid_file.path()).unwrap().trim().to_owned()
     }
 
-    fn read_output(&mut self, deadline: Instant) -> Result<(), RecvTimeoutError> {
-        let bytes = self.reads.recv_timeout(deadline.saturating_duration_since(Instant::now()))?;
+    fn read_output(&mut self) -> Result<(), TryRecvError> {
+        let bytes = self.reads.try_recv()?;
         self.emulator.process(&bytes);
         self.output.extend(bytes);
         Ok(())

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
 use serde_json::Value;
+use skein_test_support::wait_for_blocking;
 
-use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode, run_to_exit};
+use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
 use crate::support::three_nodes::{Server, free_addresses, get_json};
 
 /// The addresses of one machine.
@@ -159,7 +159,7 @@ impl Cluster {
 
     /// Waits until exactly these nodes are active voters that answer, and no change is in progress.
     pub fn wait_for_members(&self, nodes: &[u64]) {
-        wait_until(&format!("nodes {nodes:?} are the members"), || {
+        wait_for_blocking(format!("nodes {nodes:?} to be the members"), || {
             let Some(status) = self.command("status").json().pop() else { return false };
             let listed = status["nodes"].as_array().unwrap();
             let is_settled =
@@ -174,13 +174,5 @@ impl Cluster {
     pub fn followed_node(&self) -> Option<u64> {
         let status = get_json(&self.env.http, "/status");
         status["core"].as_str()?.split_once("node ")?.1.trim_end_matches(')').parse().ok()
-    }
-}
-
-pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_done() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(100));
     }
 }

@@ -1,17 +1,16 @@
 //! Steady traffic from one user to another, on connections that are never reopened and without retries.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use gateway::client::{
-    Connection, Event, Greeting, MessageClock, Options, Outgoing, Pushes, Session, SessionOptions, Welcome,
-};
+use gateway::client::{Connection, Event, Greeting, MessageClock, Outgoing, Pushes, Session, SessionOptions, Welcome};
 use logstore::id::{ConversationId, UserId};
+use skein_test_support::{TIMEOUT, within_timeout};
 
-use crate::support::test_node::{TIMEOUT, TestNode};
+use crate::support::test_node::{TestNode, client_options};
 
 /// The pause between messages. It leaves the CPU to the cluster.
 const SEND_INTERVAL: Duration = Duration::from_millis(25);
@@ -39,11 +38,11 @@ impl Load {
         let (server, tokens) = (env.listen.clone(), ["alice", "bob"].map(|name| env.mint(name)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let stop = Arc::new(AtomicBool::new(false));
-        let stopping = stop.clone();
-        Load {
-            stop,
-            thread: std::thread::spawn(move || runtime.block_on(send_and_receive(&server, tokens, shards, &stopping))),
-        }
+        let (stopping, (started, has_started)) = (stop.clone(), mpsc::channel());
+        let thread =
+            std::thread::spawn(move || runtime.block_on(send_and_receive(&server, tokens, shards, started, &stopping)));
+        has_started.recv_timeout(TIMEOUT).expect("the clients did not connect");
+        Load { stop, thread }
     }
 
     /// Stops sending, and returns the texts that were acknowledged.
@@ -68,7 +67,13 @@ fn text(number: usize) -> String {
     format!("{TEXT_PREFIX}{number}")
 }
 
-async fn send_and_receive(server: &str, [alice, bob]: [String; 2], shards: Option<u16>, stop: &AtomicBool) -> usize {
+async fn send_and_receive(
+    server: &str,
+    [alice, bob]: [String; 2],
+    shards: Option<u16>,
+    started: mpsc::Sender<()>,
+    stop: &AtomicBool,
+) -> usize {
     let receiver_id = connect(server, bob.clone()).await.1.user.id;
     let mut receiver = Session::start(server, SessionOptions::default(), Arc::new(bob)).await.unwrap();
     let (sender, Welcome { clock, .. }, _pushes) = connect(server, alice).await;
@@ -76,8 +81,10 @@ async fn send_and_receive(server: &str, [alice, bob]: [String; 2], shards: Optio
         None => vec![sender.open_direct_named("bob").await.unwrap().conversation],
         Some(shards) => create_group_on_every_shard(&sender, receiver_id, clock, shards).await,
     };
+    started.send(()).unwrap();
     let mut sent = 0;
-    while !stop.load(Ordering::Relaxed) {
+    // However soon the load is stopped, every conversation gets a message.
+    while sent <= conversations.len() || !stop.load(Ordering::Relaxed) {
         let conversation = conversations[sent % conversations.len()];
         let outcomes = sender.send(0, &[Outgoing::text(conversation, text(sent), clock)]).await;
         outcomes.expect("the sender stays connected").remove(0).expect("no send fails");
@@ -89,7 +96,7 @@ async fn send_and_receive(server: &str, [alice, bob]: [String; 2], shards: Optio
 }
 
 async fn connect(server: &str, token: String) -> (Connection, Welcome, Pushes) {
-    let (connection, pushes) = Connection::connect(server, Options::default()).await.unwrap();
+    let (connection, pushes) = Connection::connect(server, client_options()).await.unwrap();
     let welcome = connection.hello(Greeting { token, ..Greeting::default() }).await.unwrap();
     (connection, welcome, pushes)
 }
@@ -112,7 +119,7 @@ async fn create_group_on_every_shard(
 
 async fn next_text(receiver: &mut Session, conversation: ConversationId) -> String {
     loop {
-        match tokio::time::timeout(TIMEOUT, receiver.next()).await.expect("the message is delivered").unwrap() {
+        match within_timeout("the delivery", receiver.next()).await.unwrap() {
             Event::Record(record)
                 if record.conversation == conversation && record.content.starts_with(TEXT_PREFIX.as_bytes()) =>
             {

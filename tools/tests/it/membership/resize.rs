@@ -1,6 +1,8 @@
 //! A cluster that grows and shrinks while clients send to every shard.
 
-use super::cluster::{Cluster, wait_until};
+use skein_test_support::wait_for_blocking;
+
+use super::cluster::Cluster;
 use super::load::Load;
 use crate::support::three_nodes::get_json;
 
@@ -18,7 +20,7 @@ fn no_send_fails_while_three_nodes_become_six_and_then_four() {
         cluster.wait_until_ready(node);
     }
     // A node is ready before the cluster map lists it as active, and a rebalance gives shards only to active nodes.
-    wait_until("all six nodes are active", || cluster.states().matches("active").count() == 6);
+    wait_for_blocking("all six nodes to be active", || cluster.states().matches("active").count() == 6);
     cluster.command("rebalance --wait").done();
     wait_for_replica_counts(&cluster, &[(1, 3), (2, 3), (3, 3), (4, 3), (5, 3), (6, 3)]);
 
@@ -35,7 +37,7 @@ fn no_send_fails_while_three_nodes_become_six_and_then_four() {
 /// Waits until each of these nodes has the given number of replicas.
 fn wait_for_replica_counts(cluster: &Cluster, expected: &[(u64, usize)]) {
     let replicas_on = |node| get_json(&cluster.machines[&node].http, "/status")["shards"].as_array().unwrap().len();
-    wait_until(&format!("the nodes have these numbers of replicas: {expected:?}"), || {
+    wait_for_blocking(format!("the nodes to have these numbers of replicas: {expected:?}"), || {
         expected.iter().all(|&(node, count)| replicas_on(node) == count)
     });
 }

@@ -3,25 +3,21 @@
 
 use std::net::TcpListener as StdListener;
 use std::process::{Child, Stdio};
-use std::time::Duration;
 
 use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
+use skein_test_support::wait_for;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::support::test_node::{TIMEOUT, TestNode};
-
-/// Delay between retries of an operation that must succeed soon.
-pub const RETRY_DELAY: Duration = Duration::from_millis(20);
+use crate::support::ports::free_addresses;
+use crate::support::test_node::TestNode;
 
 pub struct Cluster {
     pub nodes: Vec<Process>,
     pub gateway: Process,
     is_cut: watch::Sender<bool>,
-    /// Bound sockets that reserve the cluster's ports, so that other tests cannot get them.
-    _ports: Vec<TcpSocket>,
     pub env: TestNode,
 }
 
@@ -34,8 +30,8 @@ pub struct Process {
 
 impl Cluster {
     pub async fn start() -> Cluster {
-        let (env, mut ports) = (TestNode::unstarted(tempfile::tempdir().unwrap()), Vec::new());
-        let (peers, core) = ([(); 3].map(|()| reserve_port(&mut ports)), reserve_port(&mut ports));
+        let env = TestNode::unstarted(tempfile::tempdir().unwrap());
+        let (peers, [core]) = (free_addresses::<3>(), free_addresses());
         let (plan, is_cut) = (ClusterFile::plan(4, &peers), watch::Sender::new(false));
         gateway::node::create_dev_keys(env.dir.path()).unwrap();
         let mut nodes = Vec::new();
@@ -52,14 +48,14 @@ impl Cluster {
                 "--set=journal.file_bytes=4MiB".to_owned(),
             ];
             settings.extend((node == 3).then(|| format!("--set=core.listen={core}")));
-            nodes.push(Process::spawn(&env, &name, &settings, &mut ports));
+            nodes.push(Process::spawn(&env, &name, &settings));
         }
         let roles = ["--roles=gateway".to_owned(), format!("--core={core}")];
-        let gateway = Process::spawn(&env, "gateway", &roles, &mut ports);
+        let gateway = Process::spawn(&env, "gateway", &roles);
         for process in nodes.iter().chain([&gateway]) {
-            tokio::time::timeout(TIMEOUT, process.ready()).await.expect("a server gets ready");
+            wait_for("a server to be ready", async || process.is_ready().await).await;
         }
-        Cluster { nodes, gateway, is_cut, _ports: ports, env }
+        Cluster { nodes, gateway, is_cut, env }
     }
 
     /// Disconnects node 3 from the other nodes if `is_cut` is true, and otherwise reconnects it.
@@ -69,18 +65,16 @@ impl Cluster {
 }
 
 impl Process {
-    fn spawn(env: &TestNode, name: &str, arguments: &[String], ports: &mut Vec<TcpSocket>) -> Process {
-        let (clients, http) = (reserve_port(ports), reserve_port(ports));
+    fn spawn(env: &TestNode, name: &str, arguments: &[String]) -> Process {
+        let [clients, http] = free_addresses();
         std::fs::create_dir_all(env.path(name)).unwrap();
         let mut command = env.skein(&["server", "--dev", "--listen", &clients, "--http", &http]);
         command.arg("--data-dir").arg(env.path(name)).args(arguments).env_remove("SKEIN_SERVER");
         Process { child: command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(), clients, http }
     }
 
-    async fn ready(&self) {
-        while !self.request("GET /readyz", "", "").await.is_ok_and(|answer| answer.starts_with("HTTP/1.1 200")) {
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
+    async fn is_ready(&self) -> bool {
+        self.request("GET /readyz", "", "").await.is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
     }
 
     /// Sends an HTTP request and returns the raw response.
@@ -103,17 +97,6 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-/// Reserves a free port and returns its address. The socket is bound with `SO_REUSEADDR` and never listens, so a server
-/// can still bind the same port.
-fn reserve_port(ports: &mut Vec<TcpSocket>) -> String {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = socket.local_addr().unwrap().to_string();
-    ports.push(socket);
-    address
 }
 
 /// Starts a proxy to `target` that closes all connections while `is_cut` is true. Returns the proxy's address.

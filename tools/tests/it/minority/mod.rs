@@ -7,15 +7,16 @@ mod own_writes;
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use gateway::client::{Connection, Error, Greeting, MessageClock, Options, Push, Pushes};
+use gateway::client::{Connection, Error, Greeting, MessageClock, Push, Pushes};
 use gateway::wire::json::Body;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 use logstore::id::SeqId;
 use serde_json::{Value, json};
+use skein_test_support::{wait_for, within_timeout};
 
-use crate::support::test_node::TIMEOUT;
-use cluster::{Cluster, Process, RETRY_DELAY};
+use crate::support::test_node::client_options;
+use cluster::{Cluster, Process};
 
 /// A client connection whose requests and replies are JSON values.
 struct Client(Connection);
@@ -25,8 +26,7 @@ type Reply = Result<Value, Value>;
 
 impl Client {
     async fn connect(server: &Process) -> (Client, Pushes) {
-        let options = Options { request_timeout: TIMEOUT, ..Options::default() };
-        let (connection, pushes) = Connection::connect(&server.clients, options).await.unwrap();
+        let (connection, pushes) = Connection::connect(&server.clients, client_options()).await.unwrap();
         (Client(connection), pushes)
     }
 
@@ -50,15 +50,11 @@ impl Client {
 
     /// Sends a request, and retries temporary errors as a client does, until it succeeds or is refused permanently.
     async fn call_with_retries(&self, operation: Operation, body: &Value) -> Reply {
-        let retrying = async {
-            loop {
-                match self.call(operation, body).await {
-                    Err(error) if error["retry_after_ms"] != 0 => tokio::time::sleep(RETRY_DELAY).await,
-                    answer => return answer,
-                }
-            }
-        };
-        tokio::time::timeout(TIMEOUT, retrying).await.expect("a final answer")
+        wait_for("a final response", async || match self.call(operation, body).await {
+            Err(error) if error["retry_after_ms"] != 0 => Err(error),
+            answer => Ok(answer),
+        })
+        .await
     }
 
     async fn call_until_ok(&self, operation: Operation, body: Value) -> Value {
@@ -118,7 +114,7 @@ async fn attach(server: &Process, token: &str, cursor: Option<proto::Cursor>) ->
 async fn catch_up(pushes: &mut Pushes) -> (Vec<SeqId>, Vec<proto::CursorStep>) {
     let (mut seqs, mut steps) = (Vec::new(), BTreeMap::new());
     loop {
-        match tokio::time::timeout(TIMEOUT, pushes.next()).await.unwrap().unwrap() {
+        match within_timeout("a push", pushes.next()).await.unwrap() {
             Push::Deliver { records, .. } => seqs.extend(records.iter().map(|record| record.seq_id)),
             Push::CaughtUp { step, all } => {
                 steps.insert(step.slot, proto::CursorStep { slot: step.slot, value: step.value });

@@ -2,6 +2,7 @@
 
 use gateway::wire::operation::Operation;
 use serde_json::{Value, json};
+use skein_test_support::wait_for;
 
 use super::cluster::Cluster;
 use super::{Client, assert_unavailable, cursor, message};
@@ -9,13 +10,12 @@ use super::{Client, assert_unavailable, cursor, message};
 /// Returns the group's row in the user's conversation list. Requests the list again only if the reply marks some shards
 /// as possibly stale.
 async fn conversation_list_row(client: &Client, group: &Value) -> Value {
-    loop {
-        let list = client.call_until_ok(Operation::ListConversations, json!({})).await;
-        if list["missing_slots"] == json!([]) {
-            let rows = list["conversations"].as_array().unwrap();
-            return rows.iter().find(|row| row["conversation"] == *group).unwrap().clone();
-        }
-    }
+    let list = wait_for("a list without stale shards", async || {
+        Some(client.call_until_ok(Operation::ListConversations, json!({})).await)
+            .filter(|list| list["missing_slots"] == json!([]))
+    })
+    .await;
+    list["conversations"].as_array().unwrap().iter().find(|row| row["conversation"] == *group).unwrap().clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

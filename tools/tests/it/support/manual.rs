@@ -9,13 +9,12 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
 use serde_json::Value;
+use skein_test_support::wait_for_blocking;
 
-use crate::support::polling::wait_until;
-use crate::support::test_node::{TIMEOUT, unconfigured};
+use crate::support::test_node::unconfigured;
 
 /// An operator's working directory and shell. Dropping it kills everything that its commands started.
 pub struct Operator {
@@ -77,21 +76,21 @@ impl Operator {
         bash.env("HOME", self.home.path()).env_remove("XDG_CONFIG_HOME").env("no_proxy", &self.host);
         bash.envs(&self.variables).stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
         self.shells.push(bash.spawn().unwrap());
-        let shell = self.shells.last_mut().unwrap();
-        wait_until(&format!("these commands end:\n{commands}"), || shell.try_wait().unwrap().is_some());
-        (shell.wait().unwrap().success(), std::fs::read_to_string(log).unwrap())
+        let shell = Pid::from_child(self.shells.last().unwrap());
+        // The shell is not reaped yet, or another test's process could get its id and be killed on drop.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let status = wait_for_blocking(format!("these commands to end:\n{commands}"), || {
+            waitid(WaitId::Pid(shell), options).unwrap()
+        });
+        (status.exit_status() == Some(0), std::fs::read_to_string(log).unwrap())
     }
 
     /// Repeats shell commands until they succeed, and returns what they then printed.
     pub fn retry(&mut self, commands: &str) -> String {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            match self.try_run(commands) {
-                (true, output) => return output,
-                (false, output) => assert!(Instant::now() < deadline, "this keeps failing:\n{commands}\n{output}"),
-            }
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        wait_for_blocking(format!("these commands to succeed:\n{commands}"), || match self.try_run(commands) {
+            (true, output) => Ok(output),
+            (false, output) => Err(output),
+        })
     }
 
     /// Kills the node that runs in a data directory with SIGKILL, and waits until the directory is unlocked.
@@ -102,7 +101,7 @@ impl Operator {
         let lock = File::open(path).unwrap();
         assert!(lock.try_lock_shared().is_err(), "no node runs in {data_dir}");
         kill_process(Pid::from_raw(pid.parse().unwrap()).unwrap(), Signal::KILL).unwrap();
-        wait_until("the killed node exits", || lock.try_lock_shared().is_ok());
+        wait_for_blocking("the killed node to exit", || lock.try_lock_shared().is_ok());
     }
 }
 
@@ -110,8 +109,8 @@ impl Drop for Operator {
     fn drop(&mut self) {
         for (step, shell) in self.shells.iter_mut().enumerate() {
             let log = std::fs::read_to_string(self.home.path().join(format!(".step-{step}.out"))).unwrap_or_default();
-            let has_jobs = kill_process_group(Pid::from_child(shell), Signal::KILL).is_ok();
-            if has_jobs && std::thread::panicking() {
+            let _ = kill_process_group(Pid::from_child(shell), Signal::KILL);
+            if !log.is_empty() && std::thread::panicking() {
                 eprintln!("--- output of step {step} and its background jobs:\n{log}");
             }
             let _ = shell.wait();

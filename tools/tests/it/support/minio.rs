@@ -5,8 +5,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use skein_test_support::{has_programs, wait_for_blocking};
+
 use crate::support::manual::Operator;
-use crate::support::polling::wait_until;
 
 const ADDRESS: &str = "127.0.0.1:9000";
 const USER_AND_PASSWORD: &str = "skein-test";
@@ -21,8 +22,7 @@ pub fn start(operator: &mut Operator, bucket: &str) -> bool {
     for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"] {
         operator.export(name, USER_AND_PASSWORD);
     }
-    if std::env::var_os("MINIO").is_none() && !operator.try_run("command -v minio").0 {
-        eprintln!("skipped: minio is not installed, so backups in S3 are not tested");
+    if !has_programs(&[std::env::var("MINIO").as_deref().unwrap_or("minio")]) {
         return false;
     }
     // Disable MinIO's update check and web console, and make it reserve little memory.
@@ -30,7 +30,7 @@ pub fn start(operator: &mut Operator, bucket: &str) -> bool {
         "mkdir -p minio/{bucket}
          MINIO_UPDATE=off MINIO_BROWSER=off MINIO_CI_CD=1 \"${{MINIO:-minio}}\" server --quiet --address {ADDRESS} minio &"
     ));
-    wait_until("MinIO becomes ready", || is_ready(&address).unwrap_or(false));
+    wait_for_blocking("MinIO to become ready", || is_ready(&address).unwrap_or(false));
     true
 }
 

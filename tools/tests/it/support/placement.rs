@@ -10,11 +10,8 @@ use gateway::cluster_file::ClusterFile;
 use gateway::config::{admin_key_path, token_key_path};
 use sequencer::cluster::FoundingPlacement;
 
-use crate::support::test_node::unconfigured;
+use crate::support::test_node::{SHARDS, unconfigured};
 use crate::support::three_nodes::{Server, free_addresses};
-
-/// The shard count of a development node.
-const SHARDS: u16 = 4;
 
 /// The nodes that run beside a test's own node.
 pub struct OtherNodes {

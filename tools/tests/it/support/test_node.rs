@@ -5,19 +5,33 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
+use gateway::client::Options;
+use rustix::process::Signal;
 use serde_json::Value;
+use skein_test_support::TIMEOUT;
 
 use crate::support::placement::OtherNodes;
+use crate::support::ports::free_addresses;
+use crate::support::process::{send_signal, wait_for_exit_code};
 
-/// Timeout for every wait in the tests. It is ample even on a busy machine, so it expires only when something is
-/// broken.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// The shard count of a new test node. The server's default depends on the machine.
+pub const SHARDS: u16 = 4;
+/// Makes a node hash passwords at normal priority. Other tests would starve a low-priority thread.
+pub const NORMAL_PRIORITY_VARIABLE: &str = "TEST_SKEIN_NORMAL_PRIORITY";
+/// The client address of a node that has never started.
+const ANY_PORT: &str = "127.0.0.1:0";
+
+/// Connection options whose requests do not time out on a busy machine.
+pub fn client_options() -> Options {
+    Options { request_timeout: TIMEOUT, ..Options::default() }
+}
 
 /// Returns a command for `program` that does not inherit Skein settings from the test's environment.
 pub fn unconfigured(program: &str) -> Command {
     let mut command = Command::new(program);
+    command.env(NORMAL_PRIORITY_VARIABLE, "1");
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SKEIN_")) {
         command.env_remove(name);
     }
@@ -47,7 +61,7 @@ impl TestNode {
     /// Creates a `TestNode` in `dir` without starting its server process.
     pub fn unstarted(dir: tempfile::TempDir) -> TestNode {
         let data = dir.path().join("data");
-        let (listen, http) = ("127.0.0.1:0".into(), String::new());
+        let (listen, http) = (ANY_PORT.into(), String::new());
         TestNode { dir, node: None, listen, http, data, server_args: Vec::new(), config: None, others: None }
     }
 
@@ -90,12 +104,18 @@ impl TestNode {
         env
     }
 
-    /// Starts the node. A restart reuses its addresses.
+    /// Starts the node. A restart reuses its client address.
     pub fn start(&mut self) {
+        if self.listen == ANY_PORT {
+            [self.listen] = free_addresses();
+        }
         let data = self.data();
         let mode = self.config.as_ref().map_or(vec!["--dev"], |file| vec!["--config", file.to_str().unwrap()]);
         let args = [&["server", "--http", "127.0.0.1:0", "--set", "journal.file_bytes=4MiB"], &mode[..]].concat();
         let mut command = self.skein(&args);
+        if self.config.is_none() && !data.join("node.toml").exists() {
+            command.arg(format!("--set=shards={SHARDS}"));
+        }
         command.arg("--data-dir").arg(&data).args(["--listen", &self.listen]).args(&self.server_args);
         command.args(self.others.iter().flat_map(|others| &others.arguments_of_first)).env_remove("SKEIN_SERVER");
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
@@ -127,9 +147,8 @@ impl TestNode {
     /// Sends SIGTERM and waits for the node to exit.
     pub fn stop(&mut self) {
         if let Some(mut node) = self.node.take() {
-            let pid = node.id().to_string();
-            assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
-            assert!(node.wait().unwrap().success());
+            send_signal(node.id(), Signal::TERM);
+            assert_eq!(wait_for_exit_code(&mut node), Some(0));
         }
     }
 
@@ -259,7 +278,7 @@ impl Drop for TestNode {
 pub fn run_to_exit(mut command: Command, input: &[u8]) -> CommandOutput {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
-    let pid = child.id().to_string();
+    let pid = child.id();
     let (done, is_done) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
         // Ignore write errors: a command that exits early stops reading stdin, and its output and exit code explain
@@ -267,7 +286,7 @@ pub fn run_to_exit(mut command: Command, input: &[u8]) -> CommandOutput {
         scope.spawn(move || drop(stdin.write_all(input)));
         scope.spawn(move || {
             if is_done.recv_timeout(TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
-                let _ = Command::new("kill").args(["-9", &pid]).status();
+                send_signal(pid, Signal::KILL);
             }
         });
         let output = child.wait_with_output().unwrap();

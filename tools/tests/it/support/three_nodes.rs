@@ -1,17 +1,21 @@
 //! A three-node development cluster on free ports, with each node a child process of the test.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 
 use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
+use rustix::process::Signal;
 use sequencer::Level;
 use serde_json::Value;
+use skein_test_support::wait_for_blocking;
 
-use crate::support::test_node::{CommandOutput, TIMEOUT, TestNode};
+pub use crate::support::ports::free_addresses;
+use crate::support::process::{send_signal, wait_for_exit_code};
+use crate::support::test_node::{CommandOutput, TestNode};
 
 /// A three-node test cluster. Nodes are numbered 1 to 3.
 pub struct ThreeNodes {
@@ -129,21 +133,17 @@ impl Server {
 
     /// Sends SIGTERM, which makes the server drain and exit.
     pub fn terminate(&self) {
-        assert!(Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status().unwrap().success());
+        send_signal(self.process.id(), Signal::TERM);
     }
 
     /// Sends SIGHUP.
     pub fn hang_up(&self) {
-        assert!(Command::new("kill").args(["-HUP", &self.process.id().to_string()]).status().unwrap().success());
+        send_signal(self.process.id(), Signal::HUP);
     }
 
     /// Waits until the process ends by itself, and returns its exit code.
     pub fn wait_for_exit(mut self) -> Option<i32> {
-        let deadline = std::time::Instant::now() + TIMEOUT;
-        // The log ends when the process does.
-        while self.lines.recv_timeout(deadline.saturating_duration_since(std::time::Instant::now())).is_ok() {}
-        assert!(std::time::Instant::now() < deadline, "the server does not exit");
-        self.process.wait().unwrap().code()
+        wait_for_exit_code(&mut self.process)
     }
 
     /// Returns the next line of the log that contains `words`.
@@ -153,16 +153,20 @@ impl Server {
 
     /// Returns the next lines of the log, up to and including the first that contains `words`.
     pub fn lines_until(&self, words: &str) -> Vec<String> {
-        let (mut lines, deadline) = (Vec::new(), std::time::Instant::now() + TIMEOUT);
-        loop {
-            let line = self.lines.recv_timeout(deadline.saturating_duration_since(std::time::Instant::now()));
-            let line = line.unwrap_or_else(|_| panic!("the server does not log {words:?}"));
-            let is_last = line.contains(words);
-            lines.push(line);
-            if is_last {
-                return lines;
+        let mut lines = Vec::new();
+        wait_for_blocking(format!("the server to log {words:?}"), || {
+            loop {
+                match self.lines.try_recv() {
+                    Ok(line) => lines.push(line),
+                    Err(mpsc::TryRecvError::Empty) => return false,
+                    Err(mpsc::TryRecvError::Disconnected) => panic!("the server exited without logging {words:?}"),
+                }
+                if lines.last().unwrap().contains(words) {
+                    return true;
+                }
             }
-        }
+        });
+        lines
     }
 }
 
@@ -171,15 +175,6 @@ impl Drop for Server {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
-}
-
-/// Free addresses below the system's range for outgoing connections. A machine's ports stay unbound while its node
-/// joins or is down, and a port of that range could be taken meanwhile.
-pub fn free_addresses<const N: usize>() -> [String; N] {
-    static TAKEN: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-    let next = || 12_000 + std::process::id() % 40 * 100 + TAKEN.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-    let candidates = || std::iter::repeat_with(next).take(1000).map(|port| format!("127.0.0.1:{port}"));
-    [(); N].map(|()| candidates().find(|address| TcpListener::bind(address).is_ok()).unwrap())
 }
 
 /// Sends a GET request to a server's HTTP port and returns the JSON body.

@@ -1,25 +1,21 @@
 //! Tests the torture checker on real nodes: each injected bug is reported by the expected check, and power loss alone
 //! causes no violations.
 //!
-//! Needs `--features tools/plants`. This is a separate binary, so that no other test is built with the bugs.
+//! Needs `--features tools/plants`.
 
 #![cfg(feature = "plants")]
-#![allow(clippy::unwrap_used)]
-
-use std::process::Command;
 
 use serde_json::Value;
+
+use crate::support::test_node::unconfigured;
 
 /// How many seeds to try before a bug counts as not found.
 const SEEDS_TO_TRY_MAX: u64 = 10;
 
 /// Returns a run's exit code and its findings by guarantee.
 fn run_torture(nodes: u16, plant: &str, faults: &str, seed: u64) -> (Option<i32>, Value) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_skein"));
-    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SKEIN_")) {
-        command.env_remove(name);
-    }
-    command.args(["torture", "--duration=12s", "--rate=800", "-o", "json", "--faults", faults]);
+    let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
+    command.args(["torture", "--shards=4", "--duration=12s", "--rate=800", "-o", "json", "--faults", faults]);
     command.args(["--nodes", &nodes.to_string(), "--plant", plant, "--seed", &seed.to_string()]);
     let run = command.output().unwrap();
     eprintln!("{plant}, {nodes} nodes, seed {seed}: {}\n{}", run.status, String::from_utf8_lossy(&run.stderr));

@@ -1,0 +1,28 @@
+//! Signals child processes, waits for them, and keeps them from outliving their test.
+
+use std::process::Child;
+
+use rustix::process::{Pid, Signal, kill_process};
+use skein_test_support::wait_for_blocking;
+
+/// A child process that is killed on drop.
+pub struct KillOnDrop(pub Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Sends a signal to a process that has not been reaped.
+#[track_caller]
+pub fn send_signal(pid: u32, signal: Signal) {
+    kill_process(Pid::from_raw(pid as i32).unwrap(), signal).unwrap();
+}
+
+/// Waits until a process exits, and returns its exit code.
+#[track_caller]
+pub fn wait_for_exit_code(child: &mut Child) -> Option<i32> {
+    wait_for_blocking("the process to exit", || child.try_wait().unwrap()).code()
+}
