@@ -73,7 +73,12 @@ fn upgrade_steps(nodes: u16, gateways: u16) -> Vec<UpgradeStep> {
 impl RollingUpgrade {
     /// Performs all steps of the upgrade test, spread evenly over the time until `end`.
     pub async fn run(self, end: Duration) -> anyhow::Result<()> {
-        let (began, steps) = (tokio::time::Instant::now(), upgrade_steps(self.nodes, self.gateways));
+        let (began, mut steps) = (tokio::time::Instant::now(), upgrade_steps(self.nodes, self.gateways));
+        let status = with_cluster(&self.cluster, |cluster| cluster_status(cluster)).await?;
+        if supports_newest_level(&status) {
+            eprintln!("torture: the older binary supports format level {}, so no refusal is expected", Level::NEWEST);
+            steps.retain(|step| !matches!(step, UpgradeStep::UpgradeIsRefused | UpgradeStep::ShutOut(_)));
+        }
         let gap = end / (steps.len() as u32 + 1);
         for (step, number) in steps.into_iter().zip(1..) {
             sleep_until((began + gap * number).max(tokio::time::Instant::now() + RECOVERY_GAP)).await;
@@ -169,12 +174,21 @@ fn run_cluster_upgrade(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 fn ensure_all_nodes_at_level(cluster: &Cluster, level: Level) -> anyhow::Result<()> {
-    let status: Value = serde_json::from_slice(&run_cluster_command(cluster, "status")?.stdout)
-        .context("cannot parse the output of `skein cluster status`")?;
+    let status = cluster_status(cluster)?;
     let nodes = status["nodes"].as_array().context("skein cluster status lists no nodes")?;
     let are_there = status["level"] == level.0 && nodes.iter().all(|node| node["directory_level"] == level.0);
     ensure!(are_there, "not every node is at format level {level}: {}", status["nodes"]);
     Ok(())
+}
+
+/// Whether the binary that all nodes run supports the newest format level. An unreachable node reports no level.
+fn supports_newest_level(status: &Value) -> bool {
+    status["nodes"].as_array().into_iter().flatten().any(|node| node["known_level"] == Level::NEWEST.0)
+}
+
+fn cluster_status(cluster: &Cluster) -> anyhow::Result<Value> {
+    serde_json::from_slice(&run_cluster_command(cluster, "status")?.stdout)
+        .context("cannot parse the output of `skein cluster status`")
 }
 
 /// Runs `skein cluster VERB` against node 1, using the current binary.
@@ -209,6 +223,12 @@ impl std::fmt::Display for UpgradeStep {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn refusals_are_expected_unless_the_older_binary_reports_the_newest_level() {
+        let supports = |level| supports_newest_level(&serde_json::json!({"nodes": [{"known_level": level}]}));
+        assert_eq!([None, Some(Level::NEWEST.0 - 1), Some(Level::NEWEST.0)].map(supports), [false, false, true]);
+    }
 
     #[test]
     fn nodes_switch_binaries_three_times_before_the_cluster_upgrade_and_the_last_gateway_after_it() {
