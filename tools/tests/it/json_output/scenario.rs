@@ -15,7 +15,7 @@
 //! | `maps NAME...` | declares objects whose keys are data |
 //! | `ignore COMMAND PATH` | leaves out a field whose presence depends on timing or the machine |
 
-use std::fs::read_to_string;
+use std::fs::{read_link, read_to_string};
 use std::sync::LazyLock;
 
 use serde_json::Value;
@@ -35,7 +35,7 @@ pub static COMMANDS: LazyLock<Vec<String>> = LazyLock::new(|| {
 pub fn run(scenario: &str) -> Fields {
     let mut runner = Runner { operator: Operator::new(), fields: Fields::default(), rows: Vec::new() };
     steps(scenario).for_each(|(verb, arguments)| runner.step(verb, arguments));
-    runner.fields
+    std::mem::take(&mut runner.fields)
 }
 
 /// The commands whose output a scenario checks.
@@ -98,11 +98,24 @@ impl Runner {
 
     fn stdout_of(&mut self, arguments: &str, shell: Shell) -> String {
         // A background command may still write to the previous file, so this creates a new one.
-        shell(&mut self.operator, &format!("rm -f stdout; exec >stdout; skein -o json {arguments}"));
+        shell(
+            &mut self.operator,
+            &format!("rm -f stdout; exec >stdout; skein -o json {arguments}\njobs -p >>background"),
+        );
         wait_for_blocking(format!("the output of `{arguments}`"), || {
             let stdout = read_to_string(self.operator.path("stdout")).unwrap();
             (!arguments.ends_with('&') || stdout.ends_with('\n')).then_some(stdout)
         })
+    }
+}
+
+impl Drop for Runner {
+    /// Stops background commands gracefully. The operator would kill them, and `dev cluster` would leave its nodes.
+    fn drop(&mut self) {
+        for pid in read_to_string(self.operator.path("background")).unwrap_or_default().lines() {
+            self.operator.try_run(&format!("kill {pid}"));
+            wait_for_blocking("a background command to exit", || read_link(format!("/proc/{pid}/exe")).is_err());
+        }
     }
 }
 
