@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `task` | task handles and their results |
 //! | `time` | instants, sleeps and timeouts |
-//! | `chance` | random numbers |
+//! | `rng` | random numbers |
 //! | `watch` | a watch channel with a deterministic wakeup order |
 //! | `cpu` | CPU time per stage |
 //! | `simulation` | an executor that is deterministic for a given seed |

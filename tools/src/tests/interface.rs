@@ -41,11 +41,11 @@ fn current_interface_names() -> InterfaceNames {
     for file in ["client", "core"] {
         add_protocol_fields(file, &mut names);
     }
-    for name in ["logstore", "sequencer", "fanout", "gateway"] {
+    for name in ["logstore", "sequencer", "sequencer/state", "fanout", "gateway"] {
         add_routes_and_metrics(&workspace().join(name).join("src"), &mut names);
     }
-    for path in ["cli/server.rs", "cli/server", "common/log_writer.rs"] {
-        add_routes_and_metrics(&workspace().join("tools/src").join(path), &mut names);
+    for path in ["src/cli/server.rs", "src/cli/server", "common/src/log_writer.rs"] {
+        add_routes_and_metrics(&workspace().join("tools").join(path), &mut names);
     }
     names
 }

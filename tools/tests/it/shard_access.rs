@@ -12,7 +12,7 @@ const LOCAL_ONLY_METHODS: [&str; 5] = ["shards", "shard", "shard_of", "shard_of_
 fn no_product_code_assumes_a_replica_of_every_shard() {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut files = Vec::new();
-    ["sequencer", "fanout", "gateway", "tools"]
+    ["sequencer", "fanout", "gateway", "tools", "tools/common", "tools/lab"]
         .iter()
         .for_each(|name| collect_product_files(&workspace.join(name).join("src"), &mut files));
     assert!(files.len() > 300, "only {} source files were found", files.len());

@@ -1,7 +1,7 @@
 //! An explicit-state model of attaching with the place index, searched exhaustively. It shows that the rules together
 //! lose no record, and that each of them is needed. The search is breadth-first, so each trace is a shortest one.
 //!
-//! The traces are repeated against the real code in `../places.rs`, in `sequencer/tests/it/state/place_index.rs` and in
+//! The traces are repeated against the real code in `../places.rs`, in `sequencer/state/tests/it/state/place_index.rs` and in
 //! `gateway/tests/it/place_index.rs`. The bounds are small: one device, two shards and two records.
 
 mod world;
