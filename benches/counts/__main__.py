@@ -30,10 +30,10 @@ def main() -> int:
         if args.command == "report":
             print_report(args.workload, args.json, measure_binary)
         elif args.update:
-            updated = check.update(ceilings.parse(ceilings.FILE.read_text()), measure_binary)
-            ceilings.FILE.write_text(ceilings.to_json(updated))
+            updated = check.update(ceilings.parse(args.ceilings.read_text()), measure_binary)
+            args.ceilings.write_text(ceilings.to_json(updated))
         else:
-            check_ceilings(measure_binary)
+            check_ceilings(args.ceilings, measure_binary)
     except (Failure, OSError, subprocess.TimeoutExpired) as failure:
         print(f"counts: {failure}", file=sys.stderr)
         return 1
@@ -46,8 +46,8 @@ def print_report(names: list[str] | None, as_json: bool, measure: check.Measure)
     print(report.to_json(columns) if as_json else report.to_markdown(columns))
 
 
-def check_ceilings(measure: check.Measure) -> None:
-    if exceeded := check.check(ceilings.parse(ceilings.FILE.read_text()) + ceilings.FIXED, measure):
+def check_ceilings(file: Path, measure: check.Measure) -> None:
+    if exceeded := check.check(ceilings.parse(file.read_text()) + ceilings.FIXED, measure):
         advice = "If the additional work is intended, see Ceilings in benches/counts/README.md."
         raise Failure("\n".join(["above the ceiling:", *(f"  {line}" for line in exceeded), advice]))
 
@@ -60,7 +60,8 @@ def parse_arguments() -> argparse.Namespace:
     names = [workload.name for workload in WORKLOADS]
     reporting.add_argument("--workload", action="append", choices=names, help="only this workload; can be repeated")
     checking = commands.add_parser("check", help="fail if a count is above its ceiling")
-    checking.add_argument("--update", action="store_true", help="rewrite ceilings.json from new measurements")
+    checking.add_argument("--ceilings", type=Path, metavar="FILE", default=ceilings.FILE, help="default: ceilings.json")
+    checking.add_argument("--update", action="store_true", help="rewrite the ceilings from new measurements")
     for each in (parser, reporting, checking):
         each.add_argument("--skein", type=executable, metavar="BIN", default=argparse.SUPPRESS, help="the binary")
     args = parser.parse_args()
