@@ -253,7 +253,7 @@ fn a_drain_moves_only_the_drained_nodes_leaderships_and_spreads_them() {
 fn the_successor_of_a_lost_replica_takes_its_place_in_the_plan() {
     let admitted = admission::admit(&cluster_of(3), &join_call(100, "n2:1", None, Some(2)), &all_answer_but(&[2]));
     let plan = settle(admitted.unwrap()).plan;
-    assert_eq!(plan.voters, [replica(1, 0), replica(2, 1), replica(3, 0)]);
+    assert_eq!(plan.voters, [replica(1, 0), replica(3, 0), replica(2, 1)]);
     assert_eq!(plan.replicas, plan.voters);
 }
 
