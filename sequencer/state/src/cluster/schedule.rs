@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //!
-//! - A node takes part in at most [`MOVES_PER_NODE_MAX`] moves that copy data, as the new or as the old holder.
+//! - A node takes part in at most `MOVES_PER_NODE_MAX` moves that copy data, as the new or as the old holder.
 //! - A move starts only if it can finish: its new nodes and a majority of the shard's voters answer.
 
 use std::collections::{BTreeMap, BTreeSet};
