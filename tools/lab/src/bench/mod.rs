@@ -1,7 +1,7 @@
 //! `skein bench`: benchmarks that also check correctness.
 //!
 //! Each subcommand is implemented in the module of the same name. The benchmarks generate load with
-//! [`load`](super::load), verify what arrives with [`check`], and print their results with [`report`].
+//! `load`, verify what arrives with `check`, and print their results with `report`.
 
 use clap::{Args as ClapArgs, Subcommand};
 

@@ -1,6 +1,6 @@
 //! `skein dev`: a cluster on this machine, and commands that act on its processes while it runs.
 //!
-//! `cluster` starts a [`supervisor`], which owns every process. The other commands reach it through [`control`].
+//! `cluster` starts a `supervisor`, which owns every process. The other commands reach it through `control`.
 
 mod cluster;
 mod control;

@@ -1,7 +1,7 @@
 //! `skein replay`: sends a chat file's messages as their senders over the client protocol, and verifies the result.
 //!
-//! [`Chat`] parses the file, [`schedule`] decides which messages may be sent, and [`player`] is one user's connection.
-//! [`driver`] is the event loop over all players, [`receive`] checks the server's frames, and [`member_view`] tracks what a member
+//! `Chat` parses the file, `schedule` decides which messages may be sent, and `player` is one user's connection.
+//! `driver` is the event loop over all players, `receive` checks the server's frames, and `member_view` tracks what a member
 //! has received.
 
 use std::io::IsTerminal;

@@ -1,7 +1,7 @@
 //! `skein plan`: sizes a cluster for a workload, from measured costs.
 //!
-//! `skein bench scale` produces [`measurements`], and [`fit`] extrapolates them to any number of nodes. [`demand`] turns
-//! a workload into amounts of CPU, memory, disk and network, and [`cluster`] divides those among machines.
+//! `skein bench scale` produces [`measurements`], and [`fit`] extrapolates them to any number of nodes. `demand` turns
+//! a workload into amounts of CPU, memory, disk and network, and `cluster` divides those among machines.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! `skein torture`: runs real clients against real processes under injected faults, and checks everything the clients
 //! observed.
 //!
-//! The fault plan ([`plan`]), the history ([`history`]) and the checker ([`check`]) are pure. The other modules start
-//! nodes ([`cluster`]), drive load ([`device`]), inject faults ([`inject`]), read everything back ([`read_back`]) and
-//! print results ([`report`]).
+//! The fault plan (`plan`), the history (`history`) and the checker (`check`) are pure. The other modules start
+//! nodes (`cluster`), drive load (`device`), inject faults (`inject`), read everything back (`read_back`) and
+//! print results (`report`).
 
 mod action;
 mod check;
