@@ -399,14 +399,12 @@ impl Inbox {
         }
     }
 
-    /// Stores a conversation's state, unless a newer state has been received.
+    /// Stores a conversation's state, and returns whether it is the newest so far. An older state, from a lagging
+    /// replica, still names a conversation whose missing records must hold back the cursor.
     fn accept_conversation_state(&mut self, row: &Conversation, slot: u32) -> bool {
         let is_new = !self.conversations.contains_key(&row.conversation);
         let state = self.conversations.entry(row.conversation).or_default();
-        if row.as_of < state.as_of {
-            return false;
-        }
-        state.as_of = row.as_of;
+        state.as_of = state.as_of.max(row.as_of);
         state.head = state.head.max(row.head.0);
         state.assign_slot(slot, &mut self.slots);
         match self.backlog {
@@ -417,7 +415,7 @@ impl Inbox {
             _ => {}
         }
         self.slots.entry(slot).or_default().rows.push((row.conversation, row.visible_from.0));
-        true
+        row.as_of == state.as_of
     }
 
     /// Schedules a history read if any record up to the conversation's latest seq_id has not arrived. This also catches

@@ -106,6 +106,26 @@ fn cursor_value(inbox: &Inbox) -> u64 {
 }
 
 #[test]
+fn a_gap_holds_back_the_cursor_after_a_reconnect_to_a_lagging_replica() {
+    // The first replica announces records 4 and 5. The second has only record 4, or 4 and 5 at an earlier index.
+    for (head, attached) in [(4, vec![]), (5, vec![record(1, 5)])] {
+        let (mut inbox, mut out) = (caught_up_inbox(), Vec::new());
+        for (head, index, records) in [(5, 13, vec![]), (head, 12, attached)] {
+            inbox.connected(LOCAL_USER, &Bytes::from_static(b"h"));
+            inbox.attached(vec![conversation_state(1, head, index)], 0, &mut out);
+            inbox.deliver(records, None, 0, &mut out);
+            inbox.caught_up(cursor_position(index), true, 0, &mut out);
+            assert_eq!(cursor_value(&inbox), 10, "record 4 has not arrived");
+        }
+        let fill = inbox.take_fill(GRACE_PERIOD_MS).unwrap();
+        inbox.filled(fill, history_page(1, 4..=5, 5), GRACE_PERIOD_MS, &mut out).unwrap();
+        assert_eq!((delivered_seq_ids(&out), cursor_value(&inbox)), (vec![(1, 4), (1, 5)], 12));
+        let rows = out.iter().filter(|event| matches!(event, Event::Row(_))).count();
+        assert_eq!(rows, 1, "the older state is not reported");
+    }
+}
+
+#[test]
 fn a_gap_holds_back_later_records_and_the_cursor() {
     let mut inbox = caught_up_inbox();
     let mut out = Vec::new();
