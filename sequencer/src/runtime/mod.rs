@@ -7,6 +7,7 @@
 //! | `rng` | random numbers |
 //! | `watch` | a watch channel with a deterministic wakeup order |
 //! | `cpu` | CPU time per stage |
+//! | `read_threads` | a bounded pool for reads from disk |
 //! | `simulation` | an executor that is deterministic for a given seed |
 //!
 //! Invariant: Raft and the sequencer get tasks, time and randomness only from this module, so a whole cluster can run
@@ -14,6 +15,7 @@
 //! generator is created: inside [`Simulation::run`] it is the simulation, elsewhere tokio.
 
 mod cpu;
+mod read_threads;
 mod rng;
 mod simulation;
 mod task;
@@ -29,6 +31,7 @@ use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 
 pub(crate) use cpu::CpuTimeCounter;
+pub(crate) use read_threads::ReadThreads;
 pub use simulation::{Machine, Simulation};
 pub(crate) use task::Task;
 pub use time::Instant;

@@ -19,7 +19,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
 
 use crate::raft::checkpoint::Checkpoint;
-use crate::runtime;
+use crate::runtime::{self, ReadThreads};
 use crate::shard::maintenance::repair::ReplicaRepairState;
 use crate::shard::prefetch::RowPrefetcher;
 use crate::shard::read::tally::SenderCountCache;
@@ -40,6 +40,8 @@ pub(crate) struct ShardCore {
     tail: AppliedLogTail,
     tallies: SenderCountCache,
     scale: ShardScale,
+    /// The threads for reads of history and rows, which the running replicas of a node share.
+    pub(super) read_threads: Arc<ReadThreads>,
     applied: AtomicU64,
     sealing: SealingTracker,
     repairs: Arc<ReplicaRepairState>,
@@ -126,6 +128,7 @@ impl ShardCore {
             tail,
             tallies: SenderCountCache::new(scale, row_cache_bytes),
             scale,
+            read_threads: Arc::default(),
             applied: AtomicU64::new(applied.0),
             sealing: SealingTracker::new(published, checkpoint, unneeded),
             repairs: Arc::default(),

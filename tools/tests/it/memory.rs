@@ -72,21 +72,26 @@ fn an_overloaded_node_refuses_messages_before_it_exceeds_its_budget_and_loses_no
     assert!(is_exhausted, "no message was refused for lack of memory");
 }
 
-/// Sends at the maximum rate, and checks the node's peak memory and that every acknowledged message arrived.
-/// Returns whether the node has refused messages for lack of memory.
+/// Overloads a new node, and checks its peak memory. Returns whether it has refused messages for lack of memory.
 fn overload(seconds: u32) -> bool {
-    // On a used node, the receivers would first catch up on the earlier run, which is a different load.
     let budget = format!("process.memory={OVERLOAD_BUDGET_BYTES}");
     let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", &budget, TWO_WORKERS]);
     env.start();
+    send_within_memory(&env, seconds, OVERLOAD_BUDGET_BYTES);
+    // The same devices connect again and catch up. The budget does not cover what is being read for connections.
+    send_within_memory(&env, 2, OVERLOAD_BUDGET_BYTES * 115 / 100);
+    !get_text(&env.http, "/metrics").contains("skein_memory_refused_total 0\n")
+}
+
+/// Sends at the maximum rate, and checks the node's peak memory and that every acknowledged message arrived.
+fn send_within_memory(env: &TestNode, seconds: u32, peak_bytes_max: u64) {
     let load = "bench --normal-priority send --no-baselines --conversations 64 --batch 64 --window 32 --rate max";
     let load = format!("{load} --seconds {seconds}");
     let report = env.admin(&load.split(' ').collect::<Vec<_>>()).remove(0);
     assert_eq!((&report["lost"], &report["received"]), (&json!(0), &report["acked"]), "{report}");
     let peak = process_bytes(env.pid().unwrap(), "VmHWM:");
     eprintln!("{} messages were acknowledged, and the node peaked at {} MiB", report["acked"], peak >> 20);
-    assert!(peak <= OVERLOAD_BUDGET_BYTES, "the node peaked at {} MiB: {}", peak >> 20, get_text(&env.http, "/status"));
-    !get_text(&env.http, "/metrics").contains("skein_memory_refused_total 0\n")
+    assert!(peak <= peak_bytes_max, "the node peaked at {} MiB: {}", peak >> 20, get_text(&env.http, "/status"));
 }
 
 #[test]

@@ -19,6 +19,7 @@ use crate::raft::network::Peers;
 use crate::raft::ticker::Ticker;
 use crate::raft::transport::{Replica, Transport};
 use crate::rpc::Replicas;
+use crate::runtime::ReadThreads;
 use crate::shard::forward::ForwardLimits;
 use crate::shard::host::RunningTasks;
 use crate::shard::host::bucket_table::ShardLayout;
@@ -74,6 +75,7 @@ pub(crate) struct ShardOpener {
     _clock_polling: Option<PollGuard>,
     pub(super) ticker: Ticker,
     pub(super) sealing: SealingOptions,
+    pub(super) read_threads: Arc<ReadThreads>,
     pub(super) maintenance: Arc<Maintenance>,
     pub(super) startup: Startup,
 }
@@ -110,6 +112,7 @@ impl ShardOpener {
         let replicas = HostedReplicas::new(journal.clone());
         Ok(ShardOpener {
             sealing: SealingOptions { turns: BuildPermits::new(), bytes_per_second: options.seal_bytes_per_second },
+            read_threads: Arc::default(),
             founding_voters: Vec::new(),
             expected_replicas: Mutex::new((replicas.stored().len() as u64).max(u64::from(options.shards))),
             replicas,

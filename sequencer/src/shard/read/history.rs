@@ -6,7 +6,8 @@
 //! - All record locations come from one snapshot of the shard's state, so a record is found either in a segment file or
 //!   in the journal, never both.
 //! - Each entry is read once, however many of the conversation's records it holds.
-//! - Memory use is bounded by the requested records and bytes, plus one batch of journal entries.
+//! - Memory use is bounded by the requested records and bytes, plus one batch of journal entries. Bodies are therefore
+//!   copied: a slice would keep its whole entry or block in memory, most of which belongs to other conversations.
 //! - Nothing blocks an async worker.
 
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::shard::maintenance::repair::ReadRetry;
 use crate::shard::read::expired;
 use crate::shard::read::removed::RemovalFilter;
 use crate::state::{self, RecordHeaderFields, SignalBody};
-use crate::{Edit, Error, ImportedRecord, Result, runtime};
+use crate::{Edit, Error, ImportedRecord, Result};
 
 /// The number of journal entries read per batch. At the default entry size, a batch is at most 1 MiB.
 const ENTRIES_PER_BATCH: usize = 16;
@@ -86,14 +87,14 @@ pub(in crate::shard) async fn read_with_expired_edits_and_reactions(
 
 async fn try_read_history(core: &Arc<ShardCore>, journal: &Journal, wanted: &HistoryRequest) -> Result<Vec<Record>> {
     let look = core.look(|state, held| locate_records(state, held, wanted)).await?;
-    let (mut records, complete_upto) = read_sealed_records(core.shard(), &look, wanted).await?;
+    let (mut records, complete_upto) = read_sealed_records(core, &look, wanted).await?;
     let mut bytes: usize = records.iter().map(|record| record.body.len()).sum();
     let is_cut = complete_upto < look.sealed_upto.min(wanted.to);
     let room = if is_cut { 0 } else { wanted.records_max.saturating_sub(records.len()) };
     let mut rest = &look.places[..look.places.len().min(room)];
     while !rest.is_empty() {
         let (round, later) = rest.split_at(records_in_next_batch(rest));
-        let entries = read_journal_entries(core.shard(), journal, round).await?;
+        let entries = read_journal_entries(core, journal, round).await?;
         for place in round {
             let record = look.removed.hide_body_if_removed(record_from_entries(core.shard(), wanted, place, &entries)?);
             bytes += record.body.len();
@@ -126,7 +127,7 @@ fn locate_records(state: &state::StateView<'_>, held: &Records, wanted: &History
 /// Reads the requested records that are in segment files, on a blocking thread. Also returns the seq_id up to which the
 /// result is complete.
 async fn read_sealed_records(
-    shard: ShardId,
+    core: &ShardCore,
     look: &RequestedLocations,
     wanted: &HistoryRequest,
 ) -> Result<(Vec<Record>, SeqId)> {
@@ -143,8 +144,8 @@ async fn read_sealed_records(
         records_max: wanted.records_max as u64,
         bytes_max: wanted.bytes_max,
     };
-    let segments = look.sealed.clone();
-    let page = runtime::blocking(move || segments.page(&request)).await;
+    let (shard, segments) = (core.shard(), look.sealed.clone());
+    let page = core.read_threads.run(move || segments.page(&request)).await;
     let page = page.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })??;
     Ok((
         page.records.into_iter().map(|record| look.removed.hide_body_if_removed(from_sealed(record))).collect(),
@@ -156,7 +157,7 @@ async fn read_sealed_records(
 fn from_sealed(record: SealedRecord) -> Record {
     let head = sealed_record_header(&record);
     match record.body {
-        SealedBody::Kept(body) => Record { head, body },
+        SealedBody::Kept(body) => Record { head, body: Bytes::copy_from_slice(&body) },
         SealedBody::Removed => Record { head: RecordHead { body: BodyPlace::Removed, ..head }, body: Bytes::new() },
     }
 }
@@ -199,27 +200,28 @@ fn records_in_next_batch(places: &[RecordLocation]) -> usize {
 /// Reads the journal entries that hold these records, in index order: from memory if cached, otherwise from disk on a
 /// blocking thread.
 async fn read_journal_entries(
-    shard: ShardId,
+    core: &ShardCore,
     journal: &Journal,
     places: &[RecordLocation],
 ) -> Result<Vec<(LogIndex, Bytes)>> {
     let mut indexes: Vec<LogIndex> = places.iter().map(|place| place.slot.index).collect();
     indexes.dedup();
-    let cached = journal.read_cached_at(shard, &indexes);
+    let cached = journal.read_cached_at(core.shard(), &indexes);
     let others = indexes.split_off(cached.len());
     let mut read: Vec<_> = cached.into_iter().map(|entry| (entry.id.index, entry.payload)).collect();
     if !others.is_empty() {
-        read.extend(read_entries_from_disk(shard, journal.clone(), others).await?);
+        read.extend(read_entries_from_disk(core, journal.clone(), others).await?);
     }
     Ok(read)
 }
 
 async fn read_entries_from_disk(
-    shard: ShardId,
+    core: &ShardCore,
     journal: Journal,
     indexes: Vec<LogIndex>,
 ) -> Result<Vec<(LogIndex, Bytes)>> {
-    let read = runtime::blocking(move || {
+    let shard = core.shard();
+    let read = core.read_threads.run(move || {
         let one = |index: LogIndex| {
             let entries = journal.read(shard, index..index.next(), usize::MAX)?;
             Ok(entries.into_iter().map(|entry| (entry.id.index, entry.payload)))
@@ -240,7 +242,8 @@ fn record_from_entries(
     let found = entries.binary_search_by_key(&index, |(index, _)| *index);
     let payload = &entries[found.map_err(|_| logstore::Error::NoSuchEntry { shard, index })?].1;
     let record = rebuild_record(wanted.conversation, place.seq, &place.slot, place.made_body.clone(), payload);
-    record.map_err(|malformed| malformed.at(shard, index))
+    let Record { head, body } = record.map_err(|malformed| malformed.at(shard, index))?;
+    Ok(Record { head, body: Bytes::copy_from_slice(&body) })
 }
 
 /// Rebuilds a record that is not yet in a segment file from its in-memory index entry (`slot`) and the payload of its

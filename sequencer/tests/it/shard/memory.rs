@@ -130,3 +130,16 @@ async fn the_last_few_records_of_a_burst_are_sealed_and_leave_the_cache() {
     .await;
     world.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_of_history_does_not_keep_its_entries_or_blocks_in_memory() {
+    let world = World::new(options()).await;
+    let group = world.group(1, &[1, 2]).await;
+    send_all(&world, group, 100, 200);
+    for place in ["the journal", "a segment"] {
+        let mut page = world.shard_of(group).history(group, SeqId(2), SeqId(2), 1, 1 << 20).await.unwrap();
+        assert_eq!(page.remove(0).body.try_into_mut().ok().map(|body| body.capacity()), Some(200), "from {place}");
+        world.shard_of(group).seal().await.unwrap();
+    }
+    world.stop().await;
+}

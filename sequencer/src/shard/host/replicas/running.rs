@@ -57,7 +57,9 @@ impl ShardOpener {
         let store_bytes = options.row_cache_bytes / ROW_CACHE_TO_PAGE_CACHE_RATIO;
         let restored = self.maintenance.restore(shard, self.cache.clone(), store_bytes).await;
         let RestoredShard { state, sealed, rows, checkpoint } = restored?;
-        let core = Arc::new(ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options));
+        let mut core = ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options);
+        core.read_threads = self.read_threads.clone();
+        let core = Arc::new(core);
         let repairs = self.maintenance.watch(&core);
         match Group::start(id, self.journal.clone(), core.clone(), checkpoint, self.others.peers(shard)).await {
             Ok(group) => Ok(self.assemble(core, group, repairs)),
