@@ -39,6 +39,7 @@ mod node_list;
 mod peer_list;
 mod proposals;
 mod raw;
+mod reachability;
 mod replicas;
 mod replication;
 mod requests;

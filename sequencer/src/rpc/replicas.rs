@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -30,6 +31,8 @@ pub(crate) struct Replicas {
     shard_queries: super::RequestHandler,
     /// The reasons for which this node avoids leading any shard.
     vetoes: Arc<Mutex<BTreeSet<&'static str>>>,
+    /// Set when a peer asks for this node's status, which proves that the replicas can be reached.
+    was_called: Arc<AtomicBool>,
 }
 
 struct LocalReplica {
@@ -88,6 +91,16 @@ impl Replicas {
     /// Returns the reasons why this node currently avoids being the leader of any shard.
     pub(crate) fn leadership_vetoes(&self) -> Vec<&'static str> {
         self.vetoes.lock().iter().copied().collect()
+    }
+
+    /// Records that a peer has asked for this node's status.
+    pub(super) fn record_status_call(&self) {
+        self.was_called.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a peer has asked for this node's status since this was last called.
+    pub(super) fn take_status_call(&self) -> bool {
+        self.was_called.swap(false, Ordering::Relaxed)
     }
 
     /// Registers the handler through which a replica accepts proposals that other nodes forward to it.

@@ -387,6 +387,7 @@ impl PeerService {
     /// Adopts the caller's peer list if it is newer. Responds with this node's peer list, and with whether this node
     /// currently refuses to lead shards.
     async fn handle_status(self, bytes: Bytes) -> Result<Bytes, Status> {
+        self.replicas.record_status_call();
         self.us.peers().adopt(decode_peer_list(&bytes).map_err(|wrong| malformed_status(&wrong))?).await;
         Ok(encode_node_status(&self.us.peers().current(), !self.replicas.leadership_vetoes().is_empty()))
     }

@@ -6,7 +6,7 @@
 //! shard.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::{join, join_all, join3};
@@ -16,7 +16,8 @@ use super::client::{LazyChannel, RpcClient, is_permanent_peer_refusal};
 use super::connections::PeerConnections;
 use super::identity::is_node_removed_refusal;
 use super::node_level::is_from_older_build;
-use super::{HELLO_PATH, STATUS_PATH};
+use super::reachability::Reachability;
+use super::{HELLO_PATH, Replicas, STATUS_PATH};
 use crate::rpc::codec::peers::{decode_node_status, encode_peer_list};
 use crate::{Error, Result};
 
@@ -36,14 +37,14 @@ impl RpcClient {
             self.check_no_other_process_has_node_id().await?;
         }
         let version = self.us.peers().current().version;
-        let (mut accepted, (), is_the_only_one) = join3(
+        let (mut accepted, _, is_the_only_one) = join3(
             self.handshake_with_peers(),
             self.exchange_status_with_all_peers(),
             self.check_no_other_process_has_node_id(),
         )
         .await;
         if self.us.peers().current().version != version {
-            (accepted, ()) = join(self.handshake_with_peers(), self.exchange_status_with_all_peers()).await;
+            (accepted, _) = join(self.handshake_with_peers(), self.exchange_status_with_all_peers()).await;
         }
         if self.us.peers().is_removed(self.us.node()) {
             return Err(Error::Removed { node: self.us.node() });
@@ -52,35 +53,41 @@ impl RpcClient {
     }
 
     /// Starts exchanging status with the peers periodically. The exchange continues until this node stops serving its
-    /// peers.
-    pub(crate) fn start_peer_status_exchange(self: &Arc<Self>) {
+    /// peers. While the peers cannot call this node, its `replicas` avoid leadership.
+    pub(crate) fn start_peer_status_exchange(self: &Arc<Self>, replicas: Replicas) {
         let (client, mut lists) = (Arc::downgrade(self), self.us.peers().subscribe());
         tokio::spawn(async move {
+            let mut reachability = Reachability::default();
             while let Some(client) = client.upgrade().filter(|client| !client.us.has_stopped()) {
-                client.exchange_status_with_all_peers().await;
+                let answers = client.exchange_status_with_all_peers().await;
                 drop(client);
+                avoid_leadership_if_unreachable(&mut reachability, answers, &replicas);
                 let _ = tokio::time::timeout(EXCHANGE_INTERVAL, lists.changed()).await;
             }
         });
     }
 
-    async fn exchange_status_with_all_peers(&self) {
+    /// Returns how many peers have answered.
+    async fn exchange_status_with_all_peers(&self) -> usize {
         let ways = self.ways.all();
-        join_all(ways.iter().map(|way| self.exchange_status_with_peer(way))).await;
+        let answers = join_all(ways.iter().map(|way| self.exchange_status_with_peer(way))).await;
+        answers.into_iter().filter(|has_answered| *has_answered).count()
     }
 
-    async fn exchange_status_with_peer(&self, way: &PeerConnections) {
+    async fn exchange_status_with_peer(&self, way: &PeerConnections) -> bool {
         let asked = way.urgent.call(STATUS_PATH, encode_peer_list(&self.us.peers().current()));
         match tokio::time::timeout(EXCHANGE_TIMEOUT, asked).await {
             Ok(Ok(answer)) if !self.us.has_stopped() => {
-                let Ok((list, avoids_leadership)) = decode_node_status(&answer) else { return };
+                let Ok((list, avoids_leadership)) = decode_node_status(&answer) else { return false };
                 self.avoiding_leadership.lock().insert(way.peer.node, avoids_leadership);
                 self.us.peers().adopt(list).await;
+                return true;
             }
             Ok(Err(status)) if is_node_removed_refusal(&status) => self.us.peers().note_refused_as_removed(),
             // Ignore other errors: the peer is down, or runs an older release that lacks this RPC.
             _ => {}
         }
+        false
     }
 
     async fn handshake_with_peers(&self) -> Result<()> {
@@ -120,6 +127,20 @@ impl RpcClient {
             Ok(life) if life != self.us.process_nonce() => Err(Error::Twin { node, address }),
             _ => Ok(()),
         }
+    }
+}
+
+fn avoid_leadership_if_unreachable(reachability: &mut Reachability, answers: usize, replicas: &Replicas) {
+    let was_unreachable = reachability.is_unreachable();
+    reachability.record_round(answers, replicas.take_status_call(), Instant::now());
+    replicas.avoid_leadership("its peers cannot reach it", reachability.is_unreachable());
+    match (was_unreachable, reachability.is_unreachable()) {
+        (false, true) => tracing::warn!(
+            "the other nodes answer, but none reaches this node; giving up all leaderships: check its firewall and \
+             cluster.address"
+        ),
+        (true, false) => tracing::info!("the other nodes reach this node again"),
+        _ => {}
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use logstore::id::{HistoryId, NodeId};
-use skein_test_support::Authority;
+use skein_test_support::{Authority, wait_for};
 use tokio::net::TcpListener;
 
 use super::issue_tls;
@@ -24,7 +24,7 @@ struct Planned {
 
 struct TestNode {
     us: Arc<ClusterIdentity>,
-    client: RpcClient,
+    client: Arc<RpcClient>,
     handlers: RequestHandler,
     replicas: Replicas,
     server: RpcServer,
@@ -54,7 +54,7 @@ impl Planned {
         let places = NodeIdAllocator::for_complete_cluster(us.peering(), 4);
         let server =
             RpcServer::start(listener, us.clone(), replicas.clone(), handlers.clone(), places, Arc::new(SystemClock));
-        TestNode { client: RpcClient::new(&us).unwrap(), us, handlers, replicas, server }
+        TestNode { client: Arc::new(RpcClient::new(&us).unwrap()), us, handlers, replicas, server }
     }
 }
 
@@ -129,6 +129,17 @@ async fn peers_learn_that_a_node_avoids_leadership() {
         one.client.check_accepted_by_peers().await.unwrap();
         assert_eq!(one.client.avoids_leadership(NodeId(2)), is_slow);
     }
+}
+
+#[tokio::test]
+async fn a_node_avoids_leadership_while_its_peers_answer_and_do_not_call() {
+    let (one, two, three) = (plan(1).await, plan(2).await, plan(3).await);
+    let peers = list(0, &[&one, &two, &three]);
+    let [one, two, _three] = [one, two, three].map(|node| node.start(&peers, None));
+    one.client.start_peer_status_exchange(one.replicas.clone());
+    wait_for("the veto", async || one.replicas.leadership_vetoes() == ["its peers cannot reach it"]).await;
+    two.client.start_peer_status_exchange(two.replicas.clone());
+    wait_for("the veto to end", async || one.replicas.leadership_vetoes().is_empty()).await;
 }
 
 #[tokio::test]

@@ -145,7 +145,7 @@ async fn connect_and_open(
     // to respond before it has replicas.
     let answering = RpcServer::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
     tonic.check_accepted_by_peers().await?;
-    tonic.start_peer_status_exchange();
+    tonic.start_peer_status_exchange(others.replicas.clone());
     let identity =
         MemberIdentity { cluster, replica: replica?, level, peers, new_address, common, zone, founding, rebuild_after };
     let opener = ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup);
