@@ -1,4 +1,4 @@
-//! Readiness probes that commit an entry on every shard of this node.
+//! Readiness probes of every shard of this node. They write nothing to an idle shard.
 //!
 //! A node does not probe all shards of the cluster: that would cost more as the cluster grows, and one shard without a
 //! quorum would make every node unready.
@@ -12,7 +12,7 @@ use sequencer::{Sequencer, ShardHandle};
 
 use crate::edge::http::{ProbeShardsFn, ShardProbe};
 
-/// A shard that takes longer than this to commit a readiness probe is reported as not ready.
+/// A shard that takes longer than this to pass a readiness probe is reported as not ready.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node with fewer replicas than this also probes shards on other nodes. Of three, one that fails is a minority.
 const PROBED_SHARDS_MIN: usize = 3;
@@ -43,7 +43,7 @@ async fn probe(shard: Arc<ShardHandle>, node: NodeId) -> ShardProbe {
         let reason = Some("the replica on this node has not caught up yet".to_owned());
         return ShardProbe { shard: shard.id().0, ready: false, took_ms: None, reason, troubles: Vec::new() };
     }
-    let (took_ms, reason) = match tokio::time::timeout(PROBE_TIMEOUT, shard.probe()).await {
+    let (took_ms, reason) = match tokio::time::timeout(PROBE_TIMEOUT, shard.check_progress()).await {
         Ok(Ok(took)) => (Some(took.as_secs_f64() * 1e3), None),
         Ok(Err(error)) => (None, Some(error.to_string())),
         Err(_) => (None, Some(format!("no answer within {} ms", PROBE_TIMEOUT.as_millis()))),

@@ -247,11 +247,8 @@ impl Shard {
     /// Commits a probe (a no-op command) and returns its latency. Fails if the shard would refuse messages, either
     /// because it has lost entries or because too much of its data is not yet in segment files.
     pub async fn probe(&self) -> Result<Duration> {
-        if self.core.unsealed_bytes() > self.proposer.unsealed_bytes_max() {
-            return Err(Error::Refused { shard: self.id(), why: ProposalError::NoSpace });
-        }
-        if self.journal.has_lost(self.id()) {
-            return Err(Error::Refused { shard: self.id(), why: ProposalError::Damaged });
+        if let Some(why) = self.reason_to_refuse_messages() {
+            return Err(Error::Refused { shard: self.id(), why });
         }
         let began = runtime::Instant::runtime_now();
         match runtime::within(PROBE_TIMEOUT, self.execute(Command::Probe)).await {
@@ -261,6 +258,22 @@ impl Shard {
                 Err(Error::Timeout { shard: self.id(), what: "commit a probe", ms: PROBE_TIMEOUT.as_millis() as u64 })
             }
         }
+    }
+
+    fn reason_to_refuse_messages(&self) -> Option<ProposalError> {
+        if self.core.unsealed_bytes() > self.proposer.unsealed_bytes_max() {
+            return Some(ProposalError::NoSpace);
+        }
+        self.journal.has_lost(self.id()).then_some(ProposalError::Damaged)
+    }
+
+    /// Whether this replica has applied all its entries, and knows no reason why the next one would fail.
+    pub(crate) fn is_idle_and_writable(&self) -> bool {
+        (self.forward.is_some() || self.leads())
+            && self.is_current()
+            && self.applied() >= self.journal.last_index(self.id())
+            && self.journal.check_room(0).is_ok()
+            && self.reason_to_refuse_messages().is_none()
     }
 
     /// Human-readable descriptions of the shard's current problems. Usually empty.

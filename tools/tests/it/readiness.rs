@@ -1,6 +1,10 @@
-//! Tests that a process that cannot become ready reports what it is waiting for, in its log and on `/readyz`.
+//! Tests that a process that cannot become ready reports what it is waiting for, in its log and on `/readyz`,
+//! and that checking a ready one costs no write.
 
 use std::path::Path;
+
+use serde_json::Value;
+use skein_test_support::wait_for_blocking;
 
 use crate::support::test_node::TestNode;
 use crate::support::three_nodes::{Server, ThreeNodes, free_addresses, get_json};
@@ -38,6 +42,29 @@ fn a_process_that_stays_unready_logs_what_it_waits_for_and_readyz_says_the_same(
     first_of_three.spawn(3);
     first_of_three.server(1).wait_for_line("no longer waiting");
     assert_eq!(get_json(first_of_three.http(1), "/readyz").get("waiting_for"), None);
+}
+
+#[test]
+fn readiness_checks_of_an_idle_node_write_nothing() {
+    let (alone, cluster) = (TestNode::new(), ThreeNodes::start(3));
+    for http in [&alone.http, cluster.http(2)] {
+        let written = || get_json(http, "/status")["written_bytes"]["journal_blocks"].as_u64().unwrap();
+        // Startup and elections also write, so the first attempts may fail.
+        wait_for_blocking("checks that write nothing", || {
+            let (before, mut report) = (written(), get_json(http, "/readyz"));
+            for _ in 0..2 {
+                report = next_ready_report(http, &report);
+            }
+            written() == before
+        });
+    }
+}
+
+/// Waits until the cached report is replaced, which shows in its latencies.
+fn next_ready_report(http: &str, cached: &Value) -> Value {
+    wait_for_blocking("a new report", || {
+        Some(get_json(http, "/readyz")).filter(|report| report != cached && report["ready"] == true)
+    })
 }
 
 /// Starts a server; also returns its HTTP address.

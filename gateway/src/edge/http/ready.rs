@@ -1,4 +1,4 @@
-//! Readiness: a node is ready when every shard can commit. This is checked by committing an entry on each shard, at
+//! Readiness: a node is ready when every shard can commit. This is checked by probing each shard, at
 //! most twice a second. In a cluster with a replica count, a node checks its own shards, and more than half of them must
 //! commit: it can still serve the users of all other shards, and no other node could serve those of a failed one.
 //!
@@ -13,10 +13,10 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use tokio::sync::Mutex;
 
-/// How long a readiness result is cached, so that a burst of `/readyz` requests causes only one commit per shard.
+/// How long a readiness result is cached, so that a burst of `/readyz` requests causes only one probe per shard.
 const CACHE_TTL: Duration = Duration::from_millis(500);
 
-/// Commits an entry on every shard, and returns each one's latency or error. Must finish in bounded time.
+/// Probes every shard, and returns each one's latency or error. Must finish in bounded time.
 pub(crate) type ProbeShardsFn = Arc<dyn Fn() -> BoxFuture<'static, Vec<ShardProbe>> + Send + Sync>;
 
 /// A function that returns what the process is waiting for, if known, phrased to follow the words "waiting for". The
@@ -90,8 +90,8 @@ impl Readiness {
         *self.waits.lock() = Box::new(waits);
     }
 
-    /// The reason why the process is not ready, or `None` if it is ready or shutting down. The shards are probed with a
-    /// test write only if there is a sign of a problem.
+    /// The reason why the process is not ready, or `None` if it is ready or shutting down. The shards are probed only
+    /// if there is a sign of a problem.
     pub async fn waiting_for(&self) -> Option<String> {
         let was_unready = self.last.lock().await.answer.as_ref().is_some_and(|(_, answer)| !answer.ready);
         if self.phase.load(Ordering::Acquire) == PHASE_SERVING && !was_unready && self.current_wait_reason().is_none() {

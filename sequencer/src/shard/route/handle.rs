@@ -12,6 +12,7 @@ use super::builtin::BuiltinQuery;
 use super::directory::ReplicaDirectory;
 use super::proposals::RemoteProposer;
 use super::serve::replica_state;
+use crate::runtime::Instant;
 use crate::shard::Shard;
 use crate::{Clock, Command, Error, Freshness, Level, Outcome, Proposal, ProposalError, ProposalResult, Result};
 
@@ -145,6 +146,18 @@ impl ShardHandle {
             Some(shard) => shard.probe().await,
             None => self.ask(Freshness::Leader, BuiltinQuery::Probe).await.map(Duration::from_micros),
         }
+    }
+
+    /// Like [`ShardHandle::probe`], but writes nothing to a shard that is idle or on other nodes. There, a read barrier
+    /// shows that the leader can be reached and has a majority.
+    #[doc(hidden)]
+    pub async fn check_progress(&self) -> Result<Duration> {
+        if let Some(shard) = self.local().filter(|shard| !shard.is_idle_and_writable()) {
+            return shard.probe().await;
+        }
+        let began = Instant::runtime_now();
+        self.read_barrier().await?;
+        Ok(Instant::runtime_now() - began)
     }
 
     /// See [`Shard::hand_over`].
