@@ -56,4 +56,6 @@ pub mod session;
 pub mod wire;
 
 pub use backend::local::about;
+#[doc(hidden)]
+pub use edge::descriptors::reserved_descriptors;
 pub use node::{cluster_ca, cluster_file, data_dir, new_data_dir};

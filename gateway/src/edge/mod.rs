@@ -4,6 +4,7 @@
 //!
 //! | Module | Contents |
 //! |---|---|
+//! | `descriptors` | the file descriptors that clients cannot take |
 //! | `abuse` | rate limits, fair queueing for passwords, and load shedding |
 //! | `connection` | one connection's shared state: its output queue, identity and delivery position |
 //! | `session` | the registry of all connections, authentication, catch-up and live delivery |
@@ -16,6 +17,7 @@
 
 pub(crate) mod abuse;
 pub(crate) mod connection;
+pub(crate) mod descriptors;
 pub(crate) mod driver;
 pub(crate) mod http;
 pub(crate) mod session;

@@ -12,7 +12,8 @@ pub fn open_files_max() -> usize {
 
 /// Returns the most connections that a node on this machine can hold.
 pub fn connections_max() -> usize {
-    open_files_max().saturating_sub(RESERVED_DESCRIPTORS as usize)
+    let limit = open_files_max() as u64;
+    limit.saturating_sub(RESERVED_DESCRIPTORS + gateway::reserved_descriptors(limit)) as usize
 }
 
 /// Raises the soft limit on open files, usually 1,024, to the hard limit.

@@ -84,13 +84,13 @@ pub fn run(mut args: Args) -> Outcome {
     let level = logging::start(&config)?;
     environment().1.iter().for_each(|warning| tracing::warn!("{warning}"));
     config.value_warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    // Use huge pages only with the core role, because a standalone gateway has no large tables that would benefit from
-    // them.
     // Tests run many nodes on saturated CPUs, where a low-priority hash takes seconds. The name lacks the `SKEIN_`
     // prefix, so that it is not taken for a setting, and so that the nodes of a local cluster inherit it.
     if std::env::var_os("TEST_SKEIN_NORMAL_PRIORITY").is_some() {
         fanout::hash_passwords_at_normal_priority();
     }
+    // Use huge pages only with the core role, because a standalone gateway has no large tables that would benefit from
+    // them.
     if !(MemoryPlan::of(&config).effective().process.huge_pages && config.has_role(RoleName::Core)) {
         disable_huge_pages();
     }

@@ -14,7 +14,6 @@ use skein_test_support::TIMEOUT;
 use socket2::{Domain, Socket, Type};
 
 use crate::memory::heap_bytes;
-use crate::support::ports::raise_open_file_limit;
 use crate::support::process::KillOnDrop;
 use crate::support::test_node::TestNode;
 
@@ -41,7 +40,7 @@ fn send_and_await_response(mut stream: TcpStream, request: &[u8]) {
 
 #[test]
 fn two_thousand_half_sent_frames_cost_less_than_32_mib() {
-    raise_open_file_limit();
+    skein_test_support::raise_open_file_limit();
     // Two sizes: just under the maximum frame size, and just under the amount that any connection is allowed to buffer.
     for token_bytes in [65_000, 4000] {
         let env = TestNode::new();

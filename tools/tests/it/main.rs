@@ -45,6 +45,7 @@ mod membership;
 mod memory;
 mod minority;
 mod module_cycles;
+mod open_files;
 mod permissions;
 mod placed_admin;
 mod plan;

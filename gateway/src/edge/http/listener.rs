@@ -1,9 +1,9 @@
 //! The HTTP listener. Limits the number of connections, and closes each one after a timeout. Every request restarts
 //! that timeout, and a media transfer extends it as it progresses.
 //!
-//! Invariant: every new connection is accepted. At the connection limit, the listener closes the longest-idle
-//! connection of the IP address with the most connections, so clients that open idle connections or send slowly cannot
-//! lock others out.
+//! Invariant: clients that open idle connections or send slowly cannot lock others out. At the connection limit, or when
+//! file descriptors are short, the listener closes the longest-idle connection of the IP address with the most
+//! connections.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -20,10 +20,13 @@ use tokio_util::sync::CancellationToken;
 use skein_protocol::limits::HTTP_CONNECTIONS_MAX;
 
 use crate::edge::abuse::network_of;
+use crate::edge::descriptors::DescriptorPressure;
 
 /// How long an HTTP connection stays open after its last request began. A request takes milliseconds, so this cuts off
 /// only clients that send slowly or are idle.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(60);
+/// How long to let an evicted connection close before the next is accepted, when file descriptors are short.
+const EVICTION_PAUSE: Duration = Duration::from_millis(5);
 
 /// A listener that keeps at most [`HTTP_CONNECTIONS_MAX`] connections open.
 pub(super) struct BoundedListener {
@@ -42,22 +45,36 @@ impl BoundedListener {
 
     /// Accepts the next connection. The caller must close it when its slot's deadline expires.
     pub async fn accept(&mut self) -> (TcpStream, ConnectionSlot) {
-        let (stream, peer) = Listener::accept(&mut self.inner).await;
-        // Nagle's algorithm would only delay responses and WebSocket messages. Failing to disable it is harmless.
-        let _ = stream.set_nodelay(true);
-        (stream, ConnectionSlot { deadline: self.admit_connection(peer.ip()), open: self.open.clone() })
+        loop {
+            let (stream, peer) = Listener::accept(&mut self.inner).await;
+            let pressure = DescriptorPressure::of(&stream);
+            if pressure >= DescriptorPressure::Evicting {
+                evict_one(&mut self.open.lock());
+                tokio::time::sleep(EVICTION_PAUSE).await;
+            }
+            if pressure < DescriptorPressure::Exhausted {
+                // Nagle's algorithm would only delay responses and WebSocket messages. Failing to disable it is harmless.
+                let _ = stream.set_nodelay(true);
+                let deadline = self.admit_connection(peer.ip());
+                return (stream, ConnectionSlot { deadline, pressure, open: self.open.clone() });
+            }
+        }
     }
 
     /// Registers a new connection, evicting another if necessary.
     fn admit_connection(&self, peer: IpAddr) -> Deadline {
-        let (patience, mut open) = (Deadline::begin(peer), self.open.lock());
-        if open.len() >= self.connections_max
-            && let Some(silent) = connection_to_evict(&open)
-        {
-            open.swap_remove(silent).0.closed.cancel();
+        let (deadline, mut open) = (Deadline::begin(peer), self.open.lock());
+        if open.len() >= self.connections_max {
+            evict_one(&mut open);
         }
-        open.push(patience.clone());
-        patience
+        open.push(deadline.clone());
+        deadline
+    }
+}
+
+fn evict_one(open: &mut Vec<Deadline>) {
+    if let Some(index) = connection_to_evict(open) {
+        open.swap_remove(index).0.closed.cancel();
     }
 }
 
@@ -74,6 +91,7 @@ fn connection_to_evict(open: &[Deadline]) -> Option<usize> {
 /// A connection's slot, which counts toward its listener's limit on open connections. Dropping it frees the slot.
 pub(super) struct ConnectionSlot {
     deadline: Deadline,
+    pub pressure: DescriptorPressure,
     open: OpenConnections,
 }
 

@@ -35,6 +35,7 @@ use tokio_util::task::TaskTracker;
 
 use super::listener::{BoundedListener, ConnectionSlot, Deadline};
 use super::upgrade::comma_separated_header_items;
+use crate::edge::descriptors::DescriptorPressure;
 use crate::edge::transport::ThrottledTlsAcceptor;
 
 /// Once an HTTP/2 connection is this old, it accepts no new requests. Each request extends the connection's deadline,
@@ -89,6 +90,7 @@ async fn serve_until_deadline(connection: HttpConnection, stream: TcpStream, rou
 #[derive(Clone)]
 struct HttpConnection {
     deadline: Deadline,
+    pressure: DescriptorPressure,
     tls: Option<Arc<ThrottledTlsAcceptor>>,
     opened: Instant,
     /// Cancelled to close the connection once its requests in progress are answered.
@@ -99,7 +101,8 @@ struct HttpConnection {
 impl HttpConnection {
     fn new(slot: &ConnectionSlot, tls: Option<Arc<ThrottledTlsAcceptor>>, closing: CancellationToken) -> Self {
         let body_bytes = Arc::new(Semaphore::new(HTTP2_BODY_BYTES_MAX));
-        HttpConnection { deadline: slot.deadline().clone(), tls, opened: Instant::now(), closing, body_bytes }
+        let (deadline, pressure) = (slot.deadline().clone(), slot.pressure);
+        HttpConnection { deadline, pressure, tls, opened: Instant::now(), closing, body_bytes }
     }
 
     async fn serve(self, stream: TcpStream, routes: Router) -> io::Result<()> {
@@ -125,6 +128,7 @@ impl HttpConnection {
         self.deadline.extend();
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(ConnectInfo(self.deadline.clone()));
+        request.extensions_mut().insert(self.pressure);
         if self.tls.is_some() {
             request.extensions_mut().insert(TlsRequestMarker);
         }

@@ -27,9 +27,9 @@ use super::api::address_of;
 use super::media::json_error_response;
 use super::server::Socket;
 use crate::edge::abuse::Client;
+use crate::edge::descriptors::DescriptorPressure;
 use crate::edge::driver::{SMALL_FRAME_BYTES, draining_error};
 use crate::edge::session::ConnectionGuard;
-use crate::edge::transport::connection_limit_error;
 use crate::edge::websocket::{self, Encoding, JSON_SUBPROTOCOL};
 
 /// The only version of the WebSocket protocol.
@@ -45,7 +45,9 @@ pub(super) async fn open_websocket(State(state): State<HttpState>, mut request: 
         let body = json_error_response(&RequestError::new(Code::BadField, message));
         return (StatusCode::UPGRADE_REQUIRED, headers, body).into_response();
     }
-    accept_handshake(&state, &mut request).unwrap_or_else(|error| json_error_response(&error))
+    // A refused client tries again with a new socket, which may find a descriptor outside the reserve.
+    let refuse = |error| ([(CONNECTION, "close")], json_error_response(&error)).into_response();
+    accept_handshake(&state, &mut request).unwrap_or_else(refuse)
 }
 
 fn is_websocket_upgrade(request: &Request) -> bool {
@@ -72,10 +74,7 @@ fn accept_handshake(state: &HttpState, request: &mut Request) -> Result<Response
 /// address.
 fn register_connection(state: &HttpState, request: &Request) -> Result<ConnectionGuard, RequestError> {
     let gateway = state.calls.gateway()?;
-    let Some(guard) = gateway.enter() else {
-        gateway.metrics().connections_refused.increment(1);
-        return Err(connection_limit_error());
-    };
+    let guard = gateway.admit_socket(request.extensions().get().copied().unwrap_or(DescriptorPressure::None))?;
     // Check for shutdown only after registering the connection, because a graceful shutdown closes only the connections
     // that were registered when it began.
     if gateway.is_stopping() {

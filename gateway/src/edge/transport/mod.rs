@@ -10,14 +10,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fanout::give_way;
+use fanout::{RequestError, give_way};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::tcp::connection_limit_error;
 pub(crate) use self::tls::ThrottledTlsAcceptor;
 use super::abuse::Client;
+use super::descriptors::DescriptorPressure;
 use super::driver::{LargeFrameBuffering, run_connection_until_closed};
 use super::session::{ConnectionGuard, Gateway};
 use crate::config::Network;
@@ -27,6 +27,18 @@ impl Gateway {
     pub async fn serve(self: Arc<Self>, listener: TcpListener, tls: Option<Arc<rustls::ServerConfig>>) {
         let stopping = self.stopping.clone();
         accept_connections(self, listener, tls, stopping).await;
+    }
+
+    /// Registers the connection of a new socket, unless the gateway is full or short of file descriptors.
+    pub(crate) fn admit_socket(
+        self: &Arc<Self>,
+        pressure: DescriptorPressure,
+    ) -> Result<ConnectionGuard, RequestError> {
+        let admitted = match pressure {
+            DescriptorPressure::None => self.enter().ok_or_else(tcp::connection_limit_error),
+            _ => Err(tcp::descriptor_limit_error()),
+        };
+        admitted.inspect_err(|_| self.metrics().connections_refused.increment(1))
     }
 }
 
@@ -39,14 +51,11 @@ async fn accept_connections(
 ) {
     let handshakes = tls.map(|config| Arc::new(ThrottledTlsAcceptor::new(config)));
     while let Some(stream) = tcp::next(&listener, &stopping).await {
-        match gateway.enter() {
-            Some(guard) => {
+        match gateway.admit_socket(DescriptorPressure::of(&stream)) {
+            Ok(guard) => {
                 tokio::spawn(serve(guard, stream, handshakes.clone()));
             }
-            None => {
-                gateway.metrics().connections_refused.increment(1);
-                tcp::refuse(&stream, &tcp::connection_limit_error());
-            }
+            Err(refusal) => tcp::refuse(&stream, &refusal),
         }
         give_way().await;
     }

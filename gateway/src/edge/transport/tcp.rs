@@ -38,7 +38,11 @@ pub(super) async fn next(listener: &TcpListener, stopping: &CancellationToken) -
     }
 }
 
-pub(crate) fn connection_limit_error() -> RequestError {
+pub(super) fn descriptor_limit_error() -> RequestError {
+    RequestError::later(Code::Busy, "this node has no file descriptors left for clients", RETRY_AFTER)
+}
+
+pub(super) fn connection_limit_error() -> RequestError {
     RequestError::later(Code::Busy, "this node has reached its connection limit", RETRY_AFTER)
 }
 

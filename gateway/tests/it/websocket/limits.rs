@@ -36,6 +36,7 @@ async fn websockets_and_tcp_connections_share_the_connection_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn websockets_do_not_occupy_the_http_connection_limit() {
+    skein_test_support::raise_open_file_limit();
     let dir = tempfile::tempdir().unwrap();
     let node = start_with(dir.path(), |config| config.limits.handshake_seconds = 600).await;
     let mut oldest = connect(&node).await;

@@ -2,8 +2,7 @@
 //!
 //! Each port holds a file descriptor, and together the tests need more than the usual soft limit of 1,024.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use skein_test_support::{reserve_port, reserve_port_range};
+use skein_test_support::{raise_open_file_limit, reserve_port, reserve_port_range};
 
 /// Reserves `N` loopback addresses.
 pub fn free_addresses<const N: usize>() -> [String; N] {
@@ -17,10 +16,4 @@ pub fn reserve_base_port(has_gateways: bool) -> u16 {
     let base = reserve_port_range(if has_gateways { 200 } else { 100 });
     assert_eq!(base % 100, 0);
     base
-}
-
-/// Raises this process's limit on open files to the hard limit.
-pub fn raise_open_file_limit() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
 }

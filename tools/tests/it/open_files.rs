@@ -1,0 +1,81 @@
+//! Tests that clients cannot take the file descriptors that a node needs for its storage.
+#![cfg(target_os = "linux")]
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use skein_test_support::{TIMEOUT, raise_open_file_limit, wait_for_blocking};
+
+use crate::support::test_node::TestNode;
+use crate::support::three_nodes::get_json;
+
+const OPEN_FILES_MAX: u64 = 256;
+
+fn start_with_few_descriptors() -> TestNode {
+    raise_open_file_limit();
+    let mut node =
+        TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set=limits.handshake_seconds=600"]);
+    node.start();
+    let limit = Rlimit { current: Some(OPEN_FILES_MAX), maximum: Some(OPEN_FILES_MAX) };
+    prlimit(Pid::from_raw(node.pid().unwrap() as i32), Resource::Nofile, limit).unwrap();
+    node
+}
+
+fn connect(address: &str) -> TcpStream {
+    let socket = TcpStream::connect(address).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket
+}
+
+fn free_descriptors(node: &TestNode) -> u64 {
+    OPEN_FILES_MAX - std::fs::read_dir(format!("/proc/{}/fd", node.pid().unwrap())).unwrap().count() as u64
+}
+
+/// Returns the socket, or the response that refuses it.
+fn open_websocket(node: &TestNode) -> Result<TcpStream, String> {
+    let mut socket = BufReader::new(connect(&node.http));
+    let request = "GET /v1/ws HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
+                   Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    socket.get_mut().write_all(request.as_bytes()).unwrap();
+    let mut response = Vec::new();
+    socket.read_until(b'\n', &mut response).unwrap();
+    if response.starts_with(b"HTTP/1.1 101") {
+        return Ok(socket.into_inner());
+    }
+    socket.read_until(b'}', &mut response).unwrap();
+    Err(String::from_utf8(response).unwrap())
+}
+
+#[test]
+fn tcp_clients_are_refused_with_the_cause_and_admitted_again_when_others_have_left() {
+    let node = start_with_few_descriptors();
+    let clients: Vec<_> = (0..OPEN_FILES_MAX).map(|_| connect(&node.listen)).collect();
+    let mut refusal = Vec::new();
+    clients.last().unwrap().read_to_end(&mut refusal).unwrap();
+    let refusal = String::from_utf8_lossy(&refusal);
+    assert!(refusal.contains("file descriptors"), "{refusal:?}");
+    assert!(free_descriptors(&node) > 100);
+
+    drop(clients);
+    wait_for_blocking("the sockets to close", || free_descriptors(&node) > 160);
+    node.sign_in("alice");
+    node.send("hello");
+}
+
+#[test]
+fn websockets_are_refused_with_the_cause_and_health_checks_still_work() {
+    let node = start_with_few_descriptors();
+    let clients: Vec<_> = (0..OPEN_FILES_MAX / 2).map(|_| open_websocket(&node)).collect();
+    let refusal = clients.iter().find_map(|client| client.as_ref().err()).expect("a WebSocket is refused");
+    assert!(clients[0].is_ok() && refusal.contains("file descriptors"), "{refusal}");
+    wait_for_blocking("the node to be ready", || get_json(&node.http, "/readyz")["ready"] == true);
+}
+
+#[test]
+fn idle_http_connections_leave_descriptors_for_storage_and_for_new_requests() {
+    let node = start_with_few_descriptors();
+    let _idle: Vec<_> = (0..OPEN_FILES_MAX).map(|_| connect(&node.http)).collect();
+    assert!(get_json(&node.http, "/status")["shards"].is_array());
+    assert!(free_descriptors(&node) > 50);
+}
