@@ -30,7 +30,7 @@ def main() -> int:
         if args.command == "report":
             print_report(args.workload, args.json, measure_binary)
         elif args.update:
-            updated = check.update(ceilings.parse(args.ceilings.read_text()), measure_binary)
+            updated = check.update(ceilings.parse(args.ceilings.read_text(), args.ceilings), measure_binary)
             args.ceilings.write_text(ceilings.to_json(updated))
         else:
             check_ceilings(args.ceilings, measure_binary)
@@ -47,7 +47,7 @@ def print_report(names: list[str] | None, as_json: bool, measure: check.Measure)
 
 
 def check_ceilings(file: Path, measure: check.Measure) -> None:
-    if exceeded := check.check(ceilings.parse(file.read_text()) + ceilings.FIXED, measure):
+    if exceeded := check.check(ceilings.parse(file.read_text(), file) + ceilings.FIXED, measure):
         advice = "If the additional work is intended, see Ceilings in benches/counts/README.md."
         raise Failure("\n".join(["above the ceiling:", *(f"  {line}" for line in exceeded), advice]))
 

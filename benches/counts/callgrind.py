@@ -12,14 +12,17 @@ ALLOCATE, ALLOCATE_ZEROED, REALLOCATE = "mi_malloc_aligned", "mi_zalloc_aligned"
 POLL_TASK = "tokio::runtime::task::raw::poll"
 # Makes tens of thousands of allocations every ten seconds. On a slow machine, most windows would hold such a burst.
 HEAP_CLEAN_UP = "skein::allocator::collect_if_due"
+# With debug assertions, openraft validates its state at every access. That would be two thirds of the instructions.
+RAFT_VALIDATION = "<validit::valid::Valid<*> as core::ops::deref::Deref>::deref"
 # The recursion depth or callers that callgrind appends to a name, and the type arguments of Rust's v0 mangling.
 NAME_SUFFIX = re.compile(r"(::<|').*")
 
 OPTIONS = [
     "--compress-strings=no",
     "--dump-line=no",
-    # In this order, these two count the instructions of everything except the clean-up.
+    # In this order, these count the instructions of everything except the clean-up and the validation.
     f"--toggle-collect={HEAP_CLEAN_UP}",
+    f"--toggle-collect={RAFT_VALIDATION}",
     "--collect-atstart=yes",
     # Its calls are counted all the same, so the names of the callers have to tell its allocations apart.
     f"--separate-callers4={ALLOCATE}",

@@ -38,16 +38,16 @@ class Ceiling:
 FIXED = [Ceiling("replicated", "peer_messages", 6, is_whole=True)]
 
 
-def parse(text: str) -> list[Ceiling]:
+def parse(text: str, file: Path = FILE) -> list[Ceiling]:
     try:
         entries = [(workload, *limit) for workload, limits in json.loads(text).items() for limit in limits.items()]
     except (ValueError, AttributeError) as error:
-        raise Failure(f"{FILE.name} must hold an object of limits for each workload: {error}") from None
+        raise Failure(f"{file.name} must hold an object of limits for each workload: {error}") from None
     for workload, count, limit in entries:
         if workload not in [known.name for known in WORKLOADS] or count not in TITLES:
-            raise Failure(f"{FILE.name}: {workload}.{count} is not a workload and a count")
+            raise Failure(f"{file.name}: {workload}.{count} is not a workload and a count")
         if type(limit) not in (int, float) or not math.isfinite(limit):
-            raise Failure(f"{FILE.name}: {workload}.{count} is not a number")
+            raise Failure(f"{file.name}: {workload}.{count} is not a number")
     return [Ceiling(*entry) for entry in entries]
 
 
