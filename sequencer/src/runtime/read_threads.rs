@@ -1,4 +1,4 @@
-//! The threads on which a node reads history and rows from disk for requests. Applying the log does not wait for them.
+//! The threads on which a node reads history from disk. State rows are loaded elsewhere, so that sends do not wait here.
 //!
 //! In the shared blocking pool, every device that catches up would get a thread of its own. Each has a heap of about a
 //! megabyte, which the memory budget does not count. A semaphore would not bound them: that pool also starts a thread when

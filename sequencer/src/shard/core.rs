@@ -40,7 +40,7 @@ pub(crate) struct ShardCore {
     tail: AppliedLogTail,
     tallies: SenderCountCache,
     scale: ShardScale,
-    /// The threads for reads of history and rows, which the running replicas of a node share.
+    /// The threads for reads of history, which the running replicas of a node share.
     pub(super) read_threads: Arc<ReadThreads>,
     applied: AtomicU64,
     sealing: SealingTracker,

@@ -11,7 +11,7 @@ use logstore::Records;
 use crate::shard::core::ShardCore;
 use crate::shard::maintenance::repair::ReadRetry;
 use crate::state::{Brought, Missing, StateView};
-use crate::{Error, Result};
+use crate::{Error, Result, runtime};
 
 /// Maximum attempts per read. An attempt fails if it needs state rows that are not in memory, and these are loaded for
 /// the next attempt. Each attempt finds as many such rows as it can, so three are normally enough. More are allowed
@@ -82,7 +82,7 @@ impl ShardCore {
     async fn load_missing_rows(&self, mut brought: Brought, missing: Missing) -> Result<Brought> {
         metrics::counter!("skein_state_looks_below_memory_total").increment(1);
         let (shard, source) = (self.shard(), self.prefetcher().source().clone());
-        let read = self.read_threads.run(move || brought.bring(missing, &*source).map(|()| brought)).await;
+        let read = runtime::blocking(move || brought.bring(missing, &*source).map(|()| brought)).await;
         read.and_then(|read| read).map_err(|source| Error::SealedState { shard, source })
     }
 }
