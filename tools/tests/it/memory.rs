@@ -78,9 +78,10 @@ fn overload(seconds: u32) -> bool {
     let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", &budget, TWO_WORKERS]);
     env.start();
     send_within_memory(&env, seconds, OVERLOAD_BUDGET_BYTES);
+    let is_exhausted = !get_text(&env.http, "/metrics").contains("skein_memory_refused_total 0\n");
     // The same devices connect again and catch up. The budget does not cover what is being read for connections.
     send_within_memory(&env, 2, OVERLOAD_BUDGET_BYTES * 115 / 100);
-    !get_text(&env.http, "/metrics").contains("skein_memory_refused_total 0\n")
+    is_exhausted
 }
 
 /// Sends at the maximum rate, and checks the node's peak memory and that every acknowledged message arrived.

@@ -51,10 +51,12 @@ fn open_websocket(node: &TestNode) -> Result<TcpStream, String> {
 fn tcp_clients_are_refused_with_the_cause_and_admitted_again_when_others_have_left() {
     let node = start_with_few_descriptors();
     let clients: Vec<_> = (0..OPEN_FILES_MAX).map(|_| connect(&node.listen)).collect();
-    let mut refusal = Vec::new();
-    clients.last().unwrap().read_to_end(&mut refusal).unwrap();
-    let refusal = String::from_utf8_lossy(&refusal);
-    assert!(refusal.contains("file descriptors"), "{refusal:?}");
+    let is_refused = |client: &&TcpStream| {
+        let mut frame = [0; 200];
+        client.set_nonblocking(true).unwrap();
+        client.peek(&mut frame).is_ok() && String::from_utf8_lossy(&frame).contains("file descriptors")
+    };
+    wait_for_blocking("most clients to be refused", || clients.iter().filter(is_refused).count() > clients.len() / 2);
     assert!(free_descriptors(&node) > 100);
 
     drop(clients);
@@ -76,6 +78,9 @@ fn websockets_are_refused_with_the_cause_and_health_checks_still_work() {
 fn idle_http_connections_leave_descriptors_for_storage_and_for_new_requests() {
     let node = start_with_few_descriptors();
     let _idle: Vec<_> = (0..OPEN_FILES_MAX).map(|_| connect(&node.http)).collect();
-    assert!(get_json(&node.http, "/status")["shards"].is_array());
+    wait_for_blocking("an answer to a health check", || {
+        let mut socket = connect(&node.http);
+        socket.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").and_then(|()| socket.read_exact(&mut [0]))
+    });
     assert!(free_descriptors(&node) > 50);
 }

@@ -26,7 +26,9 @@ use crate::edge::descriptors::DescriptorPressure;
 /// only clients that send slowly or are idle.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(60);
 /// How long to let an evicted connection close before the next is accepted, when file descriptors are short.
-const EVICTION_PAUSE: Duration = Duration::from_millis(5);
+const EVICTION_PAUSE: Duration = Duration::from_millis(1);
+/// A listener with so few connections is not why file descriptors are short, and they may all be health checks.
+const SPARED_CONNECTIONS: usize = 8;
 
 /// A listener that keeps at most [`HTTP_CONNECTIONS_MAX`] connections open.
 pub(super) struct BoundedListener {
@@ -48,7 +50,7 @@ impl BoundedListener {
         loop {
             let (stream, peer) = Listener::accept(&mut self.inner).await;
             let pressure = DescriptorPressure::of(&stream);
-            if pressure >= DescriptorPressure::Evicting {
+            if pressure >= DescriptorPressure::Evicting && self.open.lock().len() > SPARED_CONNECTIONS {
                 evict_one(&mut self.open.lock());
                 tokio::time::sleep(EVICTION_PAUSE).await;
             }

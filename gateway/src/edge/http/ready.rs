@@ -1,4 +1,4 @@
-//! Readiness: a node is ready when every shard can commit. This is checked by probing each shard, at
+//! Readiness: a node is ready when every shard makes progress. This is checked by probing each shard, at
 //! most twice a second. In a cluster with a replica count, a node checks its own shards, and more than half of them must
 //! commit: it can still serve the users of all other shards, and no other node could serve those of a failed one.
 //!
