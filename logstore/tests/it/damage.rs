@@ -117,13 +117,10 @@ fn an_idle_writer_records_that_the_last_block_was_synced() {
     let disk = FaultyDisk::new();
     let journal = open(&disk.handle(), JournalOptions { reserve_files: 0, ..small() }).unwrap();
     append(&journal, 1, entries(1, 1..4, 1, 100)).unwrap();
-    let acknowledged = disk.syncs();
-    wait_for_blocking("the proof to be synced", || disk.syncs() != acknowledged);
-    // The sync counter is incremented when a sync begins. The next call that locks the disk therefore runs only after
-    // that sync has finished.
-    let after = std::iter::repeat_with(|| disk.crash(Survives::Nothing))
-        .find(|after| after.bytes(FIRST_JOURNAL_FILE)[block_offset(1)..block_offset(1) + 4] == *b"SKBL")
-        .unwrap();
+    let after = wait_for_blocking("the proof to survive a power loss", || {
+        let after = disk.crash(Survives::Nothing);
+        after.bytes(FIRST_JOURNAL_FILE)[block_offset(1)..].starts_with(b"SKBL").then_some(after)
+    });
     after.flip(FIRST_JOURNAL_FILE, block_offset(0) + 64 + 40 + 20, 1);
     assert_corruption(&after, block_offset(0), "shard 1", "flip after the proof");
 }
