@@ -98,10 +98,8 @@ impl Runner {
 
     fn stdout_of(&mut self, arguments: &str, shell: Shell) -> String {
         // A background command may still write to the previous file, so this creates a new one.
-        shell(
-            &mut self.operator,
-            &format!("rm -f stdout; exec >stdout; skein -o json {arguments}\njobs -p >>background"),
-        );
+        let redirect = "rm -f stdout; exec >stdout; trap 'cat stdout >&2' ERR";
+        shell(&mut self.operator, &format!("{redirect}; skein -o json {arguments}\njobs -p >>background"));
         wait_for_blocking(format!("the output of `{arguments}`"), || {
             let stdout = read_to_string(self.operator.path("stdout")).unwrap();
             (!arguments.ends_with('&') || stdout.ends_with('\n')).then_some(stdout)

@@ -26,6 +26,7 @@ use report::{Baselines, CpuReport, JournalReport, WebSocketReport};
 use sender::{LoadParameters, Senders};
 pub use traffic::SendersAndReceivers;
 
+mod backfill;
 pub mod plan;
 mod receiver;
 mod report;

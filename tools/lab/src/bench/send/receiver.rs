@@ -13,6 +13,7 @@ use gateway::wire::proto;
 use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
+use super::backfill::{Backfill, Read};
 use super::plan::{MessageTexts, ReceiverCommand, ReceiverPlan, Window};
 use crate::bench::check::{Checker, Findings};
 use crate::bench::helper::{listen, reply};
@@ -20,7 +21,7 @@ use crate::bench::stamp::MessageStamp;
 use crate::load::accounts::client_name;
 use crate::load::latency::{Latency, Percentiles};
 use crate::load::poll::{Poller, monotonic_ns};
-use crate::load::wire::{Id, Link, RecordView, decode, error_of, for_each_record};
+use crate::load::wire::{Id, Link, Malformed, RecordView, decode, error_of, for_each_record};
 
 /// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,6 +89,7 @@ struct ReceiverProcess {
     /// For each conversation, the highest seq_id for which a receipt was sent.
     receipted: Vec<u64>,
     checker: Checker,
+    backfill: Backfill,
     texts: MessageTexts,
     window: Option<Window>,
     latency: Latency,
@@ -125,6 +127,7 @@ impl ReceiverProcess {
             conversations: plan.pairs.iter().enumerate().map(|(at, pair)| (pair.id, at as u32)).collect(),
             receipted: plan.pairs.iter().map(|pair| pair.base_seq).collect(),
             checker: Checker::new(plan.pairs.iter().map(|pair| pair.base_seq)),
+            backfill: Backfill::default(),
             texts: MessageTexts::open(plan.texts.as_deref())?,
             window: None,
             latency: Latency::new(),
@@ -154,6 +157,7 @@ impl ReceiverProcess {
         let mut finish: Option<Vec<(u64, u64)>> = None;
         loop {
             self.poll_once()?;
+            self.request_missing_records()?;
             match orders.try_recv() {
                 Ok(ReceiverCommand::Begin(window)) => self.window = Some(window),
                 Ok(ReceiverCommand::KeepEach) => self.each = Some(Vec::new()),
@@ -219,6 +223,10 @@ impl ReceiverProcess {
     fn read_frames(&mut self, at: usize, header: &Header, body: &[u8]) -> anyhow::Result<()> {
         let operation = Operation::from_number(header.operation);
         if let Some(error) = error_of(header, body)? {
+            if operation == Some(Operation::History) {
+                self.backfill.finish_read(true);
+                return Ok(());
+            }
             if !matches!(operation, Some(Operation::Delivered | Operation::Read)) {
                 bail!("the server refused a request from a receiver connection: {}", error.message);
             }
@@ -227,11 +235,13 @@ impl ReceiverProcess {
         match operation {
             Some(Operation::Deliver) if header.flags & FLAG_PUSH != 0 => {
                 self.frames += 1;
-                for_each_record(body, |record| {
-                    self.on_record(at, &record);
-                    Ok::<(), crate::load::wire::Malformed>(())
-                })?;
+                self.on_records(at, body, true)?;
             }
+            Some(Operation::History) => {
+                self.backfill.finish_read(false);
+                self.on_records(at, body, false)?;
+            }
+            Some(Operation::Attached) => self.on_catch_up(at, &decode(body)?),
             Some(Operation::CaughtUp) => self.connections[at].caught_up |= decode::<proto::CaughtUp>(body)?.all,
             Some(Operation::Closing) => bail!("closed: {}", decode::<proto::Error>(body)?.message),
             _ => {}
@@ -239,15 +249,51 @@ impl ReceiverProcess {
         Ok(())
     }
 
-    fn on_record(&mut self, at: usize, record: &RecordView<'_>) {
+    fn on_catch_up(&mut self, at: usize, attached: &proto::Attached) {
+        for row in &attached.conversations {
+            if let Some(&conversation) = self.conversations.get(&row.conversation[..]) {
+                self.backfill.announce(at, conversation as usize, row.head_seq);
+            }
+        }
+    }
+
+    fn request_missing_records(&mut self) -> anyhow::Result<()> {
+        let Some(Read { connection: at, conversation, seq_ids }) = self.backfill.next_read(&self.checker) else {
+            return Ok(());
+        };
+        let (from_seq, to_seq) = seq_ids.into_inner();
+        let conversation = Bytes::copy_from_slice(&self.plan.pairs[conversation].id);
+        let connection = &mut self.connections[at];
+        connection.last_request += 1;
+        let request = proto::History { conversation, from_seq, to_seq, ..proto::History::default() };
+        connection.link.outbox.put(Operation::History, connection.last_request, &request);
+        self.flush(at)
+    }
+
+    fn on_records(&mut self, at: usize, body: &[u8], is_pushed: bool) -> Result<(), Malformed> {
+        for_each_record(body, |record| {
+            self.on_record(at, &record, is_pushed);
+            Ok(())
+        })
+    }
+
+    fn on_record(&mut self, at: usize, record: &RecordView<'_>, is_pushed: bool) {
         let Some(&conversation) = self.conversations.get(&record.conversation) else { return };
         let conversation_at = conversation as usize;
         if record.seq_id <= self.plan.pairs[conversation_at].base_seq {
             return;
         }
+        let before = self.checker.seq_id(conversation_at);
+        let is_skipped = match is_pushed {
+            true => self.backfill.defers(conversation_at, record.seq_id, &self.checker),
+            // The catch-up may have pushed the record while it was being read.
+            false => record.seq_id <= before,
+        };
+        if is_skipped {
+            return;
+        }
         let stamp = MessageStamp::of_id(&record.client_msg_id);
         let intact = record.content == self.texts.of(stamp.number);
-        let before = self.checker.seq_id(conversation_at);
         if !self.checker.observe(conversation_at, record.seq_id, stamp.number, intact) {
             return;
         }
@@ -278,12 +324,17 @@ impl ReceiverProcess {
                 }
             }
             dirty.clear();
-            let connection = &mut self.connections[at];
-            connection.dirty = dirty;
-            if !connection.link.flush()? && !connection.watching_writes {
-                connection.watching_writes = true;
-                self.poller.watch_writing(connection.link.stream(), at, true)?;
-            }
+            self.connections[at].dirty = dirty;
+            self.flush(at)?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, at: usize) -> anyhow::Result<()> {
+        let connection = &mut self.connections[at];
+        if !connection.link.flush()? && !connection.watching_writes {
+            connection.watching_writes = true;
+            self.poller.watch_writing(connection.link.stream(), at, true)?;
         }
         Ok(())
     }
