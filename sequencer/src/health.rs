@@ -10,6 +10,8 @@ pub struct NodeHealth {
     pub is_disk_slow: bool,
     /// Whether a journal file or a segment cannot be written for lack of space.
     pub is_disk_full: bool,
+    /// Whether what the journal lacks is file descriptors. Known only on the node itself.
+    pub(crate) lacks_descriptors: bool,
     /// The typical time of the journal's recent syncs. `None` if there has been no sync yet.
     pub sync_time: Option<Duration>,
     /// The number of segments that are quarantined because they are suspected of corruption.
@@ -29,7 +31,10 @@ impl NodeHealth {
     pub fn problems(&self) -> Vec<String> {
         let ms = self.sync_time.unwrap_or_default().as_millis();
         let slow = self.is_disk_slow.then(|| format!("the disk is slow: a sync takes {ms} ms"));
-        let full = self.is_disk_full.then(|| "the disk is full".to_string());
+        let full = match self.lacks_descriptors {
+            true => Some("no file descriptor is left: raise the limit on open files".to_string()),
+            false => self.is_disk_full.then(|| "the disk is full".to_string()),
+        };
         let corrupt = match self.unrepaired_segments {
             0 => None,
             1 => Some("1 corrupt segment cannot be repaired".to_string()),

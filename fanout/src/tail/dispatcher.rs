@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::privacy::RecipientRestrictions;
 use super::resume::ResumingConnections;
+use super::source_group::source_id;
 use super::{Deliveries, GatewayId, ShardTail, TailSink};
 
 /// The gateways that receive deliveries from this node.
@@ -121,7 +122,8 @@ pub(super) async fn run_dispatcher(
 }
 
 async fn dispatch_batch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &GatewayDeliverySinks) {
-    tail.idle.subscribe_parked(tail.id, &batch.applied.placed, &tail.hub);
+    let receiver = |parked| [source_id(parked, tail.id), parked].into_iter().find(|id| sinks.has(*id));
+    tail.idle.subscribe_parked(tail.id, &batch.applied.placed, &tail.hub, receiver);
     let is_heard = !tail.hub.lock().is_empty();
     // Skip reading the privacy restrictions if nobody is subscribed. A connection that subscribes after the check above
     // gets this log entry in its subscription response, not through live delivery.

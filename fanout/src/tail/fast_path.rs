@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 
 use super::attach::{conversation_if_changed, current_group_membership, is_group};
 use super::replicas::find_tail;
-use super::{Hub, Listener, ShardTail, Tails};
+use super::{Hub, Listener, ShardMask, ShardTail, Tails};
 
 /// The maximum number of conversations examined per subscription, about 0.2 ms of work.
 pub(super) const FAST_PATH_CONVERSATIONS_MAX: usize = 256;
@@ -33,39 +33,48 @@ impl Tails {
         user: UserId,
         cursors: &[(ShardId, LogIndex)],
     ) -> Vec<(ShardId, LogIndex)> {
-        // Read the dispatched log indexes before the membership Bloom filters, so that the filters cover at least the
-        // entries up to those indexes.
         let tails = self.tails.all();
-        let local = || cursors.iter().filter_map(|&(shard, cursor)| Some((&**find_tail(&tails, shard)?, cursor)));
-        let mut answers = Vec::with_capacity(cursors.len());
-        answers.extend(local().map(|(tail, _)| (tail.id, tail.last_dispatched())));
-        let nowhere = self.idle.park_connection(listener, user);
-        // The shards whose state must be read, each with its index in `answers` and the device's cursor.
-        let mut open = SmallVec::<[(usize, &ShardTail, LogIndex); 2 * SHARDS_PER_PREFETCH]>::new();
-        for (at, (&(shard, as_of), (tail, cursor))) in answers.iter().zip(local()).enumerate() {
-            if !nowhere.has(shard) || cursor > as_of {
-                open.push((at, tail, cursor));
-            }
-        }
-        let mut looks = FAST_PATH_CONVERSATIONS_MAX;
-        // Iterate backwards, so that removing a finished item does not shift the indexes of the items still to be
-        // processed.
-        for some in open.rchunks(SHARDS_PER_PREFETCH) {
-            if looks > 0 {
-                prefetch_shards(some.iter().map(|(_, tail, _)| *tail), user);
-            }
-            for &(at, ShardTail { shard, hub, .. }, cursor) in some.iter().rev() {
-                let who = (listener, user);
-                let answer =
-                    shard.look_in_memory(|state, _| subscribe_if_unchanged(state, hub, who, cursor, &mut looks));
-                match answer.flatten() {
-                    Some(applied) => answers[at].1 = applied,
-                    None => _ = answers.remove(at),
-                }
-            }
-        }
-        answers
+        let local =
+            cursors.iter().filter_map(|&(shard, cursor)| Some((&**find_tail(&tails, shard)?, listener, cursor)));
+        subscribe_where_unchanged(local, user, || self.idle.park_connection(listener, user))
     }
+}
+
+/// Runs the fast path on `shards`, each with the connection's identity there and the device's cursor. `park` parks the
+/// connection on the shards where the user has no conversation, and returns them.
+pub(super) fn subscribe_where_unchanged<'a>(
+    shards: impl Iterator<Item = (&'a ShardTail, Listener, LogIndex)> + Clone,
+    user: UserId,
+    park: impl FnOnce() -> ShardMask,
+) -> Vec<(ShardId, LogIndex)> {
+    // Read the dispatched log indexes before the membership Bloom filters, so that the filters cover at least the
+    // entries up to those indexes.
+    let mut answers: Vec<_> = shards.clone().map(|(tail, ..)| (tail.id, tail.last_dispatched())).collect();
+    let nowhere = park();
+    // The shards whose state must be read, each with its index in `answers` and the device's cursor.
+    let mut open = SmallVec::<[(usize, &ShardTail, Listener, LogIndex); 2 * SHARDS_PER_PREFETCH]>::new();
+    for (at, (&(shard, as_of), (tail, listener, cursor))) in answers.iter().zip(shards).enumerate() {
+        if !nowhere.has(shard) || cursor > as_of {
+            open.push((at, tail, listener, cursor));
+        }
+    }
+    let mut looks = FAST_PATH_CONVERSATIONS_MAX;
+    // Iterate backwards, so that removing a finished item does not shift the indexes of the items still to be
+    // processed.
+    for some in open.rchunks(SHARDS_PER_PREFETCH) {
+        if looks > 0 {
+            prefetch_shards(some.iter().map(|(_, tail, ..)| *tail), user);
+        }
+        for &(at, ShardTail { shard, hub, .. }, listener, cursor) in some.iter().rev() {
+            let who = (listener, user);
+            let answer = shard.look_in_memory(|state, _| subscribe_if_unchanged(state, hub, who, cursor, &mut looks));
+            match answer.flatten() {
+                Some(applied) => answers[at].1 = applied,
+                None => _ = answers.remove(at),
+            }
+        }
+    }
+    answers
 }
 
 /// Prefetches the memory that will be read when the user is subscribed to these shards. Holds the shards' locks for

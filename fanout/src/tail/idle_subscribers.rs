@@ -62,12 +62,17 @@ impl IdleSubscribers {
     /// Returns the shards on which the user has no conversation, and registers the connection as an idle subscriber of
     /// them. The connection is subscribed to such a shard when the user gets a conversation there.
     pub fn park_connection(&self, listener: Listener, user: UserId) -> ShardMask {
+        self.park_on(!ShardMask::default(), listener, user)
+    }
+
+    /// Like [`IdleSubscribers::park_connection`], for `shards` only.
+    pub fn park_on(&self, shards: ShardMask, listener: Listener, user: UserId) -> ShardMask {
         let mut waiting = self.lock_stripe_for(user).lock();
         waiting.prefetch(user);
         // The order of the two reads matters: first the set of shards with incomplete Bloom filters, then the filters.
         // A filter is marked complete only after its bits are set, so a filter that was complete at the first read has
         // all its bits at the second.
-        let nowhere = !(self.gaps.shard_mask() | self.filters.of(user));
+        let nowhere = !(!shards | self.gaps.shard_mask() | self.filters.of(user));
         let connections = waiting.or_default(user);
         match connections.iter_mut().find(|(known, _)| *known == listener) {
             Some((_, lanes)) => *lanes = *lanes | nowhere,
@@ -78,7 +83,14 @@ impl IdleSubscribers {
 
     /// Adds the idle ("parked") connections of `users` to the shard's subscribers in `hub`. They were parked because
     /// the users had no conversation on the shard. Call this before dispatching the log entry that gave them one.
-    pub fn subscribe_parked(&self, shard: ShardId, users: &[UserId], hub: &Mutex<Hub>) {
+    /// `receiver` maps the id under which a connection is parked to the id that receives this shard, if there is one.
+    pub fn subscribe_parked(
+        &self,
+        shard: ShardId,
+        users: &[UserId],
+        hub: &Mutex<Hub>,
+        receiver: impl Fn(GatewayId) -> Option<GatewayId>,
+    ) {
         for &user in users {
             self.filters.set(user, shard);
             // Take the lock on the shard's subscribers (`hub`) separately for each user, so that it is never held for
@@ -87,7 +99,9 @@ impl IdleSubscribers {
             let mut hub = hub.lock();
             let waiting = self.lock_stripe_for(user).lock();
             for (listener, _) in waiting.get(user).into_iter().flatten().filter(|(_, lanes)| lanes.has(shard)) {
-                hub.announce(*listener, user, std::iter::empty());
+                if let Some(gateway) = receiver(listener.gateway) {
+                    hub.announce(Listener { gateway, ..*listener }, user, std::iter::empty());
+                }
             }
         }
     }
@@ -136,7 +150,7 @@ mod tests {
     /// Gives Ann a conversation on the shard, and returns the connections that this subscribes.
     fn connections_subscribed_on_join(idle: &IdleSubscribers) -> Vec<u64> {
         let hub = Mutex::new(Hub::new(SHARD));
-        idle.subscribe_parked(SHARD, &[ANN], &hub);
+        idle.subscribe_parked(SHARD, &[ANN], &hub, Some);
         let listeners = hub.lock().listeners(ConversationId::system(ANN));
         listeners.into_iter().flat_map(|(_, connections)| connections).map(|connection| connection.0).collect()
     }

@@ -38,6 +38,7 @@ mod resume;
 #[cfg(test)]
 mod sim;
 mod source;
+mod source_group;
 mod typing;
 mod watches;
 mod watching_nodes;
@@ -57,6 +58,8 @@ pub use presence::PresenceStatus as Standing;
 pub use presence::{Device, DeviceClass, Presence, PresenceStatus, Presences};
 pub use resume::Resume;
 pub use source::{ShardSource, SourceHealth};
+#[doc(hidden)]
+pub use source_group::SourceOpener;
 pub use watches::Watches;
 pub use watching_nodes::WatchingNodes;
 
@@ -196,8 +199,8 @@ pub enum Hint {
 }
 
 /// Live delivery for the replicas on this node. Follows each replica's recently applied entries (its tail) and sends
-/// them to subscribers. A gateway either [registers](Tails::register) for all shards, or opens a [`ShardSource`] for
-/// each shard that it wants from this node.
+/// them to subscribers. A gateway opens a [`ShardSource`] for each shard that it wants from this node. One of an
+/// earlier release [registers](Tails::register) for all shards instead.
 pub struct Tails {
     tails: Arc<LocalTails>,
     idle: Arc<IdleSubscribers>,

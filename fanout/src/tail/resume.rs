@@ -56,10 +56,24 @@ impl Resume {
     /// uses several requests.
     pub const TOGETHER: usize = 1 << 16;
 
-    /// Prepares connections that are known to be subscribed to the shard, so that none of them is treated as idle.
-    pub(super) fn of_subscribers(gateway: GatewayId, connections: &[(ConnectionId, UserId)]) -> Resume {
-        let connections = connections.iter().map(|&(connection, user)| (connection, user, ShardMask::default()));
-        Resume { gateway, connections: connections.collect() }
+    /// Prepares connections for resuming. `park` parks one on the shards where its user has no conversation, and
+    /// returns them.
+    pub(super) async fn prepare(
+        gateway: GatewayId,
+        connections: &[(ConnectionId, UserId)],
+        park: impl Fn(ConnectionId, UserId) -> ShardMask,
+    ) -> Resume {
+        let mut prepared = Vec::with_capacity(connections.len());
+        for some in connections.chunks(CONNECTIONS_PER_YIELD) {
+            prepared.extend(some.iter().map(|&(connection, user)| (connection, user, park(connection, user))));
+            tokio::task::yield_now().await;
+        }
+        Resume { gateway, connections: prepared.into() }
+    }
+
+    /// The same connections, for the source with this id.
+    pub(super) fn at(&self, gateway: GatewayId) -> Resume {
+        Resume { gateway, connections: Arc::clone(&self.connections) }
     }
 }
 
@@ -81,19 +95,14 @@ impl Tails {
     /// Takes over a gateway's connections that were subscribed on another node. Call [`Tails::resume`] for each shard
     /// afterwards.
     pub async fn take_over(&self, gateway: GatewayId, connections: &[(ConnectionId, UserId)]) -> Resume {
-        let wait =
-            |&(connection, user)| (connection, user, self.idle.park_connection(Listener { gateway, connection }, user));
-        let mut taken = Vec::with_capacity(connections.len());
-        for some in connections.chunks(CONNECTIONS_PER_YIELD) {
-            taken.extend(some.iter().map(wait));
-            tokio::task::yield_now().await;
-        }
+        let park = |connection, user| self.idle.park_connection(Listener { gateway, connection }, user);
+        let resume = Resume::prepare(gateway, connections, park).await;
         if !self.sinks.has(gateway) {
             // The gateway was unregistered while its connections were being added. Unregister it again, because
             // otherwise those connections would never be removed.
             self.unregister(gateway).await;
         }
-        Resume { gateway, connections: taken.into() }
+        resume
     }
 
     /// Resumes the connections' subscriptions to a shard. They have already received its log entries up to the index

@@ -1,13 +1,13 @@
-//! A replica as one gateway's source of one shard. Where no node stores every shard, a gateway chooses a replica for
-//! each shard, and changes that choice for one shard without affecting the others.
+//! A replica as one gateway's source of one shard. A gateway chooses a replica for each shard, and changes that
+//! choice for one shard without affecting the others.
 //!
 //! Invariants:
 //!
 //! - Each source has its own [`GatewayId`], so its subscriptions never mix with those of an earlier source of the same
 //!   gateway and shard.
 //! - A source belongs to the replica that was open when it was created, and ends with that replica.
-//! - A source has no idle subscribers. A connection receives a shard's records only after subscribing to that shard, so
-//!   no second replica sends the gateway the same record.
+//! - A connection receives a shard's records only from the source at which it has subscribed to that shard, so no
+//!   second replica sends the gateway the same record.
 //! - Dropping a source removes all its subscriptions and devices. A request in progress borrows the source, so it
 //!   cannot leave a subscription behind.
 
@@ -17,10 +17,13 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
-use super::fast_path::{FAST_PATH_CONVERSATIONS_MAX, subscribe_if_unchanged};
+use super::fast_path::subscribe_where_unchanged;
+use super::source_group::{SourceGroup, SourceOpener};
 use super::{
-    Attachment, Device, GatewayId, Listener, Resume, ShardTail, Subscription, TailSink, Tails, remove_users_in_batches,
+    Attachment, Device, GatewayId, Listener, Resume, ShardMask, ShardTail, Subscription, TailSink, Tails,
+    remove_users_in_batches,
 };
 use crate::RequestError;
 
@@ -29,7 +32,7 @@ const UP_TO_DATE_WAIT: Duration = Duration::from_millis(200);
 
 /// A replica on this node that delivers its shard's records to one gateway.
 pub struct ShardSource {
-    tails: Arc<Tails>,
+    group: Arc<SourceGroup>,
     tail: Arc<ShardTail>,
     id: GatewayId,
     /// The connections whose devices are registered through this source, each with its user.
@@ -42,7 +45,8 @@ pub struct ShardSource {
 pub enum SourceHealth {
     /// The replica receives new log entries.
     Current,
-    /// The replica has lost contact with its leader, or is damaged. Another replica may have newer entries.
+    /// The replica has lost contact with its leader, does not apply its log, or is damaged. Another replica may have
+    /// newer entries.
     Stalled,
     /// The replica was closed, and delivers nothing more.
     Closed,
@@ -52,13 +56,15 @@ impl Tails {
     /// Makes this node's replica of `shard` a source that delivers to `sink`. Returns `None` if the node has no such
     /// replica.
     pub fn open_source(self: &Arc<Self>, shard: ShardId, sink: Arc<dyn TailSink>) -> Option<ShardSource> {
-        let (tail, id) = (self.shard_tail(shard)?, GatewayId(rand::random()));
-        self.sinks.add(id, Some(shard), sink);
-        Some(ShardSource { tails: Arc::clone(self), tail, id, devices: Mutex::default() })
+        SourceOpener::default().open(self, shard, sink)
     }
 }
 
 impl ShardSource {
+    pub(super) fn new(group: Arc<SourceGroup>, tail: Arc<ShardTail>, id: GatewayId) -> ShardSource {
+        ShardSource { group, tail, id, devices: Mutex::default() }
+    }
+
     /// The source's shard.
     pub fn shard(&self) -> ShardId {
         self.tail.id
@@ -66,12 +72,12 @@ impl ShardSource {
 
     /// Whether the replica can go on delivering records.
     pub fn health(&self) -> SourceHealth {
-        if self.tail.is_closed() {
-            SourceHealth::Closed
-        } else if self.tail.shard.is_current() {
-            SourceHealth::Current
-        } else {
-            SourceHealth::Stalled
+        // A replica that has halted stays on its node, and still answers subscriptions.
+        let is_gone = || self.group.tails.shard_tail(self.shard()).is_none_or(|tail| !Arc::ptr_eq(&tail, &self.tail));
+        match self.tail.is_closed() {
+            true if is_gone() || self.tail.shard.is_stopping() => SourceHealth::Closed,
+            false if self.tail.shard.is_current() => SourceHealth::Current,
+            _ => SourceHealth::Stalled,
         }
     }
 
@@ -88,29 +94,38 @@ impl ShardSource {
 
     /// Like [`Tails::announce`]. The gateway id in `subscription` is ignored.
     pub async fn subscribe(&self, subscription: Subscription) -> Result<Attachment, RequestError> {
-        self.tails.announce_at(&self.tail, Subscription { gateway: self.id, ..subscription }).await
+        self.group.tails.announce_at(&self.tail, Subscription { gateway: self.id, ..subscription }).await
     }
 
-    /// Like [`Tails::announce_to_all`], for sources that are each paired with the device's cursor. The connection is
-    /// subscribed only to the returned shards.
+    /// Like [`Tails::announce_to_all`], for sources that are each paired with the device's cursor. The connection
+    /// must still subscribe to the shards that are not returned.
     pub fn subscribe_where_unchanged<'a>(
         sources: impl Iterator<Item = (&'a ShardSource, LogIndex)>,
         connection: ConnectionId,
         user: UserId,
     ) -> Vec<(ShardId, LogIndex)> {
-        let mut looks = FAST_PATH_CONVERSATIONS_MAX;
-        let subscribe = |(source, cursor): (&ShardSource, LogIndex)| {
-            let (tail, who) = (&source.tail, (source.listener(connection), user));
-            let as_of =
-                tail.shard.look_in_memory(|state, _| subscribe_if_unchanged(state, &tail.hub, who, cursor, &mut looks));
-            Some((tail.id, as_of.flatten()?))
-        };
-        sources.filter_map(subscribe).collect()
+        let sources: Vec<_> = sources.collect();
+        let parking = Parking::of(sources.iter().map(|(source, _)| *source));
+        let shards = sources.iter().map(|(source, cursor)| (&*source.tail, source.listener(connection), *cursor));
+        subscribe_where_unchanged(shards, user, || parking.park(connection, user))
     }
 
     /// Like [`Tails::resume`], for connections that were subscribed at another source.
     pub async fn resume(&self, connections: &[(ConnectionId, UserId)], after: LogIndex) -> LogIndex {
-        self.tail.resume_or_reset(&Resume::of_subscribers(self.id, connections), after, &self.tails.sinks).await
+        self.resume_prepared(&ShardSource::prepare_resume(&[self], connections).await, after).await
+    }
+
+    /// The part of [`ShardSource::resume`] that several sources share.
+    #[doc(hidden)]
+    pub async fn prepare_resume(sources: &[&ShardSource], connections: &[(ConnectionId, UserId)]) -> Resume {
+        let parking = Parking::of(sources.iter().copied());
+        Resume::prepare(GatewayId(0), connections, |connection, user| parking.park(connection, user)).await
+    }
+
+    /// The rest of [`ShardSource::resume`], for one of the sources that `resume` was prepared for.
+    #[doc(hidden)]
+    pub async fn resume_prepared(&self, resume: &Resume, after: LogIndex) -> LogIndex {
+        self.tail.resume_or_reset(&resume.at(self.id), after, &self.group.tails.sinks).await
     }
 
     /// Returns a device as it must be entered in the presence table, so that its hints are sent through this source.
@@ -120,12 +135,13 @@ impl ShardSource {
         Arc::new(Device { gateway: self.id, ..device.clone() })
     }
 
-    /// Removes a connection's subscription, and its device if it was registered here.
+    /// Removes a closed connection's subscription, and its device if it was registered here.
     pub fn detach(&self, connection: ConnectionId, user: UserId) {
+        self.group.unpark(connection, user);
         self.tail.hub.lock().detach(self.listener(connection), user);
         let owner = self.devices.lock().remove(&connection);
         if let Some(owner) = owner {
-            self.tails.presences.go(owner, self.id, connection, self.tails.clock.now());
+            self.group.tails.presences.go(owner, self.id, connection, self.group.tails.clock.now());
         }
     }
 
@@ -134,12 +150,38 @@ impl ShardSource {
     }
 }
 
+/// The groups of some sources, each with the shards of those sources.
+#[derive(Default)]
+struct Parking<'a>(SmallVec<[(&'a SourceGroup, ShardMask); 1]>);
+
+impl<'a> Parking<'a> {
+    fn of(sources: impl Iterator<Item = &'a ShardSource>) -> Parking<'a> {
+        let (mut sources, mut parking) = (sources.peekable(), Parking::default());
+        // With the place index, a connection follows only the shards on which its user has conversations.
+        if sources.peek().is_some_and(|source| source.tail.sequencer.uses_place_index()) {
+            return parking;
+        }
+        for source in sources {
+            let shard = ShardMask::of(source.shard());
+            match parking.0.iter_mut().find(|(group, _)| std::ptr::eq(*group, &*source.group)) {
+                Some((_, shards)) => *shards = *shards | shard,
+                None => parking.0.push((&source.group, shard)),
+            }
+        }
+        parking
+    }
+
+    fn park(&self, connection: ConnectionId, user: UserId) -> ShardMask {
+        self.0.iter().fold(ShardMask::default(), |all, (group, shards)| all | group.park(connection, user, *shards))
+    }
+}
+
 impl Drop for ShardSource {
     fn drop(&mut self) {
-        drop(self.tails.sinks.remove(self.id));
+        drop(self.group.tails.sinks.remove(self.id));
         // Without a runtime the process is ending, and nothing needs to be cleaned up.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (tails, tail, id) = (Arc::clone(&self.tails), Arc::clone(&self.tail), self.id);
+        let (tails, tail, id) = (Arc::clone(&self.group.tails), Arc::clone(&self.tail), self.id);
         let (owners, gone) = (self.devices.get_mut().values().copied().collect(), tails.clock.now());
         runtime.spawn(async move {
             remove_users_in_batches(owners, |some| tails.presences.forget(id, some, gone)).await;

@@ -1,9 +1,12 @@
 //! A replica as a gateway's source of a single shard.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use fanout::tail::{Delivery, Device, DeviceClass, GatewayId, Hint, ShardSource, SourceHealth, Subscription, TailSink};
+use fanout::tail::{
+    Delivery, Device, DeviceClass, GatewayId, Hint, ShardSource, SourceHealth, SourceOpener, Subscription, TailSink,
+};
 use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::CursorMoved;
@@ -129,4 +132,29 @@ async fn a_device_ends_with_its_source_and_a_source_with_its_replica() {
     assert_eq!(new.health(), SourceHealth::Current);
     world.stop().await;
     assert_eq!(new.health(), SourceHealth::Closed);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_subscriber_is_woken_by_the_source_that_it_subscribed_at_and_not_by_a_later_one() {
+    let world = World::standalone().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    wait_for("the membership filters", async || world.tails.is_surveyed()).await;
+    let (opener, received) = (SourceOpener::default(), Arc::new(Received::default()));
+    let open = |shard| opener.open(&world.tails, shard, received.clone()).unwrap();
+    let home = world.sequencer.handle_of(ConversationId::system(ben)).id();
+    let mut sources: Vec<_> = (0..4).map(ShardId).filter(|shard| *shard != home).map(open).collect();
+    let cursors = sources.iter().map(|source| (source, LogIndex(0)));
+    assert_eq!(ShardSource::subscribe_where_unchanged(cursors, PHONE, ben).len(), 3);
+    // The first shard gets a new source at which Ben resumes, and the second one at which he does not.
+    let watermark = sources[0].dispatched();
+    (sources[0], sources[1]) = (open(sources[0].shard()), open(sources[1].shard()));
+    sources[0].resume(&[(PHONE, ben)], watermark).await;
+    let shard_of = |group| world.sequencer.handle_of(group).id();
+    let mut joined = BTreeSet::new();
+    while joined.len() < 4 {
+        joined.insert(shard_of(world.group(ann, &[ben]).await));
+    }
+    dispatched(&world).await;
+    let delivering: BTreeSet<_> = received.0.lock().iter().map(|(group, _)| shard_of(*group)).collect();
+    assert_eq!(delivering, [sources[0].shard(), sources[2].shard()].into());
 }

@@ -4,12 +4,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fanout::tail::{Device, GatewayId, TailSink};
+use fanout::tail::{Device, TailSink};
 use fanout::{Limits, RequestError};
 use logstore::id::{ConnectionId, LogIndex, ShardId, TimeMs, UserId};
 
 use super::entry_encoder::EncodedEntry;
 use crate::wire::operation::Operation;
+
+/// The connections that resume after several shards have changed their sources.
+pub(crate) struct Resuming {
+    /// Those that resume on every shard that can be resumed. Without the place index, these are nearly all.
+    pub(crate) on_all: Vec<(ConnectionId, UserId)>,
+    /// For each of the shards, the other connections that resume on it.
+    pub(crate) by_shard: Vec<Vec<(ConnectionId, UserId)>>,
+}
 
 /// A handle to one client connection. No method blocks.
 pub(crate) trait ConnectionHandle: Send + Sync + 'static {
@@ -41,9 +49,6 @@ pub(crate) trait ConnectionHandle: Send + Sync + 'static {
 pub(crate) trait GatewayHandle: TailSink {
     /// The gateway's connection type.
     type Connection: ConnectionHandle;
-
-    /// The id under which the gateway is registered for live delivery.
-    fn id(&self) -> GatewayId;
 
     /// The gateway's configured limits.
     fn limits(&self) -> &Limits;
@@ -82,19 +87,10 @@ pub(crate) trait GatewayHandle: TailSink {
     /// Closes connections, and sends each the reason.
     fn close(&self, connections: &[ConnectionId], why: &RequestError);
 
-    /// Handles a failover to another core node (a storage server). For each shard, `upto` holds the log index from
-    /// which the new node can resume delivery, or `None` if it cannot. Returns the connections to resume. All other
-    /// connections resubscribe with their sync cursors.
-    fn change_core(&self, upto: &[Option<LogIndex>]) -> Vec<(ConnectionId, UserId)>;
-
     /// Handles a change of several shards' sources. `stopped_at` pairs each of these shards with the log index from
-    /// which its new source can resume delivery, if there is one. Returns, for each of them, the connections to resume.
-    /// All its other subscribers resubscribe, as do those without a token proof if `needs_proof` is set.
-    fn change_sources(
-        &self,
-        stopped_at: &[(ShardId, Option<LogIndex>)],
-        needs_proof: bool,
-    ) -> Vec<Vec<(ConnectionId, UserId)>>;
+    /// which its new source can resume delivery, if there is one. Returns the connections to resume.
+    /// All other subscribers resubscribe, as do those without a token proof if `needs_proof` is set.
+    fn change_sources(&self, stopped_at: &[(ShardId, Option<LogIndex>)], needs_proof: bool) -> Resuming;
 
     /// The connected devices, each with its user.
     fn devices(&self) -> Vec<(UserId, Device)>;

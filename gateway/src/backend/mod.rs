@@ -1,7 +1,7 @@
 //! The core role, and a gateway's interface to it. A core stores, orders and delivers messages.
 //!
 //! ```text
-//!   edge ──Core──▶ in_process ─────────────────────────────┬─▶ handlers ──▶ local ──▶ fanout, sequencer
+//!   edge ──Core──▶ combined ───────────────────────────────┬─▶ handlers ──▶ local ──▶ fanout, sequencer
 //!              └─▶ remote ──▶ link ~ network ~ link server ─┘
 //! ```
 //!
@@ -11,8 +11,9 @@
 //! | `handles`, `entry_encoder` | the other direction: what a core needs from a gateway and its connections |
 //! | `local` | this process's services, shards and metadata |
 //! | `handlers` | one function per operation, grouped by feature |
-//! | `in_process`, `combined`, `remote` | [`Core`] on a standalone node, on a node of a cluster, and in a standalone gateway |
-//! | `source` | a replica for each shard's live deliveries, where no core stores every shard |
+//! | `combined`, `remote` | [`Core`] on a node, and in a standalone gateway |
+//! | `in_process` | the calls into this process's core, from `combined` and from the link server |
+//! | `source` | the replica that each shard's live deliveries come from |
 //! | `ipconf` | the list of gateways that clients may connect to |
 //! | `link` | the protocol between a gateway process and a core process |
 //! | `request_id`, `trace_context` | what connects a request's log events and spans in both processes |
@@ -40,6 +41,6 @@ pub(crate) use self::core::{
 };
 pub(crate) use caller::{Caller, SESSION_CHECK_BODY};
 pub(crate) use entry_encoder::{EncodedEntry, EntryEncoder, RecordSpan};
-pub(crate) use handles::{ConnectionHandle, GatewayHandle};
+pub(crate) use handles::{ConnectionHandle, GatewayHandle, Resuming};
 pub(crate) use missed::Missed;
 pub(crate) use request_id::RequestId;

@@ -173,7 +173,7 @@ pub struct ClusterConfig {
     pub listen: SocketAddr,
     /// The `host:port` advertised to other nodes. If empty, the value of `listen` is advertised.
     pub address: String,
-    /// Nodes to contact in order to join their cluster. Used only by a node that has no replicas yet, or has lost them.
+    /// Nodes to contact in order to join their cluster. Used only by a node without replicas, or with a new address.
     pub join: Vec<String>,
     /// The machine's zone (failure domain).
     pub zone: String,

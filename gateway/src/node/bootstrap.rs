@@ -154,7 +154,12 @@ pub(super) async fn wait_for_cluster_of_data_dir(
                 "pass the address of one of that cluster's nodes again: --join ADDR",
             ));
         }
-        None => return Ok(file.map(ClusterMemberSetup::of)),
+        None => {
+            if let Some(tls) = peer_tls.filter(|_| file.is_none() && !has_journal(dir)) {
+                super::wiped_member::require_no_calls_from_peers(config, tls).await?;
+            }
+            return Ok(file.map(ClusterMemberSetup::of));
+        }
     };
     let (member, node, level) = match joined {
         Joined::Running(admission) => (ClusterMemberSetup::admitted(dir, &admission)?, admission.node, admission.level),

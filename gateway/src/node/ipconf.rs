@@ -58,6 +58,7 @@ fn register_own_gateway_listing(
 ) {
     let (section, zone, gateway) = (config.ipconf.clone(), config.cluster.zone.clone(), Arc::downgrade(gateway));
     let (http_addr, scheme) = (http.addr, if config.tls.https { "wss" } else { "ws" });
+    let readiness = http.readiness.clone();
     let growth = Mutex::new(GrowthMeter::default());
     http.directory.set_own_listing_source(move |requested_host| {
         let gateway = gateway.upgrade()?;
@@ -73,7 +74,7 @@ fn register_own_gateway_listing(
             weight: section.weight,
             connections,
             growth,
-            health: gateway.health_for_gateway_selection(can_store()),
+            health: gateway.health_for_gateway_selection(can_store() && readiness.ailment().is_none()),
         })
     });
 }

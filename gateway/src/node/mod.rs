@@ -43,7 +43,6 @@ use self::reload::CoreReloadTargets;
 use self::status::StatusSource;
 use self::webhooks::WebhookClients;
 use crate::auth::{RegistrationPolicy, Verifier};
-use crate::backend::Core;
 use crate::backend::combined::{CombinedCore, NodeLinks};
 use crate::backend::handlers::cluster::serve_peers;
 use crate::backend::handlers::{ClusterPresence, forward_receipts, maintain_watches, publish_presence_changes};
@@ -63,6 +62,7 @@ pub mod cluster_file;
 mod credentials;
 pub mod data_dir;
 mod error;
+mod fitness;
 mod http_server;
 mod ipconf;
 mod join_request;
@@ -87,6 +87,7 @@ mod status;
 mod stored_shards;
 mod validity;
 mod webhooks;
+mod wiped_member;
 
 pub use bootstrap::{found_cluster, found_placed_cluster};
 pub use error::StartError;
@@ -158,8 +159,8 @@ struct StorageAndDelivery {
     gateway: Arc<Gateway>,
     /// The server that accepts connections from standalone gateways, if enabled.
     gateways: Option<LinkServer>,
-    /// The deliveries to and from other nodes. `None` on a standalone node.
-    links: Option<NodeLinks>,
+    /// The deliveries to this node's gateway, and to other nodes.
+    links: NodeLinks,
 }
 
 impl Node {
@@ -297,7 +298,7 @@ impl Node {
             }
         };
         tokio::join!(components.gateway.drain(limit), others);
-        components.links.iter().for_each(NodeLinks::stop_serving);
+        components.links.stop_serving();
         components.services.receipts.flush().await;
         components.tails.shutdown().await;
         components.sequencer.shutdown().await;
@@ -396,7 +397,7 @@ impl PreparedNode {
         } = self;
         let (tokens, tls) = (keys.tokens.clone(), certificates.client_port_tls());
         let (services, tails) = (core.services.clone(), core.tails.clone());
-        let (gateway, links) = start_gateway(&config, &core, tokens);
+        let (gateway, links) = start_gateway(&config, &core, tokens, &http_server);
         ipconf::start_ipconf_on_core_node(&config, client_addr, &http_server, &gateway, &core);
         let gateways = match gateways_port {
             Some(port) => Some(LinkServer::serve(port.listen()?, certificates.peer_tls_config(), core, identity.node)),
@@ -476,6 +477,7 @@ impl PreparedNode {
             local_media,
             followers: Default::default(),
             directory: self.http_server.directory.clone(),
+            ailment: Default::default(),
             count_connections: Default::default(),
         }))
     }
@@ -486,15 +488,14 @@ fn start_gateway(
     config: &Config,
     core: &Arc<LocalCore>,
     tokens: Arc<dyn Verifier>,
-) -> (Arc<Gateway>, Option<NodeLinks>) {
-    let combined = (!core.sequencer().nodes().is_empty()).then(|| CombinedCore::<Gateway>::new(core.clone()));
-    let backend: Arc<dyn Core> = match &combined {
-        Some(combined) => combined.clone(),
-        None => core.clone(),
-    };
-    let gateway = Gateway::new(backend, tokens, core.limits.clone(), &config.abuse, core.clock.clone());
-    core.deliver_to(&gateway);
-    let links = combined.map(|combined| combined.start(&gateway, config.has_role(RoleName::Gateway)));
+    http: &HttpServer,
+) -> (Arc<Gateway>, NodeLinks) {
+    let (combined, has_clients) = (CombinedCore::<Gateway>::new(core.clone()), config.has_role(RoleName::Gateway));
+    let gateway = Gateway::new(combined.clone(), tokens, core.limits.clone(), &config.abuse, core.clock.clone());
+    let links = combined.start(&gateway, has_clients);
+    if !core.sequencer().nodes().is_empty() {
+        fitness::watch_node(http, core.clone(), &gateway, has_clients.then_some(combined));
+    }
     (gateway, links)
 }
 

@@ -41,7 +41,7 @@ fn is_opening(shard: &ShardHandle, node: NodeId) -> bool {
 async fn probe(shard: Arc<ShardHandle>, node: NodeId) -> ShardProbe {
     if is_opening(&shard, node) {
         let reason = Some("the replica on this node has not caught up yet".to_owned());
-        return ShardProbe { shard: shard.id().0, ready: false, took_ms: None, reason, troubles: Vec::new() };
+        return ShardProbe { shard: shard.id().0, reason, ..ShardProbe::default() };
     }
     let (took_ms, reason) = match tokio::time::timeout(PROBE_TIMEOUT, shard.check_progress()).await {
         Ok(Ok(took)) => (Some(took.as_secs_f64() * 1e3), None),
@@ -49,5 +49,6 @@ async fn probe(shard: Arc<ShardHandle>, node: NodeId) -> ShardProbe {
         Err(_) => (None, Some(format!("no answer within {} ms", PROBE_TIMEOUT.as_millis()))),
     };
     let troubles = shard.local().map(|replica| replica.troubles()).unwrap_or_default();
-    ShardProbe { shard: shard.id().0, ready: reason.is_none(), took_ms, reason, troubles }
+    let is_fault_elsewhere = shard.local().is_none_or(|replica| replica.is_intact_follower());
+    ShardProbe { shard: shard.id().0, ready: reason.is_none(), took_ms, reason, troubles, is_fault_elsewhere }
 }

@@ -25,6 +25,9 @@ use crate::config::{Config, MemoryPlan};
 use crate::edge::http::{GatewayStatus, MemoryStatus, ProbeShardsFn, ShardProbe, StatusPage, StatusQuery};
 use crate::edge::session::Gateway;
 
+const SOURCES_TIMEOUT: Duration = Duration::from_secs(2);
+const SOURCES_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// A running gateway.
 pub struct GatewayNode {
     client_addr: SocketAddr,
@@ -79,6 +82,8 @@ impl GatewayNode {
         let limits = Arc::new(config.limits.clone());
         let gateway = Gateway::new(cores.clone(), cores.keys(), limits, &config.abuse, Arc::new(SystemClock));
         cores.deliver_to(&gateway);
+        wait_briefly_for_sources(&cores).await;
+        super::fitness::watch_gateway(&http_server, &cores, &gateway);
         let _ = running.set((cores.clone(), Arc::downgrade(&gateway)));
         let accepting = tokio::spawn(gateway.clone().serve(client_port.listen()?, tls));
         http_server.calls.set_gateway(&gateway);
@@ -87,6 +92,7 @@ impl GatewayNode {
             .readiness
             .serve(readiness_probes(cores.clone()), "this gateway is not connected to a core node")
             .await;
+        http_server.readiness.set_needs_every_shard(false);
         let drain_timeout = config.drain_timeout.0;
         let reloader = Reloader { certificates, core: None };
         Ok(GatewayNode { client_addr, http_addr, cores, gateway, http_server, accepting, drain_timeout, reloader })
@@ -132,6 +138,14 @@ impl GatewayNode {
     }
 }
 
+/// Spares the first clients a retry. A shard that is down must not keep them from the others.
+async fn wait_briefly_for_sources(cores: &RemoteCore<Gateway>) {
+    let deadline = Instant::now() + SOURCES_TIMEOUT;
+    while Instant::now() < deadline && !cores.shards().iter().all(|shard| cores.has_source(*shard)) {
+        tokio::time::sleep(SOURCES_POLL_INTERVAL).await;
+    }
+}
+
 type RunningGateway = (Arc<RemoteCore<Gateway>>, std::sync::Weak<Gateway>);
 
 fn initial_status(config: &Config, plan: &MemoryPlan, listen: SocketAddr) -> GatewayStatus {
@@ -161,21 +175,18 @@ fn status(words: &GatewayStatus, began: Instant, running: Option<&RunningGateway
     status
 }
 
-/// Returns the readiness probe. A gateway is ready whenever it receives deliveries from a core node, regardless of the
-/// shards' health. Otherwise all gateways would become unready together, and clients would be turned away from a
-/// cluster that is about to recover.
+/// Returns the readiness probe. A shard passes if the gateway follows a core node and has a source for the shard. It need
+/// not commit: otherwise an election would make all gateways unready together.
 fn readiness_probes(cores: Arc<RemoteCore<Gateway>>) -> ProbeShardsFn {
     Arc::new(move || {
         let reason = match cores.followed() {
             UpstreamCoreNode::Core(..) => None,
             UpstreamCoreNode::Nobody(why) => Some(why),
         };
-        let probe = |shard: &logstore::id::ShardId| ShardProbe {
-            shard: shard.0,
-            ready: reason.is_none(),
-            took_ms: None,
-            reason: reason.clone(),
-            troubles: Vec::new(),
+        let probe = |shard: &logstore::id::ShardId| {
+            let is_fault_elsewhere = reason.is_none() || cores.is_cluster();
+            let reason = reason.clone().or_else(|| (!cores.has_source(*shard)).then(|| "no replica answers".into()));
+            ShardProbe { shard: shard.0, ready: reason.is_none(), reason, is_fault_elsewhere, ..ShardProbe::default() }
         };
         let probes: Vec<ShardProbe> = cores.shards().iter().map(probe).collect();
         async move { probes }.boxed()

@@ -235,6 +235,13 @@ impl Journal {
         }
     }
 
+    /// Whether the journal cannot prepare its next file for lack of file descriptors, rather than of disk space.
+    #[doc(hidden)]
+    pub fn lacks_descriptors(&self) -> bool {
+        let files = &self.shared.state.lock().files;
+        files.failure.is_some() && files.lacked_descriptors
+    }
+
     /// Queues entries of one shard. They are readable on return and durable when `done` is called.
     ///
     /// `done` receives an error if the entries do not follow the shard's last entry, if an entry does not fit in a

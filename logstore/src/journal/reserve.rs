@@ -46,6 +46,8 @@ pub(crate) struct JournalFiles {
     pub next_number: u32,
     /// The error of the last attempt to prepare a file. Cleared when an attempt succeeds.
     pub failure: Option<String>,
+    /// Whether the latest such failure was for lack of file descriptors.
+    pub lacked_descriptors: bool,
     /// Whether an fsync of the journal's directory has failed after a change to it. That fsync is retried before any
     /// other step.
     pub unsynced_names: bool,
@@ -234,6 +236,9 @@ impl JournalFiles {
             tracing::error!(error = %failed.error, "cannot create another journal file");
         }
         self.failure = Some(failed.error.to_string());
+        // ENFILE and EMFILE, which have no `ErrorKind`.
+        self.lacked_descriptors =
+            matches!(&*failed.error, crate::Error::Io { source, .. } if matches!(source.raw_os_error(), Some(23 | 24)));
         self.in_hand = 0;
         self.unsynced_names |= failed.unsynced_names;
         if let Some(kept) = failed.kept {

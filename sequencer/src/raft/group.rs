@@ -24,6 +24,7 @@ use crate::raft::leader_policy::LeaderPolicy;
 use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
 use crate::raft::network::Peers;
+use crate::raft::progress::ApplyProgress;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::transport::Transport;
 use crate::raft::types::{RaftLeader, RaftLogId, TypeConfig, log_index_from_raft};
@@ -61,6 +62,7 @@ pub(crate) struct Group {
     server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     /// When this replica last heard from a leader.
     heard: Arc<Mutex<Instant>>,
+    progress: Arc<Mutex<ApplyProgress>>,
     /// When this replica may start voting. `None` means immediately.
     votes_from: Option<Instant>,
     /// Tracks the progress of lagging replicas as they catch up.
@@ -139,6 +141,7 @@ impl Group {
             raft,
             journal,
             heard,
+            progress: Arc::default(),
             votes_from,
             behind,
             receiving,
@@ -316,6 +319,29 @@ impl Group {
         let (heard, answered) =
             (self.last_leader_contact(), self.current_term_if_leader().and_then(|_| self.last_majority_ack_at()));
         answered.map_or(heard, |answered| answered.max(heard))
+    }
+
+    /// Records the commit index that a leader has announced.
+    pub(super) fn note_commit(&self, committed: Option<RaftLogId>) {
+        if let Some(committed) = committed {
+            self.progress.lock().record_commit(log_index_from_raft(committed.index));
+        }
+    }
+
+    /// Compares what this replica has applied with what is committed. Called on every tick.
+    pub(super) fn sample_progress(&self, now: Instant) {
+        let (committed, applied) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.local_committed, metrics.last_applied)
+        };
+        self.note_commit(committed);
+        self.progress.lock().sample(applied.map_or(LogIndex(0), |id| log_index_from_raft(id.index)), now);
+    }
+
+    /// Whether this replica has stopped applying committed entries, or is seconds behind them.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.progress.lock().is_stalled()
     }
 
     /// Records that this replica has just heard from a Raft leader.

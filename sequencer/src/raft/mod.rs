@@ -24,6 +24,7 @@ pub(crate) mod membership;
 pub(crate) mod moves;
 pub(crate) mod network;
 mod preferred_leader;
+mod progress;
 mod receive;
 pub(crate) mod replica_id;
 pub(crate) mod state_machine;

@@ -144,6 +144,7 @@ impl Group {
         let may_be = append.vote.leader_id.voted_for != self.replica().0 && (has_committed || append.vote < vote);
         if may_be {
             self.record_leader_contact(&append.vote);
+            self.note_commit(append.leader_commit);
         }
         may_be
     }

@@ -231,6 +231,7 @@ fn tick_all(groups: &mut [TickedGroup], now: Instant, clock: &ClusterClock) -> D
     let mut starting = false;
     let is_off = clock.is_skewed();
     for watched in groups {
+        watched.group.sample_progress(now);
         let should_not_lead = is_off || watched.group.should_not_lead(watched.node);
         let need = match watched
             .choose_successor(now, clock, should_not_lead)

@@ -43,6 +43,7 @@ mod reachability;
 mod replicas;
 mod replication;
 mod requests;
+pub(crate) mod seeds;
 mod segments;
 mod server;
 mod status;

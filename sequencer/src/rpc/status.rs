@@ -96,6 +96,8 @@ impl RpcClient {
         // Once the cluster's membership has changed, a departed node's address may belong to an unrelated process. So
         // if at least one other peer answers, a wrong process at a peer's address is only a warning.
         let is_confirmed = self.us.peers().current().version > 0 && answers.iter().any(|answer| answer.is_ok());
+        // If this node has moved, the others may have too, even to each other's addresses.
+        let is_confirmed = is_confirmed || self.us.new_address().is_some();
         for (way, answer) in ways.iter().zip(answers) {
             let Err(status) = answer else { continue };
             if is_node_removed_refusal(&status) {

@@ -276,6 +276,15 @@ impl Shard {
             && self.reason_to_refuse_messages().is_none()
     }
 
+    /// Whether another node leads the shard, or should, and this replica could store its next entry.
+    #[doc(hidden)]
+    pub fn is_intact_follower(&self) -> bool {
+        self.group_with_peers().is_some()
+            && !(self.leads() || self.is_stopped() || self.is_damaged())
+            && self.journal.check_room(0).is_ok()
+            && self.reason_to_refuse_messages().is_none()
+    }
+
     /// Human-readable descriptions of the shard's current problems. Usually empty.
     pub fn troubles(&self) -> Vec<String> {
         let lost = self.journal.lost(self.id()).into_iter().map(|error| error.to_string());

@@ -36,12 +36,22 @@ impl Shard {
         self.group.as_ref()?.leader()
     }
 
-    /// Whether local reads are complete and recent: nothing is corrupt, and the replica is in contact with the leader,
-    /// or is the leader and in contact with a majority. Makes no network call.
+    /// Whether local reads are complete and recent: nothing is corrupt, the replica is in contact with the leader (or,
+    /// as leader, with a majority), and it applies what is committed. Makes no network call.
     pub fn is_current(&self) -> bool {
-        let is_in_touch =
-            |group: &Group| group.is_only_voter() || Instant::runtime_now() - group.last_contact() < CONTACT_TIMEOUT;
+        self.is_current_within(CONTACT_TIMEOUT)
+    }
+
+    pub(super) fn is_current_within(&self, silence: Duration) -> bool {
+        let is_in_touch = |group: &Group| {
+            group.is_only_voter() || (Instant::runtime_now() - group.last_contact() < silence && !group.is_stalled())
+        };
         !self.is_stopped() && !self.is_damaged() && self.group.as_ref().is_none_or(is_in_touch)
+    }
+
+    /// The replica's Raft group, if the replica is one of several voters.
+    pub(super) fn group_with_peers(&self) -> Option<&Group> {
+        self.group.as_ref().filter(|group| !group.is_only_voter() && group.voters().contains(&group.node()))
     }
 
     /// Transfers leadership to `to`, and returns the time until the new leader committed an entry. If that node is

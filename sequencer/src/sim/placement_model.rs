@@ -6,6 +6,8 @@
 //! - No replica id is issued twice.
 //! - A replica that serves is a member of its Raft group, and a retired one is not.
 //! - No node takes part in more than two moves that copy data.
+//!
+//! When the cluster has come to rest, every change must have ended or name its obstacle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,7 @@ use logstore::id::{NodeId, ReplicaId, ShardId};
 
 use crate::cluster::targets::{self, PlacementChange};
 use crate::cluster::{Change, ChangeRefused, ClusterHealth, ClusterLoad, ClusterMap, FoundingPlacement};
-use crate::cluster::{NodeState, ReplicaRole, admission, change, lifecycle, placement, schedule};
+use crate::cluster::{NodeState, ReplicaRole, admission, change, lifecycle, obstacle, placement, schedule};
 use crate::raft::change::MembershipView;
 use crate::raft::moves::{MembershipStep, next_move_of_shard};
 use crate::rpc::JoinCall;
@@ -31,6 +33,8 @@ pub(crate) struct ModelCluster {
     pub(crate) overdue: BTreeSet<NodeId>,
     /// Every replica that has been created since the founding, in order.
     pub(crate) copies: Vec<(ShardId, ReplicaId)>,
+    /// The outgoing replicas whose node has been down during their move, which therefore did not count against its limit.
+    uncounted: BTreeSet<(ShardId, NodeId)>,
     groups: Vec<MembershipView>,
 }
 
@@ -54,7 +58,15 @@ impl ModelCluster {
         };
         let groups = (0..shards).map(group).collect();
         let (down, overdue) = (BTreeSet::new(), BTreeSet::new());
-        ModelCluster { map, load: ClusterLoad::default(), down, overdue, copies: Vec::new(), groups }
+        ModelCluster {
+            map,
+            load: ClusterLoad::default(),
+            down,
+            overdue,
+            copies: Vec::new(),
+            uncounted: BTreeSet::new(),
+            groups,
+        }
     }
 
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
@@ -92,6 +104,7 @@ impl ModelCluster {
     pub(crate) fn settle(&mut self) -> Vec<(ShardId, ReplicaId)> {
         let copied_before = self.copies.len();
         assert!((0..ROUNDS_MAX).any(|_| !self.round()), "the cluster does not come to rest");
+        self.check_obstacles();
         self.copies[copied_before..].to_vec()
     }
 
@@ -132,7 +145,7 @@ impl ModelCluster {
         }
     }
 
-    fn health(&self) -> ClusterHealth {
+    pub(crate) fn health(&self) -> ClusterHealth {
         let nodes = self.map.nodes().iter().map(|record| record.node);
         ClusterHealth {
             answering: nodes.filter(|node| !self.down.contains(node)).collect(),
@@ -185,6 +198,19 @@ impl ModelCluster {
         }
     }
 
+    fn check_obstacles(&self) {
+        let (map, health) = (&self.map, &self.health());
+        for progress in map.nodes().iter().filter_map(|record| map.progress(record.node)) {
+            let is_explained = obstacle::of_node(map, progress.node, health).is_some();
+            assert!(progress.is_done() || is_explained, "{progress:?} hangs without a reason: {health:?} {map:?}");
+        }
+        let is_explained = obstacle::of_moves(map, health).is_some();
+        assert!(
+            map.moving_shards().next().is_none() || is_explained,
+            "a move hangs without a reason: {health:?} {map:?}"
+        );
+    }
+
     fn check_members(&self, shard: ShardId) {
         let group = &self.groups[usize::from(shard.0)];
         for &(id, role) in &self.map.placement.plans[usize::from(shard.0)].replicas {
@@ -197,10 +223,14 @@ impl ModelCluster {
         }
     }
 
-    fn check_move_limit(&self) {
-        let mut moves = BTreeMap::<NodeId, usize>::new();
-        for plan in self.map.placement.plans.iter().filter(|plan| plan.copying_nodes().next().is_some()) {
-            let senders = plan.nodes_with(ReplicaRole::Outgoing).filter(|node| !self.down.contains(node));
+    fn check_move_limit(&mut self) {
+        let (mut moves, uncounted) = (BTreeMap::<NodeId, usize>::new(), std::mem::take(&mut self.uncounted));
+        for (shard, plan) in
+            self.shards().zip(&self.map.placement.plans).filter(|(_, plan)| plan.copying_nodes().next().is_some())
+        {
+            let was_down = |node: &NodeId| self.down.contains(node) || uncounted.contains(&(shard, *node));
+            let (absent, senders): (Vec<_>, Vec<_>) = plan.nodes_with(ReplicaRole::Outgoing).partition(was_down);
+            self.uncounted.extend(absent.into_iter().map(|node| (shard, node)));
             plan.copying_nodes().chain(senders).for_each(|node| *moves.entry(node).or_default() += 1);
         }
         assert!(moves.values().all(|moves| *moves <= 2), "{moves:?}");

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skein_test_support::reserve_port;
 
-use crate::support::test_node::{CommandOutput, TestNode};
+use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
 use crate::support::three_nodes::Server;
 
 /// Four simulated machines, and the commands run on them.
@@ -119,4 +119,31 @@ fn a_cluster_starts_once_all_three_nodes_have_joined_even_if_one_joins_twice() {
     assert!(nodes.iter().all(is_newest) && status["level"] == sequencer::Level::NEWEST.0, "{status}");
     assert_eq!(status["shards"].as_array().unwrap().len(), 2);
     drop(all);
+}
+
+#[test]
+fn a_cluster_forms_again_at_new_addresses_and_a_wiped_member_does_not_start_alone() {
+    let mut site = Machines::new();
+    let command = |site: &Machines, words: &[&str], node| {
+        let arguments = site.node_args(node, node);
+        site.env.skein(&words.iter().copied().chain(arguments.iter().map(String::as_str)).collect::<Vec<_>>())
+    };
+    run_to_exit(command(&site, &["cluster", "init", "--nodes", "3"], 1), b"").done();
+    let nodes = [site.start(1, false), site.start(2, true), site.start(3, true)];
+    nodes.iter().for_each(|node| drop(node.wait_for_line("is ready")));
+    drop(nodes);
+
+    // Two of the nodes swap their addresses.
+    (site.ports[0][2], site.ports[1][2], site.ports[2][2]) = (site.ports[1][2], site.ports[0][2], site.ports[3][2]);
+    let join = [0, 1, 2].map(|at| format!("127.0.0.1:{}", site.ports[at][2])).join(",");
+    let nodes = [1, 2, 3].map(|node| Server::spawn(command(&site, &["server", "--join", &join], node)));
+    nodes.iter().for_each(|node| drop(node.wait_for_line("is ready")));
+
+    let [first, _second, _third] = nodes;
+    drop(first);
+    std::fs::rename(site.path("data-1"), site.path("lost")).unwrap();
+    std::fs::rename(site.path("data-4"), site.path("data-1")).unwrap();
+    let refusal = run_to_exit(command(&site, &["server"], 1), b"").ended_with(1);
+    assert!(refusal.stderr_text().contains("skein cluster replace"), "{refusal}");
+    assert!(!site.env.path("data-1/node.toml").exists());
 }

@@ -298,7 +298,7 @@ impl World {
     fn dispatch(&mut self) -> bool {
         let Some(batch) = self.log.get(self.dispatched).cloned() else { return false };
         self.dispatched += 1;
-        self.idle.subscribe_parked(SHARD, &batch.applied.placed, &self.hub);
+        self.idle.subscribe_parked(SHARD, &batch.applied.placed, &self.hub, Some);
         let deliveries = self.hub.lock().dispatch(&batch, &vec![true; batch.applied.cursors.len()]);
         self.deliver(deliveries);
         true

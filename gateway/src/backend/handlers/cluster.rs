@@ -15,6 +15,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use logstore::id::{NodeId, ReplicaId};
 use prost::Message;
+use sequencer::cluster::redundancy;
 use sequencer::{ClusterNode, Sequencer, ShardHandle};
 
 use super::account::device;
@@ -79,10 +80,16 @@ pub(super) async fn cluster_report(core: &LocalCore, _: Caller, body: Bytes) -> 
     if request.here_only {
         return Ok(encode(&proto::ClusterReport { nodes: vec![local_node_report(core)], ..Default::default() }));
     }
-    let nodes = collect_node_reports(core).await;
+    let (mut nodes, health) = tokio::join!(collect_node_reports(core), core.sequencer().cluster_health());
+    if let Some((map, health)) = &health {
+        nodes
+            .iter_mut()
+            .for_each(|one| one.membership = membership::describe_node(core, map, health, NodeId(one.node)));
+    }
+    let losses = health.map(|(map, health)| redundancy::losses(&map, &health)).unwrap_or_default();
     let gateways = gateway_status::live_gateway_reports(core.sequencer(), core.now(), &nodes);
     let (replicas, placement) = describe_placement(core.sequencer()).unwrap_or_default();
-    Ok(encode(&proto::ClusterReport { nodes, gateways, placement, replicas }))
+    Ok(encode(&proto::ClusterReport { nodes, gateways, placement, replicas, losses }))
 }
 
 /// The cluster's replica count, and the nodes of each shard. `None` if every node has every shard.
@@ -105,19 +112,19 @@ pub(super) async fn collect_node_reports(core: &LocalCore) -> Vec<proto::NodeRep
     let mut nodes = join_all(others.map(|other| fetch_node_report(core, other))).await;
     nodes.push(here);
     nodes.sort_by_key(|node| node.node);
-    if let Some(map) = core.sequencer().cluster_map() {
-        nodes.iter_mut().for_each(|one| one.membership = membership::describe_node(core, &map, NodeId(one.node)));
-    }
     nodes
 }
 
 fn local_node_report(core: &LocalCore) -> proto::NodeReport {
-    proto::NodeReport {
+    let mut report = proto::NodeReport {
         connections: core.connections() as u64,
         directory_level: core.level.get().0.into(),
         gateways: core.followers.levels(),
         ..core.about().report(core.sequencer(), core.now())
-    }
+    };
+    let ailment = core.ailment().map(|reason| format!("waiting for {reason}"));
+    report.health.get_or_insert_default().problems.extend(ailment);
+    report
 }
 
 pub(super) async fn fetch_node_report(

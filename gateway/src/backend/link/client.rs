@@ -30,7 +30,6 @@ use super::placement::Placement;
 use super::proto::{self, answer, question};
 use super::request_stream::{NoResponseReason, RequestStream};
 use super::subscribers::SubscriberDecoder;
-use super::watermarks::Watermarks;
 use super::{
     BATCH_BYTES, CONNECT_TIMEOUT, LINK_ID_METADATA_KEY, LIVE_METHOD_PATH, MESSAGE_BYTES_MAX, READS_METHOD_PATH,
     SENDS_METHOD_PATH, SOURCES_METADATA_KEY, status_report,
@@ -64,7 +63,7 @@ impl LinkTarget {
     }
 }
 
-/// A link to a core. It carries all of the gateway's traffic ("following" the core), or only sends, or only the
+/// A link to a core. It carries the gateway's requests ("following" the core), or only sends, or only the
 /// subscriptions and deliveries of sources.
 pub(crate) struct CoreLink {
     node: NodeId,
@@ -82,6 +81,8 @@ pub(crate) struct CoreLink {
     pub(super) placement: watch::Sender<Option<Arc<Placement>>>,
     /// The link's sources that do not deliver, as the core last reported them.
     pub(super) unhealthy: Mutex<proto::UnhealthySources>,
+    /// Why the core node is unwell, as it last reported. Empty if it is well.
+    pub(super) ailment: Mutex<String>,
     /// Counts messages sent to this core node because it is the leader of their shard.
     led: Counter,
     /// The connection, which stays open while the link exists.
@@ -98,15 +99,14 @@ pub(crate) struct Sender {
 }
 
 impl CoreLink {
-    /// Opens a link that reports the load of `gateway` to a core. It receives that core's live deliveries, or with
-    /// `uses_sources` the nodes of each shard. `listen` is the gateway's client address.
+    /// Opens a link that reports the load of `gateway` to a core. It receives the cluster's layout from there.
+    /// `listen` is the gateway's client address.
     pub(crate) async fn follow(
         target: &LinkTarget,
         gateway: Weak<impl GatewayHandle>,
         listen: SocketAddr,
-        uses_sources: bool,
     ) -> Result<(Arc<CoreLink>, LiveStream), Status> {
-        let reports = status_report::status_report_stream(gateway, listen, uses_sources);
+        let reports = status_report::status_report_stream(gateway, listen);
         CoreLink::open_streams(target, target.headers.clone(), reports).await
     }
 
@@ -147,6 +147,7 @@ impl CoreLink {
             cores: Mutex::default(),
             placement: watch::Sender::new(None),
             unhealthy: Mutex::default(),
+            ailment: Mutex::default(),
             led: counter!("skein_sends_to_leaders_total", "node" => node.to_string()),
             channel: channel.clone(),
         });
@@ -172,6 +173,16 @@ impl CoreLink {
     /// The connection to the core node.
     pub(super) fn channel(&self) -> &Channel {
         &self.channel
+    }
+
+    /// The target for another link over the same connection.
+    pub(crate) fn target(&self) -> LinkTarget {
+        LinkTarget::new(self.node, self.channel.clone())
+    }
+
+    /// Why the core node is a bad place for clients, if it is.
+    pub(crate) fn ailment(&self) -> Option<String> {
+        Some(self.ailment.lock().clone()).filter(|reason| !reason.is_empty())
     }
 
     /// The leader node of each shard, if the core node has reported the leaders to this gateway.
@@ -313,32 +324,27 @@ impl CoreLink {
         Err(SubscribeError::Refused(fault))
     }
 
-    /// Asks the core node to resume delivery to these connections. Each shard resumes from its last delivered log
-    /// index, which is taken from `watermarks`. The live update stream reports when the connections have been resumed.
+    /// Asks the core node to resume delivery to these connections, on each shard after its position. The live update
+    /// stream confirms that for each shard.
     pub(crate) fn resume(
         &self,
         gateway: &impl GatewayHandle,
-        connections: Vec<(ConnectionId, UserId)>,
-        watermarks: &mut Watermarks,
+        connections: &[(ConnectionId, UserId)],
+        after: Positions,
     ) {
-        let positions = convert::encode_positions(watermarks.positions());
-        let parts = connections.chunks(Resume::TOGETHER);
-        let count = parts.len();
-        for part in parts {
-            let passes = part.iter().map(|(connection, _)| gateway.credential(*connection)).collect();
-            self.reads.notify(question::What::Resume(convert::encode_resume_request(part, passes, &positions)));
-        }
-        watermarks.begin_resuming_delivery(count, connections);
+        let proofs = connections.iter().map(|(connection, _)| gateway.credential(*connection)).collect();
+        let request = convert::encode_resume_request(connections, proofs, &convert::encode_positions(after));
+        self.reads.notify(question::What::Resume(request));
     }
 
-    /// Reports to the core node that one of the user's devices is connected to this gateway. On a link with sources,
+    /// Reports to the core node that one of the user's devices is connected to this gateway.
     /// `home` names the source that holds the device.
-    pub(crate) fn register_device(&self, user: UserId, device: &Device, home: Option<ShardId>, proof: Bytes) {
-        let (device, home) = (Some(wire::device(device)), home.map_or(0, |shard| shard.0.into()));
+    pub(crate) fn register_device(&self, user: UserId, device: &Device, home: ShardId, proof: Bytes) {
+        let (device, home) = (Some(wire::device(device)), home.0.into());
         self.reads.notify(question::What::Here(proto::Here { user: user.0, device, proof, home }));
     }
 
-    /// Stops deliveries to a connection: from the sources of `shards`, or from all shards on a link without sources.
+    /// Stops deliveries to a connection from the sources of `shards`.
     pub(crate) fn detach(&self, connection: ConnectionId, user: UserId, shards: &[ShardId]) {
         let shards = shards.iter().map(|shard| shard.0.into()).collect();
         self.reads.notify(question::What::Detach(proto::Detach { connection: connection.0, user: user.0, shards }));

@@ -31,8 +31,8 @@ pub(crate) struct Handshake {
     pub(crate) shards: Arc<[ShardId]>,
     /// The keys that verify tokens.
     pub(crate) keys: PublicKeys,
-    /// Whether connections can fail over to this core node without resubscribing.
-    pub(crate) resumes: bool,
+    /// Whether the core node is a bad place for clients, so that any other is better.
+    pub(crate) is_unwell: bool,
     /// Whether the cluster builds the place index, which lists the shards on which each user has conversations.
     pub(crate) has_place_index: bool,
     /// The shard that owns each range of hash buckets.
@@ -41,7 +41,7 @@ pub(crate) struct Handshake {
     pub(crate) is_leaving: bool,
     /// The cluster's core nodes. Empty if the core is standalone or does not report them.
     pub(crate) cores: Vec<CoreAddress>,
-    /// The nodes of each shard. Set if the core does not store every shard, so that the gateway must use sources.
+    /// The nodes of each shard. `None` if the core stores every shard.
     pub(crate) placement: Option<Placement>,
 }
 
@@ -88,7 +88,7 @@ impl Handshake {
             history,
             shards,
             keys,
-            resumes: greeted.resumes,
+            is_unwell: greeted.unwell,
             has_place_index: greeted.place_index,
             ranges: ShardRanges::decode(&greeted.ranges)?,
             is_leaving: greeted.leaving,

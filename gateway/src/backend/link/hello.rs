@@ -10,11 +10,11 @@ use tonic::server::UnaryService;
 use tonic::{Request, Response, Status};
 
 use super::core_address::encode_cores;
-use super::placement::{Placement, serves_all_shards};
+use super::placement::Placement;
 use super::proto;
 use super::server::ServerState;
 use super::shard_ranges::encode_ranges;
-use crate::backend::Core;
+use super::whole_node::serves_all_shards;
 use crate::wire::convert;
 
 /// The handler of the `Hello` call.
@@ -51,6 +51,7 @@ fn greet(served: &ServerState, greeting: &proto::Greeting) -> Result<proto::Gree
         admin_keys: bytes(keys.admin),
         leaving: served.is_leaving(),
         resumes: true,
+        unwell: served.core.ailment().is_some(),
         cores: encode_cores(sequencer),
         place_index: sequencer.uses_place_index(),
         ranges: encode_ranges(sequencer.handle_ranges().into_iter().map(|(begin, shard)| (begin, shard.id()))),

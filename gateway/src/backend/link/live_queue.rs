@@ -258,6 +258,7 @@ impl LiveQueueState {
                     | news::What::Leads(_)
                     | news::What::Close(_)
                     | news::What::Cores(_)
+                    | news::What::Ailment(_)
                     | news::What::Placement(_)
                     | news::What::Unhealthy(_),
                 ) => {

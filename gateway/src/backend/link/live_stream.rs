@@ -5,7 +5,7 @@
 use std::sync::{Arc, Weak};
 
 use futures::StreamExt;
-use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
+use logstore::id::{LogIndex, ShardId};
 use tokio_util::sync::DropGuard;
 use tonic::Streaming;
 
@@ -17,7 +17,7 @@ use super::leaders::BucketRangeLeaders;
 use super::placement::Placement;
 use super::proto::{self, news};
 use super::subscribers::SubscriberDecoder;
-use super::watermarks::Watermarks;
+use super::watermarks::Watermark;
 use crate::backend::GatewayHandle;
 use crate::wire::operation::Operation;
 
@@ -40,17 +40,6 @@ pub(crate) enum StreamEnd {
 }
 
 impl CoreLink {
-    /// Passes the core node's live updates to the gateway until the stream ends, and records each shard's last
-    /// delivered log index in `watermarks`.
-    pub(crate) async fn receive_live_updates(
-        &self,
-        live: LiveStream,
-        gateway: &Weak<impl GatewayHandle>,
-        watermarks: &mut Watermarks,
-    ) -> StreamEnd {
-        self.receive_updates(live, gateway, |news, gateway| self.handle_update(news, gateway, watermarks)).await
-    }
-
     /// Calls `handle` with each live update until the stream ends, or until `handle` returns `false`.
     pub(super) async fn receive_updates<G: GatewayHandle>(
         &self,
@@ -112,7 +101,7 @@ impl CoreLink {
         &self,
         news: proto::News,
         gateway: &impl GatewayHandle,
-        watermarks: &mut Watermarks,
+        watermark: &mut Watermark,
     ) -> Result<bool, MalformedMessage> {
         match news.what {
             Some(news::What::Entry(entry)) => {
@@ -120,25 +109,20 @@ impl CoreLink {
                 gateway.deliver_encoded(entry.shard, entry.index, entry.encoded());
                 gateway.add_places(&entry.places);
                 // The entry's receipts come in a later update, so the entry is not completely delivered yet.
-                watermarks.advance(entry.shard, LogIndex(entry.index.0.saturating_sub(1)));
+                watermark.advance(LogIndex(entry.index.0.saturating_sub(1)));
             }
             Some(news::What::Reset(reset)) => {
                 let (shard, floor) = (convert::decode_shard_id(reset.shard)?, LogIndex(reset.floor));
                 gateway.reset(shard, floor);
-                watermarks.advance(shard, floor);
+                watermark.advance(floor);
             }
             Some(news::What::Receipts(receipts)) => {
                 let (moved, connections) = convert::decode_receipts(receipts)?;
                 gateway.receipts(ShardId(0), moved, connections);
             }
-            Some(news::What::Passed(position)) => {
-                let (shard, index) = convert::decode_position(position)?;
-                watermarks.advance(shard, index);
-            }
-            Some(news::What::Resumed(position)) => {
-                let (shard, index) = convert::decode_position(position)?;
-                self.detach_closed_connections(watermarks.confirm_resume(shard, index), shard, gateway);
-            }
+            Some(news::What::Passed(position)) => watermark.advance(convert::decode_position(position)?.1),
+            Some(news::What::Resumed(position)) => watermark.confirm_resume(convert::decode_position(position)?.1),
+            Some(news::What::Ailment(reason)) => *self.ailment.lock() = reason,
             Some(news::What::Leads(leads)) => *self.leads.lock() = Some(Arc::new(BucketRangeLeaders::decode(&leads)?)),
             Some(news::What::Cores(list)) => *self.cores.lock() = decode_cores(list.cores),
             Some(news::What::Placement(table)) => {
@@ -160,17 +144,5 @@ impl CoreLink {
             None => {}
         }
         Ok(true)
-    }
-
-    /// Unsubscribes connections that closed while their subscriptions were being moved to a new core node. The detach
-    /// request that was sent at the close arrived before the move took effect, so it must be repeated.
-    fn detach_closed_connections(
-        &self,
-        resumed: Vec<(ConnectionId, UserId)>,
-        shard: ShardId,
-        gateway: &impl GatewayHandle,
-    ) {
-        let closed = resumed.into_iter().filter(|(connection, _)| !gateway.has_connection(*connection));
-        closed.for_each(|(connection, user)| self.detach(connection, user, &[shard]));
     }
 }

@@ -8,8 +8,8 @@
 //!     Live   ◀──────────────── entries, encoded once ───   committed entries, for subscribed connections
 //! ```
 //!
-//! A link delivers either all shards, or only those for which the gateway has opened a source on it
-//! ([`super::source`]).
+//! A link delivers the shards for which the gateway has opened a source on it ([`super::source`]). Earlier releases
+//! deliver all shards over one link: see `whole_node`.
 //!
 //! | End | Files |
 //! |---|---|
@@ -58,6 +58,7 @@ mod status_report;
 mod subscribers;
 mod transport;
 mod watermarks;
+mod whole_node;
 
 use std::time::Duration;
 
@@ -66,12 +67,12 @@ pub(crate) use core_address::CoreAddress;
 pub(crate) use handshake::{Handshake, handshake};
 pub(crate) use leaders::BucketRangeLeaders;
 pub(crate) use live_stream::{LiveStream, StreamEnd};
-pub(crate) use placement::{Placement, serves_all_shards};
+pub(crate) use placement::Placement;
 pub(crate) use request_stream::NoResponseReason;
 pub(crate) use server::LinkServer;
 pub(crate) use shard_ranges::ShardRanges;
 pub(crate) use source_gate::{SourceGate, SourceId};
-pub(crate) use watermarks::Watermarks;
+pub(crate) use watermarks::{ResumeGuard, Watermark};
 
 /// The protobuf messages of the link between a gateway and a core node, generated from `proto/core.proto`.
 #[allow(missing_docs, clippy::all)]
@@ -86,9 +87,9 @@ const BATCH_BYTES: usize = 256 << 10;
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// The HTTP/2 flow control window of each stream between a gateway and a core node.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-/// Flow control window of the HTTP/2 connection. Larger than the windows of its four streams combined, so that no
+/// Flow control window of the HTTP/2 connection. Larger than the windows of two links' streams combined, so that no
 /// stream blocks another.
-const CONNECTION_WINDOW_BYTES: u32 = 5 * STREAM_WINDOW_BYTES;
+const CONNECTION_WINDOW_BYTES: u32 = 9 * STREAM_WINDOW_BYTES;
 /// Timeout for connecting, and for the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A peer that is silent for this long is pinged.

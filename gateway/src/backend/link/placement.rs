@@ -11,24 +11,13 @@ use sequencer::cluster::ClusterMap;
 use super::proto;
 
 /// The nodes that can deliver each shard's records.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Placement {
     /// The nodes of each shard, indexed by shard id.
     nodes: Vec<Vec<NodeId>>,
 }
 
-/// Whether this node can be a gateway's single source. With a replica count, it must store every shard, and the cluster
-/// map must let it keep them all.
-pub(crate) fn serves_all_shards(sequencer: &Sequencer, node: NodeId) -> bool {
-    if sequencer.replica_count().is_none() {
-        return true;
-    }
-    let map = sequencer.cluster_map();
-    let is_kept = |shard| map.as_deref().is_none_or(|map| is_planned_voter(map, shard, node));
-    sequencer.handles().iter().all(|handle| handle.local().is_some() && is_kept(handle.id()))
-}
-
-fn is_planned_voter(map: &ClusterMap, shard: ShardId, node: NodeId) -> bool {
+pub(super) fn is_planned_voter(map: &ClusterMap, shard: ShardId, node: NodeId) -> bool {
     map.voters_of(shard).iter().any(|voter| voter.node() == node)
 }
 
@@ -44,11 +33,23 @@ impl Placement {
         let map = sequencer.cluster_map();
         let nodes = sequencer.handles().iter().map(|handle| {
             let mut nodes = handle.nodes().to_vec();
+            // The map may not list this node's replica yet.
+            nodes.extend(own.filter(|own| handle.local().is_some() && !nodes.contains(own)));
             let leaves = |node| map.as_deref().is_some_and(|map| is_leaving(map, handle.id(), node));
             nodes.sort_by_cached_key(|&node| (leaves(node), Some(node) != own));
             nodes
         });
         Placement { nodes: nodes.collect() }
+    }
+
+    /// Puts `node` first for each of `shards` shards.
+    pub(crate) fn preferring(&self, node: NodeId, shards: usize) -> Placement {
+        let others = |shard| self.nodes_of(ShardId(shard)).iter().copied().filter(move |other| *other != node);
+        Placement { nodes: (0..).take(shards).map(|shard| [node].into_iter().chain(others(shard)).collect()).collect() }
+    }
+
+    pub(crate) fn has_every_shard_on(&self, node: NodeId) -> bool {
+        self.nodes.iter().all(|nodes| nodes.contains(&node))
     }
 
     /// The nodes that can deliver a shard's records, best first.

@@ -1,19 +1,20 @@
-//! Periodic updates that a gateway needs even when it has no deliveries: each shard's log position, for failing over to
-//! another core node, each shard's leader, for routing sends, and the addresses of the core nodes. A gateway that uses
-//! sources also needs the nodes of each shard, and the health of its sources.
+//! Periodic updates that a gateway needs even when it has no deliveries. From the node that it follows, these are each
+//! shard's nodes and leader, the addresses of the core nodes, and the node's health. From a source, they are its log
+//! position and health.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use logstore::id::{Bucket, LogIndex, NodeId, ShardId};
+use logstore::id::{Bucket, NodeId};
 use sequencer::ShardHandle;
 use tokio::time::Instant;
 
 use super::live_queue::LiveQueue;
-use super::placement::{Placement, serves_all_shards};
+use super::placement::Placement;
 use super::proto::{self, news};
 use super::served_sources::ServedSources;
-use super::{convert, core_address, leaders};
+use super::whole_node::WholeNodeProgress;
+use super::{core_address, leaders};
 use crate::backend::local::LocalCore;
 
 /// Interval for polling shard leaders. Sends to a shard whose leader has failed wait until the gateway learns of the
@@ -32,7 +33,8 @@ pub(super) struct ProgressUpdates {
     sources: Option<Arc<ServedSources>>,
     ranges: Vec<(Bucket, Arc<ShardHandle>)>,
     leads: Vec<Option<NodeId>>,
-    dispatched: Vec<(ShardId, LogIndex)>,
+    whole_node: WholeNodeProgress,
+    ailment: String,
     cores: Vec<proto::CoreAddress>,
     placement: Option<Placement>,
     next: Instant,
@@ -48,7 +50,8 @@ impl ProgressUpdates {
             sources,
             ranges,
             leads: Vec::new(),
-            dispatched: Vec::new(),
+            whole_node: WholeNodeProgress::default(),
+            ailment: String::new(),
             cores: Vec::new(),
             placement: None,
             next: now,
@@ -81,23 +84,20 @@ impl ProgressUpdates {
         self.next = now + PROGRESS_POLL_INTERVAL;
         if are_positions_due {
             self.core_list_update_if_changed().into_iter().for_each(|what| queue.push(what));
-            self.delivery_updates(queue).into_iter().for_each(|what| queue.push(what));
+            if !queue.uses_sources() {
+                self.whole_node.queue_changes(&self.core, queue);
+            }
         }
+        if queue.uses_sources() && (are_positions_due || self.placement.is_none()) {
+            self.placement_update_if_changed().into_iter().for_each(|what| queue.push(what));
+        }
+        self.health_update_if_changed().into_iter().for_each(|what| queue.push(what));
         self.leader_update_if_changed().into_iter().for_each(|what| queue.push(what));
     }
 
-    /// Returns what the gateway needs in order to keep receiving all shards.
-    fn delivery_updates(&mut self, queue: &LiveQueue) -> Vec<news::What> {
-        if queue.uses_sources() {
-            return self.placement_update_if_changed().into_iter().collect();
-        }
-        // A link without status reports carries only sends, or has only just been opened.
-        let is_following = queue.has_reported_status();
-        let must_leave = is_following && !serves_all_shards(self.core.sequencer(), self.core.about().node());
-        let mut updates = self.dispatched_position_updates();
-        // The gateway's next handshake tells it to use sources, or refuses it if it is too old for that.
-        updates.extend(must_leave.then_some(news::What::Leaving(true)));
-        updates
+    fn health_update_if_changed(&mut self) -> Option<news::What> {
+        let before = std::mem::replace(&mut self.ailment, self.core.ailment().unwrap_or_default());
+        (before != self.ailment).then(|| news::What::Ailment(self.ailment.clone()))
     }
 
     fn placement_update_if_changed(&mut self) -> Option<news::What> {
@@ -115,16 +115,6 @@ impl ProgressUpdates {
         }
         self.cores.clone_from(&cores);
         Some(news::What::Cores(proto::Cores { cores }))
-    }
-
-    fn dispatched_position_updates(&mut self) -> Vec<news::What> {
-        let dispatched = self.core.tails.dispatched();
-        let before = self.dispatched.iter().map(Some).chain(std::iter::repeat(None));
-        let moved = dispatched.iter().zip(before).filter(|(shard, before)| Some(*shard) != *before);
-        let told =
-            moved.map(|(&(shard, index), _)| news::What::Passed(convert::encode_position(shard, index))).collect();
-        self.dispatched = dispatched;
-        told
     }
 
     fn leader_update_if_changed(&mut self) -> Option<news::What> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fanout::service::{Outgoing, SendOutcome, check_message};
-use fanout::tail::{Hint, Listener, Subscription, TailSink};
+use fanout::tail::{Hint, Subscription, TailSink};
 use fanout::{Code, RequestError};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
@@ -21,10 +21,11 @@ use super::proto::{self, answer, question};
 use super::served_sources::ServedSources;
 use super::server::{RequestGuard, ServerState, refusal_response};
 use super::source_gate::SourceId;
+use super::whole_node::WholeNodeLink;
 use crate::auth::{Claims, TOKEN_PROOF_BYTES, Throttle};
 use crate::backend::local::LocalCore;
 use crate::backend::trace_context::set_parent;
-use crate::backend::{Caller, Core, Missed, RequestId, SubscribeError, merge_refusals, runs_where_device_is};
+use crate::backend::{Caller, Missed, RequestId, SubscribeError, merge_refusals, runs_where_device_is};
 use crate::wire::convert as wire;
 use crate::wire::operation::{Operation, Who};
 
@@ -117,12 +118,16 @@ impl RequestHandler {
         self.sources.as_deref().ok_or(MalformedMessage("a request for a source on a link without sources"))
     }
 
+    fn whole_node(&self) -> WholeNodeLink {
+        WholeNodeLink { core: self.served.core.clone(), queue: self.followed.clone() }
+    }
+
     fn detach(&self, gone: &proto::Detach) -> Result<(), MalformedMessage> {
         let (connection, user) = (ConnectionId(gone.connection), UserId(gone.user));
         let shards: Result<Vec<_>, _> = gone.shards.iter().copied().map(convert::decode_shard_id).collect();
         match &self.sources {
             Some(sources) => sources.detach(connection, user, shards?.into_iter()),
-            None => self.served.core.tails.detach(self.followed.id(), connection, user),
+            None => self.whole_node().detach(connection, user),
         }
         Ok(())
     }
@@ -214,8 +219,7 @@ impl RequestHandler {
             }
             return Ok(());
         }
-        core.register_device(user, Arc::new(device));
-        detach_if_disconnected(&self.served.core, &self.followed, connection, user);
+        self.whole_node().register_device(user, device);
         Ok(())
     }
 
@@ -234,20 +238,10 @@ impl RequestHandler {
             let others: Vec<ConnectionId> = others.into_iter().map(|(connection, _)| connection).collect();
             self.followed.hint(&Hint::Leave(unauthenticated_error()), &others);
         }
-        if let Some(sources) = &self.sources {
-            sources.resume(connections.into(), positions);
-            return Ok(());
+        match &self.sources {
+            Some(sources) => sources.resume(connections, positions),
+            None => drop(tokio::spawn(self.whole_node().resume(connections, positions))),
         }
-        let (core, followed) = (self.served.core.clone(), self.followed.clone());
-        tokio::spawn(async move {
-            let resume = core.tails.take_over(followed.id(), &connections).await;
-            for (shard, after) in positions {
-                let (core, followed, resume) = (core.clone(), followed.clone(), resume.clone());
-                tokio::spawn(
-                    async move { followed.confirm_resume(shard, core.tails.resume(&resume, shard, after).await) },
-                );
-            }
-        });
         Ok(())
     }
 
@@ -259,12 +253,10 @@ impl RequestHandler {
         if let Err(fault) = self.authenticate(user, &announce.proof, OPERATION_REQUIRED_FOR_DELIVERY) {
             return Ok(refusal_response(&fault));
         }
-        let (core, listener) = (&self.served.core, Listener { gateway: self.followed.id(), connection });
         let unchanged = match &self.sources {
             Some(sources) => sources.subscribe_to_all(connection, user, cursors),
-            None => core.tails.announce_to_all(listener, user, &cursors),
+            None => self.whole_node().subscribe_to_all(connection, user, cursors),
         };
-        detach_if_disconnected(core, &self.followed, connection, user);
         Ok(answer::What::Unchanged(proto::Unchanged { as_of: convert::encode_positions(unchanged) }))
     }
 
@@ -280,7 +272,7 @@ impl RequestHandler {
             cursor: LogIndex(announce.cursor),
             bodies: announce.bodies,
         };
-        let (core, followed, attaching) = (self.served.core.clone(), self.followed.clone(), self.attaching.clone());
+        let (core, whole_node, attaching) = (self.served.core.clone(), self.whole_node(), self.attaching.clone());
         let sources = self.sources.clone();
         // Subscribe in a separate task, which runs to completion even if the gateway disconnects. If the gateway does
         // disconnect, that task must undo the subscription.
@@ -288,9 +280,8 @@ impl RequestHandler {
             let room = attaching.acquire_owned().await.ok();
             let answer = match sources {
                 Some(sources) => sources.subscribe(&core, shard, subscription).await,
-                None => core.subscribe(shard, subscription).await,
+                None => whole_node.subscribe(shard, subscription).await,
             };
-            detach_if_disconnected(&core, &followed, subscription.connection, subscription.user);
             let answers = match answer {
                 Ok(missed) => subscription_response_parts(missed),
                 Err(SubscribeError::Behind) => vec![answer::What::Behind(true)],
@@ -308,14 +299,6 @@ impl RequestHandler {
             )
         };
         Ok(announcing.map(move |answered| answered.unwrap_or_else(|_| failed())).boxed())
-    }
-}
-
-/// Unregisters a connection if its gateway has disconnected. Requests use separate streams, so a request may complete
-/// after the gateway was cleaned up, and the connection's state would otherwise leak.
-fn detach_if_disconnected(core: &LocalCore, followed: &LiveQueue, connection: ConnectionId, user: UserId) {
-    if followed.is_disconnected() {
-        core.tails.detach(followed.id(), connection, user);
     }
 }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use fanout::tail::{Delivery, Hint, ShardSource, SourceHealth, TailSink, Tails};
+use fanout::tail::{Delivery, Hint, ShardSource, SourceHealth, SourceOpener, TailSink, Tails};
 use logstore::id::{ConnectionId, LogIndex, ShardId};
 use parking_lot::Mutex;
 use sequencer::CursorMoved;
@@ -23,6 +23,7 @@ use super::source_gate::SourceId;
 /// The sources that one gateway has opened on this node.
 pub(super) struct ServedSources {
     tails: Arc<Tails>,
+    opener: SourceOpener,
     pub(super) queue: Arc<LiveQueue>,
     state: Mutex<ServedState>,
 }
@@ -50,13 +51,13 @@ struct SourceSink {
 
 impl ServedSources {
     pub(super) fn new(tails: Arc<Tails>, queue: Arc<LiveQueue>) -> ServedSources {
-        ServedSources { tails, queue, state: Mutex::default() }
+        ServedSources { tails, opener: SourceOpener::default(), queue, state: Mutex::default() }
     }
 
     /// Opens a source. Returns `None` if this node has no replica of the shard, or the gateway has disconnected.
     pub(super) fn open(&self, id: SourceId) -> Option<Arc<ShardSource>> {
         let sink = Arc::new(SourceSink { id, queue: self.queue.clone() });
-        let replica = Arc::new(self.tails.open_source(id.shard(), sink)?);
+        let replica = Arc::new(self.opener.open(&self.tails, id.shard(), sink)?);
         let mut state = self.state.lock();
         // Checking under the lock ensures that `close_all`, which follows the disconnect, misses no source.
         if self.queue.is_disconnected() {

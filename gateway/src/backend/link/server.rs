@@ -44,7 +44,6 @@ use super::{
     HELLO_METHOD_PATH, LINK_ID_METADATA_KEY, LISTINGS_METHOD_PATH, LIVE_METHOD_PATH, MESSAGE_BYTES_MAX,
     READS_METHOD_PATH, SENDS_METHOD_PATH, SOURCES_METADATA_KEY, proto, status_report, transport,
 };
-use crate::backend::Core;
 use crate::backend::local::LocalCore;
 use crate::wire::convert;
 
@@ -128,8 +127,7 @@ impl LinkServer {
         self.address
     }
 
-    /// Number of gateways that receive live deliveries from this core node. Excludes gateways that only send messages
-    /// to it.
+    /// Number of gateways that follow this core node.
     pub(crate) fn count(&self) -> usize {
         self.served.links.lock().values().filter(|link| link.queue.has_reported_status()).count()
     }

@@ -9,7 +9,7 @@ use super::client::CoreLink;
 use super::live_stream::{LiveStream, StreamEnd};
 use super::proto::{self, answer, question};
 use super::source_gate::{SourceGate, SourceId};
-use super::watermarks::Watermarks;
+use super::watermarks::Watermark;
 use crate::backend::GatewayHandle;
 
 impl CoreLink {
@@ -48,9 +48,8 @@ impl CoreLink {
         gateway: &Weak<impl GatewayHandle>,
         gate: &SourceGate,
     ) -> StreamEnd {
-        let mut no_watermarks = Watermarks::new([].into());
         self.receive_updates(live, gateway, |news, gateway| match SourceId(news.source) {
-            SourceId::NONE => self.handle_update(news, gateway, &mut no_watermarks),
+            SourceId::NONE => self.handle_update(news, gateway, &mut Watermark::default()),
             source => gate.pass(source, |watermark| self.handle_update(news, gateway, watermark)).unwrap_or(Ok(true)),
         })
         .await

@@ -9,7 +9,7 @@
 use logstore::id::{LogIndex, ShardId};
 use parking_lot::Mutex;
 
-use super::watermarks::Watermarks;
+use super::watermarks::Watermark;
 
 /// Identifies one of a gateway's sources. It consists of an epoch, which the gateway never reuses, and the shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,23 +32,20 @@ impl SourceId {
 /// Each shard's current source and delivery watermark, indexed by shard id.
 pub(crate) struct SourceGate(Box<[Mutex<ShardGate>]>);
 
+#[derive(Default)]
 struct ShardGate {
     source: Option<SourceId>,
-    /// The watermark of this shard alone.
-    watermark: Watermarks,
+    watermark: Watermark,
 }
 
 impl SourceGate {
-    /// Creates a gate without sources. `delivered` holds each shard's watermark, if it is known.
-    pub(crate) fn new(delivered: &[Option<LogIndex>]) -> SourceGate {
-        let gate = |(upto, shard): (&Option<LogIndex>, u16)| {
-            Mutex::new(ShardGate { source: None, watermark: Watermarks::of_shard(ShardId(shard), *upto) })
-        };
-        SourceGate(delivered.iter().zip(0..).map(gate).collect())
+    /// Creates a gate without sources or watermarks.
+    pub(crate) fn new(shards: usize) -> SourceGate {
+        SourceGate(std::iter::repeat_with(Mutex::default).take(shards).collect())
     }
 
     /// Calls `deliver` with the shard's watermark, if `source` is the shard's current source.
-    pub(crate) fn pass<T>(&self, source: SourceId, deliver: impl FnOnce(&mut Watermarks) -> T) -> Option<T> {
+    pub(crate) fn pass<T>(&self, source: SourceId, deliver: impl FnOnce(&mut Watermark) -> T) -> Option<T> {
         let mut gate = self.of(source.shard())?.lock();
         (gate.source == Some(source)).then(|| deliver(&mut gate.watermark))
     }
@@ -57,12 +54,12 @@ impl SourceGate {
     pub(crate) fn switch(&self, source: SourceId) -> Option<LogIndex> {
         let mut gate = self.of(source.shard())?.lock();
         gate.source = Some(source);
-        gate.watermark.delivered_indexes()[0]
+        gate.watermark.delivered()
     }
 
     /// The log index up to which a shard's entries have been delivered, if that is known.
     pub(crate) fn delivered(&self, shard: ShardId) -> Option<LogIndex> {
-        self.of(shard)?.lock().watermark.delivered_indexes()[0]
+        self.of(shard)?.lock().watermark.delivered()
     }
 
     fn of(&self, shard: ShardId) -> Option<&Mutex<ShardGate>> {
@@ -77,15 +74,15 @@ mod tests {
     const SHARD: ShardId = ShardId(1);
 
     fn deliver(gate: &SourceGate, source: SourceId, index: u64) -> bool {
-        gate.pass(source, |watermark| watermark.advance(source.shard(), LogIndex(index))).is_some()
+        gate.pass(source, |watermark| watermark.advance(LogIndex(index))).is_some()
     }
 
     #[test]
     fn a_late_delivery_of_the_previous_source_is_dropped_and_does_not_move_the_watermark() {
-        let gate = SourceGate::new(&[None, Some(LogIndex(3))]);
+        let gate = SourceGate::new(2);
         let (old, new) = (SourceId::new(1, SHARD), SourceId::new(2, SHARD));
         assert!(!deliver(&gate, old, 4), "a source that was only opened delivers nothing");
-        assert_eq!(gate.switch(old), Some(LogIndex(3)));
+        assert_eq!(gate.switch(old), None);
         assert!(deliver(&gate, old, 5));
         assert_eq!(gate.switch(new), Some(LogIndex(5)));
         assert!(!deliver(&gate, old, 9));
@@ -94,8 +91,17 @@ mod tests {
     }
 
     #[test]
+    fn losing_a_source_during_a_resume_makes_connections_resubscribe() {
+        let (gate, lost) = (SourceGate::new(2), SourceId::new(1, SHARD));
+        gate.switch(lost);
+        gate.pass(lost, |watermark| watermark.begin_resume(std::sync::Arc::new(())));
+        assert!(deliver(&gate, lost, 5));
+        assert_eq!(gate.switch(SourceId::new(2, SHARD)), None);
+    }
+
+    #[test]
     fn changing_the_source_of_one_shard_leaves_the_others_alone() {
-        let (gate, other) = (SourceGate::new(&[None, None]), SourceId::new(1, ShardId(0)));
+        let (gate, other) = (SourceGate::new(2), SourceId::new(1, ShardId(0)));
         assert_eq!(gate.switch(other), None);
         gate.switch(SourceId::new(2, SHARD));
         assert!(deliver(&gate, other, 7));

@@ -4,7 +4,6 @@
 //! Invariant: a request for a shard without an open source changes nothing. The gateway learns that the source has
 //! closed, and repeats the request at the next one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use fanout::tail::{ShardSource, Subscription};
@@ -18,6 +17,7 @@ use super::proto::{self, answer, news};
 use super::served_sources::ServedSources;
 use super::server::refusal_response;
 use super::source_gate::SourceId;
+use crate::backend::in_process::resume_at;
 use crate::backend::local::LocalCore;
 use crate::backend::{Missed, Positions, SubscribeError};
 
@@ -62,15 +62,12 @@ impl ServedSources {
 
     /// Starts resuming connections on each shard in `positions`. The confirmation follows the replayed entries on the
     /// live stream.
-    pub(super) fn resume(&self, connections: Arc<[(ConnectionId, UserId)]>, positions: Positions) {
-        for (shard, after) in positions {
-            let Some((id, replica)) = self.get(shard) else { continue };
-            let (queue, connections) = (self.queue.clone(), connections.clone());
-            tokio::spawn(async move {
-                let upto = replica.resume(&connections, after).await;
-                queue.push_from(id, news::What::Resumed(convert::encode_position(shard, upto)));
-            });
-        }
+    pub(super) fn resume(&self, connections: Vec<(ConnectionId, UserId)>, positions: Positions) {
+        let open = |(shard, after)| self.get(shard).map(|(id, replica)| (id, replica, after));
+        let queue = self.queue.clone();
+        resume_at(positions.into_iter().filter_map(open).collect(), connections.into(), move |id, upto| {
+            queue.push_from(id, news::What::Resumed(convert::encode_position(id.shard(), upto)));
+        });
     }
 
     pub(super) fn detach(&self, connection: ConnectionId, user: UserId, shards: impl Iterator<Item = ShardId>) {

@@ -24,7 +24,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 struct StatusReporter<G> {
     gateway: Weak<G>,
     listen: SocketAddr,
-    uses_sources: bool,
     last: Option<MessageCountSample>,
 }
 
@@ -38,9 +37,8 @@ struct MessageCountSample {
 pub(super) fn status_report_stream<G: GatewayHandle>(
     gateway: Weak<G>,
     listen: SocketAddr,
-    uses_sources: bool,
 ) -> impl Stream<Item = proto::Follow> + Send + 'static {
-    let reports = StatusReporter { gateway, listen, uses_sources, last: None };
+    let reports = StatusReporter { gateway, listen, last: None };
     stream::unfold(reports, async |mut reports| Some((reports.next().await?, reports)))
 }
 
@@ -60,7 +58,7 @@ impl<G: GatewayHandle> StatusReporter<G> {
             messages_per_second,
             knows_crowds: true,
             known_level: sequencer::Level::NEWEST.0.into(),
-            uses_sources: self.uses_sources,
+            uses_sources: true,
         })
     }
 }

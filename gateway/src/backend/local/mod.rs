@@ -58,14 +58,19 @@ pub(crate) struct LocalCore {
     pub(crate) followers: ConnectedGatewayStatuses,
     /// The gateways that clients may connect to.
     pub(crate) directory: Arc<GatewayDirectory>,
+    pub(crate) ailment: parking_lot::Mutex<Option<String>>,
     /// Counts the connections of the gateway in this process.
     pub(crate) count_connections: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
 }
 
 impl LocalCore {
-    /// Starts sending deliveries to the gateway in this process. Called once.
-    pub(crate) fn deliver_to<G: GatewayHandle>(&self, gateway: &Arc<G>) {
-        self.tails.register(gateway.id(), gateway.clone());
+    /// Why this node is a bad place for clients, if it is.
+    pub(crate) fn ailment(&self) -> Option<String> {
+        self.ailment.lock().clone()
+    }
+
+    /// Sets the gateway in this process. Called once.
+    pub(crate) fn set_gateway<G: GatewayHandle>(&self, gateway: &Arc<G>) {
         let gateway = Arc::downgrade(gateway);
         let count = move || gateway.upgrade().map_or(0, |gateway| gateway.connections());
         let _ = self.count_connections.set(Box::new(count));

@@ -1,52 +1,48 @@
 //! The task that keeps a standalone gateway connected to one core node, and fails over to the next.
 //!
-//! Invariant: the gateway changes to sources between two links, when no delivery is arriving. So the sources resume
-//! exactly where the last link ended.
+//! Invariant: an unwell core node is left only for one that is well. So when the whole cluster is down, requests still
+//! get that node's errors.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use futures::{FutureExt, TryFutureExt};
+use futures::{FutureExt, TryFutureExt, future};
 use logstore::id::NodeId;
+use rand::seq::SliceRandom;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{CORE_IS_LEAVING, RECONNECT_DELAY, RemoteCore, UpstreamCoreNode};
 use crate::backend::GatewayHandle;
 use crate::backend::link::{
-    CoreAddress, CoreLink, Handshake, LinkTarget, LiveStream, StreamEnd, Watermarks, handshake,
+    CoreAddress, CoreLink, Handshake, LinkTarget, LiveStream, ShardRanges, StreamEnd, handshake,
 };
-use crate::backend::source::{CoreNode, Dial, Sources, renew_watches};
+use crate::backend::source::Dial;
 
-/// Receives live deliveries from one core node at a time, failing over to the next, for as long as the gateway exists.
-/// A node that is shutting down keeps receiving requests until the gateway has connected to another.
+/// Interval between searches for a core node that is well, while the followed one is not.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+/// How many core nodes one such search asks.
+const SEARCH_WIDTH: usize = 4;
+/// How long an unwell core node may take to answer the requests in flight, before they are repeated elsewhere.
+const UNWELL_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Follows one core node at a time, failing over to the next, for as long as the gateway exists. A node that is shutting
+/// down keeps receiving requests until the gateway has connected to another.
 pub(super) async fn follow<G: GatewayHandle>(cores: Arc<RemoteCore<G>>, gateway: Weak<G>) {
-    let (mut failed, mut left, mut watermarks) = (0, None::<Arc<CoreLink>>, Watermarks::new(cores.shards.clone()));
+    let (mut failed, mut left, mut maintaining) = (0, None::<Arc<CoreLink>>, None);
     let mut untried = cores.candidates(None);
     while let Some(core) = untried.next() {
         match cores.connect_to_core(&core, &gateway).await {
             Ok((greeted, link, live)) => {
-                let Some(here) = gateway.upgrade() else { return link.close() };
-                // First deliver everything that is still queued from the previous core node, because the new node may
-                // be behind it. If an entry from the previous node were delivered after a response from the new node,
-                // the client's sync cursor would skip the entries between the two.
-                here.flush_deliveries();
-                if !greeted.resumes {
-                    watermarks = Watermarks::new(cores.shards.clone());
-                }
-                cores.use_sources_if_needed(&greeted, &gateway, &watermarks);
                 cores.switch_to_core(greeted.address, greeted.node, &link);
-                left.take().inspect(|left| left.finish());
-                if cores.sources.get().is_none() {
-                    resume_all_shards(&here, &link, &mut watermarks);
-                }
-                drop(here);
-                let over = match cores.sources.get() {
-                    Some(sources) => follow_placement(&link, live, &gateway, sources).await,
-                    None => link.receive_live_updates(live, &gateway, &mut watermarks).await,
+                left.take().inspect(leave);
+                maintaining = cores.direct_sources(greeted, &link, maintaining).await;
+                let (over, better) = tokio::select! {
+                    over = cores.follow_placement(&link, live) => (over, None),
+                    better = cores.find_better_core(&link) => (StreamEnd::Leaves, Some(better)),
                 };
-                tracing::warn!(%core, ?over, "lost the link to a core node; trying the next one");
-                cores.record_core_connection_failure(&core, &format!("{over:?}"));
-                cores.known.lock().learn(link.cores());
-                untried = cores.candidates(Some(&core));
+                cores.record_lost_link(&core, &link, &over);
+                untried = better.map_or_else(|| cores.candidates(Some(&core)), |better| vec![better].into_iter());
                 if over == StreamEnd::Leaves {
                     (failed, left) = (0, Some(link));
                 } else {
@@ -71,10 +67,19 @@ pub(super) async fn follow<G: GatewayHandle>(cores: Arc<RemoteCore<G>>, gateway:
             failed = 0;
             if let Some(left) = left.take() {
                 cores.link.send_replace(None);
-                left.finish();
+                leave(&left);
             }
             tokio::time::sleep(RECONNECT_DELAY).await;
         }
+    }
+}
+
+/// Sends no more requests over a link. Does not wait long for the answers of a node that is unwell.
+fn leave(link: &Arc<CoreLink>) {
+    link.finish();
+    if link.ailment().is_some() {
+        let link = link.clone();
+        tokio::spawn(tokio::time::sleep(UNWELL_DRAIN_TIMEOUT).map(move |()| link.close()));
     }
 }
 
@@ -102,9 +107,8 @@ impl<G: GatewayHandle> RemoteCore<G> {
         }
         self.keys.learn(&greeted.keys);
         self.place_index.store(greeted.has_place_index.then(|| Arc::new(greeted.ranges.clone())));
-        let uses_sources = greeted.placement.is_some() || self.sources.get().is_some();
         let target = LinkTarget::new(greeted.node, channel);
-        let (link, live) = CoreLink::follow(&target, gateway.clone(), self.listen, uses_sources).await.map_err(said)?;
+        let (link, live) = CoreLink::follow(&target, gateway.clone(), self.listen).await.map_err(said)?;
         Ok((greeted, link, live))
     }
 
@@ -120,49 +124,85 @@ impl<G: GatewayHandle> RemoteCore<G> {
         *self.followed.lock() = UpstreamCoreNode::Nobody(format!("{last}: {why}"));
     }
 
-    /// Changes to sources if the core node of this handshake does not store every shard, and the gateway has not
-    /// changed already.
-    fn use_sources_if_needed(self: &Arc<Self>, greeted: &Handshake, gateway: &Weak<G>, watermarks: &Watermarks) {
-        let Some(placement) = greeted.placement.clone().filter(|_| self.sources.get().is_none()) else { return };
-        tracing::info!("the core node does not store every shard: choosing a replica for each");
-        let (ranges, delivered) = (greeted.ranges.clone(), watermarks.delivered_indexes());
-        let sources = self.sources.get_or_init(|| Sources::new(gateway.clone(), None, ranges, placement, &delivered));
-        tokio::spawn(sources.clone().maintain(self.dial()));
+    fn record_lost_link(&self, core: &CoreAddress, link: &CoreLink, over: &StreamEnd) {
+        tracing::warn!(%core, ?over, ailment = link.ailment(), "lost the link to a core node; trying the next one");
+        self.record_core_connection_failure(core, &format!("{over:?}"));
+        self.known.lock().learn(link.cores());
+        if self.sources.placement().has_every_shard_on(link.node()) {
+            self.sources.pause();
+        }
+    }
+
+    /// Waits until the followed core node is unwell, and another is well.
+    async fn find_better_core(&self, link: &CoreLink) -> CoreAddress {
+        loop {
+            while link.ailment().is_none() {
+                tokio::time::sleep(RECONNECT_DELAY).await;
+            }
+            self.known.lock().learn(link.cores());
+            let mut others = Vec::from_iter(self.candidates(None));
+            others.shuffle(&mut rand::rng());
+            let checks: Vec<_> = others.into_iter().take(SEARCH_WIDTH).map(|core| self.if_well(core).boxed()).collect();
+            if let Ok((core, _)) = future::select_ok(checks).await {
+                return core;
+            }
+            tokio::time::sleep(SEARCH_INTERVAL).await;
+        }
+    }
+
+    async fn if_well(&self, core: CoreAddress) -> Result<CoreAddress, ()> {
+        let (_, greeted) = handshake(&core, self.tls.as_ref()).await.map_err(drop)?;
+        (greeted.history == self.history && !greeted.is_leaving && !greeted.is_unwell).then_some(core).ok_or(())
+    }
+
+    /// Tells the sources what a new core node said in its handshake. Takes and returns the task that maintains them.
+    async fn direct_sources(
+        self: &Arc<Self>,
+        greeted: Handshake,
+        link: &Arc<CoreLink>,
+        maintaining: Option<AbortOnDropHandle<()>>,
+    ) -> Option<AbortOnDropHandle<()>> {
+        // The ranges and the sources came with the same release.
+        if greeted.ranges == ShardRanges::default() {
+            if let Some(task) = maintaining {
+                task.abort();
+                let _ = task.await;
+            }
+            self.sources.use_whole_node(link);
+            return None;
+        }
+        let all_there = || self.sources.placement().preferring(greeted.node, self.shards.len());
+        self.sources.set_placement(greeted.placement.unwrap_or_else(all_there));
+        let start = || AbortOnDropHandle::new(tokio::spawn(self.sources.clone().maintain(greeted.ranges, self.dial())));
+        Some(maintaining.unwrap_or_else(start))
+    }
+
+    /// Passes the placements that a core node reports to the sources, until the link ends.
+    async fn follow_placement(&self, link: &CoreLink, live: LiveStream) -> StreamEnd {
+        let (mut placements, mut receiving) =
+            (link.watch_placement(), std::pin::pin!(self.sources.receive(link, live)));
+        loop {
+            tokio::select! {
+                over = &mut receiving => return over,
+                Ok(()) = placements.changed() => {}
+            }
+            let Some(placement) = placements.borrow_and_update().clone() else { continue };
+            self.sources.set_placement(match placement.has_every_shard_on(link.node()) {
+                true => placement.preferring(link.node(), self.shards.len()),
+                false => Arc::unwrap_or_clone(placement),
+            });
+        }
     }
 
     fn dial(self: &Arc<Self>) -> Dial {
         let cores = self.clone();
         Arc::new(move |node: NodeId| {
+            // The followed node may be behind a load balancer, where no address leads to it again.
+            if let Some(followed) = cores.current_link().filter(|link| link.node() == node && link.is_open()) {
+                return future::ok(followed.target()).boxed();
+            }
             let (routes, known) = (cores.routes.clone(), cores.known.lock().candidates(None));
             async move { routes.dial(node, known).await }.map_ok(|(target, _)| target).boxed()
         })
-    }
-}
-
-/// Moves all subscriptions, devices and watches to a core node that delivers every shard.
-fn resume_all_shards<G: GatewayHandle>(gateway: &Arc<G>, link: &Arc<CoreLink>, watermarks: &mut Watermarks) {
-    link.resume(&**gateway, gateway.change_core(&watermarks.delivered_indexes()), watermarks);
-    for (user, device) in gateway.devices() {
-        link.register_device(user, &device, None, gateway.credential(device.connection));
-    }
-    renew_watches(gateway, |_| Some(CoreNode::Remote(link.clone())));
-}
-
-/// Passes the placements that a core node reports to the sources, until the link ends.
-async fn follow_placement<G: GatewayHandle>(
-    link: &CoreLink,
-    live: LiveStream,
-    gateway: &Weak<G>,
-    sources: &Sources<G>,
-) -> StreamEnd {
-    let (mut placements, mut no_watermarks) = (link.watch_placement(), Watermarks::new([].into()));
-    let mut receiving = std::pin::pin!(link.receive_live_updates(live, gateway, &mut no_watermarks));
-    loop {
-        tokio::select! {
-            over = &mut receiving => return over,
-            Ok(()) = placements.changed() => {
-                placements.borrow_and_update().iter().for_each(|placement| sources.set_placement(placement.clone()));
-            }
-        }
     }
 }

@@ -1,14 +1,11 @@
-//! Access to a core node in another process. The gateway receives live deliveries from ("follows") one of several core
-//! nodes, and fails over to the next when that node is lost.
+//! Access to a core node in another process. The gateway sends its requests to ("follows") one of several core nodes,
+//! and fails over to the next when that node is lost or unwell.
 //!
 //! Invariants:
 //!
-//! - Live deliveries of all shards come from one core node for as long as that node stores them all. From then on they
-//!   come from [`Sources`], and the followed node only answers requests and reports the cluster's layout.
+//! - Live deliveries come from [`Sources`]. The followed node is the first choice for them if it stores every shard.
 //! - Sends go to each shard's leader ([`routes`]).
 //! - The configured addresses are only seeds. The gateway learns the other core nodes from the cluster.
-//! - After a failover, connections that were caught up resume from the last fully delivered log entry. All other
-//!   connections resubscribe with their sync cursors, so anything they missed is read from the log.
 //! - A request in flight is retried if that is harmless. Otherwise its caller learns that the outcome is unknown.
 //! - The gateway never uses a core node with a different history id (a different timeline of the data), because the
 //!   connections' sync cursors are valid only in the current history.
@@ -20,7 +17,7 @@ mod listings;
 mod routes;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -39,7 +36,7 @@ use tokio::time::Instant;
 use self::known_cores::KnownCores;
 use self::routes::Routes;
 use super::caller::Caller;
-use super::core::{Answer, Core, Positions, SubscribeError, is_presence_request, runs_where_device_is};
+use super::core::{Answer, Core, Positions, SubscribeError, runs_where_device_is};
 use super::handles::{ConnectionHandle, GatewayHandle};
 use super::link::{CoreAddress, CoreLink, Handshake, NoResponseReason, Sender, ShardRanges, handshake};
 use super::missed::Missed;
@@ -70,15 +67,13 @@ pub(crate) struct RemoteCore<G> {
     link: watch::Sender<Option<Arc<CoreLink>>>,
     routes: Arc<Routes>,
     followed: Mutex<UpstreamCoreNode>,
-    gateway: OnceLock<Weak<G>>,
-    /// Set once a followed core node did not store every shard.
-    sources: OnceLock<Arc<Sources<G>>>,
+    sources: Arc<Sources<G>>,
 }
 
-/// The core node that the gateway currently receives live deliveries from, for status output.
+/// The core node that the gateway currently follows, for status output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum UpstreamCoreNode {
-    /// The gateway receives live deliveries from the core node with this address and id.
+    /// The gateway follows the core node with this address and id.
     Core(SocketAddr, NodeId),
     /// The gateway is connected to no core node. Holds the error from the last connection attempt.
     Nobody(String),
@@ -111,19 +106,18 @@ impl<G: GatewayHandle> RemoteCore<G> {
             tls,
             listen,
             history: greeted.history,
+            sources: Sources::new(None, greeted.shards.len()),
             shards: greeted.shards,
             place_index: ArcSwapOption::from_pointee(greeted.has_place_index.then_some(greeted.ranges)),
             keys: Arc::new(ClusterKeys::new(&greeted.keys)),
             link,
             followed: Mutex::new(UpstreamCoreNode::Nobody("no core node has been tried yet".into())),
-            gateway: OnceLock::new(),
-            sources: OnceLock::new(),
         })
     }
 
     /// Starts receiving live deliveries from a core node and passing them to the gateway. Called once.
     pub(crate) fn deliver_to(self: &Arc<Self>, gateway: &Arc<G>) {
-        let _ = self.gateway.set(Arc::downgrade(gateway));
+        self.sources.deliver_to(gateway);
         tokio::spawn(follow::follow(self.clone(), Arc::downgrade(gateway)));
     }
 
@@ -132,7 +126,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
         self.keys.clone()
     }
 
-    /// The core node that the gateway currently receives live deliveries from.
+    /// The core node that the gateway currently follows.
     pub(crate) fn followed(&self) -> UpstreamCoreNode {
         self.followed.lock().clone()
     }
@@ -149,20 +143,24 @@ impl<G: GatewayHandle> RemoteCore<G> {
     }
 
     fn connection(&self, id: ConnectionId) -> Option<Arc<G::Connection>> {
-        self.gateway.get().and_then(Weak::upgrade)?.connection(id)
+        self.sources.gateway()?.connection(id)
     }
 
-    fn credential(&self, connection: ConnectionId) -> Bytes {
-        self.gateway.get().and_then(Weak::upgrade).map(|gateway| gateway.credential(connection)).unwrap_or_default()
+    /// Whether some replica delivers this shard to the gateway.
+    pub(crate) fn has_source(&self, shard: ShardId) -> bool {
+        self.sources.has_source(shard)
     }
 
-    /// Records an accepted presence request, which must be sent again after a failover to another core node.
-    fn remember_presence_request(&self, asker: Option<&G::Connection>, operation: Operation, body: &[u8]) {
-        if is_presence_request(operation)
-            && let Some((asker, gateway)) = asker.zip(self.gateway.get().and_then(Weak::upgrade))
-        {
-            asker.record_presence_request(operation, body, gateway.now());
-        }
+    /// Whether the core nodes are a cluster, so that another gateway may be better off than this one.
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.sources.placement().all_nodes().len() > 1
+    }
+
+    /// Completes the sentence "waiting for ..." if this gateway is a bad place for clients.
+    pub(crate) fn ailment(&self) -> Option<String> {
+        let Some(link) = self.current_link() else { return Some("a core node to answer".into()) };
+        let of_core = |reason| format!("a healthy core node to answer; node {} is waiting for {reason}", link.node());
+        link.ailment().map(of_core).or_else(|| self.sources.ailment())
     }
 
     async fn call_with_retry(
@@ -172,15 +170,14 @@ impl<G: GatewayHandle> RemoteCore<G> {
         operation: Operation,
         body: Bytes,
     ) -> Answer {
-        if let Some(sources) = self.sources.get().filter(|_| runs_where_device_is(caller.role, operation)) {
-            let answer = sources.answer_where_device_is(caller, asker, operation, body.clone()).await;
-            return answer.inspect(|_| self.remember_presence_request(asker, operation, &body));
+        if runs_where_device_is(caller.role, operation) {
+            return self.sources.answer_where_device_is(caller, asker, operation, body).await;
         }
         let deadline = Instant::now() + RETRY_TIME_LIMIT;
         while let Some(link) = self.wait_for_link(deadline).await {
             match link.call(caller, asker, operation, body.clone()).await {
                 Ok(Err(fault)) if fault.code == Code::Draining && Instant::now() < deadline => {}
-                Ok(answer) => return answer.inspect(|_| self.remember_presence_request(asker, operation, &body)),
+                Ok(answer) => return answer,
                 Err(NoResponseReason::Unsent) => {}
                 Err(NoResponseReason::Lost) if operation.about().effect != Effect::Once => {}
                 Err(unanswered) => return Err(unanswered.into()),
@@ -246,7 +243,7 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
     fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {
         match self.current_link() {
             Some(link) => {
-                let sender = Sender { user: sender, connection: origin, proof: self.credential(origin) };
+                let sender = Sender { user: sender, connection: origin, proof: self.sources.credential(origin) };
                 self.routes.send(&link, sender, messages, done);
             }
             None => done(vec![Err(NoResponseReason::Unsent.into()); messages.len()]),
@@ -254,54 +251,19 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
     }
 
     fn register_device(self: Arc<Self>, user: UserId, device: Arc<Device>) {
-        if let Some(sources) = self.sources.get() {
-            return sources.register_device(user, &device);
-        }
-        // If there is no link to a core node, nothing needs to be sent: all devices are registered when the gateway
-        // connects to the next core node.
-        if let Some(link) = self.current_link() {
-            link.register_device(user, &device, None, self.credential(device.connection));
-        }
+        self.sources.register_device(user, &device);
     }
 
     fn subscribe_to_all(&self, listener: Listener, user: UserId, cursors: Positions) -> BoxFuture<'_, Positions> {
-        async move {
-            if let Some(sources) = self.sources.get() {
-                return sources.subscribe_to_all(listener.connection, user, cursors).await;
-            }
-            let (Some(link), connection) = (self.current_link(), listener.connection) else { return Vec::new() };
-            link.subscribe_to_all(connection, user, cursors, self.credential(connection)).await.unwrap_or_default()
-        }
-        .boxed()
+        self.sources.subscribe_to_all(listener.connection, user, cursors).boxed()
     }
 
     fn subscribe(&self, shard: ShardId, subscription: Subscription) -> BoxFuture<'_, Result<Missed, SubscribeError>> {
-        async move {
-            let link = match self.sources.get() {
-                None => self.wait_for_link(Instant::now() + RETRY_TIME_LIMIT).await,
-                Some(_) => None,
-            };
-            // The gateway may have changed to sources during the wait.
-            match (self.sources.get(), link) {
-                (Some(sources), _) => sources.subscribe(shard, subscription).await,
-                (None, Some(link)) => {
-                    link.subscribe(shard, subscription, self.credential(subscription.connection)).await
-                }
-                (None, None) => Err(SubscribeError::Refused(NoResponseReason::Unsent.into())),
-            }
-        }
-        .boxed()
+        self.sources.subscribe(shard, subscription).boxed()
     }
 
     fn detach(&self, _: GatewayId, connection: ConnectionId, user: UserId, shards: &[ShardId]) {
-        if let Some(sources) = self.sources.get() {
-            return sources.detach(connection, user, shards);
-        }
-        // If there is no link to a core node, there is nothing to do: no core node holds a subscription for this
-        // connection.
-        if let Some(link) = self.current_link() {
-            link.detach(connection, user, &[]);
-        }
+        self.sources.detach(connection, user, shards);
     }
 
     fn release_sender_state(&self, connection: ConnectionId) {

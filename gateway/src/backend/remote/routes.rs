@@ -1,10 +1,9 @@
 //! Routing of a gateway's sends. A message goes directly to the core node that leads its shard, if that node is known
-//! and reachable. Otherwise it goes to the followed core node (the one that supplies live deliveries), which forwards
-//! it.
+//! and reachable. Otherwise it goes to the followed core node, which forwards it.
 //!
 //! Invariants:
 //!
-//! - Apart from the link for live deliveries, there is at most one link to each core node. It is opened on demand and
+//! - Apart from the followed link, there is at most one link for sends to each core node. It is opened on demand and
 //!   closed once that node leads no shard, so that no send waits for a node that has lost its leadership.
 //! - Conversations are routed in hash ranges. A range switches to another core node only when it has no message in
 //!   flight, or after [`REROUTE_AFTER`]. In the second case, later messages may overtake earlier ones. The later
@@ -79,7 +78,7 @@ struct RouteBatch {
 
 impl Routes {
     /// Creates a router for the cluster of the core nodes at `seeds`. It uses only nodes whose history id is `history`.
-    /// The fallback route is `followed`, the link that carries live deliveries.
+    /// The fallback route is `followed`.
     pub(super) fn new(
         seeds: Vec<CoreAddress>,
         tls: Option<PeerTls>,
@@ -149,8 +148,7 @@ impl Routes {
         parts
     }
 
-    /// Returns the direct link to the shard's leader. Until that link is open, returns the link used for live
-    /// deliveries instead.
+    /// Returns the direct link to the shard's leader. Until that link is open, returns the followed link.
     fn leader_link_or_fallback(
         self: &Arc<Self>,
         state: &mut RoutingState,
@@ -211,7 +209,7 @@ impl Routes {
         Err(why.unwrap_or_else(|| format!("no known address leads to node {node}: check that it sets core.listen")))
     }
 
-    /// Waits until the core node that supplies live deliveries reports that `node` leads no shard, or until the gateway
+    /// Waits until the followed core node reports that `node` leads no shard, or until the gateway
     /// is dropped.
     async fn wait_until_not_leader(&self, node: NodeId) {
         let leaders = || self.followed.borrow().as_ref().and_then(|followed| followed.leaders());

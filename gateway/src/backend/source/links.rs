@@ -20,7 +20,7 @@ use crate::backend::GatewayHandle;
 use crate::backend::link::{CoreLink, LinkTarget};
 
 /// Delay before connecting again to a node that was unreachable.
-const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// Connects to a node. The error is the reason why the node cannot be reached.
 pub(crate) type Dial = Arc<dyn Fn(NodeId) -> BoxFuture<'static, Result<LinkTarget, String>> + Send + Sync>;
@@ -88,7 +88,7 @@ async fn keep_link_open<G: GatewayHandle>(
         let before = std::mem::replace(&mut *state.lock(), LinkState::Unreachable);
         if !matches!(before, LinkState::Unreachable) {
             tracing::warn!(node = node.0, why, "cannot receive deliveries from a node; using other replicas");
-            sources.links_changed.notify_one();
+            sources.changed.notify_one();
         }
         tokio::time::sleep(RECONNECT_DELAY).await;
     }
@@ -105,7 +105,7 @@ async fn receive_over_new_link<G: GatewayHandle>(
     let (link, live) = CoreLink::open_for_sources(&target).await.map_err(|status| status.message().to_owned())?;
     let link = CloseOnDrop(link);
     *state.lock() = LinkState::Open(link.0.clone());
-    sources.links_changed.notify_one();
-    let end = link.0.receive_from_sources(live, &sources.gateway, &sources.gate).await;
+    sources.changed.notify_one();
+    let end = sources.receive(&link.0, live).await;
     Ok(format!("{end:?}"))
 }

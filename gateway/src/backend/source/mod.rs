@@ -1,5 +1,4 @@
-//! A gateway's sources: for each shard, the replica that answers subscriptions and sends live deliveries. A gateway
-//! uses them once its core node does not store every shard.
+//! A gateway's sources: for each shard, the replica that answers subscriptions and sends live deliveries.
 //!
 //! ```text
 //!   shard 0 ◀── this node's replica ─────────────── direct calls
@@ -12,6 +11,8 @@
 //! | `replica` | one source, in this process or behind a link |
 //! | `choice` | the rule for when to change a source, and to which node |
 //! | `switcher` | the task that opens sources and moves the connections to them |
+//! | `resume` | continues delivery at new sources, without new subscriptions |
+//! | `whole_node` | a core node that is too old to have sources |
 //! | `links` | the links to other nodes |
 //! | `presence` | devices and presence requests, which go to the source of the user's home shard |
 //!
@@ -27,10 +28,12 @@ mod choice;
 mod links;
 mod presence;
 mod replica;
+mod resume;
 mod switcher;
+mod whole_node;
 
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -38,13 +41,12 @@ use bytes::Bytes;
 use fanout::tail::{ShardSource, Subscription};
 use fanout::{Code, RequestError};
 use futures::future::join_all;
-use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
+use logstore::id::{ConnectionId, ShardId, UserId};
 use tokio::sync::Notify;
 
 pub(crate) use self::links::Dial;
-pub(crate) use self::presence::{CoreNode, renew_watches};
 use self::replica::{Replica, Source};
-use super::link::{CoreLink, Placement, ShardRanges, SourceGate};
+use super::link::{CoreLink, LiveStream, Placement, ShardRanges, SourceGate, SourceId, StreamEnd};
 use super::local::LocalCore;
 use super::{GatewayHandle, Missed, Positions, SubscribeError};
 
@@ -53,45 +55,89 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// The sources of a gateway of type `G`.
 pub(crate) struct Sources<G> {
-    gateway: Weak<G>,
+    gateway: OnceLock<Weak<G>>,
     /// The core in this process. `None` in a standalone gateway.
     local: Option<Arc<LocalCore>>,
-    ranges: ShardRanges,
+    ranges: ArcSwap<ShardRanges>,
     placement: ArcSwap<Placement>,
     /// Each shard's source, indexed by shard id.
     current: Box<[ArcSwapOption<Source>]>,
     /// Set while `current` may hold a new source at which the devices are not registered yet.
     is_switching: AtomicBool,
+    /// Set while the placement is about to change.
+    is_paused: AtomicBool,
+    last_epoch: AtomicU64,
     gate: Arc<SourceGate>,
-    /// Wakes the task that changes sources, because a link has opened or broken.
-    links_changed: Notify,
+    /// Wakes the task that changes sources, because a link has opened or broken, or the placement has changed.
+    changed: Notify,
 }
 
 impl<G: GatewayHandle> Sources<G> {
-    /// Creates the table without any source; [`Sources::maintain`] opens them. `delivered` holds, for each shard, the
-    /// watermark from which the gateway's connections can resume.
-    pub(crate) fn new(
-        gateway: Weak<G>,
-        local: Option<Arc<LocalCore>>,
-        ranges: ShardRanges,
-        placement: Placement,
-        delivered: &[Option<LogIndex>],
-    ) -> Arc<Sources<G>> {
+    /// Creates the table without any source; [`Sources::maintain`] opens them.
+    pub(crate) fn new(local: Option<Arc<LocalCore>>, shards: usize) -> Arc<Sources<G>> {
         Arc::new(Sources {
-            gateway,
+            gateway: OnceLock::new(),
             local,
-            ranges,
-            placement: ArcSwap::from_pointee(placement),
-            current: delivered.iter().map(|_| ArcSwapOption::empty()).collect(),
+            ranges: ArcSwap::default(),
+            placement: ArcSwap::default(),
+            current: std::iter::repeat_with(ArcSwapOption::empty).take(shards).collect(),
             is_switching: AtomicBool::new(false),
-            gate: Arc::new(SourceGate::new(delivered)),
-            links_changed: Notify::new(),
+            is_paused: AtomicBool::new(false),
+            last_epoch: AtomicU64::new(0),
+            gate: Arc::new(SourceGate::new(shards)),
+            changed: Notify::new(),
         })
     }
 
+    /// Sets the gateway that receives the deliveries. Called once.
+    pub(crate) fn deliver_to(&self, gateway: &Arc<G>) {
+        let _ = self.gateway.set(Arc::downgrade(gateway));
+    }
+
+    pub(crate) fn gateway(&self) -> Option<Arc<G>> {
+        self.gateway.get()?.upgrade()
+    }
+
+    fn weak_gateway(&self) -> Weak<G> {
+        self.gateway.get().cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn placement(&self) -> Arc<Placement> {
+        self.placement.load_full()
+    }
+
     /// Replaces the table of the shards' nodes. Sources follow it within about a second.
-    pub(crate) fn set_placement(&self, placement: Arc<Placement>) {
-        self.placement.store(placement);
+    pub(crate) fn set_placement(&self, placement: Placement) {
+        let was_paused = self.is_paused.load(Ordering::SeqCst);
+        if was_paused || **self.placement.load() != placement {
+            self.placement.store(Arc::new(placement));
+            self.is_paused.store(false, Ordering::SeqCst);
+            self.changed.notify_one();
+        }
+    }
+
+    /// Opens no source until the next placement is set, so that shards do not move twice.
+    pub(crate) fn pause(&self) {
+        self.is_paused.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn has_source(&self, shard: ShardId) -> bool {
+        self.source(shard).is_some()
+    }
+
+    /// Completes the sentence "waiting for ..." if most shards have no source.
+    pub(crate) fn ailment(&self) -> Option<String> {
+        let (lacking, all) = (self.current.iter().filter(|slot| slot.load().is_none()).count(), self.current.len());
+        (2 * lacking > all).then(|| format!("a replica to answer for {lacking} of {all} shards"))
+    }
+
+    /// Passes a link's updates to the gateway, until the link ends.
+    pub(crate) async fn receive(&self, link: &CoreLink, live: LiveStream) -> StreamEnd {
+        link.receive_from_sources(live, &self.weak_gateway(), &self.gate).await
+    }
+
+    fn next_id(&self, shard: ShardId) -> SourceId {
+        SourceId::new(self.last_epoch.fetch_add(1, Ordering::Relaxed) + 1, shard)
     }
 
     /// Implements [`super::Core::subscribe`].
@@ -140,13 +186,13 @@ impl<G: GatewayHandle> Sources<G> {
     }
 
     fn home_of(&self, user: UserId) -> ShardId {
-        // Every core node that reports a placement also reports the ranges.
-        self.ranges.home_shard_of(user).unwrap_or_default()
+        // The ranges are unknown only while one node delivers every shard.
+        self.ranges.load().home_shard_of(user).unwrap_or_default()
     }
 
     /// The proof of a connection's identity. It is empty on a node, which its peers trust.
-    fn credential(&self, connection: ConnectionId) -> Bytes {
-        self.gateway.upgrade().map(|gateway| gateway.credential(connection)).unwrap_or_default()
+    pub(crate) fn credential(&self, connection: ConnectionId) -> Bytes {
+        self.gateway().map(|gateway| gateway.credential(connection)).unwrap_or_default()
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //!
-//! - A gateway with sources registers a user's devices and watches at the source of the user's home shard. They can
+//! - A gateway registers a user's devices and watches at the source of the user's home shard. They can
 //!   therefore be found by asking that shard's nodes.
 //! - A request reaches that source after the registrations that the gateway made before it.
 //! - Each presence watch is renewed as the client would request it, so the core node checks permissions again.
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use super::{Sources, no_source_error};
 use crate::backend::link::{CoreLink, NoResponseReason};
 use crate::backend::local::LocalCore;
-use crate::backend::{Answer, Caller, ConnectionHandle, Core, GatewayHandle};
+use crate::backend::{Answer, Caller, ConnectionHandle, GatewayHandle, is_presence_request};
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
@@ -38,10 +38,10 @@ const RENEW_ATTEMPTS_MAX: usize = 50;
 /// Delay before a presence request is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a presence request waits for a source of the caller's home shard.
-const SOURCE_WAIT: Duration = Duration::from_secs(5);
+const SOURCE_WAIT: Duration = Duration::from_secs(10);
 
 /// The core node that holds a user's devices and watches.
-pub(crate) enum CoreNode {
+pub(super) enum CoreNode {
     Local(Arc<LocalCore>),
     Remote(Arc<CoreLink>),
 }
@@ -84,13 +84,20 @@ impl<G: GatewayHandle> Sources<G> {
                 let has_moved = self.source(home).is_none_or(|current| current.id != source.id);
                 match answer {
                     Ok(Err(fault)) if fault.code == Code::Draining => {}
-                    Ok(answer) if !has_moved => return answer,
+                    Ok(answer) if !has_moved => return answer.inspect(|_| self.remember(asker, operation, &body)),
                     _ => {}
                 }
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
         Err(no_source_error(home))
+    }
+
+    /// Records an accepted presence request, so that it can be repeated at the next source.
+    fn remember(&self, asker: Option<&G::Connection>, operation: Operation, body: &[u8]) {
+        if let Some((asker, gateway)) = asker.zip(self.gateway()).filter(|_| is_presence_request(operation)) {
+            asker.record_presence_request(operation, body, gateway.now());
+        }
     }
 
     /// Registers the devices and watches of the users whose home is among `shards`, which have new sources.
@@ -111,7 +118,7 @@ impl<G: GatewayHandle> Sources<G> {
 
 /// Starts registering the connections' presence watches again. `node_of` returns the node that now holds a user's
 /// devices, or `None` if that has not changed.
-pub(crate) fn renew_watches<G: GatewayHandle>(gateway: &Arc<G>, node_of: impl Fn(UserId) -> Option<CoreNode>) {
+fn renew_watches<G: GatewayHandle>(gateway: &Arc<G>, node_of: impl Fn(UserId) -> Option<CoreNode>) {
     let (now, mut renewals) = (gateway.now(), Vec::new());
     for connection in gateway.all_connections() {
         if let Some((watched, user)) = connection.watched(now).zip(connection.user())

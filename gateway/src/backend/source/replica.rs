@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use fanout::tail::{Delivery, Device, Hint, Resume, ShardSource, SourceHealth, TailSink};
+use fanout::tail::{Delivery, Device, Hint, ShardSource, SourceHealth, SourceOpener, TailSink};
 use logstore::id::{ConnectionId, LogIndex, NodeId, ShardId, UserId};
 use sequencer::CursorMoved;
 
 use super::presence::CoreNode;
-use crate::backend::link::{CoreLink, SourceGate, SourceId, Watermarks};
+use crate::backend::GatewayHandle;
+use crate::backend::link::{CoreLink, SourceGate, SourceId};
 use crate::backend::local::LocalCore;
-use crate::backend::{Core, GatewayHandle};
 
 /// A replica that has been asked to deliver its shard to this gateway.
 pub(super) struct Source {
@@ -31,8 +31,8 @@ pub(super) enum Replica {
 /// A source that was opened, but is not in use yet.
 pub(super) struct OpenedSource {
     pub(super) source: Arc<Source>,
-    /// The log index after which the source delivers entries.
-    pub(super) dispatched: LogIndex,
+    /// The log index after which the source delivers entries. `None` if it reports no watermarks.
+    pub(super) dispatched: Option<LogIndex>,
 }
 
 /// Passes a local replica's deliveries to the gateway, for as long as that replica is the shard's source.
@@ -46,17 +46,18 @@ impl Source {
     /// Opens a source at this node's replica. With `up_to`, the replica must be up to date as of that log index.
     pub(super) async fn open_local<G: GatewayHandle>(
         core: &Arc<LocalCore>,
+        opener: &SourceOpener,
         sink: LocalSink<G>,
         up_to: Option<LogIndex>,
     ) -> Option<OpenedSource> {
         let id = sink.id;
-        let replica = Arc::new(core.tails.open_source(id.shard(), Arc::new(sink))?);
+        let replica = Arc::new(opener.open(&core.tails, id.shard(), Arc::new(sink))?);
         if let Some(index) = up_to
             && !replica.is_up_to_date(index).await
         {
             return None;
         }
-        let (node, dispatched) = (core.about().node(), replica.dispatched());
+        let (node, dispatched) = (core.about().node(), Some(replica.dispatched()));
         Some(OpenedSource {
             source: Arc::new(Source { id, node, replica: Replica::Local(core.clone(), replica) }),
             dispatched,
@@ -71,7 +72,7 @@ impl Source {
     ) -> Option<OpenedSource> {
         // Create the source first, so that it is closed again if the node refuses or this future is dropped.
         let source = Arc::new(Source { id, node: link.node(), replica: Replica::Remote(link.clone()) });
-        Some(OpenedSource { source, dispatched: link.open_source(id, up_to).await? })
+        Some(OpenedSource { source, dispatched: Some(link.open_source(id, up_to).await?) })
     }
 
     pub(super) fn shard(&self) -> ShardId {
@@ -103,7 +104,7 @@ impl Source {
     pub(super) fn register_device(&self, user: UserId, device: &Device, proof: Bytes) {
         match &self.replica {
             Replica::Local(core, replica) => core.clone().register_device(user, replica.adopt_device(user, device)),
-            Replica::Remote(link) => link.register_device(user, device, Some(self.shard()), proof),
+            Replica::Remote(link) => link.register_device(user, device, self.shard(), proof),
         }
     }
 
@@ -123,54 +124,13 @@ impl Drop for Source {
     }
 }
 
-impl OpenedSource {
-    /// Starts the shard's watermark anew, and resumes delivery to connections that have everything up to `after`.
-    pub(super) fn resume<G: GatewayHandle>(
-        &self,
-        gateway: &Arc<G>,
-        gate: &Arc<SourceGate>,
-        connections: Vec<(ConnectionId, UserId)>,
-        after: Option<LogIndex>,
-    ) {
-        let (id, shard) = (self.source.id, self.source.shard());
-        let after = after.filter(|_| !connections.is_empty());
-        gate.pass(id, |watermark| {
-            *watermark = Watermarks::of_shard(shard, Some(after.unwrap_or(self.dispatched)));
-            let Some(after) = after else { return };
-            match &self.source.replica {
-                Replica::Remote(link) => link.resume(&**gateway, connections, watermark),
-                Replica::Local(_, replica) => {
-                    let parts: Vec<_> = connections.chunks(Resume::TOGETHER).map(<[_]>::to_vec).collect();
-                    watermark.begin_resuming_delivery(parts.len(), connections);
-                    for part in parts {
-                        let sink = LocalSink { id, gate: gate.clone(), gateway: Arc::downgrade(gateway) };
-                        tokio::spawn(sink.resume(replica.clone(), part, after));
-                    }
-                }
-            }
-        });
-    }
-}
-
 impl<G: GatewayHandle> LocalSink<G> {
-    async fn resume(self, replica: Arc<ShardSource>, connections: Vec<(ConnectionId, UserId)>, after: LogIndex) {
-        let upto = replica.resume(&connections, after).await;
-        let resumed = self.gate.pass(self.id, |watermark| watermark.confirm_resume(self.id.shard(), upto));
-        let Some(gateway) = self.gateway.upgrade() else { return };
-        // A connection that closed meanwhile may have been detached before it was resumed.
-        for (connection, user) in resumed.into_iter().flatten() {
-            if !gateway.has_connection(connection) {
-                replica.detach(connection, user);
-            }
-        }
-    }
-
     /// Calls `deliver` if this is the shard's current source, and then advances the watermark to `index`.
     fn pass(&self, index: LogIndex, deliver: impl FnOnce(&G)) {
         let Some(gateway) = self.gateway.upgrade() else { return };
         self.gate.pass(self.id, |watermark| {
             deliver(&gateway);
-            watermark.advance(self.id.shard(), index);
+            watermark.advance(index);
         });
     }
 }

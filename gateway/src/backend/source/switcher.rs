@@ -8,10 +8,10 @@
 //! - The new source is in place before connections are told to subscribe again, so none subscribes at the old one.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use fanout::tail::SourceHealth;
+use fanout::tail::{SourceHealth, SourceOpener};
 use futures::future::join_all;
 use logstore::id::{LogIndex, NodeId, ShardId};
 use tokio::time::{Instant, timeout};
@@ -21,27 +21,32 @@ use super::choice::{Change, choose};
 use super::links::{Dial, LinkState, Links};
 use super::replica::{LocalSink, OpenedSource, Source};
 use crate::backend::GatewayHandle;
-use crate::backend::link::SourceId;
+use crate::backend::link::{ShardRanges, Watermark};
 
 /// Interval between attempts to find a source for a shard that has none.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between attempts to replace sources that still deliver.
-const IMPROVE_INTERVAL: Duration = Duration::from_secs(1);
+const IMPROVE_INTERVAL: Duration = Duration::from_millis(500);
+/// The links to one node end at nearly the same time. Waiting for all of them keeps a shard from moving twice.
+const SETTLE_TIME: Duration = Duration::from_millis(10);
 /// How long a node may take to answer the request to open a source.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Switcher<G> {
     sources: Arc<Sources<G>>,
     links: Links<G>,
-    last_epoch: AtomicU64,
+    opener: SourceOpener,
 }
 
 impl<G: GatewayHandle> Sources<G> {
     /// Opens and changes sources, for as long as the gateway exists. Dropping the future closes the links and sources.
-    pub(crate) async fn maintain(self: Arc<Self>, dial: Dial) {
-        let switcher = Switcher { links: Links::new(self.clone(), dial), sources: self, last_epoch: AtomicU64::new(0) };
+    pub(crate) async fn maintain(self: Arc<Self>, ranges: ShardRanges, dial: Dial) {
+        self.ranges.store(Arc::new(ranges));
+        self.release();
+        let switcher =
+            Switcher { links: Links::new(self.clone(), dial), sources: self, opener: SourceOpener::default() };
         let mut next_improvement = Instant::now();
-        while switcher.sources.gateway.strong_count() > 0 {
+        while switcher.sources.gateway().is_some() {
             let improves = Instant::now() >= next_improvement;
             if improves {
                 next_improvement = Instant::now() + IMPROVE_INTERVAL;
@@ -50,8 +55,9 @@ impl<G: GatewayHandle> Sources<G> {
             }
             let attempts: Vec<_> =
                 switcher.plan(improves).into_iter().map(|(shard, change)| switcher.open_first(shard, change)).collect();
-            switcher.switch_to(join_all(attempts).await.into_iter().flatten().collect());
-            let _ = timeout(CHECK_INTERVAL, switcher.sources.links_changed.notified()).await;
+            switcher.sources.switch_to(join_all(attempts).await.into_iter().flatten().collect());
+            let _ = timeout(CHECK_INTERVAL, switcher.sources.changed.notified()).await;
+            tokio::time::sleep(SETTLE_TIME).await;
         }
     }
 }
@@ -60,13 +66,18 @@ impl<G: GatewayHandle> Switcher<G> {
     /// Drops the sources that have closed, and returns the changes to attempt. Sources that still deliver are
     /// considered only if `improves` is set.
     fn plan(&self, improves: bool) -> Vec<(ShardId, Change)> {
+        let is_paused = self.sources.is_paused.load(Ordering::SeqCst);
         let (placement, mut changes) = (self.sources.placement.load(), Vec::new());
         for (slot, shard) in self.sources.current.iter().zip((0..).map(ShardId)) {
             let current = slot.load_full().map(|source| (source.node, source.health()));
             if matches!(current, Some((_, SourceHealth::Closed))) {
                 slot.store(None);
             }
-            let change = choose(current, placement.nodes_of(shard));
+            // Without a watermark, because connections are still resuming, they would all have to subscribe again.
+            if matches!(current, Some((_, SourceHealth::Current))) && self.sources.gate.delivered(shard).is_none() {
+                continue;
+            }
+            let change = choose(current, placement.nodes_of(shard)).filter(|_| !is_paused);
             changes.extend(change.filter(|change| improves || change.is_required).map(|change| (shard, change)));
         }
         changes
@@ -77,7 +88,7 @@ impl<G: GatewayHandle> Switcher<G> {
     fn advance_local_watermarks(&self) {
         for source in self.sources.current.iter().filter_map(|slot| slot.load_full()) {
             if let Some(dispatched) = source.local().map(|replica| replica.dispatched()) {
-                self.sources.gate.pass(source.id, |watermark| watermark.advance(source.shard(), dispatched));
+                self.sources.gate.pass(source.id, |watermark| watermark.advance(dispatched));
             }
         }
     }
@@ -86,11 +97,11 @@ impl<G: GatewayHandle> Switcher<G> {
     async fn open_first(&self, shard: ShardId, Change { nodes, is_required }: Change) -> Option<OpenedSource> {
         let up_to = (!is_required).then(|| self.sources.gate.delivered(shard).unwrap_or(LogIndex(0)));
         for node in nodes {
-            let id = SourceId::new(self.last_epoch.fetch_add(1, Ordering::Relaxed) + 1, shard);
+            let id = self.sources.next_id(shard);
             let opened = match self.sources.local.as_ref().filter(|core| core.about().node() == node) {
                 Some(core) => {
-                    let sink = LocalSink { id, gate: self.sources.gate.clone(), gateway: self.sources.gateway.clone() };
-                    Source::open_local(core, sink, up_to).await
+                    let sink = LocalSink { id, gate: self.sources.gate.clone(), gateway: self.sources.weak_gateway() };
+                    Source::open_local(core, &self.opener, sink, up_to).await
                 }
                 None => match self.links.to(node) {
                     // Wait for the better node, so that the shard does not move twice.
@@ -107,24 +118,40 @@ impl<G: GatewayHandle> Switcher<G> {
         }
         None
     }
+}
 
+impl<G: GatewayHandle> Sources<G> {
     /// Moves the connections and devices of several shards to new sources, in one pass over the connections.
-    fn switch_to(&self, opened: Vec<OpenedSource>) {
-        let Some(gateway) = self.sources.gateway.upgrade().filter(|_| !opened.is_empty()) else { return };
-        let gate = &self.sources.gate;
-        let stopped_at: Vec<_> = opened.iter().map(|new| (new.source.shard(), gate.switch(new.source.id))).collect();
+    pub(super) fn switch_to(self: &Arc<Self>, opened: Vec<OpenedSource>) {
+        let Some(gateway) = self.gateway().filter(|_| !opened.is_empty()) else { return };
+        let stopped_at: Vec<_> = opened.iter().map(|new| (new.source.shard(), self.open_gate(new))).collect();
         gateway.flush_deliveries();
-        self.sources.is_switching.store(true, Ordering::SeqCst);
+        self.is_switching.store(true, Ordering::SeqCst);
         for OpenedSource { source, .. } in &opened {
             log_source_change(source.shard(), source.node);
-            self.sources.current[usize::from(source.shard().0)].store(Some(source.clone()));
+            self.current[usize::from(source.shard().0)].store(Some(source.clone()));
         }
-        let resuming = gateway.change_sources(&stopped_at, self.sources.local.is_none());
-        for ((new, connections), (_, after)) in opened.iter().zip(resuming).zip(&stopped_at) {
-            new.resume(&gateway, gate, connections, *after);
-        }
-        self.sources.move_devices(&gateway, stopped_at.into_iter().map(|(shard, _)| shard).collect());
-        self.sources.is_switching.store(false, Ordering::SeqCst);
+        let resuming = gateway.change_sources(&stopped_at, self.local.is_none());
+        let resumable = opened.iter().zip(&stopped_at).map(|(new, (_, after))| Some((&*new.source, (*after)?)));
+        self.resume(&gateway, &resumable.clone().flatten().collect::<Vec<_>>(), &resuming.on_all);
+        resumable
+            .zip(&resuming.by_shard)
+            .for_each(|(at, connections)| self.resume(&gateway, at.as_slice(), connections));
+        self.move_devices(&gateway, stopped_at.into_iter().map(|(shard, _)| shard).collect());
+        self.is_switching.store(false, Ordering::SeqCst);
+    }
+
+    /// Lets a new source's deliveries pass. Returns the log index from which it can resume those of the old one.
+    fn open_gate(&self, new: &OpenedSource) -> Option<LogIndex> {
+        let stopped_at = self.gate.switch(new.source.id);
+        self.gate.pass(new.source.id, |watermark| *watermark = Watermark::at(new.dispatched));
+        new.dispatched.and(stopped_at)
+    }
+}
+
+impl<G> Sources<G> {
+    fn release(&self) {
+        self.current.iter().for_each(|slot| slot.store(None));
     }
 }
 
@@ -136,6 +163,6 @@ fn log_source_change(shard: ShardId, node: NodeId) {
 /// Releases the sources, which would otherwise keep their replicas in memory for as long as the gateway exists.
 impl<G> Drop for Switcher<G> {
     fn drop(&mut self) {
-        self.sources.current.iter().for_each(|slot| slot.store(None));
+        self.sources.release();
     }
 }

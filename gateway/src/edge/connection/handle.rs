@@ -92,7 +92,7 @@ pub struct SharedState {
     /// How soon the connection's I/O task will be woken to write the queued output.
     due: WakeUrgency,
     closing: bool,
-    draining: bool,
+    pub(crate) draining: bool,
 }
 
 /// When to wake a connection's I/O task to write queued output. Greater values are more urgent.

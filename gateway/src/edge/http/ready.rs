@@ -1,6 +1,9 @@
-//! Readiness: a node is ready when every shard makes progress. This is checked by probing each shard, at
-//! most twice a second. In a cluster with a replica count, a node checks its own shards, and more than half of them must
-//! commit: it can still serve the users of all other shards, and no other node could serve those of a failed one.
+//! Readiness: whether this process is a good place for a client. Its shards are probed at most twice a second.
+//!
+//! - It becomes ready when they make progress: all of them, or more than half in a cluster with a replica count.
+//! - From then on, a shard that waits for another node does not count against it, because no process could serve that
+//!   shard better. One sick node would otherwise make all of them unready.
+//! - It is never ready while it has an ailment, such as being cut off (see `node::fitness`).
 //!
 //! A process that is not ready reports what it is waiting for, in the same words on `/readyz` and in its log (see
 //! `unready`).
@@ -24,7 +27,7 @@ pub(crate) type ProbeShardsFn = Arc<dyn Fn() -> BoxFuture<'static, Vec<ShardProb
 pub(crate) type WaitReasonFn = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// The result of probing one shard.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct ShardProbe {
     pub shard: u16,
     pub ready: bool,
@@ -35,6 +38,9 @@ pub(crate) struct ShardProbe {
     /// Descriptions of the shard's problems that do not stop it from committing log entries.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<String>,
+    /// Whether nothing in this process explains a failure of the probe.
+    #[serde(skip)]
+    pub is_fault_elsewhere: bool,
 }
 
 /// The body of `/readyz`.
@@ -56,6 +62,7 @@ const PHASE_DRAINED: u8 = 3;
 pub(crate) struct Readiness {
     phase: AtomicU8,
     needs_every_shard: AtomicBool,
+    ailment: parking_lot::Mutex<Option<String>>,
     last: Mutex<ProbeState>,
     waits: parking_lot::Mutex<WaitReasonFn>,
     /// Whether the last readiness probe passed. It is stored separately from `last`, because `last` stays locked while
@@ -67,6 +74,7 @@ pub(crate) struct Readiness {
 struct ProbeState {
     probes: Option<ProbeShardsFn>,
     otherwise: &'static str,
+    was_ready: bool,
     answer: Option<(Instant, Arc<ReadinessReport>)>,
 }
 
@@ -76,7 +84,14 @@ impl Readiness {
         let waits = parking_lot::Mutex::new(Box::new(|| None) as WaitReasonFn);
         let last_probe_passed = parking_lot::Mutex::new(None);
         let (phase, needs_every_shard) = (AtomicU8::new(PHASE_STARTING), AtomicBool::new(true));
-        Readiness { phase, needs_every_shard, last: Mutex::default(), waits, last_probe_passed }
+        Readiness {
+            phase,
+            needs_every_shard,
+            ailment: Default::default(),
+            last: Mutex::default(),
+            waits,
+            last_probe_passed,
+        }
     }
 
     /// Sets a fixed description of what the process is waiting for.
@@ -110,12 +125,21 @@ impl Readiness {
         };
         let is_serving = self.phase.load(Ordering::Acquire) == PHASE_SERVING;
         let lacks_shard = self.needs_every_shard.load(Ordering::Relaxed) && self.current_wait_reason().is_some();
-        let is_ready = passed && is_serving && !lacks_shard;
+        let is_ready = passed && is_serving && !lacks_shard && self.ailment().is_none();
         metrics::gauge!("skein_ready").set(f64::from(u8::from(is_ready)));
     }
 
     fn current_wait_reason(&self) -> Option<String> {
-        (self.waits.lock())()
+        (self.waits.lock())().or_else(|| self.ailment())
+    }
+
+    /// What the process waits for, if it is cut off or behind.
+    pub fn ailment(&self) -> Option<String> {
+        self.ailment.lock().clone()
+    }
+
+    pub fn set_ailment(&self, ailment: Option<String>) {
+        *self.ailment.lock() = ailment;
     }
 
     /// From now on, determines readiness by probing the shards. The argument `otherwise` is the state name to report
@@ -175,7 +199,11 @@ impl Readiness {
             None => Vec::new(),
         };
         let failed = shards.iter().filter(|shard| !shard.ready).count();
-        let ready = 2 * failed < shards.len() && (failed == 0 || !self.needs_every_shard.load(Ordering::Relaxed));
+        let is_excused = |shard: &&ShardProbe| last.was_ready && shard.is_fault_elsewhere;
+        let counted = shards.iter().filter(|shard| !shard.ready && !is_excused(shard)).count();
+        let passes = 2 * counted < shards.len() && (counted == 0 || !self.needs_every_shard.load(Ordering::Relaxed));
+        let ready = passes && self.ailment().is_none();
+        last.was_ready |= ready;
         *self.last_probe_passed.lock() = Some(ready);
         let state = match (ready, failed) {
             (true, 0) => "ready",
@@ -203,7 +231,7 @@ mod tests {
     use super::*;
 
     fn probe(shard: u16, ready: bool) -> ShardProbe {
-        ShardProbe { shard, ready, took_ms: None, reason: None, troubles: Vec::new() }
+        ShardProbe { shard, ready, ..ShardProbe::default() }
     }
 
     fn mock_probe_with_call_counter(asked: Arc<AtomicUsize>, shards: Vec<ShardProbe>) -> ProbeShardsFn {
@@ -260,6 +288,20 @@ mod tests {
             readiness.serve(mock_probe_with_call_counter(Arc::default(), shards.collect()), "no").await;
             let report = readiness.report().await;
             assert_eq!((report.ready, report.state), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_fault_elsewhere_delays_readiness_but_does_not_end_it() {
+        let (readiness, mut now) = (Readiness::starting(), Instant::now());
+        for (commits, ailment, state) in
+            [(false, None, "no"), (true, None, "ready"), (false, None, "degraded"), (true, Some("its peers"), "no")]
+        {
+            let shard = ShardProbe { is_fault_elsewhere: true, ..probe(0, commits) };
+            readiness.serve(mock_probe_with_call_counter(Arc::default(), vec![shard]), "no").await;
+            readiness.set_ailment(ailment.map(String::from));
+            now += CACHE_TTL;
+            assert_eq!(readiness.readiness_report_at(now).await.state, state);
         }
     }
 

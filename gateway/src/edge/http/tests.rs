@@ -80,7 +80,7 @@ async fn readiness_follows_the_shards_and_names_one_that_cannot_commit() {
     let server = start().await;
     let probes = |ready: bool| -> ProbeShardsFn {
         let reason = (!ready).then(|| "no answer".into());
-        let bad = ShardProbe { shard: 3, ready, took_ms: None, reason, troubles: Vec::new() };
+        let bad = ShardProbe { shard: 3, ready, reason, ..ShardProbe::default() };
         Arc::new(move || {
             let shards = vec![bad.clone()];
             async move { shards }.boxed()

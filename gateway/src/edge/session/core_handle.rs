@@ -4,14 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fanout::tail::{Delivery, Device, GatewayId, Hint, TailSink};
+use fanout::tail::{Delivery, Device, Hint, TailSink};
 use fanout::{Limits, RequestError};
 use logstore::id::{ConnectionId, LogIndex, ShardId, TimeMs, UserId};
 use sequencer::CursorMoved;
 
 use super::deliver::deliver_receipts;
 use super::gateway::Gateway;
-use crate::backend::{ConnectionHandle, EncodedEntry, GatewayHandle};
+use crate::backend::{ConnectionHandle, EncodedEntry, GatewayHandle, Resuming};
 use crate::edge::connection::feed::FollowUp;
 use crate::edge::connection::{Connection, SharedState};
 use crate::wire::convert;
@@ -20,10 +20,6 @@ use crate::wire::operation::Operation;
 
 impl GatewayHandle for Gateway {
     type Connection = Connection;
-
-    fn id(&self) -> GatewayId {
-        Gateway::id(self)
-    }
 
     fn limits(&self) -> &Limits {
         Gateway::limits(self)
@@ -59,42 +55,22 @@ impl GatewayHandle for Gateway {
         }
     }
 
-    fn change_core(&self, upto: &[Option<LogIndex>]) -> Vec<(ConnectionId, UserId)> {
-        let (mut go_on, nowhere) = (Vec::new(), vec![None; upto.len()]);
-        for connection in self.registry.all() {
-            // A connection can resume on the new core node only if it has a short proof that its token was verified.
-            // Resuming sends that node one credential per connection. For a million connections, the full tokens would
-            // be too large to send, but the proofs are small enough.
-            let upto = if connection.has_token_proof() { upto } else { &nowhere };
-            let follow = |shared: &mut SharedState| shared.feed.as_mut().map(|feed| feed.change_core(upto));
-            let Some((goes_on, then)) = connection.update(follow).flatten() else { continue };
-            self.run_follow_up(&connection, then);
-            go_on.extend(connection.identity().filter(|_| goes_on).map(|who| (connection.id(), who.user)));
-        }
-        go_on
-    }
-
-    fn change_sources(
-        &self,
-        stopped_at: &[(ShardId, Option<LogIndex>)],
-        needs_proof: bool,
-    ) -> Vec<Vec<(ConnectionId, UserId)>> {
+    fn change_sources(&self, stopped_at: &[(ShardId, Option<LogIndex>)], needs_proof: bool) -> Resuming {
         let slots: Vec<_> = stopped_at.iter().map(|(shard, _)| self.slot(convert::slot(*shard))).collect();
-        let mut resuming = vec![Vec::new(); stopped_at.len()];
+        let resumable = stopped_at.iter().filter(|(_, upto)| upto.is_some()).count();
+        let mut resuming = Resuming { on_all: Vec::new(), by_shard: vec![Vec::new(); stopped_at.len()] };
         for connection in self.registry.all() {
             let Some(who) = connection.identity() else { continue };
-            let (is_proved, mut then) = (!needs_proof || connection.has_token_proof(), FollowUp::Nothing);
-            connection.update(|shared| {
-                let Some(feed) = shared.feed.as_mut() else { return };
-                for ((slot, (_, upto)), resuming) in slots.iter().zip(stopped_at).zip(&mut resuming) {
-                    let Some(slot) = *slot else { continue };
-                    if is_proved && upto.is_some() && feed.is_live(slot) {
-                        resuming.push((connection.id(), who.user));
-                    } else {
-                        then = then.or(feed.reset(slot));
-                    }
-                }
-            });
+            // Resuming sends one credential per connection. Full tokens would be too large for that.
+            let is_proved = !needs_proof || connection.has_token_proof();
+            let shards = slots.iter().zip(stopped_at).map(|(slot, (_, upto))| (*slot, is_proved && upto.is_some()));
+            let change = |shared: &mut SharedState| shared.feed.as_mut().map(|feed| feed.change_sources(shards));
+            let Some((resumed, then)) = connection.update(change).flatten() else { continue };
+            if resumable > 0 && resumed.len() == resumable {
+                resuming.on_all.push((connection.id(), who.user));
+            } else {
+                resumed.into_iter().for_each(|at| resuming.by_shard[at].push((connection.id(), who.user)));
+            }
             self.run_follow_up(&connection, then);
         }
         resuming

@@ -30,6 +30,8 @@ use crate::wire::{convert, proto};
 
 /// When a node stops, its clients are told to spread their reconnects over a period of this length.
 const RECONNECT_WITHIN_MS: u64 = 2000;
+/// Devices that hear nothing here should leave sooner. They get this much time, or a millisecond each if they are many.
+const LEAVE_WITHIN_MS: u64 = 200;
 /// Maximum number of concurrent catch-ups, each of which can use several MiB. Thousands start together when a shard's
 /// delivery stream is reset or another gateway dies. They queue for a permit, so that live traffic does not wait behind
 /// them.
@@ -128,6 +130,21 @@ impl Gateway {
         self.ask_to_reconnect(|| users.clone(), "this node is drained", tokio::time::Instant::now() + limit).await;
     }
 
+    /// Asks the connections that receive deliveries to reconnect elsewhere. Closes each once its requests are answered,
+    /// or after `limit`.
+    pub(crate) async fn send_devices_away(&self, limit: Duration) {
+        let (mut devices, deadline) = (self.registry.all(), tokio::time::Instant::now() + limit);
+        devices
+            .retain(|connection| connection.update(|shared| shared.feed.is_some() && !shared.draining) == Some(true));
+        let within_ms = (devices.len() as u64).clamp(LEAVE_WITHIN_MS, RECONNECT_WITHIN_MS);
+        announce_drain(&devices, "this node is cut off from its cluster, or behind it", within_ms);
+        while !devices.is_empty() {
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+            let is_over = tokio::time::Instant::now() >= deadline;
+            devices.extract_if(.., |device| is_over || device.requests() == 0).for_each(|device| device.close(None));
+        }
+    }
+
     /// The connections of users, including those that have not signed in yet.
     pub(crate) fn user_connections(&self) -> Vec<Arc<Connection>> {
         let mut users = self.registry.all();
@@ -158,13 +175,7 @@ impl Gateway {
         reason: &str,
         deadline: tokio::time::Instant,
     ) {
-        for connection in connections() {
-            connection.drain(&proto::Drain {
-                reconnect_after_ms: rand::random_range(0..RECONNECT_WITHIN_MS),
-                alternatives: Vec::new(),
-                reason: reason.into(),
-            });
-        }
+        announce_drain(&connections(), reason, RECONNECT_WITHIN_MS);
         wait_until(deadline, || connections().iter().all(|connection| connection.requests() == 0)).await;
         self.flush_pending();
         connections().iter().for_each(|connection| connection.close(None));
@@ -173,6 +184,13 @@ impl Gateway {
     /// Current number of connections.
     pub fn connections(&self) -> usize {
         self.registry.len()
+    }
+}
+
+fn announce_drain(connections: &[Arc<Connection>], reason: &str, within_ms: u64) {
+    for connection in connections {
+        let reconnect_after_ms = rand::random_range(0..within_ms);
+        connection.drain(&proto::Drain { reconnect_after_ms, alternatives: Vec::new(), reason: reason.into() });
     }
 }
 

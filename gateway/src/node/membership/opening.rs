@@ -124,6 +124,7 @@ impl PreparedNode {
             Box::new(move |list: &PeerList| CachedPeers { list: list.clone(), has_joined }.write(&dir, cluster));
         options.joined = member.joined;
         options.new_address = peer_address::new_address(&self.config);
+        options.seeds = self.config.cluster.join.clone();
         options.common = keys::shared_keys_fingerprint(&self.config)?;
         options.move_bytes_per_second = self.config.cluster.move_bytes_per_second.0;
         options.zone = self.config.cluster.zone.clone();

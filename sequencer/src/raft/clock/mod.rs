@@ -74,7 +74,11 @@ impl ClusterClock {
 
     /// Whether the peer has answered recently.
     pub(crate) fn has_responded_recently(&self, peer: NodeId) -> bool {
-        self.peers.lock().last_response_at(peer).is_some_and(|at| Instant::runtime_now() - at <= PEER_DOWN_AFTER)
+        self.has_responded_within(peer, PEER_DOWN_AFTER)
+    }
+
+    pub(crate) fn has_responded_within(&self, peer: NodeId, limit: Duration) -> bool {
+        self.peers.lock().last_response_at(peer).is_some_and(|at| Instant::runtime_now() - at <= limit)
     }
 
     /// Whether the peer's clock has been sampled, and its offset is within the tolerated clock skew.

@@ -52,6 +52,9 @@ pub struct MemberOptions {
     pub joined: Option<u32>,
     /// The node's new address, if it differs from the address that its peers know.
     pub new_address: Option<String>,
+    /// Further addresses at which to announce `new_address`, in case the peers have moved too.
+    #[doc(hidden)]
+    pub seeds: Vec<String>,
     /// A fingerprint of the keys that sign tokens. A joining node must present the same fingerprint.
     pub common: String,
     /// Rate limit for sending segments to replicas that catch up, in bytes per second.
@@ -76,6 +79,7 @@ impl MemberOptions {
             store_peers: Box::new(|_| Ok(())),
             joined: None,
             new_address: None,
+            seeds: Vec::new(),
             common: String::new(),
             move_bytes_per_second: MOVE_BYTES_PER_SECOND,
             startup: Startup::default(),
@@ -121,6 +125,7 @@ async fn connect_and_open(
         store_peers,
         joined,
         new_address,
+        seeds,
         common,
         move_bytes_per_second,
         startup,
@@ -145,6 +150,7 @@ async fn connect_and_open(
     // to respond before it has replicas.
     let answering = RpcServer::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
     tonic.check_accepted_by_peers().await?;
+    tokio::spawn(crate::rpc::seeds::announce_at_seeds(us.clone(), seeds));
     tonic.start_peer_status_exchange(others.replicas.clone());
     let identity =
         MemberIdentity { cluster, replica: replica?, level, peers, new_address, common, zone, founding, rebuild_after };

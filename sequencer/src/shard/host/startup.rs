@@ -12,7 +12,9 @@ use parking_lot::Mutex;
 use crate::raft::clock::ClusterClock;
 use crate::raft::group::Group;
 use crate::rpc::ClusterNode;
+use crate::runtime::Instant;
 use crate::shard::Sequencer;
+use crate::shard::leadership::CONTACT_TIMEOUT;
 
 /// Maximum number of shards that are listed individually in a human-readable description.
 const SHARDS_LISTED_MAX: usize = 8;
@@ -92,7 +94,11 @@ impl Sequencer {
         let (this, shards) = (opener.options.node, self.local_replicas());
         let out_of_touch = shards.iter().filter(|shard| !shard.is_damaged() && !shard.is_current());
         let peers: Vec<_> = self.nodes().into_iter().filter(|peer| peer.node != this).collect();
-        let cause = |group| not_ready_cause_if_voters_unknown(group, &peers).unwrap_or(ShardNotReadyCause::NoMajority);
+        let cause = |group: &Group| {
+            let is_in_touch = Instant::runtime_now() - group.last_contact() < CONTACT_TIMEOUT;
+            let cause = if is_in_touch { ShardNotReadyCause::Behind } else { ShardNotReadyCause::NoMajority };
+            not_ready_cause_if_voters_unknown(group, &peers).unwrap_or(cause)
+        };
         let causes = out_of_touch.filter_map(|shard| Some((shard.id(), cause(shard.group.as_ref()?))));
         describe_wait(causes, &peers, &self.clock)
     }

@@ -103,6 +103,7 @@ impl Maintenance {
         let mut health = NodeHealth {
             is_disk_slow: disk.is_slow,
             is_disk_full: disk.is_full,
+            lacks_descriptors: self.journal.lacks_descriptors(),
             sync_time: disk.sync_time,
             is_scrubbing: scrub.is_requested || scrub.is_running,
             scrubbed_files: scrub.files,

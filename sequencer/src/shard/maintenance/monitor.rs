@@ -1,6 +1,7 @@
-//! The health monitor: detects a slow or full disk, and keeps the node from leading shards while that lasts.
+//! The health monitor: detects a slow or full disk, or a stalled replica, and keeps the node from leading shards while
+//! that lasts.
 //!
-//! Invariants: a node with a healthy disk does not query the other nodes' health. A node gives up its leaderships only
+//! Invariants: a node with a healthy disk does not query the other nodes' health. A disk costs its node the leaderships only
 //! while other nodes report healthier disks, so leadership does not move back and forth in a cluster whose disks are
 //! all slow or full.
 
@@ -51,6 +52,7 @@ impl DiskHealthMonitor {
             runtime::sleep(runtime::time_until_next_tick(CHECK_INTERVAL)).await;
             let Some(maintenance) = maintenance.upgrade().filter(|node| !node.is_stopping()) else { return };
             self.check(&maintenance).await;
+            self.replicas.avoid_leadership("a replica does not apply its log", self.has_stalled_voter());
             export_metrics(&maintenance.health());
         }
     }
@@ -72,7 +74,12 @@ impl DiskHealthMonitor {
         *maintenance.disk.lock() = now;
         self.replicas.avoid_leadership("the disk is slow", is_slow);
         self.replicas.avoid_leadership("the disk is full", is_full && peers.iter().any(|peer| !peer.is_disk_full));
-        log_disk_health_changes(maintenance.node.0, before, now);
+        log_disk_health_changes(maintenance, before, now);
+    }
+
+    fn has_stalled_voter(&self) -> bool {
+        let shards = self.probed.upgrade().map(|hosted| hosted.running_with_meta()).unwrap_or_default();
+        shards.iter().any(|shard| shard.group_with_peers().is_some_and(|group| group.is_stalled()))
     }
 
     /// Commits a no-op command in the background, to make this node and its peers sync their journals.
@@ -95,7 +102,8 @@ async fn peer_reports(maintenance: &Maintenance) -> Vec<NodeHealth> {
     reports.await.into_iter().flatten().flatten().collect()
 }
 
-fn log_disk_health_changes(node: u64, before: DiskHealth, now: DiskHealth) {
+fn log_disk_health_changes(maintenance: &Maintenance, before: DiskHealth, now: DiskHealth) {
+    let node = maintenance.node.0;
     let sync_time = now.sync_time.unwrap_or_default();
     match (before.is_slow, now.is_slow) {
         (false, true) => {
@@ -109,6 +117,9 @@ fn log_disk_health_changes(node: u64, before: DiskHealth, now: DiskHealth) {
         _ => {}
     }
     match (before.is_full, now.is_full) {
+        (false, true) if maintenance.journal.lacks_descriptors() => {
+            tracing::warn!(node, "this node has no file descriptor left; it leads shards only if no other node can")
+        }
         (false, true) => tracing::warn!(node, "this node's disk is full; it leads shards only if no other node can"),
         (true, false) => tracing::info!(node, "this node's disk has free space again"),
         _ => {}

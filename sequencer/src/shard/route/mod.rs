@@ -22,6 +22,7 @@
 //!   holds when a replica opens or closes on this node.
 //! - A shard that cannot be reached is an error that names the shard, never an empty result.
 
+mod ailment;
 mod builtin;
 mod directory;
 mod handle;

@@ -7,6 +7,7 @@ mod effects;
 mod hundred_nodes;
 mod membership;
 mod mixed_faults;
+mod obstacles;
 mod placement;
 mod placement_rules;
 mod replica_changes;

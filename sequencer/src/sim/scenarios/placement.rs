@@ -102,6 +102,23 @@ fn the_replicas_of_a_silent_node_are_rebuilt_and_it_deletes_them_when_it_returns
 }
 
 #[test]
+fn a_zone_whose_disks_are_all_lost_is_replaced_in_either_order() {
+    for order in [[3, 6], [6, 3]] {
+        for_seeds(1, "a_zone_whose_disks_are_all_lost", move || async move {
+            let mut operator = Operator::start_placed(Layout::placed(), 1, Faults::None).await;
+            operator.wait_until_settled().await;
+            order.iter().for_each(|node| operator.cluster.discard_machine(NodeId(*node)));
+            for node in order {
+                operator.begin_replacement(node).await;
+                operator.cluster.start_empty_machine(NodeId(node));
+                operator.wait_for_new_generation(node, 0).await;
+            }
+            operator.finish_placed().await
+        });
+    }
+}
+
+#[test]
 fn a_node_that_loses_its_journal_gets_new_replicas() {
     for_seeds(1, "a_node_that_loses_its_journal_gets", || async {
         let mut operator = Operator::start_placed(Layout::placed(), 1, Faults::None).await;

@@ -28,6 +28,7 @@
 //! | `schedule` | Which moves run now, and which nodes are silent |
 //! | `shard_plan` | The roles of a shard's replicas at each step of a move |
 //! | `report` | What each node holds, and what has yet to move |
+//! | `obstacle`, `redundancy` | What a change waits for, and what the cluster has lost or would lose |
 //!
 //! Everything here is a pure function. The tasks that call them and make the moves are in `sequencer`, under
 //! `shard/host/membership/`. The reasons are in
@@ -53,10 +54,14 @@ pub mod lifecycle;
 mod load;
 mod lookup;
 #[doc(hidden)]
+pub mod obstacle;
+#[doc(hidden)]
 pub mod placement;
 #[doc(hidden)]
 pub mod plants;
 mod progress;
+#[doc(hidden)]
+pub mod redundancy;
 mod refusal;
 mod report;
 #[doc(hidden)]

@@ -23,6 +23,12 @@ pub struct ChangeProgress {
     pub voters: Vec<NodeId>,
     /// The version of the cluster map that this progress report is based on.
     pub map_version: u64,
+    /// What the change waits for, and the command that ends the wait.
+    #[doc(hidden)]
+    pub obstacle: Option<String>,
+    /// The redundancy that the change costs. Set when it is accepted.
+    #[doc(hidden)]
+    pub warning: Option<String>,
 }
 
 /// A stage of a membership change.
@@ -77,7 +83,16 @@ impl ClusterMap {
         let shards_done = shards.saturating_sub(self.moves_in_progress() as u32);
         let mut voters: Vec<NodeId> = self.plan.voters.iter().map(|voter| voter.node()).collect();
         voters.sort_unstable();
-        Some(ChangeProgress { node, stage, shards_done, shards, voters, map_version: self.version })
+        Some(ChangeProgress {
+            node,
+            stage,
+            shards_done,
+            shards,
+            voters,
+            map_version: self.version,
+            obstacle: None,
+            warning: None,
+        })
     }
 
     fn stage(&self, node: NodeId, state: NodeState) -> ChangeStage {

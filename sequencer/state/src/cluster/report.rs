@@ -24,6 +24,9 @@ pub struct PlacementProgress {
     pub nodes: Vec<NodeShare>,
     /// The version of the cluster map that this summary is based on.
     pub map_version: u64,
+    /// What the moves wait for, and the command that ends the wait.
+    #[doc(hidden)]
+    pub obstacle: Option<String>,
 }
 
 /// One node's share of the shards.
@@ -85,6 +88,7 @@ impl PlacementProgress {
             leaders_to_move,
             nodes: nodes.into_values().collect(),
             map_version: map.version,
+            obstacle: None,
         }
     }
 }

@@ -24,6 +24,8 @@ pub enum PlacementChange {
     SetReplicaCount(u8),
     /// Moves one replica.
     Move { shard: ShardId, from: NodeId, to: NodeId },
+    /// Takes back the moves that have not finished.
+    CancelMoves,
 }
 
 /// Returns the cluster map after `change`, or the reason for refusing it.
@@ -35,6 +37,7 @@ pub fn decide(
 ) -> Result<ClusterMap, ChangeRefused> {
     let mut next = match change {
         PlacementChange::Move { shard, from, to } => return move_replica(map, shard, from, to, health),
+        PlacementChange::CancelMoves => return cancel_moves(map),
         PlacementChange::SetReplicaCount(count) if map.replica_count() != Some(count) => {
             with_replica_count(map, count, health)?
         }
@@ -79,6 +82,15 @@ pub(super) fn keep_replicas_on(map: &mut ClusterMap, node: NodeId) {
             newcomers.zip(kept).for_each(|(newcomer, holder)| *newcomer = holder);
         }
     }
+}
+
+fn cancel_moves(map: &ClusterMap) -> Result<ClusterMap, ChangeRefused> {
+    map.replica_count().ok_or(ChangeRefused::NoReplicaCount)?;
+    let mut next = map.clone();
+    // The replicas of nodes that are silent or leaving would be moved again at once.
+    let stays = |node: &NodeId| !map.is_silent(*node) && placement::node_ready_to_leave(map) != Some(*node);
+    map.nodes.iter().map(|record| record.node).filter(stays).for_each(|node| keep_replicas_on(&mut next, node));
+    Ok(next)
 }
 
 /// Checks that every shard keeps a responding majority while `node` gives up its replicas, and that the other nodes can

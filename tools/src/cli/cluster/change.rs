@@ -131,6 +131,10 @@ pub(super) struct ChangeRow {
     shards_done: u32,
     shards: u32,
     voters: Vec<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) waiting_for: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 impl Row for ChangeRow {
@@ -157,6 +161,8 @@ impl From<&NodeChange> for ChangeRow {
             shards_done: change.shards_done,
             shards: change.shards,
             voters: change.voters.iter().map(|node| node.0).collect(),
+            waiting_for: change.waiting_for.clone(),
+            warning: change.warning.clone(),
         }
     }
 }
@@ -165,12 +171,14 @@ impl From<&NodeChange> for ChangeRow {
 pub async fn run(request: Request, globals: &GlobalOptions, printer: &mut Printer) -> Outcome {
     let (connection, _) = connect(&request.target.admin, globals).await?;
     let accepted = request.start(&connection).await?;
+    accepted.warning.iter().for_each(|warning| eprintln!("skein: warning: {}", escape_controls(warning)));
     if request.target.dry_run {
         eprintln!("skein: dry run: the change would be accepted, and nothing was changed");
     } else if !request.target.wait && !accepted.is_finished {
         eprintln!("skein: the change has started; `skein cluster status` shows its progress");
     }
     if !request.target.wait {
+        ObstacleNotice::default().show(accepted.waiting_for.as_deref());
         return printer.one(&ChangeRow::from(&accepted));
     }
     let last = request.wait(connection, &accepted, globals).await?;
@@ -198,7 +206,7 @@ impl Request {
         globals: &GlobalOptions,
     ) -> Result<NodeChange, Failure> {
         let bar = Progress::begin("", accepted.shards.into());
-        let (mut answered, mut stage) = (Instant::now(), String::new());
+        let (mut answered, mut stage, mut notice) = (Instant::now(), String::new(), ObstacleNotice::default());
         loop {
             match connection.node_change(accepted.node).await {
                 // Keep polling, because the server that answered may not have applied the requested cluster change yet.
@@ -210,6 +218,7 @@ impl Request {
                         bar.announce(format!("node {}: {}", change.node, escape_controls(&change.stage)));
                         stage = change.stage;
                     }
+                    notice.show(change.waiting_for.as_deref());
                     bar.set(change.shards_done.into());
                 }
                 Err(error) if answered.elapsed() > OUTAGE_TIMEOUT => {
@@ -218,6 +227,19 @@ impl Request {
                 Err(_) => connection = connect(&self.target.admin, globals).await.map_or(connection, |(new, _)| new),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Tells the operator what a change waits for, once for each obstacle.
+#[derive(Default)]
+pub(super) struct ObstacleNotice(String);
+
+impl ObstacleNotice {
+    pub(super) fn show(&mut self, obstacle: Option<&str>) {
+        if let Some(obstacle) = obstacle.filter(|obstacle| *obstacle != self.0) {
+            eprintln!("skein: waiting for {}", escape_controls(obstacle));
+            obstacle.clone_into(&mut self.0);
         }
     }
 }

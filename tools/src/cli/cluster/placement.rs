@@ -9,7 +9,7 @@ use gateway::client::{Connection, NodeShare, PlacementAction, ShardPlacement};
 use logstore::id::{NodeId, ShardId};
 use serde::Serialize;
 
-use super::change::{OUTAGE_TIMEOUT, POLL_INTERVAL, retry_while_unavailable};
+use super::change::{OUTAGE_TIMEOUT, ObstacleNotice, POLL_INTERVAL, retry_while_unavailable};
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{GlobalOptions, Printer, Row};
@@ -26,9 +26,19 @@ pub struct ShowArgs {
     admin: AdminArgs,
 }
 
-/// Arguments of `skein cluster rebalance`. The other commands that move replicas take them too.
+/// Arguments of `skein cluster rebalance`.
 #[derive(ClapArgs)]
 pub struct RebalanceArgs {
+    /// Take back all moves that have not finished, also those of `skein cluster move`
+    #[arg(long)]
+    cancel: bool,
+    #[command(flatten)]
+    options: MoveOptions,
+}
+
+/// The arguments of all commands that move replicas.
+#[derive(ClapArgs)]
+struct MoveOptions {
     /// Show the plan, without changing anything
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
@@ -46,7 +56,7 @@ pub struct SetReplicasArgs {
     #[arg(value_name = "N")]
     replicas: u32,
     #[command(flatten)]
-    options: RebalanceArgs,
+    options: MoveOptions,
 }
 
 /// Arguments of `skein cluster move`.
@@ -62,18 +72,18 @@ pub struct MoveArgs {
     #[arg(long, value_name = "NODE")]
     to: u64,
     #[command(flatten)]
-    options: RebalanceArgs,
+    options: MoveOptions,
 }
 
 /// A change of the placement that was requested on the command line.
 pub struct Request {
     action: PlacementAction,
-    options: RebalanceArgs,
+    options: MoveOptions,
 }
 
 impl From<RebalanceArgs> for Request {
-    fn from(options: RebalanceArgs) -> Request {
-        Request { action: PlacementAction::Rebalance, options }
+    fn from(RebalanceArgs { cancel, options }: RebalanceArgs) -> Request {
+        Request { action: if cancel { PlacementAction::CancelMoves } else { PlacementAction::Rebalance }, options }
     }
 }
 
@@ -144,6 +154,9 @@ pub async fn show(args: ShowArgs, globals: &GlobalOptions, printer: &mut Printer
 pub async fn change(Request { action, options }: Request, globals: &GlobalOptions, printer: &mut Printer) -> Outcome {
     let (connection, _) = connect(&options.admin, globals).await?;
     let mut placement = retry_while_unavailable(|| connection.change_placement(action, options.dry_run)).await?;
+    if action == PlacementAction::SetReplicas(1) {
+        eprintln!("skein: warning: this leaves one copy of each shard: if a disk fails, its shards are lost");
+    }
     if options.dry_run {
         eprintln!("skein: dry run: nothing was changed");
     } else if options.wait {
@@ -165,10 +178,12 @@ async fn wait(
     let moves = placement.shards_moving;
     let bar = Progress::begin("moving shards", moves.into());
     let (mut answered, mut last_moving) = (Instant::now(), Instant::now());
+    let mut notice = ObstacleNotice::default();
     while placement.shards_moving > 0 || (placement.leaders_to_move > 0 && last_moving.elapsed() < LEADERS_TIMEOUT) {
         if placement.shards_moving > 0 {
             last_moving = Instant::now();
         }
+        notice.show(placement.waiting_for.as_deref());
         tokio::time::sleep(POLL_INTERVAL).await;
         match connection.placement().await {
             Ok(latest) => (placement, answered) = (latest, Instant::now()),
@@ -190,5 +205,6 @@ fn print(placement: &ShardPlacement, printer: &mut Printer) -> Outcome {
         "skein: shards: {shards}; replicas of each: {replicas}; shards to move: {shards_moving}; replicas to copy: \
          {replicas_to_copy}; leaders to move: {leaders_to_move}"
     );
+    ObstacleNotice::default().show(placement.waiting_for.as_deref());
     Ok(())
 }

@@ -8,10 +8,10 @@ use logstore::id::NodeId;
 use sequencer::Sequencer;
 use serde::Serialize;
 
-use super::change::{ChangeRow, POLL_INTERVAL};
+use super::change::{ChangeRow, ObstacleNotice, POLL_INTERVAL};
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
-use crate::common::output::{Format, GlobalOptions, Printer, Row};
+use crate::common::output::{Format, GlobalOptions, Printer, Row, escape_controls};
 
 /// Arguments of `skein cluster status`.
 #[derive(ClapArgs)]
@@ -219,21 +219,26 @@ struct ClusterStatus {
     changes: Vec<ChangeRow>,
     gateways: Vec<GatewayRow>,
     shards: Vec<ShardRow>,
+    /// The zones and nodes that do not answer.
+    losses: Vec<String>,
 }
 
 /// Requests the cluster status from one node, which collects it from the other nodes, and prints it.
 pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let mut overview = connection.cluster_overview().await?;
+    let mut notice = ObstacleNotice::default();
     while args.wait && !change_rows(&overview.nodes).is_empty() {
+        notice.show(change_rows(&overview.nodes).iter().find_map(|row| row.waiting_for.as_deref()));
         tokio::time::sleep(POLL_INTERVAL).await;
         // Open a new connection, because the administrator's token may expire before the membership change ends.
         overview = connect(&args.admin, globals).await?.0.cluster_overview().await?;
     }
-    let ClusterOverview { nodes: reports, gateways, replicas, placement, .. } = overview;
+    let ClusterOverview { nodes: reports, gateways, replicas, placement, losses, .. } = overview;
     let status = ClusterStatus {
         level: reports.iter().filter_map(|report| report.levels).map(|levels| levels.applied.0).max(),
         replicas,
+        losses,
         shards: shard_rows(&reports, &placement),
         changes: change_rows(&reports),
         nodes: reports.into_iter().map(node_row).collect(),
@@ -253,7 +258,10 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
         printer.list(&status.gateways)?;
         printer.line("")?;
     }
-    printer.list(&status.shards)
+    printer.list(&status.shards)?;
+    status.losses.iter().for_each(|loss| eprintln!("skein: warning: {}", escape_controls(loss)));
+    status.changes.iter().for_each(|row| notice.show(row.waiting_for.as_deref()));
+    Ok(())
 }
 
 fn node_row(report: NodeReport) -> NodeRow {

@@ -17,6 +17,7 @@ use crate::support::test_node::TestNode;
 pub struct Cluster {
     pub nodes: Vec<Process>,
     pub gateway: Process,
+    gateway_arguments: [String; 2],
     is_cut: watch::Sender<bool>,
     pub env: TestNode,
 }
@@ -30,6 +31,11 @@ pub struct Process {
 
 impl Cluster {
     pub async fn start() -> Cluster {
+        Cluster::start_with(false).await
+    }
+
+    /// With `has_other_cores`, the gateway may use any of the nodes.
+    pub async fn start_with(has_other_cores: bool) -> Cluster {
         let env = TestNode::unstarted(tempfile::tempdir().unwrap());
         let (peers, [core]) = (free_addresses::<3>(), free_addresses());
         let (plan, is_cut) = (ClusterFile::plan(4, &peers), watch::Sender::new(false));
@@ -48,6 +54,7 @@ impl Cluster {
                 "--set=journal.file_bytes=4MiB".to_owned(),
             ];
             settings.extend((node == 3).then(|| format!("--set=core.listen={core}")));
+            settings.extend((node != 3 && has_other_cores).then(|| "--set=core.listen=127.0.0.1:0".to_owned()));
             nodes.push(Process::spawn(&env, &name, &settings));
         }
         let roles = ["--roles=gateway".to_owned(), format!("--core={core}")];
@@ -55,7 +62,15 @@ impl Cluster {
         for process in nodes.iter().chain([&gateway]) {
             wait_for("a server to be ready", async || process.is_ready().await).await;
         }
-        Cluster { nodes, gateway, is_cut, env }
+        Cluster { nodes, gateway, gateway_arguments: roles, is_cut, env }
+    }
+
+    /// Restarts the gateway until it follows node 3. It chooses its node at random.
+    pub async fn make_gateway_follow_node_3(&mut self) {
+        while !self.gateway.request("GET /status", "", "").await.unwrap().contains("(node 3)") {
+            self.gateway = Process::spawn(&self.env, "gateway", &self.gateway_arguments);
+            wait_for("the gateway to be ready", async || self.gateway.is_ready().await).await;
+        }
     }
 
     /// Disconnects node 3 from the other nodes if `is_cut` is true, and otherwise reconnects it.
@@ -73,7 +88,7 @@ impl Process {
         Process { child: command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(), clients, http }
     }
 
-    async fn is_ready(&self) -> bool {
+    pub async fn is_ready(&self) -> bool {
         self.request("GET /readyz", "", "").await.is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
     }
 

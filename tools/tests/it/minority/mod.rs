@@ -2,6 +2,7 @@
 //! based on stale state.
 
 mod cluster;
+mod cut_off;
 mod own_writes;
 
 use std::collections::BTreeMap;
@@ -127,6 +128,24 @@ async fn catch_up(pushes: &mut Pushes) -> (Vec<SeqId>, Vec<proto::CursorStep>) {
     }
 }
 
+/// Catches up at one server, and returns there whenever it is sent away. Returns the seq_ids of all attempts.
+async fn catch_up_despite_drains(server: String, token: String, cursor: proto::Cursor) -> Vec<SeqId> {
+    let mut seqs = Vec::new();
+    loop {
+        let (connection, mut pushes) = Connection::connect(&server, client_options()).await.unwrap();
+        let (token, cursor) = (token.clone(), Some(cursor.clone()));
+        connection.hello(Greeting { token, cursor, attach: true, bodies: true, ..Greeting::default() }).await.unwrap();
+        loop {
+            match within_timeout("a push", pushes.next()).await.unwrap() {
+                Push::Deliver { records, .. } => seqs.extend(records.iter().map(|record| record.seq_id)),
+                Push::CaughtUp { all: true, .. } => return seqs,
+                Push::Drain { .. } => break,
+                _ => {}
+            }
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_replica_never_permanently_refuses_what_the_cluster_would_accept() {
     let cluster = Cluster::start().await;
@@ -146,7 +165,7 @@ async fn a_lagging_replica_never_permanently_refuses_what_the_cluster_would_acce
     let (_device, mut pushes, mut known) = attach(current, &token, None).await;
     known.steps = catch_up(&mut pushes).await.1;
 
-    let (_device, mut pushes, _) = attach(lagging, &token, Some(known)).await;
+    let resumed = tokio::spawn(catch_up_despite_drains(lagging.clients.clone(), token.clone(), known));
     let upload = json!({"conversation": new, "type": "image/png", "size": 1, "sha256": format!("{}=", "A".repeat(43))});
     let requests = [
         (Operation::Read, cursor(&old, 2)),
@@ -170,7 +189,7 @@ async fn a_lagging_replica_never_permanently_refuses_what_the_cluster_would_acce
     };
     let (answers, ()) = tokio::join!(biased; answers, reconnect);
     assert!(answers.iter().all(Result::is_ok), "{answers:#?}");
-    let (seqs, _) = catch_up(&mut pushes).await;
+    let seqs = resumed.await.unwrap();
     assert!(!seqs.contains(&SeqId(2)), "a cursor that was only ahead of this replica was dropped: {seqs:?}");
 
     let ahead = clients[1].call_with_retries(Operation::Read, &cursor(&old, 99)).await.unwrap_err();

@@ -137,6 +137,8 @@ pub struct ClusterOverview {
     pub replicas: Option<u32>,
     /// The nodes of every shard, whether or not they answer. Empty if every node has every shard.
     pub placement: Vec<ShardNodes>,
+    /// The zones and nodes that do not answer, as text for operators.
+    pub losses: Vec<String>,
 }
 
 /// The nodes on which the cluster map places a shard.
@@ -199,6 +201,7 @@ impl Connection {
             gateways: report.gateways.into_iter().map(GatewayReport::from).collect(),
             replicas: Some(report.replicas).filter(|count| *count > 0),
             placement: try_convert_all(report.placement)?,
+            losses: report.losses,
         })
     }
 

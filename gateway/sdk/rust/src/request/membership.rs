@@ -56,6 +56,10 @@ pub struct NodeChange {
     /// The version of the cluster map that this report is based on. Of two reports, the one with the higher version is
     /// newer.
     pub map_version: u64,
+    /// What keeps the change from finishing, and the command that ends the wait.
+    pub waiting_for: Option<String>,
+    /// The redundancy that the change costs. Only the reply that accepts the change has it.
+    pub warning: Option<String>,
 }
 
 impl From<proto::NodeChange> for NodeChange {
@@ -70,6 +74,8 @@ impl From<proto::NodeChange> for NodeChange {
             voters: change.voters.into_iter().map(NodeId).collect(),
             generation: change.generation,
             map_version: change.map_version,
+            waiting_for: Some(change.waiting_for).filter(|text| !text.is_empty()),
+            warning: Some(change.warning).filter(|text| !text.is_empty()),
         }
     }
 }

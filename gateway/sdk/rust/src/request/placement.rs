@@ -23,6 +23,8 @@ pub enum PlacementAction {
         /// The node that gets a replica.
         to: NodeId,
     },
+    /// Takes back the moves that have not finished.
+    CancelMoves,
 }
 
 /// Where a cluster's shards are, and how far they are from where they should be.
@@ -43,6 +45,8 @@ pub struct ShardPlacement {
     pub nodes: Vec<NodeShare>,
     /// The version of the cluster map that this report is based on.
     pub map_version: u64,
+    /// What keeps the moves from finishing, and the command that ends the wait.
+    pub waiting_for: Option<String>,
 }
 
 /// One node's share of the shards.
@@ -77,6 +81,7 @@ impl From<proto::ShardPlacement> for ShardPlacement {
             leaders_to_move: placement.leaders_to_move,
             nodes: placement.nodes.into_iter().map(NodeShare::from).collect(),
             map_version: placement.map_version,
+            waiting_for: Some(placement.waiting_for).filter(|text| !text.is_empty()),
         }
     }
 }
@@ -104,8 +109,12 @@ impl Connection {
                 self.call(Operation::SetReplicas, &proto::SetReplicas { replicas, dry_run }).await?
             }
             PlacementAction::Rebalance => self.call(Operation::Rebalance, &proto::Rebalance { dry_run }).await?,
+            PlacementAction::CancelMoves => {
+                self.call(Operation::MoveReplica, &proto::MoveReplica { dry_run, cancel: true, ..Default::default() })
+                    .await?
+            }
             PlacementAction::Move { shard, from, to } => {
-                let body = proto::MoveReplica { shard: shard.0.into(), from: from.0, to: to.0, dry_run };
+                let body = proto::MoveReplica { shard: shard.0.into(), from: from.0, to: to.0, dry_run, cancel: false };
                 self.call(Operation::MoveReplica, &body).await?
             }
         };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use fanout::{Code, RequestError};
 use futures::FutureExt;
 use logstore::id::NodeId;
-use sequencer::cluster::{Change, ChangeProgress, ChangeRefused, ChangeStage, ClusterMap};
+use sequencer::cluster::{Change, ChangeProgress, ChangeRefused, ChangeStage, ClusterHealth, ClusterMap, obstacle};
 use sequencer::{Level, Sequencer};
 
 use super::media_heir;
@@ -50,8 +50,12 @@ pub(crate) async fn cancel(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 
 pub(crate) async fn progress(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let node = NodeId(parse::<proto::GetNodeChange>(body)?.node);
-    let map = core.sequencer().cluster_map().ok_or_else(|| refusal(missing_cluster_map_refusal(core.sequencer())))?;
-    let report = describe_node(core, &map, node).ok_or_else(|| refusal(ChangeRefused::UnknownNode(node)))?;
+    let (map, health) = core
+        .sequencer()
+        .cluster_health()
+        .await
+        .ok_or_else(|| refusal(missing_cluster_map_refusal(core.sequencer())))?;
+    let report = describe_node(core, &map, &health, node).ok_or_else(|| refusal(ChangeRefused::UnknownNode(node)))?;
     Ok(encode(&report))
 }
 
@@ -59,13 +63,15 @@ pub(crate) async fn progress(core: &LocalCore, _: Caller, body: Bytes) -> Answer
 pub(in crate::backend::handlers) fn describe_node(
     core: &LocalCore,
     map: &ClusterMap,
+    health: &ClusterHealth,
     node: NodeId,
 ) -> Option<proto::NodeChange> {
     let mut progress = map.progress(node)?;
+    progress.obstacle = obstacle::of_node(map, node, health);
     // A removed node receives no further updates of the cluster map, so its own copy never shows the removal. It learns
     // of the removal from its peers instead.
     if node == core.about().node() && core.sequencer().until_removed().now_or_never().is_some() {
-        (progress.stage, progress.shards_done) = (ChangeStage::Removed, progress.shards);
+        (progress.stage, progress.shards_done, progress.obstacle) = (ChangeStage::Removed, progress.shards, None);
     }
     Some(encode_progress(&progress, Some(map)))
 }
@@ -90,6 +96,8 @@ fn encode_progress(progress: &ChangeProgress, map: Option<&ClusterMap>) -> proto
         voters: progress.voters.iter().map(|node| node.0).collect(),
         generation: record.map_or(0, |record| record.generation),
         map_version: progress.map_version,
+        waiting_for: progress.obstacle.clone().unwrap_or_default(),
+        warning: progress.warning.clone().unwrap_or_default(),
     }
 }
 

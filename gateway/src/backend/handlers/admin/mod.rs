@@ -113,7 +113,8 @@ pub(super) async fn probe(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
         shards.iter().zip(infos).filter_map(|(shard, info)| convert::shard_troubles(shard.id(), info.troubles));
     let troubles = troubles.collect();
     let lone = shards.first().ok_or_else(|| RequestError::new(Code::Internal, "this node has no shards"))?;
-    let (durable_us, health) = (measure_commit_latency(lone).await?, convert::node_health(&sequencer.health()));
+    let (durable_us, mut health) = (measure_commit_latency(lone).await?, convert::node_health(&sequencer.health()));
+    health.problems.extend(sequencer.losses().await);
     Ok(encode(&proto::ProbeReply { took_us, durable_us, troubles, health: Some(health) }))
 }
 

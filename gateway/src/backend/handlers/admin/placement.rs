@@ -44,7 +44,10 @@ pub(crate) async fn rebalance(core: &LocalCore, _: Caller, body: Bytes) -> Answe
 }
 
 pub(crate) async fn move_replica(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let proto::MoveReplica { shard, from, to, dry_run } = parse(body)?;
+    let proto::MoveReplica { shard, from, to, dry_run, cancel } = parse(body)?;
+    if cancel {
+        return answer(core.sequencer().cancel_moves(dry_run).await);
+    }
     let unknown = || RequestError::new(Code::BadField, format!("the cluster has no shard {shard}"));
     let shard = u16::try_from(shard).map_err(|_| unknown())?;
     answer(core.sequencer().move_replica(ShardId(shard), NodeId(from), NodeId(to), dry_run).await)
@@ -65,6 +68,7 @@ fn answer(result: Result<PlacementProgress, ChangeRefused>) -> Answer {
         leaders_to_move: progress.leaders_to_move,
         nodes: progress.nodes.into_iter().map(encode_share).collect(),
         map_version: progress.map_version,
+        waiting_for: progress.obstacle.unwrap_or_default(),
     }))
 }
 

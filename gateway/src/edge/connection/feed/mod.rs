@@ -315,15 +315,18 @@ impl Feed {
         self.slots.iter().map(|shard| self.shards[shard.slot()]).collect()
     }
 
-    /// Handles a failover to another core node. `upto` gives, for each shard, the log index from which the new node can
-    /// resume delivery, or `None` if it cannot. The connection resumes only if it was receiving live deliveries on
-    /// every shard that can be resumed. Otherwise it resubscribes. Returns whether it resumes.
-    pub fn change_core(&mut self, upto: &[Option<LogIndex>]) -> (bool, FollowUp) {
-        let resumable = || self.slots.iter().filter(|shard| upto[shard.slot()].is_some());
-        let goes_on = resumable().next().is_some() && resumable().all(ShardFeedState::is_live);
-        let slots = self.slots.iter().map(ShardFeedState::slot);
-        let announced: Vec<usize> = slots.filter(|&slot| !goes_on || upto[slot].is_none()).collect();
-        (goes_on, announced.into_iter().map(|slot| self.reset(slot)).fold(FollowUp::Nothing, FollowUp::or))
+    /// Handles new sources for `shards`, each given by its slot and whether its source can resume delivery. Returns the
+    /// positions in `shards` on which the connection resumes, because it was caught up. It resubscribes to the others.
+    pub fn change_sources(&mut self, shards: impl Iterator<Item = (Option<usize>, bool)>) -> (Vec<usize>, FollowUp) {
+        let (mut resumed, mut then) = (Vec::new(), FollowUp::Nothing);
+        for (at, (slot, can_resume)) in shards.enumerate() {
+            match slot {
+                Some(slot) if can_resume && self.is_live(slot) => resumed.push(at),
+                Some(slot) => then = then.or(self.reset(slot)),
+                None => {}
+            }
+        }
+        (resumed, then)
     }
 
     /// Called when the output queue has shrunk to `queued` bytes, which may let a lagging client start catching up.

@@ -14,6 +14,8 @@
 //!   unchanged membership. A step that is decided later is based on the reported plan or a newer one.
 //! - A learner becomes a voter only when it has caught up, and the voters change only if a majority of the new set
 //!   responds. A change therefore does not stall a shard that was serving.
+//! - The meta shard does not wait for a new voter that is down, if it has enough others. It promotes that one later.
+//!   Otherwise a node that is down would hold up every change of the other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,13 +31,15 @@ use crate::cluster::{ClusterMap, ReplicaRole, placement};
 use crate::raft::change::{MembershipChangeError, MembershipView};
 use crate::raft::group::Group;
 use crate::raft::moves::{MembershipStep, next_move, next_move_of_shard};
-use crate::row::ShardPlan;
+use crate::row::{Plan, ShardPlan};
 use crate::runtime::Instant;
 use crate::shard::Shard;
 use crate::{Command, MapStep, runtime};
 
 /// How long a leaving replica may stay a learner while its readers move to other replicas.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The fewest voters with which the meta shard goes on without one that is planned.
+const META_VOTERS_MIN: usize = 3;
 
 impl Membership {
     /// Keeps the Raft members and the leader of `shard` consistent with the cluster map. Runs forever.
@@ -61,7 +65,7 @@ impl Membership {
     async fn run_membership_change_loop(&self, group: &Group, meta: &Shard) {
         let mut leavers = Leavers::default();
         loop {
-            self.wait_for_cluster_map(|map| map.is_pending(group.shard())).await;
+            self.wait_for_cluster_map(|map| map.is_pending(group.shard()) || lacks_meta_voter(group, map)).await;
             match take_membership_change_step(group, meta, &mut leavers).await {
                 Ok(true) => continue,
                 Ok(false) => {}
@@ -116,7 +120,7 @@ async fn take_membership_change_step(
             let released = leavers.released(group, plan).await;
             next_move_of_shard(plan, &view, group.replica(), &released)
         }
-        None => next_move(&map.plan, group.shard(), &view, group.replica()),
+        None => next_move(&attainable_plan(group, &map.plan, &view).await, group.shard(), &view, group.replica()),
     };
     match &step {
         MembershipStep::RemoveLearners(learners) => group.remove_learners(&view, learners.clone()).await?,
@@ -126,6 +130,7 @@ async fn take_membership_change_step(
             group.set_voters(&view, voters.clone()).await?;
         }
         MembershipStep::SetVoters(_) | MembershipStep::Wait => return Ok(false),
+        MembershipStep::Report if !map.is_pending(group.shard()) => return Ok(false),
         MembershipStep::Report => {
             group.recommit_current_membership(&view).await?;
             report_plan_reached(meta, &map, group.shard(), &view).await;
@@ -134,6 +139,25 @@ async fn take_membership_change_step(
     }
     tracing::debug!(shard = group.shard().0, ?step, "changed the members of a shard's Raft group");
     Ok(true)
+}
+
+fn lacks_meta_voter(group: &Group, map: &ClusterMap) -> bool {
+    let is_short = |view: MembershipView| {
+        view.is_joint() || !view.is_committed || view.voters().len() < map.plan.meta_voters.len()
+    };
+    group.shard() == ShardId::META && is_short(group.membership())
+}
+
+/// The plan without those new voters of the meta shard that do not answer, if enough voters remain.
+async fn attainable_plan(group: &Group, plan: &Plan, view: &MembershipView) -> Plan {
+    let mut attainable = plan.clone();
+    for &voter in plan.meta_voters.iter().filter(|_| group.shard() == ShardId::META) {
+        let is_new = !view.is_voter(voter) && voter != group.replica();
+        if is_new && group.query_applied_index(voter).await.is_none() {
+            attainable.meta_voters.retain(|other| *other != voter);
+        }
+    }
+    if attainable.meta_voters.len() >= META_VOTERS_MIN { attainable } else { plan.clone() }
 }
 
 /// Reports that the membership `view` of a shard matches its plan in `map`. If the report fails, the shard stays pending,

@@ -15,7 +15,7 @@ use super::requests::{update_map, update_map_infallible};
 use super::{Membership, RETRY_DELAY};
 use crate::Level;
 use crate::cluster::targets::{self, PlacementChange};
-use crate::cluster::{ChangeRefused, ClusterHealth, ClusterLoad, ClusterMap, PlacementProgress, schedule};
+use crate::cluster::{ChangeRefused, ClusterHealth, ClusterLoad, ClusterMap, PlacementProgress, obstacle, schedule};
 use crate::runtime::{self, Instant};
 use crate::shard::{Sequencer, Shard};
 
@@ -65,11 +65,18 @@ impl Sequencer {
         self.change_placement(PlacementChange::Move { shard, from, to }, dry_run).await
     }
 
+    /// Takes back the moves that have not finished, or with `dry_run` only plans that.
+    #[doc(hidden)]
+    pub async fn cancel_moves(&self, dry_run: bool) -> Result<PlacementProgress, ChangeRefused> {
+        self.change_placement(PlacementChange::CancelMoves, dry_run).await
+    }
+
     /// What each node holds and leads, and what has yet to move, from a linearizable read of the cluster map.
     pub async fn placement_progress(&self) -> Result<PlacementProgress, ChangeRefused> {
         let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
         let map = current_map(membership.meta_shard_for_changes().await?).await.ok_or(ChangeRefused::Unavailable)?;
-        Ok(PlacementProgress::of(&map, &membership.measure_load(&map).await))
+        let (health, load) = join(membership.check_health(&map), membership.measure_load(&map)).await;
+        Ok(progress_of(&map, &health, &load))
     }
 
     async fn change_placement(
@@ -139,19 +146,25 @@ impl Membership {
         for _ in 0..DECISION_ATTEMPTS_MAX {
             let before = current_map(meta).await.ok_or(ChangeRefused::Unavailable)?;
             let (health, load) = join(self.check_health(&before), self.measure_load(&before)).await;
-            let (map, measured) = (before.clone(), load.clone());
-            let decided = runtime::blocking(move || targets::decide(&map, change, &health, &measured)).await;
+            let (map, checked, measured) = (before.clone(), health.clone(), load.clone());
+            let decided = runtime::blocking(move || targets::decide(&map, change, &checked, &measured)).await;
             let after = decided.map_err(|_| ChangeRefused::Unavailable)??;
             if dry_run {
-                return Ok(PlacementProgress::of(&after, &load));
+                return Ok(progress_of(&after, &health, &load));
             }
             let stored = update_map(meta, |current| targets::carry_over(&before, &after, current).ok_or(())).await;
             if let Ok(stored) = stored.ok_or(ChangeRefused::Unavailable)? {
-                return Ok(PlacementProgress::of(&stored, &load));
+                return Ok(progress_of(&stored, &health, &load));
             }
         }
         Err(ChangeRefused::Unavailable)
     }
+}
+
+fn progress_of(map: &ClusterMap, health: &ClusterHealth, load: &ClusterLoad) -> PlacementProgress {
+    let mut progress = PlacementProgress::of(map, load);
+    progress.obstacle = obstacle::of_moves(map, health);
+    progress
 }
 
 impl Observations {

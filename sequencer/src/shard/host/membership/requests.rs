@@ -11,7 +11,9 @@ use logstore::id::NodeId;
 
 use super::Membership;
 use super::meta::{current_map, peer_list};
-use crate::cluster::{Change, ChangeProgress, ChangeRefused, ClusterHealth, ClusterMap, admission, change};
+use crate::cluster::{
+    Change, ChangeProgress, ChangeRefused, ClusterHealth, ClusterMap, admission, change, obstacle, redundancy,
+};
 use crate::rpc::{Admission, JoinCall, JoinError};
 use crate::shard::{Sequencer, Shard};
 use crate::{Command, Level, MapStep, NodeHealth, Outcome, PeerList, runtime};
@@ -37,7 +39,29 @@ impl Sequencer {
             true => decide(&before)?,
             false => update_map(meta, decide).await.ok_or(ChangeRefused::Unavailable)??,
         };
-        after.progress(change.node()).ok_or(ChangeRefused::UnknownNode(change.node()))
+        let mut progress = after.progress(change.node()).ok_or(ChangeRefused::UnknownNode(change.node()))?;
+        progress.obstacle = obstacle::of_node(&after, change.node(), &health);
+        progress.warning = redundancy::warning(&after, change, &health);
+        Ok(progress)
+    }
+
+    /// The local copy of the cluster map, and which of its nodes answer now. Asks them all.
+    #[doc(hidden)]
+    pub async fn cluster_health(&self) -> Option<(Arc<ClusterMap>, ClusterHealth)> {
+        let map = self.cluster_map()?;
+        let health = self.membership.as_ref()?.check_health(&map).await;
+        Some((map, health))
+    }
+
+    /// Names the zones and nodes that are lost. Makes no network call while all nodes answer.
+    #[doc(hidden)]
+    pub async fn losses(&self) -> Vec<String> {
+        let own = self.membership.as_ref().map(|membership| membership.node());
+        let answers = |node| Some(node) == own || self.clock.has_responded_within(node, HEALTH_TIMEOUT);
+        if self.nodes().iter().all(|peer| answers(peer.node)) {
+            return Vec::new();
+        }
+        self.cluster_health().await.map(|(map, health)| redundancy::losses(&map, &health)).unwrap_or_default()
     }
 
     /// Returns the progress of the latest cluster membership change that concerns `node`, from a linearizable read of

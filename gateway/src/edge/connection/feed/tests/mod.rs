@@ -391,7 +391,8 @@ fn a_live_connection_resumes_at_another_core_if_the_watermark_is_known() {
         client.answer_subscription(subscription, 7, &[], &[]);
     }
     assert!(client.start_subscriptions().is_empty());
-    assert_eq!(client.feed.change_core(&[Some(LogIndex(6)), None]), (true, FollowUp::CatchUp));
+    let resumable = |shards: [bool; 2]| (0..).map(Some).zip(shards);
+    assert_eq!(client.feed.change_sources(resumable([true, false])), (vec![0], FollowUp::CatchUp));
     assert_eq!(client.deliver_entry(0, 7, &[(1, 3)]), FollowUp::Nothing);
     assert_eq!(client.deliver_entry(0, 8, &[(1, 4)]), FollowUp::Nothing);
     assert_eq!(
@@ -401,9 +402,9 @@ fn a_live_connection_resumes_at_another_core_if_the_watermark_is_known() {
     );
     let subscriptions = client.start_subscriptions();
     assert_eq!(subscriptions.iter().map(|subscription| subscription.slot).collect::<Vec<_>>(), [1]);
-    assert_eq!(client.feed.change_core(&[Some(LogIndex(8)), Some(LogIndex(9))]), (false, FollowUp::Nothing));
-    assert_eq!(client.start_subscriptions().len(), 2, "one that waits for an answer announces itself on all");
-    assert!(!client.feed.change_core(&[None, None]).0);
+    assert_eq!(client.feed.change_sources(resumable([true, true])), (vec![0], FollowUp::Nothing));
+    assert_eq!(client.start_subscriptions().len(), 1, "an unanswered subscription is repeated at the new source");
+    assert!(client.feed.change_sources(resumable([false, false])).0.is_empty());
 }
 
 #[test]

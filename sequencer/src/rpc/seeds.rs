@@ -1,0 +1,44 @@
+//! Lets a node with a new address find peers that have new addresses too. Every call announces the caller's address, so
+//! one call is enough: the peer then calls back, and announces its own.
+//!
+//! Invariant: a configured address says nothing about who is there. Each call names the node that it is for, and is
+//! authenticated like any other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+
+use super::client::LazyChannel;
+use super::{ClusterIdentity, HELLO_PATH};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Announces this node's new address at each of `seeds`, until the cluster has recorded it.
+pub(crate) async fn announce_at_seeds(us: Arc<ClusterIdentity>, seeds: Vec<String>) {
+    let Some(own) = us.new_address() else { return };
+    let mut seeds: Vec<String> = seeds.into_iter().filter(|seed| seed != own).collect();
+    while !seeds.is_empty() && !us.has_stopped() && us.own_recorded_address().as_deref() != Some(own) {
+        let calls: Vec<_> = seeds.iter().map(|seed| announce_at(&us, seed)).collect();
+        join_all(calls).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        let has_moved_to =
+            |seed: &String| us.other_nodes().any(|peer| us.peers().announced_address(&peer).as_ref() == Some(seed));
+        seeds.retain(|seed| !has_moved_to(seed));
+    }
+}
+
+/// Calls `seed` as each peer in turn, starting with the one that was last known to be there, until one accepts.
+async fn announce_at(us: &Arc<ClusterIdentity>, seed: &str) {
+    let mut peers: Vec<_> = us.other_nodes().collect();
+    peers.sort_by_key(|peer| peer.address != seed);
+    for peer in peers {
+        let Ok(channel) = LazyChannel::for_peer(us, peer.node, seed) else { return };
+        let answer = tokio::time::timeout(CALL_TIMEOUT, channel.call(HELLO_PATH, Bytes::new())).await;
+        if !matches!(answer, Ok(Err(_))) {
+            return;
+        }
+    }
+}
