@@ -140,8 +140,9 @@ impl Survivor {
         // The identity is written last: if it is already the new one, every shard has been copied.
         let needed = other_dirs.iter().filter(|_| old.history != history);
         let others = needed.map(|dir| OtherSurvivor::open(dir, old.history)).collect::<Result<Vec<_>, _>>()?;
-        let recovered = survivor::recover_with(&logstore::io::real(dir), &disks_of(&others), history, old.node);
-        let recovered = recovered.map_err(|error| from_sequencer(error, dir))?;
+        let (disk, failed) = (logstore::io::real(dir), |error| from_sequencer(error, dir));
+        let mut recovered = survivor::recover_with(&disk, &disks_of(&others), history, old.node).map_err(failed)?;
+        survivor::reconcile_names(&disk, &mut recovered, fanout::service::name_keys).map_err(failed)?;
         remove_old_cluster_state(dir)?;
         create_journal(&config, &old, &recovered)?;
         let own = ClusterNode { node: old.node, address: own_address(&config)?, key };

@@ -80,7 +80,7 @@ pub(super) fn open_all_segments(disk: &Arc<dyn Disk>, shards: &[ShardId]) -> Res
     shards.iter().map(|shard| open_segments(disk, *shard)).collect()
 }
 
-fn shard_metadata(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<OwnRow> {
+pub(super) fn shard_metadata(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<OwnRow> {
     let unreadable = || Error::Rows { shard, what: "cannot read the shard's metadata from its newest segment".into() };
     read_newest_shard_metadata(disk, shard).ok_or_else(unreadable)
 }

@@ -28,7 +28,11 @@ use super::new_history::{self, NewHistory, open_all_segments, open_segments};
 use crate::Result;
 use crate::state::ErasedRow;
 
+mod names;
 mod replicas;
+
+#[doc(hidden)]
+pub use names::reconcile_names;
 
 /// An upper bound, with a wide margin, on the time that an erasure request takes to reach all shards. It reaches them
 /// one after another.

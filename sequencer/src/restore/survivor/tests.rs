@@ -1,6 +1,6 @@
 //! Recoveries of a node whose two shards' logs end at different moments, in the middle of a membership change.
 
-use logstore::id::{ReplicaId, Term};
+use logstore::id::{ClientMsgId, ConversationId, ReplicaId, Term};
 use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::{Entry, EntryKind, Journal, JournalOptions};
 use openraft::BasicNode;
@@ -10,7 +10,9 @@ use crate::raft::membership::encode_membership;
 use crate::raft::types::RaftMembership;
 use crate::restore::bootstrap::{self, NewShards, wait_until_durable};
 use crate::shard::ReplayedShard;
-use crate::{Batch, Command, Effect, Error};
+use crate::state::{Key, StateSource, name_home};
+use crate::store::{Row, SealedRows};
+use crate::{AccountSeed, Batch, Command, Effect, Error};
 
 const SURVIVOR: NodeId = NodeId(2);
 const NEW_HISTORY: HistoryId = HistoryId(8);
@@ -172,4 +174,35 @@ fn a_shard_may_lack_an_erasure_unless_it_records_it_or_its_log_continues_long_af
     assert!(may_lack_erasure(Some(&row(100)), asked, soon));
     assert!(!may_lack_erasure(Some(&row(499_990)), asked, late));
     assert!(!may_lack_erasure(Some(&row(500_000)), asked, soon));
+}
+
+#[test]
+fn a_name_without_its_account_is_freed_and_an_account_without_its_name_gets_it() {
+    let disk = survivor_disk().handle();
+    recover(&disk, NEW_HISTORY, SURVIVOR).unwrap();
+    let layout = new_history::shard_metadata(&disk, SHARDS[0]).unwrap();
+    let shard_of = |home: ConversationId| layout.shard_of(home.bucket()).unwrap();
+    let (ann, ben, seed) = (UserId(7), UserId(8), AccountSeed { password_phc: String::new() });
+    let halves = [
+        (name_home("ann"), Effect::HoldName { name: "ann".into(), user: ann, request: ClientMsgId(1) }),
+        (ConversationId::system(ben), Effect::CreateAccount { user: ben, name: "ben".into(), look: None, seed }),
+    ];
+    for ((home, effect), from) in halves.into_iter().zip(SHARDS) {
+        let mut replica = ReplayedShard::open(&disk, shard_of(home)).unwrap();
+        replica.execute(&Command::Effects { from, incarnation: 2, first: 1, effects: vec![effect] }).unwrap();
+        replica.seal().unwrap();
+    }
+    let owner = |name: &str| {
+        let rows = SealedRows::new(open_segments(&disk, shard_of(name_home(name))).unwrap(), 0);
+        let Row::Name(row) = rows.load(&Key::Name(name.into())).unwrap()? else { return None };
+        row.confirmed.then_some(row.user)
+    };
+    assert_eq!((owner("ann"), owner("ben")), (Some(ann), None));
+    let ends = [(); 2].map(|()| {
+        let mut recovered = recover(&disk, NEW_HISTORY, SURVIVOR).unwrap();
+        reconcile_names(&disk, &mut recovered, |name| vec![name.to_owned()]).unwrap();
+        Vec::from_iter(recovered.planted.iter().map(|planted| planted.sealed))
+    });
+    assert_eq!((owner("ann"), owner("ben")), (None, Some(ben)));
+    assert_eq!(ends[0], ends[1], "a repetition must change nothing");
 }

@@ -80,6 +80,12 @@ impl ShardState {
         self.emit(name_home(&claimed), Effect::ConfirmName { name: claimed, user }, out);
     }
 
+    /// Overwrites a name's row without a log entry. Use it only during a recovery, before any node runs the shard.
+    #[doc(hidden)]
+    pub fn overwrite_name(&mut self, name: String, row: NameRow) {
+        self.names.insert(name, row);
+    }
+
     /// Makes the reservation of a user name permanent, now that the account exists. Does nothing if the reservation
     /// expired and another account took the name.
     pub(super) fn confirm_name(&mut self, name: &str, user: UserId) {
