@@ -193,6 +193,8 @@ impl Cluster {
             FaultKind::SyncFails => self.node(replica)?.fail_to_sync()?,
             FaultKind::Pause => self.node(replica)?.pause()?,
             FaultKind::PauseGateway => self.gateway(replica)?.pause()?,
+            FaultKind::HungDisk => self.node(replica)?.hang_syncs()?,
+            FaultKind::NoFiles => self.node(replica)?.allow_open_files(false)?,
             // Nothing to do here: the blocked links change during a partition, so the caller sets them with
             // `set_partition`.
             FaultKind::Partition => {}
@@ -237,6 +239,8 @@ impl Cluster {
             }
             FaultKind::Pause => self.node(replica)?.resume(),
             FaultKind::PauseGateway => self.gateway(replica)?.resume(),
+            FaultKind::HungDisk => self.node(replica)?.detach_strace(),
+            FaultKind::NoFiles => self.node(replica)?.allow_open_files(true),
             FaultKind::Partition => self.set_partition(replica, Cut::Nothing),
             _ => anyhow::bail!(
                 "the fault {} has several steps, so it cannot be injected or healed in one call",

@@ -64,6 +64,8 @@ pub struct Device {
     /// Index in `listen` of the address for the client's first connection. It is assigned so that every server process
     /// gets clients. Later connections choose an address at random.
     pub first_entry: Option<usize>,
+    /// An address that leads to each of `listen` in turn. If it is set, the client uses no other.
+    pub failover: Option<SocketAddr>,
     /// If true, the test client never deliberately drops its connection or restarts.
     pub keeps_connection: bool,
     /// Whether the client sends single messages instead of bursts.
@@ -143,7 +145,7 @@ impl Device {
                 backoff_max: Duration::from_millis(500),
                 ..SessionOptions::default()
             };
-            let (server, replica) = (self.listen[at].to_string(), Replica(at as u16 + 1));
+            let (server, replica) = (self.failover.unwrap_or(self.listen[at]).to_string(), Replica(at as u16 + 1));
             let frames = Box::new(FrameRecorder::new(self.user, replica, self.recorder.clone()));
             match Session::start_observed(&server, options, Arc::new(self.token.clone()), frames).await {
                 Ok(session) => {

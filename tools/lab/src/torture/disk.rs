@@ -77,11 +77,13 @@ impl Drop for Disk {
 /// Checks that this machine supports these faults. The error says what is missing.
 pub fn check(kinds: &[FaultKind]) -> Result<(), &'static str> {
     if !cfg!(target_os = "linux") && kinds.iter().any(|kind| kind.needs_strace() || kind.needs_disk_images()) {
-        return Err("the faults power, power-all, sync-fails, sync-lies, slow-disk and full-disk need Linux");
+        return Err(
+            "the faults power, power-all, sync-fails, sync-lies, slow-disk, hung-disk and full-disk need Linux",
+        );
     }
     let finds = |tool: &str| Command::new(tool).arg("-V").output().is_ok();
     if kinds.iter().any(|kind| kind.needs_strace()) && !finds("strace") {
-        return Err("the faults sync-fails, sync-lies and slow-disk need strace");
+        return Err("the faults sync-fails, sync-lies, slow-disk and hung-disk need strace");
     }
     if !kinds.iter().any(|kind| kind.needs_disk_images()) {
         return Ok(());

@@ -33,6 +33,10 @@ pub enum FaultKind {
     SlowDisk,
     /// The node's disk has no free space. The node must stop leading its shards, and recover without an operator.
     FullDisk,
+    /// No fsync of the node returns.
+    HungDisk,
+    /// The node can open no further file or socket.
+    NoFiles,
     /// Bytes of a segment file are overwritten. The node must replace the file with a peer's copy.
     CorruptSegment,
     /// Bytes of a stopped node's journal are overwritten. The node must get new replicas from its peers.
@@ -80,6 +84,8 @@ impl FaultKind {
             FaultKind::SyncLies => "sync-lies",
             FaultKind::SlowDisk => "slow-disk",
             FaultKind::FullDisk => "full-disk",
+            FaultKind::HungDisk => "hung-disk",
+            FaultKind::NoFiles => "no-files",
             FaultKind::CorruptSegment => "corrupt-segment",
             FaultKind::CorruptJournal => "corrupt-journal",
             FaultKind::Replace => "replace",
@@ -106,7 +112,17 @@ impl FaultKind {
     pub fn nodes_min(self) -> u16 {
         // These faults need three nodes. The other nodes are the ones from which the faulty node is partitioned, or
         // that take over its work or restore its lost data.
-        if matches!(self, FaultKind::Partition | FaultKind::SyncLies) || self.is_multi_step() { 3 } else { 1 }
+        if self.leaves_node_running() || self == FaultKind::SyncLies || self.is_multi_step() { 3 } else { 1 }
+    }
+
+    /// Whether the node runs, but is cut off or hindered, until the fault is healed in one step.
+    pub fn leaves_node_running(self) -> bool {
+        matches!(self, FaultKind::Partition | FaultKind::HungDisk | FaultKind::NoFiles)
+    }
+
+    /// Whether the fault stops a process without closing its connections, so that only a client's timeout ends them.
+    pub fn freezes(self) -> bool {
+        matches!(self, FaultKind::Pause | FaultKind::PauseGateway | FaultKind::PauseZone)
     }
 
     /// Whether the fault targets all nodes at once.
@@ -129,12 +145,14 @@ impl FaultKind {
         self.hits_gateway()
             || self.hits_zone()
             || self.is_multi_step()
-            || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Partition)
+            || self.leaves_node_running()
+            || matches!(self, FaultKind::Kill | FaultKind::Pause)
     }
 
     /// Whether this kind of fault ends as soon as the affected node has restarted.
     pub fn ends_on_restart(self) -> bool {
-        !matches!(self, FaultKind::Pause | FaultKind::PauseGateway | FaultKind::Partition | FaultKind::SyncLies)
+        !matches!(self, FaultKind::Pause | FaultKind::PauseGateway | FaultKind::SyncLies)
+            && !self.leaves_node_running()
             && !self.hits_zone()
             && !self.is_multi_step()
     }
@@ -178,6 +196,6 @@ impl FaultKind {
 
     /// Whether the fault is injected into system calls with strace.
     pub fn needs_strace(self) -> bool {
-        matches!(self, FaultKind::SyncFails | FaultKind::SyncLies | FaultKind::SlowDisk)
+        matches!(self, FaultKind::SyncFails | FaultKind::SyncLies | FaultKind::SlowDisk | FaultKind::HungDisk)
     }
 }

@@ -82,6 +82,8 @@ pub enum Finding {
     Leak { conversation: ConversationId, reader: Reader, seq: SeqId },
     #[error("shard {shard}: no message sent after the {fault} at {:.3} s became durable within {} s of the fault's end", *at_ns as f64 / 1e9, limit_ns / 1_000_000_000)]
     Silent { shard: u16, fault: &'static str, at_ns: u64, limit_ns: u64 },
+    #[error("user {user} waited {:.1} s for an acknowledged message during the {fault} at {:.3} s", *silent_ns as f64 / 1e9, *at_ns as f64 / 1e9)]
+    Undelivered { user: UserId, fault: &'static str, at_ns: u64, silent_ns: u64 },
     #[error("only {quiet} of {clients} clients had received all their responses {seconds} s after the last fault")]
     Unanswered { quiet: usize, clients: usize, seconds: u64 },
     #[error("{conversation}: at {seq}, nodes {} and {} returned different records to user {user}", one.0, other.0)]
@@ -139,7 +141,7 @@ impl Finding {
             Finding::Stale { .. } => 7,
             Finding::WentBack { .. } => 8,
             Finding::Leak { .. } => 9,
-            Finding::Silent { .. } | Finding::Unanswered { .. } => 10,
+            Finding::Silent { .. } | Finding::Undelivered { .. } | Finding::Unanswered { .. } => 10,
             Finding::ReplicasDiffer { .. } => 11,
             Finding::Miscounted { .. } => 12,
             Finding::PushedBackwards { .. } => 13,

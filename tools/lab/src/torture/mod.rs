@@ -108,6 +108,9 @@ pub struct Args {
     /// Clients never drop their connection or restart on purpose, so connections last through several faults
     #[arg(long)]
     keep_connections: bool,
+    /// A client that loses its connection tries the next process [default: if a fault other than a pause lasts over 15 s]
+    #[arg(long)]
+    failover: bool,
     /// Send one message per request instead of bursts; the same message rate then needs more requests
     #[arg(long)]
     single_messages: bool,
@@ -163,6 +166,8 @@ enum FaultName {
     SyncLies,
     SlowDisk,
     FullDisk,
+    HungDisk,
+    NoFiles,
     Corruption,
     CorruptSegment,
     CorruptJournal,
@@ -196,6 +201,8 @@ impl FaultName {
             FaultName::SyncLies => &[FaultKind::SyncLies],
             FaultName::SlowDisk => &[FaultKind::SlowDisk],
             FaultName::FullDisk => &[FaultKind::FullDisk],
+            FaultName::HungDisk => &[FaultKind::HungDisk],
+            FaultName::NoFiles => &[FaultKind::NoFiles],
             FaultName::CorruptSegment => &[FaultKind::CorruptSegment],
             FaultName::CorruptJournal => &[FaultKind::CorruptJournal],
             FaultName::Replace => &[FaultKind::Replace],
@@ -298,13 +305,14 @@ impl Args {
 }
 
 /// Runs `skein torture`.
-pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
+pub fn run(mut args: Args, globals: &GlobalOptions) -> Outcome {
     args.check_cluster_size().map_err(Failure::Usage)?;
     if let Some(path) = args.server_binary.as_ref().filter(|path| !path.is_file()) {
         return Err(Failure::Usage(format!("--server-binary {}: no such file", path.display())));
     }
     let seed = args.seed.unwrap_or_else(rand::random);
     let plan = args.plan(seed)?;
+    args.failover |= plan.iter().any(|injection| injection.lasts > check::SILENCE_MAX && !injection.kind.freezes());
     eprintln!("torture: seed {seed}, {} nodes, {} gateways, {} faults", args.nodes, args.gateways, plan.len());
     plan.iter().for_each(|injection| eprintln!("torture: {injection}"));
     let is_planned_work = !plan.is_empty() && plan.iter().all(|injection| injection.kind.is_planned_work());
@@ -319,7 +327,8 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
         write(path, &history)?;
     }
     let run::RunOutcome { syncs, given_up } = ran?;
-    let report = given_up.map_or_else(|| check::check(&history), |why| check::aborted_run_report(&history, why));
+    let mut report = given_up.map_or_else(|| check::check(&history), |why| check::aborted_run_report(&history, why));
+    report.silences_ns = check::check_silences(&history, args.failover && args.nodes > 1, &mut report.findings);
     let summary = Summary::of(&args, seed, &history, report, syncs);
     summary.print(globals.output)?;
     summary.verdict()?;

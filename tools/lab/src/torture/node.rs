@@ -127,6 +127,21 @@ impl Node {
         Ok(())
     }
 
+    /// Blocks every later fsync of the node, until strace is detached.
+    pub fn hang_syncs(&mut self) -> anyhow::Result<()> {
+        self.strace = Some(self.attach_strace("inject=fdatasync,fsync:delay_enter=600000000")?);
+        Ok(())
+    }
+
+    /// Sets the node's soft limit on open files to the hard limit, or to zero.
+    pub fn allow_open_files(&self, is_allowed: bool) -> anyhow::Result<()> {
+        let hard_limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap_or(u64::MAX);
+        let limit = format!("--nofile={}:", if is_allowed { hard_limit } else { 0 });
+        let status = Command::new("prlimit").args(["--pid", &self.process()?.pid().to_string(), &limit]).status();
+        anyhow::ensure!(status.context("cannot run prlimit")?.success(), "prlimit cannot change the node's limit");
+        Ok(())
+    }
+
     /// Detaches strace from the node's process, so that its fsync calls are no longer delayed.
     pub fn detach_strace(&mut self) -> anyhow::Result<()> {
         let mut strace = self.strace.take().context("strace is not attached to this node")?;

@@ -17,6 +17,9 @@ const FLAP_PHASE_MIN: Duration = Duration::from_millis(200);
 /// Maximum duration of each disconnected or connected phase of a flapping network.
 const FLAP_PHASE_MAX: Duration = Duration::from_secs(1);
 
+/// The names that a schedule has for the turns of [`cuts`].
+pub const SHAPES: [&str; 4] = ["partition", "partition-out", "partition-in", "flap"];
+
 /// Which traffic between one node and all other nodes is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {

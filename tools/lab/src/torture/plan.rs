@@ -196,6 +196,8 @@ fn random_injection(chance: &mut SmallRng, plan_options: &PlanOptions, at: Durat
         FaultKind::Pause
         | FaultKind::PauseGateway
         | FaultKind::Partition
+        | FaultKind::HungDisk
+        | FaultKind::NoFiles
         | FaultKind::KillZone
         | FaultKind::PauseZone => random_duration(chance, plan_options.lasts_min, plan_options.lasts_max),
         FaultKind::SyncLies => random_duration(chance, FAKED_FSYNC_DURATION_MIN, FAKED_FSYNC_DURATION_MAX),

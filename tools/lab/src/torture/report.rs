@@ -64,6 +64,8 @@ pub struct Summary {
     /// The time that the cluster took to recover from each fault, in whole milliseconds. All values are kept, because
     /// percentiles cannot be combined across runs.
     pub recoveries_ms: BTreeMap<&'static str, Vec<u64>>,
+    /// For each fault, by kind: the longest time from an ack to its delivery to any device, in whole milliseconds.
+    pub silences_ms: BTreeMap<&'static str, Vec<u64>>,
     /// Histogram of journal fsync durations on all nodes. A slow fsync lengthens a recovery.
     pub syncs: Vec<SyncBucket>,
     /// Sends whose outcome is unknown because their client restarted.
@@ -100,6 +102,14 @@ impl RecoveryMs {
         let RecoveryMs { count, p50, p99, max } = self;
         format!("p50 {p50:.0} ms, p99 {p99:.0} ms, max {max:.0} ms over {count} recoveries")
     }
+}
+
+fn silences_by_kind(history: &History, report: &Report) -> BTreeMap<&'static str, Vec<u64>> {
+    let mut by_kind = BTreeMap::<_, Vec<u64>>::new();
+    for (fault, silent_ns) in history.faults.iter().zip(&report.silences_ns) {
+        by_kind.entry(fault.kind.name()).or_default().push(silent_ns / 1_000_000);
+    }
+    by_kind
 }
 
 impl Summary {
@@ -142,6 +152,7 @@ impl Summary {
             recovery_ms: RecoveryMs::of(report.recoveries.iter()),
             recovery_ms_by_fault,
             recoveries_ms,
+            silences_ms: silences_by_kind(history, &report),
             syncs,
             gone: report.tally.gone,
             durable_within_2s: report.tally.share_in_time(),
@@ -196,6 +207,10 @@ impl Summary {
             ("recovery", format!("{}, one per fault and affected shard", self.recovery_ms.to_text())),
         ];
         rows.extend(self.recovery_ms_by_fault.iter().map(|(kind, ms)| ("", format!("{kind}: {}", ms.to_text()))));
+        for (kind, silences) in &self.silences_ms {
+            let longest = silences.iter().max().unwrap_or(&0);
+            rows.push(("silence", format!("{kind}: at most {longest} ms from an ack to its delivery")));
+        }
         rows.push(("syncs", disk_syncs::to_text(&self.syncs)));
         rows.push(("findings", self.findings.to_string()));
         rows.extend(self.examples.iter().map(|words| ("", words.clone())));

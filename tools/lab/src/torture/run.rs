@@ -22,6 +22,7 @@ use super::device::{Device, Phase};
 use super::fault::FaultKind;
 use super::finding::Finding;
 use super::inject::Injector;
+use super::network::LoadBalancer;
 use super::plan::{FAULT_FREE_MARGIN, Injection};
 use super::population::Population;
 use super::probe::{PROBES, ProbeClientState};
@@ -105,7 +106,9 @@ async fn run_load_and_faults(
     let (phase, phases) = watch::channel(Phase::Load);
     let (settled, mut settling) = mpsc::channel(population.people.len());
     let entries = cluster.lock().all_client_addresses();
-    let mut devices = spawn_clients(args, seed, (&population, &entries), recorder, &phases, &settled);
+    let balancer = args.failover.then(|| LoadBalancer::new(entries.iter().copied())).transpose()?;
+    let mut devices =
+        spawn_clients(args, seed, (&population, &entries, balancer.as_ref()), recorder, &phases, &settled)?;
     let end = args.duration.saturating_sub(FAULT_FREE_MARGIN);
     let mut faults = match args.server_binary.as_ref().filter(|_| args.upgrade) {
         Some(older) => {
@@ -166,11 +169,11 @@ async fn population(
 fn spawn_clients(
     args: &Args,
     seed: u64,
-    (population, entries): (&Population, &[SocketAddr]),
+    (population, entries, balancer): (&Population, &[SocketAddr], Option<&LoadBalancer>),
     recorder: &Arc<Recorder>,
     phases: &watch::Receiver<Phase>,
     settled: &mpsc::Sender<logstore::id::UserId>,
-) -> JoinSet<anyhow::Result<()>> {
+) -> std::io::Result<JoinSet<anyhow::Result<()>>> {
     let mut devices = JoinSet::new();
     let messages_a_choice = if args.single_messages { SINGLE_MESSAGES_PER_ACTION } else { MESSAGES_PER_ACTION };
     for (number, person) in population.people.iter().enumerate() {
@@ -179,6 +182,7 @@ fn spawn_clients(
             token: person.token.clone(),
             listen: entries.to_vec(),
             first_entry: Some(number % entries.len()),
+            failover: balancer.map(|balancer| balancer.open_round_robin_port(number)).transpose()?,
             keeps_connection: args.keep_connections,
             sends_singly: args.single_messages,
             rooms: population.rooms_of(person.user),
@@ -197,7 +201,7 @@ fn spawn_clients(
         };
         devices.spawn(device.run());
     }
-    devices
+    Ok(devices)
 }
 
 /// Waits for `duration` while the clients generate load. Fails if a client exits early.

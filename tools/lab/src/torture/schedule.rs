@@ -6,10 +6,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 
 use super::fault::FaultKind;
 use super::history::Replica;
-use super::partition::Cut;
+use super::partition::{self, SHAPES};
 use super::plan::{FAULT_DURATION_MAX, FAULT_FREE_MARGIN, FaultPlanError, Injection, PlanOptions};
 
 /// Parses a schedule into a plan, sorted by time. Only the process counts and the duration in `plan_options` are used.
@@ -32,15 +34,16 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
         bail!("expected start, fault, process and duration, as in \"1.0 kill n2 0.5\"");
     };
     let (at, lasts, replica) = (parse_seconds(at)?, parse_seconds(lasts)?, parse_process(process, plan_options)?);
+    let shape = SHAPES.iter().position(|name| *name == fault);
     let kind = match (fault, replica.0 > plan_options.nodes) {
         ("kill", false) => FaultKind::Kill,
         ("kill", true) => FaultKind::KillGateway,
         ("pause", false) => FaultKind::Pause,
         ("pause", true) => FaultKind::PauseGateway,
-        ("partition", false) => FaultKind::Partition,
+        (_, false) if shape.is_some() => FaultKind::Partition,
         (name, is_gateway) => node_fault_by_name(name)
             .filter(|_| !is_gateway)
-            .context("the fault must be kill, pause, or (for a node) partition, move, a zone fault, a disk fault or a membership change")?,
+            .context("the fault must be kill, pause, or (for a node) partition, partition-out, partition-in, flap, no-files, move, a zone fault, a disk fault or a membership change")?,
     };
     ensure!(plan_options.nodes >= kind.nodes_min(), FaultPlanError::NeedsNodes { kind, nodes: plan_options.nodes });
     ensure!(lasts <= FAULT_DURATION_MAX, "a fault can last at most {} s", FAULT_DURATION_MAX.as_secs());
@@ -50,12 +53,13 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
         "this fault needs a --duration of at least {} s",
         needed.as_secs_f64().ceil()
     );
-    let cuts = if kind == FaultKind::Partition { vec![(Cut::Both, lasts)] } else { Vec::new() };
+    let rng = &mut SmallRng::seed_from_u64(plan_options.seed);
+    let cuts = shape.map(|shape| partition::cuts(rng, shape, lasts)).unwrap_or_default();
     Ok(Injection { at, replica, kind, lasts, cuts })
 }
 
 fn node_fault_by_name(name: &str) -> Option<FaultKind> {
-    let others = [FaultKind::SlowDisk, FaultKind::FullDisk, FaultKind::Move];
+    let others = [FaultKind::SlowDisk, FaultKind::FullDisk, FaultKind::HungDisk, FaultKind::NoFiles, FaultKind::Move];
     let kinds = [&FaultKind::MEMBERSHIP[..], &FaultKind::CORRUPTION, &FaultKind::ZONE, &others].concat();
     kinds.into_iter().find(|kind| kind.name() == name)
 }

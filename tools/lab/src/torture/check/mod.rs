@@ -17,6 +17,7 @@ mod phantom;
 mod real_time;
 mod replicas;
 mod sender_order;
+mod silence;
 #[cfg(test)]
 mod tests;
 mod uniqueness;
@@ -27,6 +28,7 @@ use super::finding::{Finding, Findings};
 use super::history::History;
 use super::tally::SendCounts;
 pub use liveness::{Liveness, ShardFaultRecovery};
+pub use silence::{SILENCE_MAX, check_silences};
 
 /// The result of checking the events that a torture test recorded (its history).
 #[derive(Debug, Default)]
@@ -35,6 +37,8 @@ pub struct Report {
     pub findings: Findings,
     /// Recovery times by fault and shard.
     pub recoveries: Vec<ShardFaultRecovery>,
+    /// For each fault, the longest time from an ack to its delivery, in nanoseconds.
+    pub silences_ns: Vec<u64>,
     /// Counts of sends.
     pub tally: SendCounts,
 }

@@ -13,7 +13,7 @@ use super::runtime::ForwardingRuntime;
 pub struct LoadBalancer {
     /// Each port's address, and the address to which its new connections go.
     ports: Vec<(SocketAddr, Arc<Mutex<SocketAddr>>)>,
-    _forwarding: ForwardingRuntime,
+    forwarding: ForwardingRuntime,
 }
 
 impl LoadBalancer {
@@ -24,9 +24,18 @@ impl LoadBalancer {
             let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
             listener.set_nonblocking(true)?;
             ports.push((listener.local_addr()?, target.clone()));
-            forwarding.spawn(accept_and_relay_connections(listener, target));
+            forwarding.spawn(accept_and_relay_connections(listener, std::iter::repeat_with(move || *target.lock())));
         }
-        Ok(LoadBalancer { ports, _forwarding: forwarding })
+        Ok(LoadBalancer { ports, forwarding })
+    }
+
+    /// Opens a further port for one client. Its connections go to each target in turn, starting at the index `first`.
+    pub fn open_round_robin_port(&self, first: usize) -> std::io::Result<SocketAddr> {
+        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        listener.set_nonblocking(true)?;
+        let (address, targets) = (listener.local_addr()?, Vec::from_iter(self.ports.iter().map(|(_, to)| *to.lock())));
+        self.forwarding.spawn(accept_and_relay_connections(listener, targets.into_iter().cycle().skip(first)));
+        Ok(address)
     }
 
     /// Returns the load balancer's listen addresses, in the order of the targets that they forward to.
@@ -40,10 +49,10 @@ impl LoadBalancer {
     }
 }
 
-async fn accept_and_relay_connections(listener: std::net::TcpListener, target: Arc<Mutex<SocketAddr>>) {
+async fn accept_and_relay_connections(listener: std::net::TcpListener, mut targets: impl Iterator<Item = SocketAddr>) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
     while let Ok((mut from, _)) = listener.accept().await {
-        let to = *target.lock();
+        let Some(to) = targets.next() else { return };
         tokio::spawn(async move {
             let Ok(mut there) = TcpStream::connect(to).await else { return };
             let _ = (from.set_nodelay(true), there.set_nodelay(true));

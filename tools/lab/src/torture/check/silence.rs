@@ -1,0 +1,108 @@
+//! Check 11, liveness of delivery: while a majority is well, every device soon gets every acknowledged message.
+//!
+//! A silence is the time from a message's ack to its delivery to one device. It belongs to each fault that it overlaps.
+//! The check fails beyond [`SILENCE_MAX`], not counting the time in which no server could have helped the device.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use hashbrown::HashMap;
+use logstore::id::UserId;
+
+use crate::torture::finding::{Finding, Findings};
+use crate::torture::history::{Fault, History, Op};
+
+/// The longest silence that passes.
+pub const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// Returns the longest silence of each fault, in nanoseconds. `can_fail_over` says whether the devices try another
+/// process when they lose their connection, and the cluster survives the loss of a node.
+pub fn check_silences(history: &History, can_fail_over: bool, findings: &mut Findings) -> Vec<u64> {
+    let faults = &history.faults;
+    let is_alone =
+        |fault: &Fault| faults.iter().filter(|other| overlap(&period(fault), &period(other)) > 0).count() <= 1;
+    let is_survivable =
+        |fault: &Fault| can_fail_over && is_alone(fault) && !fault.kind.hits_all() && !fault.kind.freezes();
+    let excused: Vec<_> = faults.iter().filter(|fault| !is_survivable(fault)).map(period).collect();
+    let (mut longest, mut too_long) = (vec![0; faults.len()], BTreeMap::new());
+    for (user, silence) in silences(history) {
+        let silent_ns = silence.end - silence.start;
+        let counted_ns = || excused.iter().fold(silent_ns, |ns, period| ns.saturating_sub(overlap(&silence, period)));
+        for at in (0..faults.len()).filter(|at| overlap(&silence, &period(&faults[*at])) > 0) {
+            longest[at] = silent_ns.max(longest[at]);
+            if Duration::from_nanos(counted_ns()) > SILENCE_MAX {
+                too_long.entry((at, user)).and_modify(|ns| *ns = silent_ns.max(*ns)).or_insert(silent_ns);
+            }
+        }
+    }
+    for ((at, user), silent_ns) in too_long {
+        findings.add(Finding::Undelivered {
+            user,
+            fault: faults[at].kind.name(),
+            at_ns: faults[at].from_ns,
+            silent_ns,
+        });
+    }
+    longest
+}
+
+/// The time from the ack to the delivery, for each delivery that came after its ack.
+fn silences(history: &History) -> impl Iterator<Item = (UserId, Range<u64>)> {
+    let mut acked_at = HashMap::new();
+    history.events.iter().filter_map(move |event| {
+        let record = (event.conversation, event.seq_id);
+        if event.op == Op::Ack {
+            acked_at.entry(record).or_insert(event.t_ns);
+        }
+        let Op::Deliver(_) = event.op else { return None };
+        Some((event.user, *acked_at.get(&record)?..event.t_ns))
+    })
+}
+
+fn period(fault: &Fault) -> Range<u64> {
+    fault.from_ns..fault.healed_ns.unwrap_or(u64::MAX)
+}
+
+fn overlap(one: &Range<u64>, other: &Range<u64>) -> u64 {
+    one.end.min(other.end).saturating_sub(one.start.max(other.start))
+}
+
+#[cfg(test)]
+mod tests {
+    use logstore::id::{ClientMsgId, ConversationId, SeqId};
+
+    use super::*;
+    use crate::torture::fault::FaultKind::{self, Kill, Partition, Pause};
+    use crate::torture::history::{Event, Replica};
+
+    const SECOND: u64 = 1_000_000_000;
+
+    /// Checks a message that is acknowledged at 2 s, during faults that last from 1 s to 21 s. Returns the first fault's
+    /// silence in seconds, and the number of findings.
+    fn checked(kinds: &[FaultKind], can_fail_over: bool, delivered_at: u64) -> (u64, u64) {
+        let (conversation, client_msg_id) = (ConversationId::group(1), ClientMsgId(1));
+        let event =
+            |at, op| Event { t_ns: at * SECOND, user: UserId(1), conversation, client_msg_id, seq_id: SeqId(1), op };
+        let fault =
+            |&kind| Fault { kind, replica: Replica(1), from_ns: SECOND, healed_ns: Some(21 * SECOND), shards: vec![] };
+        let events = vec![event(2, Op::Ack), event(delivered_at, Op::Deliver(None))];
+        let history = History { events, faults: kinds.iter().map(fault).collect(), ..History::default() };
+        let mut findings = Findings::default();
+        (check_silences(&history, can_fail_over, &mut findings)[0] / SECOND, findings.total())
+    }
+
+    #[test]
+    fn a_silence_of_more_than_fifteen_seconds_fails() {
+        assert_eq!(checked(&[Partition], true, 17), (15, 0));
+        assert_eq!(checked(&[Partition], true, 18), (16, 1));
+    }
+
+    #[test]
+    fn time_in_which_no_server_could_help_is_measured_but_does_not_count() {
+        assert_eq!(checked(&[Partition, Kill], true, 22), (20, 0));
+        assert_eq!(checked(&[Pause], true, 22), (20, 0));
+        assert_eq!(checked(&[Partition], false, 22), (20, 0));
+        assert_eq!(checked(&[Partition], false, 37), (35, 1), "the silence outlasts the fault");
+    }
+}
