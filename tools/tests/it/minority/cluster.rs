@@ -37,7 +37,9 @@ impl Cluster {
     /// With `has_other_cores`, the gateway may use any of the nodes.
     pub async fn start_with(has_other_cores: bool) -> Cluster {
         let env = TestNode::unstarted(tempfile::tempdir().unwrap());
-        let (peers, [core]) = (free_addresses::<3>(), free_addresses());
+        let (peers, cores) = (free_addresses::<3>(), free_addresses::<3>());
+        // All cores are seeds, because a test may cut node 3 off before it has learned the others' addresses.
+        let cores = &cores[..if has_other_cores { 3 } else { 1 }];
         let (plan, is_cut) = (ClusterFile::plan(4, &peers), watch::Sender::new(false));
         gateway::node::create_dev_keys(env.dir.path()).unwrap();
         let mut nodes = Vec::new();
@@ -53,11 +55,10 @@ impl Cluster {
                 format!("--set=auth.admin_key_file={}", env.path("keys/admin.pem").display()),
                 "--set=journal.file_bytes=4MiB".to_owned(),
             ];
-            settings.extend((node == 3).then(|| format!("--set=core.listen={core}")));
-            settings.extend((node != 3 && has_other_cores).then(|| "--set=core.listen=127.0.0.1:0".to_owned()));
+            settings.extend(cores.get(3 - node as usize).map(|core| format!("--set=core.listen={core}")));
             nodes.push(Process::spawn(&env, &name, &settings));
         }
-        let roles = ["--roles=gateway".to_owned(), format!("--core={core}")];
+        let roles = ["--roles=gateway".to_owned(), format!("--core={}", cores.join(","))];
         let gateway = Process::spawn(&env, "gateway", &roles);
         for process in nodes.iter().chain([&gateway]) {
             wait_for("a server to be ready", async || process.is_ready().await).await;
