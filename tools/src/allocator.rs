@@ -42,6 +42,8 @@ static PURGE_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// Makes mimalloc reclaim the free memory in the calling thread's heap, if that is due. Worker threads call this before
 /// they sleep.
+// benches/counts leaves this work out by the function's name.
+#[inline(never)]
 pub fn collect_if_due() {
     thread_local!(static COLLECTED: Cell<u32> = const { Cell::new(0) });
     let due = PURGE_COUNT.load(Ordering::Relaxed) / PURGES_PER_HEAP_COLLECTION;
