@@ -10,9 +10,9 @@ from pathlib import Path
 from . import ceilings, check, report
 from .errors import Failure
 from .estimate import Estimate
-from .load import WORKLOADS, Workload
 from .measure import measure
-from .meters import Meter
+from .meters import METERS, Meter
+from .workloads import WORKLOADS, Workload
 
 
 def main() -> int:
@@ -24,30 +24,38 @@ def main() -> int:
     def measure_binary(workload: Workload, meter: type[Meter]) -> dict[str, Estimate]:
         meter.require_programs()
         print(f"counts: measuring {workload.name}: {', '.join(meter.counts)}", file=sys.stderr)
-        return measure(args.skein, workload, meter)
+        return measure(args.skein, workload, meter, args.profiles)
 
     try:
         if args.command == "report":
-            print_report(args.workload, args.json, measure_binary)
+            print_report(args, measure_binary)
         elif args.update:
-            updated = check.update(ceilings.parse(args.ceilings.read_text(), args.ceilings), measure_binary)
-            args.ceilings.write_text(ceilings.to_json(updated))
+            update_ceilings(args.ceilings, args.workload, measure_binary)
         else:
-            check_ceilings(args.ceilings, measure_binary)
+            check_ceilings(args.ceilings, args.workload, measure_binary)
     except (Failure, OSError, subprocess.TimeoutExpired) as failure:
         print(f"counts: {failure}", file=sys.stderr)
         return 1
     return 0
 
 
-def print_report(names: list[str] | None, as_json: bool, measure: check.Measure) -> None:
-    workloads = [workload for workload in WORKLOADS if not names or workload.name in names]
-    columns = {workload: report.measure_all(workload, measure) for workload in workloads}
-    print(report.to_json(columns) if as_json else report.to_markdown(columns))
+def print_report(args: argparse.Namespace, measure: check.Measure) -> None:
+    workloads = [workload for workload in WORKLOADS if workload.name in args.workload]
+    meters = [meter for meter in METERS if not args.meter or meter.__name__.lower() in args.meter]
+    columns = {workload: report.measure_all(workload, measure, meters) for workload in workloads}
+    print(report.to_json(columns) if args.json else report.to_markdown(columns))
 
 
-def check_ceilings(file: Path, measure: check.Measure) -> None:
-    if exceeded := check.check(ceilings.parse(file.read_text(), file) + ceilings.FIXED, measure):
+def update_ceilings(file: Path, workloads: list[str], measure: check.Measure) -> None:
+    recorded = ceilings.parse(file.read_text(), file)
+    chosen = [one for one in recorded if one.workload in workloads]
+    updated = dict(zip(chosen, check.update(chosen, measure), strict=True))
+    file.write_text(ceilings.to_json([updated.get(one, one) for one in recorded]))
+
+
+def check_ceilings(file: Path, workloads: list[str], measure: check.Measure) -> None:
+    limits = ceilings.parse(file.read_text(), file) + ceilings.fixed_for(file)
+    if exceeded := check.check([one for one in limits if one.workload in workloads], measure):
         advice = "If the additional work is intended, see Ceilings in benches/counts/README.md."
         raise Failure("\n".join(["above the ceiling:", *(f"  {line}" for line in exceeded), advice]))
 
@@ -57,16 +65,22 @@ def parse_arguments() -> argparse.Namespace:
     commands = parser.add_subparsers(dest="command", required=True)
     reporting = commands.add_parser("report", help="print all counts as a Markdown table")
     reporting.add_argument("--json", action="store_true", help="print JSON, with the value of each round")
-    names = [workload.name for workload in WORKLOADS]
-    reporting.add_argument("--workload", action="append", choices=names, help="only this workload; can be repeated")
+    meters = [meter.__name__.lower() for meter in METERS]
+    reporting.add_argument("--meter", action="append", choices=meters, help="only this source; can be repeated")
+    reporting.add_argument("--profiles", type=Path, metavar="DIR", help="keep callgrind's profile of each median round")
+    parser.set_defaults(profiles=None)
     checking = commands.add_parser("check", help="fail if a count is above its ceiling")
     checking.add_argument("--ceilings", type=Path, metavar="FILE", default=ceilings.FILE, help="default: ceilings.json")
     checking.add_argument("--update", action="store_true", help="rewrite the ceilings from new measurements")
+    names = [workload.name for workload in WORKLOADS]
+    for each in (reporting, checking):
+        each.add_argument("--workload", action="append", choices=names, help="only this workload; can be repeated")
     for each in (parser, reporting, checking):
         each.add_argument("--skein", type=executable, metavar="BIN", default=argparse.SUPPRESS, help="the binary")
     args = parser.parse_args()
     if "skein" not in args:
         parser.error("--skein is required")
+    args.workload = args.workload or names
     return args
 
 

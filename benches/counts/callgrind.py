@@ -10,6 +10,8 @@ from .errors import Failure
 ALLOCATE, ALLOCATE_ZEROED, REALLOCATE = "mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"
 # tokio calls this through a task's vtable each time that it runs the task, so it is never inlined.
 POLL_TASK = "tokio::runtime::task::raw::poll"
+# tokio calls this for each task that is spawned, except in the blocking pool.
+SPAWN_TASK = "tokio::runtime::task::list::OwnedTasks<S>::bind_inner"
 # Makes tens of thousands of allocations every ten seconds. On a slow machine, most windows would hold such a burst.
 HEAP_CLEAN_UP = "skein::allocator::collect_if_due"
 # With debug assertions, openraft validates its state at every access. That would be two thirds of the instructions.
@@ -25,7 +27,7 @@ OPTIONS = [
     f"--toggle-collect={RAFT_VALIDATION}",
     "--collect-atstart=yes",
     # Its calls are counted all the same, so the names of the callers have to tell its allocations apart.
-    f"--separate-callers4={ALLOCATE}",
+    f"--separate-callers8={ALLOCATE}",
 ]
 
 
@@ -55,9 +57,12 @@ class Profile:
     def task_polls(self) -> int:
         return self.calls[POLL_TASK]
 
-    def require_calls(self) -> None:
-        """Fails unless the profile has the calls that even an idle node makes several times in a second."""
-        for name in (ALLOCATE, POLL_TASK):
+    def tasks(self) -> int:
+        return self.calls[SPAWN_TASK]
+
+    def require_calls(self, *others: str) -> None:
+        """Fails unless the profile has these calls, and those that even an idle node makes many times a second."""
+        for name in (ALLOCATE, POLL_TASK, *others):
             if not self.calls[name]:
                 raise Failure(f"callgrind saw no call of {name}: the function has been inlined or renamed")
 

@@ -1,4 +1,4 @@
-"""The ceilings on counts per message: those recorded in ceilings.json, and one that the design fixes."""
+"""The ceilings on counts per message: those recorded in a file, and those that the design fixes."""
 
 import json
 import math
@@ -6,13 +6,16 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from .errors import Failure
-from .load import WORKLOADS
 from .meters import TITLES
+from .workloads import WORKLOADS
 
 FILE = Path(__file__).with_name("ceilings.json")
+RELEASE_FILE = FILE.with_name("ceilings-release.json")
 # Room above a measured value. Only counts that repeat within 2 % have a ceiling.
 MARGIN = 0.05
 SIGNIFICANT_DIGITS = 3
+# The limit that stands for no task per request. It leaves room for the few that timers start.
+NO_TASKS = 0.02
 
 
 @dataclass(frozen=True)
@@ -28,7 +31,7 @@ class Ceiling:
 
     def above(self, value: float) -> "Ceiling":
         """Returns this ceiling with the limit for a newly measured value."""
-        limit = value * (1 + MARGIN)
+        limit = max(value * (1 + MARGIN), NO_TASKS if self.count == "tasks" else 0)
         decimals = SIGNIFICANT_DIGITS - 1 - math.floor(math.log10(limit))
         limit = round(math.ceil(round(limit * 10**decimals, 6)) / 10**decimals, decimals)
         return replace(self, limit=int(limit) if limit.is_integer() else limit)
@@ -36,6 +39,19 @@ class Ceiling:
 
 # An append, its response and a commit notice, for each of two followers.
 FIXED = [Ceiling("replicated", "peer_messages", 6, is_whole=True)]
+# These hold for the release build, whatever an update writes to its file.
+RELEASE_LIMITS = [
+    Ceiling("saturated", "instructions", 10_000),
+    Ceiling("saturated", "allocations", 4),
+    Ceiling("receipts", "instructions", 10_000),
+    Ceiling("receipts", "tasks", NO_TASKS),
+    Ceiling("batched", "instructions", 8500),
+]
+
+
+def fixed_for(file: Path) -> list[Ceiling]:
+    """Returns the ceilings that apply in addition to those in the file."""
+    return FIXED + (RELEASE_LIMITS if file.name == RELEASE_FILE.name else [])
 
 
 def parse(text: str, file: Path = FILE) -> list[Ceiling]:

@@ -7,8 +7,8 @@ from statistics import median
 from .ceilings import Ceiling
 from .errors import Disturbed, Failure
 from .estimate import Estimate
-from .load import WORKLOADS, Workload
 from .meters import METERS, Meter
+from .workloads import WORKLOADS, Workload
 
 Measure = Callable[[Workload, type[Meter]], dict[str, Estimate]]
 
@@ -38,7 +38,7 @@ def update(ceilings: list[Ceiling], measure: Measure) -> list[Ceiling]:
         for ceiling in some:
             values = [value_for(ceiling, run) for run in runs]
             updated[ceiling] = ceiling.above(median(values))
-            found = f"{median(values):,.2f} per message, spread {(max(values) - min(values)) / median(values):.1%}"
+            found = f"{median(values):,.2f} per message, from {min(values):,.2f} to {max(values):,.2f}"
             change = f"ceiling {ceiling.limit:,} -> {updated[ceiling].limit:,}"
             print(f"{workload.name}.{ceiling.count}: {found}, {change}", flush=True)
     return [updated[ceiling] for ceiling in ceilings]
@@ -72,7 +72,8 @@ def lowest_values(
 
 
 def value_for(ceiling: Ceiling, run: dict[str, Estimate]) -> float:
-    """A count of zero would pass every ceiling, but means that the meter no longer sees the work."""
-    if ceiling.count not in run or run[ceiling.count].value <= 0:
+    """A count of zero would pass every ceiling, but means that the meter no longer sees the work. Only
+    tasks may be absent: their meter proves in the warm-up that it sees them."""
+    if ceiling.count not in run or (run[ceiling.count].value <= 0 and ceiling.count != "tasks"):
         raise Failure(f"{ceiling.workload}.{ceiling.count} has a ceiling, but nothing was counted")
     return run[ceiling.count].value

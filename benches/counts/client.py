@@ -1,5 +1,4 @@
-"""A blocking client with one request in flight. Operation and field numbers are those of docs/protocol.md and
-gateway/proto/client.proto."""
+"""A blocking client. Operation and field numbers are those of docs/protocol.md and gateway/proto/client.proto."""
 
 import os
 import socket
@@ -9,7 +8,7 @@ import time
 from .errors import Disturbed, Failure
 from .protobuf import Message, fixed64, nested, number
 
-HELLO, PING, SEND, LIST_CONVERSATIONS, CREATE_GROUP = 1, 2, 20, 41, 50
+HELLO, PING, SEND, DELIVERED, READ, OPEN_DIRECT, LIST_CONVERSATIONS, CREATE_GROUP = 1, 2, 20, 30, 31, 40, 41, 50
 PUSH_DELIVER, PUSH_CAUGHT_UP, PUSH_CLOSING = 200, 202, 207
 FLAG_REPLY, FLAG_ERROR = 1, 2
 KIND_TEXT = 1
@@ -17,6 +16,9 @@ KIND_TEXT = 1
 HEADER = struct.Struct("<IBBHI")
 HEADER_BYTES_AFTER_LENGTH = 8
 TIMEOUT_S = 60
+
+# An operation and its body.
+Request = tuple[int, bytes]
 
 
 class Client:
@@ -40,20 +42,22 @@ class Client:
         self.call(PING, b"")
 
     def create_group(self, member: int) -> None:
-        self.call(CREATE_GROUP, nested(1, b"counts") + fixed64(2, member) + nested(3, new_id()))
+        self.call(*create_group(member))
 
     def newest_conversations(self, limit: int) -> dict[int, bytes]:
         """Returns the ids of the newest conversations, one for each shard among them."""
         rows = self.call(LIST_CONVERSATIONS, number(1, limit)).messages(1)
         return {row.numbers[14]: row.bytes_of(1) for row in rows}
 
+    def cursors(self, limit: int) -> dict[bytes, int]:
+        """Returns the higher one of the user's read and delivered cursors in each of the newest conversations."""
+        rows = self.call(LIST_CONVERSATIONS, number(1, limit)).messages(1)
+        return {row.bytes_of(1): max(row.numbers[5], row.numbers[6]) for row in rows}
+
     def send(self, conversations: list[bytes], text: bytes) -> set[bytes]:
         """Sends one frame with a message to each conversation, waits for the ack, and returns the messages' ids."""
         ids = {new_id(): conversation for conversation in conversations}
-        content = number(3, KIND_TEXT) + nested(4, text)
-        messages = b"".join(nested(2, nested(1, to) + nested(2, message) + content) for message, to in ids.items())
-        for refusal in self.call(SEND, number(1, 1) + messages).messages(4):
-            raise Disturbed(f"a message was refused: {error_text(Message(refusal.bytes_of(2)))}")
+        require_no_refusal(self.call(*send(ids, text)).messages(4))
         return set(ids)
 
     def receive(self, ids: set[bytes], text: bytes) -> None:
@@ -68,9 +72,18 @@ class Client:
                 missing.remove(record.bytes_of(7))
 
     def call(self, operation: int, body: bytes) -> Message:
-        """Sends a request and returns its reply. Pushes that arrive before the reply are dropped."""
-        self.request_id += 1
-        self.socket.sendall(HEADER.pack(HEADER_BYTES_AFTER_LENGTH + len(body), 1, 0, operation, self.request_id) + body)
+        self.write([(operation, body)])
+        return self.next_reply()
+
+    def write(self, requests: list[Request]) -> None:
+        frames = []
+        for operation, body in requests:
+            self.request_id += 1
+            frames += [HEADER.pack(HEADER_BYTES_AFTER_LENGTH + len(body), 1, 0, operation, self.request_id), body]
+        self.socket.sendall(b"".join(frames))
+
+    def next_reply(self) -> Message:
+        """Drops the pushes that arrive before the reply."""
         while True:
             flags, _, reply = self.read_frame()
             if flags & FLAG_REPLY:
@@ -97,6 +110,30 @@ class Client:
         if len(data) < length:
             raise Failure("a node closed the connection")
         return data
+
+
+def open_direct(peer: int) -> Request:
+    return OPEN_DIRECT, fixed64(1, peer)
+
+
+def create_group(member: int) -> Request:
+    return CREATE_GROUP, nested(1, b"counts") + fixed64(2, member) + nested(3, new_id())
+
+
+def send(conversations: dict[bytes, bytes], text: bytes) -> Request:
+    """`conversations` maps each message's id to its conversation."""
+    content = number(3, KIND_TEXT) + nested(4, text)
+    messages = (nested(2, nested(1, to) + nested(2, message) + content) for message, to in conversations.items())
+    return SEND, number(1, 1) + b"".join(messages)
+
+
+def receipt(operation: int, conversation: bytes, seq_id: int) -> Request:
+    return operation, nested(1, nested(1, conversation) + number(2, seq_id))
+
+
+def require_no_refusal(refusals: list[Message]) -> None:
+    if refusals:
+        raise Disturbed(f"a message or receipt was refused: {error_text(Message(refusals[0].bytes_of(2)))}")
 
 
 def error_text(error: Message) -> str:

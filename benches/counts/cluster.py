@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import signal
 import socket
 import subprocess
 import tempfile
@@ -15,7 +16,6 @@ from typing import Any
 
 from .errors import Disturbed, Failure
 
-SHARDS = 64
 TIMEOUT_S = 120
 # How long after closing its connections a crashed process may take to exit.
 EXIT_DELAY_S = 0.5
@@ -47,13 +47,13 @@ admin_key_file = "{root}/keys/admin.pem"
 class Node:
     """One server process, with a directory for its data, its log and the files of a meter."""
 
-    def __init__(self, skein: Path, root: Path, number: int, ports: list[int]) -> None:
+    def __init__(self, skein: Path, root: Path, number: int, ports: list[int], shards: int) -> None:
         self.skein, self.directory = skein, root / f"node-{number}"
         self.config, self.log = self.directory / "skein.toml", self.directory / "log"
         self.port, self.http_port, self.peer_port = ports
         self.directory.mkdir()
         addresses = {"clients": self.port, "http": self.http_port, "peers": self.peer_port}
-        self.config.write_text(CONFIG.format(root=root, directory=self.directory, shards=SHARDS, **addresses))
+        self.config.write_text(CONFIG.format(root=root, directory=self.directory, shards=shards, **addresses))
 
     def start(self, wrapper: list[str], flags: list[str]) -> None:
         command = [*wrapper, str(self.skein), "server", "--config", str(self.config), *flags]
@@ -63,6 +63,14 @@ class Node:
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        self.process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.process.send_signal(signal.SIGCONT)
 
     def require_running(self) -> None:
         if self.process.poll() is not None:
@@ -94,19 +102,18 @@ class Node:
 class Cluster:
     """Nodes that all hold every shard. A single node is not a member of any cluster."""
 
-    def __init__(self, skein: Path, root: Path, size: int) -> None:
-        self.skein, self.root = skein, root
+    def __init__(self, skein: Path, root: Path, size: int, shards: int) -> None:
+        self.skein, self.root, self.shards = skein, root, shards
         ports = free_ports(3 * size)
-        self.nodes = [Node(skein, root, index + 1, ports[3 * index : 3 * index + 3]) for index in range(size)]
+        self.nodes = [Node(skein, root, index + 1, ports[3 * index : 3 * index + 3], shards) for index in range(size)]
 
     @staticmethod
     @contextmanager
-    def start(skein: Path, size: int, wrapper: Callable[[Node], list[str]]) -> Iterator["Cluster"]:
+    def start(skein: Path, size: int, shards: int, wrapper: Callable[[Node], list[str]]) -> Iterator["Cluster"]:
         """`wrapper` returns the words to put before a node's command. It must not change the node's process id."""
         with ExitStack() as stack:
-            cluster = Cluster(
-                skein, Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="skein-counts."))), size
-            )
+            root = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="skein-counts.")))
+            cluster = Cluster(skein, root, size, shards)
             first = cluster.nodes[0]
             run(skein, "config", "init-keys", "--data-dir", cluster.root)
             if size > 1:
@@ -130,7 +137,7 @@ class Cluster:
         """The nodes are the preferred leaders of the shards in turn. Any other leader hands over within seconds."""
         size = len(self.nodes)
         led = sorted(sorted(self.terms_led_by(node)) for node in self.nodes)
-        return led == [list(range(first, SHARDS, size)) for first in range(size)]
+        return led == [list(range(first, self.shards, size)) for first in range(size)]
 
     def terms_led_by(self, node: Node) -> dict[int, int]:
         """Returns the Raft term of each shard that the node leads."""

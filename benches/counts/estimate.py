@@ -1,13 +1,15 @@
 """Computes counts per message from the counts of loaded and idle windows."""
 
 from dataclasses import dataclass
-from statistics import median
+from statistics import median, median_low
 
 
 @dataclass(frozen=True)
 class Window:
     seconds: float
     counts: dict[str, int]
+    # The index of the meter's reading that ended the window.
+    reading: int = 0
 
 
 @dataclass(frozen=True)
@@ -16,6 +18,9 @@ class Estimate:
 
     value: float
     rounds: list[float]
+
+    def median_round(self) -> int:
+        return self.rounds.index(median_low(self.rounds))
 
 
 def per_message(rounds: list[tuple[Window, Window]], messages: int) -> dict[str, Estimate]:

@@ -1,4 +1,4 @@
-"""The workloads, and the sender and receiver that run one.
+"""A sender and a receiver that pass one frame at a time through otherwise idle nodes.
 
 Invariants:
 
@@ -9,29 +9,13 @@ Invariants:
 
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
 from itertools import cycle, islice
 
 from .client import Client
 from .cluster import Cluster
+from .workloads import TEXT, Workload
 
-TEXT = bytes(ord("a") + at % 26 for at in range(200))
 GROUPS_PER_LISTING = 32
-
-
-@dataclass(frozen=True)
-class Workload:
-    name: str
-    title: str
-    nodes: int
-    messages_per_frame: int
-
-
-WORKLOADS = [
-    Workload("lone", "One node, lone messages", nodes=1, messages_per_frame=1),
-    Workload("frames", "One node, frames of 64", nodes=1, messages_per_frame=64),
-    Workload("replicated", "Three nodes, lone messages", nodes=3, messages_per_frame=1),
-]
 
 
 class Load:

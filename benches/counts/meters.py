@@ -10,7 +10,7 @@ from typing import ClassVar
 from . import callgrind, metrics, strace
 from .cluster import Node, run
 from .errors import Failure, Unsupported
-from .load import Workload
+from .workloads import Workload
 
 TITLES = {
     "instructions": "Instructions",
@@ -18,6 +18,7 @@ TITLES = {
     "allocations": "Allocations",
     "bytes_copied": "Bytes copied",
     "task_wakeups": "Task wake-ups",
+    "tasks": "Tasks spawned",
     "peer_messages": "Peer messages",
     "disk_bytes": "Bytes written to disk",
 }
@@ -29,12 +30,14 @@ class Meter(ABC):
     counts: ClassVar[tuple[str, ...]]
     # The programs that the meter runs, and their Debian packages.
     programs: ClassVar[dict[str, str]] = {}
-    # Frames in one window, by workload. On an idle machine they take about a second, or less.
+    # Frames in one window, for the workloads that send one at a time. They take about a second, or less.
     frames: ClassVar[dict[str, int]]
 
     def __init__(self, node: Node, is_clustered: bool) -> None:
         self.node, self.is_clustered = node, is_clustered
         self.totals: Counter[str] = Counter()
+        # The profile behind each reading, if the meter writes any.
+        self.profiles: list[Path] = []
 
     @classmethod
     def require_programs(cls) -> None:
@@ -42,9 +45,9 @@ class Meter(ABC):
             if not shutil.which(program):
                 raise Failure(f"{program} is not on the path: install the package {package}")
 
-    @classmethod
-    def frames_for(cls, workload: Workload) -> int:
-        return cls.frames[workload.name]
+    @classmethod  # noqa: B027
+    def require_support(cls, workload: Workload) -> None:
+        """Fails if the meter cannot observe the workload."""
 
     @abstractmethod
     def wrapper(self) -> list[str]:
@@ -59,15 +62,14 @@ class Meter(ABC):
 
 
 class Callgrind(Meter):
-    counts = ("instructions", "allocations", "task_wakeups")
+    counts = ("instructions", "allocations", "task_wakeups", "tasks")
     programs = {"valgrind": "valgrind", "vgdb": "valgrind"}
     frames = {"lone": 128, "frames": 8}
 
     @classmethod
-    def frames_for(cls, workload: Workload) -> int:
+    def require_support(cls, workload: Workload) -> None:
         if workload.nodes > 1:
             raise Unsupported("a node under callgrind is too slow to keep its Raft leases, whose length is fixed")
-        return super().frames_for(workload)
 
     def wrapper(self) -> list[str]:
         callgrind.require_symbols(self.node.skein.read_bytes())
@@ -77,6 +79,8 @@ class Callgrind(Meter):
 
     def begin(self) -> None:
         self.command("instrumentation", "on")
+        # An HTTP connection gets a task. The first profile must show it, or a count of zero would prove nothing.
+        self.node.get("/healthz")
 
     def read(self) -> dict[str, int]:
         self.command("dump")
@@ -84,11 +88,12 @@ class Callgrind(Meter):
         if len(dumps) != 1:
             raise Failure(f"callgrind wrote {len(dumps)} profiles instead of one:\n{self.node.log.read_text()}")
         profile = callgrind.Profile.parse(dumps[0].read_text(errors="replace"))
-        dumps[0].unlink()
-        profile.require_calls()
+        profile.require_calls(*([] if self.profiles else [callgrind.SPAWN_TASK]))
+        self.profiles.append(dumps[0].rename(self.node.directory / f"window-{len(self.profiles)}"))
         self.totals["instructions"] += profile.instructions
         self.totals["allocations"] += profile.allocations()
         self.totals["task_wakeups"] += profile.task_polls()
+        self.totals["tasks"] += profile.tasks()
         return dict(self.totals)
 
     def command(self, *words: str) -> None:

@@ -6,16 +6,16 @@ from dataclasses import asdict
 from .check import Measure
 from .errors import Disturbed, Unsupported
 from .estimate import Estimate
-from .load import Workload
-from .meters import METERS, TITLES
+from .meters import METERS, TITLES, Meter
+from .workloads import Workload
 
 # For each count, its estimate or the reason why there is none. One node has no entry for peer messages.
 Column = dict[str, Estimate | str]
 
 
-def measure_all(workload: Workload, measure: Measure) -> Column:
+def measure_all(workload: Workload, measure: Measure, meters: list[type[Meter]] = METERS) -> Column:
     column: Column = {}
-    for meter in METERS:
+    for meter in meters:
         try:
             column |= measure(workload, meter)
         except (Disturbed, Unsupported) as why:
@@ -25,7 +25,8 @@ def measure_all(workload: Workload, measure: Measure) -> Column:
 
 def to_markdown(columns: dict[Workload, Column]) -> str:
     lines = [row("Per message", [workload.title for workload in columns]), "|---|" + "---:|" * len(columns)]
-    lines += [row(title, [cell(column.get(name)) for column in columns.values()]) for name, title in TITLES.items()]
+    names = [name for name in TITLES if any(name in column for column in columns.values())]
+    lines += [row(TITLES[name], [cell(column.get(name)) for column in columns.values()]) for name in names]
     reasons = [line for workload, column in columns.items() for line in reason_lines(workload, column)]
     return "\n".join([*lines, "", "Not measured:", "", *reasons] if reasons else lines)
 
@@ -56,4 +57,4 @@ def cell(result: Estimate | str | None) -> str:
     if isinstance(result, str):
         return "not measured"
     decimals = 0 if result.value >= 100 else 1 if result.value >= 10 else 2
-    return f"{result.value:,.{decimals}f}"
+    return f"{result.value:z,.{decimals}f}"

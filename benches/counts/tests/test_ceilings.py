@@ -8,8 +8,8 @@ from ..ceilings import Ceiling
 from ..check import ATTEMPTS_MAX, check, update
 from ..errors import Disturbed, Failure
 from ..estimate import Estimate
-from ..load import Workload
 from ..meters import Meter
+from ..workloads import Workload
 
 INSTRUCTIONS = Ceiling("lone", "instructions", 1000)
 ALLOCATIONS = Ceiling("lone", "allocations", 50)
@@ -73,6 +73,17 @@ class Check(unittest.TestCase):
         for outcome in ({"instructions": 0.0}, {"allocations": 1.0}):
             with self.assertRaisesRegex(Failure, "nothing was counted"):
                 check([INSTRUCTIONS], Runs(outcome))
+
+    def test_a_path_without_tasks_passes_and_gets_a_ceiling_that_keeps_it_so(self) -> None:
+        tasks = update([Ceiling("receipts", "tasks", 1.05)], Runs(*[{"tasks": 0.0}] * 3))
+        self.assertEqual(check(tasks, Runs({"tasks": 0.0})), [])
+        self.assertEqual(len(check(tasks, Runs(*[{"tasks": 0.125}] * ATTEMPTS_MAX))), 1)
+
+    def test_the_release_build_has_limits_that_its_file_cannot_raise(self) -> None:
+        limits = [Ceiling("batched", "instructions", 20_000), *ceilings.fixed_for(ceilings.RELEASE_FILE)]
+        batched = [one for one in limits if one.workload == "batched"]
+        exceeded = check(batched, Runs(*[{"instructions": 9000}] * ATTEMPTS_MAX))
+        self.assertEqual(exceeded, ["batched.instructions: 9,000.00 per message, ceiling 8,500"])
 
     def test_an_update_takes_the_median_and_adds_no_ceiling(self) -> None:
         runs = Runs(*({"instructions": value, "allocations": 40} for value in (2100, 1900, 2000)))

@@ -45,6 +45,9 @@ calls=2 0
 cfn=tokio::runtime::task::raw::poll_future
 calls=9 0
 0 100
+cfn=tokio::runtime::task::list::OwnedTasks<S>::bind_inner
+calls=5 0
+0 50
 
 totals: 1200
 """
@@ -77,6 +80,9 @@ class Callgrind(unittest.TestCase):
 
     def test_polls_include_every_instance_of_the_function(self) -> None:
         self.assertEqual(Profile.parse(PROFILE).task_polls(), 7)
+
+    def test_a_task_is_counted_when_it_is_spawned(self) -> None:
+        self.assertEqual(Profile.parse(PROFILE).tasks(), 5)
 
     def test_a_function_that_is_never_called_is_an_error(self) -> None:
         Profile.parse(PROFILE).require_calls()

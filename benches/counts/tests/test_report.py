@@ -4,8 +4,8 @@ import unittest
 from .. import report
 from ..errors import Disturbed
 from ..estimate import Estimate
-from ..load import WORKLOADS, Workload
 from ..meters import Meter, Strace
+from ..workloads import WORKLOADS, Workload
 
 
 def measure(workload: Workload, meter: type[Meter]) -> dict[str, Estimate]:
