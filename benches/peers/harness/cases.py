@@ -1,5 +1,6 @@
 """The cases of the race: their loads, contestants and targets."""
 
+from collections.abc import Container
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -29,7 +30,7 @@ class Contestant:
 
     key: str
     label: str
-    server: Literal["skein", "baseline", "redis", "nats"]
+    server: Literal["skein", "baseline", "redis", "nats", "floor"]
     fsync: bool = True
     shards: int | None = None
     """Overrides --shards."""
@@ -44,6 +45,7 @@ SKEIN_64_SHARDS = Contestant("skein-64-shards", "Skein, 64 shards", "skein", sha
 SKEIN_4_SHARDS = Contestant("skein-4-shards", "Skein, 4 shards", "skein", shards=4)
 BASELINE = Contestant("baseline-64-shards", "Baseline, 64 shards", "baseline", shards=64)
 REDIS = Contestant("redis-fsync", "Redis, fsync", "redis")
+FLOOR = Contestant("floor", "Floor, fsync", "floor")
 NATS_FSYNC = Contestant("nats-fsync", "NATS, fsync", "nats")
 NATS_NO_FSYNC = Contestant("nats-no-fsync", "NATS, no fsync", "nats", fsync=False)
 
@@ -85,6 +87,11 @@ class Case:
     def is_search(self) -> bool:
         return self.comparisons[0].metric == CAPACITY
 
+    def narrowed_to(self, keys: Container[str] = ()) -> "Case":
+        """Keeps the compared pair, and those other contestants whose keys are given."""
+        others = (each for each in self.contestants[2:] if each.key in keys)
+        return replace(self, contestants=(*self.contestants[:2], *others))
+
     def rounds(self, requested: int) -> int:
         """A search takes several runs per round, so it gets half of the rounds."""
         return (requested + 1) // 2 if self.is_search else requested
@@ -94,7 +101,7 @@ class Case:
         return self.contestants[::-1] if round_index % 2 else self.contestants
 
 
-ONE_NODE = (SKEIN, REDIS)
+ONE_NODE = (SKEIN, REDIS, FLOOR)
 THREE_NODES = (SKEIN, NATS_NO_FSYNC, NATS_FSYNC)
 
 CASES = {
@@ -119,7 +126,7 @@ CASES = {
             "One node, 5,000 connections, 5,000 messages/s",
             Load(nodes=1, connections=5000, rate=5000),
             ONE_NODE,
-            (Comparison(P50), Comparison(P99)),
+            (Comparison(P50, target=2), Comparison(P99)),
         ),
         Case(
             "one-capacity",
@@ -141,6 +148,13 @@ CASES = {
             Load(nodes=3, connections=24, rate=10_000),
             THREE_NODES,
             (Comparison(P50, target=1), Comparison(P99, target=1)),
+        ),
+        Case(
+            "three-many",
+            "Three nodes, 5,000 connections, 5,000 messages/s",
+            Load(nodes=3, connections=5000, rate=5000),
+            THREE_NODES,
+            (Comparison(P50), Comparison(P99)),
         ),
         Case(
             "three-capacity",

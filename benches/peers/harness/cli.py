@@ -41,6 +41,7 @@ def _parse_options() -> argparse.Namespace:
     add("--skein", type=Path, metavar="BIN", help="the skein binary (default: build it with cargo, in release mode)")
     add("--baseline", type=Path, metavar="BIN", help="another skein binary, which the *-baseline cases need")
     add("--cases", nargs="+", choices=CASES, metavar="CASE", help="%(choices)s (default: all that can run)")
+    add("--pairs-only", action="store_true", help="leave out the contestants that are in no ratio")
     add("--rounds", type=int, default=5, metavar="N", help="rounds per case; capacity cases run half (default: 5)")
     add("--seconds", type=float, default=5.0, metavar="S", help="measured time of a run (default: 5)")
     add("--shards", type=int, metavar="N", help="Skein's number of shards (default: its own default)")
@@ -58,7 +59,9 @@ def _parse_options() -> argparse.Namespace:
 
 
 def _race(options: argparse.Namespace, out: Path) -> Results:
-    cases = [case for case in CASES.values() if case.name in options.cases]
+    cases = [
+        case.narrowed_to() if options.pairs_only else case for case in CASES.values() if case.name in options.cases
+    ]
     machine.raise_open_file_limit(max(case.load.connections for case in cases))
     out.mkdir(parents=True, exist_ok=True)
     found = _find_programs(cases, options.skein, options.baseline)
@@ -69,7 +72,7 @@ def _race(options: argparse.Namespace, out: Path) -> Results:
         _log("warning: the temporary directory is in memory, where fsync costs nothing; set TMPDIR to a disk")
     with tempfile.TemporaryDirectory(prefix="skein-race-") as build_dir:
         binaries = {name.lower(): program.path for name, program in found.items()}
-        binaries["load"] = programs.build_load_generator(Path(build_dir))
+        binaries |= {name: programs.build(name, Path(build_dir)) for name in ("load", "floor")}
         try:
             _run_rounds(Runner(binaries, options.seconds, options.shards), cases, options.rounds, results, out)
         finally:

@@ -51,9 +51,10 @@ def nats() -> Program:
     return Program(cached, _version(cached))
 
 
-def build_load_generator(directory: Path) -> Path:
-    binary = directory / "load"
-    _run("rustc", "-O", "--edition", "2024", "-o", binary, PEERS_DIR / "load" / "main.rs")
+def build(name: str, directory: Path) -> Path:
+    """Compiles one of the race's own programs."""
+    binary = directory / name
+    _run("rustc", "-O", "--edition", "2024", "-o", binary, PEERS_DIR / name / "main.rs")
     return binary
 
 

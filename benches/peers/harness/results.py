@@ -66,7 +66,10 @@ class Results:
         try:
             stored = json.loads(path.read_text())
             cases = {
-                name: [{who.key: Outcome(**each[who.key]) for who in CASES[name].contestants} for each in rounds]
+                name: [
+                    {who.key: Outcome(**each[who.key]) for who in CASES[name].narrowed_to(rounds[0]).contestants}
+                    for each in rounds
+                ]
                 for name, rounds in stored["cases"].items()
             }
             return Results(**stored | {"machine": Machine(**stored["machine"]), "cases": cases})

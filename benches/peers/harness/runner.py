@@ -14,6 +14,7 @@ from .errors import Overloaded, RunFailed
 from .processes import Child
 from .results import SHARDS_KEY, Figures, Outcome
 
+BENCH_SEND = ("bench", "send", "--no-baselines", "-o", "json")
 WARMUP_SECONDS = 1.0
 # Time for a run to start its nodes, create accounts and wait for the last messages.
 OVERHEAD_SECONDS_MAX = 180
@@ -53,15 +54,7 @@ class Runner:
             return False
 
     def _run(self, contestant: Contestant, load: Load, warmup: float, seconds: float) -> Figures:
-        options = {
-            "connections": load.connections,
-            "conversations": load.conversations,
-            "batch": load.batch,
-            "rate": load.rate or "max",
-            "warmup": warmup,
-            "seconds": seconds,
-        }
-        arguments = [f"{word}" for name, value in options.items() for word in (f"--{name}", value)]
+        arguments = load_arguments(load, warmup, seconds)
         run = self._run_skein if contestant.is_skein else self._run_peer
         with tempfile.TemporaryDirectory(prefix="skein-race-") as directory, ExitStack() as cleanup:
             return figures_of(run(contestant, load.nodes, arguments, Path(directory), cleanup), load)
@@ -69,34 +62,54 @@ class Runner:
     def _run_skein(
         self, contestant: Contestant, nodes: int, arguments: list[str], directory: Path, cleanup: ExitStack
     ) -> Report:
-        command = [self.binaries[contestant.server], "bench", "send", "--no-baselines", "-o", "json", *arguments]
+        command = [self.binaries[contestant.server], *BENCH_SEND, *arguments]
         command += ["--nodes", str(nodes)]
         if shards := contestant.shards or self.shards:
             command += ["--shards", str(shards)]
         bench = Child("skein", command, directory, cleanup)
-        code = bench.wait(self.seconds + OVERHEAD_SECONDS_MAX)
-        if code == CHECKER_EXIT_CODE:
-            report = _report_of(bench)
-            faults = ", ".join(f"{name} {report[name]}" for name in CHECKER_FAULTS if report.get(name))
-            raise RunFailed(f"the delivery checker found faults: {faults}")
-        if code != 0:
-            raise bench.exit_failure()
-        return _report_of(bench)
+        return checked_report(bench, self.seconds + OVERHEAD_SECONDS_MAX)
 
     def _run_peer(
         self, contestant: Contestant, nodes: int, arguments: list[str], directory: Path, cleanup: ExitStack
     ) -> Report:
         if contestant.server == "redis":
             cluster = servers.start_redis(self.binaries["redis"], directory, cleanup)
+        elif contestant.server == "floor":
+            cluster = servers.start_floor(self.binaries["floor"], directory, cleanup)
         else:
             cluster = servers.start_nats(self.binaries["nats"], nodes, contestant.fsync, directory, cleanup)
-        command = [self.binaries["load"], contestant.server, "--ports", ",".join(map(str, cluster.ports)), *arguments]
+        protocol = "nats" if contestant.server == "nats" else "redis"
+        command = [self.binaries["load"], protocol, "--ports", ",".join(map(str, cluster.ports)), *arguments]
         generator = Child("load-generator", command, directory, cleanup)
         code = generator.wait(self.seconds + OVERHEAD_SECONDS_MAX)
         cluster.ensure_running()
         if code != 0:
             raise generator.exit_failure()
         return _report_of(generator)
+
+
+def load_arguments(load: Load, warmup: float, seconds: float) -> list[str]:
+    options = {
+        "connections": load.connections,
+        "conversations": load.conversations,
+        "batch": load.batch,
+        "rate": load.rate or "max",
+        "warmup": warmup,
+        "seconds": seconds,
+    }
+    return [f"{word}" for name, value in options.items() for word in (f"--{name}", value)]
+
+
+def checked_report(bench: Child, timeout_seconds: float) -> Report:
+    """Waits for `skein bench send`. Fails if its checker found a fault."""
+    code = bench.wait(timeout_seconds)
+    if code == CHECKER_EXIT_CODE:
+        report = _report_of(bench)
+        faults = ", ".join(f"{name} {report[name]}" for name in CHECKER_FAULTS if report.get(name))
+        raise RunFailed(f"the delivery checker found faults: {faults}")
+    if code != 0:
+        raise bench.exit_failure()
+    return _report_of(bench)
 
 
 def figures_of(report: Report, load: Load) -> Figures:

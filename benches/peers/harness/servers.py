@@ -1,4 +1,4 @@
-"""Starts Redis and NATS on free loopback ports.
+"""Starts servers on free loopback ports.
 
 Readiness is read from a server's own log, so the load is never sent to another program that has taken the port.
 """
@@ -19,11 +19,13 @@ HOST = "127.0.0.1"
 # Below the ports that Linux gives to outgoing connections, which could take one before the server binds it.
 PORT_RANGE = range(20_000, 32_768)
 START_TIMEOUT_SECONDS = 30
+# Relative to the directory of the run.
+SKEIN_DATA = "data"
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """Running nodes and their client ports."""
+    """Running nodes and their ports."""
 
     nodes: list[Child]
     ports: list[int]
@@ -40,6 +42,23 @@ class Cluster:
             if time.monotonic() > deadline:
                 raise self.nodes[0].failure(f"was not ready within {START_TIMEOUT_SECONDS} s")
             time.sleep(POLL_SECONDS)
+
+
+def start_skein(binary: Path, memory: str, directory: Path, cleanup: ExitStack) -> Cluster:
+    """Starts a development node. Its ports are the client port and the HTTP port."""
+    ports = _free_ports(2)
+    command = [binary, "server", "--dev", "--data-dir", SKEIN_DATA, "--set", f"process.memory={memory}"]
+    command += ["--listen", f"{HOST}:{ports[0]}", "--http", f"{HOST}:{ports[1]}"]
+    cluster = Cluster([Child("skein-server", command, directory, cleanup)], ports)
+    cluster.wait_for_log("is ready")
+    return cluster
+
+
+def start_floor(binary: Path, directory: Path, cleanup: ExitStack) -> Cluster:
+    [port] = _free_ports(1)
+    cluster = Cluster([Child("floor", [binary, port, "journal"], directory, cleanup)], [port])
+    cluster.wait_for_log("is ready")
+    return cluster
 
 
 def start_redis(binary: Path, directory: Path, cleanup: ExitStack) -> Cluster:

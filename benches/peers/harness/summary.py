@@ -44,7 +44,7 @@ class Row:
 
 def summarize(results: Results) -> list[Row]:
     return [
-        _row(CASES[name], comparison, rounds)
+        _row(CASES[name].narrowed_to(rounds[0]), comparison, rounds)
         for name, rounds in results.cases.items()
         if rounds
         for comparison in CASES[name].comparisons

@@ -27,6 +27,7 @@ unsafe extern "C" {
 
 pub struct Epoll {
     fd: OwnedFd,
+    watched: u64,
     ready: [Event; EVENTS_MAX],
 }
 
@@ -35,12 +36,18 @@ impl Epoll {
     pub fn watch<'a, S: AsFd + 'a>(sockets: impl IntoIterator<Item = &'a S>) -> io::Result<Epoll> {
         // SAFETY: the descriptor was just opened, and nothing else owns it.
         let fd = unsafe { OwnedFd::from_raw_fd(check(epoll_create1(0))?) };
-        for (socket, index) in sockets.into_iter().zip(0..) {
-            let mut event = Event { events: EPOLLIN, index };
-            // SAFETY: `event` is valid during the call, and the kernel does not keep the pointer.
-            check(unsafe { epoll_ctl(fd.as_raw_fd(), EPOLL_CTL_ADD, socket.as_fd().as_raw_fd(), &mut event) })?;
-        }
-        Ok(Epoll { fd, ready: [Event::default(); EVENTS_MAX] })
+        let mut epoll = Epoll { fd, watched: 0, ready: [Event::default(); EVENTS_MAX] };
+        sockets.into_iter().try_for_each(|socket| epoll.add(socket))?;
+        Ok(epoll)
+    }
+
+    /// Watches one more socket, which gets the next index, until it is closed.
+    pub fn add(&mut self, socket: impl AsFd) -> io::Result<()> {
+        let mut event = Event { events: EPOLLIN, index: self.watched };
+        // SAFETY: `event` is valid during the call, and the kernel does not keep the pointer.
+        check(unsafe { epoll_ctl(self.fd.as_raw_fd(), EPOLL_CTL_ADD, socket.as_fd().as_raw_fd(), &mut event) })?;
+        self.watched += 1;
+        Ok(())
     }
 
     /// Waits for input, and returns the indexes of the sockets that have some.

@@ -16,6 +16,6 @@ def results_of(name: str, *rounds: tuple[float | str, ...]) -> Results:
             return Outcome(failure=value)
         return Outcome({comparison.metric.key: value for comparison in case.comparisons})
 
-    keys = [contestant.key for contestant in case.contestants]
+    keys = [contestant.key for contestant in case.contestants[: len(rounds[0])]]
     outcomes = [dict(zip(keys, map(outcome, values), strict=True)) for values in rounds]
     return Results("2030-01-02T03:04:05+00:00", MACHINE, {"Skein": "1.2.3"}, 5.0, 64, {name: outcomes})

@@ -77,6 +77,11 @@ class StorageTest(unittest.TestCase):
         results.save(self.path)
         self.assertEqual(Results.load(self.path), results)
 
+    def test_the_floor_is_shown_only_if_it_ran(self) -> None:
+        for figures in ((1, 2), (1, 2, 3)):
+            results_of("one-single", figures).save(self.path)
+            self.assertEqual("3 (Floor, fsync)" in table.render(Results.load(self.path)), len(figures) == 3)
+
     def test_another_file_is_rejected(self) -> None:
         for content in ("", "[]", '{"cases": {"unknown": [{}]}}'):
             self.path.write_text(content)
