@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// Long-running work, such as fan-out to a large group, sleeps after running for this long in the process (see
-/// benches/README.md).
+/// docs/tuning.md).
 const WORK_PERIOD: Duration = Duration::from_millis(5);
 /// The shortest sleep that is worth requesting, because timers round up to the next millisecond.
 const SLEEP_MIN: Duration = Duration::from_millis(1);

@@ -2,7 +2,7 @@
 //! together.
 //!
 //! HTTP/2 writes to the socket whenever one of its streams has a message. Without coalescing, and with a few shards,
-//! each log entry cost nine system calls and woke the peer nine times (benches/README.md, "Single messages").
+//! each log entry cost nine system calls and woke the peer nine times (docs/tuning.md, "Single messages").
 //!
 //! Invariants: bytes are sent in order and never wait for a timer. At most twice [`COALESCED_BYTES_MAX`] bytes are
 //! buffered. Bytes written before the socket is dropped are still sent, unless the peer does not read them.

@@ -24,7 +24,7 @@ use crate::edge::connection::{Connection, WakeUrgency};
 const IMMEDIATE_WAKEUPS_MAX: usize = 32;
 /// Number of connections woken between two yields to the runtime. This is a trade-off. With a higher value, messages in
 /// other conversations wait longer, because each stage of their processing waits for this many socket writes. With 4 or
-/// fewer, the last member of a large group waits too long (benches/README.md).
+/// fewer, the last member of a large group waits too long (docs/tuning.md).
 const WAKEUPS_PER_YIELD: usize = 6;
 /// Maximum delay of output that is not urgent.
 const NON_URGENT_DELAY_MAX: Duration = Duration::from_secs(1);

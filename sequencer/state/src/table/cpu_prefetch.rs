@@ -2,7 +2,7 @@
 //!
 //! Loading a row that is not in the CPU cache takes 100 ns or more, and twice that if its memory page must be looked up
 //! first. A prefetch instruction waits for the page lookup, but not for the data. If many cache lines are prefetched at
-//! once, some are never loaded (`benches/README.md`, "CPU prefetching").
+//! once, some are never loaded (`docs/tuning.md`, "CPU prefetching").
 //!
 //! Invariant: the addresses stored here are never dereferenced. A stale one only costs time.
 
