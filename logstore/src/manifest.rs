@@ -251,7 +251,7 @@ impl Manifest {
         }
         for pair in self.segments.windows(2) {
             let (a, b) = (&pair[0].span, &pair[1].span);
-            if a.last.0.checked_add(1) != Some(b.first.0) || a.upto != b.after || pair[0].log_time > pair[1].log_time {
+            if a.last.0.checked_add(1) != Some(b.first.0) || a.upto != b.after {
                 let (a, b) = (pair[0].id(), pair[1].id());
                 return Err(self.corruption_error(&format!("segments {a} and {b} are not consecutive")));
             }

@@ -47,7 +47,7 @@ pub struct RecordHead {
     pub client_msg_id: ClientMsgId,
     /// A hash of the record's kind and body.
     pub body_hash: BodyHash,
-    /// The timestamp of the record's log entry. Log time never goes backwards.
+    /// The timestamp of the record's log entry.
     pub time: TimeMs,
     /// The index of the log entry that holds the record.
     pub index: LogIndex,

@@ -7,6 +7,13 @@ use logstore::id::TimeMs;
 pub trait Clock: Send + Sync + 'static {
     /// Milliseconds since the Unix epoch.
     fn now(&self) -> TimeMs;
+
+    /// Whether a step of this clock may be an error. If not, as with a clock that a test advances, a step counts as
+    /// time that has passed.
+    #[doc(hidden)]
+    fn may_be_wrong(&self) -> bool {
+        false
+    }
 }
 
 /// The machine's clock.
@@ -17,5 +24,9 @@ impl Clock for SystemClock {
     fn now(&self) -> TimeMs {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         TimeMs(since.map_or(0, |d| d.as_millis() as u64))
+    }
+
+    fn may_be_wrong(&self) -> bool {
+        true
     }
 }

@@ -103,7 +103,7 @@ impl Issuer {
     pub async fn refresh_keys(&self) {
         let mut asked = self.asked.lock().await;
         let now = self.clock.now();
-        if asked.is_some_and(|last| now.0 < last.0.saturating_add(FETCH_INTERVAL_MIN.as_millis() as u64)) {
+        if asked.is_some_and(|last| now.0.abs_diff(last.0) < FETCH_INTERVAL_MIN.as_millis() as u64) {
             return;
         }
         match self.source.fetch_key_set().await.and_then(|text| keys::parse_key_set(&text)) {

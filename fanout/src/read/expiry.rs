@@ -1,6 +1,6 @@
 //! Excludes a conversation's expired messages from what its readers see.
 //!
-//! Invariant: a conversation's log times never decrease, so messages with the same lifetime expire oldest first.
+//! Invariant: messages with the same lifetime expire oldest first, unless a wrong clock dated them.
 //! Finding the first unexpired message therefore reads only a few records, not all that precede it.
 
 use logstore::Lifetime;

@@ -187,23 +187,43 @@ pub(crate) async fn read_oldest_first(
 }
 
 /// Binary-searches a range for the first record at or after `since`. Returns the seq_id after the range if there is
-/// none. Relies on a conversation's log times never decreasing.
+/// none. Records that a wrong clock dated in the future count as older than `since` if a later record is.
 pub(crate) async fn find_first_record_since(
     source: &impl RecordSource,
     conversation: ConversationId,
-    (mut low, last): (SeqId, SeqId),
+    (first, last): (SeqId, SeqId),
     since: TimeMs,
 ) -> Result<SeqId> {
-    let mut end = last.next();
+    let now = source.now();
+    let (mut found, mut time) = search_by_time(source, conversation, (first, last), since..).await?;
+    while time.is_some_and(|time| time > now) {
+        let (corrected, its_time) = search_by_time(source, conversation, (found, last), ..=now).await?;
+        if its_time.is_none_or(|time| time >= since) {
+            break;
+        }
+        (found, time) = search_by_time(source, conversation, (corrected.next(), last), since..).await?;
+    }
+    Ok(found)
+}
+
+/// Binary-searches for a record whose time is in `times` and whose predecessor's is not. Returns its seq_id and time,
+/// or the seq_id after `last`.
+async fn search_by_time(
+    source: &impl RecordSource,
+    conversation: ConversationId,
+    (mut low, last): (SeqId, SeqId),
+    times: impl std::ops::RangeBounds<TimeMs>,
+) -> Result<(SeqId, Option<TimeMs>)> {
+    let (mut end, mut time) = (last.next(), None);
     while low < end {
         let middle = SeqId(low.0 + (end.0 - low.0) / 2);
         let found = source.records(conversation, middle, middle, 1, usize::MAX).await?;
         match found.first() {
-            Some(record) if record.head.time >= since => end = middle,
+            Some(record) if times.contains(&record.head.time) => (end, time) = (middle, Some(record.head.time)),
             _ => low = middle.next(),
         }
     }
-    Ok(low)
+    Ok((low, time))
 }
 
 /// Records per read when a page of history is read newest first. This is about a screenful, so most pages take one or

@@ -133,9 +133,11 @@ impl Watches {
 
     /// Removes the expired watches of the next watcher who is due for a check. Returns whether any watcher was due.
     fn sweep_next_watcher(&mut self, now: TimeMs) -> bool {
-        let Some((_, by)) = self.due.pop_front_if(|(due, _)| *due <= now) else { return false };
+        // A time beyond any new watch's was set by a clock that was ahead, and must not hold up the queue.
+        let is_due = |due: TimeMs| due <= now || due > watch_expiry(watch_expiry(now));
+        let Some((_, by)) = self.due.pop_front_if(|(due, _)| is_due(*due)) else { return false };
         let Some(watched) = self.by.get_mut(&by) else { return true };
-        let over: Vec<UserId> = watched.extract_if(|_, until| *until <= now).map(|(user, _)| user).collect();
+        let over: Vec<UserId> = watched.extract_if(|_, until| is_due(*until)).map(|(user, _)| user).collect();
         if watched.is_empty() {
             self.by.remove(&by);
         } else {

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,13 +41,17 @@ pub struct World {
     clock: Arc<OffsetClock>,
 }
 
-/// The system clock plus a settable offset in milliseconds.
+/// The system clock plus a settable offset in milliseconds, and whether a change of the offset may be an error.
 #[derive(Default)]
-struct OffsetClock(AtomicU64);
+struct OffsetClock(AtomicU64, AtomicBool);
 
 impl Clock for OffsetClock {
     fn now(&self) -> TimeMs {
         TimeMs(SystemClock.now().0 + self.0.load(Ordering::Relaxed))
+    }
+
+    fn may_be_wrong(&self) -> bool {
+        self.1.load(Ordering::Relaxed)
     }
 }
 
@@ -137,6 +141,18 @@ impl World {
         self.clock.0.fetch_add(by.as_millis() as u64, Ordering::Relaxed);
         let now = self.clock.now();
         wait_for("the shards' clocks to advance", async || self.replicas.iter().all(|shard| shard.now() >= now)).await;
+    }
+
+    /// Runs `work` while the clock is wrong by `ahead`, and then waits until the shards have followed it back.
+    pub async fn with_wrong_clock(&self, ahead: Duration, work: impl Future<Output = ()>) {
+        self.sequencer.upgrade_shard_formats(sequencer::Level::NEWEST).await.unwrap();
+        self.clock.1.store(true, Ordering::Relaxed);
+        self.later(ahead).await;
+        work.await;
+        self.clock.0.fetch_sub(ahead.as_millis() as u64, Ordering::Relaxed);
+        let is_back = |shard: &Arc<Shard>| shard.now().0 <= self.clock.now().0 + 1000;
+        wait_for("log time to go back", async || self.replicas.iter().all(is_back)).await;
+        self.clock.1.store(false, Ordering::Relaxed);
     }
 
     /// Seals every shard, which moves its journal entries to segment files.

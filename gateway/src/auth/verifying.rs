@@ -92,6 +92,9 @@ impl VerifyingRing {
     fn verify(&self, token: &str, now: TimeMs, purposes: &[Purpose]) -> Result<(Purpose, TokenClaims), TokenError> {
         let (purpose, key) = self.find_verifying_key(token, purposes)?;
         let token = jsonwebtoken::decode::<TokenClaims>(token, &key.key, &self.validation).map_err(|_| TokenError)?;
+        // A refresh token may have been issued while the clock was ahead. Its session decides whether it is still valid.
+        let now =
+            if purpose == Purpose::Refresh { now.max(TimeMs(token.claims.iat.saturating_mul(1000))) } else { now };
         check_times(&token.claims, now)?;
         Ok((purpose, token.claims))
     }

@@ -129,7 +129,7 @@ number! {
     UserId(u64)
 }
 number! {
-    /// Milliseconds since the Unix epoch. In replicated state this is the log's monotonic time, never a local clock
+    /// Milliseconds since the Unix epoch. In replicated state this is the shard's log time, never a local clock
     /// reading.
     TimeMs(u64)
 }

@@ -101,7 +101,7 @@ pub fn run_merge_with_edits(
         heads: plan.has_heads.then(|| heads::inherited_newest_record_rows(set, span.first, span.last)).transpose()?,
         pace,
     };
-    let mut builder = SegmentBuilder::create(new)?;
+    let mut builder = SegmentBuilder::create(new)?.allowing_time_to_fall();
     merge_records(&inputs, &plan.rules, edit, &mut builder, goes_on)?;
     push_delta(&inputs, rows, plan.drops_tombstones, edit, &mut builder, goes_on)?;
     builder.finish()

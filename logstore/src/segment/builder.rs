@@ -98,6 +98,14 @@ impl<'a> SegmentBuilder<'a> {
         })
     }
 
+    /// Accepts items that are dated before their predecessor, as they are after a wrong clock was corrected.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn allowing_time_to_fall(mut self) -> SegmentBuilder<'a> {
+        self.order.may_time_fall = true;
+        self
+    }
+
     /// Adds the next item, in the order of (bucket, conversation, seq).
     pub fn push(&mut self, item: Item) -> Result<()> {
         if self.records_end.is_some() {

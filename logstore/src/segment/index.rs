@@ -48,7 +48,7 @@ pub(super) struct BlockLocation {
 pub(super) struct BlockEntry {
     pub(super) key: Key,
     pub(super) first: SeqId,
-    /// The timestamp of the block's first item. Within a conversation, timestamps never decrease.
+    /// The timestamp of the block's first item.
     pub(super) time: TimeMs,
     pub(super) place: BlockLocation,
     pub(super) ids: u32,

@@ -13,13 +13,14 @@ use crate::id::{ConversationId, Ordinal, SeqId};
 pub(super) struct ItemOrderValidator {
     span: Span,
     last: Option<PreviousInputItem>,
+    pub(super) may_time_fall: bool,
 }
 
 struct PreviousInputItem {
     conversation: ConversationId,
     next: SeqId,
     ordinal: Ordinal,
-    time: u64,
+    time_min: u64,
     index: u64,
 }
 
@@ -30,7 +31,7 @@ impl ItemOrderValidator {
             let Span { first, last, after, upto, .. } = span;
             return Err(InputError::BadSpan { first, last, after, upto });
         }
-        Ok(ItemOrderValidator { span, last: None })
+        Ok(ItemOrderValidator { span, last: None, may_time_fall: false })
     }
 
     /// Checks that the next record or trimmed range is valid input for the segment.
@@ -48,7 +49,7 @@ impl ItemOrderValidator {
             conversation,
             next: item.last().next(),
             ordinal: item.ordinal(),
-            time: item.time().0,
+            time_min: if self.may_time_fall { 0 } else { item.time().0 },
             index: item.index().0,
         });
         Ok(())
@@ -82,7 +83,7 @@ fn check_continues_previous_item(last: &PreviousInputItem, item: &Item) -> Resul
         let (expected, found) = (last.ordinal, item.ordinal_before());
         return Err(InputError::WrongOrdinal { conversation, seq, expected, found });
     }
-    if item.time().0 < last.time {
+    if item.time().0 < last.time_min {
         return Err(InputError::Falls { conversation, seq, what: "time" });
     }
     if item.index().0 < last.index {

@@ -1,7 +1,8 @@
 //! The items in a segment: records, and ranges of records that were permanently trimmed.
 //!
 //! Invariants: within a conversation, `seq` is contiguous across items. The running message count `ordinal` increases
-//! by one for exactly those records that count as unread. `time` and `index` never decrease.
+//! by one for exactly those records that count as unread. `index` never decreases, and `time` does only where a wrong
+//! clock was corrected.
 
 use bytes::Bytes;
 
@@ -32,7 +33,7 @@ pub struct SealedRecord {
     /// A hash of the record's kind and body, which distinguishes a retry from a different message with the same id. It
     /// is kept when the body is removed.
     pub body_hash: BodyHash,
-    /// The timestamp of the record's log entry. Log time never goes backwards.
+    /// The timestamp of the record's log entry.
     pub time: TimeMs,
     /// The index of the log entry that held the record.
     pub index: LogIndex,

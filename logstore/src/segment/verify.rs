@@ -104,8 +104,9 @@ struct Verifier<'a> {
 impl<'a> Verifier<'a> {
     fn new(segment: &'a Segment) -> Result<Verifier<'a>> {
         let span = segment.span();
-        let order =
+        let mut order =
             ItemOrderValidator::new(span).map_err(|why| segment.corruption(Section::Header, &why.to_string()))?;
+        order.may_time_fall = true;
         let directory = Box::new(segment.directory());
         let (identity, counts) = (IdentityHasher::new(&span), Counts::default());
         Ok(Verifier { segment, identity, order, counts, directory, row: None, reached: SeqId(0) })

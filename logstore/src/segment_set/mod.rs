@@ -266,7 +266,7 @@ impl SegmentSet {
 
     /// Finds the record with the given message id, searching only records whose time is at least `not_before`. To
     /// choose that bound, note that a record's time is at most the allowed clock skew earlier than the timestamp in its
-    /// id.
+    /// id. The bound must also hold for all later records of the conversation.
     pub fn find_id(
         &self,
         conversation: ConversationId,

@@ -22,8 +22,10 @@ impl Level {
     pub const FIFTH: Level = Level(5);
     /// The format level at which a node may hold only some of the shards.
     pub const SIXTH: Level = Level(6);
+    /// The format level at which log time recovers from a wrong clock.
+    pub const SEVENTH: Level = Level(7);
     /// The highest format level that this build reads and writes.
-    pub const NEWEST: Level = Level::SIXTH;
+    pub const NEWEST: Level = Level::SEVENTH;
 
     /// Whether this build supports this format level.
     pub fn is_known(self) -> bool {
@@ -63,6 +65,10 @@ impl Level {
             Level::SIXTH => &[
                 "each shard can be placed on three or five of the nodes, so that more nodes carry more load",
                 "an index of the shards on which each user has conversations",
+            ],
+            Level::SEVENTH => &[
+                "message times, expiry and sessions recover as soon as a clock that was ahead is corrected",
+                "nothing is deleted because of a jump of the clock until the new time has lasted for a day",
             ],
             _ => &[],
         }

@@ -93,6 +93,8 @@ pub struct Content<'a> {
     own: Vec<OwnRow>,
     window_from: TimeMs,
     last_older: Option<ConversationId>,
+    /// The last conversation with a recent record. Its remaining records count as recent, whatever their time.
+    last_recent: Option<ConversationId>,
     in_both: &'a ConversationsWithOldAndRecentRecords,
     erased: Vec<DeltaRow>,
     /// Whether each shard's metadata row (`Key::Shard`) has been written. Its key sorts between the keys of other rows,
@@ -126,6 +128,7 @@ pub fn found<E: From<Error>>(
         let of = |seal, log_time, previous, pace| {
             let span = initial_segment_span(own.shard, seal);
             SegmentBuilder::create(NewSegment { disk, span, log_time, options: &options, previous, heads: None, pace })
+                .map(SegmentBuilder::allowing_time_to_fall)
         };
         let older = of(PRE_DEDUP_WINDOW_SEGMENT, new.window_from, NO_PREVIOUS_SEGMENT, older as &mut Pace<'_>)
             .map_err(Error::from)?;
@@ -137,6 +140,7 @@ pub fn found<E: From<Error>>(
         own,
         window_from: new.window_from,
         last_older: None,
+        last_recent: None,
         in_both: &in_both,
         erased: Vec::new(),
         has_own_rows: false,
@@ -188,7 +192,9 @@ pub(super) fn wait_until_durable(start: impl FnOnce(Completion)) -> Result<()> {
 impl<'a> Content<'a> {
     /// Adds a record or a range of trimmed records to its shard's segments. The log index in `item` is overwritten.
     pub fn item(&mut self, mut item: Item) -> Result<()> {
-        let (conversation, is_older) = (item.conversation(), item.time() <= self.window_from);
+        let conversation = item.conversation();
+        let is_older = item.time() <= self.window_from && self.last_recent != Some(conversation);
+        self.last_recent = (!is_older).then_some(conversation);
         match (is_older, self.last_older == Some(conversation)) {
             (true, _) => self.last_older = Some(conversation),
             (false, true) => drop(self.in_both.borrow_mut().insert(conversation)),

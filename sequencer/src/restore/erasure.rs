@@ -66,7 +66,7 @@ pub(super) fn erasures_recorded_in_segments(set: &SegmentSet) -> Result<Erased> 
 /// segment files are considered. Reads from disk.
 pub fn last_entry_at(set: &SegmentSet, time: TimeMs) -> Result<LogIndex> {
     let mut last = LogIndex(0);
-    for segment in set.segments() {
+    for (place, segment) in set.segments().iter().enumerate() {
         if segment.info().log_time <= time {
             last = segment.span().upto;
             continue;
@@ -77,7 +77,10 @@ pub fn last_entry_at(set: &SegmentSet, time: TimeMs) -> Result<LogIndex> {
                 Item::Record(_) | Item::Trimmed(_) => {}
             }
         }
-        break;
+        let is_set_back = set.segments()[place..].iter().any(|later| later.info().log_time < segment.info().log_time);
+        if !is_set_back {
+            break;
+        }
     }
     Ok(last)
 }

@@ -43,6 +43,8 @@ pub(crate) struct ShardCore {
     /// The threads for reads of history, which the running replicas of a node share.
     pub(super) read_threads: Arc<ReadThreads>,
     applied: AtomicU64,
+    /// When log time was last set on this replica, by the monotonic clock.
+    applied_at: Mutex<runtime::Instant>,
     sealing: SealingTracker,
     repairs: Arc<ReplicaRepairState>,
     /// Bytes of entries applied since the last `Seal` command. These entries will form the next segment file.
@@ -130,6 +132,7 @@ impl ShardCore {
             scale,
             read_threads: Arc::default(),
             applied: AtomicU64::new(applied.0),
+            applied_at: Mutex::new(runtime::Instant::runtime_now()),
             sealing: SealingTracker::new(published, checkpoint, unneeded),
             repairs: Arc::default(),
             generation_bytes: AtomicU64::new(0),
@@ -272,6 +275,7 @@ impl ShardCore {
             (applied, state.take_to_drop())
         };
         drop(held);
+        *self.applied_at.lock() = runtime::Instant::runtime_now();
         if applied.outbox_changed {
             self.outbox_signal.notify_one();
         }
@@ -382,7 +386,14 @@ impl ShardCore {
         let before = self.state.write().1.replace(sealed);
         // Dropping the old segment set may delete files, so do it after releasing the state lock, which is needed to
         // apply entries.
+        *self.applied_at.lock() = runtime::Instant::runtime_now();
         drop(before);
+    }
+
+    /// The time since this replica last applied commands or loaded its state, rounded down to seconds as in an entry.
+    pub(crate) fn idle_ms(&self) -> u64 {
+        let applied_at = *self.applied_at.lock();
+        (runtime::Instant::runtime_now() - applied_at).as_secs() * 1000
     }
 
     /// Applies a log entry that contains no commands.

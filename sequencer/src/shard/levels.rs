@@ -22,7 +22,14 @@ impl Shard {
 impl Sequencer {
     /// The lowest storage format level (version) of any data shard, as far as this node knows.
     pub fn level(&self) -> Level {
-        self.handles().iter().map(|handle| handle.level()).min().unwrap_or_default()
+        self.handles().iter().map(|handle| handle.level()).min().unwrap_or_default().max(self.vouched_level())
+    }
+
+    /// A level that all data shards have reached. A node assumes level 6 of a shard that it neither stores nor has
+    /// read, and learns of later levels from the meta shard, which is raised last.
+    fn vouched_level(&self) -> Level {
+        let meta = self.membership.as_ref().and_then(|membership| membership.meta_shard());
+        meta.map(|meta| meta.level()).filter(|level| *level > Level::SIXTH).unwrap_or_default()
     }
 
     /// Upgrades every shard whose format level (version of the stored formats) is below `level`. After an error, only
@@ -34,7 +41,8 @@ impl Sequencer {
             return Err(Error::UnknownLevel(level));
         }
         let raised = self.handles().iter().map(|handle| {
-            raise_step_by_step(handle.id(), handle.level(), level, |step| handle.execute(Command::Level(step)))
+            let from = handle.level().max(self.vouched_level());
+            raise_step_by_step(handle.id(), from, level, |step| handle.execute(Command::Level(step)))
         });
         join_all(raised).await.into_iter().collect::<Result<()>>()?;
         // The meta shard comes last, so that its level vouches for all data shards.

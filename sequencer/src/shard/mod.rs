@@ -21,6 +21,7 @@ mod handle;
 pub(crate) mod host;
 mod leadership;
 mod levels;
+mod log_time;
 mod maintenance;
 mod memory;
 mod outbox;

@@ -222,7 +222,7 @@ pub struct Applied {
     pub shard: ShardId,
     /// The entry.
     pub index: LogIndex,
-    /// The log time after this entry. It never decreases.
+    /// The log time after this entry.
     pub time: TimeMs,
     /// One outcome per command, in command order.
     pub outcomes: Vec<Outcome>,

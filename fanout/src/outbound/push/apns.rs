@@ -194,7 +194,7 @@ impl ProviderTokenSigner {
 
     fn token(&self, now: TimeMs) -> HeaderValue {
         let mut made = self.made.lock();
-        if now.0 >= made.at.0 + TOKEN_LIFETIME_MS {
+        if now.0.abs_diff(made.at.0) >= TOKEN_LIFETIME_MS {
             self.renew(&mut made, now);
         }
         made.bearer.clone()
@@ -207,7 +207,7 @@ impl ProviderTokenSigner {
         }
         let mut made = self.made.lock();
         if made.bearer == *refused {
-            if now.0 < made.at.0 + RENEWAL_INTERVAL_MIN_MS {
+            if now.0.abs_diff(made.at.0) < RENEWAL_INTERVAL_MIN_MS {
                 return None;
             }
             self.renew(&mut made, now);

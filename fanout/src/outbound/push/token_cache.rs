@@ -76,7 +76,7 @@ impl TokenCache {
         let mut held = self.held.lock().await;
         match &held.token {
             Some(kept) if kept.token != *refused => true,
-            Some(kept) if now.0 < kept.since.0 + RENEWAL_MARGIN.as_millis() as u64 => false,
+            Some(kept) if now.0.abs_diff(kept.since.0) < RENEWAL_MARGIN.as_millis() as u64 => false,
             _ => {
                 held.token = None;
                 true

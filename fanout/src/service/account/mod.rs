@@ -233,7 +233,7 @@ impl Accounts {
             .await?
             .ok_or_else(session_ended_error)?;
         let next = next_refresh_secret(&secret);
-        let expires = self.new_session_expiry();
+        let expires = self.new_session_expiry(user);
         let rotate = Command::RotateSession {
             user,
             session,
@@ -366,7 +366,7 @@ impl Accounts {
         given: Option<PhcMark>,
     ) -> Result<SessionGrant, RequestError> {
         let (session, secret): (u64, [u8; 32]) = rand::random();
-        let (refresh_hash, expires) = (secret_hash(&secret), self.new_session_expiry());
+        let (refresh_hash, expires) = (secret_hash(&secret), self.new_session_expiry(user));
         let open = Command::OpenSession { user, session, refresh_hash, expires, password: given };
         let opened = self.core.execute(self.core.home_shard_of(user), open).await;
         opened.map_err(|fault| match fault.code {
@@ -378,8 +378,9 @@ impl Accounts {
         Ok(SessionGrant { user, name: name.to_owned(), session, secret, expires })
     }
 
-    fn new_session_expiry(&self) -> TimeMs {
-        TimeMs(self.core.clock.now().0 + SESSION_LIFETIME.as_millis() as u64)
+    fn new_session_expiry(&self, user: UserId) -> TimeMs {
+        let now = self.core.clock.now().max(self.core.home_shard_of(user).now());
+        TimeMs(now.0 + SESSION_LIFETIME.as_millis() as u64)
     }
 
     fn shard_owning_name(&self, claim: &str) -> &Arc<ShardHandle> {

@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //!
-//! - The records to remove (trim) are chosen when the trim command is proposed, from the log time and seq_ids. Nothing
-//!   is decided when the command is applied.
+//! - The records to remove (trim) are chosen when the trim command is proposed, from confirmed time and seq_ids.
+//!   Nothing is decided when the command is applied.
 //! - The job removes at most 5% of a shard's messages per day, whatever the policies say, unless an operator forces it.
 //! - Segment directories are scanned a few rows at a time, so memory use does not grow with the shard.
 //! - The job never removes records that are not yet in segment files, or unread records in a user's system log. For a
@@ -201,7 +201,7 @@ impl ShardSweep<'_> {
         // A shard's clock (its log time) advances only with new entries, so write a `Probe` command in case the shard
         // is idle.
         self.shard.execute(Command::Probe).await?;
-        let (set, now) = self.shard.read(|state, records| (records.sealed().clone(), state.time()));
+        let (set, now) = self.shard.read(|state, records| (records.sealed().clone(), state.confirmed_time()));
         let untold = self.oldest_undelivered_webhook_time(&set, now).await?;
         let mut rows = directory::stream_segment_directory_rows(set, LogIndex(0));
         while let Some(rows) = rows.recv().await {
@@ -364,8 +364,7 @@ impl ShardSweep<'_> {
         Ok(by_count.min(by_age))
     }
 
-    /// Returns the first record at or after `since` among the conversation's records in this segment. This relies on
-    /// timestamps never decreasing within a conversation.
+    /// Returns the first record at or after `since` among the conversation's records in this segment.
     async fn find_first_record_since(
         &self,
         row: &DirectoryRow,
@@ -376,7 +375,7 @@ impl ShardSweep<'_> {
             return Ok(row.last.next());
         }
         let low = begin.max(row.first);
-        if row.first_time >= since || low > row.last {
+        if (since..=row.last_time).contains(&row.first_time) || low > row.last {
             return Ok(begin.min(low));
         }
         Ok(find_first_record_since(self.shard, row.conversation, (low, row.last), since).await?)

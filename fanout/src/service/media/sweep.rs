@@ -159,14 +159,14 @@ impl Media {
         shard: &Shard,
         media: MediaId,
     ) -> Result<bool, RequestError> {
-        let look = shard.look(|state, _| (state.media(media).cloned(), state.time()));
+        let look = shard.look(|state, _| (state.media(media).cloned(), state.confirmed_time()));
         let (Some(row), now) = look.await? else { return Ok(false) };
         if row.is_there() {
             if !shard.leads() {
                 return Ok(false);
             }
             self.resolve_stale_sends(media, &row, now).await?;
-            let gone = self.find_stale_references(media, &row).await?;
+            let gone = self.find_stale_references(media, &row, now).await?;
             let final_before = TimeMs(now.0.saturating_sub(SEND_OUTCOME_SETTLED_AFTER_MS));
             let was_used =
                 avatar::sweep_avatar_references(&self.core, media, &row, final_before).await? || !gone.is_empty();
@@ -201,12 +201,19 @@ impl Media {
         &self,
         media: MediaId,
         row: &MediaRow,
+        confirmed: TimeMs,
     ) -> Result<Vec<(ConversationId, SeqId)>, RequestError> {
         let mut gone = Vec::new();
         for &(conversation, seq) in &row.messages {
             let shard = self.core.shard_of(conversation);
             shard.read_barrier().await?;
-            match shard.history(conversation, seq, seq, 1, usize::MAX).await.map_err(RequestError::from) {
+            let before = shard.now();
+            let found = shard.history(conversation, seq, seq, 1, usize::MAX).await.map_err(RequestError::from);
+            // A message that has expired only by an unconfirmed time reappears if the clock is corrected.
+            let now = before.max(shard.now());
+            let may_reappear = |head: &logstore::RecordHead| head.has_expired(now) && !head.has_expired(confirmed);
+            match found {
+                Ok(found) if found.iter().any(|record| may_reappear(&record.head)) => {}
                 Ok(found) if found.iter().any(|record| extras::references_media(record, media)) => {}
                 Ok(_) => gone.push((conversation, seq)),
                 // The message is corrupt and cannot be read. It might still refer to the media file, so keep its
@@ -230,7 +237,7 @@ impl Media {
     async fn remove(&self, media: MediaId) -> Result<bool, RequestError> {
         let shard = self.core.sequencer.handle_of_media(media);
         shard.read_barrier().await?;
-        let look = shard.look(|state| (state.media(media).cloned(), state.time()));
+        let look = shard.look(|state| (state.media(media).cloned(), state.confirmed_time()));
         let (Some(row), now) = look.await? else { return Ok(false) };
         let store = &self.policy()?.store;
         if !row.is_leaving || !store.holds(row.place) {

@@ -102,6 +102,12 @@ impl BadgeTracker {
         self.readers.remove(&user)
     }
 
+    /// Makes every waiting recount due at `now`, and forgets when the last ones were made.
+    pub fn make_all_due(&mut self, now: TimeMs) {
+        self.due = self.due.iter().map(|(_, user)| (now, *user)).collect();
+        self.shown.values_mut().for_each(|shown| shown.looked = None);
+    }
+
     /// Schedules a retry of a failed badge update. Does nothing if the retry limit is reached, or if another update is
     /// already queued because the user has read more messages.
     pub fn schedule_retry(&mut self, reader: StaleBadge, at: TimeMs) {

@@ -144,6 +144,13 @@ impl Queue {
         });
     }
 
+    /// Makes every waiting entry due at `now`.
+    pub fn make_all_due(&mut self, now: TimeMs) {
+        for (_, place) in self.due.clone() {
+            self.update_entry(place, |waiting, _| (waiting.due, waiting.opens) = (now, None));
+        }
+    }
+
     /// The time at which the next entry in the push notification queue is due.
     pub fn next_due(&self) -> Option<TimeMs> {
         self.due.first().map(|(due, _)| *due)
@@ -289,5 +296,16 @@ mod tests {
                 prop_assert_eq!(queue.finished_log_index(LogIndex(index)).0, first.map_or(index, |first| first - 1));
             }
         }
+    }
+
+    #[test]
+    fn a_push_does_not_wait_for_a_clock_that_was_set_back() {
+        let (mut queue, place) = (Queue::default(), (UserId(1), ConversationId::group(1)));
+        let (seq, time, now) = (SeqId(1), TimeMs(1 << 40), TimeMs(5));
+        let push = PendingPush { place, seq, oldest: seq, time, first: LogIndex(1), notified: Vec::new(), tries: 0 };
+        queue.add(push.clone(), time);
+        assert_eq!(queue.take(now), None);
+        queue.make_all_due(now);
+        assert_eq!(queue.take(now), Some(push));
     }
 }

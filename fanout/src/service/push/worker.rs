@@ -41,6 +41,8 @@ use crate::{Limits, RequestError};
 pub(in crate::service) const PUSH_FOLLOWER_NAME: &str = "push";
 /// How often the push worker checks whether this node leads the shard, and stores its log position.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A smaller step back of the clock only delays the waiting notifications.
+const CLOCK_STEP_MIN_MS: u64 = 5_000;
 /// Maximum number of push notifications per shard that are being evaluated or sent concurrently. [`ShardScale`]
 /// multiplies it.
 const CONCURRENT_PUSHES_MAX: usize = 64;
@@ -202,7 +204,12 @@ impl<'a> LeaderPushWorker<'a> {
     async fn run(&mut self) -> Result<(), RequestError> {
         let mut look = tokio::time::interval(POLL_INTERVAL);
         let room = self.pushes.decider.limits.push_waiting as usize;
+        let mut last_time = self.now();
         while self.shard.leads() && !self.reader.is_over() {
+            let now = self.now();
+            if std::mem::replace(&mut last_time, now).0 > now.0 + CLOCK_STEP_MIN_MS {
+                self.restart_timers(now);
+            }
             self.start_due_pushes();
             let due = self.time_until_next_due();
             tokio::select! {
@@ -222,6 +229,13 @@ impl<'a> LeaderPushWorker<'a> {
 
     fn now(&self) -> TimeMs {
         self.pushes.now()
+    }
+
+    /// Ends all waits after the clock was set back, because they would otherwise last until it has caught up.
+    fn restart_timers(&mut self, now: TimeMs) {
+        self.queue.make_all_due(now);
+        self.pushes.badges.lock().make_all_due(now);
+        *self.pushes.backoff.lock() = Backoff::default();
     }
 
     fn time_until_next_due(&self) -> Duration {

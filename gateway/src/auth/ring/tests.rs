@@ -68,6 +68,7 @@ fn a_refresh_token_carries_its_session_and_secret() {
     let f = fixture();
     let bearer = RefreshBearer { user: UserId(7), session: u64::MAX, secret: [9; 32] };
     let token = f.ring.issue_refresh(&bearer, NOW, TOKEN_EXPIRY);
+    assert!(f.ring.verify_refresh(&token, TimeMs(NOW.0 - 86_400_000)).is_ok(), "the clock was a day ahead");
     assert_eq!(f.ring.verify_refresh(&token, NOW), Ok(bearer));
 }
 

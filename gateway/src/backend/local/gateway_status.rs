@@ -104,7 +104,7 @@ impl PublishedStatus {
     }
 
     fn is_gone(&self, now: TimeMs) -> bool {
-        now.0 >= self.told_ms + GONE_AFTER_MS
+        now.0.abs_diff(self.told_ms) >= GONE_AFTER_MS
     }
 }
 

@@ -2,8 +2,7 @@
 //! median.
 //!
 //! Invariants: the reported time is never more than half a second from the median of all known clocks. Ordering,
-//! deduplication and durability do not depend on this accuracy, because the timestamps in a shard's log never go
-//! backwards.
+//! deduplication and durability do not depend on this accuracy, because they use only the times in the log.
 
 mod offsets;
 
@@ -51,6 +50,10 @@ impl Clock for ClusterClock {
         let (shown, at) = (self.own.now(), Instant::runtime_now());
         let agreement = *self.agreement.lock();
         agreement.map_or(shown, |agreement| agreement.clamp_offset(ClockOffset::from_reading(shown, at)).time_at(at))
+    }
+
+    fn may_be_wrong(&self) -> bool {
+        self.own.may_be_wrong()
     }
 }
 

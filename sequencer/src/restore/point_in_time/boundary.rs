@@ -2,9 +2,8 @@
 //! the entries, because they contain their own timestamps and the sequence numbers of their cross-shard messages
 //! (effects).
 //!
-//! Invariant: the restore keeps the longest prefix of the log in which every entry is acceptable. An entry is
-//! acceptable if it is no later than the target time, and applies no cross-shard message beyond the allowed sequence
-//! number.
+//! Invariant: the restore keeps the longest prefix of the log that ends no later than the target time, and applies no
+//! cross-shard message beyond the allowed sequence number. Entries that a wrong clock dated later do not end it.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +11,7 @@ use logstore::id::{LogIndex, ShardId, TimeMs};
 
 use super::{EntryRun, entry_summary};
 use crate::Error;
+use crate::command::batch::idle_ms_of;
 use crate::state::{InboxRow, OwnRow, ShardState};
 
 /// For each (target, source) pair of shards, the sequence number of the last effect (a message from the source shard to
@@ -23,11 +23,12 @@ pub(super) type MaxEffectSeqByShardPair = BTreeMap<(ShardId, ShardId), u64>;
 pub(super) struct BasePosition {
     shard: ShardId,
     applied: LogIndex,
-    time: TimeMs,
+    own: OwnRow,
     inboxes: BTreeMap<ShardId, InboxRow>,
 }
 
 /// The point up to which a point-in-time restore keeps a shard's log.
+#[derive(Clone)]
 pub(super) struct RestoreBoundary {
     /// The last log entry that the restore keeps.
     pub(super) last: LogIndex,
@@ -43,7 +44,7 @@ impl BasePosition {
     /// Captures the log position of `state`, and how far it has applied the cross-shard messages from each of `shards`.
     pub(super) fn from_state(state: &ShardState, shards: &[ShardId]) -> BasePosition {
         let inboxes = shards.iter().filter_map(|from| Some((*from, state.inbox(*from)?))).collect();
-        BasePosition { shard: state.shard(), applied: state.applied(), time: state.time(), inboxes }
+        BasePosition { shard: state.shard(), applied: state.applied(), own: state.own_row().clone(), inboxes }
     }
 }
 
@@ -64,8 +65,10 @@ pub(super) fn find_boundary<E: From<Error>>(
     limits: &MaxEffectSeqByShardPair,
     entries: EntryRun<'_, E>,
 ) -> Result<RestoreBoundary, E> {
-    let BasePosition { shard, applied, time, inboxes } = base;
-    let mut cut = RestoreBoundary { last: applied, time, is_lower: false, inboxes };
+    let BasePosition { shard, applied, mut own, inboxes } = base;
+    let mut cut = RestoreBoundary { last: applied, time: own.time, is_lower: false, inboxes };
+    // The cut before a jump beyond `at`. It is the result unless log time comes back.
+    let mut before_jump = None;
     for entry in entries {
         let entry = entry?;
         let index = cut.last.next();
@@ -73,22 +76,26 @@ pub(super) fn find_boundary<E: From<Error>>(
             return Err(Error::Log(logstore::Error::NoSuchEntry { shard, index }).into());
         }
         if let Some(told) = entry_summary::summarize(&entry) {
-            let time = OwnRow::advance_log_time(cut.time, told.time);
-            if time > at {
-                return Ok(cut);
+            own.follow_clock(told.time, idle_ms_of(&entry.payload));
+            if own.time > at && before_jump.is_none() {
+                if own.confirmed_time() > at {
+                    return Ok(cut);
+                }
+                before_jump = Some(cut.clone());
             }
             let inboxes = inboxes_after_entry(&cut.inboxes, &told);
             let passes =
                 |(from, row): (&ShardId, &InboxRow)| limits.get(&(shard, *from)).is_some_and(|limit| row.last > *limit);
             if inboxes.iter().any(passes) {
-                return Ok(RestoreBoundary { is_lower: true, ..cut });
+                return Ok(before_jump.unwrap_or(RestoreBoundary { is_lower: true, ..cut }));
             }
-            cut.time = time;
+            before_jump.take_if(|_| own.time <= at);
+            cut.time = own.time;
             cut.inboxes.extend(inboxes);
         }
         cut.last = index;
     }
-    Ok(cut)
+    Ok(before_jump.unwrap_or(cut))
 }
 
 /// Returns the inbox rows that a log entry changes, with their new values. Effects (cross-shard messages) that the

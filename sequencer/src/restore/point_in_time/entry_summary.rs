@@ -54,7 +54,7 @@ pub(super) fn cap_acks_to_applied_effects(entry: Entry, applied_by: &impl Fn(Sha
     }
     // Records refer to message bodies by their offset in the payload. Re-encoding keeps those offsets, because the
     // changed fields have fixed sizes.
-    Entry { payload: Batch { time, commands }.encode(), ..entry }
+    Entry { payload: Batch { time, commands }.encode_after(batch::idle_ms_of(&entry.payload)), ..entry }
 }
 
 fn acknowledges_unapplied_effect(entry: &Entry, applied_by: &impl Fn(ShardId, u64) -> u64) -> bool {

@@ -15,7 +15,6 @@ use logstore::segment::SealedRecord;
 use crate::shard::core::ShardCore;
 use crate::shard::proposer::lookup_limit::{SenderLookupRateLimiter, message_id_timestamp};
 use crate::shard::proposer::{Proposer, ProposerEvent};
-use crate::state::SKEW_MS;
 use crate::{Error, ProposalError, ShardScale, Stored, runtime};
 
 /// A message's idempotency key.
@@ -121,7 +120,7 @@ fn spawn_lookup(
 ) {
     runtime::spawn(async move {
         let IdempotencyKey { conversation, sender, id: client_msg_id } = id;
-        let not_before = TimeMs(message_id_timestamp(client_msg_id).0.saturating_sub(SKEW_MS));
+        let not_before = core.read().0.own_row().clock.earliest_time_since_id(message_id_timestamp(client_msg_id));
         let find = move |segments: &SegmentSet| segments.find_id(conversation, sender, client_msg_id, not_before);
         let answer = match core.read_segments(find).await {
             Ok(found) => Ok(IdLookupResult { checked_upto, found: found.map(|record| result_for_retry(&record)) }),

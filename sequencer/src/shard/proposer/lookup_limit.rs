@@ -77,7 +77,7 @@ impl TokenBucket {
     fn try_take_token(&mut self, now: TimeMs, scale: ShardScale) -> bool {
         let earned = now.0.saturating_sub(self.at.0).saturating_mul(scale.apply_u64(LOOKUPS_PER_SECOND));
         self.tokens = self.tokens.saturating_add(earned).min(scale.apply_u64(LOOKUP_BURST_MAX) * 1000);
-        self.at = self.at.max(now);
+        self.at = now;
         let enough = self.tokens >= 1000;
         if enough {
             self.tokens -= 1000;

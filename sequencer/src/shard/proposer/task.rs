@@ -13,6 +13,7 @@ use crate::raft::clock::ClusterClock;
 use crate::raft::group::{Group, leader_id_for_term};
 use crate::raft::types::{OnComplete, Payload};
 use crate::shard::core::ShardCore;
+use crate::shard::log_time::Timestamp;
 use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups, IdempotencyKey, PendingLookupReason};
 use crate::shard::proposer::in_flight::{InFlightEntry, TemporarilyRefusableMessage};
 use crate::shard::proposer::lookup_limit::may_be_refused_temporarily;
@@ -70,7 +71,7 @@ struct EntryInProgress {
     tickets: Vec<ReplyTicket>,
     undecided: Vec<TemporarilyRefusableMessage>,
     bytes_max: usize,
-    time: TimeMs,
+    time: Timestamp,
 }
 
 /// Whether a command is added to the entry being built, answered directly or made to wait.
@@ -212,9 +213,7 @@ impl ProposerTask {
         }
         self.refusal = self.reason_to_refuse_clients();
         self.enter_term(term);
-        // If the clock is behind the last entry's timestamp, use that timestamp, as the state machine does. Otherwise a
-        // message id could look recent here but too old to the state machine.
-        let time = self.clock.now().max(self.core.read().0.time());
+        let time = Timestamp::now(&self.core, &*self.clock);
         let mut entry =
             EntryInProgress::new(std::mem::take(&mut self.builder), time, self.proposer.limits.entry_bytes_max);
         while let Some(work) = self.pending.pop_front() {
@@ -238,22 +237,9 @@ impl ProposerTask {
     /// commands that were waiting for results from the earlier term.
     fn enter_term(&mut self, term: u64) {
         if self.pipelines.enter_term(term) {
-            self.report_log_time_skew();
             let connections: Vec<_> = self.held.keys().copied().collect();
             connections.into_iter().for_each(|connection| self.requeue_held_commands(connection));
         }
-    }
-
-    /// Logs a warning if the last entry's timestamp is ahead of this node's clock, and publishes the gap as a metric.
-    /// Until the clock catches up, entry timestamps do not advance. New message ids then look older than they are, and
-    /// must be looked up to rule out a retry.
-    fn report_log_time_skew(&self) {
-        let (shard, log_time) = (self.core.shard().0, self.core.read().0.time());
-        let ahead_ms = self.clock.lag_behind_log_time_ms(log_time).unwrap_or(0);
-        if ahead_ms > 0 {
-            tracing::warn!(shard, ahead_ms, "log time (the last entry's timestamp) is ahead of the new leader's clock");
-        }
-        metrics::gauge!("skein_log_time_ahead_seconds", "shard" => shard.to_string()).set(ahead_ms as f64 / 1000.0);
     }
 
     /// Processes the commands of `work` in order. Each is added to the log entry, answered immediately, or held until
@@ -265,7 +251,7 @@ impl ProposerTask {
                 entry.tickets.extend(ticket);
                 return Some(rest);
             }
-            match self.evaluate(command, slot, entry.time) {
+            match self.evaluate(command, slot, entry.time.dedup_time) {
                 CommandAdmission::Take => {
                     entry.push(command);
                     work.mark_command_added_to_entry();
@@ -296,7 +282,7 @@ impl ProposerTask {
         (self.core.unsealed_bytes() > self.proposer.limits.unsealed_bytes_max).then_some(ProposalError::NoSpace)
     }
 
-    fn evaluate(&mut self, command: &mut Command, slot: Option<PipelineSlot>, now: TimeMs) -> CommandAdmission {
+    fn evaluate(&mut self, command: &mut Command, slot: Option<PipelineSlot>, now: Option<TimeMs>) -> CommandAdmission {
         if let Some(refusal) = self.refusal.filter(|_| is_client_command(command)) {
             return CommandAdmission::Answer(Err(refusal));
         }
@@ -311,7 +297,7 @@ impl ProposerTask {
         if !self.held.is_empty() && slot.is_some_and(|slot| self.held.contains_key(&slot.connection)) {
             return CommandAdmission::Hold;
         }
-        if may_be_refused_temporarily(send.client_msg_id, now) {
+        if now.is_none_or(|now| may_be_refused_temporarily(send.client_msg_id, now)) {
             return self.admit_send_outside_dedup_window(send, slot);
         }
         match slot.map_or(SendOrderVerdict::Take, |slot| self.pipelines.accept_if_in_order(slot, send.conversation)) {
@@ -398,7 +384,7 @@ impl ProposerTask {
     /// Submits an entry to Raft. The result arrives through its callback.
     async fn submit_entry(&mut self, entry: EntryInProgress, term: u64) {
         let EntryInProgress { mut builder, tickets, undecided, time, .. } = entry;
-        let payload = builder.finish(time);
+        let payload = builder.finish_after(time.time, time.idle_ms);
         self.builder = builder;
         if self.handed_over.term != term {
             self.handed_over = SubmittedEntries { term, ..SubmittedEntries::default() };
@@ -480,7 +466,7 @@ impl From<PendingLookupReason> for CommandAdmission {
 }
 
 impl EntryInProgress {
-    fn new(builder: BatchBuilder, time: TimeMs, bytes_max: usize) -> EntryInProgress {
+    fn new(builder: BatchBuilder, time: Timestamp, bytes_max: usize) -> EntryInProgress {
         EntryInProgress { builder, tickets: Vec::new(), undecided: Vec::new(), bytes_max, time }
     }
 

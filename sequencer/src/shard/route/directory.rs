@@ -1,6 +1,6 @@
 //! What a node knows about one shard's replicas: where they are, which one leads, and how far they have got.
 //!
-//! Invariants: the applied index, log time and format level never decrease. The choice of nodes is only a hint: a wrong
+//! Invariants: the applied index and format level never decrease. The choice of nodes is only a hint: a wrong
 //! one costs a round trip, because each node checks for itself whether it can serve a request.
 
 use std::sync::Arc;
@@ -37,6 +37,8 @@ struct Known {
     next_leader: Option<NodeId>,
     next_reader: Option<NodeId>,
     time: TimeMs,
+    /// The entry that `time` belongs to. Log time can go back, so the highest time need not be the newest.
+    time_as_of: LogIndex,
     level: Level,
 }
 
@@ -44,8 +46,15 @@ impl ReplicaDirectory {
     pub(super) fn new() -> ReplicaDirectory {
         // Only from this level on can a node lack a replica of a shard.
         let level = Level::SIXTH;
-        let known =
-            Known { nodes: Arc::from([]), leader: None, next_leader: None, next_reader: None, time: TimeMs(0), level };
+        let known = Known {
+            nodes: Arc::from([]),
+            leader: None,
+            next_leader: None,
+            next_reader: None,
+            time: TimeMs(0),
+            time_as_of: LogIndex(0),
+            level,
+        };
         ReplicaDirectory { applied: AtomicU64::new(0), known: Mutex::new(known) }
     }
 
@@ -109,7 +118,10 @@ impl ReplicaDirectory {
     pub(super) fn record_state(&self, replica: &ReplicaState) {
         self.record_applied(replica.applied);
         let mut known = self.known.lock();
-        (known.time, known.level) = (known.time.max(replica.time), known.level.max(Level(replica.level)));
+        known.level = known.level.max(Level(replica.level));
+        if replica.applied >= known.time_as_of {
+            (known.time, known.time_as_of) = (replica.time, replica.applied);
+        }
         if replica.is_current && replica.leader.is_some() {
             (known.leader, known.next_leader) = (replica.leader, replica.leader);
         }

@@ -175,7 +175,7 @@ fn write_segment(
         heads: None,
         pace: &mut |bytes| pacer.spend(bytes),
     };
-    let mut builder = segment::SegmentBuilder::create(new)?;
+    let mut builder = segment::SegmentBuilder::create(new)?.allowing_time_to_fall();
     for item in segment_items(&slots, entries) {
         builder.push(item?)?;
     }

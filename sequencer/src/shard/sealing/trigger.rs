@@ -8,6 +8,7 @@ use std::time::Duration;
 use logstore::id::{ShardId, TimeMs};
 
 use crate::shard::Shard;
+use crate::shard::log_time::LogTimeMonitor;
 use crate::{Command, runtime};
 
 use super::journal_retention;
@@ -45,13 +46,15 @@ pub(crate) struct SealPolicy {
 /// Proposes a `Seal` command for one shard whenever one is due, until the shard stops.
 pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
     let mut current = shard.read(|state, _| Generation { number: state.generation(), began: state.time() });
+    let mut log_time = LogTimeMonitor::default();
     while !shard.core.is_stopped() {
+        log_time.check(&shard).await;
         let (number, now, record_bytes) =
             shard.read(|state, _| (state.generation(), state.time(), state.unsealed_bytes()));
         // Use the current time for the meta shard (which holds the cluster map), because its log time does not advance
         // between membership changes.
         let now = if shard.id() == ShardId::META { shard.now() } else { now };
-        if number != current.number {
+        if number != current.number || now < current.began {
             current = Generation { number, began: now };
         }
         journal_retention::retry_journal_purge_if_retaining(&shard).await;

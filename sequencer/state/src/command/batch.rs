@@ -1,10 +1,10 @@
 //! Encoding of a log entry's payload: a timestamp and a batch of commands.
 //!
 //! ```text
-//! 0        1        2                4                         12               16
-//! +--------+--------+----------------+-------------------------+----------------+----------
-//! | version| flags 0| reserved 0     | time, ms                | count          | commands
-//! +--------+--------+----------------+-------------------------+----------------+----------
+//! 0        1                         4                         12               16
+//! +--------+-------------------------+-------------------------+----------------+----------
+//! | version| idle, s; 0 in version 1 | time, ms                | count          | commands
+//! +--------+-------------------------+-------------------------+----------------+----------
 //!
 //! command:  0        1        2                4                8
 //!           +--------+--------+----------------+----------------+---------------------------
@@ -27,8 +27,12 @@ use logstore::{BodyPlace, RecordKind};
 use super::{Command, Edit, ImportedRecord, Send};
 use crate::codec::{ByteCounter, Fields, Format, Malformed, Sink, Tagged};
 
-/// The version of the batch encoding that this code writes.
+/// The version of the batch encoding without an idle time.
 const BATCH_FORMAT_VERSION: u8 = 1;
+/// The version that also states the time since the previous entry. It needs format level 7.
+const VERSION_WITH_IDLE_TIME: u8 = 2;
+/// The longest idle time that the header's three bytes hold: 194 days.
+const IDLE_SECONDS_MAX: u64 = (1 << 24) - 1;
 /// The size of the batch header, which precedes the first command.
 const BATCH_HEADER_LEN: usize = 16;
 /// The size of the header that precedes each command's fields.
@@ -51,8 +55,7 @@ const EDIT_COMMAND_KIND: u8 = 61;
 /// The decoded payload of one log entry: a timestamp and the commands that share it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The wall-clock time on the node that proposed the entry. The state machine adjusts it so that time never goes
-    /// backwards.
+    /// The wall-clock time on the node that proposed the entry. The state machine derives log time from it.
     pub time: TimeMs,
     /// The commands, in the order they are applied.
     pub commands: Vec<Command>,
@@ -102,8 +105,16 @@ impl BatchBuilder {
     /// The payload is copied into an allocation of exactly its size. Payloads stay in caches, so a slice of the
     /// builder's buffer would keep that whole buffer alive.
     pub fn finish(&mut self, time: TimeMs) -> Bytes {
+        self.finish_after(time, None)
+    }
+
+    /// Like [`BatchBuilder::finish`], and also states the time since the previous entry, rounded down to seconds.
+    #[doc(hidden)]
+    pub fn finish_after(&mut self, time: TimeMs, idle_ms: Option<u64>) -> Bytes {
         self.reserve_batch_header();
-        self.bytes[0] = BATCH_FORMAT_VERSION;
+        self.bytes[0] = if idle_ms.is_some() { VERSION_WITH_IDLE_TIME } else { BATCH_FORMAT_VERSION };
+        let idle_seconds = (idle_ms.unwrap_or(0) / 1000).min(IDLE_SECONDS_MAX);
+        self.bytes[1..4].copy_from_slice(&idle_seconds.to_le_bytes()[..3]);
         self.bytes[4..12].copy_from_slice(&time.0.to_le_bytes());
         self.bytes[12..16].copy_from_slice(&self.count.to_le_bytes());
         let payload = Bytes::copy_from_slice(&self.bytes);
@@ -138,11 +149,17 @@ pub fn encoded_len(command: &Command) -> usize {
 impl Batch {
     /// Encodes the whole batch in one call, using a [`BatchBuilder`].
     pub fn encode(&self) -> Bytes {
+        self.encode_after(None)
+    }
+
+    /// Like [`Batch::encode`], and also states the time since the previous entry.
+    #[doc(hidden)]
+    pub fn encode_after(&self, idle_ms: Option<u64>) -> Bytes {
         let mut builder = BatchBuilder::new();
         for command in &self.commands {
             builder.add(command);
         }
-        builder.finish(self.time)
+        builder.finish_after(self.time, idle_ms)
     }
 
     /// Decodes a log entry's payload. Message bodies are not copied: they are slices of `payload`.
@@ -195,9 +212,10 @@ pub fn decode_imported_record_at(payload: &Bytes, offset: u32) -> Result<Option<
 #[doc(hidden)]
 pub fn check(payload: &[u8]) -> Result<ValidatedBatch<'_>, Malformed> {
     let mut fields = Fields::new(payload, 0);
-    let [version, flags, r0, r1] = fields.array("a batch")?;
-    if version != BATCH_FORMAT_VERSION || flags != 0 || (r0, r1) != (0, 0) {
-        return Err(Malformed { offset: 0, what: "batch format version 1 with no flags set" });
+    let header: [u8; 4] = fields.array("a batch")?;
+    let idle_ms = idle_ms_of(&header);
+    if idle_ms.is_none() && header != [BATCH_FORMAT_VERSION, 0, 0, 0] {
+        return Err(Malformed { offset: 0, what: "batch format version 1 with no flags set, or version 2" });
     }
     let time = TimeMs(fields.u64()?);
     let count = fields.u32()?;
@@ -217,7 +235,14 @@ pub fn check(payload: &[u8]) -> Result<ValidatedBatch<'_>, Malformed> {
         at = end;
     }
     Fields::new(payload, at).finish()?;
-    Ok(ValidatedBatch { time, count, send_count, payload, at: BATCH_HEADER_LEN, others: others.into_iter() })
+    Ok(ValidatedBatch { time, idle_ms, count, send_count, payload, at: BATCH_HEADER_LEN, others: others.into_iter() })
+}
+
+/// The time since the previous entry, if the payload's header states it.
+#[doc(hidden)]
+pub fn idle_ms_of(payload: &[u8]) -> Option<u64> {
+    let &[VERSION_WITH_IDLE_TIME, low, middle, high, ..] = payload else { return None };
+    Some(u64::from(u32::from_le_bytes([low, middle, high, 0])) * 1000)
 }
 
 /// A validated payload. Yields its commands in order, each with its offset.
@@ -225,6 +250,8 @@ pub fn check(payload: &[u8]) -> Result<ValidatedBatch<'_>, Malformed> {
 pub struct ValidatedBatch<'a> {
     /// The entry's timestamp, from the clock of the node that proposed it.
     pub time: TimeMs,
+    /// The time since the previous entry, by that node's monotonic clock.
+    pub idle_ms: Option<u64>,
     /// The number of commands that have not been read yet.
     pub count: u32,
     /// The total number of sends in the payload.

@@ -45,6 +45,8 @@ pub use message::signal::{News, SignalBody};
 pub use place_index::{PlaceIndexStage, UserShardsRow};
 pub use placement::{MapUpdate, PlanUpdate, ReplicaRole};
 pub use push::{PushToken, PushTokensRow, Token};
+#[doc(hidden)]
+pub use shard::clock::ClockHistory;
 pub use shard::erasures::{ErasedRow, Erasure, Erasures};
 pub use shard::followers::{Follower, Followers};
 pub use shard::layout::{Layout, MergedSpan};

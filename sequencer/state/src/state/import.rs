@@ -238,7 +238,7 @@ impl ShardState {
         if !goes_on || record.seq <= row.last_seq {
             return Ok(());
         }
-        if !is_next_record(row, &record) || self.own.could_still_issue_id(record.server_msg_id) {
+        if !is_next_record(row, &record, self.own.level) || self.own.could_still_issue_id(record.server_msg_id) {
             return Err(Refusal::ImportMisfit);
         }
         self.check_not_in_future(record.time)?;
@@ -426,7 +426,8 @@ fn initial_import_row(mut row: ConversationRow, importing: Importing) -> Convers
     row
 }
 
-fn is_next_record(row: &ConversationRow, record: &ImportedRecord) -> bool {
+fn is_next_record(row: &ConversationRow, record: &ImportedRecord, level: crate::Level) -> bool {
+    let is_in_time_order = record.time >= row.last_time || level >= crate::Level::SEVENTH;
     let ordinal = row.last_ordinal.0 + u64::from(record.kind.is_countable());
-    record.seq == row.last_seq.next() && record.ordinal.0 == ordinal && record.time >= row.last_time
+    record.seq == row.last_seq.next() && record.ordinal.0 == ordinal && is_in_time_order
 }

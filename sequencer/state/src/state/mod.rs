@@ -206,9 +206,22 @@ impl ShardState {
         self.applied
     }
 
-    /// The shard's current time, taken from the timestamps of its log entries. It never goes backwards.
+    /// The shard's current time, taken from the timestamps of its log entries. It goes back only when a wrong clock is
+    /// corrected.
     pub fn time(&self) -> TimeMs {
         self.own.time
+    }
+
+    /// See [`OwnRow::confirmed_time`].
+    #[doc(hidden)]
+    pub fn confirmed_time(&self) -> TimeMs {
+        self.own.confirmed_time()
+    }
+
+    /// The shard's metadata row.
+    #[doc(hidden)]
+    pub fn own_row(&self) -> &OwnRow {
+        &self.own
     }
 
     /// The number of countable messages (those that count as unread) that this shard has ever accepted.
@@ -383,7 +396,7 @@ impl ShardState {
     /// already accepted. If so, the caller must look the id up with [`ShardState::look_up_old`], and include
     /// [`ShardState::checked_upto`] in its proposal. Both calls must use the same view of the state.
     pub fn needs_look_up(&self, id: ClientMsgId) -> bool {
-        !self.dedup.is_inside_window(id)
+        !self.dedup.is_inside_window(id) || self.own.clock.may_have_accepted(TimeMs((id.0 >> 80) as u64), self.own.time)
     }
 
     /// Returns the stored result of the send with this message id, if the id is still in memory. This includes ids that

@@ -89,6 +89,12 @@ impl Save {
         self.shards.iter().map(|shard| shard.log_time_ms).min().unwrap_or(0)
     }
 
+    /// Whether this backup is a later state of the same logs as `other`, whatever the clock showed at either.
+    pub fn supersedes(&self, other: &Save) -> bool {
+        let mut shards = self.shards.iter().zip(&other.shards);
+        self.save > other.save && self.history == other.history && shards.all(|(a, b)| a.upto_index >= b.upto_index)
+    }
+
     /// Parses the backup's history id, which identifies the timeline of the cluster's data. A restore starts a new
     /// timeline.
     pub fn history_id(&self) -> anyhow::Result<HistoryId> {

@@ -317,7 +317,10 @@ fn check_restorable(store: &Store, before: Option<&Save>, save: &Save, deep: boo
 /// Selects the backup with the given number, or else the newest.
 pub fn choose(store: &Store, number: Option<u64>) -> anyhow::Result<Save> {
     let saves = store.saves()?;
-    let is_wanted = |save: &&Save| number.is_none_or(|number| save.save == number);
+    let is_wanted = |save: &&Save| match number {
+        Some(number) => save.save == number,
+        None => !saves.iter().any(|later| later.supersedes(save)),
+    };
     let found = saves.iter().filter(is_wanted).max_by_key(|save| (save.log_time_ms(), save.save)).cloned();
     found
         .ok_or_else(|| match number {

@@ -67,7 +67,10 @@ pub fn chain_to(saves: &[Save], at: TimeMs) -> Option<&[Save]> {
     let chain =
         split_into_chains(saves).into_iter().rev().find(|chain| restorable_range(chain).is_some_and(is_inside))?;
     let base = chain.iter().rposition(|save| save.log_time_ms() <= at.0)?;
-    let last = chain[base..].iter().position(|save| save.common_log_time_ms() > at.0)?;
+    // A backup that is dated after a later one was made under a wrong clock, so it need not reach `at`.
+    let is_misdated =
+        |save: &Save| chain.iter().any(|later| later.save > save.save && later.log_time_ms() < save.log_time_ms());
+    let last = chain[base..].iter().position(|save| save.common_log_time_ms() > at.0 && !is_misdated(save))?;
     Some(&chain[base..=base + last])
 }
 

@@ -15,7 +15,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use anyhow::{Context, anyhow};
 use clap::Args as ClapArgs;
@@ -175,12 +175,14 @@ fn create_data_dir(
     let dir = NewDataDir::begin(data_dir, &owner)?;
     crate::common::output::warn_if_exposed(data_dir);
     let (disk, node, history) = (logstore::io::real(dir.path()), NodeId(1), new_history());
+    let clock = TimeMs(crate::common::time::now_ms());
     let new = NewShards {
         node,
         history,
         shards,
-        time: verified.time,
-        window_from: verified.time.min(dedup_window_start()?),
+        // Records that a wrong clock dated in the future must not move log time there.
+        time: verified.time.min(clock),
+        window_from: verified.time.min(dedup_window_start(clock)),
         last_record: verified.last_record,
         last_user: verified.last_user,
     };
@@ -206,9 +208,8 @@ fn create_data_dir(
 
 /// Returns the start of the deduplication window (the period in which retried messages are recognized), which is three
 /// minutes ago. That way the window has its guaranteed length, two minutes plus clock skew, as soon as the node starts.
-fn dedup_window_start() -> anyhow::Result<TimeMs> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
-    Ok(TimeMs((now.as_millis() as u64).saturating_sub(180_000)))
+fn dedup_window_start(now: TimeMs) -> TimeMs {
+    TimeMs(now.0.saturating_sub(180_000))
 }
 
 /// Creates the journal (the write-ahead log), positioned so that each shard's log continues after its new segments.

@@ -25,9 +25,9 @@ pub struct SnapshotRemovals {
 }
 
 impl SnapshotRemovals {
-    /// Remembers the latest log timestamp and the pending erasures from a shard's state row.
+    /// Remembers the latest confirmed time and the pending erasures from a shard's state row.
     pub fn record_time_and_erasures(&mut self, own: OwnRow) {
-        self.expired.advance_time(own.time);
+        self.expired.advance_time(own.confirmed_time());
         if !own.erasures.list().is_empty() {
             self.erasing.push(own);
         }

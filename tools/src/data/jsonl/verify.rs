@@ -416,9 +416,6 @@ impl Verifier {
                 ordinals.0, current.ordinal
             )
         })?;
-        check_condition(time_ms >= current.time_ms, || {
-            "the record's time is earlier than the previous record's".into()
-        })?;
         (current.seq, current.ordinal, current.time_ms) = (seqs.1, ordinals.1, time_ms);
         self.update_latest_time(time_ms);
         Ok(())

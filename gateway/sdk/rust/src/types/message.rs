@@ -56,7 +56,7 @@ pub struct Stored {
     pub seq_id: SeqId,
     /// The id that the server assigned to the message.
     pub server_msg_id: ServerMsgId,
-    /// The message's timestamp, from the shard's log clock, which never goes backwards.
+    /// The message's timestamp, from the shard's log clock. It goes back only when a wrong clock is corrected.
     pub time: TimeMs,
     /// Whether an earlier attempt had already stored the message.
     pub duplicate: bool,

@@ -27,7 +27,7 @@ pub struct Record {
     pub server_msg_id: ServerMsgId,
     /// The idempotency key that the sender chose.
     pub client_msg_id: ClientMsgId,
-    /// The record's timestamp, from the shard's log clock, which never goes backwards.
+    /// The record's timestamp, from the shard's log clock. It goes back only when a wrong clock is corrected.
     pub sent_at: TimeMs,
     /// The record's body.
     pub content: Bytes,

@@ -6,10 +6,11 @@ pub(crate) mod erasure;
 pub(crate) mod profile;
 
 use bytes::{Bytes, BytesMut};
+use fanout::service::SessionGrant;
 use fanout::{Code, RequestError};
-use logstore::id::{TimeMs, UserId};
+use logstore::id::{ConversationId, TimeMs, UserId};
 use sequencer::Sessions;
-use sequencer::state::AccountStatus;
+use sequencer::state::{AccountStatus, SKEW_MS};
 
 use super::{Answer, wait_for_account_read_barrier};
 use crate::auth::Role;
@@ -23,27 +24,38 @@ pub(super) async fn register(core: &LocalCore, _: Caller, body: Bytes) -> Answer
     core.registration().check(&request.invite)?;
     let request_id = convert::request_id(&request.request_id)?;
     let grant = core.services().accounts.register(&request.name, &request.password, request_id).await?;
-    Ok(encode(&convert::tokens(core.tokens().issue(&grant, core.now()))))
+    Ok(issue_tokens(core, &grant))
 }
 
 pub(super) async fn login(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let request: proto::Login = parse(body)?;
     let grant = core.services().accounts.login(&request.name, &request.password).await?;
-    Ok(encode(&convert::tokens(core.tokens().issue(&grant, core.now()))))
+    Ok(issue_tokens(core, &grant))
 }
 
 pub(super) async fn external(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let request: proto::ExternalLogin = parse(body)?;
     let identity = core.issuers().identify(&request.token).await?;
     let grant = core.services().accounts.sign_in_as(&identity).await?;
-    Ok(encode(&convert::tokens(core.tokens().issue(&grant, core.now()))))
+    Ok(issue_tokens(core, &grant))
 }
 
 pub(super) async fn refresh(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let request: proto::Refresh = parse(body)?;
     let (user, session, secret) = core.tokens().verify_refresh(&request.refresh_token, core.now())?;
     let grant = core.services().accounts.refresh(user, session, secret).await?;
-    Ok(encode(&convert::tokens(core.tokens().issue(&grant, core.now()))))
+    Ok(issue_tokens(core, &grant))
+}
+
+fn issue_tokens(core: &LocalCore, grant: &SessionGrant) -> BytesMut {
+    let log_time = core.sequencer().handle_of(ConversationId::system(grant.user)).now();
+    let now = core.now();
+    let mut issued = core.tokens().issue(grant, now);
+    if log_time.0 > now.0 + SKEW_MS {
+        // This clock is behind, and a refresh token dated by it could expire as soon as it is corrected.
+        issued.refresh_token = core.tokens().issue(grant, log_time).refresh_token;
+    }
+    encode(&convert::tokens(issued))
 }
 
 pub(super) async fn sign_out(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

@@ -163,6 +163,10 @@ fn describe_shard_metrics() {
         "skein_log_time_ahead_seconds",
         "How far the timestamps in a shard's log are ahead of its leader's clock"
     );
+    describe_gauge!(
+        "skein_log_time_unconfirmed_seconds",
+        "Clock jumps and downtime of the last day, by which a shard delays the deletion of expired data"
+    );
 }
 
 fn describe_peer_metrics() {

@@ -47,6 +47,7 @@ fn clear_gauges_of_departed_shards(shards: &[ShardSummary]) {
         gauge!("skein_seal_stuck", "shard" => shard.to_string()).set(0.0);
         gauge!("skein_merge_stuck", "shard" => shard.to_string()).set(0.0);
         gauge!("skein_log_time_ahead_seconds", "shard" => shard.to_string()).set(0.0);
+        gauge!("skein_log_time_unconfirmed_seconds", "shard" => shard.to_string()).set(0.0);
     }
 }
 

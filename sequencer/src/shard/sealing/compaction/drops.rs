@@ -63,7 +63,7 @@ pub(crate) fn build_drop_rules(
         }
     }
     rules.lifetimes = expiry::filter_lifetimes_to_segments(&inputs, expiry::read_lifetimes(set, upto)?)?;
-    rules.now = expiry::log_time_of_seal(set, upto);
+    rules.now = expiry::confirmed_time_of_seal(set, upto)?;
     Ok(rules)
 }
 

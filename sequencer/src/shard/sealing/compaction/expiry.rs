@@ -7,6 +7,7 @@
 //!   the conversations that were active since the previous `Seal`.
 //! - A compaction plan names a `Seal` command and drops the messages that had expired by then, using the lifetimes
 //!   recorded up to that `Seal`. Every replica therefore drops the same data.
+//! - Expiry is judged by confirmed time, so a jump of the clock drops nothing.
 //! - A segment is not rewritten each time a message expires. For each conversation, the rewrite waits until all of its
 //!   expiring messages in that segment have expired.
 
@@ -53,11 +54,19 @@ pub(in crate::shard::sealing) fn filter_lifetimes_to_segments(
     Ok(held)
 }
 
-/// Returns the log time of the given seal (a numbered flush of the journal to a segment). A merged segment records only
-/// the time of its last seal. For its other seals, this returns the time of an earlier segment, or 0 if there is none.
-pub(in crate::shard::sealing) fn log_time_of_seal(set: &SegmentSet, seal: SegmentOrdinal) -> TimeMs {
-    let last = set.segments().iter().rev().find(|segment| segment.span().last <= seal);
-    last.map_or(TimeMs(0), |segment| segment.info().log_time)
+/// Returns the confirmed time at the given seal (a numbered flush of the journal to a segment). A merged segment records
+/// only the time of its last seal. For its other seals, this returns the time of an earlier segment, or 0 if there is
+/// none. Does file I/O.
+pub(in crate::shard::sealing) fn confirmed_time_of_seal(set: &SegmentSet, seal: SegmentOrdinal) -> Result<TimeMs> {
+    let Some(last) = set.segments().iter().rev().find(|segment| segment.span().last <= seal) else {
+        return Ok(TimeMs(0));
+    };
+    let key = Key::Shard.encode();
+    let after_key = [&key[..], &[0]].concat().into();
+    Ok(match read_delta_rows(last, [key, after_key]).next().transpose()? {
+        Some((_, Row::Shard(row))) => row.own.confirmed_time(),
+        _ => last.info().log_time,
+    })
 }
 
 /// Adds to `found` the segments that still hold bodies of expired messages. Expiry is judged at the time of the newest
@@ -68,12 +77,13 @@ pub(in crate::shard::sealing) fn add_segments_with_expired_bodies(
     found: &mut BTreeMap<SegmentOrdinal, SegmentAwaitingRewrite>,
 ) -> Result<()> {
     let Some(newest) = set.segments().last() else { return Ok(()) };
-    let (now, noted) = (newest.info().log_time, read_lifetimes(set, newest.span().last)?);
+    let noted = read_lifetimes(set, newest.span().last)?;
     let all = || noted.values().flatten().map(|lifetime| lifetime.ms).filter(|ms| *ms > 0);
     let (Some(shortest), Some(longest)) = (all().min(), all().max()) else { return Ok(()) };
+    let now = confirmed_time_of_seal(set, newest.span().last)?;
     for segment in set.segments() {
         let (info, first) = (segment.info(), segment.span().first);
-        let dropped = log_time_of_seal(set, layout.drops_of(first));
+        let dropped = confirmed_time_of_seal(set, layout.drops_of(first))?;
         let is_done = add_millis(info.last_time, longest) <= dropped;
         if is_done || add_millis(info.first_time, shortest) > now {
             continue;
@@ -98,19 +108,19 @@ fn time_when_all_messages_expired(
     (dropped, now): (TimeMs, TimeMs),
 ) -> Result<Option<TimeMs>> {
     let Some(row) = segment.find(conversation)? else { return Ok(None) };
-    let Some(end) = latest_expiry_time(&row, lifetimes).filter(|end| dropped < *end && *end <= now) else {
-        return Ok(None);
-    };
+    let Some(longest) = longest_lifetime_ms(&row, lifetimes) else { return Ok(None) };
+    // Records that are dated after their segment were written under a wrong clock, and get a rewrite of their own.
+    let (sealed, latest) = (segment.info().log_time, segment.info().last_time);
+    let times = [row.last_time.min(sealed)].into_iter().chain((latest > sealed).then_some(latest));
+    let mut ends = times.map(|time| add_millis(time, longest));
+    let Some(end) = ends.find(|end| dropped < *end && *end <= now) else { return Ok(None) };
     let is_over = |record: &SealedRecord| record.kind.expires_itself() && Lifetime::ms_at(lifetimes, record.seq) > 0;
     Ok(any_record_with_body(segment, conversation, (row.first, row.last), &is_over)?.then_some(end))
 }
 
-/// Returns a time by which all expiring messages in `row` will have expired. `row` is one conversation's row in a
-/// segment's directory.
-fn latest_expiry_time(row: &DirectoryRow, lifetimes: &[Lifetime]) -> Option<TimeMs> {
-    let within = Lifetime::within(lifetimes, row.first, row.last).iter();
-    let longest = within.map(|lifetime| lifetime.ms).max().filter(|ms| *ms > 0)?;
-    Some(add_millis(row.last_time, longest))
+/// The longest lifetime among the expiring messages in `row`, which is one conversation's row in a segment's directory.
+fn longest_lifetime_ms(row: &DirectoryRow, lifetimes: &[Lifetime]) -> Option<u64> {
+    Lifetime::within(lifetimes, row.first, row.last).iter().map(|lifetime| lifetime.ms).max().filter(|ms| *ms > 0)
 }
 
 fn add_millis(time: TimeMs, ms: u64) -> TimeMs {

@@ -49,7 +49,9 @@ impl RewriteScheduler {
         let sealing = shard.core.sealing();
         let is_forced = sealing.is_compacting();
         let old = TimeMs(now.0.saturating_sub(self.drop_within.as_millis() as u64));
-        let is_due = |waiting: &&SegmentAwaitingRewrite| waiting.erasure || is_forced || waiting.since <= old;
+        // A removal that is dated in the future was made under a wrong clock, and must not wait for that date.
+        let has_waited = |since: TimeMs| since <= old || since > shard.now();
+        let is_due = |waiting: &&SegmentAwaitingRewrite| waiting.erasure || is_forced || has_waited(waiting.since);
         let due: Vec<&SegmentAwaitingRewrite> =
             self.waiting.iter().filter(is_due).take(REWRITES_PER_BATCH_MAX).collect();
         if is_forced && due.is_empty() && !has_unfinished_compaction(shard) {

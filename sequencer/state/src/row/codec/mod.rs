@@ -3,6 +3,7 @@
 
 mod account;
 mod bot;
+mod clock;
 mod cluster;
 mod contact;
 mod conversation;

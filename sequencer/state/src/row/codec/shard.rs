@@ -94,6 +94,9 @@ impl StateRow for ShardRow {
         if self.own.level >= crate::Level::SIXTH {
             out.field(&self.own.place_index);
         }
+        if self.own.level >= crate::Level::SEVENTH {
+            self.own.clock.put(out);
+        }
     }
 
     fn has_version_2_fields(&self) -> bool {

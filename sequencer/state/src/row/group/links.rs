@@ -10,6 +10,7 @@ use logstore::id::{TimeMs, UserId};
 use skein_model::LinkId;
 
 use crate::Refusal;
+use crate::row::OwnRow;
 use crate::row::{ConversationRow, GroupSettings};
 
 /// An invite link.
@@ -36,11 +37,12 @@ impl GroupSettings {
     }
 
     /// Adds an invite link, unless it has already expired or allows zero uses.
-    pub(crate) fn add_link(&mut self, new: JoinLink, now: TimeMs) -> Result<(), Refusal> {
-        if new.until <= now || new.uses == 0 {
+    pub(crate) fn add_link(&mut self, new: JoinLink, own: &OwnRow) -> Result<(), Refusal> {
+        if new.until <= own.time || new.uses == 0 {
             return Ok(());
         }
-        self.links.retain(|link| now < link.until);
+        let pruning_time = own.pruning_time(self.links.len() >= Self::LINKS_MAX);
+        self.links.retain(|link| pruning_time < link.until);
         if self.links.len() >= Self::LINKS_MAX {
             return Err(Refusal::LimitReached);
         }

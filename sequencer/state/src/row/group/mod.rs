@@ -12,6 +12,7 @@ use logstore::id::{SeqId, TimeMs, UserId};
 use skein_model::Joining;
 
 use crate::Refusal;
+use crate::row::OwnRow;
 use crate::row::{ConversationRow, JoinLink, Pin, Role};
 
 /// A group's settings.
@@ -147,9 +148,10 @@ impl GroupSettings {
     }
 
     /// Mutes a member, or unmutes them if `until` is in the past. Also drops other mutes that have expired.
-    pub(crate) fn mute_member(&mut self, user: UserId, until: TimeMs, now: TimeMs) -> Result<(), Refusal> {
-        self.silenced.retain(|silenced| silenced.user != user && now < silenced.until);
-        if until <= now {
+    pub(crate) fn mute_member(&mut self, user: UserId, until: TimeMs, own: &OwnRow) -> Result<(), Refusal> {
+        let pruning_time = own.pruning_time(self.silenced.len() >= Self::SILENCED_MAX);
+        self.silenced.retain(|silenced| silenced.user != user && pruning_time < silenced.until);
+        if until <= own.time {
             return Ok(());
         }
         if self.silenced.len() >= Self::SILENCED_MAX {

@@ -1,11 +1,12 @@
 //! The shard's metadata row: its buckets, log time, id counters and segment layout.
 //!
-//! Invariants: log time never goes backwards, and no `ServerMsgId` or `UserId` is issued twice.
+//! Invariants: log time goes back only as the `clock` module allows. Even then ids increase, so no `ServerMsgId` or
+//! `UserId` is issued twice.
 
 use logstore::id::{BodyHash, Bucket, HistoryId, SeqId, ServerMsgId, ShardId, TimeMs, UserId};
 
 use crate::Level;
-use crate::row::{Erasures, Layout, PlaceIndexStage, Trimmed, Unfinished};
+use crate::row::{ClockHistory, Erasures, Layout, PlaceIndexStage, Trimmed, Unfinished};
 
 /// The state that describes a shard itself, such as its buckets, log time and id counters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -21,8 +22,11 @@ pub struct OwnRow {
     pub table_epoch: u64,
     /// The cluster's table that assigns hash buckets to shards, as (first bucket, last bucket, shard).
     pub table: Vec<(Bucket, Bucket, ShardId)>,
-    /// The shard's log time: the timestamp of its latest entries, which never goes backwards.
+    /// The shard's log time: the timestamp of its latest entries.
     pub time: TimeMs,
+    /// The steps of the wall clock that the log has seen.
+    #[doc(hidden)]
+    pub clock: ClockHistory,
     /// The timestamp (ms since the epoch) and counter of the last record id issued.
     pub(crate) last_record: (u64, u16),
     /// The timestamp (ms since the epoch) and counter of the last user id issued.
@@ -67,6 +71,7 @@ impl OwnRow {
             table_epoch: 0,
             table: Vec::new(),
             time: TimeMs(0),
+            clock: ClockHistory::default(),
             last_record: (0, 0),
             last_user: (0, 0),
             stored: 0,
@@ -122,6 +127,30 @@ impl OwnRow {
     /// Advances the shard's log time (the latest timestamp in its log) to an entry's timestamp, if that is later.
     pub fn advance(&mut self, entry: TimeMs) {
         self.time = OwnRow::advance_log_time(self.time, entry);
+    }
+
+    /// Moves log time to the timestamp of an entry. If the entry states its idle time, log time may also go back.
+    #[doc(hidden)]
+    pub fn follow_clock(&mut self, entry: TimeMs, idle_ms: Option<u64>) {
+        let Some(idle_ms) = idle_ms else { return self.advance(entry) };
+        self.clock.began.get_or_insert(if self.last_record == (0, 0) { self.time } else { TimeMs(0) });
+        self.time = self.clock.observe(self.time, entry.min(TIME_MAX), idle_ms);
+    }
+
+    /// Log time without the jumps that may still turn out to be wrong. Only this time may decide to delete data.
+    #[doc(hidden)]
+    pub fn confirmed_time(&self) -> TimeMs {
+        TimeMs(self.time.0.saturating_sub(self.clock.unconfirmed_ms()))
+    }
+
+    /// The time by which the expired items of a bounded list are removed. A full list cannot wait for confirmation.
+    pub(crate) fn pruning_time(&self, is_full: bool) -> TimeMs {
+        if is_full { self.time } else { self.confirmed_time() }
+    }
+
+    /// Whether a stored time came from a clock that was ahead and has been corrected.
+    pub(crate) fn is_undone(&self, stored: TimeMs) -> bool {
+        self.clock.is_undone(stored, self.time)
     }
 
     /// Returns the shard's log time after it applies an entry. `log` is the log time so far, and `entry` is the entry's

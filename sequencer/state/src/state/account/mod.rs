@@ -112,12 +112,12 @@ impl ShardState {
         password: Option<PhcMark>,
     ) -> Result<Outcome, Refusal> {
         self.check_shard_owns_conversation(ConversationId::system(user))?;
-        let now = self.own.time;
         if self.user(user).is_some_and(|row| row.person().standing == AccountStatus::Disabled) {
             return Err(Refusal::NotAllowed);
         }
         let row = self.users.get_mut(&user).filter(|row| row.is_there()).ok_or(Refusal::NoSuchUser)?;
         row.check_password(password)?;
+        let now = self.own.pruning_time(row.sessions.len() >= UserRow::SESSIONS_MAX);
         row.sessions.retain(|old| old.session != session && old.expires > now);
         if row.sessions.len() >= UserRow::SESSIONS_MAX {
             row.sessions.remove(0);
@@ -141,6 +141,10 @@ impl ShardState {
         let found = row.sessions.iter().position(|row| row.session == session).ok_or(Refusal::SessionOver)?;
         let open = &mut row.sessions[found];
         let is_over = open.expires <= now;
+        if is_over && open.expires > self.own.confirmed_time() {
+            // Keep the session, because it is valid again if the clock turns out to be wrong.
+            return Err(Refusal::SessionOver);
+        }
         if !is_over && open.refresh_hash == presented {
             *open = SessionRow { session, refresh_hash: next, previous_hash: presented, expires, rotated: now };
             return Ok(Outcome::Session);

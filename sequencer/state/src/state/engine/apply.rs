@@ -76,7 +76,10 @@ impl ShardState {
     }
 
     fn apply_batch(&mut self, batch: batch::ValidatedBatch<'_>, out: &mut Applied) {
-        self.own.advance(batch.time);
+        self.own.follow_clock(batch.time, batch.idle_ms.filter(|_| self.own.level >= Level::SEVENTH));
+        if self.own.time < out.time {
+            self.dedup.rewind(self.own.time);
+        }
         out.time = self.own.time;
         out.outcomes.reserve_exact(batch.count as usize);
         out.records.reserve_exact(batch.send_count);

@@ -133,10 +133,10 @@ impl ShardState {
                 if now < *until && self.role_of(edit, *user)? != Role::Member {
                     return Err(Refusal::NotAllowed);
                 }
-                settings.mute_member(*user, *until, now)?;
+                settings.mute_member(*user, *until, &self.own)?;
             }
             GroupEdited::Linked { link: id, until, uses } => {
-                settings.add_link(JoinLink { id: *id, by: edit.actor, until: *until, uses: *uses }, now)?;
+                settings.add_link(JoinLink { id: *id, by: edit.actor, until: *until, uses: *uses }, &self.own)?;
             }
             GroupEdited::Unlinked(id) => settings.links.retain(|link| link.id != *id),
             GroupEdited::Nicknamed { user, name } => edited.nickname = self.nickname_change(edit, *user, name)?,

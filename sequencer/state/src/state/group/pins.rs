@@ -25,7 +25,8 @@ impl ShardState {
             }
             Err(_) if is_pinned => {
                 let (row, now) = (self.check_record_visible(edit, seq)?, self.own.time);
-                pins.retain(|pin| !row.is_pin_over(pin, now));
+                let pruning_time = self.own.pruning_time(pins.len() >= GroupSettings::PINS_MAX);
+                pins.retain(|pin| !row.is_pin_over(pin, pruning_time));
                 if pins.len() >= GroupSettings::PINS_MAX {
                     return Err(Refusal::LimitReached);
                 }

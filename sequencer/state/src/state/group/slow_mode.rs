@@ -5,7 +5,7 @@
 use logstore::id::{ConversationId, TimeMs, UserId};
 
 use crate::Refusal;
-use crate::row::{ConversationRow, GroupSettings, MemberRow, Role};
+use crate::row::{ConversationRow, GroupSettings, MemberRow, OwnRow, Role};
 use crate::state::ShardState;
 
 impl GroupSettings {
@@ -18,15 +18,16 @@ impl GroupSettings {
 pub(in crate::state) fn check_slow_mode<'a>(
     row: &ConversationRow,
     member: impl FnOnce() -> Option<&'a MemberRow>,
-    now: TimeMs,
+    own: &OwnRow,
 ) -> Result<bool, Refusal> {
     let Some(settings) = row.settings.as_ref().filter(|settings| settings.slow_seconds > 0) else { return Ok(false) };
     let Some(member) = member().filter(|member| member.role == Role::Member) else { return Ok(false) };
     let next_at = match member.in_group.as_ref().map_or(TimeMs(0), |kept| kept.wrote_at) {
         TimeMs(0) => 0,
+        wrote_at if own.is_undone(wrote_at) => 0,
         TimeMs(wrote_at) => wrote_at.saturating_add(u64::from(settings.slow_seconds) * 1000),
     };
-    match next_at.saturating_sub(now.0) {
+    match next_at.saturating_sub(own.time.0) {
         0 => Ok(true),
         wait => Err(Refusal::TooSoon { wait_ms: u32::try_from(wait).unwrap_or(u32::MAX) }),
     }

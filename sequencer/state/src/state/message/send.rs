@@ -76,7 +76,7 @@ impl ShardState {
         } else {
             authorise_write(conversation, sender, row, looked, self.own.time)?;
         }
-        let is_paced = check_slow_mode(row, member, self.own.time)?;
+        let is_paced = check_slow_mode(row, member, &self.own)?;
         row.clear_draft(sender);
         let accept = ValidatedRecord {
             conversation,

@@ -29,7 +29,7 @@ impl ShardState {
     }
 
     fn register_token(&mut self, new: PushToken, out: &mut Applied) -> Result<Outcome, Refusal> {
-        let (home, now) = (ConversationId::system(new.user), self.own.time);
+        let (home, now) = (ConversationId::system(new.user), self.own.confirmed_time());
         let user = self.account(new.user)?;
         let mut row = self.tokens.get(&home).cloned().unwrap_or_default();
         let mut gone = row.take(|old| old.device == new.device || old.token == new.token || !old.is_awake(user, now));
@@ -82,7 +82,9 @@ impl ShardState {
         let TokenHeld { user, token, since } = held;
         let claimed = PushToken { user, token, since, session: 0, device: String::new() };
         let (has, lost) = match before {
-            Some(old) if old.since > claimed.since && old.user != claimed.user => (old, Some(claimed)),
+            Some(old) if old.since > claimed.since && old.user != claimed.user && !self.own.is_undone(old.since) => {
+                (old, Some(claimed))
+            }
             Some(old) => (claimed, Some(old)),
             None => (claimed, None),
         };

@@ -30,11 +30,16 @@ impl Log {
     }
 
     pub fn apply(&mut self, commands: &[Command]) -> Applied {
+        self.apply_after(None, commands)
+    }
+
+    /// Applies an entry that states the time since the previous one.
+    pub fn apply_after(&mut self, idle_ms: Option<u64>, commands: &[Command]) -> Applied {
         let mut builder = BatchBuilder::new();
         for command in commands {
             builder.add(command);
         }
-        let payload = builder.finish(TimeMs(self.now));
+        let payload = builder.finish_after(TimeMs(self.now), idle_ms);
         self.entries.push(payload.clone());
         self.state.apply(LogIndex(self.entries.len() as u64), &payload)
     }

@@ -6,6 +6,7 @@ mod accounts;
 mod backend;
 mod bots;
 mod changes;
+mod clocks;
 mod dedup;
 mod direct;
 mod effects;

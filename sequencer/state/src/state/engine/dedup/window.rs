@@ -16,6 +16,12 @@ impl Dedup {
         (self.floor, self.window.iter().map(ended).collect())
     }
 
+    /// Moves the window's bounds back with log time, so that the window keeps advancing. No id leaves it.
+    pub fn rewind(&mut self, now: TimeMs) {
+        self.floor = self.floor.map(|floor| floor.min(now));
+        self.window.iter_mut().for_each(|generation| generation.ended = generation.ended.min(now));
+    }
+
     /// Creates an empty deduplication window with the bounds that it had right after a `Seal` command. `sealed_at` is
     /// that command's log index. `ended` lists the window's generations (the ranges of entries between two `Seal`
     /// commands), and that command ended the last of them.

@@ -110,6 +110,9 @@ impl Row {
                 if level >= Level::SIXTH {
                     row.own.place_index = f.field()?;
                 }
+                if level >= Level::SEVENTH {
+                    row.own.clock = StateRow::read(&mut f)?;
+                }
                 Row::Shard(Box::new(row))
             }
             Key::Erased(_) => Row::Erased(StateRow::decode(version, &mut f)?),
