@@ -52,11 +52,21 @@ fixture_tests! {
     level_4 = "v4-full";
     level_5 = "v5-full";
     level_6 = "v6-full";
+    level_7 = "v7-full";
 }
 
 #[test]
 fn a_cluster_of_level_6_keeps_its_placement_and_gives_the_same_answers() {
-    let fixture = unpack("v6-full", "placed");
+    assert_placed_fixture_opens("v6-full");
+}
+
+#[test]
+fn a_cluster_of_level_7_keeps_its_placement_and_gives_the_same_answers() {
+    assert_placed_fixture_opens("v7-full");
+}
+
+fn assert_placed_fixture_opens(name: &str) {
+    let fixture = unpack(name, "placed");
     let mut cluster = start_fixture_with(fixture.path(), &["-n", "4", "--replicas", "3", "--plain"]);
     assert_every_node_answers(&mut cluster, fixture.path());
     let status = cluster.env.admin(&["cluster", "status", "--wait"]).remove(0);
@@ -91,6 +101,18 @@ fn a_cluster_of_the_first_release_gives_the_same_answers_after_its_upgrade() {
 #[test]
 fn a_cluster_of_level_2_gives_the_same_answers_after_its_upgrade() {
     upgrade_cluster("v2-full", 2);
+}
+
+#[test]
+fn every_node_of_a_cluster_with_placed_shards_learns_of_its_upgrade() {
+    let fixture = unpack("v6-full", "placed");
+    let mut cluster = start_fixture_with(fixture.path(), &["-n", "4", "--replicas", "3", "--plain"]);
+    assert_eq!(cluster.env.admin(&["cluster", "upgrade"])[0]["upgraded"], true);
+    skein_test_support::wait_for_blocking("all nodes to report the new level", || {
+        let status = cluster.env.admin(&["cluster", "status", "--wait"]).remove(0);
+        status["nodes"].as_array().unwrap().iter().all(|node| node["level"] == sequencer::Level::NEWEST.0)
+    });
+    assert_every_node_answers(&mut cluster, fixture.path());
 }
 
 fn upgrade_cluster(name: &str, level: u16) {

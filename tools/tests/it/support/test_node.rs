@@ -51,6 +51,8 @@ pub struct TestNode {
     config: Option<PathBuf>,
     /// The rest of the node's cluster, if the tests run with `SKEIN_TEST_PLACEMENT`.
     others: Option<OtherNodes>,
+    /// Environment variables for servers and commands that start from now on.
+    pub variables: Vec<(&'static str, String)>,
 }
 
 impl TestNode {
@@ -62,7 +64,17 @@ impl TestNode {
     pub fn unstarted(dir: tempfile::TempDir) -> TestNode {
         let data = dir.path().join("data");
         let (listen, http) = (ANY_PORT.into(), String::new());
-        TestNode { dir, node: None, listen, http, data, server_args: Vec::new(), config: None, others: None }
+        TestNode {
+            dir,
+            node: None,
+            listen,
+            http,
+            data,
+            server_args: Vec::new(),
+            config: None,
+            others: None,
+            variables: Vec::new(),
+        }
     }
 
     /// Copies the v1 fixture, without starting a node. Its log is older than the deduplication window, so compaction
@@ -163,7 +175,7 @@ impl TestNode {
 
     pub fn skein(&self, args: &[&str]) -> Command {
         let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
-        command.args(args).stdin(Stdio::null());
+        command.args(args).stdin(Stdio::null()).envs(self.variables.clone());
         command.env("XDG_CONFIG_HOME", self.dir.path().join("config")).env("SKEIN_SERVER", &self.listen);
         command
     }
