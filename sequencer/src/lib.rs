@@ -111,6 +111,8 @@ pub use restore::causality;
 pub use restore::inspect::{sealed_history, sealed_level, sealed_level_of};
 pub use row::{MessageName, Token, UploadTerms};
 #[doc(hidden)]
+pub use rpc::TARGET_NODE_HEADER;
+#[doc(hidden)]
 pub use rpc::TrafficCounter;
 #[doc(hidden)]
 pub use rpc::codec::fuzz as peer_fuzz;

@@ -156,7 +156,7 @@ pub(super) async fn wait_for_cluster_of_data_dir(
         }
         None => {
             if let Some(tls) = peer_tls.filter(|_| file.is_none() && !has_journal(dir)) {
-                super::wiped_member::require_no_calls_from_peers(config, tls).await?;
+                super::wiped_member::require_no_sign_of_cluster(config, tls).await?;
             }
             return Ok(file.map(ClusterMemberSetup::of));
         }

@@ -182,6 +182,7 @@ impl Node {
         let lock = DataDir::lock(&config.data_dir, &owner_of_this_process(config.listen, &now))?;
         lost_majority::require_no_unfinished_recovery(&config.data_dir)?;
         membership::refuse_removed_directory(&config.data_dir)?;
+        wiped_member::refuse_marked_directory(&config.data_dir)?;
         // Check the dev mode setting and the key files before creating the node's identity, so that nothing is created
         // for a node that will not start.
         match lock.known_identity()? {

@@ -20,7 +20,8 @@ use crate::cluster::join::ClusterNode;
 
 const CLUSTER_HEADER: &str = "skein-cluster";
 const SOURCE_NODE_HEADER: &str = "skein-from";
-const TARGET_NODE_HEADER: &str = "skein-to";
+/// Names the member that a call is for. A request to join has no such header.
+pub const TARGET_NODE_HEADER: &str = "skein-to";
 const NODE_KEY_HEADER: &str = "skein-node-key";
 /// The header with the version of the caller's peer list. Absent for version 0.
 const PEER_LIST_VERSION_HEADER: &str = "skein-peers-version";

@@ -60,7 +60,7 @@ pub(crate) use admission::JoinHandler;
 pub use admission::{Admission, Joined, request_join, request_join_in_zone};
 pub(crate) use client::RpcClient;
 pub(crate) use identity::ClusterIdentity;
-pub use identity::Peering;
+pub use identity::{Peering, TARGET_NODE_HEADER};
 pub(crate) use join::NodeIdAllocator;
 pub use join::{admit_founders, assign_node_ids, request_node_id};
 pub use link::{LinkCall, LinkChannel, LinkHandler};

@@ -114,6 +114,12 @@ impl PeerTls {
         self.check_own_name(&PeerTls::name_of(node))
     }
 
+    /// The node that this certificate was issued to, if it names one.
+    #[doc(hidden)]
+    pub fn certified_node(&self) -> Option<NodeId> {
+        node_of_certificate(self.current_settings().leaf_and_intermediates().ok()?.0)
+    }
+
     /// Checks that peers will accept this certificate for `name`.
     pub fn check_own_name(&self, name: &str) -> Result<()> {
         let is_no_name = |error| certificate_error(format!("{name}: {error}"));

@@ -159,6 +159,8 @@ async fn serve(config: Config, around_damage: bool, hangups: SighupListener) -> 
     let is_removed = tokio::select! {
         () = signals.next() => false,
         () = node.until_removed() => true,
+        // Do not drain: nothing more may be acknowledged.
+        refusal = node.until_expected_by_cluster() => return Err(refusal.into()),
     };
     systemd::report_stopping();
     if is_removed {

@@ -139,11 +139,31 @@ fn a_cluster_forms_again_at_new_addresses_and_a_wiped_member_does_not_start_alon
     let nodes = [1, 2, 3].map(|node| Server::spawn(command(&site, &["server", "--join", &join], node)));
     nodes.iter().for_each(|node| drop(node.wait_for_line("is ready")));
 
-    let [first, _second, _third] = nodes;
+    let [first, second, third] = nodes;
     drop(first);
     std::fs::rename(site.path("data-1"), site.path("lost")).unwrap();
     std::fs::rename(site.path("data-4"), site.path("data-1")).unwrap();
     let refusal = run_to_exit(command(&site, &["server"], 1), b"").ended_with(1);
     assert!(refusal.stderr_text().contains("skein cluster replace"), "{refusal}");
     assert!(!site.env.path("data-1/node.toml").exists());
+
+    // While all peers are down, only the certificate can give a member away.
+    drop((second, third));
+    std::fs::rename(site.path("data-3"), site.path("lost-3")).unwrap();
+    std::fs::create_dir(site.path("data-3")).unwrap();
+    std::fs::rename(site.path("lost-3/keys"), site.path("data-3/keys")).unwrap();
+    let refusal = run_to_exit(command(&site, &["server"], 3), b"").ended_with(1);
+    assert!(refusal.stderr_text().contains("belongs to node 3"), "{refusal}");
+
+    // A node that asks to join does not keep node 1 from running alone, but a former peer stops it for good.
+    let joining = Server::spawn(command(&site, &["server", "--join", &join], 3));
+    let alone = Server::spawn(command(&site, &["server"], 1));
+    alone.wait_for_line("is ready");
+    drop(joining);
+    let second = Server::spawn(command(&site, &["server", "--join", &join], 2));
+    alone.wait_for_line("has run as a single node");
+    assert_eq!(alone.wait_for_exit(), Some(1));
+    drop(second);
+    let refusal = run_to_exit(command(&site, &["server"], 1), b"").ended_with(1);
+    assert!(refusal.stderr_text().contains("has run as a single node"), "{refusal}");
 }
