@@ -37,6 +37,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod compat;
+mod descriptors;
 pub mod entries;
 mod error;
 pub mod id;
@@ -57,6 +58,8 @@ mod unsealed;
 
 #[doc(hidden)]
 pub use compat::*;
+#[doc(hidden)]
+pub use descriptors::DescriptorShortage;
 pub use error::{Error, Result};
 #[doc(hidden)]
 pub use journal::fuzz as journal_fuzz;

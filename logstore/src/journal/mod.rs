@@ -238,8 +238,7 @@ impl Journal {
     /// Whether the journal cannot prepare its next file for lack of file descriptors, rather than of disk space.
     #[doc(hidden)]
     pub fn lacks_descriptors(&self) -> bool {
-        let files = &self.shared.state.lock().files;
-        files.failure.is_some() && files.lacked_descriptors
+        self.shared.state.lock().files.shortage.is_some()
     }
 
     /// Queues entries of one shard. They are readable on return and durable when `done` is called.

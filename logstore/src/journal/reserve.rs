@@ -46,8 +46,8 @@ pub(crate) struct JournalFiles {
     pub next_number: u32,
     /// The error of the last attempt to prepare a file. Cleared when an attempt succeeds.
     pub failure: Option<String>,
-    /// Whether the latest such failure was for lack of file descriptors.
-    pub lacked_descriptors: bool,
+    /// Set while `failure` is a lack of file descriptors.
+    pub shortage: Option<crate::DescriptorShortage>,
     /// Whether an fsync of the journal's directory has failed after a change to it. That fsync is retried before any
     /// other step.
     pub unsynced_names: bool,
@@ -236,9 +236,7 @@ impl JournalFiles {
             tracing::error!(error = %failed.error, "cannot create another journal file");
         }
         self.failure = Some(failed.error.to_string());
-        // ENFILE and EMFILE, which have no `ErrorKind`.
-        self.lacked_descriptors =
-            matches!(&*failed.error, crate::Error::Io { source, .. } if matches!(source.raw_os_error(), Some(23 | 24)));
+        self.shortage = crate::DescriptorShortage::behind(&failed.error);
         self.in_hand = 0;
         self.unsynced_names |= failed.unsynced_names;
         if let Some(kept) = failed.kept {
@@ -257,7 +255,7 @@ pub(crate) fn start_preparing_spare_files(shared: &Arc<SharedJournalState>) {
             return;
         }
         if state.files.is_complete(reserve) {
-            state.files.failure = None;
+            (state.files.failure, state.files.shortage) = (None, None);
             return;
         }
         state.files.preparing = true;
@@ -308,7 +306,7 @@ impl PrepareFilesJob {
             let files = &mut self.shared.state.lock().files;
             match result {
                 Ok(ready) => {
-                    (files.failure, files.in_hand) = (None, 0);
+                    (files.failure, files.shortage, files.in_hand) = (None, None, 0);
                     files.ready.extend(ready);
                 }
                 Err(failed) => return files.record_failure(failed),

@@ -134,7 +134,7 @@ codes! {
     PredecessorFailed = 401, "predecessor_failed";
     /// Too many requests.
     RateLimited = 402, "rate_limited";
-    /// No disk space can be guaranteed for writes. Reads still work.
+    /// Writes lack disk space or file descriptors; the message says which. Reads still work.
     NoSpace = 403, "no_space";
     /// The server is stopping, so the client should reconnect.
     Draining = 404, "draining";

@@ -72,6 +72,9 @@ impl From<ProposalError> for RequestError {
     fn from(capacity: ProposalError) -> RequestError {
         let (code, message) = match capacity {
             ProposalError::QueueFull => (Code::Busy, "the server's queue is full; retry later"),
+            ProposalError::NoSpace if logstore::DescriptorShortage::exists() => {
+                (Code::NoSpace, "the server has run out of file descriptors")
+            }
             ProposalError::NoSpace => (Code::NoSpace, "the server is low on disk space"),
             ProposalError::PredecessorFailed => (Code::PredecessorFailed, "an earlier message was not accepted"),
             ProposalError::NotLeading => (Code::Unavailable, UNAVAILABLE_MESSAGE),

@@ -82,6 +82,9 @@ fn refusal_hint(refusal: &gateway::client::Refusal) -> &'static str {
         Some(fanout::Code::Unavailable) => {
             "try again in a few seconds; `skein cluster status` shows which nodes are down"
         }
+        Some(fanout::Code::NoSpace) if refusal.message.contains("file descriptors") => {
+            "raise the server's limit on open files; the server then recovers by itself"
+        }
         Some(fanout::Code::NoSpace) => "free space on the server's disk; the server then recovers by itself",
         Some(fanout::Code::NameTaken) => "choose another name, or sign in with `skein login NAME`",
         _ => "",

@@ -4,10 +4,11 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
+use gateway::client::{Connection, Greeting, Outgoing};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
-use skein_test_support::{TIMEOUT, raise_open_file_limit, wait_for_blocking};
+use skein_test_support::{TIMEOUT, raise_open_file_limit, wait_for, wait_for_blocking};
 
-use crate::support::test_node::TestNode;
+use crate::support::test_node::{TestNode, client_options};
 use crate::support::three_nodes::get_json;
 
 const OPEN_FILES_MAX: u64 = 256;
@@ -17,9 +18,13 @@ fn start_with_few_descriptors() -> TestNode {
     let mut node =
         TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set=limits.handshake_seconds=600"]);
     node.start();
-    let limit = Rlimit { current: Some(OPEN_FILES_MAX), maximum: Some(OPEN_FILES_MAX) };
-    prlimit(Pid::from_raw(node.pid().unwrap() as i32), Resource::Nofile, limit).unwrap();
+    limit_open_files(&node, OPEN_FILES_MAX);
     node
+}
+
+fn limit_open_files(node: &TestNode, files: u64) {
+    let limit = Rlimit { current: Some(files), maximum: Some(OPEN_FILES_MAX) };
+    prlimit(Pid::from_raw(node.pid().unwrap() as i32), Resource::Nofile, limit).unwrap();
 }
 
 fn connect(address: &str) -> TcpStream {
@@ -83,4 +88,32 @@ fn idle_http_connections_leave_descriptors_for_storage_and_for_new_requests() {
         socket.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").and_then(|()| socket.read_exact(&mut [0]))
     });
     assert!(free_descriptors(&node) > 50);
+}
+
+#[tokio::test]
+async fn a_send_that_is_refused_for_lack_of_descriptors_says_so() {
+    let node = start_with_few_descriptors();
+    let greeting = Greeting { token: node.mint("alice").trim().into(), ..Greeting::default() };
+    let (connection, _) = Connection::connect(&node.listen, client_options()).await.unwrap();
+    let clock = connection.hello(greeting).await.unwrap().clock;
+    let conversation = connection.create_group("notes", &[], clock.id()).await.unwrap().conversation;
+    let epoch = std::cell::Cell::new(0);
+    let send = async || {
+        let message = |()| Outgoing {
+            conversation,
+            client_msg_id: clock.id(),
+            kind: logstore::RecordKind::TEXT,
+            content: vec![b'x'; 12_000].into(),
+            extras: Default::default(),
+        };
+        connection.send(epoch.replace(epoch.get() + 1), &[(); 5].map(message)).await.unwrap().remove(0)
+    };
+    limit_open_files(&node, 0);
+    let refusal = wait_for("the journal to need a file", async || {
+        send().await.err().filter(|refusal| refusal.code() == Some(fanout::Code::NoSpace))
+    })
+    .await;
+    assert_eq!(refusal.message, "the server has run out of file descriptors");
+    limit_open_files(&node, OPEN_FILES_MAX);
+    wait_for("a send to succeed", async || send().await.is_ok()).await;
 }

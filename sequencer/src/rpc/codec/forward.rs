@@ -98,7 +98,8 @@ impl Forwarded {
                 })?;
                 let at = fields.at();
                 let commands = Batch::decode(&bytes.slice(at..))?;
-                if commands.time != TimeMs(0) || (!pipeline.is_empty() && pipeline.len() != commands.commands.len()) {
+                let has_time = commands.time != TimeMs(0) || crate::command::batch::idle_ms_of(&bytes[at..]).is_some();
+                if has_time || (!pipeline.is_empty() && pipeline.len() != commands.commands.len()) {
                     return Err(Malformed {
                         offset: at,
                         what: "a forwarded proposal with no timestamp, and with a send-order position for every \
@@ -235,6 +236,10 @@ const PROPOSAL_ERRORS: [ProposalError; 6] = [
 fn proposal_error_code(capacity: ProposalError) -> u8 {
     match capacity {
         ProposalError::QueueFull => 0,
+        // The other node would report a full disk. It should rather retry, because this one is giving up its leaderships.
+        ProposalError::NoSpace if logstore::DescriptorShortage::exists() => {
+            proposal_error_code(ProposalError::NotLeading)
+        }
         ProposalError::NoSpace => 1,
         ProposalError::PredecessorFailed => 2,
         ProposalError::NotLeading => 3,

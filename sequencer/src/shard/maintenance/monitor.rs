@@ -121,7 +121,7 @@ fn log_disk_health_changes(maintenance: &Maintenance, before: DiskHealth, now: D
             tracing::warn!(node, "this node has no file descriptor left; it leads shards only if no other node can")
         }
         (false, true) => tracing::warn!(node, "this node's disk is full; it leads shards only if no other node can"),
-        (true, false) => tracing::info!(node, "this node's disk has free space again"),
+        (true, false) => tracing::info!(node, "this node can write new files again"),
         _ => {}
     }
 }

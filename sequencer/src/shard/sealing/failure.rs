@@ -4,7 +4,10 @@
 //! serving. A caller waiting for a segment is told at once of any failure that retries are not expected to fix.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
+
+use logstore::DescriptorShortage;
 
 use crate::Error;
 
@@ -12,8 +15,8 @@ use crate::Error;
 const RETRY_DELAY_INITIAL: Duration = Duration::from_millis(250);
 /// Maximum retry delay for a full or slow disk.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
-/// The number of attempts after which a transient error counts as persistent. A full disk never counts as persistent,
-/// because space can be freed.
+/// The number of attempts after which a transient error counts as persistent. A lack of disk space or of file
+/// descriptors never does, because both can be freed.
 const TRANSIENT_ATTEMPTS_MAX: u32 = 5;
 
 /// How serious an error in writing a segment file is, which determines whether the write can be retried.
@@ -49,6 +52,7 @@ pub(super) struct FailureStreak {
     /// Whether the failure is persistent, meaning that retries are not expected to fix it.
     pub(super) is_lasting: bool,
     pub(super) is_disk_full: bool,
+    _shortage: Option<Arc<DescriptorShortage>>,
     tries: u32,
 }
 
@@ -56,11 +60,13 @@ impl FailureStreak {
     /// Returns the failure streak `before` extended by `error`, or a new streak if `before` is `None`.
     pub(super) fn after(before: Option<FailureStreak>, error: &Error) -> FailureStreak {
         let tries = before.map_or(0, |before| before.tries).saturating_add(1);
-        let is_worn_out = tries >= TRANSIENT_ATTEMPTS_MAX && !is_disk_full(error);
+        let shortage = if let Error::Log(error) = error { DescriptorShortage::behind(error) } else { None };
+        let is_worn_out = tries >= TRANSIENT_ATTEMPTS_MAX && !is_disk_full(error) && shortage.is_none();
         FailureStreak {
             what: error.to_string(),
             is_lasting: severity(error) == Severity::Lasting || is_worn_out,
             is_disk_full: is_disk_full(error),
+            _shortage: shortage.map(Arc::new),
             tries,
         }
     }

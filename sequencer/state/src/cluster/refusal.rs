@@ -61,7 +61,7 @@ pub enum ChangeRefused {
         state: NodeState,
     },
     /// The node that is to replace the removed node, or to take over its media files, has no free disk space.
-    #[error("node {0} cannot take over, because its disk is full")]
+    #[error("node {0} cannot take over, because its disk is full or it has no file descriptor left")]
     TargetFull(NodeId),
     /// The node does not answer. It is either the replacement node, or the node chosen to take over the media files
     /// (the heir).

@@ -1,0 +1,56 @@
+//! Tracks whether storage is held up for lack of file descriptors, so that an error can name that cause.
+//!
+//! The state is global because the resource is: all files of a process count against one limit.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::Error;
+
+/// These two errors have no `ErrorKind`.
+const ENFILE: i32 = 23;
+const EMFILE: i32 = 24;
+
+static SHORTAGES: AtomicUsize = AtomicUsize::new(0);
+
+/// A write that has failed for lack of file descriptors. Its owner keeps this until a retry has another outcome.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct DescriptorShortage;
+
+impl DescriptorShortage {
+    /// Records a shortage if that is the cause of `error`.
+    pub fn behind(error: &Error) -> Option<DescriptorShortage> {
+        matches!(error, Error::Io { source, .. } if matches!(source.raw_os_error(), Some(ENFILE | EMFILE))).then(|| {
+            SHORTAGES.fetch_add(1, Ordering::Relaxed);
+            DescriptorShortage
+        })
+    }
+
+    /// Whether any write of this process waits for a file descriptor.
+    pub fn exists() -> bool {
+        SHORTAGES.load(Ordering::Relaxed) > 0
+    }
+}
+
+impl Drop for DescriptorShortage {
+    fn drop(&mut self) {
+        SHORTAGES.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn a_shortage_lasts_until_the_last_failed_write_is_over() {
+        let failed = |source| DescriptorShortage::behind(&Error::Io { operation: "create", path: "a".into(), source });
+        assert!(failed(io::ErrorKind::StorageFull.into()).is_none());
+        for shortage in [ENFILE, EMFILE].map(|code| failed(io::Error::from_raw_os_error(code))) {
+            assert!(shortage.is_some() && DescriptorShortage::exists());
+        }
+        assert!(!DescriptorShortage::exists());
+    }
+}
