@@ -144,7 +144,7 @@ fn node_with_messages() -> TestNode {
     env.run_with_input(&["send", "--to", "bob"], b"sealed\n").done();
     env.run(&["shard", "seal", "--all", "--data-dir", data.to_str().unwrap()]).done();
     env.run_with_input(&["send", "--to", "bob"], b"unsealed\n").done();
-    env.run(&["health"]).done();
+    env.run(&["health", "--write"]).done();
     env.stop();
     env
 }

@@ -91,7 +91,7 @@ fn a_corrupt_node_stops_with_advice_and_serves_its_intact_data_in_recovery_mode(
     env.run_with_input(&["send", "--to", "bob"], b"above it\n").done();
     // Write a later entry to every shard, following the entry that will be corrupted. The later entries prove that the
     // unaffected shards lost nothing.
-    env.run(&["health"]).done();
+    env.run(&["health", "--write"]).done();
     env.stop();
     let path = corrupt_journal(&data, b"will be damaged");
     let before = snapshot(&data);

@@ -597,3 +597,18 @@ fn saved_sign_ins_are_private() {
         assert_eq!(entry.metadata().unwrap().permissions().mode() & 0o077, 0, "{:?}", entry.path());
     }
 }
+
+#[test]
+fn a_health_check_appends_to_idle_shards_only_when_asked_to() {
+    let env = TestNode::new();
+    let ends =
+        || Vec::from_iter(env.admin(&["shard", "list"]).iter().map(|shard| shard["last_index"].as_u64().unwrap()));
+    let shards_written_by = |command: &[&str]| {
+        let before = ends();
+        assert!(env.admin(command)[0]["durable_append_us"].as_u64().unwrap() > 0);
+        ends().into_iter().zip(before).filter(|(after, before)| after > before).count()
+    };
+    // A node that has just started is not idle yet.
+    skein_test_support::wait_for_blocking("a check that writes nothing", || shards_written_by(&["health"]) == 0);
+    assert_eq!(shards_written_by(&["health", "--write"]), 4);
+}

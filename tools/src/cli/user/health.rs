@@ -1,4 +1,4 @@
-//! `skein health`: checks a server by having it commit a real log entry to disk and report how long that took.
+//! `skein health`: checks that every shard can commit, and reports how long that takes.
 
 use std::time::{Duration, Instant};
 
@@ -17,12 +17,18 @@ Examples:
   skein health
   skein health --data-dir ./skein-data -o json
 
+An idle shard only has its leader confirm a majority, which writes nothing to disk. The durable append is then the time
+of the node's recent journal syncs.
+
 Runs as the signed-in user, or as the administrator with --data-dir or --admin-key.
 
-Exit codes: 0 every shard committed, 3 refused, 4 server unreachable, 5 corruption that is not repaired.")]
+Exit codes: 0 every shard passed, 3 refused, 4 server unreachable, 5 corruption that is not repaired.")]
 pub struct Args {
     #[command(flatten)]
     admin: AdminArgs,
+    /// Commit an entry on every shard, even if it is idle
+    #[arg(long)]
+    write: bool,
 }
 
 #[derive(Serialize)]
@@ -30,7 +36,7 @@ struct HealthRow {
     healthy: bool,
     server: String,
     shards: usize,
-    /// Latency of a single durable append, from start to ack.
+    /// Latency of a single durable append, from start to ack. Without `--write`, that of the journal's recent syncs.
     durable_append_us: u64,
     slowest_shard_us: u64,
     shards_us: Vec<u64>,
@@ -63,7 +69,7 @@ impl Row for HealthRow {
 pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, server) = connect_as(&args.admin, globals).await?;
     let started = Instant::now();
-    let probe = connection.probe().await?;
+    let probe = if args.write { connection.probe().await? } else { connection.probe_passively().await? };
     let round_trip_us = micros(started.elapsed());
     let troubles = probe.troubles.iter().map(|(shard, what)| format!("shard {}: {}", shard.0, what.join("; ")));
     let troubles = probe.health.problems.iter().cloned().chain(troubles).collect();

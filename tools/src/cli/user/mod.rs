@@ -114,7 +114,7 @@ pub enum Command {
     Chat(chat::Args),
     /// Call a protocol operation with JSON, or list all operations
     Call(call::Args),
-    /// Commit a durable write on every shard and report the latency
+    /// Check that every shard can commit, and report the latency
     Health(health::Args),
 }
 

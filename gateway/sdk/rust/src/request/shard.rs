@@ -177,7 +177,13 @@ impl Connection {
     /// Measures two latencies: a durable commit on each shard, and one durable append to the log without the rest of a
     /// commit.
     pub async fn probe(&self) -> Result<Probe, Error> {
-        Ok(self.call::<proto::ProbeReply>(Operation::Probe, &proto::Probe {}).await?.into())
+        Ok(self.call::<proto::ProbeReply>(Operation::Probe, &proto::Probe { passive: false }).await?.into())
+    }
+
+    /// Like [`Connection::probe`], but writes nothing to an idle shard, whose leader only confirms its majority.
+    /// [`Probe::durable`] is then the typical time of the node's recent journal syncs.
+    pub async fn probe_passively(&self) -> Result<Probe, Error> {
+        Ok(self.call::<proto::ProbeReply>(Operation::Probe, &proto::Probe { passive: true }).await?.into())
     }
 }
 

@@ -103,24 +103,31 @@ pub(super) async fn seal_shards(core: &LocalCore, _: Caller, body: Bytes) -> Ans
 }
 
 /// Measures commit latency on all shards of the cluster concurrently, and then on one shard alone. The second figure is
-/// the latency of an isolated send.
-pub(super) async fn probe(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
+/// the latency of an isolated send. A passive probe writes nothing to idle shards, and gives the recent sync time instead.
+pub(super) async fn probe(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::Probe { passive } = parse(body)?;
     let (sequencer, shards) = (core.sequencer(), core.sequencer().handles());
-    let took = join_all(shards.iter().map(|shard| measure_commit_latency(shard))).await;
+    let took = join_all(shards.iter().map(|shard| probe_shard(shard, passive))).await;
     let took_us = took.into_iter().collect::<Result<Vec<u64>, RequestError>>()?;
     let infos = replica_queries::STATUS.ask_each(sequencer, shards, proto::ListShards::default()).await?;
     let troubles =
         shards.iter().zip(infos).filter_map(|(shard, info)| convert::shard_troubles(shard.id(), info.troubles));
     let troubles = troubles.collect();
     let lone = shards.first().ok_or_else(|| RequestError::new(Code::Internal, "this node has no shards"))?;
-    let (durable_us, mut health) = (measure_commit_latency(lone).await?, convert::node_health(&sequencer.health()));
+    let health = sequencer.health();
+    let durable_us = match health.sync_time.filter(|_| passive) {
+        Some(time) => time.as_nanos().div_ceil(1000) as u64,
+        None => probe_shard(lone, false).await?,
+    };
+    let mut health = convert::node_health(&health);
     health.problems.extend(sequencer.losses().await);
     Ok(encode(&proto::ProbeReply { took_us, durable_us, troubles, health: Some(health) }))
 }
 
-/// Commits a probe. If that fails, the error names the shard.
-async fn measure_commit_latency(shard: &ShardHandle) -> Result<u64, RequestError> {
-    let took = shard.probe().await.map_err(|error| {
+/// Times a probe. If it fails, the error names the shard.
+async fn probe_shard(shard: &ShardHandle, is_passive: bool) -> Result<u64, RequestError> {
+    let took = if is_passive { shard.check_progress().await } else { shard.probe().await };
+    let took = took.map_err(|error| {
         let (mut error, name) = (RequestError::from(error), format!("shard {}", shard.id()));
         if !error.message.contains(&name) {
             error.message = format!("{name}: {}", error.message);
