@@ -261,3 +261,32 @@ async fn password_checks_beyond_the_queue_limit_get_a_retry_delay() {
     assert!(busy > 0 && busy < faults.len(), "{faults:?}");
     assert!(faults.iter().filter(|f| f.code == Code::Busy).all(|f| !f.retry_after.is_zero()));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_identity_whose_binding_is_lost_gets_back_only_the_account_created_for_it() {
+    let identity = |subject: &str| fanout::issuers::Identity {
+        issuer: "issuer".into(),
+        subject: subject.into(),
+        name: "ann".into(),
+        may_be_new: true,
+    };
+    let name_shard = |world: &World| world.replica_of(name_home("ann")).clone();
+    let before = World::new().await;
+    before.services.accounts.sign_in_as(&identity("ann")).await.unwrap();
+    let request =
+        name_shard(&before).wait_for(TIMEOUT, |state| state.name("ann").map(|row| row.request)).await.unwrap();
+    // Each new world has the account and its name, but no binding.
+    let gets_it = async |subject, password_phc: &str| {
+        let (world, seed) = (World::new().await, AccountSeed { password_phc: password_phc.into() });
+        let claim = Command::ClaimName { name: "ann".into(), looks: Vec::new(), seed, request };
+        let Ok(Outcome::Claimed { user, .. }) = name_shard(&world).execute(claim).await else { panic!("not claimed") };
+        name_shard(&world).wait_for(TIMEOUT, |state| state.name("ann")?.confirmed.then_some(())).await.unwrap();
+        let signed_in = world.services.accounts.sign_in_as(&identity(subject)).await.unwrap().user;
+        world.services.accounts.check_identity(signed_in, &identity(subject)).await.unwrap();
+        signed_in == user
+    };
+    assert_eq!(
+        tokio::join!(gets_it("ann", ""), gets_it("namesake", ""), gets_it("ann", "registered")),
+        (true, false, false)
+    );
+}

@@ -32,7 +32,7 @@ use crate::{Command, Error, Result};
 const PROCESS_METADATA_PREFIXES: [&str; 3] = ["node/", "core/", "gateway/"];
 /// The placeholder node id recorded for a media file that is in a store shared by all nodes.
 const SHARED_MEDIA_STORE: NodeId = NodeId(0);
-/// The number of media files' state rows that are read in one step of a scan.
+/// The number of state rows that are read in one step of a scan.
 const ROWS_PER_SCAN: usize = 4096;
 /// Changed media rows are written to a segment once there are this many, to bound memory use.
 const CHANGED_ROWS_MAX: usize = 100_000;
@@ -111,25 +111,34 @@ fn switch_shard_to_new_history(
 
 /// Records `node` as the holder of every media file that another node held.
 fn reassign_media_to_node(replica: &mut ReplayedShard, segments: Arc<SegmentSet>, node: NodeId) -> Result<()> {
-    let (shard, rows) = (segments.manifest().shard(), SealedRows::new(segments, 0));
-    let first_key = Key::Media(MediaId(0)).encode();
-    let (mut after, mut changed) = (None, 0);
-    loop {
-        let page = rows.scan(&first_key[..1], after.as_deref(), ROWS_PER_SCAN);
-        let page = page.map_err(|source| Error::SealedState { shard, source })?;
-        for found in page.rows {
-            if let (Key::Media(media), Row::Media(mut row)) = found
-                && ![SHARED_MEDIA_STORE, node].contains(&row.place)
-            {
-                row.place = node;
-                replica.change_state(|state| state.overwrite_media(media, row));
-                changed += 1;
-            }
+    let mut changed = 0;
+    visit_table(segments, &Key::Media(MediaId(0)), |found| {
+        if let (Key::Media(media), Row::Media(mut row)) = found
+            && ![SHARED_MEDIA_STORE, node].contains(&row.place)
+        {
+            row.place = node;
+            replica.change_state(|state| state.overwrite_media(media, row));
+            changed += 1;
         }
         if changed >= CHANGED_ROWS_MAX {
             replica.execute(&Command::Seal)?;
             changed = 0;
         }
+        Ok(())
+    })
+}
+
+/// Visits all rows in `segments` whose keys are of the same kind as `table`. Holds one page of them in memory.
+pub(super) fn visit_table(
+    segments: Arc<SegmentSet>,
+    table: &Key,
+    mut visit: impl FnMut((Key, Row)) -> Result<()>,
+) -> Result<()> {
+    let (shard, rows, mut after) = (segments.manifest().shard(), SealedRows::new(segments, 0), None);
+    loop {
+        let page = rows.scan(&table.encode()[..1], after.as_deref(), ROWS_PER_SCAN);
+        let page = page.map_err(|source| Error::SealedState { shard, source })?;
+        page.rows.into_iter().try_for_each(&mut visit)?;
         after = page.next_after;
         if after.is_none() {
             return Ok(());

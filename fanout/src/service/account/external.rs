@@ -6,6 +6,9 @@
 //!
 //! Invariant: an external identity maps to one account permanently. That account was created for the identity, or bound
 //! to it by an administrator. An account is never chosen just because its name matches the user's name at the issuer.
+//!
+//! A recovery from a lost majority can keep an account and lose its binding. The request id in the row of the account's
+//! name then still shows which identity it was created for, and the next sign-in binds it again.
 
 use logstore::id::{ClientMsgId, UserId};
 use sequencer::state::{NameRow, StateView};
@@ -13,7 +16,8 @@ use sequencer::{Command, Import};
 
 use super::{Accounts, SessionGrant, bad_credentials};
 use crate::issuers::Identity;
-use crate::service::account::lookup::owner_of_name_key;
+use crate::service::account::lookup::{name_lookup_keys, owner_of_name_key};
+use crate::service::import::accounts::derive_request_id;
 use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, name, timeout};
 use crate::{Code, Limits, RequestError};
 
@@ -46,7 +50,11 @@ impl Accounts {
     /// another account.
     pub async fn bind(&self, user: UserId, issuer: &str, subject: &str) -> Result<(), RequestError> {
         require_issuer_and_subject(issuer, subject)?;
-        let (name, claimed) = (identity_key(issuer, subject), self.core.clock.now());
+        self.bind_key(user, identity_key(issuer, subject)).await
+    }
+
+    async fn bind_key(&self, user: UserId, name: String) -> Result<(), RequestError> {
+        let claimed = self.core.clock.now();
         let row = NameRow { user, request: ClientMsgId(rand::random()), confirmed: true, claimed };
         let bind = Command::Import(Box::new(Import::Name { name: name.clone(), row }));
         let bound = self.core.execute(self.shard_owning_name(&name), bind).await;
@@ -89,13 +97,36 @@ impl Accounts {
             .await
         {
             Some(user) => Ok(user),
-            None => self.reserve_name_and_identity(&another, claim).await,
+            None => match self.find_account_created_for(claim, [&name, &another]).await? {
+                Some(user) => self.bind_key(user, claim.to_owned()).await.map(|()| user),
+                None => self.reserve_name_and_identity(&another, claim).await,
+            },
         }
+    }
+
+    /// Finds the account with one of these names that was created for an identity whose binding is lost.
+    async fn find_account_created_for(&self, claim: &str, names: [&str; 2]) -> Result<Option<UserId>, RequestError> {
+        for key in names.map(|name| name_lookup_keys(name, &self.core.limits)).concat() {
+            let row = self.shard_owning_name(&key).read_linearizable(|state| state.name(&key).cloned()).await?;
+            let Some(NameRow { user, .. }) =
+                row.filter(|row| row.request == creation_request(claim, row.request.0 as u32))
+            else {
+                continue;
+            };
+            // A client chooses the request id only when it registers with a password, which only a deletion removes.
+            let is_genuine = |state: &StateView<'_>| {
+                state.user(user).is_some_and(|row| row.is_there() && row.password_phc.is_empty())
+            };
+            if self.core.home_shard_of(user).read_linearizable(is_genuine).await? {
+                return Ok(Some(user));
+            }
+        }
+        Ok(None)
     }
 
     /// Reserves the account name and the external identity in one command.
     async fn reserve_name_and_identity(&self, name: &str, claim: &str) -> Result<UserId, RequestError> {
-        let request = ClientMsgId(rand::random());
+        let request = creation_request(claim, rand::random());
         let mut looks = self.lookalike_keys_if_name_is_free(name, request).await?;
         if looks.is_empty() {
             looks.push(name.to_owned());
@@ -118,6 +149,12 @@ fn identity_key(issuer: &str, subject: &str) -> String {
     hasher.update(issuer.as_bytes());
     hasher.update(subject.as_bytes());
     format!("/0/{}", hasher.finalize().to_hex())
+}
+
+/// The id of a request that creates an account for an identity: a 96-bit digest, and the `salt` that makes it unique.
+fn creation_request(claim: &str, salt: u32) -> ClientMsgId {
+    let digest = derive_request_id("skein identity account 1", &[&salt.to_be_bytes(), claim.as_bytes()].concat());
+    ClientMsgId(digest.0 << 32 | u128::from(salt))
 }
 
 /// Returns two candidate account names: the user's name at the issuer, and that name with a numeric suffix derived from

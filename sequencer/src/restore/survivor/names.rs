@@ -3,22 +3,22 @@
 //!
 //! Invariants:
 //!
+//! - No registration is left on its way between shards, so an account that is missing will never be created.
 //! - A name whose account is lost is free again, and an account whose name is lost gets it back.
 //! - Memory use does not grow with the number of accounts, and an interrupted call can be repeated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use logstore::id::{ClientMsgId, ConversationId, ShardId, TimeMs, UserId};
 use logstore::io::Disk;
 
-use crate::restore::new_history::{NewHistory, open_segments, shard_metadata};
+use crate::restore::new_history::{NewHistory, open_segments, shard_metadata, visit_table};
 use crate::shard::ReplayedShard;
 use crate::state::{Key, NameRow, OwnRow, StateSource, name_home};
 use crate::store::{Row, SealedRows};
-use crate::{Error, Result};
+use crate::{Command, Effect, Error, Result};
 
-const ROWS_PER_SCAN: usize = 4096;
 /// Corrections are written to segments once there are this many.
 const CORRECTIONS_MAX: usize = 100_000;
 
@@ -34,20 +34,18 @@ pub fn reconcile_names(
     let Some(first) = shards.first() else { return Ok(()) };
     let open = |shard: &ShardId| Ok((*shard, SealedRows::new(open_segments(disk, *shard)?, 0)));
     let (rows, layout) = (shards.iter().map(open).collect::<Result<_>>()?, shard_metadata(disk, *first)?);
-    let mut names =
-        Names { disk, recovered, layout, rows, keys_of, awaited: BTreeSet::new(), corrections: BTreeMap::new() };
+    let mut names = Names { disk, recovered, layout, rows, keys_of, corrections: BTreeMap::new() };
+    shards.iter().try_for_each(|shard| names.finish_registrations(*shard))?;
     // Free the names first, because an account may need one of them.
     let (name, user) = (Key::Name(String::new()), Key::User(UserId(0)));
-    for (table, visit) in
-        [(&name, Names::note_claim as Visit<'_>), (&name, Names::check_name), (&user, Names::check_account)]
-    {
-        shards.iter().try_for_each(|shard| names.scan(*shard, table, visit))?;
+    for (table, check) in [(&name, Names::check_name as Check<'_>), (&user, Names::check_account)] {
+        shards.iter().try_for_each(|shard| names.check_table(*shard, table, check))?;
         names.store_corrections()?;
     }
     Ok(())
 }
 
-type Visit<'a> = fn(&mut Names<'a>, (Key, Row)) -> Result<()>;
+type Check<'a> = fn(&mut Names<'a>, (Key, Row)) -> Result<()>;
 
 struct Names<'a> {
     disk: &'a Arc<dyn Disk>,
@@ -56,40 +54,42 @@ struct Names<'a> {
     layout: OwnRow,
     rows: BTreeMap<ShardId, SealedRows>,
     keys_of: fn(&str) -> Vec<String>,
-    /// The accounts with an unconfirmed name. An outbox may still hold the effect that creates them.
-    awaited: BTreeSet<UserId>,
     corrections: BTreeMap<String, NameRow>,
 }
 
 impl<'a> Names<'a> {
-    /// Visits all of a shard's rows whose keys are of the same kind as `table`.
-    fn scan(&mut self, shard: ShardId, table: &Key, visit: Visit<'a>) -> Result<()> {
-        let mut after = None;
-        loop {
-            let page = self.rows[&shard].scan(&table.encode()[..1], after.as_deref(), ROWS_PER_SCAN);
-            let page = page.map_err(|source| Error::SealedState { shard, source })?;
-            page.rows.into_iter().try_for_each(|row| visit(self, row))?;
-            if self.corrections.len() >= CORRECTIONS_MAX {
-                self.store_corrections()?;
+    /// Applies the effects of registrations that wait in the outboxes of `from`, and the effects before them. When the
+    /// node delivers them again, they are duplicates.
+    fn finish_registrations(&mut self, from: ShardId) -> Result<()> {
+        let outboxes: Vec<_> = ReplayedShard::open(self.disk, from)?.read_state(|state| {
+            state.outbox_targets().into_iter().filter_map(|to| Some((to, state.outbox(to, usize::MAX)?))).collect()
+        });
+        let registers = |effect: &Effect| matches!(effect, Effect::CreateAccount { .. } | Effect::HoldName { .. });
+        for (to, (incarnation, first, effects)) in outboxes {
+            let Some(last) = effects.iter().rposition(registers) else { continue };
+            let mut target = ReplayedShard::open(self.disk, to)?;
+            let applied = target.read_state(|state| state.inbox(from)).map_or(0, |inbox| inbox.last);
+            if first + last as u64 > applied {
+                for (first, effect) in (first..).zip(effects).take(last + 1) {
+                    target.execute(&Command::Effects { from, incarnation, first, effects: vec![effect] })?;
+                }
+                self.seal(to, target)?;
             }
-            after = page.next_after;
-            if after.is_none() {
-                return Ok(());
-            }
-        }
-    }
-
-    fn note_claim(&mut self, (_, row): (Key, Row)) -> Result<()> {
-        if let Row::Name(NameRow { user, confirmed: false, claimed: TimeMs(1..), .. }) = row {
-            self.awaited.insert(user);
         }
         Ok(())
     }
 
+    fn check_table(&mut self, shard: ShardId, table: &Key, check: Check<'a>) -> Result<()> {
+        visit_table(open_segments(self.disk, shard)?, table, |row| {
+            check(self, row)?;
+            if self.corrections.len() >= CORRECTIONS_MAX { self.store_corrections() } else { Ok(()) }
+        })
+    }
+
     fn check_name(&mut self, row: (Key, Row)) -> Result<()> {
         let (Key::Name(key), Row::Name(row)) = row else { return Ok(()) };
-        let should_exist = row.confirmed && !self.awaited.contains(&row.user);
-        if should_exist && self.load(ConversationId::system(row.user), &Key::User(row.user))?.is_none() {
+        let is_held = row.confirmed || row.claimed > TimeMs(0);
+        if is_held && self.load(ConversationId::system(row.user), &Key::User(row.user))?.is_none() {
             // A claim that has expired, and that no retry of the lost registration matches.
             let request = ClientMsgId(!row.request.0);
             self.corrections.insert(key, NameRow { request, confirmed: false, claimed: TimeMs(0), ..row });
@@ -127,14 +127,19 @@ impl<'a> Names<'a> {
         for (key, row) in std::mem::take(&mut self.corrections) {
             by_shard.entry(self.shard_of(name_home(&key))).or_default().push((key, row));
         }
-        for planted in &mut self.recovered.planted {
-            let Some(corrections) = by_shard.remove(&planted.shard) else { continue };
-            let mut replica = ReplayedShard::open(self.disk, planted.shard)?;
+        for (shard, corrections) in by_shard {
+            let mut replica = ReplayedShard::open(self.disk, shard)?;
             replica.change_state(|state| corrections.into_iter().for_each(|(key, row)| state.overwrite_name(key, row)));
-            replica.execute(&crate::Command::Probe)?;
-            planted.sealed = replica.seal()?;
-            self.rows.insert(planted.shard, SealedRows::new(open_segments(self.disk, planted.shard)?, 0));
+            replica.execute(&Command::Probe)?;
+            self.seal(shard, replica)?;
         }
+        Ok(())
+    }
+
+    fn seal(&mut self, shard: ShardId, replica: ReplayedShard) -> Result<()> {
+        let planted = self.recovered.planted.iter_mut().find(|planted| planted.shard == shard);
+        planted.ok_or(Error::NoSuchShard(shard))?.sealed = replica.seal()?;
+        self.rows.insert(shard, SealedRows::new(open_segments(self.disk, shard)?, 0));
         Ok(())
     }
 }

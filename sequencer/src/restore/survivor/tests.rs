@@ -206,3 +206,37 @@ fn a_name_without_its_account_is_freed_and_an_account_without_its_name_gets_it()
     assert_eq!((owner("ann"), owner("ben")), (None, Some(ben)));
     assert_eq!(ends[0], ends[1], "a repetition must change nothing");
 }
+
+#[test]
+fn a_registration_on_its_way_is_finished_or_frees_all_its_keys() {
+    for is_account_lost in [false, true] {
+        let disk = survivor_disk().handle();
+        let mut recovered = recover(&disk, NEW_HISTORY, SURVIVOR).unwrap();
+        let layout = new_history::shard_metadata(&disk, SHARDS[0]).unwrap();
+        let shard_of = |home: ConversationId| layout.shard_of(home.bucket()).unwrap();
+        let looks = ["ann", "b", "c", "d", "e", "/0/identity"].map(String::from).to_vec();
+        let (seed, from) = (AccountSeed { password_phc: String::new() }, shard_of(name_home("ann")));
+        let mut replica = ReplayedShard::open(&disk, from).unwrap();
+        replica
+            .execute(&Command::ClaimName { name: "ann".into(), looks: looks.clone(), seed, request: ClientMsgId(1) })
+            .unwrap();
+        let user = replica.read_state(|state| state.name("ann").unwrap().user);
+        let home = shard_of(ConversationId::system(user));
+        let (incarnation, last, _) = replica.read_state(|state| state.outbox(home, 1)).unwrap();
+        replica.seal().unwrap();
+        if is_account_lost {
+            // The effect that creates the account is skipped, as if the end of that shard's log were lost.
+            let mut replica = ReplayedShard::open(&disk, home).unwrap();
+            replica.reset_inboxes(&[(from, crate::state::InboxRow { incarnation, last })]).unwrap();
+            replica.seal().unwrap();
+        }
+        reconcile_names(&disk, &mut recovered, |name| vec![name.to_owned()]).unwrap();
+        for key in looks {
+            let rows = SealedRows::new(open_segments(&disk, shard_of(name_home(&key))).unwrap(), 0);
+            let Some(Row::Name(row)) = rows.load(&Key::Name(key.clone())).unwrap() else {
+                panic!("{key} is on its way")
+            };
+            assert_eq!((row.confirmed, row.claimed == TimeMs(0)), (!is_account_lost, is_account_lost), "{key}");
+        }
+    }
+}
