@@ -5,7 +5,7 @@
 //!
 //! - No replica id is issued twice.
 //! - A replica that serves is a member of its Raft group, and a retired one is not.
-//! - No node takes part in more than two moves that copy data.
+//! - No node takes part in more than two moves that copy data, of those that began while it was up.
 //!
 //! When the cluster has come to rest, every change must have ended or name its obstacle.
 
@@ -33,8 +33,8 @@ pub(crate) struct ModelCluster {
     pub(crate) overdue: BTreeSet<NodeId>,
     /// Every replica that has been created since the founding, in order.
     pub(crate) copies: Vec<(ShardId, ReplicaId)>,
-    /// The outgoing replicas whose node has been down during their move, which therefore did not count against its limit.
-    uncounted: BTreeSet<(ShardId, NodeId)>,
+    /// The nodes that were down when each shard's latest move began. Their replicas are rebuilt without a limit.
+    down_at_start: BTreeMap<ShardId, BTreeSet<NodeId>>,
     groups: Vec<MembershipView>,
 }
 
@@ -64,7 +64,7 @@ impl ModelCluster {
             down,
             overdue,
             copies: Vec::new(),
-            uncounted: BTreeSet::new(),
+            down_at_start: BTreeMap::new(),
             groups,
         }
     }
@@ -120,8 +120,7 @@ impl ModelCluster {
         }
         self.map = schedule::mark_silent_nodes(&self.map, &self.overdue, &health);
         self.place(PlacementChange::Repair).unwrap();
-        self.map = schedule::start_moves(&self.map, &health);
-        self.check_move_limit();
+        self.start_moves(&health);
         for shard in self.shards().take(self.map.placement.plans.len()) {
             self.step_leader(shard);
             self.step_nodes(shard);
@@ -223,14 +222,21 @@ impl ModelCluster {
         }
     }
 
-    fn check_move_limit(&mut self) {
-        let (mut moves, uncounted) = (BTreeMap::<NodeId, usize>::new(), std::mem::take(&mut self.uncounted));
+    /// Starts moves, and checks their limit.
+    fn start_moves(&mut self, health: &ClusterHealth) {
+        let (before, mut moves) = (self.map.clone(), BTreeMap::<NodeId, usize>::new());
+        self.map = schedule::start_moves(&before, health);
         for (shard, plan) in
             self.shards().zip(&self.map.placement.plans).filter(|(_, plan)| plan.copying_nodes().next().is_some())
         {
-            let was_down = |node: &NodeId| self.down.contains(node) || uncounted.contains(&(shard, *node));
-            let (absent, senders): (Vec<_>, Vec<_>) = plan.nodes_with(ReplicaRole::Outgoing).partition(was_down);
-            self.uncounted.extend(absent.into_iter().map(|node| (shard, node)));
+            if plan
+                .copying_nodes()
+                .any(|node| before.placement.plan(shard).unwrap().copying_nodes().all(|known| known != node))
+            {
+                self.down_at_start.insert(shard, self.down.clone());
+            }
+            let senders =
+                plan.nodes_with(ReplicaRole::Outgoing).filter(|node| !self.down_at_start[&shard].contains(node));
             plan.copying_nodes().chain(senders).for_each(|node| *moves.entry(node).or_default() += 1);
         }
         assert!(moves.values().all(|moves| *moves <= 2), "{moves:?}");

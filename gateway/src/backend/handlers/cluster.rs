@@ -16,7 +16,7 @@ use futures::future::join_all;
 use logstore::id::{NodeId, ReplicaId};
 use prost::Message;
 use sequencer::cluster::redundancy;
-use sequencer::{ClusterNode, Sequencer, ShardHandle};
+use sequencer::{ClusterNode, NodeHealth, Sequencer, ShardHandle};
 
 use super::account::device;
 use super::admin::{leadership, media_heir, membership, replica_queries};
@@ -32,6 +32,8 @@ use crate::wire::{convert, proto};
 
 /// Timeout for a node's status report. A working node responds in milliseconds.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The start of the reason that is given for a node whose report has timed out.
+const NO_ANSWER: &str = "no answer within";
 
 /// Starts answering requests from other nodes, until this node's `LocalCore` is dropped.
 pub(crate) fn serve_peers(core: &Arc<LocalCore>) {
@@ -80,16 +82,26 @@ pub(super) async fn cluster_report(core: &LocalCore, _: Caller, body: Bytes) -> 
     if request.here_only {
         return Ok(encode(&proto::ClusterReport { nodes: vec![local_node_report(core)], ..Default::default() }));
     }
-    let (mut nodes, health) = tokio::join!(collect_node_reports(core), core.sequencer().cluster_health());
+    let mut nodes = collect_node_reports(core).await;
+    let known = nodes.iter().filter_map(health_shown_by).collect();
+    let health = core.sequencer().cluster_health(&known).await;
     if let Some((map, health)) = &health {
-        nodes
-            .iter_mut()
-            .for_each(|one| one.membership = membership::describe_node(core, map, health, NodeId(one.node)));
+        for one in &mut nodes {
+            one.membership = membership::describe_node(core, map, health, NodeId(one.node)).await;
+        }
     }
     let losses = health.map(|(map, health)| redundancy::losses(&map, &health)).unwrap_or_default();
     let gateways = gateway_status::live_gateway_reports(core.sequencer(), core.now(), &nodes);
     let (replicas, placement) = describe_placement(core.sequencer()).unwrap_or_default();
     Ok(encode(&proto::ClusterReport { nodes, gateways, placement, replicas, losses }))
+}
+
+/// A node's health, if its report settles it. A report gives problems only as text, and a node that is still joining
+/// refuses to give one although it runs.
+fn health_shown_by(report: &proto::NodeReport) -> Option<(NodeId, Option<NodeHealth>)> {
+    let is_well = report.health.as_ref().is_some_and(|health| health.problems.is_empty());
+    (is_well || report.unreachable.starts_with(NO_ANSWER))
+        .then(|| (NodeId(report.node), is_well.then(NodeHealth::default)))
 }
 
 /// The cluster's replica count, and the nodes of each shard. `None` if every node has every shard.
@@ -135,7 +147,7 @@ pub(super) async fn fetch_node_report(
     let question = proto::LookAtCluster { here_only: true };
     let answer = request_from_node::<proto::ClusterReport>(core, node, Operation::LookAtCluster, &question);
     let answer = tokio::time::timeout(REPORT_TIMEOUT, answer).await;
-    let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {} s", REPORT_TIMEOUT.as_secs())));
+    let answer = answer.unwrap_or_else(|_| Err(format!("{NO_ANSWER} {} s", REPORT_TIMEOUT.as_secs())));
     match answer.map(|report| report.nodes.into_iter().next()) {
         Ok(Some(mut report)) => {
             // Assume that the other node read its clock halfway between request and response.
@@ -148,5 +160,23 @@ pub(super) async fn fetch_node_report(
             let NodeMetadata { zone, roles, version, .. } = NodeMetadata::of(node, core.sequencer());
             proto::NodeReport { node: node.0, address, unreachable, zone, roles, version, ..Default::default() }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_well_or_silent_is_not_asked_again() {
+        let answers = |unreachable: &str, problems: Option<Vec<String>>| {
+            let health = problems.map(|problems| proto::NodeHealth { problems, ..Default::default() });
+            let report = proto::NodeReport { unreachable: unreachable.into(), health, ..Default::default() };
+            health_shown_by(&report).map(|(_, health)| health.is_some())
+        };
+        assert_eq!(answers("", Some(vec![])), Some(true));
+        assert_eq!(answers("no answer within 2 s", None), Some(false));
+        assert_eq!(answers("", Some(vec!["the disk is full".into()])), None);
+        assert_eq!(answers("the node is starting", None), None);
     }
 }

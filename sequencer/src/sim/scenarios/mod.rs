@@ -8,6 +8,7 @@ mod hundred_nodes;
 mod membership;
 mod mixed_faults;
 mod obstacles;
+mod outages;
 mod placement;
 mod placement_rules;
 mod replica_changes;

@@ -2,15 +2,22 @@
 //! "waiting for ...".
 //!
 //! Invariant: a change without an obstacle finishes by itself, if the nodes' health stays as it is.
+//!
+//! These functions may run the balancer, so do not call them on an async worker.
 
-use logstore::id::{NodeId, ShardId};
+use logstore::id::{NodeId, ReplicaId, ShardId};
 
 use super::targets::{self, PlacementChange};
 use super::{ChangeStage, ClusterHealth, ClusterLoad, ClusterMap, NodeState, placement};
+use crate::row::Successor;
 
 /// The obstacle to the drain, removal, replacement or join of `node`.
 pub fn of_node(map: &ClusterMap, node: NodeId, health: &ClusterHealth) -> Option<String> {
     let stage = map.progress(node).filter(|progress| !progress.is_done())?.stage;
+    if let Some(obstacle) = no_majority(map, ShardId::META, health) {
+        // Not even a cancellation could be recorded.
+        return Some(obstacle);
+    }
     let obstacle = match stage {
         ChangeStage::AwaitingReplacement => Some(match map.zone_of(node) {
             "" => "a replacement: start one with `skein server --join`".to_owned(),
@@ -38,14 +45,17 @@ pub fn of_moves(map: &ClusterMap, health: &ClusterHealth) -> Option<String> {
         return of_node(map, removal.node, health);
     }
     map.moving_shards().next()?;
-    Some(format!("{}; or take the moves back with `skein cluster rebalance --cancel`", stuck_shard(map, health)?))
+    no_majority(map, ShardId::META, health).or_else(|| {
+        Some(format!("{}; or take the moves back with `skein cluster rebalance --cancel`", stuck_shard(map, health)?))
+    })
 }
 
 fn unfit_node(node: NodeId, health: &ClusterHealth) -> Option<String> {
     if !health.answering.contains(&node) {
         return Some(format!("node {node}, which does not answer: start it"));
     }
-    health.full.contains(&node).then(|| format!("node {node}, whose disk is full: free some space there"))
+    let remedy = "free the disk space or file descriptors that `skein cluster status` says it lacks";
+    health.full.contains(&node).then(|| format!("node {node}, which cannot write: {remedy}"))
 }
 
 /// Finds a shard that only the draining `node` can lead.
@@ -88,18 +98,46 @@ fn nowhere_to_go(map: &ClusterMap, node: NodeId, health: &ClusterHealth) -> Opti
 fn stuck_shard(map: &ClusterMap, health: &ClusterHealth) -> Option<String> {
     map.moving_shards().chain(map.plan.pending.iter().copied()).find_map(|shard| {
         let voters = map.voters_of(shard);
-        // The Raft group may be a step ahead of the map, and have made a voter of any of its members.
-        let mut down = if map.placement.plan(shard).is_some() { map.replicas_of(shard) } else { voters.clone() };
-        down.retain(|replica| !health.answering.contains(&replica.node()));
-        if 2 * down.len() >= voters.len() {
-            let lacking = unfit_node(down.first()?.node(), health)?;
-            return Some(format!("a majority of the voters of shard {shard}, such as {lacking}"));
-        }
         let newcomers = match map.placement.plan(shard) {
             Some(plan) => plan.nodes_to_add(map.placement.target(shard)),
             // The map does not say which voters are new, but the founders are not.
             None => voters.iter().filter(|voter| voter.generation() > 0).map(|voter| voter.node()).collect(),
         };
-        newcomers.into_iter().find_map(|node| unfit_node(node, health))
+        no_majority(map, shard, health)
+            .or_else(|| newcomers.into_iter().find_map(|node| unfit_node(node, health)))
+            .or_else(|| no_former_majority(map, shard, health))
     })
+}
+
+fn no_majority(map: &ClusterMap, shard: ShardId, health: &ClusterHealth) -> Option<String> {
+    let voters = map.voters_of(shard);
+    // The Raft group may be a step ahead of the map, and have made a voter of any of its members.
+    let members = if map.placement.plan(shard).is_some() { map.replicas_of(shard) } else { voters.clone() };
+    too_many_down(shard, members, voters.len(), health)
+}
+
+/// A Raft group that has yet to follow the plan also needs a majority of the voters that it had before. The map does not
+/// list those, so they are inferred from the change.
+fn no_former_majority(map: &ClusterMap, shard: ShardId, health: &ClusterHealth) -> Option<String> {
+    let mut members = map.placement.plan(shard).is_none().then(|| map.voters_of(shard))?;
+    let planned = members.len();
+    let leaving = map
+        .removal
+        .and_then(|removal| Some((map.node(removal.node)?.replica(), removal.successor)))
+        .filter(|(replica, _)| !members.contains(replica));
+    let former = match leaving {
+        Some((_, Successor::Nobody)) if shard != ShardId::META || planned < placement::META_VOTERS_MAX => planned + 1,
+        None if map.removal.is_none() && members.iter().any(|voter| voter.generation() > 0) => planned - 1,
+        _ => planned,
+    };
+    members.extend(leaving.map(|(replica, _)| replica));
+    too_many_down(shard, members, former, health)
+}
+
+/// Names one of the `members` that are down, if they are at least half as many as the shard has `voters`.
+fn too_many_down(shard: ShardId, members: Vec<ReplicaId>, voters: usize, health: &ClusterHealth) -> Option<String> {
+    let down: Vec<_> = members.into_iter().filter(|replica| !health.answering.contains(&replica.node())).collect();
+    let lacking = unfit_node(down.first().filter(|_| 2 * down.len() >= voters)?.node(), health)?;
+    let shard = if shard == ShardId::META { "the meta shard".to_owned() } else { format!("shard {shard}") };
+    Some(format!("a majority of the voters of {shard}, such as {lacking}"))
 }

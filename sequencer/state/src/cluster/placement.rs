@@ -15,7 +15,7 @@ use crate::cluster::join::ClusterNode;
 use crate::row::{Plan, Successor};
 
 /// Maximum number of voters of the meta shard, which holds the cluster map. Five voters tolerate two failures.
-const META_VOTERS_MAX: usize = 5;
+pub(super) const META_VOTERS_MAX: usize = 5;
 
 /// Creates the initial cluster map of a new cluster, from its founding nodes. Without `founding`, every node holds every
 /// shard.

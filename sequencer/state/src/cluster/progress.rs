@@ -23,7 +23,7 @@ pub struct ChangeProgress {
     pub voters: Vec<NodeId>,
     /// The version of the cluster map that this progress report is based on.
     pub map_version: u64,
-    /// What the change waits for, and the command that ends the wait.
+    /// The obstacle that holds up the change, and the command that ends the wait.
     #[doc(hidden)]
     pub obstacle: Option<String>,
     /// The redundancy that the change costs. Set when it is accepted.

@@ -19,7 +19,7 @@ pub fn losses(map: &ClusterMap, health: &ClusterHealth) -> Vec<String> {
     zones.iter().map(|zone| format!("no node of zone {zone} answers")).chain(down.iter().map(of_node)).collect()
 }
 
-/// What an operator should know about the accepted `change`, which has led to `map`.
+/// A warning for the operator about the accepted `change`, which has led to `map`.
 pub fn warning(map: &ClusterMap, change: Change, health: &ClusterHealth) -> Option<String> {
     match change {
         Change::Drain { node } => cost_of_stopping(map, node, health),

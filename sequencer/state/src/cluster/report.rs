@@ -24,7 +24,7 @@ pub struct PlacementProgress {
     pub nodes: Vec<NodeShare>,
     /// The version of the cluster map that this summary is based on.
     pub map_version: u64,
-    /// What the moves wait for, and the command that ends the wait.
+    /// The obstacle that holds up the moves, and the command that ends the wait.
     #[doc(hidden)]
     pub obstacle: Option<String>,
 }

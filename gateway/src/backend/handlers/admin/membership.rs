@@ -1,13 +1,15 @@
 //! Handlers for draining, removing and replacing nodes. The cluster decides on these changes and carries them out
 //! ([`sequencer::cluster`]); the handlers only start them and report their progress.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::{Code, RequestError};
 use futures::FutureExt;
 use logstore::id::NodeId;
-use sequencer::cluster::{Change, ChangeProgress, ChangeRefused, ChangeStage, ClusterHealth, ClusterMap, obstacle};
+use sequencer::cluster::{Change, ChangeProgress, ChangeRefused, ChangeStage, ClusterHealth, ClusterMap};
 use sequencer::{Level, Sequencer};
 
 use super::media_heir;
@@ -52,22 +54,22 @@ pub(crate) async fn progress(core: &LocalCore, _: Caller, body: Bytes) -> Answer
     let node = NodeId(parse::<proto::GetNodeChange>(body)?.node);
     let (map, health) = core
         .sequencer()
-        .cluster_health()
+        .cluster_health(&BTreeMap::new())
         .await
         .ok_or_else(|| refusal(missing_cluster_map_refusal(core.sequencer())))?;
-    let report = describe_node(core, &map, &health, node).ok_or_else(|| refusal(ChangeRefused::UnknownNode(node)))?;
+    let report =
+        describe_node(core, &map, &health, node).await.ok_or_else(|| refusal(ChangeRefused::UnknownNode(node)))?;
     Ok(encode(&report))
 }
 
 /// Describes a node according to the local copy of the cluster map. `None` if the node is not in the map.
-pub(in crate::backend::handlers) fn describe_node(
+pub(in crate::backend::handlers) async fn describe_node(
     core: &LocalCore,
-    map: &ClusterMap,
+    map: &Arc<ClusterMap>,
     health: &ClusterHealth,
     node: NodeId,
 ) -> Option<proto::NodeChange> {
-    let mut progress = map.progress(node)?;
-    progress.obstacle = obstacle::of_node(map, node, health);
+    let mut progress = Sequencer::progress_with_obstacle(map, node, health).await?;
     // A removed node receives no further updates of the cluster map, so its own copy never shows the removal. It learns
     // of the removal from its peers instead.
     if node == core.about().node() && core.sequencer().until_removed().now_or_never().is_some() {

@@ -5,6 +5,7 @@
 //! new leader counts from the beginning.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
@@ -76,7 +77,7 @@ impl Sequencer {
         let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
         let map = current_map(membership.meta_shard_for_changes().await?).await.ok_or(ChangeRefused::Unavailable)?;
         let (health, load) = join(membership.check_health(&map), membership.measure_load(&map)).await;
-        Ok(progress_of(&map, &health, &load))
+        Ok(progress_of(map, health, &load).await)
     }
 
     async fn change_placement(
@@ -125,7 +126,7 @@ impl Membership {
         if next(map) != *map {
             update_map_infallible(meta, next).await;
         }
-        if seen.needs_repair(map, &health) {
+        if seen.needs_repair(map, &health).await {
             match self.change_targets(meta, PlacementChange::Repair, false).await {
                 Ok(progress) => tracing::info!(
                     replicas = progress.replicas_to_copy,
@@ -150,20 +151,20 @@ impl Membership {
             let decided = runtime::blocking(move || targets::decide(&map, change, &checked, &measured)).await;
             let after = decided.map_err(|_| ChangeRefused::Unavailable)??;
             if dry_run {
-                return Ok(progress_of(&after, &health, &load));
+                return Ok(progress_of(Arc::new(after), health, &load).await);
             }
             let stored = update_map(meta, |current| targets::carry_over(&before, &after, current).ok_or(())).await;
             if let Ok(stored) = stored.ok_or(ChangeRefused::Unavailable)? {
-                return Ok(progress_of(&stored, &health, &load));
+                return Ok(progress_of(Arc::new(stored), health, &load).await);
             }
         }
         Err(ChangeRefused::Unavailable)
     }
 }
 
-fn progress_of(map: &ClusterMap, health: &ClusterHealth, load: &ClusterLoad) -> PlacementProgress {
-    let mut progress = PlacementProgress::of(map, load);
-    progress.obstacle = obstacle::of_moves(map, health);
+async fn progress_of(map: Arc<ClusterMap>, health: ClusterHealth, load: &ClusterLoad) -> PlacementProgress {
+    let mut progress = PlacementProgress::of(&map, load);
+    progress.obstacle = runtime::blocking(move || obstacle::of_moves(&map, &health)).await.ok().flatten();
     progress
 }
 
@@ -177,12 +178,14 @@ impl Observations {
     }
 
     /// Whether some target is invalid, and the responding nodes allow a better one.
-    fn needs_repair(&mut self, map: &ClusterMap, health: &ClusterHealth) -> bool {
+    async fn needs_repair(&mut self, map: &ClusterMap, health: &ClusterHealth) -> bool {
         let situation = Some((map.version(), health.answering.clone()));
         if self.intact_for == situation {
             return false;
         }
-        let repaired = targets::decide(map, PlacementChange::Repair, health, &ClusterLoad::default());
+        let (before, health) = (map.clone(), health.clone());
+        let repair = move || targets::decide(&before, PlacementChange::Repair, &health, &ClusterLoad::default());
+        let Ok(repaired) = runtime::blocking(repair).await else { return false };
         let needs_repair = repaired.is_ok_and(|repaired| repaired.placement.targets != map.placement.targets);
         self.intact_for = situation.filter(|_| !needs_repair);
         needs_repair

@@ -3,6 +3,7 @@
 //! Invariant: each update is computed from a linearizable read of the map, and is stored only if no other write came in
 //! between.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -39,17 +40,37 @@ impl Sequencer {
             true => decide(&before)?,
             false => update_map(meta, decide).await.ok_or(ChangeRefused::Unavailable)??,
         };
-        let mut progress = after.progress(change.node()).ok_or(ChangeRefused::UnknownNode(change.node()))?;
-        progress.obstacle = obstacle::of_node(&after, change.node(), &health);
+        let after = Arc::new(after);
+        let progress = Sequencer::progress_with_obstacle(&after, change.node(), &health).await;
+        let mut progress = progress.ok_or(ChangeRefused::UnknownNode(change.node()))?;
         progress.warning = redundancy::warning(&after, change, &health);
         Ok(progress)
     }
 
-    /// The local copy of the cluster map, and which of its nodes answer now. Asks them all.
+    /// The progress of the latest change of `node`, with its obstacle. `None` if the node is not in the map.
     #[doc(hidden)]
-    pub async fn cluster_health(&self) -> Option<(Arc<ClusterMap>, ClusterHealth)> {
+    pub async fn progress_with_obstacle(
+        map: &Arc<ClusterMap>,
+        node: NodeId,
+        health: &ClusterHealth,
+    ) -> Option<ChangeProgress> {
+        let mut progress = map.progress(node)?;
+        if !progress.is_done() {
+            let (map, health) = (map.clone(), health.clone());
+            progress.obstacle = runtime::blocking(move || obstacle::of_node(&map, node, &health)).await.ok().flatten();
+        }
+        Some(progress)
+    }
+
+    /// The local copy of the cluster map, and which of its nodes answer now. Asks those that are not in `known`, where
+    /// `None` stands for a node that does not answer.
+    #[doc(hidden)]
+    pub async fn cluster_health(
+        &self,
+        known: &BTreeMap<NodeId, Option<NodeHealth>>,
+    ) -> Option<(Arc<ClusterMap>, ClusterHealth)> {
         let map = self.cluster_map()?;
-        let health = self.membership.as_ref()?.check_health(&map).await;
+        let health = self.membership.as_ref()?.complete_health(&map, known).await;
         Some((map, health))
     }
 
@@ -61,7 +82,10 @@ impl Sequencer {
         if self.nodes().iter().all(|peer| answers(peer.node)) {
             return Vec::new();
         }
-        self.cluster_health().await.map(|(map, health)| redundancy::losses(&map, &health)).unwrap_or_default()
+        self.cluster_health(&BTreeMap::new())
+            .await
+            .map(|(map, health)| redundancy::losses(&map, &health))
+            .unwrap_or_default()
     }
 
     /// Returns the progress of the latest cluster membership change that concerns `node`, from a linearizable read of
@@ -144,7 +168,16 @@ impl Membership {
 
     /// Asks every node in the cluster map for its health: whether it responds, and whether its disk is full.
     pub(super) async fn check_health(&self, map: &ClusterMap) -> ClusterHealth {
-        let ask = |node: NodeId| async move { Some((node, self.health_of(node).await?)) };
+        self.complete_health(map, &BTreeMap::new()).await
+    }
+
+    async fn complete_health(&self, map: &ClusterMap, known: &BTreeMap<NodeId, Option<NodeHealth>>) -> ClusterHealth {
+        let ask = |node: NodeId| async move {
+            match known.get(&node) {
+                Some(report) => Some((node, (*report)?)),
+                None => Some((node, self.health_of(node).await?)),
+            }
+        };
         let reports = join_all(map.nodes().iter().map(|record| ask(record.node))).await;
         let voters = self.meta_shard().and_then(|meta| meta.group.as_ref()).map(|group| group.membership().voters());
         let sole_voter = voters.filter(|voters| voters.len() == 1).and_then(|voters| voters.first().copied());
