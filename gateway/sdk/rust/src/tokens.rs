@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use tokio::sync::Mutex;
 
+use crate::connection::Dialer;
 use crate::{Connection, Error, MessageClock, Options, TokenSource, Tokens};
 
 /// An access token that expires sooner than this is refreshed before it is used.
@@ -16,6 +17,8 @@ type RefreshCallback = Box<dyn Fn(&Tokens) + Send + Sync>;
 /// A [`TokenSource`] that renews the tokens of one sign-in session as needed.
 pub struct RefreshingTokens {
     server: String,
+    /// Takes a retry to another node than the one that has failed.
+    dialer: Mutex<Dialer>,
     options: Options,
     /// The current tokens. The lock is held during a refresh, because a refresh token can be exchanged only once.
     current: Mutex<Tokens>,
@@ -25,7 +28,13 @@ pub struct RefreshingTokens {
 impl RefreshingTokens {
     /// Creates a token source that initially holds `tokens`, and gets new ones from `server` when they need refreshing.
     pub fn new(server: &str, options: Options, tokens: Tokens) -> RefreshingTokens {
-        RefreshingTokens { server: server.into(), options, current: Mutex::new(tokens), on_refresh: Box::new(|_| {}) }
+        RefreshingTokens {
+            server: server.into(),
+            options,
+            dialer: Mutex::default(),
+            current: Mutex::new(tokens),
+            on_refresh: Box::new(|_| {}),
+        }
     }
 
     /// Passes each new pair of tokens to `save`. An application that stays signed in across restarts must store them:
@@ -39,7 +48,8 @@ impl RefreshingTokens {
         let now = MessageClock::default().server_time(SystemTime::now());
         let needs_refresh = rejected || current.access_expires.0 < now.0 + EXPIRY_MARGIN_MS;
         if needs_refresh && !current.refresh_token.is_empty() {
-            let (connection, _) = Connection::connect(&self.server, self.options.clone()).await?;
+            let (connection, _) =
+                Connection::connect_with(&self.server, self.options.clone(), &mut *self.dialer.lock().await).await?;
             let refreshed = connection.refresh(&current.refresh_token).await?;
             (self.on_refresh)(&refreshed);
             *current = refreshed;

@@ -21,17 +21,18 @@ use skein_protocol::json::{Body, Written};
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::{Error, Refusal, Tls};
 
+mod dial;
 mod hello;
 pub mod ipconf;
 mod push;
 
+pub(crate) use dial::Dialer;
 pub use hello::{Greeting, Welcome};
 pub use push::{Push, Pushes};
 
@@ -112,16 +113,29 @@ impl Connection {
     /// Connects to `server`: the `host:port` of a client port, or the URL of an HTTP port to [ask for a
     /// gateway](ipconf).
     pub async fn connect(server: &str, options: Options) -> Result<(Connection, Pushes), Error> {
+        Connection::connect_with(server, options, &mut Dialer::default()).await
+    }
+
+    /// Like [`Connection::connect`], but avoids the addresses that `dialer` has used last.
+    pub(crate) async fn connect_with(
+        server: &str,
+        options: Options,
+        dialer: &mut Dialer,
+    ) -> Result<(Connection, Pushes), Error> {
         if ipconf::is_url(server) {
             return ipconf::connect(server, options).await;
         }
-        Connection::connect_to_address(server, options).await
+        Connection::connect_to_address(server, options, dialer).await
     }
 
-    pub(crate) async fn connect_to_address(server: &str, options: Options) -> Result<(Connection, Pushes), Error> {
+    async fn connect_to_address(
+        server: &str,
+        options: Options,
+        dialer: &mut Dialer,
+    ) -> Result<(Connection, Pushes), Error> {
         let unreachable = |reason: String| Error::Unreachable { server: server.to_owned(), reason };
         let connecting = async {
-            let stream = TcpStream::connect(server).await.map_err(|error| unreachable(error.to_string()))?;
+            let stream = dialer.dial(server).await?;
             stream.set_nodelay(true).map_err(|error| unreachable(error.to_string()))?;
             match &options.tls {
                 None => Ok(Connection::over(stream, &options)),

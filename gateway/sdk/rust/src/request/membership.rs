@@ -56,7 +56,7 @@ pub struct NodeChange {
     /// The version of the cluster map that this report is based on. Of two reports, the one with the higher version is
     /// newer.
     pub map_version: u64,
-    /// What keeps the change from finishing, and the command that ends the wait.
+    /// The obstacle that holds up the change, and the command that ends the wait.
     pub waiting_for: Option<String>,
     /// The redundancy that the change costs. Only the reply that accepts the change has it.
     pub warning: Option<String>,

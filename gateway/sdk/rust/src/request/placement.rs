@@ -45,7 +45,7 @@ pub struct ShardPlacement {
     pub nodes: Vec<NodeShare>,
     /// The version of the cluster map that this report is based on.
     pub map_version: u64,
-    /// What keeps the moves from finishing, and the command that ends the wait.
+    /// The obstacle that holds up the moves, and the command that ends the wait.
     pub waiting_for: Option<String>,
 }
 

@@ -18,6 +18,7 @@ use super::outbox::{BatchLimits, Outbox};
 use super::renewal::TokenRenewer;
 use super::stall::StallDetector;
 use super::{CurrentConnection, OutcomeSender, PushObserver, SessionOptions, TokenSource};
+use crate::connection::Dialer;
 use crate::{
     Backlog, Backoff, Connection, Error, Event, Greeting, HistoryPage, HistoryQuery, Outgoing, Push, Pushes, Record,
     Refusal, SendOutcome, Welcome,
@@ -37,6 +38,7 @@ pub(super) struct DriverChannels {
 /// The state of the session's background task.
 pub(super) struct Driver {
     server: String,
+    dialer: Dialer,
     options: SessionOptions,
     tokens: Arc<dyn TokenSource>,
     inbox: Inbox,
@@ -99,6 +101,7 @@ impl Driver {
             inbox: Inbox::new(options.backlog, &options.progress, options.held_max),
             outbox: Outbox::default(),
             server: server.to_owned(),
+            dialer: Dialer::default(),
             options,
             tokens,
             channels,
@@ -144,7 +147,8 @@ impl Driver {
     }
 
     async fn handshake(&mut self, token: String) -> Result<EstablishedConnection, Error> {
-        let (connection, pushes) = Connection::connect(&self.server, self.options.connection.clone()).await?;
+        let (connection, pushes) =
+            Connection::connect_with(&self.server, self.options.connection.clone(), &mut self.dialer).await?;
         let greeting = Greeting {
             token: token.clone(),
             device: self.options.device.clone(),

@@ -13,7 +13,7 @@
 
 mod fetch;
 mod memory;
-mod race;
+pub(super) mod race;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -73,7 +73,7 @@ async fn connect_to_listed_gateway(server: &str, options: Options) -> Result<(Co
 
 /// Connects to one gateway. The ping is needed because the kernel accepts connections even for a frozen process.
 async fn connect_and_ping(address: String, options: Options) -> Result<(Connection, Pushes), Error> {
-    let (connection, pushes) = Connection::connect_to_address(&address, options).await?;
+    let (connection, pushes) = Connection::connect_to_address(&address, options, &mut super::Dialer::default()).await?;
     connection.ping().await?;
     Ok((connection, pushes))
 }
@@ -125,7 +125,7 @@ fn with_required_tls(urls: &[Url], mut options: Options) -> Result<Options, Erro
     Ok(options)
 }
 
-fn unreachable(server: &str, reason: impl Into<String>) -> Error {
+pub(super) fn unreachable(server: &str, reason: impl Into<String>) -> Error {
     Error::Unreachable { server: server.to_owned(), reason: reason.into() }
 }
 

@@ -18,7 +18,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// Races the attempts and returns the first success. They start in order: the next one starts when an earlier one
 /// fails, or after [`HEAD_START`]. If all fail, returns the earliest attempt's error that is retryable, or else the
 /// first attempt's error. Returns `Err(None)` if there are no attempts.
-pub(super) async fn race_attempts_until_success<T: Send + 'static>(
+pub(in crate::connection) async fn race_attempts_until_success<T: Send + 'static>(
     attempts: Vec<BoxFuture<'static, Result<T, Error>>>,
 ) -> Result<T, Option<Error>> {
     let (mut waiting, mut running) = (attempts.into_iter().enumerate(), FuturesUnordered::new());
