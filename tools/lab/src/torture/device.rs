@@ -26,7 +26,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::action::{Action, MembershipAction, choose};
 use super::frames::FrameRecorder;
-use super::history::{MembershipChange, Op, Replica};
+use super::history::{MembershipChange, Op};
+use super::network::Endpoint;
 use super::population::{Room, membership_change_of};
 use super::probe::{self, ProbeClientState};
 use super::recorder::Recorder;
@@ -65,7 +66,7 @@ pub struct Device {
     /// gets clients. Later connections choose an address at random.
     pub first_entry: Option<usize>,
     /// An address that leads to each of `listen` in turn. If it is set, the client uses no other.
-    pub failover: Option<SocketAddr>,
+    pub failover: Option<Endpoint>,
     /// If true, the test client never deliberately drops its connection or restarts.
     pub keeps_connection: bool,
     /// Whether the client sends single messages instead of bursts.
@@ -94,7 +95,7 @@ pub struct Device {
 struct ClientSession {
     session: Session,
     sender: SessionSender,
-    replica: Replica,
+    endpoint: Endpoint,
     tickets: FuturesUnordered<BoxedFuture<SendResult>>,
     requests: FuturesUnordered<BoxedFuture<()>>,
     /// Messages that were sent but not yet acknowledged or refused.
@@ -145,8 +146,9 @@ impl Device {
                 backoff_max: Duration::from_millis(500),
                 ..SessionOptions::default()
             };
-            let (server, replica) = (self.failover.unwrap_or(self.listen[at]).to_string(), Replica(at as u16 + 1));
-            let frames = Box::new(FrameRecorder::new(self.user, replica, self.recorder.clone()));
+            let endpoint = self.failover.clone().unwrap_or_else(|| Endpoint::new(self.listen[at], at));
+            let server = endpoint.address.to_string();
+            let frames = Box::new(FrameRecorder::new(self.user, endpoint.clone(), self.recorder.clone()));
             match Session::start_observed(&server, options, Arc::new(self.token.clone()), frames).await {
                 Ok(session) => {
                     let sender = session.sender();
@@ -154,7 +156,7 @@ impl Device {
                     return Ok(ClientSession {
                         session,
                         sender,
-                        replica,
+                        endpoint,
                         tickets,
                         requests,
                         under_way: HashMap::new(),
@@ -340,10 +342,11 @@ impl Device {
     /// Reads a conversation's newest record, without retrying, and marks it as read. If no response arrives, no event
     /// is recorded.
     fn read(&self, life: &ClientSession, conversation: ConversationId) -> impl Future<Output = ()> + Send + 'static {
-        let (recorder, sender, user, replica) = (self.recorder.clone(), life.sender.clone(), self.user, life.replica);
+        let (recorder, sender, user, endpoint) =
+            (self.recorder.clone(), life.sender.clone(), self.user, life.endpoint.clone());
         async move {
             let Ok(connection) = sender.connection().await else { return };
-            let since_ns = recorder.now_ns();
+            let (since_ns, replica) = (recorder.now_ns(), endpoint.replica());
             let (from, to) = (SeqId(0), SeqId(0));
             let query = HistoryQuery { conversation, from, to, limit: 1, newest_first: true };
             if let Ok(page) = connection.history(query).await {

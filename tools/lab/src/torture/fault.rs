@@ -120,11 +120,6 @@ impl FaultKind {
         matches!(self, FaultKind::Partition | FaultKind::HungDisk | FaultKind::NoFiles)
     }
 
-    /// Whether the fault stops a process without closing its connections, so that only a client's timeout ends them.
-    pub fn freezes(self) -> bool {
-        matches!(self, FaultKind::Pause | FaultKind::PauseGateway | FaultKind::PauseZone)
-    }
-
     /// Whether the fault targets all nodes at once.
     pub fn hits_all(self) -> bool {
         matches!(self, FaultKind::KillAll | FaultKind::PowerAll)

@@ -5,21 +5,22 @@ use std::sync::Arc;
 use gateway::client::{Push, PushObserver};
 use logstore::id::UserId;
 
-use super::history::{Op, Replica};
+use super::history::Op;
+use super::network::Endpoint;
 use super::recorder::Recorder;
 
 /// Records live deliveries in the test's event history: one `push` event for every record in a `deliver` frame.
 pub struct FrameRecorder {
     user: UserId,
-    replica: Replica,
+    endpoint: Endpoint,
     connection: u64,
     recorder: Arc<Recorder>,
 }
 
 impl FrameRecorder {
-    /// Creates a recorder for one session of `user`, which connects to `replica`.
-    pub fn new(user: UserId, replica: Replica, recorder: Arc<Recorder>) -> FrameRecorder {
-        FrameRecorder { user, replica, connection: 0, recorder }
+    /// Creates a recorder for one session of `user`, which connects to `endpoint`.
+    pub fn new(user: UserId, endpoint: Endpoint, recorder: Arc<Recorder>) -> FrameRecorder {
+        FrameRecorder { user, endpoint, connection: 0, recorder }
     }
 }
 
@@ -31,7 +32,7 @@ impl PushObserver for FrameRecorder {
     fn pushed(&mut self, push: &Push) {
         let Push::Deliver { records, .. } = push else { return };
         for record in records {
-            let op = Op::Push { connection: self.connection, replica: self.replica };
+            let op = Op::Push { connection: self.connection, replica: self.endpoint.replica() };
             self.recorder.note(self.user, record.conversation, record.client_msg_id, record.seq_id, op);
         }
     }

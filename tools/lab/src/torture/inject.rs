@@ -157,6 +157,7 @@ impl Injector {
         match kind {
             FaultKind::Partition => holds = run_partition(replica, cuts, cluster, &self.recorder).await?,
             FaultKind::SyncLies => {}
+            FaultKind::NoFiles => self.use_up_journal_file(replica, lasts).await?,
             _ => sleep(lasts).await,
         }
         match kind {

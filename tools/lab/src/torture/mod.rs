@@ -20,6 +20,7 @@ mod history;
 mod inject;
 mod membership;
 mod network;
+mod no_files;
 mod node;
 mod operator;
 mod partition;
@@ -108,7 +109,7 @@ pub struct Args {
     /// Clients never drop their connection or restart on purpose, so connections last through several faults
     #[arg(long)]
     keep_connections: bool,
-    /// A client that loses its connection tries the next process [default: if a fault other than a pause lasts over 15 s]
+    /// A client that loses its connection tries the next process [default: if a fault lasts over 15 s]
     #[arg(long)]
     failover: bool,
     /// Send one message per request instead of bursts; the same message rate then needs more requests
@@ -312,7 +313,7 @@ pub fn run(mut args: Args, globals: &GlobalOptions) -> Outcome {
     }
     let seed = args.seed.unwrap_or_else(rand::random);
     let plan = args.plan(seed)?;
-    args.failover |= plan.iter().any(|injection| injection.lasts > check::SILENCE_MAX && !injection.kind.freezes());
+    args.failover |= plan.iter().any(|injection| injection.lasts > check::SILENCE_MAX);
     eprintln!("torture: seed {seed}, {} nodes, {} gateways, {} faults", args.nodes, args.gateways, plan.len());
     plan.iter().for_each(|injection| eprintln!("torture: {injection}"));
     let is_planned_work = !plan.is_empty() && plan.iter().all(|injection| injection.kind.is_planned_work());

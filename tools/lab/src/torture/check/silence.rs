@@ -19,12 +19,7 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Returns the longest silence of each fault, in nanoseconds. `can_fail_over` says whether the devices try another
 /// process when they lose their connection, and the cluster survives the loss of a node.
 pub fn check_silences(history: &History, can_fail_over: bool, findings: &mut Findings) -> Vec<u64> {
-    let faults = &history.faults;
-    let is_alone =
-        |fault: &Fault| faults.iter().filter(|other| overlap(&period(fault), &period(other)) > 0).count() <= 1;
-    let is_survivable =
-        |fault: &Fault| can_fail_over && is_alone(fault) && !fault.kind.hits_all() && !fault.kind.freezes();
-    let excused: Vec<_> = faults.iter().filter(|fault| !is_survivable(fault)).map(period).collect();
+    let (faults, excused) = (&history.faults, excused_periods(&history.faults, can_fail_over));
     let (mut longest, mut too_long) = (vec![0; faults.len()], BTreeMap::new());
     for (user, silence) in silences(history) {
         let silent_ns = silence.end - silence.start;
@@ -47,6 +42,29 @@ pub fn check_silences(history: &History, can_fail_over: bool, findings: &mut Fin
     longest
 }
 
+/// The disjoint periods in which no server could help a device, or two faults at once may have cost a majority.
+fn excused_periods(faults: &[Fault], can_fail_over: bool) -> Vec<Range<u64>> {
+    let mut periods: Vec<_> =
+        faults.iter().filter(|fault| !can_fail_over || fault.kind.hits_all()).map(period).collect();
+    for (at, fault) in faults.iter().enumerate() {
+        periods.extend(
+            faults[..at]
+                .iter()
+                .map(|other| intersection(&period(fault), &period(other)))
+                .filter(|both| !both.is_empty()),
+        );
+    }
+    periods.sort_by_key(|period| period.start);
+    let mut merged = Vec::<Range<u64>>::new();
+    for period in periods {
+        match merged.last_mut() {
+            Some(last) if period.start <= last.end => last.end = last.end.max(period.end),
+            _ => merged.push(period),
+        }
+    }
+    merged
+}
+
 /// The time from the ack to the delivery, for each delivery that came after its ack.
 fn silences(history: &History) -> impl Iterator<Item = (UserId, Range<u64>)> {
     let mut acked_at = HashMap::new();
@@ -65,7 +83,12 @@ fn period(fault: &Fault) -> Range<u64> {
 }
 
 fn overlap(one: &Range<u64>, other: &Range<u64>) -> u64 {
-    one.end.min(other.end).saturating_sub(one.start.max(other.start))
+    let both = intersection(one, other);
+    both.end.saturating_sub(both.start)
+}
+
+fn intersection(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
+    one.start.max(other.start)..one.end.min(other.end)
 }
 
 #[cfg(test)]
@@ -96,13 +119,28 @@ mod tests {
     fn a_silence_of_more_than_fifteen_seconds_fails() {
         assert_eq!(checked(&[Partition], true, 17), (15, 0));
         assert_eq!(checked(&[Partition], true, 18), (16, 1));
+        assert_eq!(checked(&[Pause], true, 18), (16, 1), "the device could have left the frozen process");
     }
 
     #[test]
     fn time_in_which_no_server_could_help_is_measured_but_does_not_count() {
         assert_eq!(checked(&[Partition, Kill], true, 22), (20, 0));
-        assert_eq!(checked(&[Pause], true, 22), (20, 0));
+        assert_eq!(checked(&[Pause], false, 22), (20, 0));
         assert_eq!(checked(&[Partition], false, 22), (20, 0));
         assert_eq!(checked(&[Partition], false, 37), (35, 1), "the silence outlasts the fault");
+    }
+
+    #[test]
+    fn overlapping_faults_excuse_their_common_time_once() {
+        assert_eq!(checked(&[Partition, Kill], true, 37), (35, 2), "one finding for each fault");
+        let faults = [(0, 50), (10, 20), (15, 25), (40, 60)].map(|(from_ns, to)| Fault {
+            kind: Kill,
+            replica: Replica(1),
+            from_ns,
+            healed_ns: Some(to),
+            shards: vec![],
+        });
+        assert_eq!(excused_periods(&faults, true), [10..25, 40..50]);
+        assert_eq!(excused_periods(&faults[1..], false), [10..25, 40..60]);
     }
 }

@@ -2,18 +2,41 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::runtime::ForwardingRuntime;
+use crate::torture::history::Replica;
 
 /// Forwards each of its loopback ports to one node. The ports close when it is dropped.
 pub struct LoadBalancer {
     /// Each port's address, and the address to which its new connections go.
     ports: Vec<(SocketAddr, Arc<Mutex<SocketAddr>>)>,
     forwarding: ForwardingRuntime,
+}
+
+/// An address at which one client reaches the cluster.
+#[derive(Clone)]
+pub struct Endpoint {
+    /// The address to connect to.
+    pub address: SocketAddr,
+    /// The index of the process that got the latest connection.
+    target: Arc<AtomicUsize>,
+}
+
+impl Endpoint {
+    /// An address that leads to the process at the index `target`.
+    pub fn new(address: SocketAddr, target: usize) -> Endpoint {
+        Endpoint { address, target: Arc::new(target.into()) }
+    }
+
+    /// The process that answers on the client's latest connection.
+    pub fn replica(&self) -> Replica {
+        Replica(self.target.load(Ordering::SeqCst) as u16 + 1)
+    }
 }
 
 impl LoadBalancer {
@@ -30,12 +53,17 @@ impl LoadBalancer {
     }
 
     /// Opens a further port for one client. Its connections go to each target in turn, starting at the index `first`.
-    pub fn open_round_robin_port(&self, first: usize) -> std::io::Result<SocketAddr> {
+    pub fn open_round_robin_port(&self, first: usize) -> std::io::Result<Endpoint> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
-        let (address, targets) = (listener.local_addr()?, Vec::from_iter(self.ports.iter().map(|(_, to)| *to.lock())));
-        self.forwarding.spawn(accept_and_relay_connections(listener, targets.into_iter().cycle().skip(first)));
-        Ok(address)
+        let endpoint = Endpoint::new(listener.local_addr()?, first % self.ports.len());
+        let (latest, targets) = (endpoint.target.clone(), Vec::from_iter(self.ports.iter().map(|(_, to)| *to.lock())));
+        let turns = targets.into_iter().enumerate().cycle().skip(first).map(move |(index, target)| {
+            latest.store(index, Ordering::SeqCst);
+            target
+        });
+        self.forwarding.spawn(accept_and_relay_connections(listener, turns));
+        Ok(endpoint)
     }
 
     /// Returns the load balancer's listen addresses, in the order of the targets that they forward to.
@@ -59,5 +87,22 @@ async fn accept_and_relay_connections(listener: std::net::TcpListener, mut targe
             // If either end fails, both are closed.
             let _ = copy_bidirectional(&mut from, &mut there).await;
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_robin_port_names_the_process_that_got_the_connection() {
+        let processes = [(); 3].map(|()| std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
+        let balancer = LoadBalancer::new(processes.iter().map(|one| one.local_addr().unwrap())).unwrap();
+        let endpoint = balancer.open_round_robin_port(4).unwrap();
+        for number in [2, 3, 1] {
+            let _client = std::net::TcpStream::connect(endpoint.address).unwrap();
+            processes[usize::from(number) - 1].accept().unwrap();
+            assert_eq!(endpoint.replica(), Replica(number));
+        }
     }
 }

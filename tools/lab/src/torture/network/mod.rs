@@ -19,7 +19,7 @@ use crate::harness::nodes::{
     ClusterChild, ClusterSpec, enable_cluster_tls, place_gateways, place_gateways_with, prepare, prepare_with,
 };
 use crate::harness::ports::PortAllocation;
-pub use load_balancer::LoadBalancer;
+pub use load_balancer::{Endpoint, LoadBalancer};
 pub use location::{Location, Placement};
 use namespaces::Namespaces;
 use proxy::LinkProxy;
