@@ -3,8 +3,11 @@
 //!
 //! Every node calls each peer once a second to exchange status. So a node that gets answers and no calls is unreachable.
 //!
-//! Invariants: one peer that cannot call out never makes this node count as unreachable, and neither does a pause of this
-//! process.
+//! Invariants:
+//!
+//! - One peer that cannot call out never makes this node count as unreachable, and neither does a pause of this process.
+//! - A node keeps leading if the peers that answer have no majority without it. None of them could commit as a leader,
+//!   because it could not call this node. They find their own calls blocked, and send their devices here.
 
 use std::time::{Duration, Instant};
 
@@ -25,10 +28,10 @@ pub(super) struct Reachability {
 }
 
 impl Reachability {
-    /// Records a round that `answers` peers answered. `was_called` says whether a peer has called since the round before.
-    pub(super) fn record_round(&mut self, answers: usize, was_called: bool, now: Instant) {
-        if was_called || answers < ANSWERING_PEERS_MIN {
-            let is_unreachable = self.is_unreachable && !was_called;
+    /// Records a round that `answers` of all `peers` answered. `was_called` says whether one has called since the last.
+    pub(super) fn record_round(&mut self, (answers, peers): (usize, usize), was_called: bool, now: Instant) {
+        if was_called || answers < ANSWERING_PEERS_MIN || 2 * answers <= peers {
+            let is_unreachable = self.is_unreachable && !was_called && answers == 0;
             *self = Reachability { silent_since: Some(now), silent_rounds: 0, is_unreachable };
             return;
         }
@@ -48,9 +51,13 @@ mod tests {
 
     /// Returns the verdict after each round of (second, answers, was called).
     fn verdicts<const N: usize>(rounds: [(u64, usize, bool); N]) -> [bool; N] {
+        verdicts_among(2, rounds)
+    }
+
+    fn verdicts_among<const N: usize>(peers: usize, rounds: [(u64, usize, bool); N]) -> [bool; N] {
         let (mut reachability, start) = (Reachability::default(), Instant::now());
         rounds.map(|(second, answers, was_called)| {
-            reachability.record_round(answers, was_called, start + Duration::from_secs(second));
+            reachability.record_round((answers, peers), was_called, start + Duration::from_secs(second));
             reachability.is_unreachable()
         })
     }
@@ -66,5 +73,13 @@ mod tests {
         assert_eq!(verdicts([0, 2, 4, 6, 8].map(|second| (second, 1, false))), [false; 5]);
         assert_eq!(verdicts([(0, 2, true), (60, 2, false), (61, 2, true)]), [false; 3]);
         assert_eq!(verdicts([(0, 2, false); 5]), [false; 5]);
+    }
+
+    #[test]
+    fn an_unreachable_node_leads_while_its_peers_have_no_majority_without_it() {
+        let one_peer_fails = [(0, 2, false), (2, 2, false), (3, 2, false), (4, 1, false)];
+        assert_eq!(verdicts(one_peer_fails), [false, false, true, false]);
+        assert_eq!(verdicts_among(4, [0, 2, 4].map(|second| (second, 2, false))), [false; 3]);
+        assert_eq!(verdicts_among(4, [0, 2, 4].map(|second| (second, 3, false))), [false, false, true]);
     }
 }

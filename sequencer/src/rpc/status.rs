@@ -14,9 +14,11 @@ use tonic::{Code, Status};
 
 use super::client::{LazyChannel, RpcClient, is_permanent_peer_refusal};
 use super::connections::PeerConnections;
+use super::diagnosis::diagnose_refusal;
 use super::identity::is_node_removed_refusal;
 use super::node_level::is_from_older_build;
 use super::reachability::Reachability;
+use super::tls::server_name;
 use super::{HELLO_PATH, Replicas, STATUS_PATH};
 use crate::rpc::codec::peers::{decode_node_status, encode_peer_list};
 use crate::{Error, Result};
@@ -52,6 +54,29 @@ impl RpcClient {
         accepted.and(is_the_only_one)
     }
 
+    /// Fails if this node has moved, no peer answers it, and TLS fails at one of the addresses where its peers should be
+    /// now: the `seeds` or, without any, their recorded addresses. Any member may be at any of those.
+    pub(crate) async fn check_tls_after_move(&self, seeds: &[String]) -> Result<()> {
+        if self.us.new_address().is_none() || self.exchange_status_with_all_peers().await > 0 {
+            return Ok(());
+        }
+        let recorded: Vec<String> = self.us.other_nodes().map(|peer| peer.address).collect();
+        let addresses = if seeds.is_empty() { &recorded } else { seeds };
+        let checks: Vec<_> = addresses.iter().map(|address| self.tls_mismatch_at(address)).collect();
+        join_all(checks).await.into_iter().flatten().next().map_or(Ok(()), Err)
+    }
+
+    /// Returns an error if the process at `address` fails the TLS handshake under the name of every member.
+    async fn tls_mismatch_at(&self, address: &str) -> Option<Error> {
+        let (mut members, mut mismatch) = (self.us.nodes(), None);
+        members.sort_by_key(|member| (member.node == self.us.node(), member.address != address));
+        for member in members {
+            let why = diagnose_refusal(address, server_name(member.node), self.us.tls()).await?;
+            mismatch.get_or_insert(Error::NotOneOfThem { node: member.node, what: format!("at {address}, {why}") });
+        }
+        mismatch
+    }
+
     /// Starts exchanging status with the peers periodically. The exchange continues until this node stops serving its
     /// peers. While the peers cannot call this node, its `replicas` avoid leadership.
     pub(crate) fn start_peer_status_exchange(self: &Arc<Self>, replicas: Replicas) {
@@ -59,7 +84,7 @@ impl RpcClient {
         tokio::spawn(async move {
             let mut reachability = Reachability::default();
             while let Some(client) = client.upgrade().filter(|client| !client.us.has_stopped()) {
-                let answers = client.exchange_status_with_all_peers().await;
+                let answers = (client.exchange_status_with_all_peers().await, client.us.other_nodes().count());
                 drop(client);
                 avoid_leadership_if_unreachable(&mut reachability, answers, &replicas);
                 let _ = tokio::time::timeout(EXCHANGE_INTERVAL, lists.changed()).await;
@@ -96,7 +121,7 @@ impl RpcClient {
         // Once the cluster's membership has changed, a departed node's address may belong to an unrelated process. So
         // if at least one other peer answers, a wrong process at a peer's address is only a warning.
         let is_confirmed = self.us.peers().current().version > 0 && answers.iter().any(|answer| answer.is_ok());
-        // If this node has moved, the others may have too, even to each other's addresses.
+        // If this node has moved, the others may have too, even to each other's addresses: see `check_tls_after_move`.
         let is_confirmed = is_confirmed || self.us.new_address().is_some();
         for (way, answer) in ways.iter().zip(answers) {
             let Err(status) = answer else { continue };
@@ -132,7 +157,7 @@ impl RpcClient {
     }
 }
 
-fn avoid_leadership_if_unreachable(reachability: &mut Reachability, answers: usize, replicas: &Replicas) {
+fn avoid_leadership_if_unreachable(reachability: &mut Reachability, answers: (usize, usize), replicas: &Replicas) {
     let was_unreachable = reachability.is_unreachable();
     reachability.record_round(answers, replicas.take_status_call(), Instant::now());
     replicas.avoid_leadership("its peers cannot reach it", reachability.is_unreachable());

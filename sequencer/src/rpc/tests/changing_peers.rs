@@ -168,3 +168,20 @@ async fn a_join_reaches_the_handler_with_the_certified_node_and_a_founder_gets_t
     let refused = request_join(&address, &who(9), Some(5), Some(&tls)).await;
     assert_eq!(refused, Err(JoinError::Refused("unknown key 5".to_string())));
 }
+
+#[tokio::test]
+async fn a_moved_node_fails_on_a_tls_mismatch_where_its_peers_should_be() {
+    let (authority, one, two, three) = (Authority::generate(), plan(1).await, plan(2).await, plan(3).await);
+    let (peers, vacant) = (list(3, &[&one, &two, &three]), [three.entry.address.clone()]);
+    // Node 3 has taken the address of node 1.
+    let swapped = Planned { entry: ClusterNode { node: NodeId(3), ..one.entry }, listener: one.listener };
+    let _swapped = swapped.start(&peers, Some(issue_tls(&authority, 3)));
+    let check = async |tls, seeds| plan(2).await.start(&peers, tls).client.check_tls_after_move(seeds).await;
+    let (own, foreign) = (Some(issue_tls(&authority, 2)), Some(issue_tls(&Authority::generate(), 2)));
+    let (own, foreign, plain, elsewhere) =
+        tokio::join!(check(own, &[][..]), check(foreign.clone(), &[]), check(None, &[]), check(foreign, &vacant));
+    own.unwrap();
+    assert!(foreign.unwrap_err().to_string().contains("certificate"));
+    assert!(plain.unwrap_err().to_string().contains("the peer uses TLS"));
+    elsewhere.expect("a stranger may have taken an address that is no longer configured");
+}
