@@ -145,7 +145,7 @@ async fn an_idle_subscriber_is_woken_by_the_source_that_it_subscribed_at_and_not
     let mut sources: Vec<_> = (0..4).map(ShardId).filter(|shard| *shard != home).map(open).collect();
     let cursors = sources.iter().map(|source| (source, LogIndex(0)));
     assert_eq!(ShardSource::subscribe_where_unchanged(cursors, PHONE, ben).len(), 3);
-    // The first shard gets a new source at which Ben resumes, and the second one at which he does not.
+    // The first shard gets a new source at which Ben resumes, and the second one at which Ben does not.
     let watermark = sources[0].dispatched();
     (sources[0], sources[1]) = (open(sources[0].shard()), open(sources[1].shard()));
     sources[0].resume(&[(PHONE, ben)], watermark).await;

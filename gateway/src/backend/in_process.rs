@@ -1,4 +1,4 @@
-//! What a core does for a gateway, in this process or behind a link: direct calls to the handlers and services. The
+//! A core's work for a gateway, in this process or behind a link: direct calls to the handlers and services. The
 //! methods mirror those of [`super::Core`].
 
 use std::sync::Arc;

@@ -5,12 +5,15 @@
 //!
 //! - A pause of this process proves nothing: an ailment must last for several checks as well as for some time.
 //! - Nobody is refused. A node that is cut off cannot tell whether any other is alive, and what it has can be read.
+//! - A device that keeps coming back has no better place, as when a majority is down. It is sent away ever more rarely.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
+use logstore::id::UserId;
 use skein_protocol::limits::ANSWER_WITHIN;
 use tokio::time::Instant;
 
@@ -33,6 +36,11 @@ const FIRST_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 /// Interval at which the devices that have come since are sent away. They may have found no better place, so their
 /// requests are answered first.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(3);
+/// How often a device is sent away without backoff. A balancer that picks at random may bring it back a few times.
+const PROMPT_DEPARTURES: u32 = 4;
+const DEPARTURE_BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// Any further devices are sent away without backoff.
+const REMEMBERED_DEVICES_MAX: usize = 1 << 18;
 
 /// Watches a node of a cluster. `own_gateway` is `None` if it takes no clients.
 pub(super) fn watch_node(
@@ -75,13 +83,21 @@ struct Watcher {
     failures: FailedChecks,
     /// When devices were last sent away. `None` while the process is well.
     drained_at: Option<Instant>,
+    departures: Departures,
 }
 
 impl Watcher {
     fn new(http: &HttpServer, gateway: &Arc<Gateway>, core: Weak<LocalCore>, grace: Duration) -> Watcher {
         http.spawn_until_closed(probe_until_ready(http.readiness.clone()));
         let (readiness, gateway) = (http.readiness.clone(), Arc::downgrade(gateway));
-        Watcher { readiness, gateway, core, failures: FailedChecks { grace, run: None }, drained_at: None }
+        Watcher {
+            readiness,
+            gateway,
+            core,
+            failures: FailedChecks { grace, run: None },
+            drained_at: None,
+            departures: Departures::default(),
+        }
     }
 
     async fn run(mut self, check: impl Fn() -> BoxFuture<'static, Option<String>>) {
@@ -110,17 +126,42 @@ impl Watcher {
             (Some(_), Some(at)) if at.elapsed() >= DRAIN_INTERVAL => self.send_devices_away(ANSWER_WITHIN),
             (None, Some(_)) => {
                 tracing::info!("this process can serve devices again");
-                self.drained_at = None;
+                (self.drained_at, self.departures) = (None, Departures::default());
             }
             _ => {}
         }
     }
 
     fn send_devices_away(&mut self, limit: Duration) {
-        self.drained_at = Some(Instant::now());
+        let now = *self.drained_at.insert(Instant::now());
         if let Some(gateway) = self.gateway.upgrade() {
-            tokio::spawn(async move { gateway.send_devices_away(limit).await });
+            let mut devices = gateway.receiving_connections();
+            devices.retain(|device| {
+                device.identity().is_none_or(|who| self.departures.record_if_due((who.user, who.session), now))
+            });
+            tokio::spawn(Gateway::send_devices_away(devices, limit));
         }
+    }
+}
+
+/// For each user and sign-in session, how often and when last it was sent away during this ailment.
+#[derive(Default)]
+struct Departures(HashMap<(UserId, u64), (u32, Instant)>);
+
+impl Departures {
+    fn record_if_due(&mut self, device: (UserId, u64), now: Instant) -> bool {
+        let Some((count, last)) = self.0.get_mut(&device) else {
+            if self.0.len() < REMEMBERED_DEVICES_MAX {
+                self.0.insert(device, (1, now));
+            }
+            return true;
+        };
+        let backoff = DRAIN_INTERVAL * 2u32.saturating_pow((*count + 1).saturating_sub(PROMPT_DEPARTURES));
+        if now - *last >= backoff.min(DEPARTURE_BACKOFF_MAX) {
+            (*count, *last) = (*count + 1, now);
+        }
+        // Several connections may share a session, and leave together.
+        *last == now
     }
 }
 
@@ -153,5 +194,15 @@ mod tests {
         let lasting = [(0, true), (200, true), (400, true), (1000, true), (1200, false), (1400, true)];
         assert_eq!(verdicts(lasting), [false, false, false, true, false, false]);
         assert_eq!(verdicts([(0, true), (60_000, true), (60_200, false)]), [false; 3], "the process was paused");
+    }
+
+    #[test]
+    fn a_device_that_keeps_returning_is_sent_away_ever_more_rarely_and_a_new_one_at_once() {
+        let (mut departures, start) = (Departures::default(), Instant::now());
+        let mut is_sent =
+            |user, second| departures.record_if_due((UserId(user), 1), start + Duration::from_secs(second));
+        let sent_at: Vec<u64> = (0..240).step_by(3).filter(|second| is_sent(1, *second)).collect();
+        assert_eq!(sent_at, [0, 3, 6, 9, 15, 27, 51, 99, 159, 219]);
+        assert_eq!([1, 2, 2].map(|user| is_sent(user, 240)), [false, true, true]);
     }
 }

@@ -73,7 +73,8 @@ impl GatewayNode {
         let failed = |why: &str| http_server.readiness.wait_for(format!("{any_core}; {why}"));
         let named = config.gateway.core_hosts.iter().cloned().map(CoreAddress::NamedSeed);
         let seeds = config.gateway.cores.iter().copied().map(CoreAddress::Seed).chain(named).collect();
-        let cores = RemoteCore::<Gateway>::find(seeds, peer_tls, client_addr, failed).await;
+        let cores =
+            RemoteCore::<Gateway>::find(seeds, peer_tls, client_addr, config.cluster.zone.clone(), failed).await;
         let followed = Arc::downgrade(&cores);
         http_server.readiness.set_wait_reason_source(move || match followed.upgrade()?.followed() {
             UpstreamCoreNode::Core(..) => None,

@@ -2,19 +2,24 @@
 //!
 //! Invariant: a stale table is harmless, because a node without the replica refuses to be a source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use logstore::id::{NodeId, ShardId};
 use sequencer::Sequencer;
 use sequencer::cluster::ClusterMap;
 
 use super::proto;
+use crate::backend::local::about::NodeMetadata;
 
 /// The nodes that can deliver each shard's records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Placement {
     /// The nodes of each shard, indexed by shard id.
     nodes: Vec<Vec<NodeId>>,
+    /// The replicas that are moving away, or whose node is out of service.
+    leaving: BTreeSet<(ShardId, NodeId)>,
+    /// The zones of the nodes that have one.
+    zones: BTreeMap<NodeId, String>,
 }
 
 pub(super) fn is_planned_voter(map: &ClusterMap, shard: ShardId, node: NodeId) -> bool {
@@ -26,26 +31,51 @@ fn is_leaving(map: &ClusterMap, shard: ShardId, node: NodeId) -> bool {
     !is_planned_voter(map, shard, node) || map.node(node).is_none_or(|record| record.state.is_out_of_service())
 }
 
+fn zones_of_nodes(sequencer: &Sequencer) -> BTreeMap<NodeId, String> {
+    let placed = sequencer.cluster_map().filter(|map| map.replica_count().is_some());
+    let zone_of = |node| {
+        placed.as_ref().map_or_else(|| NodeMetadata::of(node, sequencer).zone, |map| map.zone_of(node).to_owned())
+    };
+    sequencer.nodes().iter().map(|peer| (peer.node, zone_of(peer.node))).filter(|(_, zone)| !zone.is_empty()).collect()
+}
+
 impl Placement {
     /// Builds the table as this node knows it. Replicas that are leaving come last. Among the others, that on the node
-    /// `own` comes first, because it needs no network, and then the preferred leader, which applies entries first.
+    /// `own` comes first, because it needs no network, then those in its zone, and then the preferred leader, which
+    /// applies entries first.
     pub(crate) fn of(sequencer: &Sequencer, own: Option<NodeId>) -> Placement {
-        let map = sequencer.cluster_map();
-        let nodes = sequencer.handles().iter().map(|handle| {
-            let mut nodes = handle.nodes().to_vec();
+        let (map, mut placement) =
+            (sequencer.cluster_map(), Placement { zones: zones_of_nodes(sequencer), ..Placement::default() });
+        for handle in sequencer.handles() {
+            let (shard, mut nodes) = (handle.id(), handle.nodes().to_vec());
             // The map may not list this node's replica yet.
             nodes.extend(own.filter(|own| handle.local().is_some() && !nodes.contains(own)));
-            let leaves = |node| map.as_deref().is_some_and(|map| is_leaving(map, handle.id(), node));
-            nodes.sort_by_cached_key(|&node| (leaves(node), Some(node) != own));
-            nodes
-        });
-        Placement { nodes: nodes.collect() }
+            let leaves = |node: &&NodeId| map.as_deref().is_some_and(|map| is_leaving(map, shard, **node));
+            placement.leaving.extend(nodes.iter().filter(leaves).map(|node| (shard, *node)));
+            nodes.sort_by_key(|&node| (placement.leaving.contains(&(shard, node)), Some(node) != own));
+            placement.nodes.push(nodes);
+        }
+        let zone = own.and_then(|own| placement.zones.get(&own)).cloned().unwrap_or_default();
+        placement.preferring_zone(&zone)
+    }
+
+    /// Puts the replicas in `zone` first, unless they are leaving. Traffic between zones is slower, and often billed.
+    pub(crate) fn preferring_zone(mut self, zone: &str) -> Placement {
+        for (nodes, shard) in self.nodes.iter_mut().zip((0..).map(ShardId)) {
+            nodes.sort_by_key(|node| {
+                self.zones.get(node).is_none_or(|its| its != zone) || self.leaving.contains(&(shard, *node))
+            });
+        }
+        self
     }
 
     /// Puts `node` first for each of `shards` shards.
     pub(crate) fn preferring(&self, node: NodeId, shards: usize) -> Placement {
         let others = |shard| self.nodes_of(ShardId(shard)).iter().copied().filter(move |other| *other != node);
-        Placement { nodes: (0..).take(shards).map(|shard| [node].into_iter().chain(others(shard)).collect()).collect() }
+        Placement {
+            nodes: (0..).take(shards).map(|shard| [node].into_iter().chain(others(shard)).collect()).collect(),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn has_every_shard_on(&self, node: NodeId) -> bool {
@@ -63,13 +93,24 @@ impl Placement {
     }
 
     pub(super) fn encode(&self) -> proto::Placement {
-        let encode = |nodes: &Vec<NodeId>| proto::ShardNodes { nodes: nodes.iter().map(|node| node.0).collect() };
-        proto::Placement { shards: self.nodes.iter().map(encode).collect() }
+        let encode = |(nodes, shard): (&Vec<NodeId>, ShardId)| proto::ShardNodes {
+            nodes: nodes.iter().map(|node| node.0).collect(),
+            leaving: nodes.iter().filter(|node| self.leaving.contains(&(shard, **node))).map(|node| node.0).collect(),
+        };
+        proto::Placement {
+            shards: self.nodes.iter().zip((0..).map(ShardId)).map(encode).collect(),
+            zones: self.zones.iter().map(|(node, zone)| proto::NodeZone { node: node.0, zone: zone.clone() }).collect(),
+        }
     }
 
-    pub(super) fn decode(placement: proto::Placement) -> Placement {
-        let nodes = placement.shards.into_iter().map(|shard| shard.nodes.into_iter().map(NodeId).collect());
-        Placement { nodes: nodes.collect() }
+    pub(super) fn decode(table: proto::Placement) -> Placement {
+        let zones = table.zones.into_iter().map(|one| (NodeId(one.node), one.zone)).collect();
+        let mut placement = Placement { zones, ..Placement::default() };
+        for (row, shard) in table.shards.into_iter().zip((0..u16::MAX).map(ShardId)) {
+            placement.nodes.push(row.nodes.into_iter().map(NodeId).collect());
+            placement.leaving.extend(row.leaving.into_iter().map(|node| (shard, NodeId(node))));
+        }
+        placement
     }
 }
 
@@ -79,10 +120,23 @@ mod tests {
 
     #[test]
     fn a_decoded_table_keeps_the_order_of_each_shards_nodes() {
-        let sent = Placement { nodes: vec![vec![NodeId(3), NodeId(1)], vec![NodeId(2)]] };
+        let sent = Placement { nodes: vec![vec![NodeId(3), NodeId(1)], vec![NodeId(2)]], ..Placement::default() };
         let placement = Placement::decode(sent.encode());
         assert_eq!(placement.nodes_of(ShardId(0)), [NodeId(3), NodeId(1)]);
         assert_eq!(placement.nodes_of(ShardId(1)), [NodeId(2)]);
         assert!(placement.nodes_of(ShardId(2)).is_empty());
+    }
+
+    #[test]
+    fn a_gateway_prefers_the_replica_in_its_zone_unless_that_is_leaving() {
+        let sent = Placement {
+            nodes: vec![[1, 2, 3].map(NodeId).to_vec(); 2],
+            leaving: [(ShardId(1), NodeId(3))].into(),
+            zones: [(NodeId(1), "a".into()), (NodeId(3), "c".into())].into(),
+        };
+        let seen_from = |zone| Placement::decode(sent.encode()).preferring_zone(zone);
+        assert_eq!(seen_from("c").nodes, [[3, 1, 2].map(NodeId), [1, 2, 3].map(NodeId)]);
+        assert_eq!(seen_from(""), sent);
+        assert_eq!(seen_from("elsewhere"), sent);
     }
 }

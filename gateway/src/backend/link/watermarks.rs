@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use logstore::id::LogIndex;
 
-/// What a request to resume connections keeps alive until all its shards have confirmed it.
+/// The state that a request to resume connections keeps alive until all its shards have confirmed it.
 pub(crate) type ResumeGuard = Arc<dyn Send + Sync>;
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! What a core node does for gateways of releases up to 0.2.0, which receive all shards over one link for as long as
+//! A core node's support for gateways of releases up to 0.2.0, which receive all shards over one link for as long as
 //! their core node stores them all. Only a rolling upgrade needs this.
 //!
 //! Invariant: a request that completes after its gateway has disconnected is undone.

@@ -172,7 +172,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
             return None;
         }
         let all_there = || self.sources.placement().preferring(greeted.node, self.shards.len());
-        self.sources.set_placement(greeted.placement.unwrap_or_else(all_there));
+        self.sources.set_placement(greeted.placement.unwrap_or_else(all_there).preferring_zone(&self.zone));
         let start = || AbortOnDropHandle::new(tokio::spawn(self.sources.clone().maintain(greeted.ranges, self.dial())));
         Some(maintaining.unwrap_or_else(start))
     }
@@ -187,10 +187,11 @@ impl<G: GatewayHandle> RemoteCore<G> {
                 Ok(()) = placements.changed() => {}
             }
             let Some(placement) = placements.borrow_and_update().clone() else { continue };
-            self.sources.set_placement(match placement.has_every_shard_on(link.node()) {
+            let placement = match placement.has_every_shard_on(link.node()) {
                 true => placement.preferring(link.node(), self.shards.len()),
                 false => Arc::unwrap_or_clone(placement),
-            });
+            };
+            self.sources.set_placement(placement.preferring_zone(&self.zone));
         }
     }
 

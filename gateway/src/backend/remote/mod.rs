@@ -58,6 +58,8 @@ pub(crate) struct RemoteCore<G> {
     tls: Option<PeerTls>,
     /// The gateway's client address, which is reported to cores.
     listen: SocketAddr,
+    /// The gateway's zone. Empty if it has none.
+    zone: String,
     history: HistoryId,
     shards: Arc<[ShardId]>,
     /// The table that gives each user's home shard. Set if, by the latest handshake, the cluster builds the place
@@ -86,6 +88,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
         seeds: Vec<CoreAddress>,
         tls: Option<PeerTls>,
         listen: SocketAddr,
+        zone: String,
         failed: impl Fn(&str),
     ) -> Arc<RemoteCore<G>> {
         let mut known = KnownCores::new(seeds.clone());
@@ -105,6 +108,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
             known: Mutex::new(known),
             tls,
             listen,
+            zone,
             history: greeted.history,
             sources: Sources::new(None, greeted.shards.len()),
             shards: greeted.shards,

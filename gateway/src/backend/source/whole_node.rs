@@ -1,4 +1,4 @@
-//! What a gateway does for a core node of release 0.1.0, which has no sources and delivers all shards over the link
+//! A gateway's support for a core node of release 0.1.0, which has no sources and delivers all shards over the link
 //! that follows it. Only a rolling upgrade needs this.
 //!
 //! Invariant: such deliveries bypass the gate, so their shards have no watermark, and connections resubscribe when the

@@ -133,7 +133,7 @@ impl Readiness {
         (self.waits.lock())().or_else(|| self.ailment())
     }
 
-    /// What the process waits for, if it is cut off or behind.
+    /// The reason why the process waits, if it is cut off or behind.
     pub fn ailment(&self) -> Option<String> {
         self.ailment.lock().clone()
     }

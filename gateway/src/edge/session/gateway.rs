@@ -130,12 +130,17 @@ impl Gateway {
         self.ask_to_reconnect(|| users.clone(), "this node is drained", tokio::time::Instant::now() + limit).await;
     }
 
-    /// Asks the connections that receive deliveries to reconnect elsewhere. Closes each once its requests are answered,
-    /// or after `limit`.
-    pub(crate) async fn send_devices_away(&self, limit: Duration) {
-        let (mut devices, deadline) = (self.registry.all(), tokio::time::Instant::now() + limit);
+    /// The connections that receive deliveries, and have not been asked to leave.
+    pub(crate) fn receiving_connections(&self) -> Vec<Arc<Connection>> {
+        let mut devices = self.registry.all();
         devices
             .retain(|connection| connection.update(|shared| shared.feed.is_some() && !shared.draining) == Some(true));
+        devices
+    }
+
+    /// Asks `devices` to reconnect elsewhere. Closes each once its requests are answered, or after `limit`.
+    pub(crate) async fn send_devices_away(mut devices: Vec<Arc<Connection>>, limit: Duration) {
+        let deadline = tokio::time::Instant::now() + limit;
         let within_ms = (devices.len() as u64).clamp(LEAVE_WITHIN_MS, RECONNECT_WITHIN_MS);
         announce_drain(&devices, "this node is cut off from its cluster, or behind it", within_ms);
         while !devices.is_empty() {
