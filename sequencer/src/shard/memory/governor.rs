@@ -15,7 +15,9 @@ use logstore::id::{LogIndex, ShardId};
 use logstore::segment::BlockCache;
 use parking_lot::Mutex;
 
+use super::gate::Throttle;
 use super::policy::{MemoryDecision, MemoryPolicy, ShardLoad};
+use super::rate::Expiries;
 use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 use crate::Command;
 use crate::runtime::{self, Instant};
@@ -37,7 +39,7 @@ const DEDUP_EXPIRY_GRACE_MS: u64 = 2_000;
 const DEDUP_BYTES_MIN_FOR_EXPIRY_NOOP: u64 = 64 << 10;
 /// A shard counts as having a burst of traffic if its deduplication window takes at least this many bytes (about 2,000
 /// message ids).
-const DEDUP_WINDOW_BURST_THRESHOLD_BYTES: u64 = 160 << 10;
+const DEDUP_WINDOW_BURST_THRESHOLD_BYTES: u64 = 2048 * StateMemory::DEDUP_ID_BYTES;
 /// How long the cleanup after a burst of traffic lasts, in multiples of `MemoryBudget::turnover`. During the cleanup,
 /// records are written to segment files and old message ids are expired even if there are only a few. The reason is
 /// that the last objects of a burst are scattered over the allocator's pages, and each would keep a whole page
@@ -52,6 +54,7 @@ const REFUSALS_END_AFTER: Duration = Duration::from_secs(5);
 /// Enforces the memory budget of one node.
 pub(super) struct MemoryGovernor {
     policy: MemoryPolicy,
+    throttle: Arc<Throttle>,
     replicas: Arc<HostedReplicas>,
     /// The replicas that were running at the last measurement, in order of shard id.
     shards: Vec<GovernedShard>,
@@ -77,6 +80,8 @@ struct GovernedShard {
     /// The shard's applied log index at the time when old entries were last evicted from its buffer of applied entries.
     aged_upto: LogIndex,
     is_proposing: bool,
+    /// The number of ids that had been added to the dedup window at the last measurement.
+    ids_added: Option<u64>,
     /// The time until which the memory governor (the task that enforces the memory budget) keeps freeing the shard's
     /// memory after a burst of traffic.
     burst_cleanup_ends_at: Instant,
@@ -91,6 +96,7 @@ impl MemoryGovernor {
     ) -> MemoryGovernor {
         MemoryGovernor {
             policy: MemoryPolicy::new(budget),
+            throttle: Arc::new(Throttle::new(Instant::runtime_now())),
             journal: replicas.journal().clone(),
             replicas,
             shards: Vec::new(),
@@ -144,7 +150,10 @@ impl MemoryGovernor {
         let resident = (self.policy.budget().resident_bytes)();
         let elapsed = now - std::mem::replace(&mut self.measured_at, now);
         self.policy.observe_growth(&usage, resident, elapsed);
+        self.policy.observe_traffic(&loads, self.throttle.take_has_refused(), elapsed);
         let decision = self.policy.decide(&usage, resident, &loads);
+        let rate = || self.policy.admission_rate(&usage, resident, &loads, &self.dedup_expiries());
+        self.throttle.set_rate(self.policy.is_throttling().then(rate), now);
         self.apply_decision(&decision);
         self.expire_dedup_windows(now, decision.pressure);
         usage.pressure = decision.pressure;
@@ -156,7 +165,7 @@ impl MemoryGovernor {
     fn log_memory_pressure_refusals(&mut self, usage: &MemoryUsage, resident: Option<u64>, now: Instant) {
         if usage.pressure != Pressure::Refusing {
             if self.refused_at.take_if(|at| now - *at >= REFUSALS_END_AFTER).is_some() {
-                tracing::info!("memory use is back within the budget: new messages are accepted again");
+                tracing::info!("memory use is back within the budget: all messages are accepted again");
             }
         } else if self.refused_at.replace(now).is_none() {
             tracing::warn!(
@@ -164,7 +173,7 @@ impl MemoryGovernor {
                 unsealed_bytes = usage.unsealed,
                 queued_bytes = usage.queues,
                 resident_bytes = resident,
-                "the memory budget is exhausted: new messages are refused with busy; raise process.memory for this load"
+                "the memory budget is exhausted: the heaviest senders are refused with busy; raise process.memory"
             );
         }
     }
@@ -182,6 +191,17 @@ impl MemoryGovernor {
         (usage, loads)
     }
 
+    fn dedup_expiries(&self) -> Expiries {
+        let mut expiries = Expiries::new();
+        for GovernedShard { shard, .. } in &self.shards {
+            let now = shard.now();
+            shard.read(|state, _| {
+                state.dedup_expiries().for_each(|(at, bytes)| expiries.add(at.0.wrapping_sub(now.0) as i64, bytes));
+            });
+        }
+        expiries
+    }
+
     fn apply_decision(&mut self, decision: &MemoryDecision) {
         let length = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
         self.journal.limit_cache(length(decision.journal_cache_bytes));
@@ -189,7 +209,7 @@ impl MemoryGovernor {
         let (CacheLimit::AtMost(tail_bytes_max) | CacheLimit::Fixed(tail_bytes_max)) = self.policy.budget().tail;
         for (watched, tail_bytes) in self.shards.iter().zip(&decision.tail_bytes) {
             watched.shard.core.tail().limit(length(*tail_bytes), length(tail_bytes_max));
-            watched.shard.proposer.set_out_of_memory(decision.pressure == Pressure::Refusing);
+            watched.shard.proposer.admission.set(&self.throttle, self.policy.is_throttling());
         }
         metrics::counter!("skein_memory_seals_total").increment(decision.seals.len() as u64);
         decision.seals.iter().for_each(|at| self.propose(*at, Command::Seal));
@@ -249,6 +269,7 @@ impl GovernedShard {
             ages_at,
             aged_upto,
             is_proposing: false,
+            ids_added: None,
             burst_cleanup_ends_at: now,
         }
     }
@@ -264,7 +285,9 @@ impl GovernedShard {
         if number != generation.0 || unsealed_records == 0 {
             *generation = (number, now);
         }
-        let StateMemory { dedup_bytes, written_row_bytes, cached_row_bytes } = memory;
+        let StateMemory { dedup_bytes, dedup_ids_added, written_row_bytes, cached_row_bytes } = memory;
+        let new_ids =
+            self.ids_added.replace(dedup_ids_added).map_or(0, |before| dedup_ids_added.saturating_sub(before));
         let unsealed_bytes = unsealed_records * UNSEALED_RECORD_BYTES + written_row_bytes;
         let (kept, undelivered) = shard.core.tail().bytes();
         let tail_bytes = (kept - undelivered) as u64;
@@ -280,7 +303,7 @@ impl GovernedShard {
             self.burst_cleanup_ends_at = now + turnover * BURST_CLEANUP_TURNOVERS;
         }
         let had_recent_burst = now < self.burst_cleanup_ends_at;
-        ShardLoad { leads, can_seal, unsealed_records, unsealed_bytes, age, tail_bytes, had_recent_burst }
+        ShardLoad { leads, can_seal, new_ids, unsealed_records, unsealed_bytes, age, tail_bytes, had_recent_burst }
     }
 
     fn is_lagging(&self) -> bool {

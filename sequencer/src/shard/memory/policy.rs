@@ -1,14 +1,15 @@
 //! The memory budget's policy. From one measurement of memory use, it decides the cache limits, which shards write a
-//! segment file early, and whether to refuse messages. It uses no clock and does no I/O.
+//! segment file early, and how many messages to admit. It uses no clock and does no I/O.
 //!
-//! Invariant: a period in which messages are refused always ends. Messages are refused only because of memory that is
-//! freed by writing segment files, or that expires over time. If the process's resident size is high, the limit on that
-//! memory is lowered. It never drops to zero, because the resident size also depends on connections and the allocator.
+//! Invariant: load alone never brings the admitted rate to zero, and neither does the resident size, which also depends
+//! on connections and the allocator. The rate is zero only while unevictable memory exceeds the whole shared budget,
+//! as it can when segments cannot be written or other leaders have larger budgets.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::growth::RecentMemoryGrowth;
+use super::rate::{Expiries, RecentRates, steady_rate};
 use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 
 /// Time between measurements of memory use.
@@ -28,6 +29,13 @@ const EARLY_SEAL_RECORDS_MIN: u64 = 1024;
 /// While memory is short, entries are written to segment files sooner: the usual age limit, `MemoryBudget::turnover`,
 /// is divided by this number.
 const LOW_MEMORY_SEAL_AGE_DIVISOR: u32 = 6;
+/// The lowest admitted rate, as a fraction of the one that the budget sustains. Its ids fit into half of the room
+/// between the limit on unevictable memory and the whole shared budget.
+const RATE_FRACTION_MIN: f64 = 1.0 / 16.0;
+/// The part of the shared budget that the caches may have at the highest sustainable rate.
+const CACHE_SHARE_AT_FULL_LOAD: f64 = 1.0 / 16.0;
+/// How long a node counts as overloaded after it has refused a message.
+const OVERLOAD_ENDS_AFTER: Duration = Duration::from_secs(2);
 
 /// The measured memory use of one shard.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,6 +44,8 @@ pub(super) struct ShardLoad {
     /// Whether proposing a `Seal` command would free memory: no earlier segment is still being written, and this
     /// replica is not far behind.
     pub(super) can_seal: bool,
+    /// The message ids added to the dedup window since the previous measurement.
+    pub(super) new_ids: u64,
     pub(super) unsealed_records: u64,
     pub(super) unsealed_bytes: u64,
     /// The age of the shard's oldest record that was added after the last `Seal` command (a flush of the journal to a
@@ -64,12 +74,25 @@ pub(super) struct MemoryPolicy {
     /// Bytes taken from the caches' memory budget because the process's resident memory exceeded its limit.
     withheld: u64,
     growth: RecentMemoryGrowth,
+    rates: RecentRates,
+    /// Whether unevictable memory is over its limit.
     refusing: bool,
+    is_throttling: bool,
+    /// The time for which the node still counts as overloaded.
+    overloaded_for: Duration,
 }
 
 impl MemoryPolicy {
     pub(super) fn new(budget: MemoryBudget) -> MemoryPolicy {
-        MemoryPolicy { budget, withheld: 0, growth: RecentMemoryGrowth::default(), refusing: false }
+        MemoryPolicy {
+            budget,
+            withheld: 0,
+            growth: RecentMemoryGrowth::default(),
+            rates: RecentRates::default(),
+            refusing: false,
+            is_throttling: false,
+            overloaded_for: Duration::ZERO,
+        }
     }
 
     pub(super) fn budget(&self) -> &MemoryBudget {
@@ -82,6 +105,34 @@ impl MemoryPolicy {
         // probably still there.
         let elapsed = if self.refusing { Duration::ZERO } else { elapsed };
         self.growth.observe(usage.dedup, resident.unwrap_or(0), elapsed);
+    }
+
+    /// Records the messages that were applied in the last `elapsed`, and whether any were refused.
+    pub(super) fn observe_traffic(&mut self, shards: &[ShardLoad], has_refused: bool, elapsed: Duration) {
+        self.rates.observe(shards, elapsed);
+        self.overloaded_for =
+            if has_refused { OVERLOAD_ENDS_AFTER } else { self.overloaded_for.saturating_sub(elapsed) };
+    }
+
+    /// Whether the last decision limits messages to the [admission rate](Self::admission_rate).
+    pub(super) fn is_throttling(&self) -> bool {
+        self.is_throttling
+    }
+
+    /// The messages per second to admit to the shards that this node leads.
+    pub(super) fn admission_rate(
+        &self,
+        usage: &MemoryUsage,
+        resident: Option<u64>,
+        shards: &[ShardLoad],
+        expiries: &Expiries,
+    ) -> f64 {
+        if usage.unevictable_bytes() > self.budget.shared_bytes {
+            return 0.0;
+        }
+        let lowest = steady_rate(self.unevictable_bytes_max(None)) * RATE_FRACTION_MIN;
+        let rate = expiries.sustainable_rate(usage, self.unevictable_bytes_max(resident));
+        self.rates.leader_share(rate.max(lowest), shards)
     }
 
     /// The time until memory usage is next measured.
@@ -103,12 +154,19 @@ impl MemoryPolicy {
         self.adjust_bytes_withheld_from_caches(resident);
         let MemoryBudget { tail, journal_cache, block_cache, .. } = self.budget;
         let unevictable_max = self.unevictable_bytes_max(resident);
-        // Hysteresis: the node stops refusing messages at a slightly lower memory usage than the one at which it
-        // starts, so that it does not switch back and forth.
+        // Hysteresis keeps the reported pressure from switching back and forth.
         self.refusing = usage.unevictable_bytes() > unevictable_max / 14 * if self.refusing { 13 } else { 14 };
-        let is_short = usage.unevictable_bytes() > unevictable_max / 7 * 5;
+        // An overload stays throttled when its first burst expires, or bursts and low rates would alternate.
+        let is_overloaded = !self.overloaded_for.is_zero();
+        let is_short = usage.unevictable_bytes() > unevictable_max / 7 * if is_overloaded { 1 } else { 5 };
+        self.is_throttling = is_short;
+        // A load that will need most of the memory gets short generations and small caches from its start. Later, the
+        // ids of a long generation could not be freed in time, and evicting would leave pages partly used.
+        let load = if is_overloaded { 1.0 } else { self.rates.total() / steady_rate(unevictable_max) };
+        let is_heavy = usage.dedup > unevictable_max / 16 && load > 0.5;
+        let cache_share_max = if is_heavy { ((1.0 - load) / 2.0).max(CACHE_SHARE_AT_FULL_LOAD) } else { 1.0 };
 
-        let room = self.room_for_caches(usage);
+        let room = self.room_for_caches(usage).min((self.budget.shared_bytes as f64 * cache_share_max) as u64);
         let tail_bytes = recent_entry_buffer_limits(tail, room / 8 * 3, shards);
         let journal_cache_bytes = journal_cache.effective_cache_bytes(room / 4, CACHE_BYTES_MIN);
         let block_cache_bytes = block_cache.effective_cache_bytes(room / 8 * 3, CACHE_BYTES_MIN);
@@ -123,18 +181,20 @@ impl MemoryPolicy {
         let mut seals =
             if may_seal { select_shards_to_seal(shards, self.unsealed_bytes_target(is_short)) } else { Vec::new() };
         let pressure = match () {
-            () if self.refusing => Pressure::Refusing,
+            () if self.refusing || is_overloaded => Pressure::Refusing,
             () if is_short || !seals.is_empty() => Pressure::Sealing,
             () if is_evicting => Pressure::Evicting,
             () => Pressure::None,
         };
-        seals.extend((0..shards.len()).filter(|at| may_seal && self.is_old_enough_to_seal(&shards[*at], is_short)));
+        seals.extend(
+            (0..shards.len()).filter(|at| may_seal && self.is_old_enough_to_seal(&shards[*at], is_short || is_heavy)),
+        );
         seals.sort_unstable();
         seals.dedup();
         MemoryDecision { pressure, tail_bytes, journal_cache_bytes, block_cache_bytes, seals }
     }
 
-    /// Returns the limit on memory that cannot be evicted. Above this limit, messages are refused. As the process's
+    /// Returns the limit on memory that cannot be evicted. Messages are throttled to stay below it. As the process's
     /// resident size rises from `resident_bytes_max` to `resident_bytes_critical`, the limit falls linearly from seven
     /// eighths to one eighth of the memory that the shards share.
     fn unevictable_bytes_max(&self, resident: Option<u64>) -> u64 {

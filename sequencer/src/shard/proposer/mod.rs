@@ -27,6 +27,7 @@ use logstore::id::{ConnectionId, ConversationId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::shard::memory::AdmissionGate;
 use crate::shard::proposer::id_lookup::{IdLookupResult, IdempotencyKey};
 use crate::shard::proposer::member_lookup::MemberLookupResult;
 use crate::shard::proposer::pending::QueueQuotaUsage;
@@ -59,8 +60,8 @@ pub(crate) struct Proposer {
     queued_commands: Arc<AtomicUsize>,
     queued_bytes: AtomicUsize,
     in_flight: AtomicUsize,
-    /// Whether the memory budget is exhausted.
-    out_of_memory: AtomicBool,
+    /// Throttles messages while memory is short.
+    pub(crate) admission: AdmissionGate,
     /// Whether the task sleeps because there is nothing to propose.
     idle: AtomicBool,
     wake: Notify,
@@ -132,7 +133,7 @@ impl Proposer {
             queued_commands,
             queued_bytes: AtomicUsize::new(0),
             in_flight: AtomicUsize::new(0),
-            out_of_memory: AtomicBool::new(false),
+            admission: AdmissionGate::default(),
             idle: AtomicBool::new(false),
             wake: Notify::new(),
             news: Mutex::default(),
@@ -150,11 +151,6 @@ impl Proposer {
         self.queued_bytes.load(Ordering::Relaxed)
     }
 
-    /// Starts or stops refusing new messages for lack of memory.
-    pub(crate) fn set_out_of_memory(&self, is_out: bool) {
-        self.out_of_memory.store(is_out, Ordering::Relaxed);
-    }
-
     /// Queues a proposal, or refuses it at once.
     pub(crate) fn propose(&self, proposal: Proposal) {
         let Proposal { commands, pipeline, reply } = proposal;
@@ -162,9 +158,8 @@ impl Proposer {
         if commands.is_empty() {
             return reply.send(Vec::new());
         }
-        if self.out_of_memory.load(Ordering::Relaxed) && commands.iter().any(adds_messages) {
+        if !self.admission.admits(&commands) {
             self.refused.increment(1);
-            metrics::counter!("skein_memory_refused_total").increment(commands.len() as u64);
             return reply.refuse(ProposalError::QueueFull);
         }
         let bytes = commands.iter().map(encoded_len).sum();
@@ -250,12 +245,6 @@ impl Proposer {
         self.news.lock().extend(news);
         self.wake.notify_one();
     }
-}
-
-/// Whether the command adds messages, and so is refused when memory is exhausted. Sign-ins, receipts and commands that
-/// free memory are still accepted.
-fn adds_messages(command: &Command) -> bool {
-    matches!(command, Command::Send(_) | Command::Edit(_) | Command::React(_) | Command::Import(_))
 }
 
 impl ProposalQueue {

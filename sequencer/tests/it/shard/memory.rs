@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use logstore::id::{ConversationId, SeqId};
+use sequencer::state::StateMemory;
 use sequencer::{
     Clock, Command, MemoryBudget, MemoryUsage, Pressure, ProposalError, Send, SequencerOptions, SystemClock,
 };
@@ -37,7 +38,7 @@ async fn the_caches_of_all_shards_share_the_budget_and_evicted_messages_stay_rea
         groups.push(group);
     }
     let total = || memory_usage(&world).parts().iter().map(|(_, bytes)| bytes).sum::<u64>();
-    let has_measured_all = || memory_usage(&world).dedup >= 1_600 * 80;
+    let has_measured_all = || memory_usage(&world).dedup >= 1_600 * StateMemory::DEDUP_ID_BYTES;
     wait_for("memory use to fall within the budget", async || has_measured_all() && total() <= budget).await;
     assert!(world.journal.memory().cache_bytes <= budget / 4);
     assert_eq!(seal_count(&world), 0, "eviction was enough");

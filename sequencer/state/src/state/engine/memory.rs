@@ -19,10 +19,17 @@ pub struct StateMemory {
     /// Memory, in bytes, used by the message ids kept to recognize retries (the dedup window), plus older ids whose
     /// segment file is not yet listed in the manifest.
     pub dedup_bytes: u64,
+    /// The number of message ids that were added to the dedup window since the state was loaded.
+    pub dedup_ids_added: u64,
     /// Bytes of the state rows changed since the last `Seal` command (a flush of the journal to a segment).
     pub written_row_bytes: u64,
     /// Bytes of the cached state rows that have not changed since the last `Seal` command, plus unused table capacity.
     pub cached_row_bytes: u64,
+}
+
+impl StateMemory {
+    /// The memory of a message id in the dedup window: 48 bytes, and its share of the hash index under a steady load.
+    pub const DEDUP_ID_BYTES: u64 = 68;
 }
 
 impl ShardState {
@@ -46,6 +53,7 @@ impl ShardState {
         let all: usize = tables.iter().map(|(_, all)| all).sum();
         StateMemory {
             dedup_bytes: self.dedup.memory_bytes(),
+            dedup_ids_added: self.dedup.ids_added(),
             written_row_bytes: written as u64,
             cached_row_bytes: all.saturating_sub(written) as u64,
         }
@@ -56,6 +64,12 @@ impl ShardState {
     #[doc(hidden)]
     pub fn dedup_expiry(&self) -> Option<TimeMs> {
         self.dedup.expiry()
+    }
+
+    /// The log timestamps at which the sealed parts of the dedup window expire, each with the bytes that it frees.
+    #[doc(hidden)]
+    pub fn dedup_expiries(&self) -> impl Iterator<Item = (TimeMs, u64)> {
+        self.dedup.expiries()
     }
 
     /// Whether [`ShardState::compact_dedup`] has work to do on the table of message ids that is used to recognize

@@ -1,4 +1,4 @@
-//! An accepted message id and the response to its retries, packed into one cache line.
+//! An accepted message id and the response to its retries, packed into 48 bytes.
 //!
 //! Invariant: two idempotency keys pack to the same bits only if they are equal. Nothing is hashed. The sender and the
 //! conversation id are packed together into 128 bits. They fit because a 1:1 conversation's id already contains both
@@ -13,49 +13,34 @@
 //!            +------+-----------------------------+------+----------------------------+
 //! ```
 
-use logstore::id::{BodyHash, ConversationId, ConversationName, SeqId, ServerMsgId, TimeMs};
+use logstore::id::{BodyHash, ConversationId, ConversationName};
 
-use crate::Stored;
 use crate::row::MessageKey;
 
 /// One accepted message id. Fields are pairs of `u64` instead of `u128`, which the CPU would read as two words anyway.
 #[derive(Clone, Copy, Debug)]
-#[repr(align(64))]
 pub(super) struct AcceptedId {
     place: [u64; 2],
     id: [u64; 2],
-    seq: SeqId,
-    server_msg_id: ServerMsgId,
-    time: TimeMs,
-    body_hash: BodyHash,
+    /// The result of the send, as its [chunk](super::chunk) has packed it.
+    pub result: u64,
+    pub body_hash: BodyHash,
 }
 
 const _: () =
-    assert!(size_of::<AcceptedId>() == 64, "an accepted id must take 64 bytes, so that a million ids take 64 MB");
+    assert!(size_of::<AcceptedId>() == 48, "the size of an accepted id decides the rate that a node sustains");
 
 impl AcceptedId {
     /// Packs an accepted message id and its result into the compact form kept in memory. Returns `None` if the key is
     /// invalid; no message can be accepted with such a key.
-    pub fn new(key: &MessageKey, stored: &Stored, body_hash: BodyHash) -> Option<AcceptedId> {
-        Some(AcceptedId {
-            place: pack_conversation_and_sender(key)?,
-            id: split_u128(key.id.0),
-            seq: stored.seq,
-            server_msg_id: stored.server_msg_id,
-            time: stored.time,
-            body_hash,
-        })
+    #[inline]
+    pub fn new(key: &MessageKey, result: u64, body_hash: BodyHash) -> Option<AcceptedId> {
+        Some(AcceptedId { place: pack_conversation_and_sender(key)?, id: split_u128(key.id.0), result, body_hash })
     }
 
     /// Whether this entry has the given idempotency key.
     pub fn is(&self, key: &MessageKey) -> bool {
         self.id == split_u128(key.id.0) && pack_conversation_and_sender(key) == Some(self.place)
-    }
-
-    /// Returns the response to give if this message is sent again, and the hash of the message's original body.
-    pub fn stored(&self) -> (Stored, BodyHash) {
-        let stored = Stored { seq: self.seq, server_msg_id: self.server_msg_id, time: self.time, duplicate: true };
-        (stored, self.body_hash)
     }
 }
 

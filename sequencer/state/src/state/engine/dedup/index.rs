@@ -38,6 +38,8 @@ pub(super) struct Index {
     lines: usize,
     /// The index in `parts` of the next hash table to shrink. 0 unless the tables are being shrunk.
     shrink_next: usize,
+    /// Scratch space for rebuilding a table: the number of entries in each of its lines.
+    filled: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +62,12 @@ const _: () =
 
 impl Index {
     pub fn new() -> Index {
-        Index { parts: (0..TABLE_COUNT).map(|_| HashTable::default()).collect(), lines: 0, shrink_next: 0 }
+        Index {
+            parts: (0..TABLE_COUNT).map(|_| HashTable::default()).collect(),
+            lines: 0,
+            shrink_next: 0,
+            filled: Vec::new(),
+        }
     }
 
     /// Prefetches the first cache line that is probed for `hash`. [`Index::find`] starts there, and [`Index::insert`]
@@ -108,7 +115,7 @@ impl Index {
         let part = &mut self.parts[number];
         if part.len >= part.max_entry_count() {
             self.lines -= part.lines.len();
-            part.make_room(number, is_held);
+            part.make_room(number, is_held, &mut self.filled);
             self.lines += part.lines.len();
         }
         part.insert(slot_tag_from_hash(hash), position);
@@ -132,7 +139,7 @@ impl Index {
         for number in self.shrink_next..self.shrink_next + TABLES_PER_SHRINK_STEP {
             let part = &mut self.parts[number];
             self.lines -= part.lines.len();
-            part.shrink(number, &is_held);
+            part.shrink(number, &is_held, &mut self.filled);
             self.lines += part.lines.len();
         }
         self.shrink_next = (self.shrink_next + TABLES_PER_SHRINK_STEP) % TABLE_COUNT;
@@ -171,32 +178,57 @@ impl HashTable {
     }
 
     /// Rebuilds the hash table without its stale entries. Also doubles the table's size if the remaining entries would
-    /// fill more than half of it.
-    fn make_room(&mut self, number: usize, is_held: impl Fn(u32) -> bool) {
-        let full = std::mem::take(self);
-        let entries =
-            || full.lines.iter().flat_map(CacheLine::tags_and_positions).filter(|(_, position)| is_held(*position));
-        let grows = full.len > 0 && entries().count() > full.max_entry_count() / 2;
-        self.doublings = full.doublings + u32::from(grows);
-        self.lines = vec![CacheLine::EMPTY; cache_lines_in_table(number, self.doublings)];
-        for (tag, position) in entries() {
-            self.insert(tag, position);
+    /// take more than three quarters of its room. Under a steady load, an id then takes 14 to 28 bytes of a table.
+    #[cold]
+    fn make_room(&mut self, number: usize, is_held: impl Fn(u32) -> bool, filled: &mut Vec<u8>) {
+        if self.lines.is_empty() {
+            self.lines = vec![CacheLine::EMPTY];
+            return;
         }
+        self.len = self.count_held(&is_held);
+        self.doublings += u32::from(self.len > self.max_entry_count() * 3 / 4);
+        self.rebuild(number, is_held, filled);
     }
 
     /// Rebuilds the hash table with only the positions for which `is_held` is true. The new table is at most half full.
-    fn shrink(&mut self, number: usize, is_held: impl Fn(u32) -> bool) {
-        let old = std::mem::take(self);
-        let entries =
-            || old.lines.iter().flat_map(CacheLine::tags_and_positions).filter(|(_, position)| is_held(*position));
-        let held = entries().count();
-        if held == 0 {
+    fn shrink(&mut self, number: usize, is_held: impl Fn(u32) -> bool, filled: &mut Vec<u8>) {
+        self.len = self.count_held(&is_held);
+        if self.len == 0 {
+            *self = HashTable::default();
             return;
         }
-        let fits = |doublings: &u32| cache_lines_in_table(number, *doublings) * ENTRIES_PER_CACHE_LINE / 2 >= held;
-        self.doublings = (0..old.doublings).find(fits).unwrap_or(old.doublings);
-        self.lines = vec![CacheLine::EMPTY; cache_lines_in_table(number, self.doublings)];
-        entries().for_each(|(tag, position)| self.insert(tag, position));
+        let fits = |doublings: &u32| cache_lines_in_table(number, *doublings) * ENTRIES_PER_CACHE_LINE / 2 >= self.len;
+        self.doublings = (0..self.doublings).find(fits).unwrap_or(self.doublings);
+        self.rebuild(number, is_held, filled);
+    }
+
+    fn count_held(&self, is_held: impl Fn(u32) -> bool) -> usize {
+        self.lines.iter().map(|line| line.held_mask(&is_held).count_ones() as usize).sum()
+    }
+
+    /// Moves the held entries to new lines. Counting the entries of each line is cheaper than searching it for a free
+    /// slot.
+    fn rebuild(&mut self, number: usize, is_held: impl Fn(u32) -> bool, filled: &mut Vec<u8>) {
+        let mut new =
+            HashTable { lines: vec![CacheLine::EMPTY; cache_lines_in_table(number, self.doublings)], ..*self };
+        filled.clear();
+        filled.resize(new.lines.len(), 0);
+        let filled = &mut filled[..new.lines.len()];
+        for line in &self.lines {
+            for (&tag, &position) in line.tags.iter().zip(&line.positions) {
+                if tag == 0 || !is_held(position) {
+                    continue;
+                }
+                let mut at = new.first_probe_cache_line(tag);
+                while usize::from(filled[at]) >= ENTRIES_PER_CACHE_LINE {
+                    at = new.next_cache_line_to_probe(at);
+                }
+                let free = usize::from(filled[at]);
+                filled[at] += 1;
+                (new.lines[at].tags[free], new.lines[at].positions[free]) = (tag, position);
+            }
+        }
+        *self = new;
     }
 }
 
@@ -218,8 +250,10 @@ impl CacheLine {
         self.tags[ENTRIES_PER_CACHE_LINE - 1] != 0
     }
 
-    fn tags_and_positions(&self) -> impl Iterator<Item = (u32, u32)> {
-        self.tags.into_iter().zip(self.positions).take_while(|(tag, _)| *tag != 0)
+    /// Returns a bit mask of the entries that are in use and whose position is held.
+    fn held_mask(&self, is_held: impl Fn(u32) -> bool) -> u32 {
+        let places = self.positions.iter().enumerate();
+        places.fold(0, |held, (place, each)| held | u32::from(is_held(*each)) << place) & !self.entry_mask_for_tag(0)
     }
 }
 

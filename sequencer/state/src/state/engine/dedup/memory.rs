@@ -5,23 +5,37 @@
 
 use logstore::id::TimeMs;
 
-use super::{Dedup, WINDOW_MS, widen_position_to_u64};
+use super::{Chunk, Dedup, WINDOW_MS, widen_position_to_u64};
+use crate::state::StateMemory;
 
-/// Bytes of memory used per message id: the stored id, plus its share of the hash index.
-const ID_BYTES: u64 = 80;
+const ID_BYTES: u64 = StateMemory::DEDUP_ID_BYTES;
 
 impl Dedup {
     /// The memory used by the ids currently held, in bytes.
     pub fn memory_bytes(&self) -> u64 {
-        (self.next - self.first_position_in_memory()) * ID_BYTES
+        let unpacked: u64 = self.chunks.iter().map(Chunk::unpacked_bytes).sum();
+        match self.next - self.first_position_in_memory() {
+            0 => 0,
+            ids => ids * ID_BYTES + unpacked,
+        }
     }
 
-    /// The log time after which the oldest message ids leave the deduplication window. Ids leave in batches, one batch
-    /// per `Seal` command.
+    /// The number of ids that were added since this window was created.
+    pub fn ids_added(&self) -> u64 {
+        self.next
+    }
+
+    /// The log time after which the oldest message ids leave the deduplication window.
     pub fn expiry(&self) -> Option<TimeMs> {
+        self.expiries().next().map(|(time, _)| time)
+    }
+
+    /// For each ended generation that has ids in the window, the log time after which they leave it and their bytes.
+    pub fn expiries(&self) -> impl Iterator<Item = (TimeMs, u64)> {
         let ends = self.window.iter().skip(1).chain([&self.current]).map(|next| next.first);
-        let (oldest, _) = self.window.iter().zip(ends).find(|(generation, end)| generation.first < *end)?;
-        Some(TimeMs(oldest.ended.0.saturating_add(WINDOW_MS)))
+        self.window.iter().zip(ends).filter(|(generation, end)| generation.first < *end).map(|(generation, end)| {
+            (TimeMs(generation.ended.0.saturating_add(WINDOW_MS)), (end - generation.first) * ID_BYTES)
+        })
     }
 
     /// Whether [`Dedup::compact`] would free memory.
@@ -55,6 +69,7 @@ impl Dedup {
 mod tests {
     use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, SeqId, ServerMsgId, UserId};
 
+    use super::super::IDS_PER_CHUNK;
     use super::*;
     use crate::Stored;
     use crate::row::MessageKey;
@@ -65,13 +80,31 @@ mod tests {
 
     fn insert_ids(dedup: &mut Dedup, ids: std::ops::Range<u64>) {
         for n in ids {
-            let stored = Stored { seq: SeqId(n), server_msg_id: ServerMsgId(n), time: TimeMs(1), duplicate: false };
+            let server_msg_id = ServerMsgId(n << 22);
+            let stored = Stored { seq: SeqId(n), server_msg_id, time: server_msg_id.time(), duplicate: false };
             dedup.insert(dedup.hash(&key(n)), &key(n), &stored, BodyHash(1));
         }
     }
 
     fn dedup_window_contains(dedup: &Dedup, n: u64) -> bool {
         dedup.find(dedup.hash(&key(n)), &key(n)).is_some()
+    }
+
+    #[test]
+    fn a_steady_load_reuses_its_chunks_and_takes_the_estimated_memory() {
+        let (mut dedup, ids) = (Dedup::new(), 5 * IDS_PER_CHUNK as u64);
+        for seal in 1..=36 {
+            insert_ids(&mut dedup, seal * ids..(seal + 1) * ids);
+            assert!(dedup.spare_chunks.is_empty());
+            dedup.seal(TimeMs(seal * 10_001), LogIndex(seal));
+            dedup.advance(TimeMs(seal * 10_001));
+            dedup.release(seal);
+            assert_eq!(dedup.spare_chunks.len(), if seal > 12 { 5 } else { 0 });
+        }
+        assert!((24 * ids..37 * ids).all(|n| dedup_window_contains(&dedup, n) == (n >= 25 * ids)));
+        assert_eq!(dedup.expiries().map(|(_, bytes)| bytes).sum::<u64>(), dedup.memory_bytes());
+        let id_bytes = 48 + dedup.index.lines() as u64 * 64 / (13 * ids);
+        assert!(id_bytes.abs_diff(ID_BYTES) <= 2, "{id_bytes} bytes for an id");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //!   first         ^             floor         ^ Seal          next
 //! ```
 //!
-//! Message ids are stored in full, not as hashes, in one sequence (the `accepted` module). `Seal` commands divide that
+//! Message ids are stored in full, not as hashes, in one sequence (the `chunk` module). `Seal` commands divide that
 //! sequence into parts called generations. Ids are found through many small hash tables (the `index` module).
 //!
 //! Invariants:
@@ -19,9 +19,10 @@
 //!   restored when the state is rebuilt.
 //! - Message ids that leave the deduplication window are not freed at once. They stay in memory for lookups until this
 //!   node has written and published their segment file, because until then they are stored nowhere else. An id costs
-//!   about 80 bytes.
+//!   about 68 bytes.
 
 mod accepted;
+mod chunk;
 mod index;
 mod memory;
 mod window;
@@ -34,7 +35,7 @@ use logstore::id::{BodyHash, ClientMsgId, LogIndex, TimeMs};
 
 use crate::row::MessageKey;
 use crate::{Refusal, Stored};
-use accepted::AcceptedId;
+use chunk::{Chunk, IDS_PER_CHUNK};
 use index::Index;
 
 /// Minimum time that a message id stays in the deduplication window, counted from the first `Seal` command after the
@@ -42,9 +43,9 @@ use index::Index;
 const WINDOW_MS: u64 = 2 * 60 * 1000;
 /// How far the client's timestamp in a message id may be ahead of the shard's latest log timestamp.
 pub const SKEW_MS: u64 = 30 * 1000;
-/// The number of ids per chunk. A chunk is allocated at once and never moves. It is one id short of 256 KiB, because
-/// the allocator adds room for alignment: with 4,096 ids, mimalloc would use a block of 320 KiB.
-const IDS_PER_CHUNK: usize = 4095;
+/// One freed chunk is kept for reuse for this many in use. That covers a generation under heavy load, so that new ids
+/// touch no fresh pages.
+const CHUNKS_PER_SPARE: usize = 10;
 
 /// The client's timestamp in a message id: the first 48 bits of a UUIDv7, in milliseconds.
 fn client_timestamp(id: ClientMsgId) -> TimeMs {
@@ -72,7 +73,8 @@ struct Generation {
 pub(crate) struct Dedup {
     hasher: DefaultHashBuilder,
     index: Index,
-    chunks: VecDeque<Vec<AcceptedId>>,
+    chunks: VecDeque<Chunk>,
+    spare_chunks: Vec<Chunk>,
     /// Accepted message ids are numbered consecutively. This is the number of the first id in `chunks`.
     first: u64,
     /// Accepted message ids are numbered consecutively. This is the number that the next one will get.
@@ -95,6 +97,7 @@ impl Dedup {
             hasher: DefaultHashBuilder::default(),
             index: Index::new(),
             chunks: VecDeque::new(),
+            spare_chunks: Vec::new(),
             first: 0,
             next: 0,
             left: VecDeque::new(),
@@ -165,15 +168,20 @@ impl Dedup {
 
     /// Adds an accepted record's message id to the deduplication window. The id must not be there already.
     pub fn insert(&mut self, hash: u64, key: &MessageKey, stored: &Stored, body_hash: BodyHash) {
-        let accepted = AcceptedId::new(key, stored, body_hash).expect("the sender was authorised, so the key is valid");
-        let (first, next) = (self.first, self.next);
-        self.index.insert(hash, next as u32, |position| widen_position_to_u64(position, first) < next);
-        if self.chunks.back().is_none_or(|chunk| chunk.len() == IDS_PER_CHUNK) {
-            self.chunks.push_back(Vec::with_capacity(IDS_PER_CHUNK));
-        }
-        let chunk = self.chunks.back_mut().expect("a chunk was just added if there was none");
-        chunk.push(accepted);
+        let (first, count) = (self.first as u32, self.next.wrapping_sub(self.first) as u32);
+        self.index.insert(hash, self.next as u32, move |position| position.wrapping_sub(first) < count);
+        let chunk = match self.chunks.back_mut() {
+            Some(chunk) if !chunk.is_full() => chunk,
+            _ => self.add_chunk(stored),
+        };
+        chunk.push(key, stored, body_hash);
         self.next += 1;
+    }
+
+    #[cold]
+    fn add_chunk(&mut self, first: &Stored) -> &mut Chunk {
+        self.chunks.push_back(Chunk::new(first.server_msg_id, self.spare_chunks.pop()));
+        self.chunks.back_mut().expect("a chunk was just added")
     }
 
     /// Closes the current group of message ids (a generation) and starts a new one. Called when a `Seal` command is
@@ -210,9 +218,13 @@ impl Dedup {
             self.left.pop_front();
         }
         let held = self.first_position_in_memory();
-        while self.first + IDS_PER_CHUNK as u64 <= held && self.chunks.pop_front().is_some() {
+        while self.first + IDS_PER_CHUNK as u64 <= held
+            && let Some(chunk) = self.chunks.pop_front()
+        {
             self.first += IDS_PER_CHUNK as u64;
+            self.spare_chunks.push(chunk);
         }
+        self.spare_chunks.truncate(self.chunks.len() / CHUNKS_PER_SPARE);
     }
 
     /// Returns where the deduplication window starts, for use in the state digest. The first value is the number of the
@@ -231,20 +243,20 @@ impl Dedup {
     }
 
     fn find_accepted_id_from_position(&self, start: u64, hash: u64, key: &MessageKey) -> Option<(Stored, BodyHash)> {
-        let is_key = |position: u32| self.id_at_position(position, start).is_some_and(|accepted| accepted.is(key));
-        let found = self.index.find(hash, is_key)?;
-        self.id_at_position(found, start).map(AcceptedId::stored)
+        let found = self.index.find(hash, |position| self.result_at_position(position, start, key).is_some())?;
+        self.result_at_position(found, start, key)
     }
 
-    /// Returns the accepted message id with the sequence number `position`. `None` if that number is below `start`, or
-    /// if the id has been freed from memory.
-    fn id_at_position(&self, position: u32, start: u64) -> Option<&AcceptedId> {
+    /// Returns the result of the accepted message id with the sequence number `position`. `None` if that number is
+    /// below `start`, if the id has been freed from memory, or if it has another key.
+    #[cold]
+    fn result_at_position(&self, position: u32, start: u64, key: &MessageKey) -> Option<(Stored, BodyHash)> {
         let position = widen_position_to_u64(position, self.first);
         if position < start || position >= self.next {
             return None;
         }
         let offset = (position - self.first) as usize;
-        self.chunks.get(offset / IDS_PER_CHUNK)?.get(offset % IDS_PER_CHUNK)
+        self.chunks.get(offset / IDS_PER_CHUNK)?.get(offset % IDS_PER_CHUNK, key)
     }
 }
 
