@@ -46,6 +46,7 @@ mod memory;
 mod minority;
 mod module_cycles;
 mod open_files;
+mod overload;
 mod permissions;
 mod placed_admin;
 mod plan;
@@ -71,3 +72,5 @@ mod user_commands;
 mod versions;
 mod web_client;
 mod webhooks;
+#[cfg(target_os = "linux")]
+mod wrong_clock;

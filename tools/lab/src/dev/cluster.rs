@@ -58,6 +58,9 @@ pub struct Args {
     /// ones]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(BASE_PORT_MAX)))]
     base_port: Option<u16>,
+    /// Memory budget of each node [default: that of `process.memory`]
+    #[arg(long, value_name = "SIZE", value_parser = skein_input::parse_size)]
+    memory: Option<u64>,
     /// Disable TLS between nodes
     #[arg(long)]
     plain: bool,
@@ -113,6 +116,9 @@ fn prepare_processes(args: &Args) -> anyhow::Result<(Vec<ClusterChild>, Vec<Gate
         &args.data_dir,
         ClusterSpec { shards: args.shards.unwrap_or(dev.shards), replicas: args.replicas, ports, ..dev },
     )?;
+    if let Some(bytes) = args.memory {
+        nodes.iter_mut().for_each(|node| node.replace_setting("process.memory", bytes.to_string()));
+    }
     let mut gateways = place_gateways(&args.data_dir, &mut nodes, args.gateways, ports)?;
     if !args.plain {
         enable_cluster_tls(&args.data_dir, &mut nodes, &mut gateways)?;

@@ -318,7 +318,7 @@ impl ClusterChild {
     }
 
     /// Sets a configuration key, in place of its earlier value if it has one.
-    fn replace_setting(&mut self, key: &str, value: String) {
+    pub(crate) fn replace_setting(&mut self, key: &str, value: String) {
         let prefix = format!("{key}=");
         match self.arguments.iter_mut().find(|argument| argument.starts_with(&prefix)) {
             Some(argument) => *argument = prefix + &value,
