@@ -16,6 +16,18 @@ fn the_manual_shows_the_plan_that_the_built_in_costs_give() {
 }
 
 #[test]
+fn single_messages_need_more_cpu_than_the_batches_that_the_manual_compares_them_with() {
+    let [single, batched] =
+        [&["-o=json"][..], &["-o=json", "--batched"]].map(|args| plan(args).done().json().remove(0));
+    let cores = [&single, &batched]
+        .map(|plan| plan["resources"][0]["used"].as_f64().unwrap() * plan["nodes"].as_f64().unwrap());
+    assert!(cores[0] > cores[1], "{cores:?}");
+    let size = format!("{} nodes and {} shards", batched["nodes"], batched["shards"]);
+    assert!(include_str!("../../../docs/scaling.md").contains(&size), "docs/scaling.md should say: {size}");
+    plan(&["--batched", "--costs=costs.json"]).ended_with(2);
+}
+
+#[test]
 fn bad_input_is_refused_with_the_reason() {
     for (flag, why) in [
         ("--replicas=4", "must be 3 or 5"),

@@ -9,9 +9,6 @@ use super::fit::Role;
 
 /// Maximum number of shards. A message id has 12 bits for its shard.
 const SHARDS_MAX: usize = 4096;
-/// The highest rate that one replicated shard has been seen to carry: three nodes with four shards in
-/// `skein bench replication`, on two cores. The true limit is higher, but has not been measured.
-const SHARD_MESSAGES_PER_SECOND: f64 = 93_000.0 / 4.0;
 /// Replicas that a node needs so that moving one of them changes its load by no more than a tenth.
 const REPLICAS_PER_NODE_MIN: usize = 10;
 /// The load of the busiest process relative to the mean. Placement tolerates this much imbalance.
@@ -104,12 +101,12 @@ pub fn plan(demand: &Demand<'_>, machines: &Machines) -> ClusterPlan {
     let gateways = gateways.unwrap_or(GATEWAYS_MAX);
     let mut shard_counts = (0..SHARDS_MAX.ilog2()).map(|exponent| 1usize << exponent);
     let is_enough =
-        |&shards: &usize| shards * replicas >= nodes * REPLICAS_PER_NODE_MIN && fit(&[shard_usage(rate, shards)]);
+        |&shards: &usize| shards * replicas >= nodes * REPLICAS_PER_NODE_MIN && fit(&[shard_usage(demand, shards)]);
     let shards = shard_counts.find(is_enough).unwrap_or(SHARDS_MAX);
 
     let mut resources = node_usages(demand, machines, nodes).to_vec();
     resources.extend(gateway_usages(demand, machines, nodes, gateways));
-    resources.push(shard_usage(rate, shards));
+    resources.push(shard_usage(demand, shards));
     let first_limit = lowest_limit(&resources, rate);
     let growth_limit = growth_limit(demand, machines, nodes_max);
     ClusterPlan { fits: fit(&resources), nodes, gateways, shards, resources, first_limit, growth_limit }
@@ -119,7 +116,7 @@ pub fn plan(demand: &Demand<'_>, machines: &Machines) -> ClusterPlan {
 fn growth_limit(demand: &Demand<'_>, machines: &Machines, nodes_max: usize) -> Limit {
     let rate = demand.workload.rate();
     let of_nodes = lowest_limit(&node_usages(demand, machines, nodes_max), rate);
-    let of_shards = shard_usage(rate, SHARDS_MAX).limit(rate);
+    let of_shards = shard_usage(demand, SHARDS_MAX).limit(rate);
     match of_nodes.messages_per_second < of_shards.messages_per_second {
         true => Limit { resource: Resource::NodeCount, ..of_nodes },
         false => Limit { resource: Resource::ShardCount, ..of_shards },
@@ -153,8 +150,9 @@ fn gateway_usages(demand: &Demand<'_>, machines: &Machines, nodes: usize, gatewa
     ]
 }
 
-fn shard_usage(rate: f64, shards: usize) -> Usage {
-    Usage::of_busiest(Resource::ShardRate, Need { shared: rate, each: 0.0 }, shards, SHARD_MESSAGES_PER_SECOND)
+fn shard_usage(demand: &Demand<'_>, shards: usize) -> Usage {
+    let need = Need { shared: demand.workload.rate(), each: 0.0 };
+    Usage::of_busiest(Resource::ShardRate, need, shards, demand.shard_capacity())
 }
 
 impl Usage {
@@ -196,7 +194,7 @@ mod tests {
         let clusters = [cluster(3, 20, 0), cluster(6, 20, 0)];
         let model = CostModel::fit(&clusters).unwrap();
         let replica_ratio = f64::from(workload.replicas) / 3.0;
-        plan(&Demand { workload: &workload, model, replica_ratio, measured_message_bytes: 200.0 }, &machines)
+        plan(&Demand { workload: &workload, model, replica_ratio, measured_message_bytes: 200.0, batch: 64 }, &machines)
     }
 
     #[test]

@@ -1,39 +1,16 @@
 //! The resources that a workload needs. The costs of messages come from the fitted model, and all other costs from the
-//! constants below.
-//!
-//! The constants are results of other benchmarks (benches/README.md, docs/operations/sizing.md). Where a result is a
-//! range, the constant is its more expensive end. docs/scaling.md lists them for operators.
+//! constants in [`costs`](super::costs).
 
 use super::Workload;
+use super::costs::{
+    ATTACH_CPU_SECONDS, ATTACH_CPU_SECONDS_PER_CONVERSATION, BYTES_PER_MESSAGE_RATE, CONNECTION_BYTES,
+    CONVERSATION_BYTES, DELIVERY_CPU_SECONDS, HANDSHAKE_CPU_SECONDS, PROCESS_BYTES, RECORD_OVERHEAD_BYTES,
+    SEALED_SIZE_RATIO, SHARD_BATCHED_MESSAGES_PER_SECOND, SHARD_SINGLE_MESSAGES_PER_SECOND,
+    STORAGE_CPU_SECONDS_PER_BYTE, USER_BYTES, WRITE_AMPLIFICATION,
+};
 use super::fit::{Cost, CostModel, Role};
 use super::measurements::Counter;
 
-/// Bytes that a log entry or a delivery needs for a message in addition to its text.
-const RECORD_OVERHEAD_BYTES: f64 = 72.0;
-/// Size of real chat in segment files, relative to its size in the log.
-const SEALED_SIZE_RATIO: f64 = 0.34;
-/// Bytes written to disk per byte of log entries: journal, sealing and compaction.
-const WRITE_AMPLIFICATION: f64 = 1.94;
-/// CPU seconds to seal and compact one byte of log entries. A short run of `skein bench scale` ends before either.
-const STORAGE_CPU_SECONDS_PER_BYTE: f64 = 1.0 / 96e6 + 1.0 / (167.0 * MIB);
-/// CPU seconds for each further recipient of a message.
-const DELIVERY_CPU_SECONDS: f64 = 1.0 / 1.9e6;
-/// CPU seconds for an attach of a user with one conversation.
-const ATTACH_CPU_SECONDS: f64 = 1.0 / 1630.0;
-/// CPU seconds that each conversation adds to an attach.
-const ATTACH_CPU_SECONDS_PER_CONVERSATION: f64 = 15e-3 / 2000.0;
-/// CPU seconds to accept a connection with a full TLS handshake.
-const HANDSHAKE_CPU_SECONDS: f64 = 1.0 / 1700.0;
-/// Memory of a process that has no load.
-const PROCESS_BYTES: f64 = 256.0 * MIB;
-/// Memory for each message per second that a node applies: the dedup window, unsealed data and caches.
-const BYTES_PER_MESSAGE_RATE: f64 = 40.0 * MIB / 1000.0;
-/// A node's memory for one conversation of one connected user.
-const SUBSCRIPTION_BYTES: f64 = 769.0;
-/// A gateway's memory for one idle TLS connection.
-const CONNECTION_BYTES: f64 = 11.2 * 1024.0;
-
-const MIB: f64 = 1024.0 * 1024.0;
 const SECONDS_PER_DAY: f64 = 86_400.0;
 
 /// A workload and the measured costs of its messages.
@@ -46,6 +23,8 @@ pub struct Demand<'a> {
     pub replica_ratio: f64,
     /// The length of a message's text in the measurement.
     pub measured_message_bytes: f64,
+    /// Messages per frame in the measurement.
+    pub batch: usize,
 }
 
 /// The amount of one resource that all processes of a role need.
@@ -58,6 +37,11 @@ pub struct Need {
 }
 
 impl Demand<'_> {
+    /// The messages per second that one shard can carry.
+    pub fn shard_capacity(&self) -> f64 {
+        if self.batch > 1 { SHARD_BATCHED_MESSAGES_PER_SECOND } else { SHARD_SINGLE_MESSAGES_PER_SECOND }
+    }
+
     /// CPU cores.
     pub fn cpu(&self, role: Role, nodes: usize) -> Need {
         let workload = self.workload;
@@ -82,7 +66,7 @@ impl Demand<'_> {
         let shared = match role {
             Role::Node => {
                 applied * BYTES_PER_MESSAGE_RATE * self.size_ratio().max(1.0)
-                    + online * workload.conversations as f64 * SUBSCRIPTION_BYTES
+                    + online * (USER_BYTES + workload.conversations as f64 * CONVERSATION_BYTES)
             }
             Role::Gateway => online * CONNECTION_BYTES,
         };

@@ -17,13 +17,12 @@ use measurements::Measurements;
 use report::Report;
 
 mod cluster;
+mod costs;
 mod demand;
 pub mod fit;
 pub mod measurements;
 mod report;
 
-/// The output of `skein bench scale -o json` that docs/scaling.md describes.
-const BUILT_IN_COSTS: &str = include_str!("costs.json");
 /// Maximum size of a file of costs, far above what `skein bench scale` prints.
 const COSTS_FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -41,6 +40,9 @@ pub struct Args {
     /// Output of `skein bench scale -o json` on your hardware [default: the costs in docs/scaling.md]
     #[arg(long, value_name = "FILE")]
     costs: Option<PathBuf>,
+    /// Use the built-in costs of frames of 64 messages, instead of those of single messages with receipts
+    #[arg(long, conflicts_with = "costs")]
+    batched: bool,
     #[command(flatten)]
     workload: Workload,
     #[command(flatten)]
@@ -120,7 +122,10 @@ impl Workload {
 
 /// Runs the command.
 pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
-    let measured = read_costs(args.costs.as_deref())?;
+    let measured = match &args.costs {
+        Some(file) => read_costs(file)?,
+        None => serde_json::from_str(if args.batched { costs::BATCHED } else { costs::SINGLE })?,
+    };
     let model = CostModel::fit(&measured.clusters).filter(|_| measured.replicas > 0).context(
         "the costs must come from at least two clusters of increasing size that carried messages: run \
          `skein bench scale --nodes 3,6,9 -o json`",
@@ -130,6 +135,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
         model,
         replica_ratio: f64::from(args.workload.replicas) / f64::from(measured.replicas),
         measured_message_bytes: measured.message_bytes as f64,
+        batch: measured.batch,
     };
     let report = Report {
         plan: cluster::plan(&demand, &args.machines),
@@ -140,8 +146,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     report.print(&mut Printer::new(globals))
 }
 
-fn read_costs(file: Option<&Path>) -> anyhow::Result<Measurements> {
-    let Some(file) = file else { return Ok(serde_json::from_str(BUILT_IN_COSTS)?) };
+fn read_costs(file: &Path) -> anyhow::Result<Measurements> {
     let text = skein_input::read_file(file, COSTS_FILE_BYTES_MAX);
     let text = text.with_context(|| format!("cannot read {}", file.display()))?;
     serde_json::from_str(&text)
@@ -155,6 +160,10 @@ fn warnings_about(measured: &Measurements) -> Vec<&'static str> {
     }
     if measured.clusters.iter().any(|cluster| cluster.gateways.is_empty()) {
         warnings.push("the costs were measured without standalone gateways, so the nodes are charged for their work");
+    }
+    if measured.batch > 1 {
+        warnings
+            .push("the costs are those of batched messages; phones send single ones, which cost several times more");
     }
     warnings
 }
