@@ -47,6 +47,7 @@ pub use placement::{MapUpdate, PlanUpdate, ReplicaRole};
 pub use push::{PushToken, PushTokensRow, Token};
 #[doc(hidden)]
 pub use shard::clock::ClockHistory;
+pub use shard::clock::SKEW_MS;
 pub use shard::erasures::{ErasedRow, Erasure, Erasures};
 pub use shard::followers::{Follower, Followers};
 pub use shard::layout::{Layout, MergedSpan};

@@ -58,6 +58,7 @@ pub use crate::row::AccountStatus as Standing;
 #[doc(hidden)]
 pub use crate::row::ClusterMetadata as Facts;
 pub(crate) use crate::row::MessageKey;
+pub use crate::row::SKEW_MS;
 pub use crate::row::{
     AccountStatus, AuditLog, AvatarRef, Begun, Bot, BotKey, Bots, Broadcast, BroadcastPosition, Changed, ChangesRow,
     ClusterMetadata, Contact, ConversationRow, DirectRow, EditBody, EndedGeneration, ErasedRow, Erasure, Erasures,
@@ -73,7 +74,6 @@ use account::redaction::UnsealedRedactions;
 pub use account::redaction::{greeting_author, redacted_rows, text_hash};
 pub(crate) use engine::apply::keys_of_entry;
 use engine::dedup::Dedup;
-pub use engine::dedup::SKEW_MS;
 pub use engine::effect::OutboxRow;
 #[doc(hidden)]
 pub use engine::excerpt::{ExcerptRequest, StateExcerpt};

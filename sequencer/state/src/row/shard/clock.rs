@@ -13,8 +13,8 @@ use std::hash::{Hash, Hasher};
 
 use logstore::id::{ServerMsgId, TimeMs};
 
-use crate::state::SKEW_MS;
-
+/// How far the client's timestamp in a message id may be ahead of the shard's latest log timestamp.
+pub const SKEW_MS: u64 = 30 * 1000;
 /// How long a shard must run with a new time before it trusts it. An operator has this long to correct a clock.
 const CONFIRMATION_MS: u64 = 24 * 3600 * 1000;
 /// The shortest time for which a clock must stay behind before a new shard follows it.

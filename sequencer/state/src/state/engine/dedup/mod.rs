@@ -33,7 +33,7 @@ use std::hash::BuildHasher;
 use hashbrown::DefaultHashBuilder;
 use logstore::id::{BodyHash, ClientMsgId, LogIndex, TimeMs};
 
-use crate::row::MessageKey;
+use crate::row::{MessageKey, SKEW_MS};
 use crate::{Refusal, Stored};
 use chunk::{Chunk, IDS_PER_CHUNK};
 use index::Index;
@@ -41,8 +41,6 @@ use index::Index;
 /// Minimum time that a message id stays in the deduplication window, counted from the first `Seal` command after the
 /// message.
 const WINDOW_MS: u64 = 2 * 60 * 1000;
-/// How far the client's timestamp in a message id may be ahead of the shard's latest log timestamp.
-pub const SKEW_MS: u64 = 30 * 1000;
 /// One freed chunk is kept for reuse for this many in use. That covers a generation under heavy load, so that new ids
 /// touch no fresh pages.
 const CHUNKS_PER_SPARE: usize = 10;
