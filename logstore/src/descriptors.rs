@@ -2,13 +2,19 @@
 //!
 //! The state is global because the resource is: all files of a process count against one limit.
 
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use crate::Error;
 
 /// These two errors have no `ErrorKind`.
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
+
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Enough for a minute.
+const RETRIES_MAX: usize = 1200;
 
 static SHORTAGES: AtomicUsize = AtomicUsize::new(0);
 
@@ -20,7 +26,7 @@ pub struct DescriptorShortage;
 impl DescriptorShortage {
     /// Records a shortage if that is the cause of `error`.
     pub fn behind(error: &Error) -> Option<DescriptorShortage> {
-        matches!(error, Error::Io { source, .. } if matches!(source.raw_os_error(), Some(ENFILE | EMFILE))).then(|| {
+        matches!(error, Error::Io { source, .. } if is_shortage(source)).then(|| {
             SHORTAGES.fetch_add(1, Ordering::Relaxed);
             DescriptorShortage
         })
@@ -38,10 +44,23 @@ impl Drop for DescriptorShortage {
     }
 }
 
+/// Repeats `attempt` for a while if it lacks a file descriptor. Blocks the thread.
+pub(crate) fn wait_for_descriptor(mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    for _ in 0..RETRIES_MAX {
+        match attempt() {
+            Err(error) if is_shortage(&error) => std::thread::sleep(RETRY_DELAY),
+            outcome => return outcome,
+        }
+    }
+    attempt()
+}
+
+fn is_shortage(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
+}
+
 #[cfg(test)]
 mod tests {
-    use std::io;
-
     use super::*;
 
     #[test]
@@ -52,5 +71,13 @@ mod tests {
             assert!(shortage.is_some() && DescriptorShortage::exists());
         }
         assert!(!DescriptorShortage::exists());
+    }
+
+    #[test]
+    fn only_a_lack_of_descriptors_is_waited_out() {
+        let mut errors = vec![io::Error::from_raw_os_error(EMFILE), io::Error::other("the fsync failed")];
+        let mut attempt = || errors.pop().map_or(Ok(()), Err);
+        assert!(wait_for_descriptor(&mut attempt).is_err());
+        wait_for_descriptor(&mut attempt).unwrap();
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{DataFile, Disk, private};
+use crate::descriptors::wait_for_descriptor;
 
 /// A `Disk` backed by a directory of the real file system.
 pub struct RealDisk {
@@ -66,7 +67,9 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
-        sync_directory(&self.full_path(dir))
+        let sync = || sync_directory(&self.full_path(dir));
+        // The journal reports this failure and retries by itself. Anywhere else, it would stop the node.
+        if dir == crate::journal::file::DIRECTORY { sync() } else { wait_for_descriptor(sync) }
     }
 }
 

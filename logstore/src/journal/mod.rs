@@ -24,7 +24,7 @@ mod checkpoint;
 mod copy_forward;
 mod driver;
 mod executor;
-mod file;
+pub(crate) mod file;
 mod frame;
 pub mod fuzz;
 mod hole;
