@@ -125,10 +125,10 @@ impl<G: GatewayHandle> Sources<G> {
         self.source(shard).is_some()
     }
 
-    /// Completes the sentence "waiting for ..." if most shards have no source.
+    /// Completes the sentence "waiting for ..." if shards have no source, and this process is to blame.
     pub(crate) fn ailment(&self) -> Option<String> {
         let (lacking, all) = (self.current.iter().filter(|slot| slot.load().is_none()).count(), self.current.len());
-        (2 * lacking > all).then(|| format!("a replica to answer for {lacking} of {all} shards"))
+        diagnose(lacking, all, || std::os::unix::net::UnixDatagram::unbound().is_ok())
     }
 
     /// Passes a link's updates to the gateway, until the link ends.
@@ -212,4 +212,24 @@ fn by_link<'a, T>(items: impl Iterator<Item = (&'a Source, T)>) -> Vec<(&'a Core
 fn no_source_error(shard: ShardId) -> RequestError {
     let what = format!("this gateway cannot reach a replica of shard {shard}: try again");
     RequestError::later(Code::Unavailable, what, RETRY_AFTER)
+}
+
+/// A few shards without a source are the fault of their nodes, unless this process can open no link to them.
+fn diagnose(lacking: usize, all: usize, can_open_socket: impl FnOnce() -> bool) -> Option<String> {
+    if lacking > 0 && !can_open_socket() {
+        return Some(format!("a file descriptor, to receive {lacking} of {all} shards"));
+    }
+    (2 * lacking > all).then(|| format!("a replica to answer for {lacking} of {all} shards"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::diagnose;
+
+    #[test]
+    fn one_shard_without_a_source_is_an_ailment_only_if_no_socket_opens() {
+        assert_eq!((diagnose(0, 8, || false), diagnose(1, 8, || true)), (None, None));
+        assert!(diagnose(1, 8, || false).unwrap().contains("file descriptor"));
+        assert!(diagnose(5, 8, || true).unwrap().contains("a replica"));
+    }
 }
