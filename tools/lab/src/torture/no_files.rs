@@ -14,10 +14,11 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::history::Replica;
 use super::inject::{Injector, with_cluster};
 use crate::common::admin::{AdminArgs, connect};
-use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
-use crate::load::accounts::prepare;
 
+/// A demo account, which takes no part in the run.
+const WRITER: &str = "alice";
+const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 /// One round of filler is 1 MiB, a quarter of a journal file.
 const REQUESTS_PER_ROUND: u32 = 32;
 const MESSAGES_PER_REQUEST: usize = 4;
@@ -45,11 +46,11 @@ impl Injector {
         let server = *servers.choose(&mut rand::rng()).context("the cluster has no other node")?;
         let (admin, globals) =
             (AdminArgs { data_dir: Some(dir), admin_key: None }, GlobalOptions::default().with_local_server(server));
-        let (connection, _) = connect(&admin, &globals).await.map_err(|why| anyhow!("cannot connect: {why:?}"))?;
+        let (connection, server) = connect(&admin, &globals).await.map_err(|why| anyhow!("cannot connect: {why:?}"))?;
         let nodes = connection.cluster_overview().await?.nodes;
         let report = nodes.iter().find(|report| report.node == id).context("the node is not in the cluster")?;
         if !report.health.problems.iter().any(|problem| problem.contains("file descriptor")) {
-            write_filler(&admin, &globals).await.map_err(|why| anyhow!("cannot fill the journal: {why:?}"))?;
+            write_filler(&connection, &server).await.context("cannot fill the journal")?;
             bail!("the node does not report that it lacks file descriptors: {report:?}");
         }
         ensure!(report.shards.iter().all(|shard| !shard.leading), "the node still leads a shard");
@@ -58,10 +59,10 @@ impl Injector {
 }
 
 /// Writes to a new group each time, because the faulty node may not store every shard.
-async fn write_filler(admin: &AdminArgs, globals: &GlobalOptions) -> Result<(), Failure> {
-    let (server, mut accounts) = prepare(admin, globals, &["torture-filler".to_owned()]).await?;
-    let (connection, _) = Connection::connect(&server, Options::default()).await?;
-    let clock = connection.hello(Greeting { token: accounts.remove(0).token, ..Greeting::default() }).await?.clock;
+async fn write_filler(admin: &Connection, server: &str) -> anyhow::Result<()> {
+    let token = admin.mint_tokens(&[WRITER.to_owned()], TOKEN_LIFETIME).await?.remove(0).access_token;
+    let (connection, _) = Connection::connect(server, Options::default()).await?;
+    let clock = connection.hello(Greeting { token, ..Greeting::default() }).await?.clock;
     let conversation = connection.create_group("filler", &[], clock.id()).await?.conversation;
     let message = |()| Outgoing {
         conversation,

@@ -133,10 +133,11 @@ impl Node {
         Ok(())
     }
 
-    /// Sets the node's soft limit on open files to the hard limit, or to zero.
+    /// Sets the node's soft limit on open files to the hard limit, or to its three standard streams. At zero, `poll`
+    /// would fail too.
     pub fn allow_open_files(&self, is_allowed: bool) -> anyhow::Result<()> {
         let hard_limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap_or(u64::MAX);
-        let limit = format!("--nofile={}:", if is_allowed { hard_limit } else { 0 });
+        let limit = format!("--nofile={}:", if is_allowed { hard_limit } else { 3 });
         let status = Command::new("prlimit").args(["--pid", &self.process()?.pid().to_string(), &limit]).status();
         anyhow::ensure!(status.context("cannot run prlimit")?.success(), "prlimit cannot change the node's limit");
         Ok(())
