@@ -74,6 +74,8 @@ impl DiskHealthMonitor {
         *maintenance.disk.lock() = now;
         self.replicas.avoid_leadership("the disk is slow", is_slow);
         self.replicas.avoid_leadership("the disk is full", is_full && peers.iter().any(|peer| !peer.is_disk_full));
+        // This does not depend on the peers' reports, because asking for them may need a new socket.
+        self.replicas.avoid_leadership("no file descriptor is left", maintenance.journal.lacks_descriptors());
         log_disk_health_changes(maintenance, before, now);
     }
 
