@@ -1,14 +1,15 @@
 //! A batch: the operations that are written as one block.
 //!
-//! Invariant: the operations' frames are contiguous in the block, in the order of the operations. Callers encode the
-//! frames and their CRCs outside the lock, so the writer only adds the header and the block's own CRC.
+//! Invariant: the operations' frames are contiguous in the block, in the order of the operations. Callers compute the
+//! frames' CRCs outside the lock, and each payload is copied once, into the block. The writer only adds the header and
+//! the block's own CRC.
 
 use std::ops::Range;
 
 use crate::id::{LogId, LogIndex, ShardId};
 
 use super::block::{BLOCK_HEADER_BYTES, BlockBuilder};
-use super::frame::{self, FrameHeader, FrameKind, frame_len};
+use super::frame::{EncodedFrame, FrameHeader, FrameKind};
 use super::{Completion, Entry, Vote};
 
 /// A journal operation that is waiting to be written, and its completion callback.
@@ -21,6 +22,7 @@ pub(crate) struct QueuedOperation {
 }
 
 /// The kind of a write operation on the journal.
+#[derive(Clone)]
 pub(crate) enum OperationKind {
     /// An append of the entries `first..=last`. `round` counts how often the shard's log had been truncated before this
     /// append.
@@ -48,16 +50,15 @@ impl OperationKind {
     }
 
     /// Encodes the frame of an operation other than an append.
-    pub fn encode_frame(&self, shard: ShardId) -> EncodedFrames {
-        let mut framed = EncodedFrames::default();
-        match self {
-            OperationKind::Vote(vote) => framed.add(&FrameHeader::vote(shard, vote.0.len()), &vote.0),
-            OperationKind::Truncate(last) => framed.add(&FrameHeader::mark(FrameKind::Truncate, shard, *last), &[]),
-            OperationKind::Purge(upto) => framed.add(&FrameHeader::mark(FrameKind::Purge, shard, Some(*upto)), &[]),
-            OperationKind::Tombstone(generation) => framed.add(&FrameHeader::tombstone(shard, *generation), &[]),
-            OperationKind::Append { .. } | OperationKind::Nothing => {}
-        }
-        framed
+    pub fn encode_frame(&self, shard: ShardId) -> Option<EncodedFrame<'_>> {
+        let (head, payload): (_, &[u8]) = match self {
+            OperationKind::Vote(vote) => (FrameHeader::vote(shard, vote.0.len()), &vote.0),
+            OperationKind::Truncate(last) => (FrameHeader::mark(FrameKind::Truncate, shard, *last), &[]),
+            OperationKind::Purge(upto) => (FrameHeader::mark(FrameKind::Purge, shard, Some(*upto)), &[]),
+            OperationKind::Tombstone(generation) => (FrameHeader::tombstone(shard, *generation), &[]),
+            OperationKind::Append { .. } | OperationKind::Nothing => return None,
+        };
+        Some(EncodedFrame::new(&head, payload))
     }
 
     /// Whether the operation removes entries from the log.
@@ -70,30 +71,6 @@ impl QueuedOperation {
     /// The number of bytes that this journal write operation occupies in a journal block.
     pub fn bytes(&self) -> usize {
         self.frames.len()
-    }
-}
-
-/// Encoded journal frames that have not been packed into a journal block yet.
-#[derive(Default)]
-pub(crate) struct EncodedFrames {
-    pub bytes: Vec<u8>,
-    pub count: u32,
-}
-
-impl EncodedFrames {
-    /// Encodes log entries as journal frames.
-    pub fn entries(shard: ShardId, entries: &[Entry]) -> EncodedFrames {
-        let bytes = entries.iter().map(|entry| frame_len(entry.payload.len())).sum();
-        let mut framed = EncodedFrames { bytes: Vec::with_capacity(bytes), count: 0 };
-        for Entry { id, kind, payload } in entries {
-            framed.add(&FrameHeader::entry(shard, *id, *kind, payload.len()), payload);
-        }
-        framed
-    }
-
-    fn add(&mut self, head: &FrameHeader, payload: &[u8]) {
-        frame::encode(&mut self.bytes, head, payload);
-        self.count += 1;
     }
 }
 
@@ -119,10 +96,9 @@ impl Batch {
         self.works.is_empty() || self.block.len() - BLOCK_HEADER_BYTES + bytes <= bytes_max
     }
 
-    /// Adds a journal operation to the batch. `frames` holds its encoded frames, and `count` is their number.
-    pub fn add(&mut self, work: QueuedOperation, frames: &[u8], count: u32) {
-        let start = self.block.add_frames(frames, count);
-        self.works.push(QueuedOperation { frames: start..start + frames.len() as u32, ..work });
+    /// Adds a journal operation and its frames to the batch.
+    pub fn add(&mut self, work: QueuedOperation, frames: &[EncodedFrame<'_>]) {
+        self.works.push(QueuedOperation { frames: self.block.add_encoded(frames), ..work });
     }
 
     /// Moves all operations and frames of `other` into this batch.

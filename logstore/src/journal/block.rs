@@ -137,13 +137,18 @@ impl BlockBuilder {
 
     /// Adds a frame and returns its offset from the start of the block.
     pub fn add(&mut self, head: &FrameHeader, payload: &[u8]) -> u32 {
-        let offset = self.bytes.len();
-        frame::encode(&mut self.bytes, head, payload);
-        self.frames += 1;
-        offset as u32
+        self.add_encoded(&[frame::EncodedFrame::new(head, payload)]).start
     }
 
-    /// Adds already encoded frames and returns the offset of the first.
+    /// Adds frames and returns their byte range in the block.
+    pub fn add_encoded(&mut self, frames: &[frame::EncodedFrame<'_>]) -> Range<u32> {
+        let start = self.bytes.len();
+        frames.iter().for_each(|frame| frame.write_to(&mut self.bytes));
+        self.frames += frames.len() as u32;
+        start as u32..self.bytes.len() as u32
+    }
+
+    /// Adds the frames of another block and returns the offset of the first.
     pub fn add_frames(&mut self, frames: &[u8], count: u32) -> u32 {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(frames);

@@ -16,13 +16,11 @@
 //! The flag value 1 marks a copy of an entry from an older journal file. The entry was still part of the log when the
 //! copy was written. All other flags are 0.
 
-use std::ops::DerefMut;
-
 use bytes::BufMut;
 
 use crate::id::{LogId, LogIndex, NodeId, ShardId, Term};
 
-use super::EntryKind;
+use super::{Entry, EntryKind};
 
 /// Size of the frame header in bytes.
 pub(crate) const FRAME_HEADER_BYTES: usize = 40;
@@ -163,37 +161,65 @@ impl FrameHeader {
 }
 
 /// Appends an aligned frame to `out`, which is a block or a message to another node.
-pub(crate) fn encode<B: BufMut + DerefMut<Target = [u8]>>(out: &mut B, head: &FrameHeader, payload: &[u8]) {
-    debug_assert_eq!(head.len as usize, payload.len());
-    let start = out.len();
-    let mut bytes = [0; FRAME_HEADER_BYTES];
-    bytes[4..8].copy_from_slice(&head.len.to_le_bytes());
-    bytes[8] = kind_byte(head.kind);
-    bytes[9] = head.tag;
-    bytes[10..12].copy_from_slice(&head.shard.0.to_le_bytes());
-    bytes[12..16].copy_from_slice(&(u32::from(head.copy) * FLAG_COPIED_FORWARD).to_le_bytes());
-    bytes[16..24].copy_from_slice(&head.id.index.0.to_le_bytes());
-    bytes[24..32].copy_from_slice(&head.id.term.0.to_le_bytes());
-    bytes[32..40].copy_from_slice(&head.id.leader.0.to_le_bytes());
-    out.put_slice(&bytes);
-    out.put_slice(payload);
-    let crc = crc32fast::hash(&out[start + 4..]);
-    out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
-    out.put_bytes(0, frame_len(payload.len()) - FRAME_HEADER_BYTES - payload.len());
+pub(crate) fn encode(out: &mut impl BufMut, head: &FrameHeader, payload: &[u8]) {
+    EncodedFrame::new(head, payload).write_to(out);
+}
+
+/// A frame with its header encoded and its CRC computed. The payload stays where it is until the frame is written.
+pub(crate) struct EncodedFrame<'a> {
+    header: [u8; FRAME_HEADER_BYTES],
+    payload: &'a [u8],
+}
+
+impl<'a> EncodedFrame<'a> {
+    pub fn new(head: &FrameHeader, payload: &'a [u8]) -> EncodedFrame<'a> {
+        debug_assert_eq!(head.len as usize, payload.len());
+        let mut header = [0; FRAME_HEADER_BYTES];
+        header[4..8].copy_from_slice(&head.len.to_le_bytes());
+        header[8] = kind_byte(head.kind);
+        header[9] = head.tag;
+        header[10..12].copy_from_slice(&head.shard.0.to_le_bytes());
+        header[12..16].copy_from_slice(&(u32::from(head.copy) * FLAG_COPIED_FORWARD).to_le_bytes());
+        header[16..24].copy_from_slice(&head.id.index.0.to_le_bytes());
+        header[24..32].copy_from_slice(&head.id.term.0.to_le_bytes());
+        header[32..40].copy_from_slice(&head.id.leader.0.to_le_bytes());
+        let mut crc = crc32fast::Hasher::new();
+        crc.update(&header[4..]);
+        crc.update(payload);
+        header[..4].copy_from_slice(&crc.finalize().to_le_bytes());
+        EncodedFrame { header, payload }
+    }
+
+    /// The frame of a log entry.
+    pub fn of_entry(shard: ShardId, Entry { id, kind, payload }: &'a Entry) -> EncodedFrame<'a> {
+        EncodedFrame::new(&FrameHeader::entry(shard, *id, *kind, payload.len()), payload)
+    }
+
+    /// Iterates over `frames`, which must be complete frames written by this process.
+    pub fn split(mut frames: &'a [u8]) -> impl Iterator<Item = EncodedFrame<'a>> {
+        std::iter::from_fn(move || {
+            let (header, rest) = frames.split_first_chunk::<FRAME_HEADER_BYTES>()?;
+            let frame = EncodedFrame { header: *header, payload: &rest[..u32_at(header, 4) as usize] };
+            frames = &frames[frame.len()..];
+            Some(frame)
+        })
+    }
+
+    /// The size of the frame, including alignment.
+    pub fn len(&self) -> usize {
+        frame_len(self.payload.len())
+    }
+
+    pub fn write_to(&self, out: &mut impl BufMut) {
+        out.put_slice(&self.header);
+        out.put_slice(self.payload);
+        out.put_bytes(0, self.len() - FRAME_HEADER_BYTES - self.payload.len());
+    }
 }
 
 /// The size of a frame with `payload` bytes of payload, including alignment.
 pub(crate) fn frame_len(payload: usize) -> usize {
     (FRAME_HEADER_BYTES + payload).next_multiple_of(FRAME_ALIGN)
-}
-
-/// The size of each frame in `frames`, which must be complete frames encoded by this process.
-pub(crate) fn frame_lengths(mut frames: &[u8]) -> impl Iterator<Item = usize> {
-    std::iter::from_fn(move || {
-        let len = frame_len(u32_at(frames.get(..FRAME_HEADER_BYTES)?, 4) as usize);
-        frames = frames.get(len..)?;
-        Some(len)
-    })
 }
 
 /// Iterates over the frames of a block body, with the offset of each. Stops after an error.

@@ -69,9 +69,10 @@ pub use shard_log::{Entry, EntryKind, ShardLog, Vote};
 pub use usage::{JournalUsage, SyncTotals};
 pub use writer::WriterNext;
 
-use batch::{EncodedFrames, OperationKind, QueuedOperation};
+use batch::{OperationKind, QueuedOperation};
 use checkpoint::{Checkpoint, ShardCheckpoint};
 use driver::WriterGuard;
+use frame::EncodedFrame;
 use position::JournalPosition;
 use recovery::{RecoveredJournal, ResumePoint};
 use reserve::JournalFiles;
@@ -247,7 +248,7 @@ impl Journal {
     /// file, or if the journal has stopped.
     pub fn append(&self, shard: ShardId, entries: Vec<Entry>, done: Completion) {
         let options = &self.shared.options;
-        let framed = EncodedFrames::entries(shard, &entries);
+        let frames: Vec<_> = entries.iter().map(|entry| EncodedFrame::of_entry(shard, entry)).collect();
         let mut state = self.shared.state.lock();
         let round = match state.accept(shard, &entries, options.frame_bytes_max()) {
             Ok(round) => round,
@@ -256,7 +257,7 @@ impl Journal {
                 return done(Err(error));
             }
         };
-        queue_append_in_parts(&mut state, shard, &entries, &framed.bytes, (round, options.part_bytes()), done);
+        queue_append_in_parts(&mut state, shard, &entries, &frames, (round, options.part_bytes()), done);
         state.cache.push(shard, entries);
         let evicted = state.evict(options.tail_cache_bytes);
         drop(state);
@@ -377,8 +378,8 @@ impl Journal {
             return done(Err(error));
         }
         change(&mut state);
-        let work = QueuedOperation { shard, what, frames: 0..0, done: Some(done) };
-        state.queue.push_urgent(work, &framed.bytes, framed.count);
+        let work = QueuedOperation { shard, what: what.clone(), frames: 0..0, done: Some(done) };
+        state.queue.push_urgent(work, framed.as_slice());
         drop(state);
         self.shared.work.wake();
     }
@@ -405,14 +406,14 @@ fn queue_append_in_parts(
     state: &mut State,
     shard: ShardId,
     mut entries: &[Entry],
-    mut frames: &[u8],
+    mut frames: &[EncodedFrame<'_>],
     (round, part_bytes): (u32, usize),
     done: Completion,
 ) {
     let mut done = Some(done);
     while done.is_some() {
         let (mut count, mut bytes) = (0, 0);
-        for len in frame::frame_lengths(frames) {
+        for len in frames.iter().map(EncodedFrame::len) {
             if count > 0 && bytes + len > part_bytes {
                 break;
             }
@@ -421,7 +422,7 @@ fn queue_append_in_parts(
         let (part, later) = entries.split_at(count);
         let done = if later.is_empty() { done.take() } else { None };
         let work = QueuedOperation { shard, what: OperationKind::append(part, round), frames: 0..0, done };
-        state.queue.push(work, &frames[..bytes], count as u32);
-        (entries, frames) = (later, &frames[bytes..]);
+        state.queue.push(work, &frames[..count]);
+        (entries, frames) = (later, &frames[count..]);
     }
 }

@@ -12,6 +12,7 @@ use crate::id::ShardId;
 
 use super::batch::{Batch, QueuedOperation};
 use super::block::BLOCK_HEADER_BYTES;
+use super::frame::EncodedFrame;
 
 /// The maximum number of batch buffers kept for reuse. It equals the number in use at one time: one is filled while
 /// another is written.
@@ -44,21 +45,21 @@ impl Queue {
         self.bytes
     }
 
-    /// Adds an append of `count` frames at the end of the queue.
-    pub fn push(&mut self, work: QueuedOperation, frames: &[u8], count: u32) {
-        self.bytes += frames.len();
+    /// Adds an append at the end of the queue.
+    pub fn push(&mut self, work: QueuedOperation, frames: &[EncodedFrame<'_>]) {
+        self.bytes += total_len(frames);
         let Queue { appends, spares, batch_bytes_max, .. } = self;
-        add_to_last_batch(appends, spares, *batch_bytes_max, work, frames, count);
+        add_to_last_batch(appends, spares, *batch_bytes_max, work, frames);
     }
 
     /// Queues an operation ahead of the waiting appends of other shards.
-    pub fn push_urgent(&mut self, work: QueuedOperation, frames: &[u8], count: u32) {
-        self.bytes += frames.len();
+    pub fn push_urgent(&mut self, work: QueuedOperation, frames: &[EncodedFrame<'_>]) {
+        self.bytes += total_len(frames);
         if self.appends.iter().any(|batch| batch.works.iter().any(|append| append.shard == work.shard)) {
             self.move_appends_to_urgent_queue(work.shard);
         }
         let Queue { urgent, spares, batch_bytes_max, .. } = self;
-        add_to_last_batch(urgent, spares, *batch_bytes_max, work, frames, count);
+        add_to_last_batch(urgent, spares, *batch_bytes_max, work, frames);
     }
 
     /// Replaces `batch`, which has been written, with the next batch, or with an empty one if nothing is queued.
@@ -97,10 +98,9 @@ impl Queue {
     fn move_appends_to_urgent_queue(&mut self, shard: ShardId) {
         for batch in std::mem::take(&mut self.appends) {
             for work in batch.works {
-                let frames = batch.block.at(&work.frames);
+                let frames: Vec<_> = EncodedFrame::split(batch.block.at(&work.frames)).collect();
                 let to = if work.shard == shard { &mut self.urgent } else { &mut self.appends };
-                let count = super::frame::frame_lengths(frames).count() as u32;
-                add_to_last_batch(to, &mut self.spares, self.batch_bytes_max, work, frames, count);
+                add_to_last_batch(to, &mut self.spares, self.batch_bytes_max, work, &frames);
             }
         }
     }
@@ -123,22 +123,25 @@ fn add_to_last_batch(
     spares: &mut Vec<Batch>,
     batch_bytes_max: usize,
     work: QueuedOperation,
-    frames: &[u8],
-    count: u32,
+    frames: &[EncodedFrame<'_>],
 ) {
-    match to.back_mut().filter(|last| last.fits(frames.len(), batch_bytes_max)) {
-        Some(last) => last.add(work, frames, count),
+    match to.back_mut().filter(|last| last.fits(total_len(frames), batch_bytes_max)) {
+        Some(last) => last.add(work, frames),
         None => {
             let mut batch = spares.pop().unwrap_or_else(Batch::new);
-            batch.add(work, frames, count);
+            batch.add(work, frames);
             to.push_back(batch);
         }
     }
 }
 
+fn total_len(frames: &[EncodedFrame<'_>]) -> usize {
+    frames.iter().map(EncodedFrame::len).sum()
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::batch::{EncodedFrames, OperationKind};
+    use super::super::batch::OperationKind;
     use super::super::frame::FrameHeader;
     use super::super::{Entry, EntryKind, Vote};
     use super::*;
@@ -151,14 +154,14 @@ mod tests {
     fn push(queue: &mut Queue, shard: u16, index: u64) {
         let id = LogId { index: LogIndex(index), ..LogId::default() };
         let entries = [Entry { id, kind: EntryKind::Normal, payload: Bytes::from_static(&[7; 100]) }];
-        let framed = EncodedFrames::entries(ShardId(shard), &entries);
-        queue.push(queued_operation(shard, OperationKind::append(&entries, 0)), &framed.bytes, framed.count);
+        let frame = EncodedFrame::of_entry(ShardId(shard), &entries[0]);
+        queue.push(queued_operation(shard, OperationKind::append(&entries, 0)), &[frame]);
     }
 
     fn push_vote(queue: &mut Queue, shard: u16, n: u64) {
         let what = OperationKind::Vote(Vote(Bytes::copy_from_slice(&n.to_le_bytes())));
         let framed = what.encode_frame(ShardId(shard));
-        queue.push_urgent(queued_operation(shard, what), &framed.bytes, framed.count);
+        queue.push_urgent(queued_operation(shard, what.clone()), framed.as_slice());
     }
 
     fn queued_operation(shard: u16, what: OperationKind) -> QueuedOperation {

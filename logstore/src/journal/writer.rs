@@ -534,5 +534,5 @@ fn index_synced_entries(state: &mut State, work: &QueuedOperation, frames: &[u8]
     let OperationKind::Append { first, round, .. } = work.what else { return };
     let Some(shard) = state.shards.get_mut(&work.shard) else { return };
     let at = JournalPosition { offset: block.offset + work.frames.start, ..block };
-    shard.index.settle(first, round, at, frame::frame_lengths(frames));
+    shard.index.settle(first, round, at, frame::EncodedFrame::split(frames).map(|frame| frame.len()));
 }

@@ -48,7 +48,6 @@ pub(crate) struct ProposerTask {
     /// For each connection, a queue of commands that are held back until an earlier message of that connection has its
     /// final outcome.
     held: HashMap<ConnectionId, VecDeque<PendingProposal>>,
-    builder: BatchBuilder,
     /// The reason for refusing client commands, if any: too much data that is not yet in segment files, or lost log
     /// entries.
     refusal: Option<ProposalError>,
@@ -105,7 +104,6 @@ impl ProposerTask {
             changes: MemberLookups::default(),
             pending: VecDeque::new(),
             held: HashMap::new(),
-            builder: BatchBuilder::new(),
             refusal: None,
             closed: false,
             handed_over: SubmittedEntries::default(),
@@ -214,8 +212,7 @@ impl ProposerTask {
         self.refusal = self.reason_to_refuse_clients();
         self.enter_term(term);
         let time = Timestamp::now(&self.core, &*self.clock);
-        let mut entry =
-            EntryInProgress::new(std::mem::take(&mut self.builder), time, self.proposer.limits.entry_bytes_max);
+        let mut entry = EntryInProgress::with_room_for(&self.pending, time, self.proposer.limits.entry_bytes_max);
         while let Some(work) = self.pending.pop_front() {
             if !entry.should_include_proposal(&work) {
                 self.pending.push_front(work);
@@ -226,11 +223,7 @@ impl ProposerTask {
                 break;
             }
         }
-        if entry.is_empty() {
-            self.builder = entry.builder;
-            return None;
-        }
-        Some((entry, term))
+        (!entry.is_empty()).then_some((entry, term))
     }
 
     /// When a new Raft term begins, clears the state that keeps each connection's messages in order. Also requeues the
@@ -385,7 +378,6 @@ impl ProposerTask {
     async fn submit_entry(&mut self, entry: EntryInProgress, term: u64) {
         let EntryInProgress { mut builder, tickets, undecided, time, .. } = entry;
         let payload = builder.finish_after(time.time, time.idle_ms);
-        self.builder = builder;
         if self.handed_over.term != term {
             self.handed_over = SubmittedEntries { term, ..SubmittedEntries::default() };
         }
@@ -466,8 +458,17 @@ impl From<PendingLookupReason> for CommandAdmission {
 }
 
 impl EntryInProgress {
-    fn new(builder: BatchBuilder, time: Timestamp, bytes_max: usize) -> EntryInProgress {
-        EntryInProgress { builder, tickets: Vec::new(), undecided: Vec::new(), bytes_max, time }
+    /// Creates an empty entry, with exactly the room for the first proposals of `pending` that fit into it.
+    fn with_room_for(pending: &VecDeque<PendingProposal>, time: Timestamp, bytes_max: usize) -> EntryInProgress {
+        let (mut proposals, mut bytes) = (0, 0);
+        for next in pending.iter().map(|work| work.queue_quota_usage().bytes) {
+            if bytes + next > bytes_max {
+                break;
+            }
+            (proposals, bytes) = (proposals + 1, bytes + next);
+        }
+        let (builder, tickets) = (BatchBuilder::with_capacity(bytes), Vec::with_capacity(proposals));
+        EntryInProgress { builder, tickets, undecided: Vec::new(), bytes_max, time }
     }
 
     fn is_empty(&self) -> bool {

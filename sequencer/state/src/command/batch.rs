@@ -77,6 +77,13 @@ impl BatchBuilder {
         BatchBuilder::default()
     }
 
+    /// Creates a builder for commands whose [`encoded_len`]s add up to `command_bytes`. If they do, the payload is never
+    /// copied.
+    #[doc(hidden)]
+    pub fn with_capacity(command_bytes: usize) -> BatchBuilder {
+        BatchBuilder { bytes: BytesMut::with_capacity(BATCH_HEADER_LEN + command_bytes), count: 0 }
+    }
+
     /// Adds a command and returns the entry's length so far. A send's body is copied once, here.
     pub fn add(&mut self, command: &Command) -> usize {
         self.reserve_batch_header();
@@ -102,8 +109,8 @@ impl BatchBuilder {
 
     /// Timestamps the entry, returns its payload and resets the builder.
     ///
-    /// The payload is copied into an allocation of exactly its size. Payloads stay in caches, so a slice of the
-    /// builder's buffer would keep that whole buffer alive.
+    /// The payload gets an allocation of exactly its size. Payloads stay in caches, so a slice of a larger buffer would
+    /// keep that whole buffer alive.
     pub fn finish(&mut self, time: TimeMs) -> Bytes {
         self.finish_after(time, None)
     }
@@ -117,6 +124,9 @@ impl BatchBuilder {
         self.bytes[1..4].copy_from_slice(&idle_seconds.to_le_bytes()[..3]);
         self.bytes[4..12].copy_from_slice(&time.0.to_le_bytes());
         self.bytes[12..16].copy_from_slice(&self.count.to_le_bytes());
+        if self.bytes.len() == self.bytes.capacity() {
+            return std::mem::take(self).bytes.freeze();
+        }
         let payload = Bytes::copy_from_slice(&self.bytes);
         self.count = 0;
         self.bytes.clear();
