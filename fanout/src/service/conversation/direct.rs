@@ -32,6 +32,9 @@ impl OpenDirectCache {
     /// Whether all of these 1:1 conversations are known to be open, without reading from disk or another node.
     pub fn all_open(&self, core: &ServiceContext, directs: impl Iterator<Item = ConversationId>) -> bool {
         let unknown = self.conversations_not_cached_as_open(directs);
+        if unknown.is_empty() {
+            return true;
+        }
         let is_open = |id: &ConversationId| {
             let row = core.shard_of(*id).look_in_memory(|state| state.direct_state(*id)).flatten();
             row.is_some_and(|row| row.is_open())
@@ -137,9 +140,25 @@ fn direct_conversation_open_status(row: &ConversationRow) -> Option<Result<(), R
 
 /// Returns the two cache indexes at which a conversation may be stored. Both are in the same CPU cache line.
 fn cache_indexes(id: ConversationId) -> [usize; 2] {
-    let mixed = (id.0 as u64 ^ (id.0 >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    // The halves are two user ids, which differ in few bits. Combining them before mixing would make most pairs collide.
+    let mix = |half: u64| half.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let mixed = mix(mix((id.0 >> 64) as u64).rotate_left(32) ^ id.0 as u64);
     let first = (mixed >> 44) as usize;
     [first, first ^ 1]
 }
 
 const _: () = assert!(CACHE_CAPACITY == 1 << (64 - 44), "a cache index is the top 20 bits of the hash");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conversations_between_users_with_consecutive_ids_stay_in_the_cache() {
+        let pairs = (1..=40).flat_map(|one| (41..=80).map(move |other| (UserId(one), UserId(other))));
+        let directs: Vec<_> = pairs.map(|(one, other)| ConversationId::direct(one, other)).collect();
+        let cache = OpenDirectCache::new();
+        cache.cache_as_open(&directs);
+        assert_eq!(cache.conversations_not_cached_as_open(directs.into_iter()), []);
+    }
+}
