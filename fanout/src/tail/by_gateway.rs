@@ -29,7 +29,14 @@ impl<T> ByGateway<T> {
     }
 
     /// Returns a gateway's item, which is made by `new` if the gateway has none.
+    #[inline]
     pub fn get_or_insert_with(&mut self, gateway: GatewayId, new: impl FnOnce() -> T) -> &mut T {
+        let is_first = self.items.first().is_some_and(|(first, _)| *first == gateway);
+        if is_first { &mut self.items[0].1 } else { self.search_or_insert_with(gateway, new) }
+    }
+
+    #[inline(never)]
+    fn search_or_insert_with(&mut self, gateway: GatewayId, new: impl FnOnce() -> T) -> &mut T {
         let among_first = self.items.iter().take(LINEAR_SEARCH_MAX).position(|(known, _)| *known == gateway);
         let at = among_first.unwrap_or_else(|| match self.items.len() {
             end if end < LINEAR_SEARCH_MAX => end,

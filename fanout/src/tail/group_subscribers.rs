@@ -126,14 +126,15 @@ impl GroupSubscribers {
     /// group, it does not call `hear` and returns the connections in one list per gateway. That shortcut is not taken
     /// if most subscribers joined after `upto`.
     #[must_use]
-    pub fn for_each_recipient(&mut self, upto: SeqId, hear: impl FnMut(Listener)) -> ListsByGateway {
+    pub fn for_each_recipient(&mut self, upto: SeqId, mut hear: impl FnMut(Listener)) -> ListsByGateway {
         if self.large.is_some()
             && let Some(lists) = self.large_group_subscribers_by_gateway(upto)
         {
             return lists;
         }
-        let heard = self.subscribers.iter().filter(|subscriber| subscriber.join <= upto);
-        heard.flat_map(|subscriber| &subscriber.listeners).copied().for_each(hear);
+        for subscriber in self.subscribers.iter().filter(|subscriber| subscriber.join <= upto) {
+            subscriber.listeners.iter().for_each(|listener| hear(*listener));
+        }
         ListsByGateway::new()
     }
 

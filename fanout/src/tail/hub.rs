@@ -139,6 +139,8 @@ impl Hub {
             let message = is_alike.then_some(record.head.conversation);
             if message.is_some() && message == previous {
                 out.reuse_previous_recipients(position as u32);
+            } else if is_alike {
+                self.dispatch_to_members(position as u32, record.head.conversation, record.head.seq, &mut out);
             } else {
                 self.dispatch_record(position as u32, record, &mut out);
             }
@@ -189,7 +191,10 @@ impl Hub {
         let mut out = ByGateway::default();
         for (cursor, others) in cursors.iter().zip(others) {
             for_each_receipt_recipient(&mut self.audience, cursor, others.as_ref(), |l| {
-                let out: &mut ReceiptsOut = out.get_or_insert_with(l.gateway, ReceiptsOut::default);
+                let out = out.get_or_insert_with(l.gateway, || ReceiptsOut {
+                    receipts: Vec::with_capacity(1),
+                    connections: Vec::with_capacity(4),
+                });
                 push_receipt(&mut out.receipts, &mut out.connections, cursor, l.connection);
             });
         }
@@ -239,15 +244,21 @@ impl Hub {
         }
     }
 
+    /// Addresses the record at `position` to the members who can see the seq_id `seen`.
+    #[inline]
+    fn dispatch_to_members(&mut self, position: u32, to: ConversationId, seen: SeqId, out: &mut DeliveryBuilder) {
+        let lists = self.audience.for_each_recipient(to, seen, |l| out.add_record_recipient(position, false, l));
+        if !lists.is_empty() {
+            lists.into_iter().for_each(|(gateway, crowd)| out.add_large_group(position, gateway, crowd));
+        }
+    }
+
     fn dispatch_record(&mut self, position: u32, record: &CommittedRecord, out: &mut DeliveryBuilder) {
         let head = &record.head;
         let change = decode_membership_body(record).unwrap_or_default();
         change.joined.iter().for_each(|&user| self.audience.join_or_backdate(head.conversation, user, head.seq));
         let changed = changed_by(head.kind, record.body(&out.batch.payload));
-        let seen = changed.unwrap_or(head.seq);
-        let lists =
-            self.audience.for_each_recipient(head.conversation, seen, |l| out.add_record_recipient(position, false, l));
-        lists.into_iter().for_each(|(gateway, crowd)| out.add_large_group(position, gateway, crowd));
+        self.dispatch_to_members(position, head.conversation, changed.unwrap_or(head.seq), out);
         if let Some(message) = changed {
             self.audience.for_each_later_joiner(head.conversation, message, head.seq, |l| {
                 out.add_record_recipient(position, true, l)
@@ -296,23 +307,23 @@ struct DeliveryBuilder<'a> {
 
 impl DeliveryBuilder<'_> {
     /// Adds a connection to the recipients of the record at `position`. Records must be added in order.
+    #[inline(always)]
     fn add_record_recipient(&mut self, position: u32, is_veiled: bool, listener: Listener) {
         self.add_target_recipient(&Target { record: position, to: 0..0, is_veiled, ignores_mentions: false }, listener);
     }
 
     /// Adds a connection as a recipient of the record that `target` describes. If the last `Target` in the delivery has
     /// the same record and flags, the connection is added to it. Otherwise a new `Target` is started.
+    #[inline(always)]
     fn add_target_recipient(&mut self, target: &Target, listener: Listener) {
         let delivery = self.delivery_for_gateway(listener.gateway);
         let end = delivery.connections.len() as u32;
         let form = |target: &Target| (target.record, target.is_veiled, target.ignores_mentions);
-        if delivery.targets.last().is_none_or(|last| form(last) != form(target)) {
-            delivery.targets.push(Target { to: end..end, ..*target });
+        match delivery.targets.last_mut() {
+            Some(last) if form(last) == form(target) => last.to.end = end + 1,
+            _ => delivery.targets.push(Target { to: end..end + 1, ..*target }),
         }
         delivery.connections.push(listener.connection);
-        if let Some(target) = delivery.targets.last_mut() {
-            target.to.end = end + 1;
-        }
     }
 
     /// Addresses the record at `position` to all connections that a large group's members have at one gateway.
@@ -342,17 +353,20 @@ impl DeliveryBuilder<'_> {
         push_receipt(&mut delivery.receipts, &mut delivery.connections, cursor, listener.connection);
     }
 
+    #[inline(always)]
     fn delivery_for_gateway(&mut self, gateway: GatewayId) -> &mut Delivery {
         let (shard, batch) = (self.shard, self.batch);
         // Reserve room for the whole entry only for the first gateway. If there are more, they share its records.
-        let expected = if self.deliveries.is_empty() { batch.applied.records.len() } else { 0 };
+        let is_first = self.deliveries.is_empty();
+        let room = move |count: usize| if is_first { count } else { 0 };
         self.deliveries.get_or_insert_with(gateway, || Delivery {
             shard,
             batch: Arc::clone(batch),
-            targets: Vec::with_capacity(expected),
-            connections: Vec::with_capacity(expected),
+            targets: Vec::with_capacity(room(batch.applied.records.len())),
+            // Most conversations have two connections.
+            connections: Vec::with_capacity(2 * room(batch.applied.records.len() + batch.applied.cursors.len())),
             crowds: Vec::new(),
-            receipts: Vec::new(),
+            receipts: Vec::with_capacity(room(batch.applied.cursors.len())),
             places: Vec::new(),
         })
     }
