@@ -65,7 +65,8 @@ macro_rules! operations {
             }
 
             /// Returns the operation's metadata: its row in the table.
-            #[inline]
+            // Once inlined, reading one field of the row is a single table lookup.
+            #[cfg_attr(not(debug_assertions), inline(always))]
             pub fn about(self) -> About {
                 match self {
                     $(Operation::$item => About {

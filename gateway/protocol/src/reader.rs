@@ -39,8 +39,9 @@ pub struct Malformed;
 
 /// Iterates over the protobuf fields in a range of a byte slice.
 pub struct Reader<'a> {
-    bytes: &'a [u8],
-    at: usize,
+    /// The bytes that have not been read.
+    rest: &'a [u8],
+    /// The offset at which `rest` ends.
     end: usize,
 }
 
@@ -48,15 +49,15 @@ impl<'a> Reader<'a> {
     /// Reads `bytes[start..end]`. Offsets in the results refer to the whole slice.
     #[inline]
     pub fn new(bytes: &'a [u8], start: usize, end: usize) -> Reader<'a> {
-        debug_assert!(start <= end && end <= bytes.len());
-        Reader { bytes, at: start, end }
+        Reader { rest: &bytes[start..end], end }
     }
 
     /// Reads the next protobuf field. Returns `None` at the end of the message.
-    #[inline]
+    // Inlining merges the match on the wire type with the caller's match on the field, which halves the cost.
+    #[inline(always)]
     #[allow(clippy::should_implement_trait, reason = "callers stop at the first error with `?`")]
     pub fn next(&mut self) -> Result<Option<Field>, Malformed> {
-        if self.at == self.end {
+        if self.rest.is_empty() {
             return Ok(None);
         }
         let key = self.read_varint()?;
@@ -69,12 +70,12 @@ impl<'a> Reader<'a> {
             1 => Field::Fixed64 { number, value: self.read_fixed64()? },
             2 => {
                 let length = self.read_varint()?;
-                let start = self.at;
+                let start = self.end - self.rest.len();
                 let end = self.skip_bytes(length)?;
                 Field::Bytes { number, start, end }
             }
             3 => {
-                self.skip_group()?;
+                self.rest = Reader { ..*self }.skip_group()?;
                 Field::Unused
             }
             5 => {
@@ -88,7 +89,9 @@ impl<'a> Reader<'a> {
 
     /// Skips a group, including nested ones. Groups were dropped after proto2, but prost accepts them as unknown
     /// fields, so stored data may contain some. End tags are not matched to start tags, since the contents are ignored.
-    fn skip_group(&mut self) -> Result<(), Malformed> {
+    /// Returns the bytes after the group.
+    #[cold]
+    fn skip_group(mut self) -> Result<&'a [u8], Malformed> {
         let mut open = 1usize;
         while open > 0 {
             match self.read_varint()? & 7 {
@@ -104,48 +107,56 @@ impl<'a> Reader<'a> {
                 _ => return Err(Malformed),
             }
         }
-        Ok(())
+        Ok(self.rest)
     }
 
     /// Reads the remaining bytes as a sequence of varints.
     #[inline]
     pub fn each_varint(&mut self, mut take: impl FnMut(u64)) -> Result<(), Malformed> {
-        while self.at < self.end {
+        while !self.rest.is_empty() {
             take(self.read_varint()?);
         }
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn read_fixed64(&mut self) -> Result<u64, Malformed> {
-        let (value, _) = self.bytes[self.at..self.end].split_first_chunk().ok_or(Malformed)?;
-        self.at += size_of::<u64>();
+        let (value, rest) = self.rest.split_first_chunk().ok_or(Malformed)?;
+        self.rest = rest;
         Ok(u64::from_le_bytes(*value))
     }
 
-    #[inline]
+    /// Returns the offset after the skipped bytes.
+    #[inline(always)]
     fn skip_bytes(&mut self, length: u64) -> Result<usize, Malformed> {
-        if length > (self.end - self.at) as u64 {
-            return Err(Malformed);
-        }
-        self.at += length as usize;
-        Ok(self.at)
+        self.rest = self.rest.get(usize::try_from(length).map_err(|_| Malformed)?..).ok_or(Malformed)?;
+        Ok(self.end - self.rest.len())
     }
 
-    #[inline]
+    /// Nearly all keys and lengths have one or two bytes.
+    #[inline(always)]
     fn read_varint(&mut self) -> Result<u64, Malformed> {
-        let mut value = 0u64;
-        for (i, &byte) in self.bytes[self.at..self.end].iter().take(10).enumerate() {
-            // The first nine bytes of a varint hold 63 bits, so in a `u64` the tenth byte may be only 0 or 1.
-            if i == 9 && byte > 1 {
-                return Err(Malformed);
-            }
-            value |= u64::from(byte & 0x7f) << (7 * i);
-            if byte < 0x80 {
-                self.at += i + 1;
-                return Ok(value);
-            }
-        }
-        Err(Malformed)
+        let (value, rest) = match *self.rest {
+            [only @ ..0x80, ref rest @ ..] => (u64::from(only), rest),
+            [low, high @ ..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
+            _ => split_long_varint(self.rest)?,
+        };
+        self.rest = rest;
+        Ok(value)
     }
+}
+
+fn split_long_varint(bytes: &[u8]) -> Result<(u64, &[u8]), Malformed> {
+    let mut value = 0u64;
+    for (i, &byte) in bytes.iter().take(10).enumerate() {
+        // The first nine bytes of a varint hold 63 bits, so in a `u64` the tenth byte may be only 0 or 1.
+        if i == 9 && byte > 1 {
+            return Err(Malformed);
+        }
+        value |= u64::from(byte & 0x7f) << (7 * i);
+        if byte < 0x80 {
+            return Ok((value, &bytes[i + 1..]));
+        }
+    }
+    Err(Malformed)
 }
