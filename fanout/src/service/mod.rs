@@ -65,11 +65,15 @@ pub use import::live::{Found, FoundConversation, Imports};
 pub use media::{Download, Media, MediaPolicy, MediaSwept, Upload};
 pub use member::readers::{ReadersPage, ReadersQuery};
 pub use member::receipt::Receipts;
+#[doc(hidden)]
+pub use member::{receipt::CheckedRequest, receipt_check::CursorKind};
 pub use message::changes::{ReactorsPage, VersionsPage};
 pub use message::forward::Forward;
 pub use message::send::{Done, Gathering};
 pub use message::{HistoryPage, HistoryQuery, Messages, SendOutcome, check_count, check_message};
 pub use push::registration::Devices;
+#[doc(hidden)]
+pub use rate_limit::limits_conversation_rate;
 
 use conversation::direct::OpenDirectCache;
 use rate_limit::{RATE_RETRY_AFTER, Rate, RateLimiter};

@@ -26,6 +26,11 @@ const UNLIMITED_RATE: u64 = 1_000_000;
 /// How long a request waits for the counts of other nodes.
 const LEADER_COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Whether `limits.conversation_messages` is low enough to be enforced.
+pub fn limits_conversation_rate(limits: &crate::Limits) -> bool {
+    limits.conversation_messages < UNLIMITED_RATE
+}
+
 /// The kinds of events that are limited. Each number is the kind of the query that counts them at a leader.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rate {

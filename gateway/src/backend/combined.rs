@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fanout::service::{Done, Outgoing};
+use fanout::service::{CheckedRequest, Done, Outgoing};
 use fanout::tail::{Device, GatewayId, Listener, Subscription};
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
-use logstore::id::{ConnectionId, HistoryId, NodeId, ShardId, UserId};
+use logstore::id::{ConnectionId, ConversationId, HistoryId, NodeId, ShardId, UserId};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::link::{LinkServer, LinkTarget, Placement, ShardRanges};
@@ -118,6 +118,10 @@ impl<G: GatewayHandle> Core for CombinedCore<G> {
         self.local.shards()
     }
 
+    fn shard_of(&self, conversation: ConversationId) -> Option<ShardId> {
+        Some(self.local.sequencer().handle_of(conversation).id())
+    }
+
     fn place_index_shard(&self, user: UserId) -> Option<ShardId> {
         self.local.place_index_shard(user)
     }
@@ -138,6 +142,10 @@ impl<G: GatewayHandle> Core for CombinedCore<G> {
             return self.answer_where_device_is(caller, operation, body).boxed();
         }
         self.local.clone().answer(caller, operation, body)
+    }
+
+    fn check_receipts(&self, caller: Caller, operation: Operation, body: &Bytes) -> Option<CheckedRequest<'_>> {
+        super::handlers::check_receipts(&self.local, caller, operation, body)
     }
 
     fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::RequestError;
-use fanout::service::{Done, Outgoing, SendOutcome};
+use fanout::service::{CheckedRequest, Done, Outgoing, SendOutcome};
 use fanout::tail::{Device, GatewayId, Listener, Subscription};
 use futures::future::BoxFuture;
-use logstore::id::{ConnectionId, HistoryId, LogIndex, ShardId, UserId};
+use logstore::id::{ConnectionId, ConversationId, HistoryId, LogIndex, ShardId, UserId};
 use sequencer::{ProposalError, Shard};
 
 use super::caller::Caller;
@@ -75,6 +75,9 @@ pub(crate) trait Core: Send + Sync + 'static {
     /// The cluster's shard ids, in ascending order.
     fn shards(&self) -> Arc<[ShardId]>;
 
+    /// The shard that stores a conversation. `None` if the core node runs a release that does not say.
+    fn shard_of(&self, conversation: ConversationId) -> Option<ShardId>;
+
     /// The shard whose subscription response lists the user's other shards ([`Missed::places`]) once the place index is
     /// in use. `None` if the cluster is not known to build that index: the connection then subscribes to all shards.
     fn place_index_shard(&self, user: UserId) -> Option<ShardId>;
@@ -95,6 +98,10 @@ pub(crate) trait Core: Send + Sync + 'static {
     /// Answers a request asynchronously. Called while the requesting connection is still open. Nothing is executed
     /// until the future is polled.
     fn answer(self: Arc<Self>, caller: Caller, operation: Operation, body: Bytes) -> BoxFuture<'static, Answer>;
+
+    /// Accepts a `delivered` or `read` request if this process can check it from memory. If this returns `None`, nothing
+    /// has changed, and the caller must use [`Core::answer`] instead.
+    fn check_receipts(&self, caller: Caller, operation: Operation, body: &Bytes) -> Option<CheckedRequest<'_>>;
 
     /// Sends validated messages. `done` is called once, with one outcome per message in order, on a thread that must
     /// not block.

@@ -89,8 +89,13 @@ impl EntryEncoder {
             let each = |&connection: &ConnectionId| heard.clone().map(move |number| (connection, number));
             self.pairs.extend(crowd.connections().iter().flat_map(each));
         }
-        // Sort the (recipient, record) pairs. If there is only one subscriber list, they are already in order.
-        self.pairs.sort_unstable();
+        if crowds.is_empty() {
+            // The records are in order already, and a stable sort is quick when there are few different keys.
+            self.pairs.sort_by_key(|(connection, _)| connection.0);
+        } else {
+            // If there is only one subscriber list, its pairs are in order already.
+            self.pairs.sort_unstable();
+        }
     }
 
     /// Returns the log entry that was encoded last.

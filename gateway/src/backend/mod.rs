@@ -41,6 +41,7 @@ pub(crate) use self::core::{
 };
 pub(crate) use caller::{Caller, SESSION_CHECK_BODY};
 pub(crate) use entry_encoder::{EncodedEntry, EntryEncoder, RecordSpan};
+pub(crate) use handlers::cursors_reply;
 pub(crate) use handles::{ConnectionHandle, GatewayHandle, Resuming};
 pub(crate) use missed::Missed;
 pub(crate) use request_id::RequestId;

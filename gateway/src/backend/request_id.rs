@@ -59,7 +59,7 @@ impl RequestId {
     }
 
     /// Logs the outcome of a send request: that of its first refused message, if there is one.
-    pub(crate) fn log_send(self, span: Span, outcomes: &[SendOutcome]) {
+    pub(crate) fn log_send(self, span: &Span, outcomes: &[SendOutcome]) {
         let error = outcomes.iter().find_map(|outcome| outcome.as_ref().err());
         if span.is_none() { self.log(Operation::Send, error) } else { span.in_scope(|| log_outcome(error)) }
     }

@@ -10,10 +10,12 @@ pub mod changes;
 pub mod convert;
 pub mod group;
 pub mod policy;
+pub(crate) mod receipt;
 pub mod record;
 pub mod row;
 pub mod send;
 pub mod webhook;
+mod writer;
 
 pub(crate) use skein_protocol::bounds;
 use skein_protocol::reader;

@@ -27,6 +27,7 @@ use super::group;
 use super::proto;
 use super::proto::group_edited::What;
 use super::reader::{Field, Reader};
+use super::writer::Writer;
 
 const RECORDS_TAG: u8 = 1 << 3 | 2;
 const CONVERSATION_TAG: u8 = 1 << 3 | 2;
@@ -47,9 +48,6 @@ const REACTED_TAG: u8 = 15 << 3 | 2;
 const CHANGES_TAG: u8 = (16 << 3 | 2) as u8;
 const GROUP_TAG: u8 = 20 << 3 | 2;
 const EXPIRES_AT_TAG: u64 = 30 << 3;
-
-/// Encoded size of the two 16-byte ids, including their protobuf keys and lengths.
-const IDS_BYTES: usize = 2 * 18;
 
 /// The former name of [`KindFields`].
 #[doc(hidden)]
@@ -192,6 +190,10 @@ fn ordinal_and_kind(element: &[u8]) -> Option<(Ordinal, RecordKind)> {
 
 /// Appends a record as an element of field 1 (`Deliver.records`, `HistoryReply.records`).
 pub fn put_element(out: &mut BytesMut, head: &RecordHead, body: &[u8]) {
+    let is_only_content = (RecordKind::TEXT..=RecordKind::MERGED).contains(&head.kind);
+    if is_only_content && status_fields_len(head) == 0 {
+        return put_head_and_content(out, head, body, 0);
+    }
     encode_record_with_kind_fields(out, head, body, KindFields::of(head, body));
 }
 
@@ -209,11 +211,16 @@ fn encode_record_with_kind_fields(out: &mut BytesMut, head: &RecordHead, body: &
     let (extras, body) = changes::parts(head, body);
     let content = &*content(head, body, &fields);
     let extras_len = if extras.is_empty() { 0 } else { length_delimited_field_len(extras.len()) };
-    let length = encoded_len(head, content, &fields) + extras_len;
-    out.reserve(length + 6);
-    out.put_u8(RECORDS_TAG);
-    encode_varint(length as u64, out);
-    put_record(out, head, content, &fields);
+    put_head_and_content(out, head, content, fields.encoded_len() + extras_len + status_fields_len(head));
+    if let Some(membership) = &fields.membership {
+        put_message(out, MEMBERSHIP_TAG, membership);
+    }
+    if head.body == BodyPlace::Removed {
+        out.put_slice(&[REMOVED_TAG, 1]);
+    }
+    if let Some(recalled) = &fields.recalled {
+        put_message(out, RECALLED_TAG, recalled);
+    }
     if !extras.is_empty() {
         put_bytes(out, EXTRAS_TAG, extras);
     }
@@ -235,42 +242,26 @@ fn encode_record_with_kind_fields(out: &mut BytesMut, head: &RecordHead, body: &
     }
 }
 
-fn put_record(out: &mut BytesMut, head: &RecordHead, content: &[u8], fields: &KindFields) {
-    out.put_slice(&[CONVERSATION_TAG, 16]);
-    out.put_slice(&head.conversation.to_bytes());
-    put_varint(out, SEQ_TAG, head.seq.0);
-    put_varint(out, ORDINAL_TAG, head.ordinal.0);
-    put_varint(out, KIND_TAG, u64::from(head.kind.plain().0));
-    put_fixed(out, SENDER_TAG, head.sender.0);
-    put_fixed(out, SERVER_MSG_ID_TAG, head.server_msg_id.0);
-    out.put_slice(&[CLIENT_MSG_ID_TAG, 16]);
-    out.put_slice(&head.client_msg_id.0.to_be_bytes());
-    put_varint(out, SENT_AT_TAG, head.time.0);
-    if !content.is_empty() {
-        put_bytes(out, CONTENT_TAG, content);
-    }
-    if let Some(membership) = &fields.membership {
-        put_message(out, MEMBERSHIP_TAG, membership);
-    }
-    put_varint(out, REMOVED_TAG, u64::from(head.body == BodyPlace::Removed));
-    if let Some(recalled) = &fields.recalled {
-        put_message(out, RECALLED_TAG, recalled);
-    }
+/// Begins a record with the fields that every message has. The caller adds `more_bytes` of other fields.
+fn put_head_and_content(out: &mut BytesMut, head: &RecordHead, content: &[u8], more_bytes: usize) {
+    let mut writer = Writer::new();
+    writer.id_field(CONVERSATION_TAG, head.conversation.0);
+    writer.varint_field(SEQ_TAG, head.seq.0);
+    writer.varint_field(ORDINAL_TAG, head.ordinal.0);
+    writer.varint_field(KIND_TAG, u64::from(head.kind.plain().0));
+    writer.fixed64_field(SENDER_TAG, head.sender.0);
+    writer.fixed64_field(SERVER_MSG_ID_TAG, head.server_msg_id.0);
+    writer.id_field(CLIENT_MSG_ID_TAG, head.client_msg_id.0);
+    writer.varint_field(SENT_AT_TAG, head.time.0);
+    writer.varint_field(CONTENT_TAG, content.len() as u64);
+    writer.flush_nested(out, RECORDS_TAG, content.len() + more_bytes);
+    out.extend_from_slice(content);
 }
 
-fn encoded_len(head: &RecordHead, content: &[u8], fields: &KindFields) -> usize {
-    IDS_BYTES
-        + varint_len(head.seq.0)
-        + varint_len(head.ordinal.0)
-        + varint_len(u64::from(head.kind.plain().0))
-        + fixed64_field_len(head.sender.0)
-        + fixed64_field_len(head.server_msg_id.0)
-        + varint_len(head.time.0)
-        + if content.is_empty() { 0 } else { length_delimited_field_len(content.len()) }
-        + varint_len(u64::from(head.body == BodyPlace::Removed))
-        + fields.encoded_len()
-        // Add one more byte for `expires_at`, because that field has a two-byte protobuf key.
-        + if head.expires == TimeMs(0) { 0 } else { 1 + varint_len(head.expires.0) }
+/// The size of the fields `removed` and `expires_at`. The latter has a two-byte key.
+fn status_fields_len(head: &RecordHead) -> usize {
+    let removed = if head.body == BodyPlace::Removed { 2 } else { 0 };
+    removed + if head.expires == TimeMs(0) { 0 } else { 2 + encoded_len_varint(head.expires.0) }
 }
 
 fn put_message(out: &mut BytesMut, key: u8, message: &impl Message) {
@@ -283,28 +274,6 @@ fn put_bytes(out: &mut BytesMut, key: u8, bytes: &[u8]) {
     out.put_u8(key);
     encode_varint(bytes.len() as u64, out);
     out.put_slice(bytes);
-}
-
-fn put_varint(out: &mut BytesMut, key: u8, value: u64) {
-    if value != 0 {
-        out.put_u8(key);
-        encode_varint(value, out);
-    }
-}
-
-fn put_fixed(out: &mut BytesMut, key: u8, value: u64) {
-    if value != 0 {
-        out.put_u8(key);
-        out.put_u64_le(value);
-    }
-}
-
-fn varint_len(value: u64) -> usize {
-    if value == 0 { 0 } else { 1 + encoded_len_varint(value) }
-}
-
-fn fixed64_field_len(value: u64) -> usize {
-    if value == 0 { 0 } else { 9 }
 }
 
 fn length_delimited_field_len(length: usize) -> usize {

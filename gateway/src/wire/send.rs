@@ -1,22 +1,23 @@
 //! A hand-written codec for the `message.send` request and reply, which are most of a gateway's work.
 //!
 //! It decodes and encodes as prost would, and tests compare the two. Message contents are slices of the frame, so they
-//! are not copied, and one allocation serves all messages.
+//! are not copied.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use fanout::service::{Outgoing, SendOutcome};
 use fanout::{Code, RequestError, extras};
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId};
-use prost::encoding::{encode_varint, encoded_len_varint};
+use prost::encoding::encoded_len_varint;
 
 use super::convert;
 use super::proto;
 use super::reader::{Field, Malformed, Reader};
+use super::writer::Writer;
 
 /// A decoded send request. The `n` field of each message, its position in the connection's send order, is 0 at this
 /// point and is assigned later.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SendBody {
     /// The request's epoch: a number that the client raises to resume sending after a temporary refusal. Each message
     /// holds a copy.
@@ -29,7 +30,15 @@ pub struct SendBody {
 
 /// Decodes a send request, which may contain at most `messages_max` messages.
 pub fn decode(body: &Bytes, messages_max: usize) -> Result<SendBody, RequestError> {
-    let mut send = SendBody { epoch: 0, want_accepted: false, messages: Vec::new() };
+    let mut send = SendBody::default();
+    decode_into(body, messages_max, &mut send)?;
+    Ok(send)
+}
+
+/// Like [`decode`], but overwrites `send` and reuses its list.
+pub(crate) fn decode_into(body: &Bytes, messages_max: usize, send: &mut SendBody) -> Result<(), RequestError> {
+    (send.epoch, send.want_accepted) = (0, false);
+    send.messages.clear();
     let mut fields = Reader::new(body, 0, body.len());
     while let Some(field) = fields.next().map_err(malformed)? {
         match field {
@@ -37,24 +46,24 @@ pub fn decode(body: &Bytes, messages_max: usize) -> Result<SendBody, RequestErro
             Field::Varint { number: 3, value } => send.want_accepted = value != 0,
             Field::Bytes { number: 2, start, end } => {
                 if send.messages.len() == messages_max {
-                    return Err(RequestError::new(
-                        Code::TooMany,
-                        format!("more than {messages_max} messages in one send request"),
-                    ));
+                    let what = format!("more than {messages_max} messages in one send request");
+                    return Err(RequestError::new(Code::TooMany, what));
                 }
-                if send.messages.is_empty() {
-                    // Estimate the number of messages from the size of the first, so that the list is allocated once
-                    // per frame. Most clients send messages of similar size.
-                    send.messages.reserve(((body.len() - start) / (end - start + 2).max(1) + 1).min(messages_max));
+                if send.messages.len() == send.messages.capacity() {
+                    // Most clients send messages of similar size, so the list usually grows only once.
+                    send.messages.reserve(((body.len() - start) / (end - start + 2) + 1).min(messages_max));
                 }
-                send.messages.push(decode_message(body, start, end)?);
+                match decode_usual_message(body, start, end) {
+                    Some(message) => send.messages.push(message),
+                    None => send.messages.push(decode_message(body, start, end)?),
+                }
             }
             Field::Varint { number: 2, .. } | Field::Bytes { number: 1 | 3, .. } => return Err(malformed(Malformed)),
             _ => {}
         }
     }
     send.messages.iter_mut().for_each(|message| message.epoch = send.epoch);
-    Ok(send)
+    Ok(())
 }
 
 /// Counts the messages in a send request without decoding them, up to the first malformed field.
@@ -66,6 +75,27 @@ pub(crate) fn count_messages(body: &[u8]) -> u64 {
     count
 }
 
+/// Decodes a message as encoders usually write it: two ids, a kind and the content, in this order, and nothing else.
+#[inline(always)]
+fn decode_usual_message(body: &Bytes, start: usize, end: usize) -> Option<Outgoing> {
+    let (conversation, rest) = body[start..end].strip_prefix(&[1 << 3 | 2, 16])?.split_first_chunk()?;
+    let (client_msg_id, rest) = rest.strip_prefix(&[2 << 3 | 2, 16])?.split_first_chunk()?;
+    let (&kind, rest) = rest.strip_prefix(&[3 << 3])?.split_first()?;
+    let Ok(Some(Field::Bytes { number: 4, start, end: content_end })) = Reader::new(body, end - rest.len(), end).next()
+    else {
+        return None;
+    };
+    (content_end == end && kind <= RecordKind::FORWARD.0).then(|| Outgoing {
+        conversation: ConversationId::from_bytes(*conversation),
+        client_msg_id: ClientMsgId(u128::from_be_bytes(*client_msg_id)),
+        kind: RecordKind(kind),
+        body: body.slice(start..end),
+        epoch: 0,
+        n: 0,
+    })
+}
+
+#[inline(never)]
 fn decode_message(body: &Bytes, start: usize, end: usize) -> Result<Outgoing, RequestError> {
     let (mut conversation, mut client_msg_id, mut kind, mut content) = ((0, 0), (0, 0), 0u64, (0, 0));
     let mut extras = (0, 0);
@@ -109,14 +139,15 @@ fn malformed(_: Malformed) -> RequestError {
 /// Appends a `SendReply` for these outcomes.
 pub fn encode_reply(out: &mut BytesMut, outcomes: &[SendOutcome]) {
     let stored = |outcome: &SendOutcome| outcome.as_ref().map_or((0, 0, 0), |s| (s.seq.0, s.server_msg_id.0, s.time.0));
-    if outcomes.is_empty() {
-        return;
+    let mut writer = Writer::new();
+    put_packed(&mut writer, out, 1, outcomes.iter().map(|o| stored(o).0));
+    writer.varint_field(2 << 3 | 2, 8 * outcomes.len() as u64);
+    for outcome in outcomes {
+        writer.bytes(stored(outcome).1.to_le_bytes());
+        writer.flush_if_full(out);
     }
-    put_packed(out, 1, outcomes.iter().map(|o| stored(o).0));
-    out.put_u8(2 << 3 | 2);
-    encode_varint(8 * outcomes.len() as u64, out);
-    outcomes.iter().for_each(|o| out.put_u64_le(stored(o).1));
-    put_packed(out, 3, outcomes.iter().map(|o| stored(o).2));
+    put_packed(&mut writer, out, 3, outcomes.iter().map(|o| stored(o).2));
+    writer.flush(out);
     for (position, outcome) in outcomes.iter().enumerate() {
         if let Err(fault) = outcome {
             let refusal = convert::refusal(position as u32, fault);
@@ -125,16 +156,20 @@ pub fn encode_reply(out: &mut BytesMut, outcomes: &[SendOutcome]) {
     }
     let duplicates = outcomes.iter().zip(0u64..).filter(|(o, _)| o.as_ref().is_ok_and(|s| s.duplicate));
     if duplicates.clone().next().is_some() {
-        put_packed(out, 5, duplicates.map(|(_, position)| position));
+        put_packed(&mut writer, out, 5, duplicates.map(|(_, position)| position));
+        writer.flush(out);
     }
 }
 
 /// Appends a packed field of varints.
-fn put_packed(out: &mut BytesMut, number: u8, values: impl Iterator<Item = u64> + Clone) {
+#[inline(always)]
+fn put_packed(writer: &mut Writer, out: &mut BytesMut, number: u8, values: impl Iterator<Item = u64> + Clone) {
     let length: usize = values.clone().map(encoded_len_varint).sum();
-    out.put_u8(number << 3 | 2);
-    encode_varint(length as u64, out);
-    values.for_each(|value| encode_varint(value, out));
+    writer.varint_field(number << 3 | 2, length as u64);
+    for value in values {
+        writer.varint(value);
+        writer.flush_if_full(out);
+    }
 }
 
 /// Appends the `accepted` push frame for a send request.

@@ -32,6 +32,7 @@ mod protocol_page;
 mod raw;
 mod refusals;
 mod remote_snapshot;
+mod rounds;
 mod slow_reader;
 mod sources;
 mod standalone_gateway;

@@ -21,10 +21,12 @@ use parking_lot::Mutex;
 use sequencer::state::StateView;
 use sequencer::{Command, CursorMove, CursorMoved, Proposal, ProposalError, ShardHandle, ShardScale};
 use smallvec::SmallVec;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 use super::readers::{self, ReadersPage, ReadersQuery};
 use super::receipt_check::{self, BufferedCursors, CheckedCursorUpdate, CursorKind, ordinal_at};
+use super::receipt_waiters::{PendingRequest, Refusals, Waiters};
 use crate::scheduling::concurrent::run_concurrently;
 use crate::service::push::badge::BadgeTracker;
 use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, parse_conversation_id, timeout};
@@ -77,15 +79,23 @@ struct CursorBuffer {
 struct PendingCursors {
     scale: ShardScale,
     cursors: HashMap<MemberKey, BufferedCursors>,
-    outcome: watch::Sender<BatchOutcome>,
+    waiters: Waiters,
 }
 
-/// Whether a batch of cursor updates was stored. `None` until the attempt has finished.
-type BatchOutcome = Option<Result<(), ProposalError>>;
+/// The updates of one request that have passed validation and advance a cursor.
+pub struct CheckedRequest<'a> {
+    service: &'a ReceiptsInner,
+    user: UserId,
+    updates: SmallVec<[Update; 1]>,
+}
 
-/// A buffered update of a delivered or read position: its index in the request, its shard, and the channel that reports
-/// whether its batch was stored.
-type BufferedUpdate<'a> = (u32, &'a Arc<ShardHandle>, watch::Receiver<BatchOutcome>);
+struct Update {
+    /// The update's index in its request.
+    position: u32,
+    shard: ShardId,
+    conversation: ConversationId,
+    checked: CheckedCursorUpdate,
+}
 
 /// A member of a conversation.
 type MemberKey = (ConversationId, UserId);
@@ -99,6 +109,7 @@ impl Receipts {
         let inner = Arc::new(ReceiptsInner { core, buffers, tails: OnceLock::new(), badges: OnceLock::new() });
         for (position, (_, buffer)) in inner.buffers.iter().enumerate() {
             tokio::spawn(run_replication_loop(Arc::downgrade(&inner), position, Arc::clone(buffer)));
+            tokio::spawn(expire_waiters(Arc::downgrade(&inner), position));
         }
         Receipts { inner }
     }
@@ -118,23 +129,34 @@ impl Receipts {
     /// Advances the user's delivered cursors, and returns once they are stored. The other members are notified
     /// immediately. Returns (index in `moves`, reason) for each rejected update.
     pub async fn delivered(&self, user: UserId, moves: &[(ConversationId, SeqId)]) -> Vec<(u32, RequestError)> {
-        let mut passed: Vec<(ShardId, SmallVec<[CursorMoved; 4]>)> = Vec::new();
-        let passing = |shard, cursor| match passed.iter_mut().find(|(id, _)| *id == shard) {
-            Some((_, cursors)) => cursors.push(cursor),
-            None => passed.push((shard, SmallVec::from_iter([cursor]))),
-        };
-        let (waiting, refused) = self.inner.buffer_updates(user, moves, CursorKind::Delivered, passing).await;
-        if let Some(tails) = self.inner.tails.get() {
-            passed.iter().for_each(|(shard, cursors)| tails.forward_receipts(*shard, cursors));
-        }
-        wait_until_stored(waiting, refused).await
+        self.inner.check_and_store(user, moves, CursorKind::Delivered).await
     }
 
     /// Advances the user's read cursors, and returns once they are stored. Returns (index in `moves`, reason) for each
     /// rejected update.
     pub async fn read(&self, user: UserId, moves: &[(ConversationId, SeqId)]) -> Vec<(u32, RequestError)> {
-        let (waiting, refused) = self.inner.buffer_updates(user, moves, CursorKind::Read, |_, _| ()).await;
-        wait_until_stored(waiting, refused).await
+        self.inner.check_and_store(user, moves, CursorKind::Read).await
+    }
+
+    /// Validates a request without waiting. Returns `None` if that is not possible, or if any update might be rejected.
+    #[doc(hidden)]
+    pub fn check_in_memory(
+        &self,
+        user: UserId,
+        moves: &[(ConversationId, SeqId)],
+        which: CursorKind,
+    ) -> Option<CheckedRequest<'_>> {
+        let mut updates = SmallVec::with_capacity(moves.len());
+        for (position, &(conversation, seq)) in (0..).zip(moves) {
+            if seq == SeqId(0) || parse_conversation_id(conversation).is_err() {
+                return None;
+            }
+            let shard = self.inner.core.shard_of(conversation);
+            if let Some(checked) = receipt_check::check_in_memory(shard, user, (conversation, seq), which)?.ok()? {
+                updates.push(Update { position, shard: shard.id(), conversation, checked });
+            }
+        }
+        Some(CheckedRequest { service: &self.inner, user, updates })
     }
 
     /// Rejects receipts with seq_id 0, which would otherwise succeed but change nothing. The exception is an empty
@@ -163,52 +185,39 @@ impl Receipts {
     }
 }
 
+impl CheckedRequest<'_> {
+    /// Buffers the updates, and forwards new delivered cursors to the other members. Calls `reply` with the updates that
+    /// failed, once the others are stored. An urgent request cuts the pause between batches short.
+    pub fn store(mut self, is_urgent: bool, reply: impl FnOnce(Refusals) + Send + 'static) {
+        let request = PendingRequest::new(Box::new(reply));
+        self.updates.sort_by_key(|update| update.shard);
+        for updates in self.updates.chunk_by(|one, next| one.shard == next.shard) {
+            let shard = updates[0].shard;
+            let delivered = self.service.buffer_of(shard).add(self.user, updates, &request, is_urgent);
+            if let Some(tails) = self.service.tails.get().filter(|_| !delivered.is_empty()) {
+                tails.forward_receipts(shard, &delivered);
+            }
+        }
+    }
+}
+
 impl ReceiptsInner {
-    /// Buffers updates of a user's delivered or read positions. Calls the callback `news` for each update that should
-    /// be forwarded to other members. Returns the buffered and the rejected updates.
-    async fn buffer_updates(
-        &self,
-        user: UserId,
-        moves: &[(ConversationId, SeqId)],
-        which: CursorKind,
-        mut news: impl FnMut(ShardId, CursorMoved),
-    ) -> (Vec<BufferedUpdate<'_>>, Vec<(u32, RequestError)>) {
-        let (mut waiting, mut refused) = (Vec::new(), Vec::new());
-        let checked = receipt_check::check_updates(&self.core, user, moves, which).await;
-        for ((position, &(conversation, _)), checked) in (0..).zip(moves).zip(checked) {
-            let Some(checked) = checked.transpose() else { continue };
-            match checked.and_then(|checked| self.buffer_update(user, conversation, checked)) {
-                Ok((round, cursor)) => {
-                    let shard = self.core.shard_of(conversation);
-                    if let Some(cursor) = cursor {
-                        news(shard.id(), cursor);
-                    }
-                    waiting.push((position, shard, round));
-                }
+    /// Validates and stores a request's updates. Returns those that failed, in request order.
+    async fn check_and_store(&self, user: UserId, moves: &[(ConversationId, SeqId)], which: CursorKind) -> Refusals {
+        let (mut updates, mut refused) = (SmallVec::new(), Vec::new());
+        let results = receipt_check::check_updates(&self.core, user, moves, which).await;
+        for ((position, &(conversation, _)), result) in (0..).zip(moves).zip(results) {
+            let shard = self.core.shard_of(conversation).id();
+            match result {
+                Ok(checked) => updates.extend(checked.map(|checked| Update { position, shard, conversation, checked })),
                 Err(fault) => refused.push((position, fault)),
             }
         }
-        (waiting, refused)
-    }
-
-    /// Buffers one update of a delivered or read position. Returns the channel that will report whether its batch was
-    /// stored. Also returns the new position, if it advanced and other members must be notified.
-    fn buffer_update(
-        &self,
-        user: UserId,
-        conversation: ConversationId,
-        checked: CheckedCursorUpdate,
-    ) -> Result<(watch::Receiver<BatchOutcome>, Option<CursorMoved>), RequestError> {
-        let CheckedCursorUpdate { noted, read, read_ordinal, is_told } = checked;
-        let buffer = self.buffer_of(self.core.shard_of(conversation).id());
-        let mut pending = buffer.pending.lock();
-        let is_news = pending.buffer_update((conversation, user), noted)?;
-        buffer.filled.notify_one();
-        if pending.cursors.len() > PENDING_CURSORS_MAX / 2 {
-            buffer.crowded.notify_one();
-        }
-        let cursor = CursorMoved { conversation, user, delivered: noted.delivered, read, read_ordinal, kept: None };
-        Ok((pending.outcome.subscribe(), (is_news && is_told).then_some(cursor)))
+        let (reply, replied) = oneshot::channel();
+        CheckedRequest { service: self, user, updates }.store(false, |failed| drop(reply.send(failed)));
+        refused.extend(replied.await.expect("every request is answered"));
+        refused.sort_by_key(|(position, _)| *position);
+        refused
     }
 
     fn buffer_of(&self, shard: ShardId) -> &CursorBuffer {
@@ -225,7 +234,7 @@ impl ReceiptsInner {
     /// long to wait before the next batch. Cursors that the shard cannot accept now are kept for the next batch.
     async fn store_batch(&self, shard: &ShardHandle) -> Duration {
         let pending = &self.buffer_of(shard.id()).pending;
-        let (cursors, outcome) = pending.lock().take_batch();
+        let (cursors, batch) = pending.lock().take_batch();
         let mut stored = Ok(());
         for chunk in cursors.chunks(CURSOR_UPDATES_PER_COMMAND) {
             if stored.is_ok() {
@@ -236,7 +245,12 @@ impl ReceiptsInner {
                 pending.lock().requeue_cursors(chunk);
             }
         }
-        outcome.send_replace(Some(stored));
+        let outcome = match stored {
+            Err(ProposalError::NotLeading) if has_lost_leader(shard) => Ok(()),
+            stored => stored.map_err(RequestError::from),
+        };
+        let waiters = pending.lock().waiters.take_batch(batch);
+        waiters.into_iter().for_each(|waiter| waiter.complete(&outcome));
         stored.map_or(BATCH_PAUSE_MAX, |()| pause_after_batch(cursors.len(), self.buffers.len()))
     }
 
@@ -291,25 +305,24 @@ fn pause_after_batch(moves: usize, shards: usize) -> Duration {
         .clamp(BATCH_PAUSE_MIN, BATCH_PAUSE_MAX)
 }
 
-/// Waits until the buffered updates of read and delivered positions are stored. Returns all failed updates in request
-/// order: those already in `refused`, and those that could not be stored.
-async fn wait_until_stored(
-    waiting: Vec<BufferedUpdate<'_>>,
-    mut refused: Vec<(u32, RequestError)>,
-) -> Vec<(u32, RequestError)> {
-    let deadline = tokio::time::Instant::now() + CROSS_SHARD_EFFECTS_TIMEOUT;
-    for (position, shard, mut round) in waiting {
-        let _ = tokio::time::timeout_at(deadline, round.changed()).await;
-        let outcome = *round.borrow();
-        match outcome {
-            Some(Ok(())) => {}
-            None | Some(Err(ProposalError::NotLeading)) if has_lost_leader(shard) => {}
-            Some(Err(error)) => refused.push((position, error.into())),
-            None => refused.push((position, timeout("storing the receipt"))),
-        }
+/// Answers the updates that a shard has not stored in time, until the services are dropped. `position` is the shard's
+/// index in the list of shards.
+async fn expire_waiters(inner: Weak<ReceiptsInner>, position: usize) {
+    while let Some(deadline) = inner.upgrade().map(|inner| expire_overdue_waiters(&inner, position)) {
+        tokio::time::sleep_until(deadline).await;
     }
-    refused.sort_by_key(|(position, _)| *position);
-    refused
+}
+
+/// Returns the earliest time at which another update can be overdue.
+fn expire_overdue_waiters(inner: &ReceiptsInner, position: usize) -> Instant {
+    let (pending, now) = (&inner.buffers[position].1.pending, Instant::now());
+    let overdue = pending.lock().waiters.take_overdue(now);
+    if !overdue.is_empty() {
+        let is_kept = has_lost_leader(&inner.core.sequencer.handles()[position]);
+        let outcome = if is_kept { Ok(()) } else { Err(timeout("storing the receipt")) };
+        overdue.into_iter().for_each(|waiter| waiter.complete(&outcome));
+    }
+    pending.lock().waiters.next_deadline().unwrap_or(now + CROSS_SHARD_EFFECTS_TIMEOUT)
 }
 
 /// Whether this node has lost contact with the shard's leader but keeps serving. Its conversation lists then report the
@@ -351,6 +364,36 @@ impl CursorBuffer {
         let pending = Mutex::new(PendingCursors { scale, ..PendingCursors::default() });
         Arc::new(CursorBuffer { pending, filled: Notify::new(), crowded: Notify::new() })
     }
+
+    /// Buffers a request's updates for this shard. Returns the delivered cursors that the other members must be told.
+    fn add(
+        &self,
+        user: UserId,
+        updates: &[Update],
+        request: &Arc<PendingRequest>,
+        is_urgent: bool,
+    ) -> SmallVec<[CursorMoved; 1]> {
+        let (mut moved, deadline) = (SmallVec::new(), Instant::now() + CROSS_SHARD_EFFECTS_TIMEOUT);
+        let mut pending = self.pending.lock();
+        for &Update { position, conversation, ref checked, .. } in updates {
+            let CheckedCursorUpdate { noted, read, read_ordinal, is_told } = *checked;
+            match pending.buffer_update((conversation, user), noted) {
+                Ok(is_news) => {
+                    pending.waiters.push(request, position, deadline);
+                    let delivered = noted.delivered;
+                    if is_news && is_told && delivered > SeqId(0) {
+                        moved.push(CursorMoved { conversation, user, delivered, read, read_ordinal, kept: None });
+                    }
+                }
+                Err(fault) => request.refuse(position, fault),
+            }
+        }
+        self.filled.notify_one();
+        if is_urgent || pending.cursors.len() > PENDING_CURSORS_MAX / 2 {
+            self.crowded.notify_one();
+        }
+        moved
+    }
 }
 
 impl PendingCursors {
@@ -376,10 +419,9 @@ impl PendingCursors {
         }
     }
 
-    /// Removes and returns the pending cursors as one batch, with the channel on which their requests wait for the
-    /// outcome.
-    fn take_batch(&mut self) -> (Vec<(MemberKey, BufferedCursors)>, watch::Sender<BatchOutcome>) {
-        (self.cursors.drain().collect(), std::mem::take(&mut self.outcome))
+    /// Removes and returns the pending cursors as one batch, with the batch's number.
+    fn take_batch(&mut self) -> (Vec<(MemberKey, BufferedCursors)>, u64) {
+        (self.cursors.drain().collect(), self.waiters.close_batch())
     }
 }
 

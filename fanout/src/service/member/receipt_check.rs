@@ -10,7 +10,7 @@ use logstore::Records;
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
 use prost::Message;
 use sequencer::state::StateView;
-use sequencer::{Refusal, Sequencer, Shard};
+use sequencer::{Refusal, Sequencer, Shard, ShardHandle};
 use smallvec::SmallVec;
 
 use crate::query::wire::{Id128, WireError};
@@ -27,8 +27,10 @@ type Receipt = (ConversationId, SeqId);
 
 /// The cursor that a user is moving.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum CursorKind {
+pub enum CursorKind {
+    /// The cursor of the messages that reached a device.
     Delivered,
+    /// The cursor of the messages that the user has seen.
     Read,
 }
 
@@ -82,6 +84,17 @@ pub(super) async fn check_updates(
     });
     check.run(&positions, &mut results).await;
     results
+}
+
+/// Validates a receipt without waiting. Returns `None` if that takes rows from a file or from another node.
+pub(super) fn check_in_memory(
+    shard: &ShardHandle,
+    user: UserId,
+    (conversation, seq): Receipt,
+    which: CursorKind,
+) -> Option<CheckResult> {
+    let replica = query::usable_replica(shard)?;
+    replica.look_in_memory(|state, held| check_cursor_update(state, held, user, conversation, seq, which))
 }
 
 /// Whether a replica, which may be stale, would accept this read receipt.

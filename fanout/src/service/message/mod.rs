@@ -189,7 +189,7 @@ pub(super) fn check_server_built_message(limits: &Limits, sender: UserId, messag
         () if !is_uuid_v7(message.client_msg_id) => {
             Some(RequestError::new(Code::BadField, "client_msg_id: not a UUIDv7"))
         }
-        () if kind == RecordKind::TEXT && std::str::from_utf8(content).is_err() => {
+        () if kind == RecordKind::TEXT && !content.is_ascii() && std::str::from_utf8(content).is_err() => {
             Some(RequestError::new(Code::NotUtf8, "a text message must be valid UTF-8"))
         }
         () if message.kind.has_extras() => {

@@ -36,7 +36,7 @@ use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
 pub(crate) use account::device::enforce_device_limits;
-pub(crate) use member::receipt::forward_receipts;
+pub(crate) use member::receipt::{check_receipts, cursors_reply, forward_receipts};
 pub(crate) use presence::{ClusterPresence, maintain_watches, publish_presence_changes};
 
 type Answer = Result<BytesMut, RequestError>;
@@ -83,12 +83,13 @@ fn to_draining_error_if_stopping(core: &LocalCore, fault: RequestError) -> Reque
     fault
 }
 
-/// Generates `dispatch` from the `handler` column of the operation table.
+/// Generates `dispatch` from the `handler` column of the operation table. Each future is boxed, or every request would
+/// allocate and move as many bytes as the largest handler needs.
 macro_rules! dispatch {
     ($($operation:ident => $($handler:ident)::+;)*) => {
         async fn dispatch(core: &LocalCore, caller: Caller, operation: Operation, body: Bytes) -> Answer {
             match operation {
-                $(Operation::$operation => $($handler)::+(core, caller, body).await,)*
+                $(Operation::$operation => Box::pin($($handler)::+(core, caller, body)).await,)*
                 _ => Err(unknown_operation_error(operation)),
             }
         }

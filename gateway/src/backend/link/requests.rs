@@ -147,7 +147,7 @@ impl RequestHandler {
         set_parent(&span, &send.traceparent);
         let done = move |outcomes: Vec<SendOutcome>| {
             let outcomes = merge_refusals(outcomes, refusals);
-            id.log_send(span, &outcomes);
+            id.log_send(&span, &outcomes);
             drop(reply.send(outcomes));
         };
         if messages.is_empty() {

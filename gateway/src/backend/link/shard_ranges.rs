@@ -36,7 +36,12 @@ impl ShardRanges {
 
     /// The shard that holds a user's account, if the table is known.
     pub(crate) fn home_shard_of(&self, user: UserId) -> Option<ShardId> {
-        let bucket = ConversationId::system(user).bucket();
+        self.shard_of(ConversationId::system(user))
+    }
+
+    /// The shard that stores a conversation, if the table is known.
+    pub(crate) fn shard_of(&self, conversation: ConversationId) -> Option<ShardId> {
+        let bucket = conversation.bucket();
         let range = self.0.partition_point(|(begin, _)| *begin <= bucket).checked_sub(1)?;
         Some(self.0[range].1)
     }

@@ -23,11 +23,11 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use fanout::Code;
-use fanout::service::{Done, Outgoing};
+use fanout::service::{CheckedRequest, Done, Outgoing};
 use fanout::tail::{Device, GatewayId, Listener, Subscription};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use logstore::id::{ConnectionId, HistoryId, NodeId, ShardId, UserId};
+use logstore::id::{ConnectionId, ConversationId, HistoryId, NodeId, ShardId, UserId};
 use parking_lot::Mutex;
 use sequencer::PeerTls;
 use tokio::sync::watch;
@@ -65,6 +65,8 @@ pub(crate) struct RemoteCore<G> {
     /// The table that gives each user's home shard. Set if, by the latest handshake, the cluster builds the place
     /// index.
     place_index: ArcSwapOption<ShardRanges>,
+    /// The table of the first core node that this gateway followed.
+    ranges: ShardRanges,
     keys: Arc<ClusterKeys>,
     link: watch::Sender<Option<Arc<CoreLink>>>,
     routes: Arc<Routes>,
@@ -112,6 +114,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
             history: greeted.history,
             sources: Sources::new(None, greeted.shards.len()),
             shards: greeted.shards,
+            ranges: greeted.ranges.clone(),
             place_index: ArcSwapOption::from_pointee(greeted.has_place_index.then_some(greeted.ranges)),
             keys: Arc::new(ClusterKeys::new(&greeted.keys)),
             link,
@@ -222,6 +225,10 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
         self.shards.clone()
     }
 
+    fn shard_of(&self, conversation: ConversationId) -> Option<ShardId> {
+        self.ranges.shard_of(conversation)
+    }
+
     fn place_index_shard(&self, user: UserId) -> Option<ShardId> {
         self.place_index.load().as_ref()?.home_shard_of(user)
     }
@@ -242,6 +249,10 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
         // Look up the connection now, because it may have closed by the time a core node is available.
         let asker = self.connection(caller.connection);
         async move { self.call_with_retry(caller, asker.as_deref(), operation, body).await }.boxed()
+    }
+
+    fn check_receipts(&self, _: Caller, _: Operation, _: &Bytes) -> Option<CheckedRequest<'_>> {
+        None
     }
 
     fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {

@@ -294,9 +294,9 @@ impl Connection {
 
     /// Counts a request of size `bytes` as in flight on this connection, until the returned guard is dropped.
     pub fn begin(self: &Arc<Self>, bytes: usize) -> InFlightRequest {
-        self.requests.fetch_add(1, Ordering::Relaxed);
-        self.request_bytes.fetch_add(bytes, Ordering::Relaxed);
-        InFlightRequest { connection: Arc::clone(self), bytes }
+        let mut in_flight = InFlightRequest { connection: Arc::clone(self), requests: 0, bytes: 0 };
+        in_flight.add(bytes);
+        in_flight
     }
 
     /// Requests in flight.
@@ -428,10 +428,24 @@ impl SharedState {
 /// A guard that represents a client's request while it is in flight, that is, not yet answered.
 pub struct InFlightRequest {
     connection: Arc<Connection>,
+    requests: usize,
     bytes: usize,
 }
 
 impl InFlightRequest {
+    /// Counts another request of size `bytes`, which will be answered together with this one.
+    pub(crate) fn add(&mut self, bytes: usize) {
+        self.connection.requests.fetch_add(1, Ordering::Relaxed);
+        self.connection.request_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.requests += 1;
+        self.bytes += bytes;
+    }
+
+    /// The total size of the requests.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Answers and completes the request. The response is queued before the request stops counting as in flight, so a
     /// drain, which waits for requests in flight, cannot close the connection in between.
     pub fn reply(self, operation: u16, request_id: u32, write: impl FnOnce(&mut BytesMut)) {
@@ -453,7 +467,7 @@ impl InFlightRequest {
 
 impl Drop for InFlightRequest {
     fn drop(&mut self) {
-        self.connection.requests.fetch_sub(1, Ordering::SeqCst);
+        self.connection.requests.fetch_sub(self.requests, Ordering::SeqCst);
         self.connection.request_bytes.fetch_sub(self.bytes, Ordering::SeqCst);
         if self.connection.paused.load(Ordering::SeqCst) && self.connection.paused.swap(false, Ordering::SeqCst) {
             self.connection.driver.wake();

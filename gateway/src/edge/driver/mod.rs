@@ -6,7 +6,7 @@
 //! | `state_machine` | phases and timeouts, without I/O |
 //! | `before_hello` | frame sizes for clients that have not authenticated |
 //! | `hello`, `renewal`, `request` | the handshake, token renewal, and the dispatch of all other requests |
-//! | `send`, `pipeline`, `resend` | the send path: message numbering, and resending after a failover |
+//! | `send_round`, `send`, `pipeline`, `resend` | the send path: batching, message numbering, and resending after a failover |
 //! | `single_request` | a connection without a socket, for the HTTP API |
 
 mod before_hello;
@@ -17,6 +17,7 @@ mod renewal;
 mod request;
 mod resend;
 mod send;
+mod send_round;
 mod single_request;
 mod state_machine;
 mod task;

@@ -1,5 +1,5 @@
 //! Request dispatch. Quick requests are answered in order on the connection's task. A request that must wait gets its
-//! own task, so that one slow response delays no other.
+//! own task, so that one slow response delays no other. Sends and receipts are most of the load, and wait without a task.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use fanout::{Code, RequestError};
 use futures::future::BoxFuture;
+use prost::Message;
 use skein_protocol::limits::{ANSWER_BYTES_MAX, ANSWER_WITHIN};
 use skein_protocol::operation::Who;
 
 use super::hello;
-use super::send::ConnectionSendState;
+use super::send_round::SendRound;
 use crate::auth::Role;
-use crate::backend::{Answer, Caller, RequestId};
+use crate::backend::{Answer, Caller, RequestId, cursors_reply};
 use crate::edge::abuse::PasswordAttempt;
 use crate::edge::connection::feed::Interest;
 use crate::edge::connection::{Connection, InFlightRequest};
@@ -23,18 +24,24 @@ use crate::wire::frame::Header;
 use crate::wire::operation::Operation;
 use crate::wire::proto;
 
-/// Starts any admitted request other than `hello`. Its response is queued on the connection.
+/// Starts any admitted request other than `hello`. Its response is queued on the connection. The caller must submit
+/// `sends` after the last request of a read.
 pub(super) fn begin(
     gateway: &Arc<Gateway>,
     connection: &Arc<Connection>,
-    sends: &Arc<ConnectionSendState>,
+    sends: &mut SendRound,
     caller: Caller,
     operation: Operation,
     header: Header,
     body: Bytes,
 ) -> Result<(), RequestError> {
+    // Any other request may depend on the sends before it.
+    if !matches!(operation, Operation::Send | Operation::Delivered | Operation::Read) {
+        sends.submit();
+    }
     match operation {
-        Operation::Send => sends.send(caller, header, body),
+        Operation::Send => sends.add(caller.user, header, body),
+        Operation::Delivered | Operation::Read => store_receipts(gateway, connection, caller, operation, header, body),
         Operation::SetInterest => set_interest(gateway, connection, caller, header, &body),
         // Only an HTTP request can reach this arm. On an open connection, token renewal is handled before this function
         // is called.
@@ -54,6 +61,35 @@ pub(super) fn begin(
         }
         _ => forward_to_core(gateway, connection, caller, operation, header, body),
     }
+}
+
+/// Starts a receipt request. It gets a task only if the core cannot check it from memory.
+fn store_receipts(
+    gateway: &Arc<Gateway>,
+    connection: &Arc<Connection>,
+    caller: Caller,
+    operation: Operation,
+    header: Header,
+    body: Bytes,
+) -> Result<(), RequestError> {
+    let Some(receipts) = gateway.core().check_receipts(caller, operation, &body) else {
+        return forward_to_core(gateway, connection, caller, operation, header, body);
+    };
+    let in_flight = connection.begin(body.len() + response_bytes_reserved(operation, &body));
+    // At the limit, reading would pause, and the client's sends would wait for the next batch of receipts.
+    let is_urgent = 2 * connection.requests() as u64 > gateway.limits().requests_in_flight;
+    let id = RequestId { connection: connection.id(), number: header.request_id };
+    let (gateway, began) = (Arc::clone(gateway), Instant::now());
+    receipts.store(is_urgent, move |refused| {
+        gateway.metrics().record_request(operation, began.elapsed());
+        id.log(operation, None);
+        in_flight.reply(header.operation, header.request_id, |out| {
+            if !refused.is_empty() {
+                cursors_reply(operation, refused).encode_raw(out);
+            }
+        });
+    });
+    Ok(())
 }
 
 /// Forwards a request to the core node, which answers immediately or later.

@@ -17,7 +17,8 @@
 //! - A resent message keeps its `client_msg_id`, so it is stored once whatever happened to earlier attempts.
 //!
 //! This module does no I/O: the caller passes in outcomes and the time, and gets back actions to perform. As long as
-//! nothing fails, each request needs one table entry, with no extra cost per message.
+//! nothing fails, each request needs one table entry, with no extra cost per message. Requests that were submitted
+//! together ([`super::send_round`]) are one request here.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,6 +27,7 @@ use fanout::service::{Outgoing, SendOutcome};
 use fanout::{Code, RequestError};
 use hashbrown::HashMap;
 use logstore::id::ConversationId;
+use smallvec::SmallVec;
 
 use super::pipeline::{SendPipeline, predecessor_failed};
 
@@ -113,7 +115,7 @@ pub(super) struct ScheduledResend {
 /// The actions that the caller must take after an event.
 pub(super) struct ResendActions<T> {
     /// Send requests whose messages all have a final outcome, and which the caller must now answer.
-    pub(super) settled: Vec<(T, Vec<SendOutcome>)>,
+    pub(super) settled: SmallVec<[(T, Vec<SendOutcome>); 1]>,
     /// Scheduled resends, each with a delay. The caller must pass each to [`ResendTracker::run_resend`] after its delay.
     pub(super) due: Vec<(ScheduledResend, Duration)>,
 }
@@ -126,7 +128,7 @@ impl<T> Default for ResendTracker<T> {
 
 impl<T> Default for ResendActions<T> {
     fn default() -> ResendActions<T> {
-        ResendActions { settled: Vec::new(), due: Vec::new() }
+        ResendActions { settled: SmallVec::new(), due: Vec::new() }
     }
 }
 
@@ -176,7 +178,9 @@ impl<T: ResendableRequest> ResendTracker<T> {
         let mut todo = ResendActions::default();
         if self.recovery.is_none() {
             if !outcomes.iter().any(is_temporary) {
-                todo.settled.extend(self.requests.remove(&batch).map(|open| (open.request, outcomes)));
+                if let Some(open) = self.requests.remove(&batch) {
+                    todo.settled.push((open.request, outcomes));
+                }
                 return todo;
             }
             self.begin_recovery();

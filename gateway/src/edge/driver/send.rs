@@ -1,34 +1,36 @@
-//! A connection's send path. Messages are decoded, numbered and forwarded to the core node, and the request is answered
-//! once each message is durable or refused. Messages with an unknown outcome are resent from here ([`super::resend`]).
+//! A connection's send path. A batch's messages are numbered and forwarded to the core node, and its requests are
+//! answered once each message is durable or refused. Messages with an unknown outcome are resent from here
+//! ([`super::resend`]).
 //!
 //! Invariant: messages are numbered and forwarded under one lock, so shards receive them in the order of their numbers.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use fanout::service::{Outgoing, SendOutcome, check_count, check_message};
+use fanout::service::{Outgoing, SendOutcome, check_message};
 use fanout::{Code, RequestError};
 use logstore::id::UserId;
 use parking_lot::Mutex;
 use tracing::Span;
 
 use super::resend::{Batch, ResendActions, ResendTracker, ResendableRequest, ScheduledResend};
-use crate::backend::{Caller, RequestId, merge_refusals};
+use crate::backend::{RequestId, merge_refusals};
 use crate::edge::connection::feed::SendNumber;
 use crate::edge::connection::{Connection, InFlightRequest, SharedState};
 use crate::edge::session::Gateway;
-use crate::wire::frame::{self, FLAG_RESPONSE, Header};
+use crate::wire::frame::{self, FLAG_RESPONSE};
 use crate::wire::operation::Operation;
-use crate::wire::send;
+use crate::wire::send::{self, SendBody};
 
-/// To detect overload, a connection measures the latency of one send request out of this many.
+/// To detect overload, a connection measures the latency of one batch out of this many.
 const SAMPLE_INTERVAL: u8 = 8;
 
 /// The send state of one connection.
 pub(super) struct ConnectionSendState {
-    gateway: Arc<Gateway>,
-    connection: Arc<Connection>,
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) connection: Arc<Connection>,
     /// The lock that keeps messages in order. It must be taken before the `resends` lock, and is held while messages
     /// are forwarded. The value inside counts sends, so that the latency of one in every [`SAMPLE_INTERVAL`] is
     /// sampled.
@@ -38,21 +40,38 @@ pub(super) struct ConnectionSendState {
     resends: Mutex<ResendTracker<PendingSend>>,
 }
 
-/// An unanswered send request.
-struct PendingSend {
-    header: Header,
+/// Send requests that are submitted and answered together.
+pub(super) struct RequestBatch {
+    pub(super) sender: UserId,
+    pub(super) requests: Vec<SendRequest>,
+    /// The messages of all the requests, in order.
+    pub(super) messages: Vec<Outgoing>,
+    pub(super) in_flight: InFlightRequest,
+}
+
+/// One of a batch's requests.
+pub(super) struct SendRequest {
+    pub(super) id: u32,
     /// The request's body, from which its messages can be decoded again.
-    body: Bytes,
+    pub(super) body: Bytes,
+    /// The number of its messages.
+    pub(super) count: usize,
+    pub(super) wants_accepted: bool,
+    pub(super) span: Span,
+}
+
+/// A batch that has been submitted, and is not answered yet.
+struct PendingSend {
+    requests: Vec<SendRequest>,
     /// The messages that were refused before they got a number in the connection's send order, each with its position
-    /// in the request.
+    /// in the batch.
     refused: Vec<(usize, RequestError)>,
     /// Identifies this send in the connection's delivery state. Set only if the connection receives live messages.
     number: Option<SendNumber>,
     in_flight: InFlightRequest,
     began: Instant,
-    /// Whether the request's latency is reported to the overload detector.
+    /// Whether the batch's latency is reported to the overload detector.
     is_sampled: bool,
-    span: Span,
 }
 
 impl ConnectionSendState {
@@ -60,54 +79,63 @@ impl ConnectionSendState {
         Arc::new(ConnectionSendState { gateway, connection, order: Mutex::default(), resends: Mutex::default() })
     }
 
-    /// Forwards a request's messages to the core node. The response is queued once each message is durable or refused.
-    /// This function neither waits nor spawns a task.
-    pub(super) fn send(self: &Arc<Self>, caller: Caller, header: Header, body: Bytes) -> Result<(), RequestError> {
-        let limits = self.gateway.limits();
-        let mut request = parse_send_body(&body, limits.batch_messages as usize)?;
-        if let Some(fault) = check_count(limits, request.messages.len()) {
-            return Err(fault);
-        }
-        let mut in_order = self.order.lock();
-        let (began, is_sampled) = (Instant::now(), *in_order == 0);
-        *in_order = (*in_order + 1) % SAMPLE_INTERVAL;
-        let mut resends = self.resends.lock();
-        let given_up = resends.enter_epoch(request.epoch)?;
-        let (count, in_flight) = (request.messages.len(), self.connection.begin(body.len()));
-        let mut refused = Vec::new();
-        let mut position = 0;
-        request.messages.retain_mut(|message| {
-            let fault = check_message(limits, caller.user, message);
-            let placed = fault.map_or_else(|| resends.assign_position(message), Err);
-            position += 1;
-            placed.map_err(|fault| refused.push((position - 1, fault))).is_ok()
-        });
-        let number = self.register_send(header, request.want_accepted.then_some(count - refused.len()));
-        let span = self.request_id(header).send_span();
-        let sending = PendingSend { header, body, refused, number, in_flight, began, is_sampled, span: span.clone() };
-        if request.messages.is_empty() {
-            drop(resends);
-            self.answer(sending, Vec::new());
-        } else {
-            let number = resends.begin(sending, &mut request.messages);
-            drop(resends);
-            let batch = Batch { number, messages: request.messages };
-            self.request_id(header).scope(&span, || self.forward_batch(caller.user, batch));
-        }
+    /// Switches to the client's send epoch. Fails if that epoch has ended.
+    pub(super) fn enter_epoch(self: &Arc<Self>, epoch: u32) -> Result<(), RequestError> {
+        let _in_order = self.order.lock();
+        let given_up = self.resends.lock().enter_epoch(epoch)?;
         self.execute_actions(given_up);
         Ok(())
     }
 
-    fn request_id(&self, header: Header) -> RequestId {
-        RequestId { connection: self.connection.id(), number: header.request_id }
+    /// Forwards a batch's messages to the core node. The responses are queued once each message is durable or refused.
+    /// This function neither waits nor spawns a task.
+    pub(super) fn submit(self: &Arc<Self>, batch: RequestBatch) {
+        let RequestBatch { sender, requests, mut messages, in_flight } = batch;
+        let mut in_order = self.order.lock();
+        let (began, is_sampled) = (Instant::now(), *in_order == 0);
+        *in_order = (*in_order + 1) % SAMPLE_INTERVAL;
+        let mut resends = self.resends.lock();
+        let refused = self.number_messages(sender, &mut messages, &mut resends);
+        let number = self.register_send(&requests, &refused);
+        // A remote core node logs a batch under its first request.
+        let (id, span) = (self.request_id(&requests[0]), requests[0].span.clone());
+        let sending = PendingSend { requests, refused, number, in_flight, began, is_sampled };
+        if messages.is_empty() {
+            drop(resends);
+            return self.answer(sending, Vec::new());
+        }
+        let number = resends.begin(sending, &mut messages);
+        drop(resends);
+        id.scope(&span, || self.forward_batch(sender, Batch { number, messages }));
     }
 
-    /// Registers a send request with the connection's delivery state. If the client asked for early confirmation, also
-    /// sends it an `accepted` frame.
-    fn register_send(&self, header: Header, accepted: Option<usize>) -> Option<SendNumber> {
+    /// Checks and numbers the messages. Removes those that are refused, and returns their positions and errors.
+    fn number_messages(
+        &self,
+        sender: UserId,
+        messages: &mut Vec<Outgoing>,
+        resends: &mut ResendTracker<PendingSend>,
+    ) -> Vec<(usize, RequestError)> {
+        let (limits, mut refused, mut position) = (self.gateway.limits(), Vec::new(), 0);
+        messages.retain_mut(|message| {
+            let placed = check_message(limits, sender, message).map_or_else(|| resends.assign_position(message), Err);
+            position += 1;
+            placed.map_err(|fault| refused.push((position - 1, fault))).is_ok()
+        });
+        refused
+    }
+
+    fn request_id(&self, request: &SendRequest) -> RequestId {
+        RequestId { connection: self.connection.id(), number: request.id }
+    }
+
+    /// Registers a batch with the connection's delivery state. Sends an `accepted` frame for each request that asked for
+    /// early confirmation.
+    fn register_send(&self, requests: &[SendRequest], refused: &[(usize, RequestError)]) -> Option<SendNumber> {
         let begun = self.connection.update(|shared| {
-            if let Some(messages) = accepted {
-                send::encode_accepted(&mut shared.out, header.request_id, messages);
+            for (request, positions) in with_positions(requests).filter(|(request, _)| request.wants_accepted) {
+                let refused = refused.iter().filter(|(at, _)| positions.contains(at)).count();
+                send::encode_accepted(&mut shared.out, request.id, request.count - refused);
             }
             shared.feed.as_mut().map(|feed| feed.send_begun())
         });
@@ -151,39 +179,50 @@ impl ConnectionSendState {
     }
 
     fn answer(&self, sending: PendingSend, outcomes: Vec<SendOutcome>) {
-        let PendingSend { header, refused, number, in_flight, began, is_sampled, span, .. } = sending;
+        let PendingSend { requests, refused, number, in_flight, began, is_sampled } = sending;
         let now = Instant::now();
         if is_sampled {
             self.gateway.limiter().overload.observe(&outcomes, began, now);
         }
         let outcomes = if refused.is_empty() { outcomes } else { merge_refusals(outcomes, refused) };
-        self.gateway.metrics().record_send(&outcomes, now.saturating_duration_since(began));
-        self.request_id(header).log_send(span, &outcomes);
+        self.gateway.metrics().record_send(requests.len(), &outcomes, now.saturating_duration_since(began));
+        for (request, positions) in with_positions(&requests) {
+            self.request_id(request).log_send(&request.span, &outcomes[positions]);
+        }
         let outcomes = to_client_outcomes(outcomes);
         #[cfg(feature = "plants")]
-        let outcomes = restore_outcome_order(outcomes);
-        in_flight.finish(|shared| answer(shared, header, &outcomes, number));
+        let outcomes = restore_outcome_order(&requests[0], outcomes);
+        in_flight.finish(|shared| answer(shared, &requests, &outcomes, number));
     }
 }
 
 impl ResendableRequest for PendingSend {
     fn messages(&self) -> Vec<Outgoing> {
-        let request =
-            parse_send_body(&self.body, usize::MAX).expect("parsing cannot fail, because this body was parsed before");
+        let messages = self.requests.iter().flat_map(|request| {
+            let mut decoded = SendBody::default();
+            parse_send_body(&request.body, usize::MAX, &mut decoded).expect("this body was parsed before");
+            decoded.messages
+        });
         let is_refused = |position| self.refused.iter().any(|(at, _)| *at == position);
-        let messages = request.messages.into_iter().enumerate();
-        messages.filter(|(position, _)| !is_refused(*position)).map(|(_, message)| message).collect()
+        messages.enumerate().filter(|(position, _)| !is_refused(*position)).map(|(_, message)| message).collect()
     }
 }
 
-fn parse_send_body(body: &Bytes, messages_max: usize) -> Result<send::SendBody, RequestError> {
-    #[cfg_attr(not(feature = "plants"), expect(unused_mut, reason = "only an injected bug mutates it"))]
-    let mut request = send::decode(body, messages_max)?;
+/// Pairs each of a batch's requests with the positions of its messages in the batch.
+fn with_positions(requests: &[SendRequest]) -> impl Iterator<Item = (&SendRequest, Range<usize>)> {
+    requests.iter().scan(0, |end, request| {
+        *end += request.count;
+        Some((request, *end - request.count..*end))
+    })
+}
+
+pub(super) fn parse_send_body(body: &Bytes, messages_max: usize, request: &mut SendBody) -> Result<(), RequestError> {
+    send::decode_into(body, messages_max, request)?;
     #[cfg(feature = "plants")]
     if should_inject_reordering(request.messages.len()) {
         request.messages.swap(0, 1);
     }
-    Ok(request)
+    Ok(())
 }
 
 /// Whether to swap the first two messages of a request that has this many messages. The swap is a deliberate bug,
@@ -196,8 +235,8 @@ fn should_inject_reordering(messages: usize) -> bool {
 /// Tests can inject a bug that swaps the first two messages of a request. This function swaps the outcomes of those two
 /// messages back, so that the outcomes are in request order.
 #[cfg(feature = "plants")]
-fn restore_outcome_order(mut outcomes: Vec<SendOutcome>) -> Vec<SendOutcome> {
-    if should_inject_reordering(outcomes.len()) {
+fn restore_outcome_order(first: &SendRequest, mut outcomes: Vec<SendOutcome>) -> Vec<SendOutcome> {
+    if should_inject_reordering(first.count) {
         outcomes.swap(0, 1);
     }
     outcomes
@@ -212,10 +251,12 @@ fn to_client_outcomes(outcomes: Vec<SendOutcome>) -> Vec<SendOutcome> {
     outcomes.into_iter().map(|outcome| outcome.map_err(|fault| Operation::Send.told(fault))).collect()
 }
 
-/// Queues the response to a send request, and lets the client's sync cursor advance past that request's messages.
-fn answer(shared: &mut SharedState, header: Header, outcomes: &[SendOutcome], number: Option<SendNumber>) {
-    let reply = |out: &mut BytesMut| send::encode_reply(out, outcomes);
-    frame::encode_with(&mut shared.out, FLAG_RESPONSE, header.operation, header.request_id, reply);
+/// Queues the responses to a batch's requests, and lets the client's sync cursor advance past their messages.
+fn answer(shared: &mut SharedState, requests: &[SendRequest], outcomes: &[SendOutcome], number: Option<SendNumber>) {
+    for (request, positions) in with_positions(requests) {
+        let reply = |out: &mut BytesMut| send::encode_reply(out, &outcomes[positions]);
+        frame::encode_with(&mut shared.out, FLAG_RESPONSE, Operation::Send.number(), request.id, reply);
+    }
     let (Some(feed), Some(number)) = (&mut shared.feed, number) else { return };
     if outcomes.iter().any(has_unknown_outcome) {
         feed.send_left_open(number);

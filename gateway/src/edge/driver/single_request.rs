@@ -17,7 +17,7 @@ use skein_protocol::limits::ANSWER_WITHIN;
 
 use super::hello;
 use super::request::{self, timeout_error};
-use super::send::ConnectionSendState;
+use super::send_round::SendRound;
 use super::state_machine::{StateMachine, Timeouts, draining_error};
 use crate::auth::Claims;
 use crate::backend::Answer;
@@ -111,8 +111,10 @@ async fn begin(
     if operation == Operation::Hello {
         return hello::greet(gateway, connection, header, body).await.map(drop);
     }
-    let sends = ConnectionSendState::new(gateway.clone(), connection.clone());
-    request::begin(gateway, connection, &sends, machine.caller(), operation, header, body)
+    let mut sends = SendRound::new(gateway.clone(), connection.clone());
+    request::begin(gateway, connection, &mut sends, machine.caller(), operation, header, body)?;
+    sends.submit();
+    Ok(())
 }
 
 /// Polls for the first response in the queued output.

@@ -27,7 +27,7 @@ use tokio::time::{Instant as TokioInstant, Sleep};
 use super::before_hello::LargeFrameBuffering;
 use super::read_buffers::ReadBuffers;
 use super::renewal::TokenRenewalRequest;
-use super::send::ConnectionSendState;
+use super::send_round::SendRound;
 use super::state_machine::{End, StateMachine, Timeouts};
 use super::write_coalescing::WriteCoalescer;
 use super::{before_hello, hello, request};
@@ -57,7 +57,7 @@ pub(crate) async fn run_connection_until_closed<S: AsyncRead + AsyncWrite + Unpi
     let timer = Box::pin(tokio::time::sleep(Duration::ZERO));
     let mut driver = Driver {
         stream,
-        sends: ConnectionSendState::new(gateway.clone(), connection.clone()),
+        sends: SendRound::new(gateway.clone(), connection.clone()),
         gateway,
         connection,
         machine,
@@ -120,7 +120,7 @@ struct Driver<S> {
     gateway: Arc<Gateway>,
     connection: Arc<Connection>,
     machine: StateMachine,
-    sends: Arc<ConnectionSendState>,
+    sends: SendRound,
     inbound: ReadBuffers,
     /// Whether `inbound` may still hold a complete frame.
     more: bool,
@@ -159,6 +159,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
                     return;
                 }
             }
+            self.sends.submit();
         }
     }
 
@@ -428,7 +429,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             }
             _ => {
                 let (gateway, connection, caller) = (&self.gateway, &self.connection, self.machine.caller());
-                request::begin(gateway, connection, &self.sends, caller, operation, header, body)
+                request::begin(gateway, connection, &mut self.sends, caller, operation, header, body)
             }
         }
     }
@@ -446,6 +447,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
     }
 
     fn close(&mut self, fault: &RequestError) {
+        self.sends.submit();
         self.connection.close(Some(fault));
         self.machine.close(timer_now());
         self.reset_timer();
@@ -490,6 +492,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
     /// Frees empty buffers.
     fn shrink(&mut self) {
         self.inbound.shrink();
+        self.sends.shrink();
         if self.writing.is_empty() && self.writing.capacity() > IDLE_BUFFER_BYTES_MAX {
             self.writing = BytesMut::new();
         }

@@ -21,7 +21,7 @@ use crate::edge::connection::feed::FollowUp;
 use crate::edge::connection::{Connection, LaggingSet, WakeUrgency};
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
-use crate::wire::{convert, proto, record};
+use crate::wire::{receipt, record};
 
 /// A group with more connected recipients than this counts as large: its membership changes are batched instead of
 /// being delivered immediately.
@@ -178,7 +178,7 @@ impl EncodedEntry<'_> {
     /// and nickname changes are not urgent in a group of thousands. An empty result means that every record is urgent.
     fn deferrable_record_flags(&self) -> Vec<bool> {
         let can_wait = |span: &RecordSpan| record::is_of_members(&self.bytes[span.start as usize..span.end as usize]);
-        if self.pairs.len() <= LARGE_GROUP_CONNECTIONS || !self.spans.iter().any(can_wait) {
+        if self.pairs.len() <= LARGE_GROUP_CONNECTIONS {
             return Vec::new();
         }
         let mut heard = vec![0; self.spans.len()];
@@ -189,11 +189,11 @@ impl EncodedEntry<'_> {
 
 /// Delivers receipts to their recipients.
 pub(super) fn deliver_receipts(gateway: &Gateway, moved: &[(CursorMoved, Range<u32>)], connections: &[ConnectionId]) {
-    let mut pairs = Vec::new();
+    let mut pairs = Vec::with_capacity(connections.len());
     for ((_, to), number) in moved.iter().zip(0u32..) {
         pairs.extend(connections[to.start as usize..to.end as usize].iter().map(|&connection| (connection, number)));
     }
-    pairs.sort_unstable();
+    pairs.sort_by_key(|(connection, _)| connection.0);
     // Deliver pending records before the receipts. The order matters because a device clears its draft when it receives
     // a message that its own user sent.
     gateway.flush_to(pairs.iter().map(|pair| pair.0));
@@ -216,8 +216,9 @@ fn queue_receipts<'a>(connection: &Connection, cursors: impl Iterator<Item = &'a
         }
         let is_taken = if has_own { feed.accepts_own_receipts(&shared.out) } else { feed.accepts_hints(&shared.out) };
         if is_taken {
-            let receipts = proto::Receipts { receipts: cursors.map(convert::receipt).collect() };
-            frame::encode(&mut shared.out, FLAG_PUSH, Operation::Receipts.number(), 0, &receipts);
+            frame::encode_with(&mut shared.out, FLAG_PUSH, Operation::Receipts.number(), 0, |out| {
+                cursors.for_each(|moved| receipt::put_element(out, moved));
+            });
         }
     });
 }

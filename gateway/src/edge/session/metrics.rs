@@ -2,6 +2,7 @@
 //!
 //! Invariant: label values come from the tables of operations and error codes, never from a client.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub(crate) struct GatewayMetrics {
     /// The counters of refusals, by error code. All are created at startup, so that the Prometheus `rate()` function
     /// sees a code's first occurrence.
     refusals: HashMap<Code, RefusalCounters>,
+    /// By operation number. Each is registered when it is first used, because most operations are rare.
+    request_latencies: HashMap<u16, OnceLock<Histogram>>,
     send_latency: Histogram,
     sends_in_time: Counter,
     sends_late: Counter,
@@ -52,6 +55,7 @@ impl GatewayMetrics {
             frames_rejected: counter!("skein_frames_rejected_total"),
             requests_refused: counter!("skein_requests_refused_total"),
             refusals: Code::ALL.iter().map(|code| (*code, RefusalCounters::new(*code))).collect(),
+            request_latencies: Operation::ALL.iter().map(|operation| (operation.number(), OnceLock::new())).collect(),
             send_latency: histogram!("skein_send_to_durable_seconds"),
             sends_in_time: counter!("skein_send_availability_total", "outcome" => "in_time"),
             sends_late: counter!("skein_send_availability_total", "outcome" => "late"),
@@ -62,7 +66,8 @@ impl GatewayMetrics {
 
     /// Records how long a request other than a send took.
     pub(crate) fn record_request(&self, operation: Operation, took: Duration) {
-        histogram!("skein_request_duration_seconds", "operation" => operation.name()).record(took);
+        let register = || histogram!("skein_request_duration_seconds", "operation" => operation.name());
+        self.request_latencies[&operation.number()].get_or_init(register).record(took);
     }
 
     /// Counts a request that was answered with an error.
@@ -71,8 +76,8 @@ impl GatewayMetrics {
         self.refusals[&code].requests.increment(1);
     }
 
-    /// Records the outcomes of one send request's messages.
-    pub(crate) fn record_send(&self, outcomes: &[SendOutcome], took: Duration) {
+    /// Records the outcomes of a batch: one request, or several requests of one message each.
+    pub(crate) fn record_send(&self, requests: usize, outcomes: &[SendOutcome], took: Duration) {
         let code_of = |outcome: &SendOutcome| outcome.as_ref().err().map(|error| error.code);
         let mut durable = 0;
         for run in outcomes.chunk_by(|a, b| code_of(a) == code_of(b)) {
@@ -83,6 +88,7 @@ impl GatewayMetrics {
         }
         if durable > 0 {
             self.count_durable_messages(durable, took);
+            self.send_latency.record_many(took, requests.min(durable as usize));
         }
     }
 
@@ -96,7 +102,6 @@ impl GatewayMetrics {
     fn count_durable_messages(&self, messages: u64, took: Duration) {
         let outcome = if took <= AVAILABILITY_DEADLINE { &self.sends_in_time } else { &self.sends_late };
         outcome.increment(messages);
-        self.send_latency.record(took);
         self.messages_sent.increment(messages);
         self.messages.fetch_add(messages, Ordering::Relaxed);
     }
@@ -147,9 +152,9 @@ mod tests {
         let gateway = metrics::with_local_recorder(&recorder, GatewayMetrics::new);
         let durable = || Ok(Stored { seq: SeqId(1), server_msg_id: ServerMsgId(1), time: TimeMs(1), duplicate: false });
         let refused = |code| Err(RequestError::new(code, "refused"));
-        gateway.record_send(&[durable(), refused(Code::NotMember), durable()], AVAILABILITY_DEADLINE);
-        gateway.record_send(&[durable()], Duration::from_millis(2_001));
-        gateway.record_send(&[refused(Code::Busy), refused(Code::Busy), refused(Code::Timeout)], Duration::ZERO);
+        gateway.record_send(1, &[durable(), refused(Code::NotMember), durable()], AVAILABILITY_DEADLINE);
+        gateway.record_send(1, &[durable()], Duration::from_millis(2_001));
+        gateway.record_send(1, &[refused(Code::Busy), refused(Code::Busy), refused(Code::Timeout)], Duration::ZERO);
         let page = recorder.handle().render();
         for line in [
             r#"skein_send_availability_total{outcome="in_time"} 2"#,

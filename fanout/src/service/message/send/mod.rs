@@ -38,7 +38,7 @@ use crate::service::{ServiceContext, no_such_conversation, timeout};
 use crate::{Code, RequestError};
 
 use before_send::MessagesAwaitingHook;
-use shard_batch::{ShardBatch, split_by_shard};
+use shard_batch::{SendCommands, ShardBatch, split_by_shard};
 
 /// The callback that receives the result of a send request. It is called once, with one outcome per message, in order.
 pub type Done = Box<dyn FnOnce(Vec<SendOutcome>) + Send>;
@@ -96,8 +96,11 @@ impl Sender {
             && !request.messages.iter().any(|message| self.rates.is_counted_elsewhere(message.conversation))
             && self.opens.all_open(&self.core, direct_conversations_of(&request.messages))
         {
+            if request.over.is_empty() {
+                return self.propose(request);
+            }
             let refused = rate_limit_errors(&request.over);
-            if refused.is_empty() { self.propose(request) } else { self.propose_except_failed(request, refused) }
+            self.propose_except_failed(request, refused);
         } else {
             self.start_slow_path(request);
         }
@@ -229,27 +232,20 @@ impl Sender {
     /// Groups the request's messages by shard, and submits one proposal to each of those shards.
     fn propose(&self, request: SendRequest) {
         let SendRequest { sender, origin, messages, hashes, done, .. } = request;
-        let count = messages.len();
-        let mut batches = split_by_shard((sender, origin), messages, &hashes, |to| self.core.shard_of(to).id());
-        match batches.len() {
-            0 => done(Vec::new()),
-            1 => self.propose_batch(batches.remove(0), |_, results| {
-                done(results.into_iter().map(to_send_outcome).collect())
-            }),
-            parts => {
-                let answer = Arc::new(Gathering::new(count, parts, done));
-                for batch in batches {
-                    let answer = Arc::clone(&answer);
-                    self.propose_batch(batch, move |positions, results| {
-                        answer.add(&positions, results.into_iter().map(to_send_outcome))
-                    });
-                }
-            }
+        let Some((first, rest)) = messages.split_first() else { return done(Vec::new()) };
+        let shard = self.core.shard_of(first.conversation);
+        if rest.iter().all(|message| self.core.shard_of(message.conversation).id() == shard.id()) {
+            let reply = |results: ProposalResult| done(results.into_iter().map(to_send_outcome).collect());
+            return shard.propose(SendCommands::of_all((sender, origin), messages, &hashes).into_proposal(reply));
         }
-    }
-
-    fn propose_batch(&self, batch: ShardBatch, answer: impl FnOnce(Vec<u32>, ProposalResult) + Send + 'static) {
-        self.core.shard(batch.shard).propose(batch.into_proposal(answer));
+        let count = messages.len();
+        let batches = split_by_shard((sender, origin), messages, &hashes, |to| self.core.shard_of(to).id());
+        let answer = Arc::new(Gathering::new(count, batches.len(), done));
+        for ShardBatch { shard, sends, positions } in batches {
+            let answer = Arc::clone(&answer);
+            let reply = move |results: ProposalResult| answer.add(&positions, results.into_iter().map(to_send_outcome));
+            self.core.shard(shard).propose(sends.into_proposal(reply));
+        }
     }
 }
 
@@ -300,9 +296,9 @@ impl Gathering {
         // Callers never see this placeholder error. Each message belongs to exactly one part of the request, and that
         // part's result overwrites the placeholder.
         let unanswered =
-            Err(RequestError { code: Code::Internal, message: String::new(), retry_after: Default::default() });
-        let gathered =
-            CollectedOutcomes { outcomes: vec![unanswered; messages], missing_parts: parts, done: Some(done) };
+            || Err(RequestError { code: Code::Internal, message: String::new(), retry_after: Default::default() });
+        let outcomes = std::iter::repeat_with(unanswered).take(messages).collect();
+        let gathered = CollectedOutcomes { outcomes, missing_parts: parts, done: Some(done) };
         Gathering { gathered: Mutex::new(gathered) }
     }
 

@@ -5,17 +5,21 @@
 
 use logstore::id::{BodyHash, ConnectionId, ConversationId, ShardId, UserId};
 use sequencer::{Command, PipelineSlot, Proposal, ProposalResult};
-use smallvec::SmallVec;
 
 use crate::service::Outgoing;
 
 /// The messages of one request that go to one shard.
 pub(super) struct ShardBatch {
     pub shard: ShardId,
+    pub sends: SendCommands,
+    /// The index of each command's message in the request.
+    pub positions: Vec<u32>,
+}
+
+/// The commands of one proposal, and their places in their connection's send order.
+pub(super) struct SendCommands {
     commands: Vec<Command>,
     pipeline: Vec<PipelineSlot>,
-    /// The index of each command's message in the request.
-    positions: Vec<u32>,
 }
 
 /// Groups messages by shard. `hashes` is empty, or has the hash of each body as the client sent it.
@@ -24,8 +28,8 @@ pub(super) fn split_by_shard(
     messages: Vec<Outgoing>,
     hashes: &[BodyHash],
     shard_of: impl Fn(ConversationId) -> ShardId,
-) -> SmallVec<[ShardBatch; 1]> {
-    let mut sizes: SmallVec<[(ShardId, usize); 64]> = SmallVec::new();
+) -> Vec<ShardBatch> {
+    let mut sizes: Vec<(ShardId, usize)> = Vec::new();
     let count_in_batch = |message: &Outgoing| {
         let shard = shard_of(message.conversation);
         let batch = sizes.iter().position(|(known, _)| *known == shard).unwrap_or_else(|| {
@@ -35,31 +39,38 @@ pub(super) fn split_by_shard(
         sizes[batch].1 += 1;
         batch
     };
-    let batch_of_message: SmallVec<[usize; 64]> = messages.iter().map(count_in_batch).collect();
-    let mut batches: SmallVec<[_; 1]> = sizes.iter().map(|&(shard, size)| ShardBatch::new(shard, size)).collect();
+    let batch_of_message: Vec<usize> = messages.iter().map(count_in_batch).collect();
+    let mut batches: Vec<_> = sizes.iter().map(|&(shard, size)| ShardBatch::new(shard, size)).collect();
     for (position, message) in messages.into_iter().enumerate() {
-        batches[batch_of_message[position]].push(position as u32, from, message, hashes.get(position).copied());
+        let batch = &mut batches[batch_of_message[position]];
+        batch.sends.push(from, message, hashes.get(position).copied());
+        batch.positions.push(position as u32);
     }
     batches
 }
 
 impl ShardBatch {
     fn new(shard: ShardId, size: usize) -> ShardBatch {
-        ShardBatch {
-            shard,
-            commands: Vec::with_capacity(size),
-            pipeline: Vec::with_capacity(size),
-            positions: Vec::with_capacity(size),
+        ShardBatch { shard, sends: SendCommands::with_capacity(size), positions: Vec::with_capacity(size) }
+    }
+}
+
+impl SendCommands {
+    /// The commands for a request whose messages all go to one shard.
+    pub(super) fn of_all(from: (UserId, ConnectionId), messages: Vec<Outgoing>, hashes: &[BodyHash]) -> SendCommands {
+        let mut sends = SendCommands::with_capacity(messages.len());
+        for (position, message) in messages.into_iter().enumerate() {
+            sends.push(from, message, hashes.get(position).copied());
         }
+        sends
     }
 
-    fn push(
-        &mut self,
-        position: u32,
-        (sender, origin): (UserId, ConnectionId),
-        message: Outgoing,
-        hash: Option<BodyHash>,
-    ) {
+    fn with_capacity(size: usize) -> SendCommands {
+        SendCommands { commands: Vec::with_capacity(size), pipeline: Vec::with_capacity(size) }
+    }
+
+    #[inline(always)]
+    fn push(&mut self, (sender, origin): (UserId, ConnectionId), message: Outgoing, hash: Option<BodyHash>) {
         let Outgoing { conversation, client_msg_id, kind, body, epoch, n } = message;
         let body_hash = hash.unwrap_or_else(|| sequencer::Send::hash_of(kind, &body));
         self.commands.push(Command::Send(sequencer::Send {
@@ -75,13 +86,10 @@ impl ShardBatch {
         if origin != ConnectionId(0) {
             self.pipeline.push(PipelineSlot { connection: origin, epoch, n });
         }
-        self.positions.push(position);
     }
 
-    /// Builds the proposal. `answer` receives the messages' indexes in the request, and their results.
-    pub(super) fn into_proposal(self, answer: impl FnOnce(Vec<u32>, ProposalResult) + Send + 'static) -> Proposal {
-        let ShardBatch { commands, pipeline, positions, .. } = self;
-        Proposal { commands, pipeline, reply: Box::new(move |results| answer(positions, results)) }
+    pub(super) fn into_proposal(self, reply: impl FnOnce(ProposalResult) + Send + 'static) -> Proposal {
+        Proposal { commands: self.commands, pipeline: self.pipeline, reply: Box::new(reply) }
     }
 }
 
@@ -106,10 +114,10 @@ mod tests {
 
         let positions: Vec<_> = batches.iter().map(|batch| (batch.shard.0, batch.positions.clone())).collect();
         assert_eq!(positions, [(7, vec![0, 2, 4]), (3, vec![1]), (5, vec![3])]);
-        assert_eq!(batches[0].pipeline.iter().map(|slot| slot.n).collect::<Vec<_>>(), [10, 12, 14]);
+        assert_eq!(batches[0].sends.pipeline.iter().map(|slot| slot.n).collect::<Vec<_>>(), [10, 12, 14]);
         for batch in &batches {
             let size = batch.positions.len();
-            assert_eq!((batch.commands.len(), batch.commands.capacity()), (size, size));
+            assert_eq!((batch.sends.commands.len(), batch.sends.commands.capacity()), (size, size));
         }
     }
 }

@@ -8,20 +8,21 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fanout::service::ReadersQuery;
+use fanout::service::{CheckedRequest, CursorKind, ReadersQuery};
 use fanout::{Code, RequestError};
 use futures::future::{join, join_all};
 use logstore::id::{ConversationId, NodeId, SeqId, ShardId, UserId};
 use sequencer::CursorMoved;
 use tokio::sync::mpsc;
 
+use crate::auth::Role;
 use crate::backend::Caller;
 use crate::backend::handlers::concerned_nodes::{ask_each, peers_of, split_by_peer};
 use crate::backend::handlers::{Answer, refusals};
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
 use crate::wire::operation::Operation;
-use crate::wire::{convert, proto};
+use crate::wire::{convert, proto, receipt};
 
 /// Interval for forwarding receipts to other nodes. The first receipt is sent immediately, and later ones within the
 /// interval are batched.
@@ -32,23 +33,33 @@ const CURSORS_PER_REQUEST: usize = 10_000;
 type CursorsByShard = BTreeMap<ShardId, Vec<CursorMoved>>;
 
 pub(crate) async fn delivered(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let moves = parse_cursor_moves(core, body)?;
-    let refused = core.services().receipts.delivered(caller.user, &moves).await;
-    Ok(encode_cursors_reply(
-        Operation::Delivered,
-        refused,
-        core.services().receipts.check_positions(caller.user, &moves).await,
-    ))
+    let (receipts, moves) = (&core.services().receipts, parse_cursor_moves(core, body)?);
+    let mut refused = receipts.delivered(caller.user, &moves).await;
+    refused.extend(receipts.check_positions(caller.user, &moves).await);
+    Ok(encode(&cursors_reply(Operation::Delivered, refused)))
 }
 
 pub(crate) async fn read(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let moves = parse_cursor_moves(core, body)?;
-    let refused = core.services().receipts.read(caller.user, &moves).await;
-    Ok(encode_cursors_reply(
-        Operation::Read,
-        refused,
-        core.services().receipts.check_positions(caller.user, &moves).await,
-    ))
+    let (receipts, moves) = (&core.services().receipts, parse_cursor_moves(core, body)?);
+    let mut refused = receipts.read(caller.user, &moves).await;
+    refused.extend(receipts.check_positions(caller.user, &moves).await);
+    Ok(encode(&cursors_reply(Operation::Read, refused)))
+}
+
+/// See [`crate::backend::Core::check_receipts`]. Every refusal, and every request that may be audited, is left to the
+/// handlers above.
+pub(crate) fn check_receipts<'a>(
+    core: &'a LocalCore,
+    caller: Caller,
+    operation: Operation,
+    body: &Bytes,
+) -> Option<CheckedRequest<'a>> {
+    if core.sequencer().is_read_only() || matches!(caller.role, Role::Admin | Role::Service(_)) {
+        return None;
+    }
+    let which = if operation == Operation::Read { CursorKind::Read } else { CursorKind::Delivered };
+    let moves = receipt::decode_usual(body).filter(|moves| moves.len() as u64 <= core.limits().cursor_moves)?;
+    core.services().receipts.check_in_memory(caller.user, &moves, which)
 }
 
 pub(crate) async fn readers(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
@@ -75,16 +86,12 @@ fn parse_cursor_moves(core: &LocalCore, body: Bytes) -> Result<Vec<(Conversation
     convert::cursor_moves(&cursors)
 }
 
-fn encode_cursors_reply(
-    operation: Operation,
-    mut refused: Vec<(u32, RequestError)>,
-    more: Vec<(u32, RequestError)>,
-) -> bytes::BytesMut {
-    refused.extend(more);
+/// The response to a receipt request. Of several refusals at one position, the first counts.
+pub(crate) fn cursors_reply(operation: Operation, mut refused: Vec<(u32, RequestError)>) -> proto::CursorsReply {
     refused.sort_by_key(|(position, _)| *position);
     refused.dedup_by_key(|(position, _)| *position);
     let refused = refused.iter().map(|(position, fault)| (*position, fault));
-    encode(&proto::CursorsReply { refusals: refusals(operation, refused) })
+    proto::CursorsReply { refusals: refusals(operation, refused) }
 }
 
 /// Forwards the receipt cursors published on this node to the other nodes, until the `LocalCore` is dropped. Does

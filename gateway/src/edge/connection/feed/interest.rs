@@ -65,10 +65,14 @@ impl Interest {
     /// Returns `true` if the record should not be delivered, because the client wants only the latest seq_id of its
     /// conversation. That seq_id is then remembered instead. A message that mentions or replies to the user also
     /// updates the seq_id, but is still delivered. Records that are not messages are always delivered.
+    #[inline]
     pub fn absorb(&mut self, span: &RecordSpan, bytes: &[u8]) -> bool {
-        if !self.wants_only_latest_seq_id(span.conversation) {
-            return false;
-        }
+        let wants_everything = !self.is_passive && self.except.is_empty();
+        !wants_everything && self.wants_only_latest_seq_id(span.conversation) && self.absorb_unwanted(span, bytes)
+    }
+
+    #[inline(never)]
+    fn absorb_unwanted(&mut self, span: &RecordSpan, bytes: &[u8]) -> bool {
         let element = &bytes[span.start as usize..span.end as usize];
         let Some(ordinal) = record::ordinal_of_message(element) else {
             if let Some(head) = self.heads.get_mut(&span.conversation) {

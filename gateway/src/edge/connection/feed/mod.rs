@@ -388,23 +388,27 @@ impl Feed {
     }
 
     /// Decides from a record's seq_id and sender whether to deliver it, skip it, or report a gap before it.
+    #[inline(always)]
     fn check_sequence(&mut self, slot: usize, index: LogIndex, span: &RecordSpan) -> RecordDeliveryDecision {
-        match self.positions.get(span.conversation).map(|position| position.last) {
-            Some(last) if span.seq <= last => return RecordDeliveryDecision::Skip,
-            Some(last) if span.seq != last.next() && self.slots[slot].holes < GAP_READS_MAX => {
-                self.slots[slot].holes += 1;
+        let holes = &mut self.slots[slot].holes;
+        let position = match self.positions.get_mut(span.conversation) {
+            Some(position) if span.seq <= position.last => return RecordDeliveryDecision::Skip,
+            Some(position) if span.seq != position.last.next() && *holes < GAP_READS_MAX => {
+                *holes += 1;
                 return RecordDeliveryDecision::Hole;
             }
-            Some(_) => self.slots[slot].holes = 0,
-            None => {}
-        }
+            Some(position) => {
+                (*holes, position.last) = (0, span.seq);
+                position
+            }
+            None => self.positions.advance(span.conversation, span.seq),
+        };
         if span.origin != self.connection || self.gives_own {
-            self.positions.mark_pushed(span.conversation, span.seq);
+            position.pushed = span.seq;
             return RecordDeliveryDecision::Give;
         }
         // The sender learns of this record from the response to its send request, so do not also push the record to the
         // sender.
-        self.positions.mark_own_record_skipped(span.conversation, span.seq);
         self.own.track_own_record(slot, index);
         RecordDeliveryDecision::Skip
     }

@@ -44,12 +44,14 @@ impl ConversationPositions {
         position.pushed = position.pushed.max(seq);
     }
 
-    /// Notes that the record `seq` was not pushed, because this connection sent it.
-    pub(super) fn mark_own_record_skipped(&mut self, conversation: ConversationId, seq: SeqId) {
-        self.advance(conversation, seq);
+    /// The position in a conversation, if it is known.
+    #[inline(always)]
+    pub(super) fn get_mut(&mut self, conversation: ConversationId) -> Option<&mut ConversationPosition> {
+        self.table.get_mut(&conversation)
     }
 
-    fn advance(&mut self, conversation: ConversationId, seq: SeqId) -> &mut ConversationPosition {
+    /// Moves the position in a conversation to `seq`, unless it is further already.
+    pub(super) fn advance(&mut self, conversation: ConversationId, seq: SeqId) -> &mut ConversationPosition {
         if self.table.len() >= CONVERSATIONS_MAX && !self.table.contains_key(&conversation) {
             self.table.clear();
             self.has_forgotten = true;

@@ -1,0 +1,91 @@
+//! Writes the small protobuf fields of acks, deliveries and receipts.
+//!
+//! A `BytesMut` checks its capacity for every byte of a varint. Here the fields are collected on the stack, which also
+//! yields their length, and are then appended at once.
+
+use bytes::{BufMut, BytesMut};
+use prost::encoding::encode_varint;
+
+/// The most bytes that are written in one step.
+const STEP_BYTES_MAX: usize = 16;
+
+/// Up to 255 bytes of fields; more is a bug, and panics. Like prost, the methods for whole fields omit the value 0.
+pub(super) struct Writer {
+    /// Has room for a step at any `len`, so the compiler needs no bounds checks.
+    bytes: [u8; u8::MAX as usize + STEP_BYTES_MAX],
+    len: u8,
+}
+
+impl Writer {
+    #[inline(always)]
+    pub(super) fn new() -> Writer {
+        Writer { bytes: [0; _], len: 0 }
+    }
+
+    #[inline(always)]
+    pub(super) fn bytes<const N: usize>(&mut self, bytes: [u8; N]) {
+        let at = usize::from(self.len);
+        self.bytes[at..at + N].copy_from_slice(&bytes);
+        self.len = self.len.strict_add(N as u8);
+    }
+
+    #[inline(always)]
+    pub(super) fn varint(&mut self, mut value: u64) {
+        while value >= 0x80 {
+            self.bytes([value as u8 | 0x80]);
+            value >>= 7;
+        }
+        self.bytes([value as u8]);
+    }
+
+    /// Writes a varint field, or the key and length with which a field of bytes begins.
+    #[inline(always)]
+    pub(super) fn varint_field(&mut self, key: u8, value: u64) {
+        if value != 0 {
+            self.bytes([key]);
+            self.varint(value);
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn fixed64_field(&mut self, key: u8, value: u64) {
+        if value != 0 {
+            self.bytes([key]);
+            self.bytes(value.to_le_bytes());
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn id_field(&mut self, key: u8, id: u128) {
+        self.bytes([key, 16]);
+        self.bytes(id.to_be_bytes());
+    }
+
+    /// Moves the fields to `out`.
+    #[inline(always)]
+    pub(super) fn flush(&mut self, out: &mut BytesMut) {
+        out.extend_from_slice(&self.bytes[..usize::from(std::mem::take(&mut self.len))]);
+    }
+
+    /// Makes room for at least two more numbers with their keys.
+    #[inline(always)]
+    pub(super) fn flush_if_full(&mut self, out: &mut BytesMut) {
+        if self.len > u8::MAX - 2 * STEP_BYTES_MAX as u8 {
+            self.flush(out);
+        }
+    }
+
+    /// Moves the fields to `out` as the start of a nested message, to which the caller adds `more_bytes`.
+    #[inline(always)]
+    pub(super) fn flush_nested(&mut self, out: &mut BytesMut, key: u8, more_bytes: usize) {
+        match usize::from(self.len) + more_bytes {
+            length @ ..0x80 => out.extend_from_slice(&[key, length as u8]),
+            length @ 0x80..0x4000 => out.extend_from_slice(&[key, length as u8 | 0x80, (length >> 7) as u8]),
+            length => {
+                out.put_u8(key);
+                encode_varint(length as u64, out);
+            }
+        }
+        self.flush(out);
+    }
+}
