@@ -499,7 +499,11 @@ fn acknowledge_before_sync(works: &mut [QueuedOperation]) {
 }
 
 fn write_to_file(to: &ReadyFile, bytes: &[u8], offset: u32, parts: Parts) -> Result<()> {
-    to.file.write_as(bytes, u64::from(offset), parts).context("write", &file::path(to.head.number))
+    to.file.write_as(bytes, u64::from(offset), parts).map_err(|source| io_error("write", to, source))
+}
+
+fn io_error(operation: &'static str, on: &ReadyFile, source: std::io::Error) -> Error {
+    Error::Io { operation, path: file::path(on.head.number), source }
 }
 
 /// Syncs a file, and updates the journal's statistics on the number and duration of syncs.
@@ -513,7 +517,7 @@ fn sync_and_record_stats(shared: &SharedJournalState, to: &ReadyFile) -> Result<
 }
 
 fn sync_file(to: &ReadyFile) -> Result<std::time::Duration> {
-    let took = DataFile::sync_data(&*to.file).context("sync", &file::path(to.head.number))?;
+    let took = DataFile::sync_data(&*to.file).map_err(|source| io_error("sync", to, source))?;
     metrics::counter!("skein_journal_syncs_total").increment(1);
     metrics::histogram!("skein_journal_sync_seconds").record(took.as_secs_f64());
     Ok(took)

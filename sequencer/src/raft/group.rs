@@ -230,8 +230,8 @@ impl Group {
     /// Whether this node is the group's only voter, in which case it can become leader immediately.
     pub(crate) fn is_only_voter(&self) -> bool {
         let server = self.server.borrow_watched();
-        let mut voters = server.membership_config.membership().voter_ids();
-        voters.next() == Some(self.replica.0) && voters.next().is_none()
+        let mut voters = server.membership_config.membership().get_joint_config().iter().flatten().peekable();
+        voters.peek().is_some() && voters.all(|voter| *voter == self.replica.0)
     }
 
     /// Whether this replica may stand for election. A voter that is being demoted may do so until the demotion is
