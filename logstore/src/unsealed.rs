@@ -86,6 +86,7 @@ pub struct Unsealed {
     tables: Box<[HashTable<ConversationRow>]>,
     made_bodies: HashMap<(ConversationId, SeqId), Bytes>,
     records: u64,
+    conversations: usize,
 }
 
 /// The index entries of one conversation; `slots[i]` describes the record with seq_id `first + i`.
@@ -98,11 +99,13 @@ struct ConversationRow {
 /// The number of hash tables that the conversations are spread over. With a million conversations, each table has 4,096
 /// rows, and doubling its size takes about 0.1 ms.
 const HASH_TABLE_COUNT: usize = 256;
+/// The rows of this many conversations stay in the CPU's cache, so loading them ahead would only cost time.
+const CACHED_CONVERSATIONS_MAX: usize = 768;
 
 impl Default for Unsealed {
     fn default() -> Self {
         let tables = (0..HASH_TABLE_COUNT).map(|_| HashTable::new()).collect();
-        Unsealed { tables, made_bodies: HashMap::new(), records: 0 }
+        Unsealed { tables, made_bodies: HashMap::new(), records: 0, conversations: 0 }
     }
 }
 
@@ -116,6 +119,9 @@ impl Unsealed {
     /// misses overlap. Loads the tables' control bytes first, then the rows. The return value exists only to keep the
     /// compiler from optimizing the loads away.
     pub fn touch(&self, conversations: impl Iterator<Item = ConversationId> + Clone) -> u64 {
+        if self.conversations <= CACHED_CONVERSATIONS_MAX {
+            return 0;
+        }
         let hashes = conversations.map(hash);
         let mut tags = 0;
         for hash in hashes.clone() {
@@ -205,7 +211,10 @@ impl Unsealed {
         let hash_of = hash(conversation);
         self.tables[table_index(hash_of)]
             .entry(hash_of, |row| row.conversation == conversation, |row| hash(row.conversation))
-            .or_insert_with(|| ConversationRow { conversation, first, slots: SmallVec::new() })
+            .or_insert_with(|| {
+                self.conversations += 1;
+                ConversationRow { conversation, first, slots: SmallVec::new() }
+            })
             .into_mut()
     }
 }

@@ -61,7 +61,9 @@ impl PrefetchTarget {
 
     /// Prefetches all of the row's memory into the CPU cache.
     pub fn prefetch(&self) {
-        prefetch_lines(self.first, self.bytes);
+        if self.has_target_address() {
+            prefetch_lines(self.first, self.bytes);
+        }
     }
 
     pub(super) fn has_target_address(&self) -> bool {

@@ -104,6 +104,11 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
         self.base.locate(each, &sought);
     }
 
+    /// Whether the rows in memory are so few that prefetching them would only cost time.
+    pub(crate) fn fits_in_cpu_cache(&self) -> bool {
+        self.current.parts() <= 1 && self.frozen.iter().all(|layer| layer.parts() <= 1) && self.base.parts() <= 1
+    }
+
     /// Prefetches the hash table tags that locate a row, in every layer.
     #[inline]
     pub(crate) fn prefetch_tags(&self, hash: u64) {

@@ -69,10 +69,14 @@ impl<'a, I: Iterator<Item = SendView<'a>>> SendPrefetcher<I> {
         sends.clear();
         sends.extend(self.later.by_ref().take(SENDS_PER_BATCH).map(|send| SendKeys::for_send(&send, state)));
         sends.iter().for_each(|send| state.dedup.prefetch(send.id));
-        state.members.locate(sends, |send| send.member.as_mut());
-        state.conversations.locate(sends, |send| Some(&mut send.conversation));
-        sends.iter().flat_map(|send| &send.member).for_each(PrefetchTarget::prefetch_page);
-        sends.iter().for_each(|send| send.conversation.prefetch_page());
+        if !state.members.fits_in_cpu_cache() {
+            state.members.locate(sends, |send| send.member.as_mut());
+            sends.iter().flat_map(|send| &send.member).for_each(PrefetchTarget::prefetch_page);
+        }
+        if !state.conversations.fits_in_cpu_cache() {
+            state.conversations.locate(sends, |send| Some(&mut send.conversation));
+            sends.iter().for_each(|send| send.conversation.prefetch_page());
+        }
         sends.iter().take(PREFETCH_DISTANCE).for_each(|send| send.prefetch(state));
         self.applied = 0;
     }
