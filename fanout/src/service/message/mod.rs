@@ -189,7 +189,7 @@ pub(super) fn check_server_built_message(limits: &Limits, sender: UserId, messag
         () if !is_uuid_v7(message.client_msg_id) => {
             Some(RequestError::new(Code::BadField, "client_msg_id: not a UUIDv7"))
         }
-        () if kind == RecordKind::TEXT && !content.is_ascii() && std::str::from_utf8(content).is_err() => {
+        () if kind == RecordKind::TEXT && !is_utf8(content) => {
             Some(RequestError::new(Code::NotUtf8, "a text message must be valid UTF-8"))
         }
         () if message.kind.has_extras() => {
@@ -197,6 +197,11 @@ pub(super) fn check_server_built_message(limits: &Limits, sender: UserId, messag
         }
         () => check_destination_conversation(sender, message.conversation),
     }
+}
+
+fn is_utf8(text: &[u8]) -> bool {
+    // Without an early exit, the compiler checks 32 bytes in each step.
+    text.iter().fold(0u8, |bits, byte| bits | byte).is_ascii() || std::str::from_utf8(text).is_ok()
 }
 
 /// Checks the number of messages in a send request against the limit. Call it before the messages are assigned their
