@@ -69,7 +69,7 @@ impl Disk for RealDisk {
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         let sync = || sync_directory(&self.full_path(dir));
         // The journal reports this failure and retries by itself. Anywhere else, it would stop the node.
-        if dir == crate::journal::file::DIRECTORY { sync() } else { wait_for_descriptor(sync) }
+        if dir == super::JOURNAL_DIRECTORY { sync() } else { wait_for_descriptor(sync) }
     }
 }
 

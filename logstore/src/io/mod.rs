@@ -26,6 +26,8 @@ pub use written::{Part, Parts, Written, counted};
 
 /// The suffix of a sealed segment file, which never changes once it has this name.
 pub(crate) const SEGMENT_FILE_SUFFIX: &str = ".segment";
+/// The directory of the journal's files.
+pub(crate) const JOURNAL_DIRECTORY: &str = "journal";
 
 /// A directory of data files. `disk::RealDisk` implements it on the real file system, and `faulty::FaultyDisk`
 /// implements it for tests.

@@ -26,7 +26,7 @@ use super::frame::{u32_at, u64_at};
 use super::position::BLOCK_ALIGNMENT;
 
 /// The journal's subdirectory of the data directory.
-pub(crate) const DIRECTORY: &str = "journal";
+pub(crate) const DIRECTORY: &str = crate::io::JOURNAL_DIRECTORY;
 /// The size of a journal file's header area, and so the offset of its first block.
 pub(crate) const FIRST_BLOCK_OFFSET: u64 = BLOCK_ALIGNMENT;
 const MAGIC: [u8; 8] = *b"SKEINJNL";

@@ -24,7 +24,7 @@ mod checkpoint;
 mod copy_forward;
 mod driver;
 mod executor;
-pub(crate) mod file;
+mod file;
 mod frame;
 pub mod fuzz;
 mod hole;
