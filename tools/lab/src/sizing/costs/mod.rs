@@ -10,9 +10,9 @@ pub const BATCHED: &str = include_str!("batched.json");
 
 /// The highest rate of single messages that one replicated shard has been seen to carry, on two shared cores:
 /// `skein bench send --nodes 3 --shards 1 --batch 1 --connections 50`. The true limit is higher.
-pub const SHARD_SINGLE_MESSAGES_PER_SECOND: f64 = 7_500.0;
-/// The same for frames of 64: three nodes with four shards in `skein bench replication`.
-pub const SHARD_BATCHED_MESSAGES_PER_SECOND: f64 = 93_000.0 / 4.0;
+pub const SHARD_SINGLE_MESSAGES_PER_SECOND: f64 = 27_000.0;
+/// The same with `--batch 64 --connections 24`.
+pub const SHARD_BATCHED_MESSAGES_PER_SECOND: f64 = 52_000.0;
 
 /// Bytes that a log entry or a delivery needs for a message in addition to its text.
 pub const RECORD_OVERHEAD_BYTES: f64 = 72.0;
