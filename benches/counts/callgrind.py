@@ -16,6 +16,8 @@ SPAWN_TASK = "tokio::runtime::task::list::OwnedTasks<S>::bind_inner"
 HEAP_CLEAN_UP = "skein::allocator::collect_if_due"
 # With debug assertions, openraft validates its state at every access. That would be two thirds of the instructions.
 RAFT_VALIDATION = "<validit::valid::Valid<*> as core::ops::deref::Deref>::deref"
+# Where that function is inlined, callgrind counts its callees. Their instructions are subtracted afterwards.
+RAFT_VALIDATORS = " as validit::validate::Validate>::validate"
 # The recursion depth or callers that callgrind appends to a name, and the type arguments of Rust's v0 mangling.
 NAME_SUFFIX = re.compile(r"(::<|').*")
 
@@ -49,7 +51,7 @@ class Profile:
                 instructions = int(value.split()[0])
         if instructions is None:
             raise Failure("the callgrind profile is incomplete: it has no totals")
-        return Profile(instructions, calls)
+        return Profile(instructions - instructions_within(text, RAFT_VALIDATORS), calls)
 
     def allocations(self) -> int:
         return self.calls[ALLOCATE] + self.calls[ALLOCATE_ZEROED] + self.calls[REALLOCATE]
@@ -65,6 +67,26 @@ class Profile:
         for name in (ALLOCATE, POLL_TASK, *others):
             if not self.calls[name]:
                 raise Failure(f"callgrind saw no call of {name}: the function has been inlined or renamed")
+
+
+def instructions_within(text: str, name: str) -> int:
+    """Returns the instructions of the functions whose names contain `name`, and of their callees. A callee that leads
+    back to such a function is left out, so that nothing counts twice."""
+    # By caller and callee. A function's own instructions have no callee.
+    costs: Counter[tuple[str, str]] = Counter()
+    caller = callee = ""
+    for key, value in re.findall(r"^(fn=|cfn=|[-+*\d]* (?=\d+$))(.*)$", text, re.MULTILINE):
+        if key == "fn=":
+            caller, callee = value, ""
+        elif key == "cfn=":
+            callee = value
+        else:
+            costs[caller, callee] += int(value)
+            callee = ""
+    leading_back = {caller for caller, _ in costs if name in caller}
+    while more := {caller for caller, callee in costs if callee in leading_back} - leading_back:
+        leading_back |= more
+    return sum(cost for (caller, callee), cost in costs.items() if name in caller and callee not in leading_back)
 
 
 def require_symbols(binary: bytes) -> None:
