@@ -364,6 +364,7 @@ impl ShardCore {
             self.tallies.invalidate_for_erasure(index);
             self.tail.clear_and_restart_after_index(index);
             self.applied.store(index.0, Ordering::Release);
+            *self.applied_at.lock() = runtime::Instant::runtime_now();
             std::mem::replace(held, (state, Records::above(sealed)))
         };
         self.stored.increment(stored.saturating_sub(before.0.stored()));
@@ -386,7 +387,6 @@ impl ShardCore {
         let before = self.state.write().1.replace(sealed);
         // Dropping the old segment set may delete files, so do it after releasing the state lock, which is needed to
         // apply entries.
-        *self.applied_at.lock() = runtime::Instant::runtime_now();
         drop(before);
     }
 
@@ -474,5 +474,30 @@ impl ShardCore {
     /// command. Supports one listener.
     pub(crate) fn seal_signal(&self) -> &Notify {
         &self.seal_signal
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::raft::types::{RaftLeader, RaftLogId};
+    use crate::store::NothingSealed;
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_time_continues_through_a_compaction_and_restarts_with_a_snapshot() {
+        let core = ShardCore::new(ShardId(0), Arc::new(NothingSealed), 1 << 20, 1 << 20);
+        let segments = core.state.read().1.sealed().clone();
+        tokio::time::advance(Duration::from_millis(600_500)).await;
+        let idle_ms = core.idle_ms();
+        assert!(idle_ms > 0);
+        core.switch_to_compacted_segments(segments.clone());
+        assert_eq!(core.idle_ms(), idle_ms);
+
+        let sealed = RaftLogId { leader_id: RaftLeader::from(1), index: 0 };
+        let checkpoint = Checkpoint { sealed, membership: Default::default() };
+        core.replace_state(ShardState::above(ShardId(0), Arc::new(NothingSealed)), segments, checkpoint);
+        assert_eq!(core.idle_ms(), 0);
     }
 }
