@@ -29,6 +29,7 @@ mod erasure_coverage;
 mod export;
 mod external_login;
 mod format_v1;
+mod frozen_node;
 mod full_disk;
 mod input_encodings;
 mod installation;

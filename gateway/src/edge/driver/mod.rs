@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `task`, `read_buffers` | the event loop that reads frames and writes queued output |
 //! | `state_machine` | phases and timeouts, without I/O |
+//! | `freeze` | whether the process has just resumed from a freeze |
 //! | `before_hello` | frame sizes for clients that have not authenticated |
 //! | `hello`, `renewal`, `request` | the handshake, token renewal, and the dispatch of all other requests |
 //! | `send_round`, `send`, `pipeline`, `resend` | the send path: batching, message numbering, and resending after a failover |
 //! | `single_request` | a connection without a socket, for the HTTP API |
 
 mod before_hello;
+mod freeze;
 mod hello;
 mod pipeline;
 mod read_buffers;

@@ -30,7 +30,7 @@ use super::renewal::TokenRenewalRequest;
 use super::send_round::SendRound;
 use super::state_machine::{End, StateMachine, Timeouts};
 use super::write_coalescing::WriteCoalescer;
-use super::{before_hello, hello, request};
+use super::{before_hello, freeze, hello, request};
 use crate::auth::Claims;
 use crate::edge::abuse::LargeFramePermit;
 use crate::edge::connection::{Connection, IDLE_BUFFER_BYTES_MAX};
@@ -43,6 +43,8 @@ use crate::wire::operation::{Operation, Who};
 /// it.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: usize = 1 << 20;
+/// How far a connection looks for the end of its input after a [`freeze`].
+const READ_AHEAD_BYTES_MAX: usize = 128 << 10;
 /// How long reading pauses after a refused password guess, so that a client that ignores the retry delay costs little.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
 
@@ -298,6 +300,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         };
         match read {
             Poll::Ready(Ok(0)) => Poll::Ready(ConnectionEvent::Gone),
+            Poll::Ready(Ok(_)) if freeze::is_recent() && self.has_client_left(cx) => Poll::Ready(ConnectionEvent::Gone),
             Poll::Ready(Ok(_)) => {
                 self.more = true;
                 Poll::Ready(ConnectionEvent::Received)
@@ -305,6 +308,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             Poll::Ready(Err(error)) => Poll::Ready(ConnectionEvent::Broken(error)),
             Poll::Pending => Poll::Pending,
         }
+    }
+
+    /// Reads ahead, and returns whether the client has closed the connection behind its waiting requests.
+    #[cold]
+    fn has_client_left(&mut self, cx: &mut Context<'_>) -> bool {
+        while self.is_signed_in() && self.inbound.bytes().len() < READ_AHEAD_BYTES_MAX {
+            match self.inbound.poll_read(&mut self.stream, cx) {
+                Poll::Ready(Ok(0) | Err(_)) => return true,
+                Poll::Ready(Ok(_)) => {}
+                Poll::Pending => break,
+            }
+        }
+        false
     }
 
     /// Decodes the client's buffered frames and starts their requests, for as long as the connection's limits allow.
