@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use fanout::tail::{Delivery, LargeGroupSubscribers};
+use fanout::tail::{Delivery, LargeGroupSubscribers, Target};
 use logstore::id::{ConnectionId, ConversationId, SeqId};
 use logstore::{BodyPlace, RecordHead};
 use sequencer::state::without_content;
@@ -35,6 +35,8 @@ pub struct RecordSpan {
 
 /// Scratch buffers larger than this are freed after the log entry that needed them is delivered.
 const SCRATCH_BYTES_MAX: usize = 1 << 20;
+/// Up to this many recipients, searching their list for each delivery is cheaper than sorting the deliveries.
+const FEW_CONNECTIONS: usize = 8;
 
 /// Scratch space for sorting one shard's deliveries. It is reused across entries, so a busy shard allocates nothing.
 #[derive(Default)]
@@ -42,6 +44,8 @@ pub(crate) struct EntryEncoder {
     bytes: BytesMut,
     spans: Vec<RecordSpan>,
     pairs: Vec<(ConnectionId, u32)>,
+    /// Connections, each with one bit for every record that it receives.
+    masks: Vec<(ConnectionId, u64)>,
 }
 
 /// An entry's encoded records and their recipients.
@@ -64,7 +68,7 @@ impl EntryEncoder {
         self.spans.clear();
         self.pairs.clear();
         let records = &delivery.batch.applied.records;
-        for (target, number) in delivery.targets.iter().zip(0u32..) {
+        for target in &delivery.targets {
             let committed = &records[target.record as usize];
             let start = self.bytes.len() as u32;
             let (head, body) = (&committed.head, committed.body(&delivery.batch.payload));
@@ -82,8 +86,13 @@ impl EntryEncoder {
                 start,
                 end: self.bytes.len() as u32,
             });
-            let to = &delivery.connections[target.to.start as usize..target.to.end as usize];
-            self.pairs.extend(to.iter().map(|&connection| (connection, number)));
+        }
+        let recipients = |target: &Target| &delivery.connections[target.to.start as usize..target.to.end as usize];
+        if crowds.is_empty() && self.pair_with_few_connections(delivery.targets.iter().map(recipients)) {
+            return;
+        }
+        for (target, number) in delivery.targets.iter().zip(0u32..) {
+            self.pairs.extend(recipients(target).iter().map(|&connection| (connection, number)));
         }
         for (heard, crowd) in crowds {
             let each = |&connection: &ConnectionId| heard.clone().map(move |number| (connection, number));
@@ -98,6 +107,31 @@ impl EntryEncoder {
         }
     }
 
+    /// Fills `pairs` from each record's recipients, without sorting it. Returns `false`, and leaves it empty, if there
+    /// are too many records or connections.
+    fn pair_with_few_connections<'a>(&mut self, recipients: impl ExactSizeIterator<Item = &'a [ConnectionId]>) -> bool {
+        if recipients.len() > u64::BITS as usize {
+            return false;
+        }
+        self.masks.clear();
+        for (number, connections) in recipients.enumerate() {
+            for &connection in connections {
+                if let Some((_, mask)) = self.masks.iter_mut().find(|(known, _)| *known == connection) {
+                    *mask |= 1 << number;
+                } else if self.masks.len() < FEW_CONNECTIONS {
+                    self.masks.push((connection, 1 << number));
+                } else {
+                    return false;
+                }
+            }
+        }
+        self.masks.sort_unstable_by_key(|(connection, _)| connection.0);
+        for &(connection, mask) in &self.masks {
+            self.pairs.extend(set_bits(mask).map(|number| (connection, number)));
+        }
+        true
+    }
+
     /// Returns the log entry that was encoded last.
     pub(crate) fn encoded(&self) -> EncodedEntry<'_> {
         EncodedEntry { bytes: &self.bytes, spans: &self.spans, pairs: &self.pairs }
@@ -107,6 +141,33 @@ impl EntryEncoder {
     pub(crate) fn shrink(&mut self) {
         if self.bytes.capacity() > SCRATCH_BYTES_MAX {
             *self = EntryEncoder::default();
+        }
+    }
+}
+
+/// The positions of the bits that are set, in ascending order.
+fn set_bits(mut mask: u64) -> impl Iterator<Item = u32> {
+    (0..mask.count_ones()).map(move |_| {
+        let lowest = mask.trailing_zeros();
+        mask &= mask.wrapping_sub(1);
+        lowest
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_connections_are_paired_in_sorted_order() {
+        for (records, connections, is_paired) in [(1, 2, true), (64, 8, true), (65, 2, false), (20, 9, false)] {
+            let to = |record: u32| [record + 1, record].map(|n| ConnectionId(u64::from(n % connections)));
+            let recipients: Vec<_> = (0..records).map(to).collect();
+            let mut sorted: Vec<_> = (0..records).flat_map(|record| to(record).map(|one| (one, record))).collect();
+            sorted.sort_unstable();
+            let mut encoder = EntryEncoder::default();
+            assert_eq!(encoder.pair_with_few_connections(recipients.iter().map(|list| &list[..])), is_paired);
+            assert_eq!(encoder.pairs, if is_paired { sorted } else { Vec::new() });
         }
     }
 }

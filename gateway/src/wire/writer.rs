@@ -30,7 +30,27 @@ impl Writer {
     }
 
     #[inline(always)]
-    pub(super) fn varint(&mut self, mut value: u64) {
+    pub(super) fn varint(&mut self, value: u64) {
+        match value {
+            ..0x80 => self.varint_of_length::<1>(value),
+            0x80..0x4000 => self.varint_of_length::<2>(value),
+            // This range holds every time in milliseconds from 1971 to 2109.
+            0x8_0000_0000..0x400_0000_0000 => self.varint_of_length::<6>(value),
+            _ => self.varint_of_any_length(value),
+        }
+    }
+
+    #[inline(always)]
+    fn varint_of_length<const N: usize>(&mut self, value: u64) {
+        let at = usize::from(self.len);
+        for byte in 0..N {
+            self.bytes[at + byte] = (value >> (7 * byte)) as u8 | if byte + 1 < N { 0x80 } else { 0 };
+        }
+        self.len = self.len.strict_add(N as u8);
+    }
+
+    #[inline(always)]
+    fn varint_of_any_length(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.bytes([value as u8 | 0x80]);
             value >>= 7;
@@ -87,5 +107,21 @@ impl Writer {
             }
         }
         self.flush(out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn varints_of_every_length_match_prost() {
+        for value in (0..64).flat_map(|bit| [1 << bit, u64::MAX >> bit, 0x5a3c_96e1_78d2_b40f >> bit]) {
+            let (mut writer, mut written, mut expected) = (Writer::new(), BytesMut::new(), BytesMut::new());
+            writer.varint(value);
+            writer.flush(&mut written);
+            encode_varint(value, &mut expected);
+            assert_eq!(written, expected, "{value:#x}");
+        }
     }
 }

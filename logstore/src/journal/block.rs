@@ -209,6 +209,23 @@ impl BlockBuilder {
     }
 }
 
+/// A proof block with its padding. One follows nearly every sync, so only its header is written again.
+pub(crate) struct ProofBlock(Box<[u8]>);
+
+impl ProofBlock {
+    pub fn new() -> ProofBlock {
+        ProofBlock(vec![0; align_up(BLOCK_HEADER_BYTES as u64) as usize].into())
+    }
+
+    /// Returns the block that, written at `position`, proves that everything before it was synced.
+    pub fn at(&mut self, position: JournalPosition, salt: u64) -> &[u8] {
+        let (kind, len, body_crc) = (BlockKind::Proof, BLOCK_HEADER_BYTES as u32, body_crc(salt, &[]));
+        let head = BlockHeader { kind, len, frames: 0, position, durable_upto: position, salt, body_crc };
+        self.0[..BLOCK_HEADER_BYTES].copy_from_slice(&head.encode());
+        &self.0
+    }
+}
+
 /// The CRC of a block's body. It is seeded with the salt, so that data left from a previous use of the file never
 /// verifies.
 fn body_crc(salt: u64, body: &[u8]) -> u32 {

@@ -24,12 +24,12 @@ use crate::{Error, Result};
 
 use super::Entry;
 use super::batch::{Batch, OperationKind, QueuedOperation};
-use super::block::{BLOCK_HEADER_BYTES, BlockBuilder, BlockKind};
+use super::block::{BLOCK_HEADER_BYTES, BlockKind, ProofBlock};
 use super::checkpoint::Checkpoint;
 use super::copy_forward::{self, Copy};
 use super::file::{self, FIRST_BLOCK_OFFSET, FileHeader};
 use super::frame::{self, FrameHeader, FrameKind};
-use super::position::{BLOCK_ALIGNMENT, JournalPosition};
+use super::position::JournalPosition;
 use super::reserve::{self, ReadyFile};
 use super::state::{SharedJournalState, State};
 
@@ -40,6 +40,7 @@ pub(crate) struct Writer {
     /// The offset in the current journal file at which the next block will be written. Everything before it is synced.
     tail: u32,
     proof: ProofBlockState,
+    proof_block: ProofBlock,
     /// Each shard's log state, as of the last frame written to the journal.
     checkpoint: Checkpoint,
     /// The batch of queued operations that is being written to the journal file.
@@ -109,6 +110,7 @@ impl Writer {
             active,
             tail,
             proof: ProofBlockState::Missing,
+            proof_block: ProofBlock::new(),
             checkpoint,
             batch: Batch::new(),
             committed: Vec::new(),
@@ -440,8 +442,7 @@ impl Writer {
     fn write_durability_marker(&mut self) -> Result<()> {
         let at = JournalPosition { file: self.active.head.number, offset: self.tail };
         if u64::from(self.tail) < self.active.head.file_bytes {
-            let mut proof = BlockBuilder::new(BLOCK_ALIGNMENT as usize);
-            let bytes = proof.finish(BlockKind::Proof, at, at, self.active.head.salt);
+            let bytes = self.proof_block.at(at, self.active.head.salt);
             write_to_file(&self.active, bytes, self.tail, Parts::all(Part::JournalProofs))?;
         }
         self.proof = ProofBlockState::Written;

@@ -200,8 +200,12 @@ pub(super) fn check_server_built_message(limits: &Limits, sender: UserId, messag
 }
 
 fn is_utf8(text: &[u8]) -> bool {
-    // Without an early exit, the compiler checks 32 bytes in each step.
-    text.iter().fold(0u8, |bits, byte| bits | byte).is_ascii() || std::str::from_utf8(text).is_ok()
+    // Checks 16 bytes in each step, without an early exit. The last block overlaps its predecessor.
+    let is_ascii = text.last_chunk::<16>().is_some_and(|last| {
+        let blocks = text.as_chunks::<16>().0.iter().map(|block| u128::from_ne_bytes(*block));
+        blocks.fold(u128::from_ne_bytes(*last), |bits, block| bits | block) & u128::from_ne_bytes([0x80; 16]) == 0
+    });
+    is_ascii || std::str::from_utf8(text).is_ok()
 }
 
 /// Checks the number of messages in a send request against the limit. Call it before the messages are assigned their
@@ -325,5 +329,15 @@ mod tests {
             check_destination_conversation(ann, ConversationId(7)).map(|f| f.code),
             Some(Code::NoSuchConversation)
         );
+    }
+
+    #[test]
+    fn an_invalid_byte_is_found_at_every_position() {
+        for (length, position) in (1..70).flat_map(|length| (0..length).map(move |position| (length, position))) {
+            let mut text = vec![b'a'; length];
+            assert!(is_utf8(&text));
+            text[position] = 0x80;
+            assert!(!is_utf8(&text), "byte {position} of {length}");
+        }
     }
 }

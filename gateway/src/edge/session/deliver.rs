@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use fanout::give_way;
-use logstore::id::{ConnectionId, ConversationName, LogIndex};
+use logstore::id::{ConnectionId, ConversationId, ConversationName, LogIndex};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use sequencer::CursorMoved;
 
@@ -148,11 +148,17 @@ impl DeliveryContext<'_> {
         let ((then, is_taken), due) = queued.unwrap_or(((FollowUp::Nothing, false), WakeUrgency::Never));
         self.wakes.wake_or_defer(connection, due);
         self.gateway.run_follow_up(connection, then);
-        if spans.clone().any(may_end_sessions) {
+        let system_log = connection.identity().map(|who| ConversationId::system(who.user));
+        let (mut from_others, mut has_account_news) = (0, false);
+        for span in spans {
+            from_others += u64::from(span.origin != connection.id());
+            has_account_news |= Some(span.conversation) == system_log;
+        }
+        if has_account_news {
             self.gateway.close_if_session_ended(connection);
         }
         if is_taken {
-            self.given += spans.filter(|span| span.origin != connection.id()).count() as u64;
+            self.given += from_others;
         }
     }
 }

@@ -279,7 +279,8 @@ impl ProposerTask {
         if let Some(refusal) = self.refusal.filter(|_| is_client_command(command)) {
             return CommandAdmission::Answer(Err(refusal));
         }
-        if command.level() > Level::FIRST && command.level() > self.core.level() {
+        let is_in_every_level = matches!(command, Command::Send(_)) || command.level() == Level::FIRST;
+        if !is_in_every_level && command.level() > self.core.level() {
             return CommandAdmission::Answer(Ok(Outcome::Refused(Refusal::NeedsUpgrade)));
         }
         let send = match command {

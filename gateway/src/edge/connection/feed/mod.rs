@@ -351,12 +351,16 @@ impl Feed {
         out: &mut BytesMut,
     ) -> FollowUp {
         let mut start = frame::begin(out, FLAG_PUSH, Operation::Deliver.number(), 0);
-        let mut then = FollowUp::Nothing;
+        let (mut then, mut has_own) = (FollowUp::Nothing, false);
         self.slots[slot].advance_reached_index(index);
         self.slots[slot].content = ShardContent::Conversations;
         for span in spans {
-            match self.check_sequence(slot, index, span) {
-                RecordDeliveryDecision::Skip => {}
+            match self.check_sequence(slot, span) {
+                RecordDeliveryDecision::Own if !has_own => {
+                    has_own = true;
+                    self.own.track_own_record(slot, index);
+                }
+                RecordDeliveryDecision::Own | RecordDeliveryDecision::Skip => {}
                 RecordDeliveryDecision::Give if self.interest.absorb(span, bytes) => then = FollowUp::WriteHeads,
                 RecordDeliveryDecision::Give => {
                     if out.len() - start >= DELIVERY_FRAME_BYTES {
@@ -389,7 +393,7 @@ impl Feed {
 
     /// Decides from a record's seq_id and sender whether to deliver it, skip it, or report a gap before it.
     #[inline(always)]
-    fn check_sequence(&mut self, slot: usize, index: LogIndex, span: &RecordSpan) -> RecordDeliveryDecision {
+    fn check_sequence(&mut self, slot: usize, span: &RecordSpan) -> RecordDeliveryDecision {
         let holes = &mut self.slots[slot].holes;
         let position = match self.positions.get_mut(span.conversation) {
             Some(position) if span.seq <= position.last => return RecordDeliveryDecision::Skip,
@@ -407,10 +411,7 @@ impl Feed {
             position.pushed = span.seq;
             return RecordDeliveryDecision::Give;
         }
-        // The sender learns of this record from the response to its send request, so do not also push the record to the
-        // sender.
-        self.own.track_own_record(slot, index);
-        RecordDeliveryDecision::Skip
+        RecordDeliveryDecision::Own
     }
 
     /// Marks the client as lagging. Nothing more is queued for it, and it later catches up from the log.
@@ -430,6 +431,8 @@ impl Feed {
 
 enum RecordDeliveryDecision {
     Give,
+    /// The connection sent the record, and learns of it from the response to its request.
+    Own,
     Skip,
     Hole,
 }
