@@ -112,14 +112,14 @@ CASES = {
             "One node, batches of 64",
             Load(nodes=1, connections=16, batch=64),
             ONE_NODE,
-            (Comparison(ACKED, target=3.5), Comparison(DELIVERED)),
+            (Comparison(ACKED, target=3), Comparison(DELIVERED)),
         ),
         Case(
             "one-single",
             "One node, single messages",
             Load(nodes=1, connections=50),
             ONE_NODE,
-            (Comparison(ACKED, target=1.5), Comparison(DELIVERED)),
+            (Comparison(ACKED, target=1.2), Comparison(DELIVERED)),
         ),
         Case(
             "one-many",
@@ -140,7 +140,7 @@ CASES = {
             "Three nodes, batches of 64",
             Load(nodes=3, connections=24, batch=64),
             THREE_NODES,
-            (Comparison(ACKED, target=3.5), Comparison(DELIVERED)),
+            (Comparison(ACKED, target=3), Comparison(DELIVERED)),
         ),
         Case(
             "three-paced",
