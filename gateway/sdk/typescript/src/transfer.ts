@@ -41,7 +41,7 @@ interface Put {
   onSent(bytes: number): void;
 }
 
-const UPLOAD_ATTEMPTS_MAX = 6;
+const TRANSFER_ATTEMPTS_MAX = 6;
 const OFFSET_TIMEOUT_MS = 10_000;
 const ERROR_TEXT_CHARS_MAX = 200;
 
@@ -53,27 +53,34 @@ export async function upload(caller: Caller, file: Blob, options: UploadOptions)
   await readChunks(file.stream(), signal, (chunk) => hash.update(chunk));
   const declared = { conversation, name, type: file.type, size: BigInt(file.size), sha256: hash.digest() };
   const requestId = uuid7(caller.now());
+  return retrying(signal, async (attempt) => {
+    const { media, request } = await caller.call("media.create", { ...declared, requestId });
+    const signed = toReachable(request, options);
+    await putFrom(signed, file, attempt === 0 ? 0 : await queryOffset(signed), options);
+    return media;
+  });
+}
+
+async function retrying<T>(signal: AbortSignal | undefined, transfer: (attempt: number) => Promise<T>): Promise<T> {
   for (let attempt = 0; ; attempt++) {
     try {
-      const { media, request } = await caller.call("media.create", { ...declared, requestId });
-      const signed = toReachable(request, options);
-      await putFrom(signed, file, attempt === 0 ? 0 : await queryOffset(signed), options);
-      return media;
+      return await transfer(attempt);
     } catch (cause) {
       signal?.throwIfAborted();
       const error = toSkeinError(cause, "disconnected");
-      if (!error.temporary || attempt + 1 === UPLOAD_ATTEMPTS_MAX) throw error;
+      if (!error.temporary || attempt + 1 === TRANSFER_ATTEMPTS_MAX) throw error;
       await sleep(Math.max(error.retryAfterMs, backoffMs(attempt + 1, Math.random())), signal);
       signal?.throwIfAborted();
     }
   }
 }
 
+/** Downloads a file. It starts again after a temporary failure, as when a balancer picks a node that is restarting. */
 export async function download(caller: Caller, media: bigint, options: DownloadOptions): Promise<Blob> {
   const { conversation, signal, onProgress } = options;
   const { request, type, size } = await caller.call("media.get", { media, conversation });
   const signed = toReachable(request, options);
-  try {
+  return retrying(signal, async () => {
     const response = await fetch(signed.url, { headers: headersOf(signed), signal });
     if (!response.ok) throw toTransferError(response.status, await response.text());
     const chunks: Uint8Array<ArrayBuffer>[] = [];
@@ -84,10 +91,7 @@ export async function download(caller: Caller, media: bigint, options: DownloadO
       onProgress?.({ loaded, total: Number(size) });
     });
     return new Blob(chunks, { type });
-  } catch (cause) {
-    signal?.throwIfAborted();
-    throw toSkeinError(cause, "disconnected");
-  }
+  });
 }
 
 async function putFrom(signed: proto.SignedRequest, file: Blob, offset: number, options: UploadOptions): Promise<void> {

@@ -242,6 +242,15 @@ test("an interrupted upload resumes, and the recipient downloads the same bytes"
   await assert.rejects(alice.upload(new Blob([bytes]), { signal: AbortSignal.abort() }), { name: "AbortError" });
 });
 
+test("an interrupted download starts again", async (context) => {
+  const { alice, conversation } = await node.connectPair();
+  const proxy = await Proxy.start(context, node);
+  const media = await alice.upload(new Blob(["a file"]), { conversation });
+  proxy.interruptAtBytes = 1;
+  const copy = await alice.download(media, { rewriteUrl: (url) => url.replace(node.url, proxy.url) });
+  assert.deepEqual([await copy.text(), proxy.interruptAtBytes], ["a file", Infinity]);
+});
+
 test("bad input gets an error that names the cause", async () => {
   await assert.rejects(login(node.url, { name: "alice", password: "wrong" }), { code: "bad_credentials" });
   await assert.rejects(login("127.0.0.1:7401", {}), /must begin with http/);
