@@ -1,7 +1,38 @@
 # Alert rules for Skein. Each has a section in docs/operations/runbook.md and a case in alerts_test.yml.
+# Critical: users cannot chat, or data is at risk. Warning: the cluster works around the fault.
 groups:
   - name: skein
     rules:
+      - alert: SkeinClusterDown
+        # Service discovery drops the target of a deleted pod, so a cluster is remembered for a day.
+        expr: |
+          count by (cluster) (last_over_time(up{job="skein"}[1d]))
+            unless count by (cluster) (skein_ready == 1 and skein_shards)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No node of the cluster is ready
+          runbook: docs/operations/runbook.md#skeinclusterdown
+
+      - alert: SkeinGatewaysDown
+        # Only nodes export skein_shards.
+        expr: |
+          count by (cluster) (last_over_time(skein_ready[1d]) unless last_over_time(skein_shards[1d]))
+            unless count by (cluster) (skein_ready == 1 unless skein_shards)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No standalone gateway is ready
+          runbook: docs/operations/runbook.md#skeingatewaysdown
+
+      - alert: SkeinNotMonitored
+        expr: absent(up{job="skein"})
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus has no Skein process to scrape
+          runbook: docs/operations/runbook.md#skeinnotmonitored
+
       - alert: SkeinProcessDown
         expr: up{job="skein"} == 0
         for: 1m
@@ -9,6 +40,21 @@ groups:
         annotations:
           summary: A Skein process does not answer scrapes
           runbook: docs/operations/runbook.md#skeinprocessdown
+
+      - alert: SkeinNodeUnreachable
+        expr: max by (cluster) (skein_peers_unreachable) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: A member of the cluster does not answer its peers
+          runbook: docs/operations/runbook.md#skeinnodeunreachable
+
+      - alert: SkeinProcessRestarting
+        expr: resets(skein_uptime_seconds[15m]) >= 3
+        labels: { severity: warning }
+        annotations:
+          summary: A Skein process keeps restarting
+          runbook: docs/operations/runbook.md#skeinprocessrestarting
 
       - alert: SkeinNotReady
         expr: skein_ready == 0
@@ -18,8 +64,43 @@ groups:
           summary: A Skein process is running but not ready
           runbook: docs/operations/runbook.md#skeinnotready
 
+      - alert: SkeinProcessFlapping
+        expr: rate(skein_self_checks_failed_total[2m]) > 0 and max_over_time(skein_ready[5m]) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A Skein process keeps losing contact with its cluster
+          runbook: docs/operations/runbook.md#skeinprocessflapping
+
+      - alert: SkeinDescriptorsExhausted
+        expr: max_over_time(skein_descriptors_exhausted[2m]) > 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: A Skein process has no file descriptors left for clients
+          runbook: docs/operations/runbook.md#skeindescriptorsexhausted
+
+      - alert: SkeinClientsRefused
+        expr: |
+          sum by (cluster, instance) (rate(skein_connections_refused_total[2m])) > 0
+            or sum by (cluster, instance) (rate(skein_http_refused_total[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A Skein process is full, and refuses connections or HTTP requests
+          runbook: docs/operations/runbook.md#skeinclientsrefused
+
       - alert: SkeinShardsWithoutLeader
-        expr: sum by (cluster) (skein_shards_led) < max by (cluster) (skein_cluster_shards or skein_shards)
+        # Earlier releases export only the second metric of each pair. The exception is for a node that only Prometheus
+        # cannot reach: it still leads its shards, since all the others are ready and hear from it.
+        expr: |
+          sum by (cluster) (skein_shards_served or skein_shards_led)
+            < max by (cluster) (skein_cluster_shards or skein_shards)
+          unless (
+            count by (cluster) (up == 0 and last_over_time(skein_shards[1d]))
+              and min by (cluster) (skein_ready and skein_shards) == 1
+              and max by (cluster) (skein_peers_unreachable) == 0
+          )
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -93,11 +174,11 @@ groups:
           runbook: docs/operations/runbook.md#skeinnodeunhealthy
 
       - alert: SkeinMoveStuck
-        expr: max by (cluster) (skein_moves_in_progress) > 0
+        expr: max by (cluster) (skein_moves_in_progress > 0 or skein_removals_in_progress > 0)
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: Replicas have been moving between nodes for an hour
+          summary: A move, removal or replacement has lasted for an hour
           runbook: docs/operations/runbook.md#skeinmovestuck
 
       - alert: SkeinMemoryExhausted
@@ -139,6 +220,14 @@ groups:
         annotations:
           summary: A node's clock is more than 0.5 s from the cluster's median
           runbook: docs/operations/runbook.md#skeinclockoff
+
+      - alert: SkeinClockWrong
+        expr: abs(skein_clock_timestamp_seconds - timestamp(skein_clock_timestamp_seconds)) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A machine's clock is more than a minute from that of Prometheus
+          runbook: docs/operations/runbook.md#skeinclockwrong
 
       - alert: SkeinCertificateExpiring
         expr: skein_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600

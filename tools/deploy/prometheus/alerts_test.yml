@@ -8,6 +8,70 @@ tests:
     input_series:
       - series: 'up{job="skein",cluster="main",instance="a"}'
         values: 1x20 0x40
+      - series: 'skein_ready{job="skein",cluster="main",instance="a"}'
+        values: 1x20 stale
+      - series: 'skein_shards{job="skein",cluster="main",instance="a"}'
+        values: 4x20 stale
+      - series: 'skein_ready{job="skein",cluster="main",instance="gateway"}'
+        values: 1x60
+      - series: 'up{job="skein",cluster="undiscovered",instance="b"}'
+        values: 1x20 stale
+      - series: 'skein_ready{job="skein",cluster="undiscovered",instance="b"}'
+        values: 1x20 stale
+      - series: 'skein_shards{job="skein",cluster="undiscovered",instance="b"}'
+        values: 1x20 stale
+    alert_rule_test:
+      - { alertname: SkeinClusterDown, eval_time: 20m }
+      - alertname: SkeinClusterDown
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, severity: critical }
+            exp_annotations:
+              summary: No node of the cluster is ready
+              runbook: docs/operations/runbook.md#skeinclusterdown
+          - exp_labels: { cluster: undiscovered, severity: critical }
+            exp_annotations:
+              summary: No node of the cluster is ready
+              runbook: docs/operations/runbook.md#skeinclusterdown
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_ready{job="skein",cluster="main",instance="a"}'
+        values: 1x60
+      - series: 'skein_shards{job="skein",cluster="main",instance="a"}'
+        values: 4x60
+      - series: 'skein_ready{job="skein",cluster="main",instance="gateway-1"}'
+        values: 1x10 stale
+      - series: 'skein_ready{job="skein",cluster="main",instance="gateway-2"}'
+        values: 1x20 0x40
+    alert_rule_test:
+      - { alertname: SkeinGatewaysDown, eval_time: 20m }
+      - alertname: SkeinGatewaysDown
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, severity: critical }
+            exp_annotations:
+              summary: No standalone gateway is ready
+              runbook: docs/operations/runbook.md#skeingatewaysdown
+
+  - interval: 1m
+    input_series:
+      - series: 'up{job="skein",cluster="main",instance="a"}'
+        values: 1x20 stale
+    alert_rule_test:
+      - { alertname: SkeinNotMonitored, eval_time: 20m }
+      - alertname: SkeinNotMonitored
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, severity: critical }
+            exp_annotations:
+              summary: Prometheus has no Skein process to scrape
+              runbook: docs/operations/runbook.md#skeinnotmonitored
+
+  - interval: 1m
+    input_series:
+      - series: 'up{job="skein",cluster="main",instance="a"}'
+        values: 1x20 0x40
     alert_rule_test:
       - { alertname: SkeinProcessDown, eval_time: 20m }
       - alertname: SkeinProcessDown
@@ -17,6 +81,34 @@ tests:
             exp_annotations:
               summary: A Skein process does not answer scrapes
               runbook: docs/operations/runbook.md#skeinprocessdown
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_peers_unreachable{job="skein",cluster="main",instance="a"}'
+        values: 0x20 1x40
+    alert_rule_test:
+      - { alertname: SkeinNodeUnreachable, eval_time: 20m }
+      - alertname: SkeinNodeUnreachable
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, severity: warning }
+            exp_annotations:
+              summary: A member of the cluster does not answer its peers
+              runbook: docs/operations/runbook.md#skeinnodeunreachable
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_uptime_seconds{job="skein",cluster="main",instance="a"}'
+        values: 0+60x10 0+60x24 0+60x3 0+60x3 0+60x20
+    alert_rule_test:
+      - { alertname: SkeinProcessRestarting, eval_time: 20m }
+      - alertname: SkeinProcessRestarting
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A Skein process keeps restarting
+              runbook: docs/operations/runbook.md#skeinprocessrestarting
 
   - interval: 1m
     input_series:
@@ -31,6 +123,56 @@ tests:
             exp_annotations:
               summary: A Skein process is running but not ready
               runbook: docs/operations/runbook.md#skeinnotready
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_self_checks_failed_total{job="skein",cluster="main",instance="a"}'
+        values: 0x4 20x15 22+2x40
+      - series: 'skein_ready{job="skein",cluster="main",instance="a"}'
+        values: 1x60
+    alert_rule_test:
+      - { alertname: SkeinProcessFlapping, eval_time: 20m }
+      - alertname: SkeinProcessFlapping
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A Skein process keeps losing contact with its cluster
+              runbook: docs/operations/runbook.md#skeinprocessflapping
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_descriptors_exhausted{job="skein",cluster="main",instance="a"}'
+        values: 0x20 1x40
+    alert_rule_test:
+      - { alertname: SkeinDescriptorsExhausted, eval_time: 20m }
+      - alertname: SkeinDescriptorsExhausted
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A Skein process has no file descriptors left for clients
+              runbook: docs/operations/runbook.md#skeindescriptorsexhausted
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_connections_refused_total{job="skein",cluster="main",instance="a"}'
+        values: 0x20 5+5x40
+      - series: 'skein_http_refused_total{job="skein",cluster="main",instance="b"}'
+        values: 0x20 5+5x40
+    alert_rule_test:
+      - { alertname: SkeinClientsRefused, eval_time: 20m }
+      - alertname: SkeinClientsRefused
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A Skein process is full, and refuses connections or HTTP requests
+              runbook: docs/operations/runbook.md#skeinclientsrefused
+          - exp_labels: { cluster: main, instance: b, severity: warning }
+            exp_annotations:
+              summary: A Skein process is full, and refuses connections or HTTP requests
+              runbook: docs/operations/runbook.md#skeinclientsrefused
 
   - interval: 1m
     input_series:
@@ -180,7 +322,7 @@ tests:
         exp_alerts:
           - exp_labels: { cluster: main, severity: warning }
             exp_annotations:
-              summary: Replicas have been moving between nodes for an hour
+              summary: A move, removal or replacement has lasted for an hour
               runbook: docs/operations/runbook.md#skeinmovestuck
 
   - interval: 1m
@@ -260,6 +402,20 @@ tests:
             exp_annotations:
               summary: A node's clock is more than 0.5 s from the cluster's median
               runbook: docs/operations/runbook.md#skeinclockoff
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_clock_timestamp_seconds{job="skein",cluster="main",instance="a"}'
+        values: 0+60x20 3456000+60x40
+    alert_rule_test:
+      - { alertname: SkeinClockWrong, eval_time: 20m }
+      - alertname: SkeinClockWrong
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: { job: skein, cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A machine's clock is more than a minute from that of Prometheus
+              runbook: docs/operations/runbook.md#skeinclockwrong
 
   - interval: 1m
     input_series:

@@ -9,7 +9,7 @@ rule_files:
 scrape_configs:
   - job_name: skein
     static_configs:
-      # Every node and standalone gateway: its `admin_listen` address, or its `http` address if it has none.
-      - targets: ["127.0.0.1:7401"]
+      # The `metrics_listen` address of every node and standalone gateway.
+      - targets: ["10.0.0.1:7405", "10.0.0.2:7405", "10.0.0.3:7405"]
         labels:
           cluster: main

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any
 
 from programs import free_address, get, running, wait_for
-from prometheus import Prometheus, check_dashboards, check_metrics_page, check_rules, scraping
+from prometheus import Prometheus, check_dashboards, check_metrics_page, check_rules, check_tiles_after_outage, scraping
 from shipper import check_shipper
 
 SKEIN = os.environ["SKEIN"]
 # The alerts whose faults this check causes. None may fire before that.
-CLUSTER_ALERTS = "SkeinProcessDown|SkeinNotReady|SkeinShardsWithoutLeader|SkeinMemoryExhausted"
+CLUSTER_ALERTS = "Skein.*Down|SkeinNotReady|SkeinShardsWithoutLeader|SkeinMemoryExhausted"
 
 
 def main(work: Path) -> None:
@@ -34,6 +34,7 @@ def main(work: Path) -> None:
                 prometheus.wait_for_result('skein_message_errors_total{cluster="small", reason="busy"} > 0')
             for address in [addresses[0], addresses[3], http]:
                 check_metrics_page(address)
+            check_total_outage(prometheus, work / "cluster")
     check_shipper(work, (work / "small.log").read_text().splitlines())
     print("rsyslog ships every line")
 
@@ -58,6 +59,14 @@ def check_node_failures(prometheus: Prometheus, data: Path, addresses: list[str]
     prometheus.wait_for_alert("SkeinNotReady", f'instance="{addresses[0]}"')
     prometheus.wait_for_alert("SkeinShardsWithoutLeader", 'cluster="main"')
     prometheus.wait_for_alert("SkeinSendsFailing", 'cluster="main"')
+
+
+def check_total_outage(prometheus: Prometheus, data: Path) -> None:
+    for name in ("gateway-1", "node-1"):
+        subprocess.run([SKEIN, "dev", "kill", name, "--data-dir", data], check=True, capture_output=True)
+    prometheus.wait_for_result('sum(up{cluster="main"}) == 0')
+    prometheus.wait_for_alert("SkeinClusterDown", 'cluster="main"')
+    check_tiles_after_outage(prometheus, shards=3)
 
 
 @contextlib.contextmanager

@@ -74,7 +74,7 @@ def check_metrics_page(address: str) -> None:
 def check_dashboards(prometheus: Prometheus) -> None:
     """Every query must be valid, and return data unless it needs a metric whose first event has not happened."""
     with_data = 0
-    for expression in (expressions := list(dashboard_queries())):
+    for expression in (expressions := [query_of(target) for panel in panels() for target in panel["targets"]]):
         prometheus.query(expression)
         assert metric_names(expression) <= described_metrics(), expression
         if not ABSENT_WHILE_HEALTHY.search(expression):
@@ -83,11 +83,27 @@ def check_dashboards(prometheus: Prometheus) -> None:
     print(f"{len(expressions)} dashboard queries are valid, and {with_data} return data")
 
 
-def dashboard_queries() -> Iterator[str]:
+def check_tiles_after_outage(prometheus: Prometheus, shards: int) -> None:
+    """With all processes gone, no tile may keep a value from before."""
+    expected = {
+        "Sends durable within 2 s": [],
+        "Ready processes": ["0"],
+        "Shards without a leader": [str(shards)],
+        "Connections": ["0"],
+    }
+    tiles = {panel["title"]: panel["targets"][0] for panel in panels() if panel["type"] != "timeseries"}
+    assert all(tile["instant"] for tile in tiles.values()), "Grafana shows the last value of a range, however old"
+    shown = {title: [one["value"][1] for one in prometheus.query(query_of(tile))] for title, tile in tiles.items()}
+    assert shown == expected, shown
+
+
+def panels() -> Iterator[Any]:
     for path in sorted((DEPLOY / "grafana").glob("*.json")):
-        for panel in json.loads(path.read_text())["panels"]:
-            for target in panel["targets"]:
-                yield target["expr"].replace("$cluster", "main").replace("$__rate_interval", "1m")
+        yield from json.loads(path.read_text())["panels"]
+
+
+def query_of(target: Any) -> str:
+    return str(target["expr"]).replace("$cluster", "main").replace("$__rate_interval", "1m")
 
 
 def described_metrics() -> set[str]:
