@@ -25,7 +25,7 @@ LABEL org.opencontainers.image.title="Skein" \
 USER 7400:7400
 WORKDIR /var/lib/skein
 ENV SKEIN_DATA_DIR=/var/lib/skein/data
-# Clients, HTTP, other nodes, gateways, and metrics.
-EXPOSE 7400 7401 7402 7403 7404
+# Clients, HTTP, other nodes, gateways, administration, and metrics.
+EXPOSE 7400 7401 7402 7403 7404 7405
 ENTRYPOINT ["skein-entrypoint"]
 CMD ["server", "--config", "/etc/skein/skein.toml"]

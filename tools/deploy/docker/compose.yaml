@@ -1,5 +1,5 @@
-# Three nodes behind HAProxy, with Prometheus and Grafana, on one machine. See docs/operations/containers.md.
-# Ports are published on loopback only.
+# Three nodes behind HAProxy, with an S3 store, Prometheus and Grafana, on one machine.
+# See docs/operations/containers.md. Ports are published on loopback only.
 name: skein
 
 x-skein: &skein
@@ -7,24 +7,31 @@ x-skein: &skein
   pull_policy: never
   read_only: true
   cap_drop: [ALL]
+  # A backup to S3 stages its files here.
+  tmpfs: [/tmp]
   security_opt: ["no-new-privileges:true"]
 
 x-node: &node
   <<: *skein
   command: [server]
-  restart: on-failure
+  restart: unless-stopped
   stop_grace_period: 30s
   mem_limit: 1g
   depends_on:
     prepare: { condition: service_completed_successfully }
+    s3: { condition: service_started }
 
 x-node-environment: &node-environment
   BOOTSTRAP_NODES: "3"
   SKEIN_CONFIG: /etc/skein/skein.toml
   # HAProxy and Prometheus reach this unencrypted port over the internal network. It is not published.
-  SKEIN_ADMIN_LISTEN: 0.0.0.0:7404
-  SKEIN_TLS__ALLOW_PLAIN_TCP_ON_PUBLIC_ADDRESSES: "true"
+  SKEIN_METRICS_LISTEN: 0.0.0.0:7405
+  # A node that stops keeps serving until HAProxy's checks have noticed.
+  SKEIN_DRAIN_DELAY: 3s
+  # The addresses of HAProxy and nginx, which name the clients.
   SKEIN_ABUSE__PROXY_PROTOCOL_FROM: 172.28.74.10
+  SKEIN_ABUSE__HTTP_PROXY_PROTOCOL_FROM: 172.28.74.10
+  SKEIN_ABUSE__FORWARDED_FOR_FROM: 172.28.74.11
 
 services:
   # Creates the keys, certificates and configuration files, once.
@@ -34,30 +41,44 @@ services:
       context: ../../..
       dockerfile: tools/deploy/docker/Dockerfile
       args: [SKEIN_COMMIT]
-    entrypoint: [sh, -c]
+    entrypoint: [sh, -ec]
     command:
-      - test -d files || skein config prepare --out files --hosts node-1,node-2,node-3 --public-host localhost
+      - |
+        umask 077 && mkdir -p s3
+        test -s s3/secret || head -c 24 /dev/urandom | base64 >s3/secret
+        test -d files || skein config prepare --out files --hosts node-1,node-2,node-3 --public-host localhost \
+          --s3-endpoint http://s3:9000 --s3-bucket skein --s3-key-id skein --s3-secret-key-file s3/secret
     volumes: ["configuration:/var/lib/skein"]
 
-  # A media file is stored on one node, so each node's HTTP port is also published by itself.
+  # Holds the attached files. Only the nodes connect to it. In production, use a replicated store.
+  s3:
+    # Docker Hub no longer has this image.
+    image: quay.io/minio/minio:RELEASE.2025-01-20T14-49-07Z
+    entrypoint: [sh, -ec]
+    command: ["mkdir -p /data/skein && exec minio server --quiet /data"]
+    restart: unless-stopped
+    depends_on:
+      prepare: { condition: service_completed_successfully }
+    environment: { MINIO_ROOT_USER: skein, MINIO_ROOT_PASSWORD_FILE: /etc/s3/secret, MINIO_BROWSER: "off", MINIO_UPDATE: "off" }
+    volumes:
+      - media:/data
+      - { type: volume, source: configuration, target: /etc/s3, read_only: true, volume: { subpath: s3 } }
+
   node-1:
     <<: *node
-    environment: { <<: *node-environment, NODE: "1", SKEIN_MEDIA__URL: "https://localhost:7411" }
-    ports: ["127.0.0.1:7411:7401"]
+    environment: { <<: *node-environment, NODE: "1" }
     volumes:
       - data-1:/var/lib/skein
       - { type: volume, source: configuration, target: /etc/skein, read_only: true, volume: { subpath: files/node-1 } }
   node-2:
     <<: *node
-    environment: { <<: *node-environment, NODE: "2", SKEIN_MEDIA__URL: "https://localhost:7421" }
-    ports: ["127.0.0.1:7421:7401"]
+    environment: { <<: *node-environment, NODE: "2" }
     volumes:
       - data-2:/var/lib/skein
       - { type: volume, source: configuration, target: /etc/skein, read_only: true, volume: { subpath: files/node-2 } }
   node-3:
     <<: *node
-    environment: { <<: *node-environment, NODE: "3", SKEIN_MEDIA__URL: "https://localhost:7431" }
-    ports: ["127.0.0.1:7431:7401"]
+    environment: { <<: *node-environment, NODE: "3" }
     volumes:
       - data-3:/var/lib/skein
       - { type: volume, source: configuration, target: /etc/skein, read_only: true, volume: { subpath: files/node-3 } }
@@ -65,16 +86,35 @@ services:
   haproxy:
     image: haproxy:3.0
     command: [haproxy, -db, -f, /usr/local/etc/haproxy/haproxy.cfg]
-    restart: on-failure
+    restart: unless-stopped
     depends_on: [node-1, node-2, node-3]
     ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
     networks:
       default: { ipv4_address: 172.28.74.10 }
     volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
 
+  # An alternative to HAProxy for HTTPS: docker compose --profile nginx up
+  nginx:
+    profiles: [nginx]
+    image: nginx:1.28
+    command: [nginx, -g, "daemon off;"]
+    restart: unless-stopped
+    # nginx must look the nodes up again when Compose recreates them.
+    depends_on:
+      node-1: &restarts-nginx { condition: service_started, restart: true }
+      node-2: *restarts-nginx
+      node-3: *restarts-nginx
+    ports: ["127.0.0.1:8443:443"]
+    networks:
+      default: { ipv4_address: 172.28.74.11 }
+    volumes:
+      - ../nginx/nginx.conf:/etc/nginx/nginx.conf:ro
+      - { type: volume, source: configuration, target: /etc/nginx/skein, read_only: true, volume: { subpath: files/gateway } }
+
   prometheus:
     image: prom/prometheus:v3.5.0
-    restart: on-failure
+    entrypoint: [prometheus, --config.file=/etc/prometheus/prometheus.yml, --storage.tsdb.path=/prometheus]
+    restart: unless-stopped
     ports: ["127.0.0.1:9090:9090"]
     volumes:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
@@ -83,7 +123,7 @@ services:
 
   grafana:
     image: grafana/grafana:12.1.0
-    restart: on-failure
+    restart: unless-stopped
     ports: ["127.0.0.1:3000:3000"]
     volumes:
       - ./grafana-data-source.yml:/etc/grafana/provisioning/datasources/skein.yml:ro
@@ -93,7 +133,7 @@ services:
 networks:
   default:
     ipam:
-      # HAProxy's address is outside the range that Docker assigns from.
+      # The balancers' addresses are outside the range that Docker assigns from.
       config: [{ subnet: 172.28.74.0/24, ip_range: 172.28.74.128/25 }]
 
 volumes:
@@ -101,4 +141,5 @@ volumes:
   data-1:
   data-2:
   data-3:
+  media:
   metrics:

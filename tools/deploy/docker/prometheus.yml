@@ -9,6 +9,6 @@ rule_files:
 scrape_configs:
   - job_name: skein
     static_configs:
-      - targets: ["node-1:7404", "node-2:7404", "node-3:7404"]
+      - targets: ["node-1:7405", "node-2:7405", "node-3:7405"]
         labels:
           cluster: compose

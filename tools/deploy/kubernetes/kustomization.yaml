@@ -13,8 +13,5 @@ configMapGenerator:
     literals:
       # Remove this once the cluster has formed. Otherwise node 1, after losing its volume, waits to form a new cluster.
       - BOOTSTRAP_NODES=3
-      # Probes and Prometheus reach this unencrypted port. No Service exposes it outside the cluster.
-      - SKEIN_ADMIN_LISTEN=0.0.0.0:7404
-      - SKEIN_TLS__ALLOW_PLAIN_TCP_ON_PUBLIC_ADDRESSES=true
-      # Clients cannot reach a node's own media directory. To allow attachments, configure an S3 store.
-      - SKEIN_MEDIA__STORE=off
+      # For probes and Prometheus. No Service exposes it outside the cluster.
+      - SKEIN_METRICS_LISTEN=0.0.0.0:7405

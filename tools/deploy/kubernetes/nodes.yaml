@@ -11,7 +11,7 @@ spec:
   ports:
     - { name: cluster, port: 7402 }
     - { name: core, port: 7403 }
-    - { name: admin, port: 7404 }
+    - { name: metrics, port: 7405 }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -19,11 +19,15 @@ metadata:
   name: skein
 spec:
   serviceName: skein-nodes
+  # `nodes add` and `nodes remove` change this number.
   replicas: 3
-  # Pod skein-N is node N.
+  # Pod skein-N uses the Secret skein-node-N, whose certificate gives its node id.
   ordinals: { start: 1 }
   # No node becomes ready without a majority, so they must start together.
   podManagementPolicy: Parallel
+  # A rolling update of parallel pods ignores both the disruption budget and the pods that are down. `nodes roll`
+  # evicts the pods instead.
+  updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { app.kubernetes.io/name: skein, app.kubernetes.io/component: node }
   template:
@@ -63,33 +67,48 @@ spec:
           ports:
             - { name: cluster, containerPort: 7402 }
             - { name: core, containerPort: 7403 }
-            - { name: admin, containerPort: 7404 }
+            - { name: metrics, containerPort: 7405 }
           resources:
             requests: { cpu: "1", memory: 2Gi }
             limits: { memory: 2Gi }
           # /healthz also answers while the process starts, however long that takes.
           livenessProbe:
-            httpGet: { path: /healthz, port: admin }
+            httpGet: { path: /healthz, port: metrics }
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /readyz, port: admin }
-            periodSeconds: 5
+            httpGet: { path: /readyz, port: metrics }
+            periodSeconds: 2
             timeoutSeconds: 3
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           volumeMounts:
+            - { name: tmp, mountPath: /tmp }
             - { name: data, mountPath: /var/lib/skein }
             - { name: node-1, mountPath: /etc/skein/node-1, readOnly: true }
             - { name: node-2, mountPath: /etc/skein/node-2, readOnly: true }
             - { name: node-3, mountPath: /etc/skein/node-3, readOnly: true }
+            - { name: node-4, mountPath: /etc/skein/node-4, readOnly: true }
+            - { name: node-5, mountPath: /etc/skein/node-5, readOnly: true }
+            - { name: node-6, mountPath: /etc/skein/node-6, readOnly: true }
+            - { name: node-7, mountPath: /etc/skein/node-7, readOnly: true }
+            - { name: node-8, mountPath: /etc/skein/node-8, readOnly: true }
+            - { name: node-9, mountPath: /etc/skein/node-9, readOnly: true }
       # All pods share this template, so each mounts the Secrets of all nodes. Mode 288 is 0440.
       volumes:
+        - { name: tmp, emptyDir: {} }
         - { name: node-1, secret: { secretName: skein-node-1, defaultMode: 288 } }
         - { name: node-2, secret: { secretName: skein-node-2, defaultMode: 288 } }
         - { name: node-3, secret: { secretName: skein-node-3, defaultMode: 288 } }
+        # With these, adding a node restarts no other.
+        - { name: node-4, secret: { secretName: skein-node-4, defaultMode: 288, optional: true } }
+        - { name: node-5, secret: { secretName: skein-node-5, defaultMode: 288, optional: true } }
+        - { name: node-6, secret: { secretName: skein-node-6, defaultMode: 288, optional: true } }
+        - { name: node-7, secret: { secretName: skein-node-7, defaultMode: 288, optional: true } }
+        - { name: node-8, secret: { secretName: skein-node-8, defaultMode: 288, optional: true } }
+        - { name: node-9, secret: { secretName: skein-node-9, defaultMode: 288, optional: true } }
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,10 +1,13 @@
 """Simulated machines: each has a copy-on-write view of this machine's files, and an address on a private network."""
 
+import http.client
 import os
+import shutil
 import socket
 import subprocess
 import threading
 import time
+import urllib.request
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -19,6 +22,9 @@ BASE_ENVIRONMENT = {
     "PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "SKEIN_JOURNAL__FILE_BYTES": "4MiB",
     "SKEIN_SHARDS": "2",
+    # Other checks must not starve the hashing of passwords, and MinIO should reserve little memory.
+    "TEST_SKEIN_NORMAL_PRIORITY": "1",
+    "MINIO_CI_CD": "1",
 }
 
 
@@ -29,9 +35,18 @@ def run(*command: str | Path) -> str:
     return result.stdout.decode()
 
 
+def http_get(url: str, timeout: float = 5) -> str | None:
+    """Returns the body of a successful response."""
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=timeout) as response:
+            return str(response.read().decode())
+    except (OSError, http.client.HTTPException):
+        return None
+
+
 def commands_of(page: str) -> dict[str, str]:
     """Returns the shell commands in each section of a page of the operations manual, by heading."""
-    sections = (REPOSITORY / "docs/operations" / page).read_text().split("\n## ")[1:]
+    sections = (REPOSITORY / "docs/operations" / page).read_text().replace("\n### ", "\n## ").split("\n## ")[1:]
     return {
         section.split("\n")[0]: "".join(block[3:] for block in section.split("```") if block.startswith("sh\n"))
         for section in sections
@@ -46,12 +61,29 @@ class Network:
         self.work = work
         self.addresses: dict[str, str] = {}
         self.processes: dict[Path, subprocess.Popen[bytes]] = {}
-        for path in (work, Path("/run")):
+        self.expected_failures: set[subprocess.Popen[bytes]] = set()
+        self.thread_errors: list[BaseException] = []
+        for path in (work, Path("/run"), Path("/dev/shm")):
             run("mount", "-t", "tmpfs", "tmpfs", path)
-        run("ip", "link", "add", "bridge0", "up", "type", "bridge")
+        run("ip", "link", "set", "lo", "up")
+        # Without an address of its own, a bridge changes it as machines come and go.
+        run("ip", "link", "add", "bridge0", "address", "02:00:00:00:00:01", "up", "type", "bridge")
         for address in OWN_ADDRESSES:
             run("ip", "address", "add", address, "dev", "bridge0")
-        threading.Thread(target=self.serve_names, daemon=True).start()
+        self.in_background(self.serve_names)
+
+    def in_background(self, work: Callable[[], None]) -> threading.Thread:
+        """Runs `work` on a thread. If it fails, so does the next wait."""
+
+        def record_error() -> None:
+            try:
+                work()
+            except Exception as error:
+                self.thread_errors.append(error)
+
+        thread = threading.Thread(target=record_error, daemon=True)
+        thread.start()
+        return thread
 
     def serve_names(self) -> None:
         """Answers DNS queries for the IPv4 addresses of the machines."""
@@ -70,36 +102,51 @@ class Network:
             header = bytes([0x81, 0x80 if address else 0x83, 0, 1, 0, 1 if answer else 0, 0, 0, 0, 0])
             server.sendto(query[:2] + header + query[12 : at + 5] + answer, client)
 
-    def start(self, name: str, command: Sequence[str | Path]) -> subprocess.Popen[bytes]:
+    def start(self, name: str, command: Sequence[str | Path], may_fail: bool = False) -> subprocess.Popen[bytes]:
         """Starts a process whose output is printed if a check fails."""
         log = self.work / f"{name}.log"
         with log.open("wb") as output:
-            self.processes[log] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-        return self.processes[log]
+            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+        if may_fail:
+            self.expected_failures.add(process)
+        self.processes[log] = process
+        return process
 
-    def wait_until(self, what: str, condition: Callable[[], bool]) -> None:
-        """Polls `condition`. Fails at once if a process has failed."""
+    def kill(self, process: subprocess.Popen[bytes]) -> None:
+        self.expected_failures.add(process)
+        process.kill()
+        process.wait()
+
+    def output_of(self, name: str) -> str:
+        return (self.work / f"{name}.log").read_text()
+
+    def wait_until(self, what: str, condition: Callable[[], object]) -> None:
+        """Polls `condition`. Fails at once if a process or thread has failed."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
-        while not condition():
-            failed = [log.stem for log, process in self.processes.items() if process.poll()]
-            assert not failed, f"{failed} failed before {what}"
+        while True:
+            holds = condition()
+            if self.thread_errors:
+                raise self.thread_errors[0]
+            for log, process in list(self.processes.items()):
+                assert process in self.expected_failures or not process.poll(), f"{log.stem} failed before {what}"
+            if holds:
+                print(f"{time.strftime('%T')} {what}", flush=True)
+                return
             assert time.monotonic() < deadline, f"timed out waiting until {what}"
-            time.sleep(0.1)
+            time.sleep(0.2)
 
-    def stop_processes(self) -> None:
-        for process in self.processes.values():
-            process.kill()
-            process.wait()
-        self.processes.clear()
+    def wait_for_http(self, url: str, text: str = "") -> None:
+        self.wait_until(f"{url} answers", lambda: (body := http_get(url)) is not None and text in body)
 
     def print_logs(self) -> None:
-        for log in self.processes:
-            print(f"--- {log.stem}", *log.read_text().splitlines()[-25:], sep="\n", flush=True)
+        for log in list(self.processes):
+            print(f"--- {log.stem}", *log.read_text().splitlines()[-40:], sep="\n", flush=True)
 
 
 class Machine:
     def __init__(self, network: Network, name: str, address: str) -> None:
         self.network, self.name, self.address = network, name, address
+        self.link = f"veth{socket.inet_aton(address).hex()}"
         self.root, upper, scratch = (network.work / name / part for part in ("root", "upper", "scratch"))
         for directory in (self.root, upper, scratch):
             directory.mkdir(parents=True)
@@ -112,7 +159,7 @@ class Machine:
         self.connect()
 
     def connect(self) -> None:
-        link = f"veth{len(self.network.addresses)}"
+        link = self.link
         self.network.addresses[self.name] = self.address
         run("ip", "netns", "add", self.name)
         run("ip", "link", "add", link, "type", "veth", "peer", "name", "eth0", "netns", self.name)
@@ -121,6 +168,21 @@ class Machine:
         for device in ("lo", "eth0"):
             run("ip", "-n", self.name, "link", "set", device, "up")
         run("ip", "-n", self.name, "route", "add", "default", "dev", "eth0")
+
+    def disconnect(self) -> None:
+        run("ip", "link", "delete", self.link)
+
+    def install(self, program: str) -> None:
+        """Gives the machine a program from this process's path."""
+        source = shutil.which(program)
+        assert source, f"{program} is not installed"
+        self.mount(Path(source), f"/usr/local/bin/{program}", read_only=True)
+        if program == "nginx":
+            self.shell("mkdir -p /var/lib/nginx /var/log/nginx")
+
+    def in_network(self, *arguments: str | Path) -> list[str]:
+        """Returns a command line that runs `arguments` with the machine's network, and this process's files."""
+        return ["nsenter", f"--net=/run/netns/{self.name}", *map(str, arguments)]
 
     def path(self, path: str) -> Path:
         """Returns the path at which this process sees one of the machine's files."""
@@ -147,7 +209,7 @@ class Machine:
     ) -> list[str]:
         """Returns a command line that runs `arguments` on the machine."""
         variables = [f"{name}={value}" for name, value in {**BASE_ENVIRONMENT, **environment}.items()]
-        enter = ["nsenter", f"--net=/run/netns/{self.name}", "chroot", f"--userspec={user}", str(self.root)]
+        enter = self.in_network("chroot", f"--userspec={user}", self.root)
         return [*enter, "env", "-i", f"--chdir={directory}", *variables, *arguments]
 
     def shell(self, script: str) -> str:

@@ -1,10 +1,15 @@
 """Follows docs/operations/install.md for three nodes and for one, and checks the installed package and its unit."""
 
 import configparser
+import queue
+import re
 import shlex
 import socket
 
+import yaml
+from browser import Browser
 from machines import REPOSITORY, SKEIN, TIMEOUT_SECONDS, Machine, Network, commands_of
+from s3 import start_store, with_store
 
 UNIT_FILE = "/lib/systemd/system/skein.service"
 START_REQUEST_FILE = "/run/start-requested"
@@ -16,13 +21,15 @@ class Service:
     """Runs the installed unit's commands as systemd would, but without its sandbox, and receives their messages."""
 
     def __init__(self, machine: Machine) -> None:
-        unit = configparser.ConfigParser(interpolation=None)
+        unit = configparser.ConfigParser(interpolation=None, strict=False)
         unit.read_string(machine.shell(f"cat {UNIT_FILE}"))
         self.machine, self.settings = machine, unit["Service"]
         assert self.settings["Type"] == "notify" and int(self.settings["WatchdogSec"]) > 0
+        assert unit["Unit"]["DefaultDependencies"] == "no", "the boot would wait for a majority"
         self.socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self.socket.bind(str(machine.path("/run/notify")))
-        self.socket.settimeout(TIMEOUT_SECONDS)
+        self.messages: queue.Queue[str] = queue.Queue()
+        machine.network.in_background(self.receive_messages)
         machine.path("/run/notify").chmod(0o777)
         self.process = machine.network.start(machine.name, self.command(self.settings["ExecStart"]))
 
@@ -34,8 +41,14 @@ class Service:
             environment={"NOTIFY_SOCKET": "/run/notify", "WATCHDOG_USEC": "1500000"},
         )
 
+    def receive_messages(self) -> None:
+        while True:
+            for message in self.socket.recv(4096).decode().splitlines():
+                if not message.startswith("STATUS="):
+                    self.messages.put(message)
+
     def next_message(self) -> str:
-        return self.socket.recv(4096).decode().strip()
+        return self.messages.get(timeout=TIMEOUT_SECONDS)
 
     def check_life_cycle(self) -> None:
         """Checks readiness, the watchdog, a reload and a graceful stop."""
@@ -44,7 +57,7 @@ class Service:
         network.start(
             f"{name}-reload", self.command(self.settings["ExecReload"].replace("$MAINPID", str(self.process.pid)))
         )
-        network.wait_until(f"{name} reloads", lambda: "reloaded" in (network.work / f"{name}.log").read_text())
+        network.wait_until(f"{name} reloads", lambda: "reloaded" in network.output_of(name))
         self.process.terminate()
         while (message := self.next_message()) != "STOPPING=1":
             assert message == "WATCHDOG=1", message
@@ -55,16 +68,39 @@ def check_package(network: Network) -> None:
     page = commands_of("install.md")
     assert PAGE_HOSTS in page["Prepare the files"]
     cluster = [empty_machine(network, f"debian-{number}", f"10.0.0.{number}") for number in (1, 2, 3)]
-    services = follow_page(network, "".join(page.values()), cluster)
+    # The containers' clusters use S3. This one keeps files on its nodes, which the page allows too.
+    commands, count = re.subn(r"store=\(.*\)", "store=()", "".join(page.values()))
+    assert count == 1
+    services = follow_page(network, commands, cluster)
+    check_public_address(network, cluster)
     for service in services:
         service.check_life_cycle()
 
     single = empty_machine(network, "debian-4", "10.0.0.4")
     page["Build the package"] = 'rm -r skein-files; export PATH="$PWD/target/dist:$PATH"\n'
     del page["Create the cluster"]
-    [service] = follow_page(network, "".join(page.values()).replace(PAGE_HOSTS, single.address), [single])
+    start_store(network)
+    commands = with_store("".join(page.values())).replace(PAGE_HOSTS, single.address)
+    [service] = follow_page(network, commands, [single])
     service.check_life_cycle()
     check_installed_files(single)
+
+
+def check_public_address(network: Network, cluster: list[Machine]) -> None:
+    """nginx picks a node for each request, so most transfers go through a node that lacks the file."""
+    files, balancer = network.work / "workstation/skein-files", Machine(network, "chat.example.org", "10.0.0.10")
+    for number, machine in enumerate(cluster, 1):
+        network.addresses[f"node-{number}"] = machine.address
+    [scrape] = yaml.safe_load((REPOSITORY / "tools/deploy/prometheus/prometheus.yml").read_text())["scrape_configs"]
+    for target in scrape["static_configs"][0]["targets"]:
+        network.wait_for_http(f"http://{target}/metrics", "\nskein_ready 1")
+    balancer.install("nginx")
+    balancer.mount(REPOSITORY / "tools/deploy/nginx/nginx.conf", "/etc/nginx/nginx.conf", read_only=True)
+    balancer.mount(files / "gateway", "/etc/nginx/skein", read_only=True)
+    network.start("nginx", balancer.command("nginx", "-g", "daemon off;"))
+    with Browser(Machine(network, "laptop", "10.0.0.11"), files / "ca/ca.pem", ["https://chat.example.org"]) as browser:
+        browser.exchange("behind nginx")
+        browser.exchange("behind nginx, the other way")
 
 
 def empty_machine(network: Network, name: str, address: str) -> Machine:

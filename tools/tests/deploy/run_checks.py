@@ -1,26 +1,32 @@
-"""Runs the deployment files on simulated machines. `.ci/checks/install` starts this in namespaces of its own."""
+"""Runs one check of the deployment files. `.ci/checks/install` starts this in namespaces of its own."""
 
 import sys
 from pathlib import Path
 
-from containers import check_compose, check_kubernetes
+from compose import check_compose
 from machines import Network
+from manifests import check_kubernetes, check_resizing
+from outages import check_outages
 from package import check_package
 
-CHECKS = {"package": check_package, "compose": check_compose, "kubernetes": check_kubernetes}
+CHECKS = {
+    "package": check_package,
+    "compose": check_compose,
+    "kubernetes": check_kubernetes,
+    "resizing": check_resizing,
+    "outages": check_outages,
+}
 
 
-def main() -> None:
-    network = Network(Path(sys.argv[1]))
-    for name in sys.argv[2:] or CHECKS:
-        try:
-            CHECKS[name](network)
-        except BaseException:
-            network.print_logs()
-            raise
-        network.stop_processes()
-        print(f"{name}: ok", flush=True)
+def main(work: str, name: str) -> None:
+    network = Network(Path(work))
+    try:
+        CHECKS[name](network)
+    except BaseException:
+        network.print_logs()
+        raise
+    print(f"{name}: ok", flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    main(*sys.argv[1:])

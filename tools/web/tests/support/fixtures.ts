@@ -55,7 +55,7 @@ export const test = base.extend<Fixtures>({
   },
 });
 
-function watchForProblems(context: BrowserContext, origin: string, problems: string[]): void {
+export function watchForProblems(context: BrowserContext, origin: string, problems: string[]): void {
   context.on("weberror", (error) => problems.push(`uncaught: ${error.error().stack}`));
   context.on("console", (message) => {
     if (message.text().includes("Content Security Policy")) problems.push(message.text());
