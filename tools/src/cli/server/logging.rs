@@ -15,6 +15,8 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 use crate::common::log_escape::{EscapedFields, EscapedJson};
 use crate::common::stdio;
 
+const COLLECTOR_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];
+
 /// A handle for changing the log level while the server runs.
 #[derive(Clone)]
 pub struct LogLevel(reload::Handle<EnvFilter, Registry>);
@@ -44,10 +46,20 @@ pub fn start(config: &Config) -> anyhow::Result<LogLevel> {
         lines.json().flatten_event(true).with_span_list(false).map_event_format(EscapedJson).boxed()
     };
     let subscriber = tracing_subscriber::registry().with(filter).with(lines);
+    let collector = COLLECTOR_VARIABLES.into_iter().find(|name| otel_variable(name).is_some());
     #[cfg(feature = "otlp")]
-    let subscriber = subscriber.with(super::traces::layer()?);
+    let subscriber =
+        subscriber.with(collector.map(|_| super::traces::layer(otel_variable("OTEL_SERVICE_NAME"))).transpose()?);
     subscriber.try_init().map_err(|error| anyhow!("cannot start logging: {error}"))?;
+    if let Some(variable) = collector.filter(|_| !cfg!(feature = "otlp")) {
+        tracing::warn!("{variable} is ignored: to export traces, build skein with --features otlp");
+    }
     Ok(LogLevel(handle))
+}
+
+/// Reads an environment variable. OpenTelemetry treats an empty one as unset.
+fn otel_variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn build_log_filter(level: &str) -> anyhow::Result<EnvFilter> {
