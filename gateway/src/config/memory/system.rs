@@ -13,6 +13,8 @@ pub(super) struct SystemMemory {
     pub(super) machine: Option<u64>,
     /// The lowest limit of the control group and its ancestors, if that is below the machine's memory.
     pub(super) cgroup: Option<u64>,
+    /// Whether that limit is only an ancestor's, so that other control groups count against it too.
+    pub(super) is_cgroup_shared: bool,
 }
 
 impl SystemMemory {
@@ -27,14 +29,16 @@ impl SystemMemory {
         let (groups, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));
         let lowest = mounts.lines().filter_map(|mount| cgroup_limit(root, mount, &groups)).min();
         // cgroup v1 reports "no limit" as a number near 2^63.
-        SystemMemory { machine, cgroup: lowest.filter(|limit| *limit < machine.unwrap_or(1 << 62)) }
+        let (cgroup, is_shared) = lowest.filter(|(limit, _)| *limit < machine.unwrap_or(1 << 62)).unzip();
+        SystemMemory { machine, cgroup, is_cgroup_shared: is_shared == Some(true) }
     }
 
     /// Returns the default memory budget, and the source of the limit from which it is derived. The source matters: a
-    /// cgroup's memory belongs to this process alone, apart from the page cache, whereas a machine's memory is shared
-    /// with other programs.
+    /// process shares its own cgroup's memory only with the page cache and its socket buffers, but the memory of a parent
+    /// cgroup or of the machine with other programs.
     pub(super) fn default_budget(self) -> (u64, &'static str) {
         match (self.cgroup, self.machine) {
+            (Some(limit), _) if self.is_cgroup_shared => (limit / 2, "cgroup"),
             (Some(limit), _) => (limit / 4 * 3, "cgroup"),
             (None, Some(memory)) => (memory / 2, "machine"),
             (None, None) => (FALLBACK_BYTES, "fallback"),
@@ -52,9 +56,9 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     parse_kib_field(&std::fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 
-/// Returns the lowest memory limit among this process's cgroup and its ancestors up to the mount point. `mount` is a
-/// line of `mountinfo`, and must describe a hierarchy with the memory controller.
-fn cgroup_limit(root: &Path, mount: &str, groups: &str) -> Option<u64> {
+/// Returns the lowest memory limit among this process's cgroup and its ancestors up to the mount point, and whether
+/// only an ancestor has it. `mount` is a line of `mountinfo` for a hierarchy with the memory controller.
+fn cgroup_limit(root: &Path, mount: &str, groups: &str) -> Option<(u64, bool)> {
     let (place, kind) = mount.split_once(" - ")?;
     let (place, kind): (Vec<&str>, Vec<&str>) = (place.split(' ').collect(), kind.split(' ').collect());
     let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
@@ -71,9 +75,9 @@ fn cgroup_limit(root: &Path, mount: &str, groups: &str) -> Option<u64> {
     // cgroup's full path.
     let below_mount = Path::new(group).strip_prefix(place.get(3)?).unwrap_or(Path::new(""));
     let mount_point = root.join(place.get(4)?.trim_start_matches('/'));
-    let directories = below_mount.ancestors().map(|group| mount_point.join(group));
-    let paths = directories.flat_map(|directory| files.iter().map(move |file| directory.join(file)));
-    paths.filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse::<u64>().ok()).min()
+    let read = |group, file| std::fs::read_to_string(mount_point.join(group).join(file)).ok()?.trim().parse().ok();
+    let limit_of = |group| files.iter().filter_map(|file| read(group, file)).min();
+    below_mount.ancestors().filter_map(|group| Some((limit_of(group)?, group != below_mount))).min()
 }
 
 /// Parses a line such as `MemTotal:  24680448 kB` into a number of bytes.

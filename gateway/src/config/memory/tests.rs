@@ -2,7 +2,7 @@ use super::super::{Sources, load};
 use super::*;
 
 const GIB: u64 = 1 << 30;
-const LARGE_MACHINE: SystemMemory = SystemMemory { machine: Some(64 * GIB), cgroup: None };
+const LARGE_MACHINE: SystemMemory = SystemMemory { machine: Some(64 * GIB), cgroup: None, is_cgroup_shared: false };
 const V1_MOUNT: &str = "40 36 0:36 / /sys/fs/cgroup/memory rw,relatime - cgroup cgroup rw,memory\n";
 const V2_MOUNT: &str = "46 36 0:42 / /sys/fs/cgroup rw,relatime shared:4 - cgroup2 cgroup2 rw\n";
 
@@ -30,15 +30,17 @@ fn read_fake_system(files: &[(&str, &str)]) -> SystemMemory {
 }
 
 #[test]
-fn the_default_is_three_quarters_of_the_lowest_cgroup_v2_limit() {
-    let found = read_fake_system(&[
-        ("proc/self/cgroup", "0::/system.slice/skein.service\n"),
-        ("proc/self/mountinfo", V2_MOUNT),
-        ("sys/fs/cgroup/system.slice/skein.service/memory.max", "max\n"),
-        ("sys/fs/cgroup/system.slice/skein.service/memory.high", "2147483648\n"),
-        ("sys/fs/cgroup/system.slice/memory.max", "1073741824\n"),
-    ]);
-    assert_eq!(found.default_budget(), (768 * MIB, "cgroup"));
+fn the_default_is_three_quarters_of_the_cgroups_own_limit_or_half_of_a_lower_shared_one() {
+    for (slice, mib) in [("max\n", 1536), ("2147483648\n", 1536), ("1073741824\n", 512)] {
+        let found = read_fake_system(&[
+            ("proc/self/cgroup", "0::/system.slice/skein.service\n"),
+            ("proc/self/mountinfo", V2_MOUNT),
+            ("sys/fs/cgroup/system.slice/skein.service/memory.max", "max\n"),
+            ("sys/fs/cgroup/system.slice/skein.service/memory.high", "2147483648\n"),
+            ("sys/fs/cgroup/system.slice/memory.max", slice),
+        ]);
+        assert_eq!(found.default_budget(), (mib * MIB, "cgroup"));
+    }
 }
 
 #[test]
