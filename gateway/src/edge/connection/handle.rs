@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
-use fanout::RequestError;
 use fanout::tail::Device;
+use fanout::{Code, RequestError};
 use futures::task::AtomicWaker;
 use logstore::id::{ConnectionId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
@@ -43,6 +43,7 @@ pub struct Connection {
     request_bytes: AtomicUsize,
     paused: AtomicBool,
     refuses_administrators: AtomicBool,
+    was_pinged: AtomicBool,
     who: OnceLock<ConnectionIdentity>,
     client: OnceLock<Arc<Client>>,
     /// The client's token, or the proof that it was verified, which the gateway presents to a remote core node.
@@ -92,6 +93,8 @@ pub struct SharedState {
     /// How soon the connection's I/O task will be woken to write the queued output.
     due: WakeUrgency,
     closing: bool,
+    /// The error for which the server is closing the connection.
+    close_reason: Option<Code>,
     pub(crate) draining: bool,
 }
 
@@ -135,6 +138,7 @@ impl Connection {
             request_bytes: AtomicUsize::new(0),
             paused: AtomicBool::new(false),
             refuses_administrators: AtomicBool::new(false),
+            was_pinged: AtomicBool::new(false),
             who: OnceLock::new(),
             client: OnceLock::new(),
             credential: Mutex::default(),
@@ -269,10 +273,26 @@ impl Connection {
         }
         self.update(|shared| {
             shared.closing = true;
+            shared.close_reason = why.map(|error| error.code).or(shared.draining.then_some(Code::Draining));
             shared.shards_to_leave = shared.feed.take().map(|feed| feed.followed_shards()).unwrap_or_default();
         });
         self.room.notify_waiters();
         self.driver.wake();
+    }
+
+    /// Why the server has closed the connection, if it has.
+    pub(crate) fn close_reason(&self) -> Option<Code> {
+        self.shared.lock().close_reason
+    }
+
+    /// Notes a sign of life that is not a frame: a WebSocket ping.
+    pub(crate) fn note_ping(&self) {
+        self.was_pinged.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether there was a ping since the last call.
+    pub(crate) fn take_ping(&self) -> bool {
+        self.was_pinged.load(Ordering::Relaxed) && self.was_pinged.swap(false, Ordering::Relaxed)
     }
 
     /// Takes the shards to which a closed connection may still be subscribed.

@@ -298,6 +298,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             let frame_bytes = before_hello::declared_frame_bytes(self.inbound.bytes());
             self.inbound.poll_read_frame(&mut self.stream, frame_bytes, cx)
         };
+        if self.connection.take_ping() && self.is_signed_in() {
+            self.machine.frame_received(timer_now());
+        }
         match read {
             Poll::Ready(Ok(0)) => Poll::Ready(ConnectionEvent::Gone),
             Poll::Ready(Ok(_)) if freeze::is_recent() && self.has_client_left(cx) => Poll::Ready(ConnectionEvent::Gone),

@@ -26,8 +26,8 @@ pub(super) enum DecodedInput {
     Data { range: Range<usize>, ends_message: bool },
     /// A ping, with its payload.
     Ping(Vec<u8>),
-    /// A close frame. Nothing after it may be decoded.
-    Close,
+    /// A close frame, with the code to answer it with. Nothing after it may be decoded.
+    Close(CloseCode),
 }
 
 /// A WebSocket protocol violation by the client, after which the connection must be closed.
@@ -105,7 +105,7 @@ impl Decoder {
             if is_complete {
                 match (kind, std::mem::take(&mut self.control)) {
                     (Control::Ping, bytes) => return Ok(Some(DecodedInput::Ping(bytes))),
-                    (Control::Close, _) => return Ok(Some(DecodedInput::Close)),
+                    (Control::Close, bytes) => return Ok(Some(DecodedInput::Close(parse_close(&bytes)?))),
                     _ => {}
                 }
             }
@@ -179,6 +179,17 @@ impl Decoder {
     }
 }
 
+fn parse_close(payload: &[u8]) -> Result<CloseCode, ProtocolViolation> {
+    if payload.is_empty() {
+        return Ok(CloseCode::Normal);
+    }
+    let code = payload.first_chunk().map(|code| CloseCode::from(u16::from_be_bytes(*code)));
+    let code =
+        code.filter(|code| code.is_allowed()).ok_or_else(|| protocol_violation("invalid WebSocket close code"))?;
+    let not_utf8 = |_| ProtocolViolation::new(CloseCode::Invalid, "the reason in a WebSocket close frame is not UTF-8");
+    std::str::from_utf8(&payload[2..]).map(|_| code).map_err(not_utf8)
+}
+
 fn protocol_violation(reason: &str) -> ProtocolViolation {
     ProtocolViolation::new(CloseCode::Protocol, reason)
 }
@@ -230,7 +241,7 @@ mod tests {
                         messages.extend(ends_message.then(|| std::mem::take(&mut message)));
                     }
                     DecodedInput::Ping(payload) => pings.push(payload),
-                    DecodedInput::Close => return Ok([messages, pings]),
+                    DecodedInput::Close(_) => return Ok([messages, pings]),
                 }
             }
             assert_eq!(offset, chunk.len());
@@ -279,6 +290,9 @@ mod tests {
             (encode_masked([fragment(Data::Continue, b"x", true)]), CloseCode::Protocol, "without a first fragment"),
             (encode_masked([unfinished(), unfinished()]), CloseCode::Protocol, "inside another"),
             (encode_masked([fragment(Data::Text, b"x", true)]), CloseCode::Unsupported, JSON_SUBPROTOCOL),
+            (vec![0x88, 0x81, 0, 0, 0, 0, 3], CloseCode::Protocol, "close code"),
+            (vec![0x88, 0x82, 0, 0, 0, 0, 3, 0xed], CloseCode::Protocol, "close code"),
+            (vec![0x88, 0x83, 0, 0, 0, 0, 3, 0xe8, 0xff], CloseCode::Invalid, "UTF-8"),
             (endless, CloseCode::Size, "exceeds"),
             (
                 encode_masked([fragment(Data::Binary, &half, false), fragment(Data::Continue, &half, true)]),

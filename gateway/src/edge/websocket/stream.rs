@@ -51,8 +51,8 @@ pub(super) struct FrameStream<S> {
 /// The state of the client's side of the WebSocket.
 enum ClientInputState {
     Open,
-    /// The client has sent a close frame, or closed its socket.
-    Ended,
+    /// The client has sent a close frame with this code, or closed its socket.
+    Ended(CloseCode),
     /// The client has sent invalid input, and the connection has not yet started to close.
     Invalid(Box<ProtocolViolation>),
     /// The connection is closing because of invalid input.
@@ -168,8 +168,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
                 Ok(DecodedInput::Ping(payload)) => {
                     self.writer.queue_pong(payload);
                     self.owes_pong = true;
+                    self.guard.connection().note_ping();
                 }
-                Ok(DecodedInput::Close) => self.input = ClientInputState::Ended,
+                Ok(DecodedInput::Close(code)) => self.input = ClientInputState::Ended(code),
                 Err(violation) => self.input = ClientInputState::Invalid(Box::new(violation)),
             }
         }
@@ -188,7 +189,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             self.early_bytes.advance(count);
         }
         if into.filled().len() == start {
-            self.input = ClientInputState::Ended;
+            self.input = ClientInputState::Ended(CloseCode::Normal);
         }
         Poll::Ready(Ok(()))
     }
@@ -232,8 +233,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             _ if self.guard.gateway().is_stopping() => {
                 self.writer.queue_close(CloseCode::Away, "this node is stopping")
             }
-            _ => self.writer.queue_close(CloseCode::Normal, ""),
+            ClientInputState::Ended(code) => self.writer.queue_close(code, ""),
+            _ => match self.guard.connection().close_reason() {
+                Some(reason) => self.writer.queue_close(close_code_of(reason), reason.name()),
+                None => self.writer.queue_close(CloseCode::Normal, ""),
+            },
         }
+    }
+}
+
+fn close_code_of(reason: Code) -> CloseCode {
+    match reason {
+        Code::Draining => CloseCode::Away,
+        Code::BadFrame => CloseCode::Protocol,
+        Code::Internal => CloseCode::Error,
+        Code::Busy | Code::Unavailable => CloseCode::Again,
+        _ => CloseCode::Policy,
     }
 }
 

@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use fanout::Code;
+use logstore::id::UserId;
 use prost::Message;
 use skein_test_support::with_paused_clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep};
 
 use super::{Node, node};
+use crate::edge::connection::ConnectionIdentity;
 use crate::edge::driver::{LargeFrameBuffering, run_connection_until_closed};
+use crate::edge::websocket::{self, Encoding};
 use crate::wire::operation::Operation;
 use crate::wire::{frame, proto};
 
@@ -29,6 +32,28 @@ async fn an_idle_connection_is_closed_unless_it_sends_pings() {
     assert_eq!(seconds_until_timeout(&node, &partial_frame, SECOND), handshake, "only a whole frame counts");
     let just_in_time = Duration::from_secs(idle - 1);
     assert_eq!(seconds_until_timeout(&node, &[&ping[..]; 10], just_in_time), 9 * (idle - 1) + idle);
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn websocket_pings_are_heartbeats_and_a_timeout_is_not_a_normal_closure() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path()).await;
+    let (guard, idle) = (node.components.gateway.enter().unwrap(), node.config.limits.idle_seconds);
+    let who = ConnectionIdentity { user: UserId(0), session: 0, sign_outs: 0, attached: false, bodies: false };
+    guard.connection().sign_in(who);
+    with_paused_clock(async {
+        let (opened, (mut client, server)) = (Instant::now(), tokio::io::duplex(4096));
+        tokio::spawn(websocket::serve(guard, server, Default::default(), Encoding::Binary));
+        for _ in 0..4 {
+            client.write_all(&[0x89, 0x80, 0, 0, 0, 0]).await.unwrap();
+            sleep(Duration::from_secs(idle - 1)).await;
+        }
+        let mut received = Vec::new();
+        client.read_to_end(&mut received).await.unwrap();
+        assert_eq!(opened.elapsed().as_secs(), 3 * (idle - 1) + idle);
+        assert!(received.ends_with(&[&1008u16.to_be_bytes()[..], b"timeout"].concat()));
+    });
     node.drain().await;
 }
 

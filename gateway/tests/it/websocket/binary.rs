@@ -118,7 +118,7 @@ async fn a_malformed_or_oversized_message_closes_the_connection_with_the_reason_
         (vec![0x81, 0x80 | length, 0, 0, 0, 0], CloseCode::Unsupported, "skein.json.v1"),
         (vec![0x82, 0xff, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0], CloseCode::Size, "16777216 bytes exceeds"),
         // The WebSocket message is valid, but the protocol frame in it is too long.
-        (vec![0x82, 0x80 | (length + 4), 0, 0, 0, 0, 0, 0, 2, 0], CloseCode::Normal, "frame of 131072 bytes"),
+        (vec![0x82, 0x80 | (length + 4), 0, 0, 0, 0, 0, 0, 2, 0], CloseCode::Protocol, "frame of 131072 bytes"),
     ] {
         let mut client = WebSocketClient::connect(node.http_addr(), "").await;
         client.send(Message::binary(greeting.to_vec())).await;

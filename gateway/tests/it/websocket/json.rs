@@ -130,3 +130,14 @@ async fn a_large_hello_is_accepted_and_a_larger_message_before_hello_is_not() {
     drop((client, signed_in));
     node.drain().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_clients_close_code_is_echoed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let (mut client, code) = (WebSocketClient::connect(node.http_addr(), JSON_SUBPROTOCOL).await, 4001.into());
+    client.send(Message::Close(Some(tungstenite::protocol::CloseFrame { code, reason: "done".into() }))).await;
+    assert_eq!(client.receive_close().await.code, code);
+    drop(client);
+    node.drain().await;
+}
