@@ -7,4 +7,4 @@ render(<App />, document.getElementById("app")!);
 void resumeSession();
 
 // Browsers offer service workers only on HTTPS and loopback addresses. Elsewhere, starting the app needs the server.
-if ("serviceWorker" in navigator) navigator.serviceWorker.register("/sw.js").catch(console.debug);
+if ("serviceWorker" in navigator) navigator.serviceWorker.register("./sw.js").catch(console.debug);

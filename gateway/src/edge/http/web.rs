@@ -11,6 +11,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, E
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::conditional::{ConditionalResponse, evaluate_request};
@@ -46,12 +47,17 @@ pub(crate) fn admin_page_routes(config: &Config) -> Router {
 fn file_routes<'a>(files: impl Iterator<Item = &'a WebFile>, policy: &str) -> Router {
     let mut routes = Router::new();
     for file in files {
-        let served = ServedFile::new(*file, policy);
-        let handler = move |method: Method, headers: HeaderMap| async move { served.respond(&method, &headers) };
+        let handler_of = |content: Bytes| {
+            let served = ServedFile::new(file.content_type, content, policy);
+            move |method: Method, headers: HeaderMap| async move { served.respond(&method, &headers) }
+        };
+        let handler = handler_of(file.content.into());
         if file.name == "index.html" {
             routes = routes.route("/", get(handler.clone()));
         } else if file.name == "admin/index.html" {
-            routes = routes.route("/admin", get(handler.clone()));
+            // Links are relative, so that they work under any path prefix. Without the slash they start one level up.
+            let from_parent = String::from_utf8_lossy(file.content).replace("=\"./", "=\"./admin/");
+            routes = routes.route("/admin", get(handler_of(from_parent.into())));
             routes = routes.route("/admin/", get(handler.clone()));
         }
         routes = routes.route(&format!("/{}", file.name), get(handler));
@@ -62,18 +68,24 @@ fn file_routes<'a>(files: impl Iterator<Item = &'a WebFile>, policy: &str) -> Ro
 /// A file with the header values that are computed for it at startup.
 #[derive(Clone)]
 struct ServedFile {
-    file: WebFile,
+    content_type: &'static str,
+    content: Bytes,
     etag: String,
     policy: String,
 }
 
 impl ServedFile {
-    fn new(file: WebFile, policy: &str) -> ServedFile {
-        ServedFile { file, etag: format!("\"{:032x}\"", xxh3_128(file.content)), policy: policy.to_owned() }
+    fn new(content_type: &'static str, content: Bytes, policy: &str) -> ServedFile {
+        ServedFile {
+            content_type,
+            etag: format!("\"{:032x}\"", xxh3_128(&content)),
+            content,
+            policy: policy.to_owned(),
+        }
     }
 
     fn respond(&self, method: &Method, request: &HeaderMap) -> Response {
-        let WebFile { content_type, content, .. } = self.file;
+        let (content_type, content) = (self.content_type, self.content.clone());
         let headers = [
             (CONTENT_SECURITY_POLICY, self.policy.as_str()),
             (X_CONTENT_TYPE_OPTIONS, "nosniff"),

@@ -40,6 +40,11 @@ export async function call<Name extends keyof Replies>(operation: Name, request:
   }
 }
 
+/** Resolves one of the server's paths, under any path prefix. This script is served at `/admin/app.js`. */
+export function serverUrl(path: string): string {
+  return new URL(`..${path}`, import.meta.url).href;
+}
+
 export async function fetchMetrics(): Promise<string> {
   const response = await send("/metrics", {});
   if (!response.ok) throw new UserError(`/metrics answered with status ${response.status}`);
@@ -57,7 +62,7 @@ async function post(key: string, operation: string, request: object): Promise<un
 
 async function send(path: string, options: RequestInit): Promise<Response> {
   try {
-    return await fetch(path, { ...options, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+    return await fetch(serverUrl(path), { ...options, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
   } catch {
     throw new UserError("The server does not answer.");
   }

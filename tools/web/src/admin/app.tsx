@@ -12,7 +12,7 @@ import {
 } from "lucide-preact";
 import { DialogHost } from "../ui/dialog.tsx";
 import { Field, Form } from "../ui/form.tsx";
-import { serviceKey, signIn, signOutReason } from "./api.ts";
+import { serverUrl, serviceKey, signIn, signOutReason } from "./api.ts";
 import { linkTo, route } from "./route.ts";
 import { AuditScreen } from "./views/audit.tsx";
 import { BackupsScreen } from "./views/backups.tsx";
@@ -48,7 +48,7 @@ function SignIn() {
   return (
     <main class="sign-in">
       <Form onSubmit={(read) => signIn(read("key").trim())} buttons={button} takesFocus>
-        <img src="/admin/icon.svg" alt="" width={56} height={56} />
+        <img src={serverUrl("/admin/icon.svg")} alt="" width={56} height={56} />
         <h1>Skein admin</h1>
         {signOutReason.value && <p class="muted">{signOutReason.value}</p>}
         <Field label="Service key" name="key" autocomplete="current-password" required />
@@ -66,7 +66,7 @@ function Shell() {
     <div class="admin">
       <nav aria-label="Screens">
         <p class="brand">
-          <img src="/admin/icon.svg" alt="" width={28} height={28} /> Skein admin
+          <img src={serverUrl("/admin/icon.svg")} alt="" width={28} height={28} /> Skein admin
         </p>
         {SCREENS.map(({ name, title, icon: Icon }) => (
           <a href={linkTo(name)} aria-current={name === screen.name ? "page" : undefined}>

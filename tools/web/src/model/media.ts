@@ -5,6 +5,7 @@
 
 import type { ReadonlySignal } from "@preact/signals";
 import type { Session, Store, TransferProgress } from "skein-client";
+import { baseUrl } from "../base.ts";
 import { UserError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
 import { Cache } from "./cache.ts";
@@ -105,12 +106,10 @@ export function isPicture({ type, size }: FileInfo): boolean {
 }
 
 /**
- * A node without `media.url` signs URLs for its loopback address. The page may have reached that node under another
- * name, such as `localhost`, and may connect only to its own origin. The signature does not cover the host.
+ * Directs a URL that a node has signed to the server of this page. Every node and gateway serves every file, while the
+ * page's policy may not allow the address in the URL. The signature covers neither the host nor a path prefix.
  */
 export function rewriteUrl(signed: string): string {
-  const { hostname, pathname, searchParams, origin } = new URL(signed);
-  const isOwnNode =
-    /^(127\.[\d.]+|\[::1\])$/.test(hostname) && pathname.startsWith("/media/") && searchParams.has("sig");
-  return isOwnNode ? location.origin + signed.slice(origin.length) : signed;
+  const path = /\/media\/[\da-f]{16}\?until=.*&sig=.*/.exec(signed)?.[0];
+  return path === undefined ? signed : baseUrl + path;
 }

@@ -2,6 +2,7 @@
 
 import { signal } from "@preact/signals";
 import { IndexedDbStore, MemoryStore, Session, storedTokens, type proto, type Store } from "skein-client";
+import { baseUrl, storeName } from "../base.ts";
 import { hasCode } from "../errors.ts";
 import { Account } from "../model/account.ts";
 import { navigate } from "../route.ts";
@@ -13,7 +14,7 @@ type Screen = { name: "starting" } | { name: "signIn"; sessionEnded: boolean } |
 
 const screen = signal<Screen>({ name: "starting" });
 // A browser that refuses IndexedDB can still chat. It forgets the session when the page closes.
-const openedStore: Promise<Store> = IndexedDbStore.open("skein").catch(() => new MemoryStore());
+const openedStore: Promise<Store> = IndexedDbStore.open(storeName).catch(() => new MemoryStore());
 
 export function App() {
   switch (screen.value.name) {
@@ -42,7 +43,7 @@ export async function resumeSession(): Promise<void> {
 
 async function openSession(tokens?: proto.Tokens): Promise<void> {
   const store = await openedStore;
-  const session = await Session.open({ url: location.origin, store, tokens });
+  const session = await Session.open({ url: baseUrl, store, tokens });
   const account = new Account(session, store);
   session.on("status", (status) => {
     if (status.state !== "closed" || hasCode(status.error, "limit_reached", "store_failed")) return;

@@ -1,5 +1,6 @@
 import { useSignal } from "@preact/signals";
 import { login, register, type proto } from "skein-client";
+import { baseUrl } from "../base.ts";
 import { hasCode } from "../errors.ts";
 import { t } from "../i18n/index.ts";
 import { Field, Form } from "../ui/form.tsx";
@@ -17,9 +18,9 @@ export function SignIn({ sessionEnded, onTokens }: SignInProps) {
 
   async function submit(read: (field: string) => string) {
     const credentials = { name: read("name").trim(), password: read("password") };
-    if (!registering.value) return onTokens(await login(location.origin, credentials));
+    if (!registering.value) return onTokens(await login(baseUrl, credentials));
     try {
-      await onTokens(await register(location.origin, { ...credentials, invite: read("invite") }));
+      await onTokens(await register(baseUrl, { ...credentials, invite: read("invite") }));
     } catch (error) {
       if (hasCode(error, "bad_invite")) needsInvite.value = true;
       throw error;
@@ -43,7 +44,7 @@ export function SignIn({ sessionEnded, onTokens }: SignInProps) {
   return (
     <main class="sign-in">
       <Form key={registering.value} onSubmit={submit} buttons={buttons} takesFocus>
-        <img src="/icon.svg" alt="" width={56} height={56} />
+        <img src="./icon.svg" alt="" width={56} height={56} />
         <h1>{registering.value ? t().registerTitle : t().signInTitle}</h1>
         {sessionEnded && !registering.value && <p class="muted">{t().sessionEnded}</p>}
         <Field label={t().username} name="name" autocomplete="username" required />

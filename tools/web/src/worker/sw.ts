@@ -7,9 +7,11 @@ declare const self: ServiceWorkerGlobalScope;
 /** The hash of the app's files. The build defines it. */
 declare const BUILD_HASH: string;
 
-const CACHE_PREFIX = "skein-app-";
+/** A proxy's path prefix, without a trailing slash. Each prefix of an origin has its own caches. */
+const BASE_PATH = new URL(".", location.href).pathname.slice(0, -1);
+const CACHE_PREFIX = `skein${BASE_PATH}-app-`;
 const CACHE = CACHE_PREFIX + BUILD_HASH;
-const PATHS = ["/", "/app.js", "/app.css", "/icon.svg"];
+const PATHS = ["/", "/app.js", "/app.css", "/icon.svg"].map((path) => BASE_PATH + path);
 
 self.addEventListener("install", (event) => event.waitUntil(cacheFiles()));
 self.addEventListener("activate", (event) => event.waitUntil(deleteOldCaches()));
