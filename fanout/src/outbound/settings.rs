@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::fs::File;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -99,6 +100,20 @@ pub fn read_secret(file: &Path) -> Result<Secret, String> {
 /// Parses the URL of a server that will receive secrets and messages. The URL must therefore use HTTPS or point to this
 /// machine.
 pub(crate) fn parse_secure_url(text: &str) -> Result<Url, String> {
+    parse_url(text, &[], "")
+}
+
+/// Like [`parse_secure_url`], for a hook of the operator, who may allow further hosts without TLS.
+pub(super) fn parse_hook_url(text: &str, plain_hosts: &[String]) -> Result<Url, String> {
+    parse_url(text, plain_hosts, ", or list the host in webhook.plain_http_hosts")
+}
+
+fn has_host(url: &Url, host: &str) -> bool {
+    let own = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host.parse::<IpAddr>().map_or(own.eq_ignore_ascii_case(host), |address| own.parse() == Ok(address))
+}
+
+fn parse_url(text: &str, plain_hosts: &[String], advice: &str) -> Result<Url, String> {
     let url =
         Url::parse(text).map_err(|error| format!("{text:?} is not a URL such as \"https://host/path\": {error}"))?;
     if !url.username().is_empty() || url.password().is_some() {
@@ -107,8 +122,8 @@ pub(crate) fn parse_secure_url(text: &str) -> Result<Url, String> {
     let is_near = matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
     match url.scheme() {
         "https" => Ok(url),
-        "http" if is_near => Ok(url),
-        "http" => Err(format!("{text:?} is not encrypted: use https for any host other than localhost")),
+        "http" if is_near || plain_hosts.iter().any(|host| has_host(&url, host)) => Ok(url),
+        "http" => Err(format!("{text:?} is not encrypted: use https for any host other than localhost{advice}")),
         other => Err(format!("unsupported URL scheme {other:?}: use https")),
     }
 }
@@ -177,6 +192,17 @@ mod tests {
             "",
         ] {
             assert!(parse_secure_url(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_hook_may_use_plain_http_only_with_a_listed_host() {
+        let hosts = ["Backend", "2001:DB8:0::1"].map(String::from);
+        for good in ["http://backend:8080/x", "http://[2001:db8::1]/", "http://localhost", "https://other"] {
+            assert!(parse_hook_url(good, &hosts).is_ok(), "{good}");
+        }
+        for bad in ["http://backend.test", "http://my-backend", "http://other/backend"] {
+            assert!(parse_hook_url(bad, &hosts).unwrap_err().contains("webhook.plain_http_hosts"), "{bad}");
         }
     }
 }

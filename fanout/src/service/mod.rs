@@ -117,6 +117,16 @@ impl Services {
 
     /// Like `new`, with a custom clock. The clock does not affect the timestamps in log entries.
     pub fn with_clock(sequencer: Arc<Sequencer>, limits: Arc<Limits>, clock: Arc<dyn Clock>) -> Services {
+        Services::start(sequencer, limits, clock, u64::MAX)
+    }
+
+    /// Like `new`, with a limit on the memory of the password hashes that run at once.
+    #[doc(hidden)]
+    pub fn with_hashing_memory(sequencer: Arc<Sequencer>, limits: Arc<Limits>, bytes: u64) -> Services {
+        Services::start(sequencer, limits, Arc::new(SystemClock), bytes)
+    }
+
+    fn start(sequencer: Arc<Sequencer>, limits: Arc<Limits>, clock: Arc<dyn Clock>, hashing_bytes: u64) -> Services {
         let signals = RateLimiter::new(Rate::UserSignals, limits.user_signals, &sequencer, &clock);
         let additions = RateLimiter::new(Rate::UserGroupAdditions, limits.user_group_adds, &sequencer, &clock);
         let confirmations = confirm::RecheckSchedule::default();
@@ -129,7 +139,7 @@ impl Services {
         let media = Arc::new(Media::new(Arc::clone(&core)));
         let messages = Messages::new(Arc::clone(&core), Arc::clone(&opens), Arc::clone(&media));
         Services {
-            accounts: Accounts::new(Arc::clone(&core)),
+            accounts: Accounts::new(Arc::clone(&core), hashing_bytes),
             audit: Audit::new(Arc::clone(&core)),
             backend: Backend::start(Arc::clone(&core)),
             bots: Bots::new(Arc::clone(&core)),

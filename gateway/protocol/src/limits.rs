@@ -26,11 +26,10 @@ const PROTOCOL_LIMITS: &[Limit] = &[
     Limit::fixed("import_look", IMPORT_LOOKUP_MAX, "names and ids", "too_many"),
     Limit::fixed("operator_page", OPERATOR_PAGE_MAX, "items", "the rest is on the next page"),
     Limit::fixed("exports", EXPORTS_MAX, "exports", "busy"),
-    Limit::fixed("http_connections", HTTP_CONNECTIONS_MAX, "connections", "the longest-idle connection is closed"),
     Limit::fixed("http_request_bytes", HTTP_REQUEST_BYTES_MAX, "bytes", "too_long"),
     Limit::fixed("http_request_seconds", HTTP_REQUEST_TIMEOUT.as_secs() as usize, "seconds", "bad_body"),
-    Limit::fixed("http_requests", HTTP_REQUESTS_MAX, "requests", "busy"),
-    Limit::fixed("http_transfers", HTTP_TRANSFERS_MAX, "uploads and downloads", "busy"),
+    Limit::fixed("http_header_bytes", HTTP_HEADER_BYTES_MAX, "bytes", "status 431"),
+    Limit::fixed("json_containers", JSON_CONTAINERS_MAX, "objects and lists", "too_long"),
     Limit::fixed("http2_streams", HTTP2_STREAMS_MAX, "requests", "further requests of the connection wait"),
     Limit::fixed("websocket_message_bytes", WEBSOCKET_MESSAGE_BYTES_MAX, "bytes", "bad_frame"),
 ];
@@ -63,18 +62,22 @@ pub const IMPORT_LOOKUP_MAX: usize = 1000;
 pub const OPERATOR_PAGE_MAX: usize = 250;
 /// Maximum number of open exports. Each may keep files on disk that compaction would have deleted.
 pub const EXPORTS_MAX: usize = 4;
-/// Maximum number of HTTP connections. It is higher than the limits on concurrent requests and media transfers
-/// combined. Each connection may buffer 256 KiB of a request, which makes 100 MB for all of them.
+/// The lowest default of the setting `http_limits.connections`.
 pub const HTTP_CONNECTIONS_MAX: usize = 2 * HTTP_REQUESTS_MAX + HTTP_TRANSFERS_MAX;
 /// Maximum size of a JSON request. It allows for the content of a full 64 KiB binary frame, with up to four bytes of
 /// JSON for each of its bytes.
 pub const HTTP_REQUEST_BYTES_MAX: usize = 256 << 10;
 /// Timeout for receiving a whole HTTP request.
 pub const HTTP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of concurrent HTTP requests. Each may hold a 1 MB response and its JSON form, so together they may
-/// use a few hundred megabytes.
+/// Maximum size of an HTTP/1.1 request's line and headers.
+#[doc(hidden)]
+pub const HTTP_HEADER_BYTES_MAX: usize = 64 << 10;
+/// Maximum number of objects and lists in a JSON request. It leaves room for the longest cursor.
+#[doc(hidden)]
+pub const JSON_CONTAINERS_MAX: usize = 10_000;
+/// The lowest default of the setting `http_limits.requests`.
 pub const HTTP_REQUESTS_MAX: usize = 128;
-/// Maximum number of concurrent media transfers. Each holds one chunk in memory.
+/// The lowest default of the setting `http_limits.transfers`.
 pub const HTTP_TRANSFERS_MAX: usize = 128;
 /// Maximum number of requests in progress on one HTTP/2 connection. Each request can hold a response in memory for as
 /// long as the client does not read it.

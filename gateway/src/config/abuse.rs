@@ -36,6 +36,8 @@ const DEFAULT_SHARED_NETWORKS: [&str; 10] = [
 pub struct AbuseConfig {
     /// Load balancers whose connections to the client port begin with a PROXY protocol header.
     pub proxy_protocol_from: Vec<Network>,
+    /// Load balancers whose connections to the HTTP port begin with a PROXY protocol header.
+    pub http_proxy_protocol_from: Vec<Network>,
     /// Proxies whose `X-Forwarded-For` header is trusted on the HTTP port.
     pub forwarded_for_from: Vec<Network>,
     /// IP addresses that any number of users may be behind, such as load balancers. Per-address limits do not apply to
@@ -84,6 +86,7 @@ impl Default for AbuseConfig {
         let network = |text: &str| text.parse::<Network>().expect("every default shared address is a valid network");
         AbuseConfig {
             proxy_protocol_from: Vec::new(),
+            http_proxy_protocol_from: Vec::new(),
             forwarded_for_from: Vec::new(),
             shared_addresses: DEFAULT_SHARED_NETWORKS.map(network).to_vec(),
             hello_timeout: Span(Duration::from_secs(30)),

@@ -1,6 +1,6 @@
 //! Configuration validation: value ranges and constraints between keys.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use logstore::RecordKind;
@@ -12,6 +12,9 @@ use super::{Config, MediaStoreName, RoleName};
 /// Maximum length of `media.url`. Bounded because every node stores it, and every media URL begins with it.
 const URL_BYTES_MAX: usize = 256;
 
+/// The paths that `http_path_prefix` would hide if it began with them.
+const ROUTE_NAMES: [&str; 7] = ["v1", "media", "admin", "healthz", "readyz", "metrics", "status"];
+
 /// A configuration key with an invalid value, and the reason why it is invalid.
 type InvalidKey = (&'static str, String);
 
@@ -20,12 +23,14 @@ impl Config {
     pub fn check(&self) -> Result<(), InvalidKey> {
         self.check_roles()?;
         self.check_addresses()?;
+        self.check_http()?;
         self.ipconf.check()?;
         self.check_sizes()?;
         self.check_memory()?;
         self.check_retention()?;
         self.check_media()?;
         self.check_auth()?;
+        self.check_plain_http_hosts()?;
         self.check_before_send()?;
         self.check_abuse()?;
         self.check_log_level()?;
@@ -117,6 +122,28 @@ impl Config {
                 "{admin} is not a loopback address, and the admin listener carries tokens in plaintext: keep it on \
                  loopback, or set tls.allow_plain_tcp_on_public_addresses = true"
             )
+        })
+    }
+
+    fn check_http(&self) -> Result<(), InvalidKey> {
+        require_valid_key(!self.dev || self.metrics_listen.is_none_or(is_loopback), "metrics_listen", || {
+            "is not a loopback address, and --dev listens on loopback only; use --config for others".into()
+        })?;
+        require_valid_key(self.drain_delay.0.as_secs() <= 3600, "drain_delay", || "must be at most 1h".into())?;
+        let segments: Vec<_> = self.http_path_prefix.trim_end_matches('/').split('/').collect();
+        let is_path = segments[0].is_empty() && segments[1..].iter().all(|segment| is_plain_name(segment));
+        let hides_route = segments.get(1).is_some_and(|first| ROUTE_NAMES.contains(first));
+        require_valid_key(is_path && !hides_route, "http_path_prefix", || {
+            format!("must be a path such as \"/chat\" that begins with none of: {}", ROUTE_NAMES.join(", "))
+        })?;
+        self.http_limits.check()
+    }
+
+    fn check_plain_http_hosts(&self) -> Result<(), InvalidKey> {
+        self.webhook.plain_http_hosts.iter().try_for_each(|host| {
+            require_valid_key(is_plain_name(host) || host.parse::<IpAddr>().is_ok(), "webhook.plain_http_hosts", || {
+                format!("{host:?} is not a host name or an IP address: leave out the scheme and the port")
+            })
         })
     }
 
@@ -333,6 +360,12 @@ fn config_key_of_limit(name: &'static str) -> &'static str {
     let keys =
         LIMIT_KEYS.get_or_init(|| fanout::Limits::TABLE.iter().map(|row| format!("limits.{}", row.name)).collect());
     keys.iter().find(|key| key.ends_with(name) && key.len() == name.len() + 7).map_or("limits", String::as_str)
+}
+
+/// Whether `text` can be a host name or a path segment as it is.
+fn is_plain_name(text: &str) -> bool {
+    !text.trim_matches('.').is_empty()
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
 fn is_loopback(address: SocketAddr) -> bool {

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 mod abuse;
 mod auth;
 mod check;
+mod http;
 mod ipconf;
 mod limits;
 mod load;
@@ -36,6 +37,8 @@ mod web;
 
 pub use abuse::{AbuseConfig, Network, Rate};
 pub use auth::{AuthConfig, Deletion, Registration};
+#[doc(hidden)]
+pub use http::HttpLimits;
 pub use ipconf::IpConfConfig;
 pub use limits::text_of as limit_text;
 pub use load::{ConfigError, NOT_KEYS, Sources, keys_of, load};
@@ -73,10 +76,16 @@ pub struct Config {
     /// The origins of web pages that may call the HTTP API and open the WebSocket, besides the listener's own.
     #[serde(default)]
     pub http_origins: Vec<Origin>,
+    /// A path under which the `http` address also serves everything, such as `/chat`.
+    #[serde(default)]
+    pub http_path_prefix: String,
     /// A separate listen address for metrics, status and admin operations. If set, the `http` address does not serve
     /// them.
     #[serde(default, with = "optional")]
     pub admin_listen: Option<SocketAddr>,
+    /// A further listen address that serves only metrics and health checks.
+    #[serde(default, with = "optional")]
+    pub metrics_listen: Option<SocketAddr>,
     /// Whether a process with the gateway role serves the web client on its HTTP port.
     #[serde(default = "web::is_served_by_default")]
     pub web: bool,
@@ -84,12 +93,19 @@ pub struct Config {
     pub roles: Vec<RoleName>,
     /// Number of shards for a new node or cluster, or 0 to follow its worker threads. Existing data keeps its count.
     pub shards: u16,
+    /// How long a stopping process keeps serving after it has stopped being ready.
+    #[serde(default)]
+    pub drain_delay: Span,
     /// How long a stopping node waits for requests in flight.
     pub drain_timeout: Span,
     /// Thread and memory settings.
     pub process: ProcessConfig,
     /// Encryption of the client port.
     pub tls: TlsConfig,
+    /// Limits of the HTTP port.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub http_limits: HttpLimits,
     /// Communication with other nodes.
     pub cluster: ClusterConfig,
     /// Settings of a core node that serves standalone gateways.
@@ -160,6 +176,9 @@ pub struct TlsConfig {
     /// Whether the HTTP port also uses the TLS certificate, and so serves HTTPS.
     #[serde(default)]
     pub https: bool,
+    /// Whether HTTPS also accepts TLS 1.2.
+    #[serde(default)]
+    pub https_allows_tls12: bool,
     /// Allows plaintext on non-loopback addresses: for `listen` without a certificate, for `http` without `https`, and
     /// for `admin_listen`.
     pub allow_plain_tcp_on_public_addresses: bool,
@@ -325,6 +344,9 @@ pub struct WebhookConfig {
     pub ca_file: PathBuf,
     /// Whether bot webhooks, whose URLs are chosen by users, may point to non-public addresses.
     pub bots_reach_private_addresses: bool,
+    /// Hosts that the operator's webhooks and the pre-send hook may call without TLS.
+    #[serde(default)]
+    pub plain_http_hosts: Vec<String>,
 }
 
 /// The `[before_send]` configuration section, for the pre-send hook.
@@ -391,18 +413,23 @@ impl Default for Config {
             listen: SocketAddr::from(([127, 0, 0, 1], 7400)),
             http: SocketAddr::from(([127, 0, 0, 1], 7401)),
             http_origins: Vec::new(),
+            http_path_prefix: String::new(),
             admin_listen: None,
+            metrics_listen: None,
             web: web::is_served_by_default(),
             roles: vec![RoleName::Gateway, RoleName::Core],
             shards: 0,
+            drain_delay: Span::default(),
             drain_timeout: Span(Duration::from_secs(10)),
             process: ProcessConfig { workers: 0, huge_pages: true, memory: None },
             tls: TlsConfig {
                 cert: PathBuf::new(),
                 key: PathBuf::new(),
                 https: false,
+                https_allows_tls12: false,
                 allow_plain_tcp_on_public_addresses: false,
             },
+            http_limits: HttpLimits::default(),
             cluster: ClusterConfig {
                 listen: SocketAddr::from(([127, 0, 0, 1], 7402)),
                 address: String::new(),

@@ -35,7 +35,7 @@ impl DescriptorPressure {
     /// Reads the limit each time, so that an operator can raise it while the process runs.
     pub(crate) fn of(socket: &impl AsRawFd) -> DescriptorPressure {
         static WARNING: Once = Once::new();
-        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let limit = open_files_max();
         let pressure = DescriptorPressure::at(socket.as_raw_fd().unsigned_abs().into(), limit);
         if pressure > DescriptorPressure::None {
             WARNING.call_once(|| {
@@ -59,6 +59,16 @@ impl DescriptorPressure {
 /// How many descriptors client connections cannot take, under this limit on open files.
 pub fn reserved_descriptors(limit: u64) -> u64 {
     (limit / 16).max(RESERVE_MIN).min(limit / 2)
+}
+
+/// How many descriptors clients can take at present.
+pub(crate) fn descriptors_for_clients() -> u64 {
+    let limit = open_files_max();
+    limit - reserved_descriptors(limit)
+}
+
+fn open_files_max() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

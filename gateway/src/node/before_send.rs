@@ -44,8 +44,9 @@ pub(super) fn open(
         return Ok(None);
     }
     let (files, settings) = (vec![asked.secret_file.clone(), asked.ca_file.clone()], asked.clone());
-    let webhook =
-        credentials.open("the pre-send hook".into(), files, move || open_webhook(&settings, clock.clone()))?;
+    let plain_hosts = config.webhook.plain_http_hosts.clone();
+    let webhook = credentials
+        .open("the pre-send hook".into(), files, move || open_webhook(&settings, &plain_hosts, clock.clone()))?;
     let options = BeforeSendOptions {
         deadline: asked.deadline.0,
         on_failure: asked.on_failure,
@@ -55,7 +56,11 @@ pub(super) fn open(
     Ok(Some(BeforeSend::new(Arc::new(HookClient { webhook, is_lost: AtomicBool::new(false) }), options)))
 }
 
-fn open_webhook(asked: &BeforeSendConfig, clock: Arc<dyn Clock>) -> Result<Webhook, StartError> {
+fn open_webhook(
+    asked: &BeforeSendConfig,
+    plain_hosts: &[String],
+    clock: Arc<dyn Clock>,
+) -> Result<Webhook, StartError> {
     let wrong = |key, why| StartError::new(format!("key \"before_send.{key}\": {why}"), "correct the configuration");
     let secrets = read_secret(&asked.secret_file).map_err(|why| wrong("secret_file", why))?;
     Secrets::read(secrets.reveal()).map_err(|why| wrong("secret_file", why))?;
@@ -67,7 +72,8 @@ fn open_webhook(asked: &BeforeSendConfig, clock: Arc<dyn Clock>) -> Result<Webho
         answer_bytes: RESPONSE_BYTES_MAX,
     };
     let caller = Caller::open("before_send", &asked.ca_file, Http::Any, bounds, clock);
-    let webhook = Webhook::new(&asked.url, secrets.reveal(), caller.map_err(|why| wrong("ca_file", why))?);
+    let webhook =
+        Webhook::of_operator(&asked.url, plain_hosts, secrets.reveal(), caller.map_err(|why| wrong("ca_file", why))?);
     webhook.map_err(|why| wrong("url", why))
 }
 

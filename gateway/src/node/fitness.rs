@@ -104,6 +104,7 @@ impl Watcher {
         while self.gateway.upgrade().is_some_and(|gateway| !gateway.is_stopping()) {
             let next_check = Instant::now() + CHECK_INTERVAL;
             let ailment = check().await;
+            metrics::counter!("skein_self_checks_failed_total").increment(ailment.is_some().into());
             let is_confirmed = self.failures.record(ailment.is_some(), Instant::now());
             self.act_on(ailment.filter(|_| is_confirmed));
             tokio::time::sleep_until(next_check).await;

@@ -8,7 +8,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::http_server::HttpServer;
-use crate::backend::ipconf::{GrowthMeter, Listing, fetch_listings_from_peers};
+use crate::backend::ipconf::{GrowthMeter, Health, Listing, fetch_listings_from_peers};
 use crate::backend::local::LocalCore;
 use crate::backend::remote::{RemoteCore, UpstreamCoreNode};
 use crate::config::{Config, RoleName};
@@ -74,7 +74,10 @@ fn register_own_gateway_listing(
             weight: section.weight,
             connections,
             growth,
-            health: gateway.health_for_gateway_selection(can_store() && readiness.ailment().is_none()),
+            health: match readiness.is_draining() {
+                true => Health::Draining,
+                false => gateway.health_for_gateway_selection(can_store() && readiness.ailment().is_none()),
+            },
         })
     });
 }

@@ -21,7 +21,7 @@ use fanout::issuers::keep_keys;
 use fanout::push::{self, PushOptions};
 use fanout::service::Services;
 use fanout::tail::Tails;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture, join};
 use logstore::id::NodeId;
 use logstore::io::Written;
 use logstore::{Executor, Journal, JournalOptions};
@@ -89,6 +89,8 @@ mod validity;
 mod webhooks;
 mod wiped_member;
 
+#[doc(hidden)]
+pub use crate::edge::http::observe_waiting;
 pub use bootstrap::{found_cluster, found_placed_cluster};
 pub use error::StartError;
 pub use keys::{ConfiguredFilesReport, check_files, create_dev_keys, create_keys, inspect_files};
@@ -252,6 +254,12 @@ impl Node {
         self.http_server.admin_addr
     }
 
+    /// The address of the metrics listener, if `metrics_listen` is set.
+    #[doc(hidden)]
+    pub fn metrics_addr(&self) -> Option<SocketAddr> {
+        self.http_server.metrics_addr
+    }
+
     /// The node's data directory.
     pub fn data_dir(&self) -> &Path {
         &self.config.data_dir
@@ -290,15 +298,9 @@ impl Node {
 
     /// Shuts down like [`Node::drain`], and returns the lock on the data directory.
     async fn stop(self) -> DirectoryLock {
-        let Node { config, components, http_server, accepting, lock, .. } = self;
-        http_server.readiness.drain();
-        let (limit, others) = (config.drain_timeout.0, components.gateways.as_ref());
-        let others = async {
-            if let Some(gateways) = others {
-                gateways.drain(limit).await
-            }
-        };
-        tokio::join!(components.gateway.drain(limit), others);
+        let Node { components, http_server, accepting, lock, .. } = self;
+        let drain_others = |limit| OptionFuture::from(components.gateways.as_ref().map(|others| others.drain(limit)));
+        http_server.drain(|limit| join(components.gateway.drain(limit), drain_others(limit))).await;
         components.links.stop_serving();
         components.services.receipts.flush().await;
         components.tails.shutdown().await;
@@ -440,7 +442,8 @@ impl PreparedNode {
         // Use the cluster's clock, not this machine's, because the time from this clock is sent to clients.
         let clock = sequencer.clock();
         let limits = Arc::new(config.limits.clone());
-        let services = Arc::new(Services::new(sequencer.clone(), limits.clone()));
+        let hashing_bytes = MemoryPlan::of(config).password_hashing_bytes();
+        let services = Arc::new(Services::with_hashing_memory(sequencer.clone(), limits.clone(), hashing_bytes));
         let tails = Tails::start(sequencer.clone(), limits.clone());
         services.pass_receipts_to(tails.clone());
         if let Some(before) = before_send::open(config, clock.clone(), credentials)? {
@@ -492,7 +495,8 @@ fn start_gateway(
     http: &HttpServer,
 ) -> (Arc<Gateway>, NodeLinks) {
     let (combined, has_clients) = (CombinedCore::<Gateway>::new(core.clone()), config.has_role(RoleName::Gateway));
-    let gateway = Gateway::new(combined.clone(), tokens, core.limits.clone(), &config.abuse, core.clock.clone());
+    let gateway =
+        Gateway::new(combined.clone(), tokens, core.limits.clone(), &config.abuse, &http.limits, core.clock.clone());
     let links = combined.start(&gateway, has_clients);
     if !core.sequencer().nodes().is_empty() {
         fitness::watch_node(http, core.clone(), &gateway, has_clients.then_some(combined));

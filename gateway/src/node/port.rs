@@ -8,8 +8,9 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use super::error::StartError;
 
-/// The listen backlog. It is large because many clients reconnect within a second of a restart.
-const BACKLOG: u32 = 4096;
+/// The listen backlog. It is large because many clients reconnect within a second of a restart. Linux lowers it
+/// to `net.core.somaxconn`.
+const BACKLOG: u32 = 65_535;
 
 /// A bound port.
 pub(super) struct BoundPort {

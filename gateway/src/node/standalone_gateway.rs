@@ -36,7 +36,6 @@ pub struct GatewayNode {
     gateway: Arc<Gateway>,
     http_server: HttpServer,
     accepting: JoinHandle<()>,
-    drain_timeout: Duration,
     reloader: Reloader,
 }
 
@@ -81,7 +80,14 @@ impl GatewayNode {
             UpstreamCoreNode::Nobody(why) => Some(format!("{any_core}; {why}")),
         });
         let limits = Arc::new(config.limits.clone());
-        let gateway = Gateway::new(cores.clone(), cores.keys(), limits, &config.abuse, Arc::new(SystemClock));
+        let gateway = Gateway::new(
+            cores.clone(),
+            cores.keys(),
+            limits,
+            &config.abuse,
+            &http_server.limits,
+            Arc::new(SystemClock),
+        );
         cores.deliver_to(&gateway);
         wait_briefly_for_sources(&cores).await;
         super::fitness::watch_gateway(&http_server, &cores, &gateway);
@@ -94,9 +100,8 @@ impl GatewayNode {
             .serve(readiness_probes(cores.clone()), "this gateway is not connected to a core node")
             .await;
         http_server.readiness.set_needs_every_shard(false);
-        let drain_timeout = config.drain_timeout.0;
         let reloader = Reloader { certificates, core: None };
-        Ok(GatewayNode { client_addr, http_addr, cores, gateway, http_server, accepting, drain_timeout, reloader })
+        Ok(GatewayNode { client_addr, http_addr, cores, gateway, http_server, accepting, reloader })
     }
 
     /// The address clients connect to.
@@ -112,6 +117,12 @@ impl GatewayNode {
     /// The address of the admin listener, if `admin_listen` is set.
     pub fn admin_addr(&self) -> Option<SocketAddr> {
         self.http_server.admin_addr
+    }
+
+    /// The address of the metrics listener, if `metrics_listen` is set.
+    #[doc(hidden)]
+    pub fn metrics_addr(&self) -> Option<SocketAddr> {
+        self.http_server.metrics_addr
     }
 
     /// The address of the core node that this gateway receives deliveries from, or the reason why it is not connected
@@ -130,10 +141,10 @@ impl GatewayNode {
 
     /// Shuts down gracefully: asks clients to reconnect elsewhere, finishes requests in flight, and stops.
     pub async fn drain(self) {
-        self.http_server.readiness.drain();
+        let drained = self.http_server.drain(|limit| self.gateway.drain(limit));
         // `biased` polls the futures in the order written, so the gateway is marked as draining before it reports its
         // state to the core node.
-        tokio::join!(biased; self.gateway.drain(self.drain_timeout), self.cores.exchange_listings(&self.http_server.directory));
+        tokio::join!(biased; drained, self.cores.exchange_listings(&self.http_server.directory));
         self.accepting.abort();
         self.http_server.close().await;
     }

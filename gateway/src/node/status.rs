@@ -7,14 +7,15 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
+use logstore::id::NodeId;
 use logstore::io::Part;
-use sequencer::{Shard, ShardStatus};
+use sequencer::{Sequencer, Shard, ShardStatus};
 
 use super::StorageAndDelivery;
 use super::data_dir::Identity;
 use crate::backend::link::LinkServer;
 use crate::config::{Config, MemoryPlan};
-use crate::edge::http::{self, MemoryStatus, Status, StatusQuery};
+use crate::edge::http::{self, ClusterHealth, MemoryStatus, Status, StatusQuery};
 
 /// The data behind `/status`. Static fields are available immediately, and metrics once the shards are open.
 pub(super) struct StatusSource {
@@ -51,6 +52,7 @@ impl StatusSource {
             clock_off_ms: None,
             cluster_shards: 0,
             shards: Vec::new(),
+            health: ClusterHealth::default(),
         };
         StatusSource { words, began: Instant::now(), components: OnceLock::new() }
     }
@@ -71,11 +73,22 @@ impl StatusSource {
             status.written_bytes =
                 Part::ALL.into_iter().map(|part| (part.name(), components.written.bytes(part))).collect();
             status.cluster_shards = components.sequencer.handles().len();
+            status.health = cluster_health(&components.sequencer, NodeId(status.node));
             status.clock_off_ms = components.sequencer.clock_off_ms();
             status.shards =
                 components.sequencer.local_replicas().iter().map(|shard| shard_status(shard, query).into()).collect();
         }
         status
+    }
+}
+
+fn cluster_health(sequencer: &Sequencer, own: NodeId) -> ClusterHealth {
+    let (replicas, nodes) = (sequencer.local_replicas(), sequencer.nodes());
+    let is_served = |shard: &Shard| shard.leads() && shard.is_current();
+    ClusterHealth {
+        shards_served: replicas.iter().filter(|shard| is_served(shard)).count(),
+        peers_unreachable: nodes.iter().filter(|peer| peer.node != own && !sequencer.hears(peer.node)).count(),
+        is_removing_node: sequencer.cluster_map().is_some_and(|map| map.removal.is_some()),
     }
 }
 

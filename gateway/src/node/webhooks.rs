@@ -24,6 +24,7 @@ pub(super) struct WebhookClients {
     /// The HTTP client for user-supplied URLs, restricted to public IP addresses. `None` if those URLs are
     /// unrestricted.
     public: Option<Result<Caller, String>>,
+    plain_http_hosts: Vec<String>,
 }
 
 impl WebhookClients {
@@ -40,7 +41,12 @@ impl WebhookClients {
             Err(why) if !ca_file.as_os_str().is_empty() => {
                 Err(StartError::new(format!("key \"webhook.ca_file\": {why}"), "correct the configuration"))
             }
-            _ => Ok(WebhookClients { dev: config.dev, caller, public }),
+            _ => Ok(WebhookClients {
+                dev: config.dev,
+                caller,
+                public,
+                plain_http_hosts: config.webhook.plain_http_hosts.clone(),
+            }),
         }
     }
 }
@@ -51,17 +57,16 @@ impl Outside for WebhookClients {
             return Ok(Arc::new(InLog));
         }
         let caller = self.caller.as_ref().map_err(String::clone)?.another(&format!("webhook {name}"));
-        Ok(Arc::new(Webhook::new(url, secrets, caller)?))
+        Ok(Arc::new(Webhook::of_operator(url, &self.plain_http_hosts, secrets, caller)?))
     }
 
     fn receiver_of_user(&self, name: &str, url: &str, secrets: &str) -> Result<Arc<dyn Post>, String> {
-        match &self.public {
-            Some(public) if !(self.dev && url == InLog::NAME) => {
-                let caller = public.as_ref().map_err(String::clone)?.another(&format!("webhook {name}"));
-                Ok(Arc::new(Webhook::of_user(url, secrets, caller)?))
-            }
-            _ => self.receiver(name, url, secrets),
+        if self.dev && url == InLog::NAME {
+            return Ok(Arc::new(InLog));
         }
+        let caller = self.public.as_ref().unwrap_or(&self.caller).as_ref().map_err(String::clone)?;
+        let open = if self.public.is_some() { Webhook::of_user } else { Webhook::new };
+        Ok(Arc::new(open(url, secrets, caller.another(&format!("webhook {name}")))?))
     }
 
     fn records(&self, told: &WebhookEvent<'_>, records: &[Record]) -> Bytes {

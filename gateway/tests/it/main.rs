@@ -27,6 +27,7 @@ mod omitted_bounds;
 mod place_index;
 mod placed_presence;
 mod placement;
+mod plain_hooks;
 mod presence;
 mod protocol_page;
 mod raw;

@@ -98,7 +98,7 @@ pub fn config_of_node(mut config: Config, cluster: &ClusterFile, index: usize) -
 /// Returns the configuration of a node that has the same settings and keys as `first`, but its own ports.
 pub fn on_free_ports(first: &Config) -> Config {
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let mut config = Config { listen: any, http: any, admin_listen: None, ..first.clone() };
+    let mut config = Config { listen: any, http: any, admin_listen: None, metrics_listen: None, ..first.clone() };
     config.core.listen = first.core.listen.map(|_| any);
     config.auth.token_key_file = first.token_key_file();
     config.auth.admin_key_file = first.admin_key_file();

@@ -94,6 +94,7 @@ pub fn run(mut args: Args) -> Outcome {
     if !(MemoryPlan::of(&config).effective().process.huge_pages && config.has_role(RoleName::Core)) {
         disable_huge_pages();
     }
+    gateway::node::observe_waiting(systemd::report_waiting);
     open_files::grow_descriptor_table(config.limits.connections);
     let runtime = build_runtime(config.process.workers)?;
     crate::allocator::return_free_memory(runtime.handle().clone());
@@ -168,7 +169,7 @@ async fn serve(config: Config, around_damage: bool, hangups: SighupListener) -> 
         tracing::info!("stopped: this node has been removed from the cluster, and has deleted its replicas");
         return Ok(());
     }
-    tracing::info!("draining: refusing new connections and finishing requests in progress");
+    log_draining(&config);
     tokio::select! {
         () = node.drain() => tracing::info!("stopped"),
         () = signals.next() => return Err(Failure::Interrupted),
@@ -190,12 +191,18 @@ async fn serve_standalone_gateway(config: Config, hangups: SighupListener) -> Re
     systemd::report_ready();
     signals.next().await;
     systemd::report_stopping();
-    tracing::info!("draining: refusing new connections and finishing requests in progress");
+    log_draining(&config);
     tokio::select! {
         () = gateway.drain() => tracing::info!("stopped"),
         () = signals.next() => return Err(Failure::Interrupted),
     }
     Ok(())
+}
+
+fn log_draining(config: &Config) {
+    let delay = config.drain_delay;
+    let first = if delay.0.is_zero() { String::new() } else { format!("serving for another {delay}, then ") };
+    tracing::info!("draining: {first}refusing new connections and finishing requests in progress");
 }
 
 async fn start_node(config: Config, around_damage: bool) -> Result<Node, StartError> {
@@ -239,7 +246,7 @@ fn start_message(node: &Node, config: &Config) -> String {
     let mut lines = vec![
         format!("skein {} is ready{}", env!("CARGO_PKG_VERSION"), if config.dev { ", for development" } else { "" }),
         clients,
-        describe_http_listeners(config, node.http_addr(), node.admin_addr()),
+        describe_http_listeners(config, node.http_addr(), node.admin_addr(), node.metrics_addr()),
         format!("  data        {}", data.display()),
         "  durability  every acknowledged message is fsynced".into(),
     ];
@@ -263,11 +270,17 @@ fn start_message(node: &Node, config: &Config) -> String {
 }
 
 /// Builds the lines of a startup message that give the HTTP addresses.
-fn describe_http_listeners(config: &Config, http: SocketAddr, admin: Option<SocketAddr>) -> String {
+fn describe_http_listeners(
+    config: &Config,
+    http: SocketAddr,
+    admin: Option<SocketAddr>,
+    metrics: Option<SocketAddr>,
+) -> String {
     let public = format!("  http        {}://{http}  /healthz /readyz", config.http_scheme());
+    let metrics = metrics.map(|addr| format!("\n  metrics     http://{addr}  /metrics")).unwrap_or_default();
     match admin {
-        None => format!("{public} /metrics /status"),
-        Some(admin) => format!("{public}\n  admin       http://{admin}  /metrics /status"),
+        None => format!("{public} /metrics /status{metrics}"),
+        Some(admin) => format!("{public}\n  admin       http://{admin}  /metrics /status{metrics}"),
     }
 }
 
@@ -278,7 +291,7 @@ fn gateway_start_message(gateway: &GatewayNode, config: &Config, cores: &str) ->
     [
         format!("skein {} is ready, as a standalone gateway", env!("CARGO_PKG_VERSION")),
         format!("  clients     {server} ({tls})"),
-        describe_http_listeners(config, gateway.http_addr(), gateway.admin_addr()),
+        describe_http_listeners(config, gateway.http_addr(), gateway.admin_addr(), gateway.metrics_addr()),
         format!("  cores       {cores}: this gateway learns the others from them, uses one at a time and fails over"),
         "  data        none: this process is stateless and can be killed and restarted at any time".into(),
         format!("  next        skein --server {server} health"),

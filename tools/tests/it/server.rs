@@ -2,14 +2,15 @@
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
-use skein_test_support::wait_for_blocking;
+use skein_test_support::{ReservedPort, TIMEOUT, wait_for_blocking};
 
-use crate::support::process::{send_signal, wait_for_exit_code};
+use crate::support::process::{KillOnDrop, send_signal, wait_for_exit_code};
 use crate::support::test_node::unconfigured;
 
 struct Server {
@@ -194,4 +195,31 @@ fn the_printed_configuration_passes_the_check() {
     let json = { effective }.output().unwrap().stdout;
     let value: serde_json::Value = serde_json::from_slice(&json).unwrap();
     assert_eq!(value["journal"]["file_bytes"], "256MiB");
+}
+
+#[test]
+fn systemd_is_told_what_a_starting_process_waits_for() {
+    let (dir, absent_core) = (tempfile::tempdir().unwrap(), ReservedPort::any());
+    let systemd = UnixDatagram::bind(dir.path().join("notify")).unwrap();
+    systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let core = format!("--core={}", absent_core.address());
+    let mut gateway = skein(&["server", "--roles=gateway", &core, "--listen=127.0.0.1:0", "--http=127.0.0.1:0"]);
+    let _gateway =
+        KillOnDrop(gateway.env("NOTIFY_SOCKET", dir.path().join("notify")).stderr(Stdio::null()).spawn().unwrap());
+    let mut message = [0; 4096];
+    while !message.starts_with(b"STATUS=waiting for a core node") {
+        systemd.recv(&mut message).unwrap();
+        assert!(message.starts_with(b"STATUS="));
+    }
+}
+
+#[cfg(not(feature = "otlp"))]
+#[test]
+fn a_build_without_traces_warns_about_a_collector_unless_its_variable_is_empty() {
+    // A file is no data directory, so the server exits once its log has started.
+    let (file, collector) = (tempfile::NamedTempFile::new().unwrap(), ReservedPort::any());
+    for endpoint in [String::new(), format!("http://{}", collector.address())] {
+        let output = skein(&dev_args(file.path())).env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("--features otlp"), !endpoint.is_empty());
+    }
 }

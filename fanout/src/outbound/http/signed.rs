@@ -24,7 +24,7 @@ use super::outcome::{AttemptResult, Pushed};
 use super::public_address;
 use super::redaction::redact;
 use super::response::HttpResponse;
-use crate::outbound::settings::parse_secure_url;
+use crate::outbound::settings::{parse_hook_url, parse_secure_url};
 
 /// The optional prefix of a signing secret, as Standard Webhooks libraries print it.
 const SECRET_PREFIX: &str = "whsec_";
@@ -105,6 +105,12 @@ impl Webhook {
     /// [`Caller::another`].
     pub fn new(url: &str, secrets: &str, caller: Caller) -> Result<Webhook, String> {
         Ok(Webhook { url: parse_secure_url(url)?, secrets: Secrets::read(secrets)?, caller })
+    }
+
+    /// Like `new`, for a URL that the operator has chosen. It may use plain HTTP with one of `plain_hosts`.
+    #[doc(hidden)]
+    pub fn of_operator(url: &str, plain_hosts: &[String], secrets: &str, caller: Caller) -> Result<Webhook, String> {
+        Ok(Webhook { url: parse_hook_url(url, plain_hosts)?, secrets: Secrets::read(secrets)?, caller })
     }
 
     pub(in crate::outbound) fn from_parts(url: Url, secrets: Secrets, caller: Caller) -> Webhook {

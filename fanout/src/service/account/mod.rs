@@ -60,8 +60,8 @@ pub struct Accounts {
 }
 
 impl Accounts {
-    pub(super) fn new(core: Arc<ServiceContext>) -> Accounts {
-        let passwords = PasswordHashPool::new(&core.limits);
+    pub(super) fn new(core: Arc<ServiceContext>, hashing_bytes: u64) -> Accounts {
+        let passwords = PasswordHashPool::new(&core.limits, hashing_bytes);
         Accounts { core, passwords }
     }
 

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - Hashes run on dedicated idle-priority threads, one fewer than there are CPU cores. No message waits for a hash
-//!   unless the cores are saturated.
+//! - Hashes run on dedicated idle-priority threads, one fewer than there are CPU cores if their memory allows it. No
+//!   message waits for a hash unless the cores are saturated.
 //! - At most `limits.password_queue` requests wait, and a cancelled one costs nothing.
 //! - Verifying a password takes as long for an unknown user name as for a known one.
 //! - A password is verified in each Unicode normalization form in which it may have been hashed: at most three forms,
@@ -82,10 +82,10 @@ impl Argon2BufferPool {
 }
 
 impl PasswordHashPool {
-    /// Creates a pool that leaves one CPU core free, if there is more than one.
-    pub fn new(limits: &Limits) -> PasswordHashPool {
+    /// Creates a pool that leaves one CPU core free, if there is more than one, and whose hashes fit in `bytes_max`.
+    pub fn new(limits: &Limits, bytes_max: u64) -> PasswordHashPool {
         let cores = std::thread::available_parallelism().map_or(1, |n| n.get());
-        PasswordHashPool::with_threads((cores - 1).max(1), limits)
+        PasswordHashPool::with_threads(thread_count(cores, bytes_max), limits)
     }
 
     fn with_threads(threads: usize, limits: &Limits) -> PasswordHashPool {
@@ -156,6 +156,11 @@ impl PasswordHashPool {
             Err(TrySendError::Closed(_)) => Err(hashing_failed_error()),
         }
     }
+}
+
+fn thread_count(cores: usize, bytes_max: u64) -> usize {
+    let hashes = bytes_max / (u64::from(Params::DEFAULT_M_COST) << 10);
+    hashes.min(cores as u64 - 1).max(1) as usize
 }
 
 /// Returns the Unicode normalization forms of a password that a stored hash may have been made from. Older and imported
@@ -245,7 +250,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_right_password_matches_a_hash() {
-        let pool = PasswordHashPool::new(&Limits::default());
+        let pool = PasswordHashPool::new(&Limits::default(), u64::MAX);
         let phc = pool.hash("correct horse").await.unwrap();
         assert!(is_acceptable_phc_hash(&phc), "{phc}");
         assert!(phc.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{phc}");
@@ -322,5 +327,11 @@ mod tests {
     fn password_length_does_not_depend_on_unicode_normalization() {
         let is_accepted = |letters| check_length(&"e\u{301}".repeat(letters), &Limits::default()).is_ok();
         assert_eq!([3, 4, 512, 513].map(is_accepted), [false, true, true, false]);
+    }
+
+    #[test]
+    fn the_threads_fit_the_cores_and_the_memory() {
+        let threads = [(1, 1024), (8, 1024), (64, 192), (64, 12)].map(|(cores, mib)| thread_count(cores, mib << 20));
+        assert_eq!(threads, [1, 7, 10, 1]);
     }
 }

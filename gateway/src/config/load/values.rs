@@ -55,7 +55,7 @@ impl ValueKind {
         let has_duration = default.as_str().is_some_and(|text| parse_duration(text).is_ok());
         match key.rsplit('.').next()? {
             "data_dir" | "directory" | "ca" | "cert" | "key" => Some(ValueKind::Path),
-            "listen" | "http" | "admin_listen" | "cores" => Some(ValueKind::Address),
+            "listen" | "http" | "admin_listen" | "metrics_listen" | "cores" => Some(ValueKind::Address),
             name if name.ends_with("_file") => Some(ValueKind::Path),
             name if name.ends_with("_seconds") => Some(ValueKind::Seconds),
             _ => has_duration.then_some(ValueKind::Duration),

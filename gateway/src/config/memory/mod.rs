@@ -139,6 +139,11 @@ impl MemoryPlan {
         config
     }
 
+    /// The memory for the password hashes that run at once.
+    pub(crate) fn password_hashing_bytes(&self) -> u64 {
+        self.budget / 8
+    }
+
     /// The memory limits that the shards enforce at run time, derived from the budget.
     pub(crate) fn shard_memory_budget(&self) -> MemoryBudget {
         let limit = |key, size: Size| match self.explicit.contains(key) {

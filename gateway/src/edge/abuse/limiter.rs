@@ -57,7 +57,12 @@ impl Limiter {
     /// proxy's own address is exempt from the per-address limits.
     pub(super) fn address(&self, ip: IpAddr, now: Instant) -> Arc<AddressState> {
         let config = &self.config;
-        let lists = [&config.shared_addresses, &config.proxy_protocol_from, &config.forwarded_for_from];
+        let lists = [
+            &config.shared_addresses,
+            &config.proxy_protocol_from,
+            &config.http_proxy_protocol_from,
+            &config.forwarded_for_from,
+        ];
         let is_shared = lists.into_iter().any(|networks| Network::any_contains(networks, ip));
         let ip = network_of(ip);
         let create =

@@ -7,6 +7,7 @@
 //! | `address`, `traffic` | the state of an address; the cost of a request |
 //! | `passwords`, `lane` | limits on wrong passwords, and fair queueing for password hashing |
 //! | `service_keys` | the limit on wrong service keys |
+//! | `json_memory` | the limit on the memory that parsed JSON takes |
 //! | `overload` | overload detection and load shedding |
 //! | `bucket`, `table` | token buckets, and bounded tables of them |
 //!
@@ -20,6 +21,7 @@
 mod address;
 mod bucket;
 mod client;
+mod json_memory;
 mod lane;
 mod limiter;
 mod overload;
@@ -30,5 +32,7 @@ mod traffic;
 
 pub(crate) use address::network_of;
 pub(crate) use client::{Client, LargeFramePermit};
+pub(crate) use json_memory::JsonMemory;
+pub(crate) use lane::AdmissionQueue;
 pub(crate) use limiter::Limiter;
 pub(crate) use passwords::{PasswordAttempt, requires_password_hashing};

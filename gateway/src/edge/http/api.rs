@@ -5,35 +5,43 @@
 //! - A request is handled exactly as on the client port ([`SingleRequest`]).
 //! - Requests are bounded in number, size and duration. A request does not hold a concurrency permit while its body is
 //!   still arriving, or while it waits because of its client's rate limits.
+//! - A request that has changed something is never refused for lack of room.
 //! - A refusal carries the same error as on the client port, in JSON, with the closest HTTP status ([`status_of`]).
 
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 
-use axum::extract::{ConnectInfo, DefaultBodyLimit, FromRequest, Path, Request, State};
+use axum::extract::{ConnectInfo, Path, Request, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use fanout::{Code, RequestError};
+use futures::StreamExt;
 use prost::Message;
 use serde_json::Value as Json;
-use skein_protocol::limits::{HTTP_REQUEST_BYTES_MAX, HTTP_REQUEST_TIMEOUT, HTTP_REQUESTS_MAX};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use skein_protocol::limits::{HTTP_REQUEST_BYTES_MAX, HTTP_REQUEST_TIMEOUT};
+use tokio::sync::SemaphorePermit;
+use tokio_util::task::TaskTracker;
 
 use super::HttpState;
 use super::admin::{NonAdminListenerMarker, is_admin_operation_or_credential};
+use super::bodies::hold_until_written;
+use super::body_budget::{BodyBudget, BodyCharge};
+use super::deadline::{Deadline, GRACE};
 use super::forwarded::client_address;
-use super::listener::Deadline;
+use super::refusal::over_limit;
 use crate::backend::Answer;
 use crate::client::MessageClock;
-use crate::edge::abuse::requires_password_hashing;
-use crate::edge::driver::SingleRequest;
+use crate::config::HttpLimits;
+use crate::edge::abuse::{AdmissionQueue, requires_password_hashing};
+use crate::edge::driver::{SingleRequest, draining_error};
 use crate::edge::session::{Gateway, count_admin_refusal};
 use crate::wire::frame::HEADER_BYTES;
 use crate::wire::json::{self, Body, Written};
-use crate::wire::operation::{Operation, Who};
+use crate::wire::operation::{Effect, Operation, Who};
 use crate::wire::{convert, proto};
 
 /// Retry delay for rejected requests.
@@ -42,16 +50,35 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The handler state for HTTP API requests. Requests are served once the node accepts clients.
 pub(crate) struct ApiState {
     gateway: OnceLock<Weak<Gateway>>,
-    places: Semaphore,
-}
-
-impl Default for ApiState {
-    fn default() -> ApiState {
-        ApiState { gateway: OnceLock::new(), places: Semaphore::new(HTTP_REQUESTS_MAX) }
-    }
+    queue: AdmissionQueue,
+    queue_timeout: Duration,
+    bodies: Arc<BodyBudget>,
+    in_flight: TaskTracker,
 }
 
 impl ApiState {
+    pub(crate) fn new(limits: &HttpLimits) -> ApiState {
+        ApiState {
+            gateway: OnceLock::new(),
+            queue: AdmissionQueue::new(limits.requests as usize, limits.connections as usize),
+            queue_timeout: limits.queue_timeout.0,
+            bodies: BodyBudget::new(limits.body_bytes.bytes()),
+            in_flight: TaskTracker::new(),
+        }
+    }
+
+    /// Refuses new requests, and waits for those that have begun.
+    pub(crate) async fn finish(&self) {
+        self.in_flight.close();
+        self.in_flight.wait().await;
+    }
+
+    async fn wait_for_turn(&self) -> Result<SemaphorePermit<'_>, RequestError> {
+        let _queued = self.queue.try_enter().ok_or_else(|| over_limit("requests"))?;
+        let turn = tokio::time::timeout(self.queue_timeout, self.queue.acquire_run_permit()).await;
+        turn.ok().flatten().ok_or_else(|| over_limit("requests"))
+    }
+
     /// Starts passing requests to this gateway.
     pub(crate) fn set_gateway(&self, gateway: &Arc<Gateway>) {
         let _ = self.gateway.set(Arc::downgrade(gateway));
@@ -69,7 +96,7 @@ impl ApiState {
 pub(super) async fn call(State(pages): State<HttpState>, Path(name): Path<String>, request: Request) -> Response {
     let bearer = bearer_token(request.headers()).to_owned();
     let mut response = match handle_api_call(&pages.calls, &name, request).await {
-        Ok(answer) => answer.into_response(),
+        Ok(response) => response,
         Err(fault) if is_admin_operation_or_credential(&name, &bearer) => {
             count_admin_refusal(&fault);
             error_response(&fault)
@@ -80,7 +107,11 @@ pub(super) async fn call(State(pages): State<HttpState>, Path(name): Path<String
     response
 }
 
-async fn handle_api_call(calls: &ApiState, name: &str, request: Request) -> Result<String, RequestError> {
+async fn handle_api_call(calls: &ApiState, name: &str, request: Request) -> Result<Response, RequestError> {
+    let _in_flight = calls.in_flight.token();
+    if calls.in_flight.is_closed() {
+        return Err(draining_error());
+    }
     let operation = Operation::requests().find(|operation| operation.name() == name);
     let unknown = || {
         RequestError::new(Code::UnknownOperation, format!("unknown operation {name:?}: see /openapi.json for the list"))
@@ -90,11 +121,11 @@ async fn handle_api_call(calls: &ApiState, name: &str, request: Request) -> Resu
     let act_as = act_as_header(request.headers())?;
     let address = address_of(calls, &request);
     let refuses_administrators = request.extensions().get::<NonAdminListenerMarker>().is_some();
-    let said = read_body(request).await?;
-    let full = |_| RequestError::later(Code::Busy, "too many concurrent HTTP requests", RETRY_DELAY);
-    let place = calls.places.try_acquire().map_err(full)?;
+    let mut charge = calls.bodies.empty_charge(address);
+    let text = read_body(request, &mut charge).await?;
+    let place = calls.wait_for_turn().await?;
     let gateway = calls.gateway()?;
-    let body = encode_frame_body(&gateway, operation, &parse_json_body(&said)?)?;
+    let body = convert_to_frame_body(&gateway, operation, text).await?;
     let token = match operation.about().who {
         Who::Anybody => token,
         _ => gateway.resolve_bearer(address, &token, act_as.as_deref()).await?,
@@ -106,8 +137,17 @@ async fn handle_api_call(calls: &ApiState, name: &str, request: Request) -> Resu
     // A request that checks a password releases its concurrency permit here. Such requests wait in their own bounded
     // queues, and their responses are small.
     let place = Some(place).filter(|_| !requires_password_hashing(operation));
-    let answer = Written::answer(operation, run_rate_limited(calls, request, place).await?);
-    serde_json::to_string(&answer).map_err(|error| RequestError::new(Code::Internal, error.to_string()))
+    json_response(operation, run_rate_limited(calls, request, place).await?, charge)
+}
+
+/// Builds a response that counts against the budget until it is written. Only reads have very large responses.
+fn json_response(operation: Operation, answer: Bytes, mut charge: BodyCharge) -> Result<Response, RequestError> {
+    let json = serde_json::to_vec(&Written::answer(operation, answer));
+    let json = json.map_err(|error| RequestError::new(Code::Internal, error.to_string()))?;
+    if operation.about().effect == Effect::Reads {
+        charge.grow_to(json.capacity())?;
+    }
+    Ok(Response::new(hold_until_written(json.into(), charge)))
 }
 
 /// Runs a request as soon as its client's rate limits allow it.
@@ -121,7 +161,7 @@ async fn run_rate_limited<'a>(
         gave_up_place |= place.take().is_some();
         tokio::time::sleep(wait).await;
     }
-    let _place = if gave_up_place { calls.places.acquire().await.ok() } else { place };
+    let _place = if gave_up_place { Some(calls.wait_for_turn().await?) } else { place };
     request.run().await
 }
 
@@ -151,33 +191,56 @@ fn act_as_header(headers: &HeaderMap) -> Result<Option<String>, RequestError> {
     }
 }
 
-async fn read_body(mut request: Request) -> Result<Bytes, RequestError> {
-    DefaultBodyLimit::max(HTTP_REQUEST_BYTES_MAX).apply(&mut request);
-    let arriving = tokio::time::timeout(HTTP_REQUEST_TIMEOUT, Bytes::from_request(request, &()));
-    let late = |_| {
-        RequestError::new(
-            Code::BadBody,
-            format!("the request body was not received within {} s", HTTP_REQUEST_TIMEOUT.as_secs()),
-        )
-    };
-    arriving.await.map_err(late)?.map_err(|rejection| match rejection.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => {
-            RequestError::new(Code::TooLong, format!("the JSON body exceeds {HTTP_REQUEST_BYTES_MAX} bytes"))
+/// Reads a request's body, for a limited time. That time is short if another connection needs this one's place.
+async fn read_body(request: Request, charge: &mut BodyCharge) -> Result<Vec<u8>, RequestError> {
+    let connection = request.extensions().get::<ConnectInfo<Deadline>>();
+    let displaced = connection.map(|connection| connection.0.displaced().clone()).unwrap_or_default();
+    tokio::select! {
+        biased;
+        text = collect_body(request, charge) => text,
+        () = async { displaced.cancelled().await; tokio::time::sleep(GRACE).await } => Err(over_limit("connections")),
+        () = tokio::time::sleep(HTTP_REQUEST_TIMEOUT) => {
+            let message = format!("the request body was not received within {} s", HTTP_REQUEST_TIMEOUT.as_secs());
+            Err(RequestError::new(Code::BadBody, message))
         }
-        _ => RequestError::new(Code::BadBody, rejection.body_text()),
+    }
+}
+
+async fn collect_body(request: Request, charge: &mut BodyCharge) -> Result<Vec<u8>, RequestError> {
+    let (mut chunks, mut text) = (request.into_body().into_data_stream(), Vec::new());
+    while let Some(chunk) = chunks.next().await {
+        let chunk =
+            chunk.map_err(|error| RequestError::new(Code::BadBody, format!("cannot read the body: {error}")))?;
+        if text.len() + chunk.len() > HTTP_REQUEST_BYTES_MAX {
+            return Err(RequestError::new(
+                Code::TooLong,
+                format!("the JSON body exceeds {HTTP_REQUEST_BYTES_MAX} bytes"),
+            ));
+        }
+        text.extend_from_slice(&chunk);
+        charge.grow_to(text.capacity())?;
+    }
+    Ok(text)
+}
+
+async fn convert_to_frame_body(gateway: &Gateway, operation: Operation, text: Vec<u8>) -> Result<Bytes, RequestError> {
+    let text = decode_text(&text)?;
+    let _memory = gateway.json_memory.reserve(&text).await?;
+    encode_frame_body(gateway, operation, &parse_json_body(&text)?)
+}
+
+fn decode_text(body: &[u8]) -> Result<Cow<'_, [u8]>, RequestError> {
+    skein_input::decode(body, HTTP_REQUEST_BYTES_MAX as u64).map_err(|error| match error.kind() {
+        std::io::ErrorKind::FileTooLarge => RequestError::new(Code::TooLong, format!("the JSON body {error}")),
+        _ => RequestError::new(Code::BadBody, format!("cannot read the body: {error}")),
     })
 }
 
-/// Parses the request body as JSON. The parsed value takes much more memory than the text.
 fn parse_json_body(said: &[u8]) -> Result<Json, RequestError> {
-    let said = skein_input::decode(said, HTTP_REQUEST_BYTES_MAX as u64).map_err(|error| match error.kind() {
-        std::io::ErrorKind::FileTooLarge => RequestError::new(Code::TooLong, format!("the JSON body {error}")),
-        _ => RequestError::new(Code::BadBody, format!("cannot read the body: {error}")),
-    })?;
     if said.trim_ascii().is_empty() {
         return Ok(Json::Object(Default::default()));
     }
-    serde_json::from_slice(&said)
+    serde_json::from_slice(said)
         .map_err(|error| RequestError::new(Code::BadBody, format!("the body is not JSON: {error}")))
 }
 
@@ -246,23 +309,36 @@ mod tests {
         let marked = "\u{feff}{\"names\": [\"Zoë\"]}\r\n";
         let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for body in [marked.as_bytes(), &utf16] {
-            assert_eq!(parse_json_body(body).unwrap(), serde_json::json!({ "names": ["Zoë"] }));
+            assert_eq!(parse_json_body(&decode_text(body).unwrap()).unwrap(), serde_json::json!({ "names": ["Zoë"] }));
         }
-        assert_eq!(parse_json_body(&utf16[..5]).unwrap_err().code, Code::BadBody);
+        assert_eq!(decode_text(&utf16[..5]).unwrap_err().code, Code::BadBody);
     }
 
     #[tokio::test]
     async fn a_request_takes_a_permit_only_once_it_has_arrived() {
-        let calls = ApiState::default();
+        let calls = ApiState::new(&HttpLimits { connections: 1, requests: 1, ..HttpLimits::default() });
         let ping = |said: axum::body::Body| Box::pin(handle_api_call(&calls, "ping", Request::new(said)));
         let endless = || axum::body::Body::from_stream(stream::pending::<io::Result<Bytes>>());
-        let mut arriving: Vec<_> = (0..2 * HTTP_REQUESTS_MAX).map(|_| ping(endless())).collect();
+        let mut arriving: Vec<_> = (0..4).map(|_| ping(endless())).collect();
         for request in &mut arriving {
             assert!(request.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         }
         let there = || ping(axum::body::Body::empty());
         assert_eq!(there().await.unwrap_err().code, Code::Draining, "it had a place, and found no gateway");
-        let _all = calls.places.try_acquire_many(HTTP_REQUESTS_MAX as u32).unwrap();
-        assert_eq!(there().await.unwrap_err().code, Code::Busy);
+    }
+
+    #[test]
+    fn requests_wait_for_their_turn_in_a_queue_of_bounded_length_and_time() {
+        skein_test_support::with_paused_clock(async {
+            let calls = ApiState::new(&HttpLimits { connections: 1, requests: 1, ..HttpLimits::default() });
+            let (running, began) = (calls.wait_for_turn().await.unwrap(), tokio::time::Instant::now());
+            let refused_after = async || {
+                let response = error_response(&calls.wait_for_turn().await.unwrap_err());
+                assert!(response.status() == 503 && response.headers()[RETRY_AFTER] == "1");
+                began.elapsed().as_secs()
+            };
+            assert_eq!(tokio::join!(biased; refused_after(), refused_after(), refused_after()), (10, 10, 0));
+            assert!(tokio::join!(biased; calls.wait_for_turn(), async { drop(running) }).0.is_ok());
+        });
     }
 }

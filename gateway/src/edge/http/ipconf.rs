@@ -15,8 +15,8 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::HttpState;
+use super::deadline::Deadline;
 use super::forwarded::client_address;
-use super::listener::Deadline;
 use super::media::json_error_response;
 use crate::backend::ipconf::{ClientLocation, GatewayDirectory, Health, Listing};
 use crate::config::Network;

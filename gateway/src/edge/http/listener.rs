@@ -1,12 +1,13 @@
-//! The HTTP listener. Limits the number of connections, and closes each one after a timeout. Every request restarts
-//! that timeout, and a media transfer extends it as it progresses.
+//! The HTTP listener, which limits the number of connections.
 //!
-//! Invariant: clients that open idle connections or send slowly cannot lock others out. At the connection limit, or when
-//! file descriptors are short, the listener closes the longest-idle connection of the IP address with the most
-//! connections.
+//! Invariants:
+//!
+//! - At the limit, or when file descriptors are short, new connections wait in the kernel's backlog.
+//! - While one waits, open connections are displaced: first those older than a minute, and then the oldest of the IP
+//!   address with the most. The `deadline` module says when a displaced connection closes.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,173 +15,160 @@ use std::time::Duration;
 use axum::serve::Listener;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
-use skein_protocol::limits::HTTP_CONNECTIONS_MAX;
-
+use super::deadline::{Deadline, GRACE};
+use crate::config::HttpLimits;
 use crate::edge::abuse::network_of;
 use crate::edge::descriptors::DescriptorPressure;
 
-/// How long an HTTP connection stays open after its last request began. A request takes milliseconds, so this cuts off
-/// only clients that send slowly or are idle.
-const CONNECTION_TIME_MAX: Duration = Duration::from_secs(60);
-/// How long to let an evicted connection close before the next is accepted, when file descriptors are short.
-const EVICTION_PAUSE: Duration = Duration::from_millis(1);
+/// How long to wait for a connection to close before another is displaced.
+const DISPLACEMENT_PAUSE: Duration = Duration::from_millis(1);
+/// Most connections of this age are idle ones that browsers have kept.
+const OLD_AGE: Duration = Duration::from_secs(60);
+/// When file descriptors are short, few connections fit, so they must take turns faster.
+const SHORT_GRACE: Duration = Duration::from_millis(500);
 /// A listener with so few connections is not why file descriptors are short, and they may all be health checks.
 const SPARED_CONNECTIONS: usize = 8;
 
-/// A listener that keeps at most [`HTTP_CONNECTIONS_MAX`] connections open.
+/// A listener that serves at most `http_limits.connections` connections.
 pub(super) struct BoundedListener {
     inner: TcpListener,
-    open: OpenConnections,
-    connections_max: usize,
+    limits: HttpLimits,
+    shared: Arc<Shared>,
+    accepted: u64,
 }
 
-/// The open connections, each represented by the deadline at which it must close.
-type OpenConnections = Arc<Mutex<Vec<Deadline>>>;
+#[derive(Default)]
+struct Shared {
+    open: Mutex<OpenConnections>,
+    closed: Notify,
+}
 
 impl BoundedListener {
-    pub fn new(inner: TcpListener) -> BoundedListener {
-        BoundedListener { inner, open: OpenConnections::default(), connections_max: HTTP_CONNECTIONS_MAX }
+    pub fn new(inner: TcpListener, limits: HttpLimits) -> BoundedListener {
+        BoundedListener { inner, limits, shared: Arc::default(), accepted: 0 }
     }
 
     /// Accepts the next connection. The caller must close it when its slot's deadline expires.
     pub async fn accept(&mut self) -> (TcpStream, ConnectionSlot) {
+        let (stream, peer) = Listener::accept(&mut self.inner).await;
+        // Nagle's algorithm would only delay responses and WebSocket messages. Failing to disable it is harmless.
+        let _ = stream.set_nodelay(true);
+        let (pressure, count) = (DescriptorPressure::of(&stream), self.shared.open.lock().count);
+        if pressure >= DescriptorPressure::Evicting && count > SPARED_CONNECTIONS {
+            self.make_room(count, SHORT_GRACE).await;
+        }
+        self.make_room(self.limits.connections as usize, GRACE).await;
+        self.accepted += 1;
+        let (deadline, mut open) = (Deadline::new(peer.ip(), &self.limits), self.shared.open.lock());
+        open.count += 1;
+        open.insert(self.accepted, deadline.clone());
+        (stream, ConnectionSlot { id: self.accepted, deadline, pressure, shared: self.shared.clone() })
+    }
+
+    /// Displaces connections until fewer than `limit` are open.
+    async fn make_room(&self, limit: usize, grace: Duration) {
         loop {
-            let (stream, peer) = Listener::accept(&mut self.inner).await;
-            let pressure = DescriptorPressure::of(&stream);
-            if pressure >= DescriptorPressure::Evicting && self.open.lock().len() > SPARED_CONNECTIONS {
-                evict_one(&mut self.open.lock());
-                tokio::time::sleep(EVICTION_PAUSE).await;
+            let closed = self.shared.closed.notified();
+            if self.shared.open.lock().count < limit {
+                return;
             }
-            if pressure < DescriptorPressure::Exhausted {
-                // Nagle's algorithm would only delay responses and WebSocket messages. Failing to disable it is harmless.
-                let _ = stream.set_nodelay(true);
-                let deadline = self.admit_connection(peer.ip());
-                return (stream, ConnectionSlot { deadline, pressure, open: self.open.clone() });
-            }
+            let Some(displaced) = self.shared.open.lock().take_next_to_displace(Instant::now()) else {
+                closed.await;
+                continue;
+            };
+            displaced.displace(grace);
+            let _ = timeout(DISPLACEMENT_PAUSE, closed).await;
         }
     }
-
-    /// Registers a new connection, evicting another if necessary.
-    fn admit_connection(&self, peer: IpAddr) -> Deadline {
-        let (deadline, mut open) = (Deadline::begin(peer), self.open.lock());
-        if open.len() >= self.connections_max {
-            evict_one(&mut open);
-        }
-        open.push(deadline.clone());
-        deadline
-    }
-}
-
-fn evict_one(open: &mut Vec<Deadline>) {
-    if let Some(index) = connection_to_evict(open) {
-        open.swap_remove(index).0.closed.cancel();
-    }
-}
-
-/// Chooses the connection to close, and returns its index. Only the addresses with the most connections are considered.
-/// Of their connections, it chooses the one that has been silent longest.
-fn connection_to_evict(open: &[Deadline]) -> Option<usize> {
-    let mut counts = HashMap::<IpAddr, usize>::new();
-    for connection in open {
-        *counts.entry(network_of(connection.peer())).or_default() += 1;
-    }
-    (0..open.len()).min_by_key(|place| (Reverse(counts[&network_of(open[*place].peer())]), open[*place].expires_at()))
 }
 
 /// A connection's slot, which counts toward its listener's limit on open connections. Dropping it frees the slot.
 pub(super) struct ConnectionSlot {
-    deadline: Deadline,
+    id: u64,
+    pub deadline: Deadline,
     pub pressure: DescriptorPressure,
-    open: OpenConnections,
+    shared: Arc<Shared>,
 }
 
 impl ConnectionSlot {
-    pub fn deadline(&self) -> &Deadline {
-        &self.deadline
+    /// Counts the connection as one of the client that a load balancer has named.
+    pub fn set_peer(&self, peer: IpAddr) {
+        let mut open = self.shared.open.lock();
+        let staying = open.remove(self.id);
+        self.deadline.set_peer(peer);
+        if let Some(deadline) = staying {
+            open.insert(self.id, deadline);
+        }
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.open.lock().retain(|other| !Arc::ptr_eq(&other.0, &self.deadline.0));
+        let mut open = self.shared.open.lock();
+        open.count -= 1;
+        open.remove(self.id);
+        self.shared.closed.notify_waiters();
     }
 }
 
-/// A shared handle to an HTTP connection's deadline and its peer's IP address.
-#[derive(Clone)]
-pub(super) struct Deadline(Arc<DeadlineState>);
-
-struct DeadlineState {
-    peer: IpAddr,
-    until: Mutex<Instant>,
-    /// Cancelled when the connection is evicted.
-    closed: CancellationToken,
+/// The number of open connections, and indexes of those that have not been displaced. Ids grow with time.
+#[derive(Default)]
+struct OpenConnections {
+    count: usize,
+    by_id: BTreeMap<u64, (Instant, Deadline)>,
+    by_address: HashMap<IpAddr, BTreeSet<u64>>,
+    /// For each address, its number of connections and the id of its oldest.
+    ranking: BTreeSet<(Reverse<usize>, u64)>,
 }
 
-impl Deadline {
-    fn begin(peer: IpAddr) -> Deadline {
-        let until = Mutex::new(Instant::now() + CONNECTION_TIME_MAX);
-        Deadline(Arc::new(DeadlineState { peer, until, closed: CancellationToken::new() }))
+impl OpenConnections {
+    fn insert(&mut self, id: u64, deadline: Deadline) {
+        self.update_address(deadline.peer(), |ids| ids.insert(id));
+        self.by_id.insert(id, (Instant::now(), deadline));
     }
 
-    pub fn peer(&self) -> IpAddr {
-        self.0.peer
+    fn remove(&mut self, id: u64) -> Option<Deadline> {
+        let (_, deadline) = self.by_id.remove(&id)?;
+        self.update_address(deadline.peer(), |ids| ids.remove(&id));
+        Some(deadline)
     }
 
-    /// Restarts the connection's timeout. Called when a request begins or a transfer makes progress.
-    pub fn extend(&self) {
-        *self.0.until.lock() = Instant::now() + CONNECTION_TIME_MAX;
+    fn take_next_to_displace(&mut self, now: Instant) -> Option<Deadline> {
+        let (oldest, (opened, _)) = self.by_id.first_key_value()?;
+        let id = if now >= *opened + OLD_AGE { *oldest } else { self.ranking.first()?.1 };
+        self.remove(id)
     }
 
-    /// Waits until the deadline has passed or the connection is evicted.
-    pub async fn expired(&self) {
-        while !self.0.closed.is_cancelled() && Instant::now() < self.expires_at() {
-            self.0.closed.run_until_cancelled(tokio::time::sleep_until(self.expires_at())).await;
+    fn update_address(&mut self, peer: IpAddr, change: impl FnOnce(&mut BTreeSet<u64>) -> bool) {
+        let rank_of = |ids: &BTreeSet<u64>| ids.first().map(|oldest| (Reverse(ids.len()), *oldest));
+        let mut ids = self.by_address.remove(&network_of(peer)).unwrap_or_default();
+        if let Some(rank) = rank_of(&ids) {
+            self.ranking.remove(&rank);
         }
-    }
-
-    fn expires_at(&self) -> Instant {
-        *self.0.until.lock()
+        change(&mut ids);
+        if let Some(rank) = rank_of(&ids) {
+            self.ranking.insert(rank);
+            self.by_address.insert(network_of(peer), ids);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddr;
-
     use super::*;
 
-    async fn connect(listener: &mut BoundedListener, addr: SocketAddr) -> (TcpStream, ConnectionSlot) {
-        let client = TcpStream::connect(addr).await.unwrap();
-        (client, listener.accept().await.1)
-    }
-
     #[test]
-    fn the_evicted_connection_belongs_to_the_address_with_the_most_connections() {
-        let open = ["192.0.2.1", "2001:db8::1", "2001:db8::2"].map(|ip| Deadline::begin(ip.parse().unwrap()));
-        assert_eq!(connection_to_evict(&open), Some(1));
-    }
-
-    #[tokio::test]
-    async fn a_connection_over_the_limit_evicts_the_one_idle_for_longest() {
-        let inner = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addr = inner.local_addr().unwrap();
-        let mut listener = BoundedListener { connections_max: 2, ..BoundedListener::new(inner) };
-        let (_ann, first) = connect(&mut listener, addr).await;
-        let (_ben, second) = connect(&mut listener, addr).await;
-        first.deadline.extend();
-        let (_cam, third) = connect(&mut listener, addr).await;
-        second.deadline.expired().await;
-        assert!(second.deadline.0.closed.is_cancelled());
-        assert!(!first.deadline.0.closed.is_cancelled() && !third.deadline.0.closed.is_cancelled());
-        let open = listener.open.clone();
-        let left = [second, first, third].map(|slot| {
-            drop(slot);
-            open.lock().len()
-        });
-        assert_eq!(left, [2, 1, 0]);
+    fn old_connections_are_displaced_first_and_then_those_of_the_address_with_the_most() {
+        let peers = ["192.0.2.1", "2001:db8::1", "2001:db8::2"].map(|ip| ip.parse::<IpAddr>().unwrap());
+        for (age, order) in [(Duration::ZERO, [1, 0, 2]), (100 * OLD_AGE, [0, 1, 2])] {
+            let (mut open, now) = (OpenConnections::default(), Instant::now() + age);
+            (0..).zip(peers).for_each(|(id, peer)| open.insert(id, Deadline::new(peer, &HttpLimits::default())));
+            let displaced = std::iter::from_fn(|| open.take_next_to_displace(now)).map(|deadline| deadline.peer());
+            assert_eq!(displaced.collect::<Vec<_>>(), order.map(|index| peers[index]));
+            assert!(open.by_address.is_empty() && open.ranking.is_empty());
+        }
     }
 }

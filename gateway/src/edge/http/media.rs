@@ -31,7 +31,6 @@ use fanout::{Code, RequestError};
 use futures::{StreamExt, stream};
 use logstore::id::MediaId;
 use sequencer::Clock;
-use skein_protocol::limits::HTTP_TRANSFERS_MAX;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -39,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 use super::HttpState;
 use super::api::error_response;
 use super::conditional::{ConditionalResponse, evaluate_request};
-use super::listener::Deadline;
+use super::deadline::Deadline;
 use crate::media::{LocalStore, PartialUpload, SignedUrlParams, StoredFile, UploadError, content_disposition};
 
 /// Size of each chunk read or written.
@@ -62,13 +61,11 @@ pub(crate) struct LocalMedia {
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-impl Default for MediaTransferState {
-    fn default() -> MediaTransferState {
-        MediaTransferState { of: OnceLock::new(), places: Arc::new(Semaphore::new(HTTP_TRANSFERS_MAX)) }
-    }
-}
-
 impl MediaTransferState {
+    pub(crate) fn new(transfers_max: u32) -> MediaTransferState {
+        MediaTransferState { of: OnceLock::new(), places: Arc::new(Semaphore::new(transfers_max as usize)) }
+    }
+
     /// Starts serving uploads and downloads from this media store.
     pub(crate) fn serve(&self, serving: LocalMedia) {
         let _ = self.of.set(serving);

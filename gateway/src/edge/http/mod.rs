@@ -1,6 +1,6 @@
 //! The HTTP port: health checks, metrics, status, the JSON API, the WebSocket and media transfers. It listens on
 //! loopback unless configured otherwise. An optional admin listener takes over metrics, status, admin operations and
-//! the admin page.
+//! the admin page. An optional metrics listener serves only metrics and health checks.
 //!
 //! Invariants:
 //!
@@ -18,14 +18,15 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use metrics_exporter_prometheus::PrometheusHandle;
-use rustls::ServerConfig;
 use serde::Deserialize;
 use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
 
 mod admin;
 mod api;
+mod bodies;
+mod body_budget;
 mod conditional;
+mod deadline;
 mod forwarded;
 mod ipconf;
 mod listener;
@@ -33,7 +34,9 @@ mod media;
 pub(crate) mod metrics;
 mod openapi;
 mod origin;
+mod prefix;
 mod ready;
+mod refusal;
 mod server;
 mod status;
 mod unready;
@@ -45,8 +48,10 @@ pub(crate) use ipconf::IpConfState;
 pub(crate) use media::{LocalMedia, MediaTransferState};
 pub(crate) use origin::AllowedOrigins;
 pub(crate) use ready::{ProbeShardsFn, Readiness, ShardProbe};
-pub(crate) use status::{DURABILITY_GUARANTEE, GatewayStatus, MemoryStatus, Status, StatusPage};
+pub(crate) use server::{ListenerOptions, Shutdown};
+pub(crate) use status::{ClusterHealth, DURABILITY_GUARANTEE, GatewayStatus, MemoryStatus, Status, StatusPage};
 pub(crate) use unready::log_while_unready;
+pub use unready::observe_waiting;
 pub(crate) use web::{admin_page_routes, web_client_routes};
 
 /// The state shared by the HTTP handlers.
@@ -77,13 +82,8 @@ pub(crate) struct StatusQuery {
     pub digest: bool,
 }
 
-/// Serves the `http` address until `stop` is cancelled.
-pub(crate) async fn serve(
-    listener: TcpListener,
-    tls: Option<Arc<ServerConfig>>,
-    state: HttpState,
-    stop: CancellationToken,
-) {
+/// Serves the `http` address until it is stopped.
+pub(crate) async fn serve(listener: TcpListener, options: ListenerOptions, state: HttpState) {
     let for_pages = api_routes(state.has_admin_listener).route("/v1/ws", get(upgrade::open_websocket));
     let mut routes = health_routes()
         .merge(for_pages.route_layer(from_fn_with_state(state.origins.clone(), origin::check_origin)))
@@ -93,15 +93,21 @@ pub(crate) async fn serve(
     }
     let admin_page = if state.has_admin_listener { Router::new() } else { state.admin_page.clone() };
     let routes = state.web_client.clone().merge(admin_page).merge(routes.with_state::<()>(state));
-    server::serve_routes(listener, tls, routes, stop).await;
+    server::serve_routes(listener, options, routes).await;
 }
 
-/// Serves the `admin_listen` address until `stop` is cancelled.
-pub(crate) async fn serve_admin(listener: TcpListener, state: HttpState, stop: CancellationToken) {
+/// Serves the `admin_listen` address until it is stopped.
+pub(crate) async fn serve_admin(listener: TcpListener, options: ListenerOptions, state: HttpState) {
     let api = api_routes(false).route_layer(from_fn_with_state(state.origins.clone(), origin::check_origin));
     let routes = health_routes().merge(monitoring_routes()).merge(api);
     let routes = state.admin_page.clone().merge(routes.with_state::<()>(state));
-    server::serve_routes(listener, None, routes, stop).await;
+    server::serve_routes(listener, options, routes).await;
+}
+
+/// Serves the `metrics_listen` address until it is stopped.
+pub(crate) async fn serve_metrics(listener: TcpListener, options: ListenerOptions, state: HttpState) {
+    let routes = health_routes().route("/metrics", get(metrics_page));
+    server::serve_routes(listener, options, routes.with_state(state)).await;
 }
 
 fn health_routes() -> Router<HttpState> {

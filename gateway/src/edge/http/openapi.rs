@@ -10,6 +10,7 @@ mod schemas;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use fanout::Code;
@@ -18,14 +19,22 @@ use serde_json::{Map, Value as Json, json};
 use self::schemas::{Schemas, json_content, schema_ref};
 use super::api::status_of;
 use super::ipconf;
+use super::prefix::FORWARDED_PREFIX;
 use crate::wire::operation::{About, Operation, Who};
 use crate::wire::scope::ForBots;
 use crate::wire::service_scope::ServiceScope;
 
 static OPENAPI_JSON: LazyLock<String> = LazyLock::new(|| build_document().to_string());
+/// Under a path prefix, the paths are relative to the document instead of the host.
+static PREFIXED_OPENAPI_JSON: LazyLock<String> = LazyLock::new(|| {
+    let mut document = build_document();
+    document["servers"] = json!([{"url": "."}]);
+    document.to_string()
+});
 
-pub(super) async fn page() -> Response {
-    ([(CONTENT_TYPE, "application/json")], OPENAPI_JSON.as_str()).into_response()
+pub(super) async fn page(headers: HeaderMap) -> Response {
+    let document = if headers.contains_key(FORWARDED_PREFIX) { &PREFIXED_OPENAPI_JSON } else { &OPENAPI_JSON };
+    ([(CONTENT_TYPE, "application/json")], document.as_str()).into_response()
 }
 
 /// The errors for a request that is too large for HTTP, or a result too large for one response. They are possible in

@@ -11,15 +11,17 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, VARY,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS,
+    ACCESS_CONTROL_REQUEST_METHOD, HOST, ORIGIN, VARY,
 };
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use fanout::{Code, RequestError};
 
 use super::media::json_error_response;
 use super::server::TlsRequestMarker;
+use super::upgrade::comma_separated_header_items;
 use crate::config::{Config, Origin};
 
 /// The origins that are allowed besides the listener's own.
@@ -48,10 +50,23 @@ impl AllowedOrigins {
 /// Whether `origin` is this server's own origin, as addressed by the request. `https` is accepted even on a plaintext
 /// listener, which may be behind a TLS proxy.
 fn is_own(origin: &Origin, request: &Request) -> bool {
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    let Some(host) = request.uri().authority().map(|authority| authority.as_str()).or(host) else { return false };
-    let has_scheme = |scheme: &str| format!("{scheme}://{host}").parse::<Origin>().is_ok_and(|own| own == *origin);
+    let hosts = addressed_hosts(request);
+    let has_scheme = |scheme| hosts.iter().any(|host| format!("{scheme}://{host}").parse().as_ref() == Ok(origin));
     has_scheme("https") || (request.extensions().get::<TlsRequestMarker>().is_none() && has_scheme("http"))
+}
+
+/// The host and port that the browser has addressed, by the request's own account and by a proxy's. A foreign page
+/// cannot forge the proxy's headers: a WebSocket has no custom headers, and its preflight request would lack them.
+fn addressed_hosts(request: &Request) -> Vec<String> {
+    let first = |name| comma_separated_header_items(request.headers(), name).next();
+    let own = request.uri().authority().map(|authority| authority.as_str()).or(first(HOST));
+    let forwarded = first(HeaderName::from_static("x-forwarded-host"));
+    let with_port = forwarded.or(own).zip(first(HeaderName::from_static("x-forwarded-port")));
+    own.into_iter()
+        .chain(forwarded)
+        .map(String::from)
+        .chain(with_port.map(|(host, port)| format!("{host}:{port}")))
+        .collect()
 }
 
 /// Refuses a request from a web page whose origin is not allowed. For an allowed origin, adds the CORS headers to the
@@ -62,7 +77,11 @@ pub(super) async fn check_origin(State(allowed): State<AllowedOrigins>, request:
         None => next.run(request).await,
         Some(origin) if allowed.allows(&origin, &request) => respond_with_cors_headers(origin, request, next).await,
         Some(origin) => {
-            let message = format!("the origin {origin:?} is not allowed: add it to http_origins on the server");
+            let message = format!(
+                "the origin {origin:?} is not allowed at {:?}: add it to http_origins on the server, or have the proxy \
+                 pass on the Host header with its port",
+                addressed_hosts(&request).pop().unwrap_or_default()
+            );
             json_error_response(&RequestError::new(Code::Forbidden, message))
         }
     };
@@ -73,17 +92,25 @@ pub(super) async fn check_origin(State(allowed): State<AllowedOrigins>, request:
 async fn respond_with_cors_headers(origin: HeaderValue, request: Request, next: Next) -> Response {
     let is_preflight =
         request.method() == Method::OPTIONS && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
-    let mut response = if is_preflight { preflight_response() } else { next.run(request).await };
+    let mut response = if is_preflight { preflight_response(request.headers()) } else { next.run(request).await };
     let headers = response.headers_mut();
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("retry-after, www-authenticate"));
     response
 }
 
-fn preflight_response() -> Response {
+/// Lists the `known` request headers, and any others that a preflight request asks for, such as those of tracing.
+pub(super) fn allowed_headers(known: &str, request: &HeaderMap) -> String {
+    let asked = comma_separated_header_items(request, ACCESS_CONTROL_REQUEST_HEADERS);
+    let others = asked.filter(|name| !known.split(", ").any(|known| known.eq_ignore_ascii_case(name)));
+    [known].into_iter().chain(others).collect::<Vec<_>>().join(", ")
+}
+
+fn preflight_response(request: &HeaderMap) -> Response {
+    let allowed = allowed_headers("authorization, content-type, skein-act-as", request);
     let headers = [
         (ACCESS_CONTROL_ALLOW_METHODS, "GET, POST"),
-        (ACCESS_CONTROL_ALLOW_HEADERS, "authorization, content-type, skein-act-as"),
+        (ACCESS_CONTROL_ALLOW_HEADERS, allowed.as_str()),
         (ACCESS_CONTROL_MAX_AGE, "7200"),
     ];
     (StatusCode::NO_CONTENT, headers).into_response()

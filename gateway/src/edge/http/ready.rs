@@ -18,6 +18,8 @@ use tokio::sync::Mutex;
 
 /// How long a readiness result is cached, so that a burst of `/readyz` requests causes only one probe per shard.
 const CACHE_TTL: Duration = Duration::from_millis(500);
+/// The age from which a scrape renews the result. Without a balancer, nothing else may ever ask for it.
+const SCRAPED_RESULT_TTL: Duration = Duration::from_secs(5);
 
 /// Probes every shard, and returns each one's latency or error. Must finish in bounded time.
 pub(crate) type ProbeShardsFn = Arc<dyn Fn() -> BoxFuture<'static, Vec<ShardProbe>> + Send + Sync>;
@@ -115,9 +117,14 @@ impl Readiness {
         self.report().await.waiting_for.clone()
     }
 
-    /// Sets the gauge `skein_ready`. Probes the shards only if they have never been probed, so that scraping neither
-    /// writes to the log nor waits for a shard that is down.
-    pub async fn sample_gauge(&self) {
+    /// Sets the gauge `skein_ready`. An old result is renewed in the background, for the next scrape, so that only the
+    /// first scrape can wait for a shard that is down.
+    pub async fn sample_gauge(self: &Arc<Self>) {
+        let probed_at = self.last.try_lock().ok().and_then(|last| last.answer.as_ref().map(|(at, _)| *at));
+        if probed_at.is_some_and(|at| at.elapsed() >= SCRAPED_RESULT_TTL) {
+            let readiness = self.clone();
+            tokio::spawn(async move { readiness.report().await });
+        }
         let last_probe_passed = *self.last_probe_passed.lock();
         let passed = match last_probe_passed {
             Some(passed) => passed,
@@ -154,6 +161,11 @@ impl Readiness {
     /// Marks the node as draining for shutdown. It never reports that it is ready again.
     pub fn drain(&self) {
         self.phase.store(PHASE_DRAINING, Ordering::Release);
+    }
+
+    /// Whether the process has begun to shut down.
+    pub fn is_draining(&self) -> bool {
+        self.phase.load(Ordering::Acquire) == PHASE_DRAINING
     }
 
     /// Marks a serving node as not ready because an operator has drained it, or returns it to service.

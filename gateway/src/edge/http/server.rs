@@ -1,10 +1,12 @@
-//! Serves the connections of an HTTP listener: TLS, HTTP/1.1 and HTTP/2.
+//! Serves the connections of an HTTP listener: the PROXY header, TLS, HTTP/1.1 and HTTP/2.
 //!
 //! Invariants:
 //!
 //! - A connection counts toward the listener's limit from its acceptance until it closes or becomes a WebSocket.
-//! - An HTTP/2 connection has a bounded number of requests in progress, and buffers a bounded size of their bodies.
+//! - A client learns that a connection in use must close: by `Connection: close`, by GOAWAY or, if it has not sent its
+//!   first request in time, by a 503.
 
+use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,36 +15,41 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
-use axum::http::header::CONNECTION;
-use axum::http::{HeaderValue, Method, Version};
+use axum::http::header::{CONNECTION, EXPECT};
+use axum::http::{HeaderValue, StatusCode, Version};
 use axum::middleware::Next;
-use axum::response::Response;
-use bytes::Bytes;
-use futures::StreamExt;
+use axum::response::{IntoResponse, Response};
+use fanout::{Code, RequestError, give_way};
 use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use rustls::ServerConfig;
-use skein_protocol::limits::{HTTP_REQUEST_BYTES_MAX, HTTP_REQUEST_TIMEOUT, HTTP2_STREAMS_MAX};
+use skein_protocol::limits::{HTTP_HEADER_BYTES_MAX, HTTP_REQUEST_TIMEOUT, HTTP2_STREAMS_MAX};
+use tokio::io::AsyncBufReadExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::listener::{BoundedListener, ConnectionSlot, Deadline};
+use super::deadline::{Activity, Deadline};
+use super::listener::{BoundedListener, ConnectionSlot};
+use super::refusal::{over_limit, refuse_connection, refuse_without_descriptors};
 use super::upgrade::comma_separated_header_items;
+use super::{bodies, prefix};
+use crate::config::{HttpLimits, Network};
 use crate::edge::descriptors::DescriptorPressure;
-use crate::edge::transport::ThrottledTlsAcceptor;
+use crate::edge::transport::{ThrottledTlsAcceptor, read_client_address};
 
 /// Once an HTTP/2 connection is this old, it accepts no new requests. Each request extends the connection's deadline,
 /// so without this limit a stalled media transfer on the connection could stay open forever.
 const HTTP2_AGE_MAX: Duration = Duration::from_secs(5 * 60);
-/// The bytes of unfinished JSON request bodies that one HTTP/2 connection may buffer.
-const HTTP2_BODY_BYTES_MAX: usize = 4 * HTTP_REQUEST_BYTES_MAX;
+/// How long an expired connection has to close in good order.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+/// A misconfigured proxy fails every connection, so a listener warns only this often.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The socket of an HTTP connection, with or without TLS.
 pub(super) type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
@@ -51,18 +58,41 @@ pub(super) type Socket = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 #[derive(Clone, Copy)]
 pub(super) struct TlsRequestMarker;
 
-/// Serves `routes` until `stop` is cancelled and the requests in progress are answered.
-pub(super) async fn serve_routes(
-    listener: TcpListener,
-    tls: Option<Arc<ServerConfig>>,
-    routes: Router,
-    stop: CancellationToken,
-) {
-    let tls = tls.map(|config| Arc::new(ThrottledTlsAcceptor::new(offer_http2(&config))));
-    let (mut listener, connections) = (BoundedListener::new(listener), TaskTracker::new());
-    while let Some((stream, slot)) = stop.run_until_cancelled(listener.accept()).await {
-        let connection = HttpConnection::new(&slot, tls.clone(), stop.child_token());
-        connections.spawn(serve_until_deadline(connection, stream, routes.clone(), slot));
+/// The settings of one listener.
+#[derive(Clone, Default)]
+pub(crate) struct ListenerOptions {
+    pub limits: HttpLimits,
+    pub tls: Option<Arc<ServerConfig>>,
+    pub proxy_protocol_from: Vec<Network>,
+    /// Has no trailing slash.
+    pub path_prefix: String,
+    pub shutdown: Shutdown,
+}
+
+/// The steps by which the listeners of a process stop.
+#[derive(Clone, Default)]
+pub(crate) struct Shutdown {
+    /// Cancelled to stop keeping connections alive. Requests are still served.
+    pub leaving: CancellationToken,
+    /// The requests whose responses have not been written completely.
+    pub exchanges: TaskTracker,
+    /// Cancelled to close the listeners, and each connection once its requests are answered.
+    pub stop: CancellationToken,
+}
+
+/// Serves `routes` until the listener is stopped and the requests in progress are answered.
+pub(super) async fn serve_routes(listener: TcpListener, options: ListenerOptions, routes: Router) {
+    let tls = options.tls.as_deref().map(|config| ThrottledTlsAcceptor::new(offer_http2(config)));
+    let (mut listener, connections) = (BoundedListener::new(listener, options.limits), TaskTracker::new());
+    let server =
+        Arc::new(Server { options, tls, routes: TowerToHyperService::new(routes), warned: Default::default() });
+    while let Some((stream, slot)) = server.options.shutdown.stop.run_until_cancelled(listener.accept()).await {
+        if slot.pressure < DescriptorPressure::Exhausted {
+            connections.spawn(HttpConnection::new(server.clone(), &slot).run(stream, slot));
+        } else if server.tls.is_none() {
+            let _ = refuse_without_descriptors(stream);
+        }
+        give_way().await;
     }
     drop(listener);
     connections.close();
@@ -75,91 +105,157 @@ fn offer_http2(config: &ServerConfig) -> Arc<ServerConfig> {
     Arc::new(config)
 }
 
-async fn serve_until_deadline(connection: HttpConnection, stream: TcpStream, routes: Router, slot: ConnectionSlot) {
-    tokio::select! {
-        () = slot.deadline().expired() => {}
-        served = connection.serve(stream, routes) => {
-            if let Err(error) = served {
-                tracing::debug!(%error, "HTTP connection failed");
-            }
-        }
-    }
+/// The state that the connections of one listener share.
+struct Server {
+    options: ListenerOptions,
+    tls: Option<ThrottledTlsAcceptor>,
+    routes: TowerToHyperService<Router>,
+    warned: parking_lot::Mutex<Option<Instant>>,
 }
 
 /// The state that the requests of one connection share.
-#[derive(Clone)]
 struct HttpConnection {
+    server: Arc<Server>,
     deadline: Deadline,
     pressure: DescriptorPressure,
-    tls: Option<Arc<ThrottledTlsAcceptor>>,
     opened: Instant,
     /// Cancelled to close the connection once its requests in progress are answered.
     closing: CancellationToken,
-    body_bytes: Arc<Semaphore>,
 }
 
 impl HttpConnection {
-    fn new(slot: &ConnectionSlot, tls: Option<Arc<ThrottledTlsAcceptor>>, closing: CancellationToken) -> Self {
-        let body_bytes = Arc::new(Semaphore::new(HTTP2_BODY_BYTES_MAX));
-        let (deadline, pressure) = (slot.deadline().clone(), slot.pressure);
-        HttpConnection { deadline, pressure, tls, opened: Instant::now(), closing, body_bytes }
+    fn new(server: Arc<Server>, slot: &ConnectionSlot) -> Arc<HttpConnection> {
+        let (deadline, closing) = (slot.deadline.clone(), server.options.shutdown.stop.child_token());
+        Arc::new(HttpConnection { server, deadline, pressure: slot.pressure, opened: Instant::now(), closing })
     }
 
-    async fn serve(self, stream: TcpStream, routes: Router) -> io::Result<()> {
-        let socket: Socket = match &self.tls {
-            Some(tls) => Either::Right(tls.accept_tls_with_timeout(stream, HTTP_REQUEST_TIMEOUT).await?),
+    async fn run(self: Arc<Self>, stream: TcpStream, slot: ConnectionSlot) {
+        let serving = async { self.serve(self.open(stream, &slot).await?).await };
+        if let Err(error) = serving.await {
+            tracing::debug!(%error, "HTTP connection failed");
+        }
+    }
+
+    /// Reads everything that comes before HTTP, and waits for the first request to begin.
+    async fn open(&self, mut stream: TcpStream, slot: &ConnectionSlot) -> io::Result<Socket> {
+        if Network::any_contains(&self.server.options.proxy_protocol_from, self.deadline.peer()) {
+            self.read_proxy_header(&mut stream, slot).await?;
+        }
+        let mut socket = match &self.server.tls {
+            Some(tls) => Either::Right(self.accept_tls(tls, stream).await?),
             None => Either::Left(stream),
         };
-        let (closing, routes) = (self.closing.clone(), TowerToHyperService::new(routes));
-        let service = service_fn(move |request: Request<Incoming>| routes.call(self.begin_request(request)));
-        let mut builder = Builder::new(TokioExecutor::new());
-        builder.http2().max_concurrent_streams(HTTP2_STREAMS_MAX as u32);
-        let mut serving = pin!(builder.serve_connection_with_upgrades(TokioIo::new(socket), service));
-        tokio::select! {
-            served = serving.as_mut() => return served.map_err(io::Error::other),
-            () = closing.cancelled() => {}
+        let arrived = self.until_closing(wait_for_input(&mut socket)).await;
+        let is_http2 = matches!(&socket, Either::Right(tls) if tls.get_ref().1.alpn_protocol() == Some(b"h2"));
+        if arrived.is_err() && self.deadline.displaced().is_cancelled() && !is_http2 {
+            refuse_connection(&mut socket, &over_limit("connections")).await;
         }
-        serving.as_mut().graceful_shutdown();
-        serving.await.map_err(io::Error::other)
+        arrived.map(|()| socket)
     }
 
-    /// Restarts the connection's timeout, and attaches to the request the connection details that the handlers need.
-    fn begin_request(&self, request: Request<Incoming>) -> Request {
-        self.deadline.extend();
-        let mut request = request.map(Body::new);
-        request.extensions_mut().insert(ConnectInfo(self.deadline.clone()));
-        request.extensions_mut().insert(self.pressure);
-        if self.tls.is_some() {
-            request.extensions_mut().insert(TlsRequestMarker);
+    async fn read_proxy_header(&self, stream: &mut TcpStream, slot: &ConnectionSlot) -> io::Result<()> {
+        let client = self.until_closing(read_client_address(stream)).await;
+        if client.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
+            let message = "no PROXY protocol header from an address in abuse.http_proxy_protocol_from";
+            self.warn(message);
+            refuse_connection(stream, &RequestError::new(Code::BadFrame, message)).await;
         }
-        if request.version() != Version::HTTP_2 {
-            return request;
+        if let Some(client) = client? {
+            slot.set_peer(client);
         }
-        if self.opened.elapsed() > HTTP2_AGE_MAX {
+        Ok(())
+    }
+
+    async fn accept_tls(&self, tls: &ThrottledTlsAcceptor, stream: TcpStream) -> io::Result<Box<TlsStream<TcpStream>>> {
+        tokio::time::timeout(HTTP_REQUEST_TIMEOUT, self.until_closing(stream.peek(&mut [0]))).await??;
+        let _working = self.deadline.begin(Activity::Working);
+        self.until_closing(tls.accept_tls_with_timeout(stream, HTTP_REQUEST_TIMEOUT)).await.inspect_err(|error| {
+            if let Some(rustls::Error::PeerIncompatible(why)) = error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                self.warn(&format!("refused a TLS handshake ({why:?}); a proxy may need tls.https_allows_tls12"));
+            }
+        })
+    }
+
+    async fn serve(self: &Arc<Self>, socket: Socket) -> io::Result<()> {
+        let connection = self.clone();
+        let service = service_fn(move |request: Request<Incoming>| connection.clone().answer(request));
+        let mut builder = Builder::new(TokioExecutor::new());
+        // Without `writev`, responses would be copied to a buffer that no budget counts.
+        builder.http1().max_buf_size(HTTP_HEADER_BYTES_MAX).writev(true);
+        builder.http2().max_concurrent_streams(HTTP2_STREAMS_MAX as u32);
+        let mut serving = pin!(builder.serve_connection_with_upgrades(TokioIo::new(socket), service));
+        if let Ok(served) = self.until_closing(async { Ok(serving.as_mut().await) }).await {
+            return served.map_err(io::Error::other);
+        }
+        serving.as_mut().graceful_shutdown();
+        tokio::select! {
+            served = serving => served.map_err(io::Error::other),
+            () = async { tokio::time::sleep(CLOSE_TIMEOUT).await; self.deadline.expired().await } => Ok(()),
+        }
+    }
+
+    /// Runs `work` until the connection has expired or is told to close.
+    async fn until_closing<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        let expired = async {
+            self.server.options.shutdown.leaving.run_until_cancelled(self.deadline.expired()).await;
+            self.deadline.shorten_idle_timeout();
+            self.deadline.expired().await;
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            _ = self.closing.run_until_cancelled(expired) => Err(io::ErrorKind::TimedOut.into()),
+        }
+    }
+
+    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Response, Infallible> {
+        let ListenerOptions { shutdown, path_prefix, .. } = &self.server.options;
+        let exchange = (self.deadline.begin(Activity::Exchanging), shutdown.exchanges.token());
+        let _working = self.deadline.begin(Activity::Working);
+        let is_http2 = request.version() == Version::HTTP_2;
+        if is_http2 && (self.is_leaving() || self.opened.elapsed() > HTTP2_AGE_MAX) {
             self.closing.cancel();
         }
-        // Only the bodies of POST requests are buffered. An upload is written to disk as it arrives.
-        if request.method() != Method::POST {
-            return request;
+        let mut request = self.prepare(request.map(Body::new));
+        let mut response = match prefix::strip_or_redirect(path_prefix, &mut request) {
+            Some(redirect) => redirect.into_response(),
+            None => self.server.routes.call(request).await?,
+        };
+        if !is_http2 && self.is_leaving() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        request.map(|body| limit_body_by_memory_budget(body, self.body_bytes.clone()))
+        Ok(response.map(|body| bodies::hold_until_written(body, exchange)))
+    }
+
+    /// Attaches to the request the connection details that the handlers need.
+    fn prepare(&self, mut request: Request) -> Request {
+        request.extensions_mut().insert(ConnectInfo(self.deadline.clone()));
+        request.extensions_mut().insert(self.pressure);
+        if self.server.tls.is_some() {
+            request.extensions_mut().insert(TlsRequestMarker);
+        }
+        let reads_while_sending = request.version() == Version::HTTP_2 || request.headers().contains_key(EXPECT);
+        if reads_while_sending { request } else { request.map(bodies::discard_if_unread) }
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.deadline.displaced().is_cancelled() || self.server.options.shutdown.leaving.is_cancelled()
+    }
+
+    fn warn(&self, message: &str) {
+        let mut warned = self.server.warned.lock();
+        if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned = Some(Instant::now());
+            tracing::warn!(peer = %self.deadline.peer(), "{message}");
+        }
     }
 }
 
-/// Wraps a request body so that each byte read takes a permit from `budget`. The permits are held until the body is
-/// dropped. Reading fails if the permits run out.
-fn limit_body_by_memory_budget(body: Body, budget: Arc<Semaphore>) -> Body {
-    let mut held: Option<OwnedSemaphorePermit> = None;
-    Body::from_stream(body.into_data_stream().map(move |chunk| -> io::Result<Bytes> {
-        let chunk = chunk.map_err(io::Error::other)?;
-        let full = |_| io::Error::other("too many large request bodies are arriving on this connection at once");
-        let permit = budget.clone().try_acquire_many_owned(chunk.len() as u32).map_err(full)?;
-        match &mut held {
-            Some(earlier) => earlier.merge(permit),
-            None => held = Some(permit),
-        }
-        Ok(chunk)
-    }))
+async fn wait_for_input(socket: &mut Socket) -> io::Result<()> {
+    match socket {
+        Either::Left(plain) => plain.peek(&mut [0]).await.map(drop),
+        Either::Right(tls) => tls.fill_buf().await.map(drop),
+    }
 }
 
 /// Closes a plaintext HTTP/1.1 connection after the response, unless the request asks for keep-alive. Simple clients
@@ -174,20 +270,4 @@ pub(super) async fn close_unless_kept_alive(request: Request, next: Next) -> Res
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn unfinished_request_bodies_share_their_connections_budget() {
-        let budget = Arc::new(Semaphore::new(10));
-        let body = || limit_body_by_memory_budget(Body::from("6 long"), budget.clone()).into_data_stream();
-        let mut first = body();
-        assert!(first.next().await.unwrap().is_ok());
-        assert!(body().next().await.unwrap().is_err());
-        drop(first);
-        assert!(body().next().await.unwrap().is_ok());
-    }
 }

@@ -79,6 +79,18 @@ pub(crate) struct Status {
     pub cluster_shards: usize,
     /// The status of each shard that has a replica on this node.
     pub shards: Vec<ShardSummary>,
+    /// What only the metrics show.
+    #[serde(skip)]
+    pub health: ClusterHealth,
+}
+
+/// How the cluster is doing, as far as one node can tell without asking another.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClusterHealth {
+    /// The shards that this node leads with a majority. A leader that is cut off does not learn that it was replaced.
+    pub shards_served: usize,
+    pub peers_unreachable: usize,
+    pub is_removing_node: bool,
 }
 
 /// A process's memory usage and its memory budget.

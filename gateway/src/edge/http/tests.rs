@@ -2,9 +2,11 @@ use futures::FutureExt;
 use skein_test_support::within_timeout;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
 
 use super::ready::ShardProbe;
 use super::*;
+use crate::config::{HttpLimits, Size};
 
 struct Server {
     addr: std::net::SocketAddr,
@@ -16,7 +18,9 @@ struct Server {
 async fn start() -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
-    let (readiness, stop) = (Arc::new(Readiness::starting()), CancellationToken::new());
+    let limits = HttpLimits::default().fitted_to(Size(1 << 30), 1024);
+    let options = ListenerOptions { limits, ..ListenerOptions::default() };
+    let (readiness, stop) = (Arc::new(Readiness::starting()), options.shutdown.stop.clone());
     let status = |query: StatusQuery| {
         StatusPage::Node(Status {
             version: "1",
@@ -35,6 +39,7 @@ async fn start() -> Server {
             written_bytes: Default::default(),
             clock_off_ms: None,
             cluster_shards: 1,
+            health: Default::default(),
             shards: vec![
                 sequencer::ShardStatus { digest: query.digest.then_some(0xfeed), ..Default::default() }.into(),
             ],
@@ -44,15 +49,15 @@ async fn start() -> Server {
         readiness: readiness.clone(),
         metrics: metrics::install_recorder(),
         status: Arc::new(status),
-        calls: Arc::default(),
+        calls: Arc::new(ApiState::new(&limits)),
         ipconf: IpConfState::default(),
-        transfers: Arc::default(),
+        transfers: Arc::new(MediaTransferState::new(limits.transfers)),
         origins: AllowedOrigins::default(),
         has_admin_listener: false,
         web_client: Default::default(),
         admin_page: Default::default(),
     };
-    let task = tokio::spawn(serve(listener, None, pages, stop.clone()));
+    let task = tokio::spawn(serve(listener, options, pages));
     Server { addr, readiness, stop, task }
 }
 

@@ -1,6 +1,6 @@
 //! Logs what a process is waiting for once it has been unready for ten seconds, and then once a minute.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use super::ready::Readiness;
@@ -11,12 +11,25 @@ const FIRST_WARNING_DELAY: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+static OBSERVER: OnceLock<fn(Option<&str>)> = OnceLock::new();
+
+/// Has `observer` called whenever the process waits for something else, or for nothing any more. Only the first call
+/// has an effect. It is global, because a node that is still starting has no handle.
+#[doc(hidden)]
+pub fn observe_waiting(observer: fn(Option<&str>)) {
+    let _ = OBSERVER.set(observer);
+}
+
 /// Logs periodic warnings while the process is not ready. Runs until its task is aborted.
 pub(crate) async fn log_while_unready(readiness: Arc<Readiness>) {
-    let mut outage = None;
+    let (mut outage, mut reported) = (None, None);
     loop {
         let now = Instant::now();
-        match readiness.waiting_for().await {
+        let waiting_for = readiness.waiting_for().await;
+        if let Some(observer) = OBSERVER.get().filter(|_| reported.as_ref() != Some(&waiting_for)) {
+            observer(reported.insert(waiting_for.clone()).as_deref());
+        }
+        match waiting_for {
             Some(what) => {
                 if let Some(lasted) =
                     outage.get_or_insert_with(|| UnreadyPeriod::begin(now)).unready_duration_if_warning_due(now)

@@ -9,7 +9,7 @@ use fanout::{Limits, RequestError};
 use logstore::id::{HistoryId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::Clock;
-use skein_protocol::limits::{ANSWER_WITHIN, HTTP_REQUESTS_MAX};
+use skein_protocol::limits::ANSWER_WITHIN;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
@@ -22,8 +22,8 @@ use super::registry::Registry;
 use super::wake::WakeQueue;
 use crate::auth::{Claims, Throttle, Verifier};
 use crate::backend::{Caller, Core, EntryEncoder};
-use crate::config::AbuseConfig;
-use crate::edge::abuse::Limiter;
+use crate::config::{AbuseConfig, HttpLimits};
+use crate::edge::abuse::{JsonMemory, Limiter};
 use crate::edge::connection::feed::FollowUp;
 use crate::edge::connection::{Connection, ConnectionIdentity};
 use crate::wire::{convert, proto};
@@ -37,9 +37,8 @@ const LEAVE_WITHIN_MS: u64 = 200;
 /// them.
 const CONCURRENT_CATCH_UPS_MAX: usize = 16;
 /// Maximum number of clients that may wait for a slow core node to check their tokens. HTTP requests wait longer than
-/// other clients when no core node responds. This limit is twice the HTTP request limit, so that HTTP requests alone
-/// can never use it up.
-const TOKEN_CHECKS_MAX: usize = 2 * HTTP_REQUESTS_MAX;
+/// other clients when no core node responds, so `http_limits.requests` is added: they alone can never use it up.
+const TOKEN_CHECKS_MAX: usize = 128;
 /// Maximum delay before a client is sent the latest seq_id of a conversation whose messages it does not receive in
 /// full.
 const LATEST_SEQ_UPDATE_DELAY: Duration = Duration::from_secs(1);
@@ -53,6 +52,7 @@ pub struct Gateway {
     tokens: Arc<dyn Verifier>,
     limits: Arc<Limits>,
     limiter: Arc<Limiter>,
+    pub(crate) json_memory: JsonMemory,
     clock: Arc<dyn Clock>,
     shards: Arc<[ShardId]>,
     /// One log entry encoder per shard. One is enough, because a shard's deliveries arrive one at a time.
@@ -85,6 +85,7 @@ impl Gateway {
         tokens: Arc<dyn Verifier>,
         limits: Arc<Limits>,
         abuse: &AbuseConfig,
+        http: &HttpLimits,
         clock: Arc<dyn Clock>,
     ) -> Arc<Gateway> {
         let (shards, workers) = (core.shards(), Handle::current().metrics().num_workers());
@@ -94,11 +95,12 @@ impl Gateway {
             schedulers: ShardSchedulers::new(shards.len()),
             registry: Registry::new(&limits, rand::random()),
             limiter: Limiter::new(abuse, Arc::clone(&limits), workers),
+            json_memory: JsonMemory::new(http.body_bytes.bytes()),
             metrics: GatewayMetrics::new(),
             attaching: Semaphore::new(CONCURRENT_CATCH_UPS_MAX),
             waiting: Semaphore::new(CONCURRENT_CATCH_UPS_MAX),
             verify_throttle: Throttle::default(),
-            session_checks: Semaphore::new(TOKEN_CHECKS_MAX),
+            session_checks: Semaphore::new(TOKEN_CHECKS_MAX + http.requests as usize),
             admission_throttle: Throttle::new(workers.div_ceil(2)),
             waking: Arc::new(WakeQueue::new(workers)),
             stopping: CancellationToken::new(),

@@ -1,6 +1,7 @@
 //! TLS 1.3 for the client port, using rustls with ring. Also loads the certificates for TLS between nodes.
 //!
-//! Invariants: older TLS versions are rejected. Early data is rejected, because it can be replayed.
+//! Invariants: older TLS versions are rejected, except by [`with_tls12`]. Early data is rejected, because it can be
+//! replayed.
 
 mod replaceable;
 mod tickets;
@@ -58,6 +59,15 @@ pub fn server_config_and_chain(
     let mut config = builder.with_single_cert(chain.clone(), private).map_err(|error| unusable(error.to_string()))?;
     config.ticketer = ticketer;
     Ok((Arc::new(config), chain))
+}
+
+/// Returns a configuration with the same certificate that accepts TLS 1.2 too. It resumes sessions only from memory:
+/// a TLS 1.2 ticket holds the session's keys, and must not be readable with the certificate's key.
+pub(crate) fn with_tls12(config: &ServerConfig) -> Arc<ServerConfig> {
+    let builder = ServerConfig::builder_with_provider(config.crypto_provider().clone());
+    let builder = builder.with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12]);
+    let builder = builder.expect("ring has cipher suites for both versions").with_no_client_auth();
+    Arc::new(builder.with_cert_resolver(config.cert_resolver.clone()))
 }
 
 /// Loads the client and server configuration for TLS between nodes, if it is enabled.

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::proxy_protocol::read_client_address;
 pub(crate) use self::tls::ThrottledTlsAcceptor;
 use super::abuse::Client;
 use super::descriptors::DescriptorPressure;
@@ -100,7 +101,7 @@ async fn client_address(gateway: &Gateway, stream: &mut TcpStream) -> io::Result
         return Ok(peer);
     }
     let within = Duration::from_secs(gateway.limits().handshake_seconds);
-    let source = tokio::time::timeout(within, proxy_protocol::read_client_address(stream)).await?;
+    let source = tokio::time::timeout(within, read_client_address(stream)).await?;
     // Do not treat it as an error if a client, such as a health check, connects and closes again.
     if let Err(error) = &source
         && error.kind() == io::ErrorKind::InvalidData

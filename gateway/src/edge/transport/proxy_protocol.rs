@@ -11,10 +11,12 @@ use tokio::net::TcpStream;
 
 /// Maximum size of a PROXY protocol header. Version 2 can carry extensions, which take a few hundred bytes in practice.
 const HEADER_BYTES_MAX: usize = 4096;
+/// The signature of version 2, and the command with which a balancer speaks for itself.
+const V2_LOCAL: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x20";
 
 /// Reads the PROXY header and returns the client's address, or `None` if the load balancer opened the connection on its
 /// own behalf, as in a health check.
-pub(super) async fn read_client_address(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
+pub(crate) async fn read_client_address(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
     let (mut bytes, mut consumed) = (vec![0; HEADER_BYTES_MAX], 0);
     while consumed < HEADER_BYTES_MAX {
         let arrived = consumed + stream.peek(&mut bytes[consumed..]).await?;
@@ -37,6 +39,11 @@ pub(super) async fn read_client_address(stream: &mut TcpStream) -> io::Result<Op
 
 /// Returns the source address and the header's length, or `None` if the header is incomplete.
 fn parse_proxy_header(bytes: &[u8]) -> io::Result<Option<(Option<IpAddr>, usize)>> {
+    // The specification ignores the family of a LOCAL header, but the library expects that family's addresses.
+    if let Some([_family, high, low, rest @ ..]) = bytes.strip_prefix(V2_LOCAL) {
+        let beyond = rest.len().checked_sub(u16::from_be_bytes([*high, *low]).into());
+        return Ok(beyond.map(|beyond| (None, bytes.len() - beyond)));
+    }
     match ProxyHeader::parse(bytes, ParseConfig { include_tlvs: false, ..ParseConfig::default() }) {
         Ok((header, length)) => Ok(Some((header.proxied_address().map(|proxied| proxied.source.ip()), length))),
         Err(Error::BufferTooShort) => Ok(None),
@@ -74,7 +81,7 @@ mod tests {
 
     #[tokio::test]
     async fn v1_and_v2_headers_are_parsed_even_if_fragmented_without_consuming_later_bytes() {
-        let headers: [(&[u8], Option<&str>); 5] = [
+        let headers: [(&[u8], Option<&str>); 7] = [
             (b"PROXY TCP4 192.0.2.7 10.0.0.1 5000 7400\r\n", Some("192.0.2.7")),
             (b"PROXY TCP6 2001:db8::7 2001:db8::1 5000 7400\r\n", Some("2001:db8::7")),
             (b"PROXY UNKNOWN\r\n", None),
@@ -83,6 +90,8 @@ mod tests {
                 Some("192.0.2.7"),
             ),
             (b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0", None),
+            (b"\r\n\r\n\0\r\nQUIT\n\x20\x11\0\0", None),
+            (b"\r\n\r\n\0\r\nQUIT\n\x20\x21\0\x02ab", None),
         ];
         for (header, source) in headers {
             for piece in [1, 7, 1000] {

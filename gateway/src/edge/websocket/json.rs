@@ -146,6 +146,7 @@ struct InvalidRequest {
 
 /// Appends the frame for a request to `out`, and returns the frame's size.
 fn encode_request(gateway: &Gateway, text: &str, out: &mut BytesMut) -> Result<usize, InvalidRequest> {
+    let _memory = gateway.json_memory.try_reserve(text.as_bytes()).map_err(|error| refuse_unparsed(text, error))?;
     let Request { op, id, body } = parse_request(text)?;
     let operation = Operation::requests().find(|operation| operation.name() == op);
     let refuse = |code, message: String| InvalidRequest { operation, id, error: RequestError::new(code, message) };
@@ -159,6 +160,18 @@ fn encode_request(gateway: &Gateway, text: &str, out: &mut BytesMut) -> Result<u
     }
     frame::encode(out, 0, operation.number(), id, body.as_message());
     Ok(bytes)
+}
+
+/// Finds a refused request's operation and id without allocating memory for its body.
+fn refuse_unparsed(text: &str, error: RequestError) -> InvalidRequest {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Envelope {
+        op: String,
+        id: u32,
+    }
+    let Envelope { op, id } = serde_json::from_str(text).unwrap_or_default();
+    InvalidRequest { operation: Operation::from_name(&op), id, error }
 }
 
 fn parse_request(text: &str) -> Result<Request, InvalidRequest> {

@@ -1,6 +1,7 @@
 //! Client addresses behind a load balancer at 127.0.0.9.
 
 use super::*;
+use crate::raw::http::read_response;
 
 const BALANCER_HOST: u8 = 9;
 
@@ -9,6 +10,7 @@ const BALANCER_HOST: u8 = 9;
 async fn behind_balancer() -> Server {
     Server::node_with_config(|config| {
         config.abuse.proxy_protocol_from = vec!["127.0.0.9".parse().unwrap()];
+        config.abuse.http_proxy_protocol_from = vec!["127.0.0.10".parse().unwrap()];
         config.abuse.forwarded_for_from = vec!["127.0.0.8/31".parse().unwrap()];
         config.abuse.address_login_failures = "1/1h".parse().unwrap();
     })
@@ -55,5 +57,23 @@ async fn x_forwarded_for_names_the_client_only_from_a_trusted_address() {
         let header = format!("X-Forwarded-For: {hops}\r\n");
         assert_eq!(server.http_login(host, &header, "alice", "a guess").await, status, "{hops}");
     }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_http_port_takes_the_proxy_header_only_from_its_own_list_of_balancers() {
+    let server = behind_balancer().await;
+    let body = json!({"name": "alice", "password": "a guess"}).to_string();
+    let guess = format!("POST /v1/account.login HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    for (host, client, status) in [(10, 7, 401), (10, 7, 429), (10, 8, 401), (BALANCER_HOST, 9, 400)] {
+        let mut stream = connect(host, server.http).await;
+        stream
+            .write_all(format!("PROXY TCP4 192.0.2.{client} 10.0.0.1 5000 7401\r\n{guess}").as_bytes())
+            .await
+            .unwrap();
+        assert_eq!(read_response(&mut stream).await.status, status);
+    }
+    let (status, refusal) = server.post(10, "ping", "", json!({})).await;
+    assert!(status == 400 && refusal.to_string().contains("abuse.http_proxy_protocol_from"), "{refusal}");
     server.stop().await;
 }

@@ -57,3 +57,16 @@ async fn metrics_status_and_admin_operations_move_to_the_admin_listener() {
     gateway.drain().await;
     node.drain().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_metrics_listener_serves_only_metrics_and_health_checks() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_with(dir.path(), |config| config.metrics_listen = Some(any())).await;
+    let ask = async |line| request(node.metrics_addr().unwrap(), line, "", "").await;
+    assert_eq!((ask("GET /metrics").await.status, ask("GET /healthz").await.status), (200, 200));
+    assert!(ask("GET /readyz").await.json["ready"].is_boolean());
+    for line in ["GET /status", "GET /v1/ws", "GET /v1/ipconf", "POST /v1/ping", "POST /v1/admin.list_shards"] {
+        assert_eq!(ask(line).await.status, 404, "{line}");
+    }
+    node.drain().await;
+}

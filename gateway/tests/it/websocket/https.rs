@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
+use gateway::config::Config;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls_pki_types::{CertificateDer, ServerName};
 use serde_json::Value;
@@ -13,13 +14,14 @@ use tokio_rustls::client::TlsStream;
 use super::*;
 use crate::raw::{Stream, new_id, texts};
 
-async fn start_with_certificate(dir: &Path, https: bool) -> (Node, CertificateDer<'static>) {
+async fn start_with_certificate(dir: &Path, change: fn(&mut Config)) -> (Node, CertificateDer<'static>) {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let (cert, key) = (dir.join("cert.pem"), dir.join("key.pem"));
     std::fs::write(&cert, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
     let node = start_with(&dir.join("data"), |config| {
-        (config.tls.cert, config.tls.key, config.tls.https) = (cert, key, https);
+        (config.tls.cert, config.tls.key, config.tls.https) = (cert, key, true);
+        change(config);
     })
     .await;
     (node, made.cert.der().clone())
@@ -49,7 +51,7 @@ async fn assert_keeps_alive(mut stream: impl Stream, headers: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_alone_does_not_enable_https_and_plain_http_keep_alive_is_opt_in() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, _) = start_with_certificate(dir.path(), false).await;
+    let (node, _) = start_with_certificate(dir.path(), |config| config.tls.https = false).await;
     assert!(request(node.http_addr(), "POST /v1/ping", "", "").await.head.contains("connection: close"));
     assert_keeps_alive(TcpStream::connect(node.http_addr()).await.unwrap(), "Connection: keep-alive\r\n").await;
     node.drain().await;
@@ -58,7 +60,7 @@ async fn a_certificate_alone_does_not_enable_https_and_plain_http_keep_alive_is_
 #[tokio::test(flavor = "multi_thread")]
 async fn https_keeps_connections_alive_and_carries_websockets() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, certificate) = start_with_certificate(dir.path(), true).await;
+    let (node, certificate) = start_with_certificate(dir.path(), |_| {}).await;
     assert_keeps_alive(connect_tls(&node, &certificate, "http/1.1").await, "").await;
 
     let open_from = async |origin: &str| {
@@ -87,7 +89,7 @@ async fn https_keeps_connections_alive_and_carries_websockets() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_http2_connection_carries_many_concurrent_requests() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, certificate) = start_with_certificate(dir.path(), true).await;
+    let (node, certificate) = start_with_certificate(dir.path(), |_| {}).await;
     let stream = TokioIo::new(connect_tls(&node, &certificate, "h2").await);
     let (sender, connection) =
         hyper::client::conn::http2::handshake::<_, _, Body>(TokioExecutor::new(), stream).await.unwrap();
@@ -108,9 +110,33 @@ async fn one_http2_connection_carries_many_concurrent_requests() {
     node.drain().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_header_comes_before_tls_and_only_https_can_allow_tls_1_2() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, certificate) = start_with_certificate(dir.path(), |config| {
+        config.tls.https_allows_tls12 = true;
+        config.abuse.http_proxy_protocol_from = vec!["127.0.0.1".parse().unwrap()];
+    })
+    .await;
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(certificate).unwrap();
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_protocol_versions(&[&rustls::version::TLS12]).unwrap().with_root_certificates(roots);
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(builder.with_no_client_auth()));
+    let connect = async |address: SocketAddr, header: &str| {
+        let mut tcp = TcpStream::connect(address).await.unwrap();
+        tcp.write_all(header.as_bytes()).await.unwrap();
+        connector.connect(ServerName::try_from("localhost").unwrap(), tcp).await
+    };
+    assert_keeps_alive(connect(node.http_addr(), "PROXY TCP4 192.0.2.7 192.0.2.1 5000 443\r\n").await.unwrap(), "")
+        .await;
+    assert!(connect(node.client_addr(), "").await.is_err());
+    node.drain().await;
+}
+
 #[test]
 fn https_needs_a_certificate_and_then_allows_a_public_address() {
-    let mut config = gateway::config::Config { http: "0.0.0.0:7401".parse().unwrap(), ..Default::default() };
+    let mut config = Config { http: "0.0.0.0:7401".parse().unwrap(), ..Default::default() };
     config.tls.https = true;
     assert_eq!(config.check().unwrap_err().0, "tls.https");
     (config.tls.cert, config.tls.key) = ("cert.pem".into(), "key.pem".into());

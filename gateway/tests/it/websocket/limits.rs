@@ -1,6 +1,5 @@
 //! WebSockets are counted, limited, slowed and drained like connections to the client port.
 
-use gateway::wire::fixed_limits::HTTP_CONNECTIONS_MAX;
 use tokio::net::TcpSocket;
 
 use super::*;
@@ -36,12 +35,13 @@ async fn websockets_and_tcp_connections_share_the_connection_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn websockets_do_not_occupy_the_http_connection_limit() {
-    skein_test_support::raise_open_file_limit();
     let dir = tempfile::tempdir().unwrap();
-    let node = start_with(dir.path(), |config| config.limits.handshake_seconds = 600).await;
+    let node =
+        start_with(dir.path(), |config| (config.limits.handshake_seconds, config.http_limits.connections) = (600, 4))
+            .await;
     let mut oldest = connect(&node).await;
     let mut others = Vec::new();
-    for _ in 0..HTTP_CONNECTIONS_MAX {
+    for _ in 0..8 {
         others.push(WebSocketClient::connect(node.http_addr(), "").await.stream);
     }
     assert_eq!(request(node.http_addr(), "POST /v1/ping", "", "").await.status, 200);

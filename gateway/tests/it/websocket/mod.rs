@@ -2,10 +2,13 @@
 
 mod admin_listener;
 mod binary;
+mod capacity;
 mod https;
 mod json;
+mod leaving;
 mod limits;
 mod origins;
+mod prefix;
 
 use std::net::SocketAddr;
 
@@ -35,6 +38,16 @@ async fn ping(raw: &mut Raw) {
 /// Formats an HTTP request. Each of `headers` ends with CRLF.
 fn format_request(line: &str, headers: &str, body: &str) -> String {
     format!("{line} HTTP/1.1\r\nHost: chat.test:7401\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len())
+}
+
+/// Begins a request whose body has `length` bytes, and waits until the server asks for that body.
+async fn begin_call(http: SocketAddr, name: &str, length: usize) -> TcpStream {
+    let mut stream = TcpStream::connect(http).await.unwrap();
+    let head =
+        format!("POST /v1/{name} HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: {length}\r\n\r\n");
+    stream.write_all(head.as_bytes()).await.unwrap();
+    assert_eq!(read_response(&mut stream).await.status, 100);
+    stream
 }
 
 /// Makes an HTTP request on a new connection.

@@ -67,3 +67,22 @@ async fn a_wildcard_allows_every_origin() {
     assert!(is_allowed(&node, "https://anywhere.test").await && is_allowed(&node, "null").await);
     node.drain().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_may_name_the_host_and_port_and_a_page_may_add_headers() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    for (forwarded, status) in [
+        ("Host: chat.test", 403),
+        ("Host: chat.test\r\nX-Forwarded-Port: 443", 403),
+        ("Host: chat.test\r\nX-Forwarded-Port: 8443", 204),
+        ("Host: node-1\r\nX-Forwarded-Host: chat.test:8443", 204),
+    ] {
+        let mut stream = TcpStream::connect(node.http_addr()).await.unwrap();
+        let page = format!("Origin: https://chat.test:8443\r\n{}", PREFLIGHT.replace("authorization", "traceparent"));
+        stream.write_all(format!("OPTIONS /v1/ping HTTP/1.1\r\n{forwarded}\r\n{page}\r\n").as_bytes()).await.unwrap();
+        let answer = read_response(&mut stream).await;
+        assert_eq!((answer.status, answer.head.contains("traceparent")), (status, status == 204), "{forwarded}");
+    }
+    node.drain().await;
+}

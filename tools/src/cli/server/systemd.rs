@@ -25,6 +25,13 @@ pub fn report_ready() {
     });
 }
 
+/// Sets the status line of `systemctl status` to what the process is waiting for, or clears it.
+pub fn report_waiting(what: Option<&str>) {
+    // A line break would begin another assignment.
+    let status = what.map(|what| format!("waiting for {}", what.replace(char::is_control, " ")));
+    notify(NotifyState::Status(&status.unwrap_or_default()));
+}
+
 /// Reports that a graceful shutdown has begun.
 pub fn report_stopping() {
     notify(NotifyState::Stopping);

@@ -17,6 +17,13 @@ pub(super) fn register_descriptions() {
 
 fn describe_process_metrics() {
     describe_gauge!("skein_build_info", "Always 1, with the version as a label");
+    describe_gauge!("skein_uptime_seconds", "Time since the process started");
+    describe_gauge!("skein_clock_timestamp_seconds", "Unix time by this machine's clock");
+    describe_gauge!("skein_descriptors_exhausted", "1 while no file descriptor is left for another client");
+    describe_counter!(
+        "skein_self_checks_failed_total",
+        "Checks that found this process cut off from its cluster or behind it, however briefly. Up to five run each second"
+    );
     describe_gauge!(
         "skein_ready",
         "1 if the process is serving and passed its last readiness check. Without a replica count, it must also be in \
@@ -44,6 +51,7 @@ fn describe_connection_metrics() {
         "skein_connections_refused_total",
         "Connections closed at once because the node was full or stopping"
     );
+    describe_counter!("skein_http_refused_total", "HTTP requests that a limit in `[http_limits]` refused");
     describe_counter!("skein_frames_rejected_total", "Frames with an invalid header. Each closed its connection");
     describe_counter!(
         "skein_admin_requests_refused_total",
@@ -120,6 +128,12 @@ fn describe_shard_metrics() {
     describe_gauge!("skein_cluster_shards", "Shards in the cluster");
     describe_gauge!("skein_shards", "Shards on this node");
     describe_gauge!("skein_shards_led", "Shards that this node leads");
+    describe_gauge!(
+        "skein_shards_served",
+        "Shards that this node leads, in contact with a majority and applying its log"
+    );
+    describe_gauge!("skein_peers_unreachable", "Other nodes of the cluster that have not answered this node for 10 s");
+    describe_gauge!("skein_removals_in_progress", "1 while a node is being removed or replaced");
     describe_gauge!("skein_shards_with_problems", "Shards that report a problem in the `troubles` of `/status`");
     describe_gauge!(
         "skein_unapplied_entries",

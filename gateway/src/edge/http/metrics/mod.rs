@@ -44,6 +44,9 @@ fn build() -> PrometheusHandle {
 fn register_initial_series() {
     metrics::counter!("skein_messages_stored_total").increment(0);
     metrics::counter!("skein_sealed_raw_bytes_total").increment(0);
+    for limit in ["connections", "requests", "transfers", "body_bytes"] {
+        metrics::counter!("skein_http_refused_total", "limit" => limit).increment(0);
+    }
     metrics::counter!("skein_login_failures_total").increment(0);
     metrics::gauge!("skein_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     metrics::counter!("skein_seal_failures_total").increment(0);

@@ -1,27 +1,45 @@
 //! The gauges that are measured when `/metrics` is requested, so that they are current and cost nothing in between.
 
 use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
 
 use metrics::gauge;
 use parking_lot::Mutex;
 
-use crate::edge::http::status::{ShardSummary, StatusPage};
+use crate::edge::descriptors::DescriptorPressure;
+use crate::edge::http::status::{ClusterHealth, ShardSummary, StatusPage};
 
 /// Sets the gauges from the process's status. Blocks on the file system.
 pub(crate) fn sample_gauges(status: &StatusPage) {
-    let memory = match status {
-        StatusPage::Gateway(gateway) => &gateway.memory,
+    let (memory, uptime_seconds) = match status {
+        StatusPage::Gateway(gateway) => (&gateway.memory, gateway.uptime_seconds),
         StatusPage::Node(node) => {
             gauge!("skein_cluster_shards").set(node.cluster_shards as f64);
             update_shard_count_gauges(&node.shards);
             clear_gauges_of_departed_shards(&node.shards);
             update_disk_space_gauges(&node.data_dir);
-            &node.memory
+            update_health_gauges(&node.health);
+            (&node.memory, node.uptime_seconds)
         }
     };
     if let Some(bytes) = memory.resident_bytes {
         gauge!("skein_memory_resident_bytes").set(bytes as f64);
     }
+    gauge!("skein_uptime_seconds").set(uptime_seconds as f64);
+    gauge!("skein_clock_timestamp_seconds").set(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64());
+    gauge!("skein_descriptors_exhausted").set(f64::from(u8::from(lacks_descriptors())));
+}
+
+/// Whether a client that connected now would be refused for lack of file descriptors.
+fn lacks_descriptors() -> bool {
+    !rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), 0)
+        .is_ok_and(|next| DescriptorPressure::of(&next) == DescriptorPressure::None)
+}
+
+fn update_health_gauges(health: &ClusterHealth) {
+    gauge!("skein_shards_served").set(health.shards_served as f64);
+    gauge!("skein_peers_unreachable").set(health.peers_unreachable as f64);
+    gauge!("skein_removals_in_progress").set(f64::from(u8::from(health.is_removing_node)));
 }
 
 fn update_shard_count_gauges(shards: &[ShardSummary]) {

@@ -16,7 +16,7 @@ const REDACTED: &str = "(redacted)";
 const HARMLESS_KEYS: &str = "data_dir listen http http_origins admin_listen roles drain_timeout process cluster core \
     gateway ipconf journal sequencer retention abuse limits log.format log.level media.store media.types media.keep_free \
     auth.registration auth.deletion auth.access_token_lifetime auth.refresh_token_lifetime before_send.deadline \
-    before_send.on_failure before_send.conversations";
+    before_send.on_failure before_send.conversations http_path_prefix http_limits metrics_listen drain_delay";
 
 /// Returns the configuration as JSON, without secrets.
 pub(super) fn config_json_without_secrets(config: &Config) -> anyhow::Result<Value> {

@@ -66,6 +66,7 @@ fn listen_addresses(config: &Config) -> Vec<(&'static str, SocketAddr)> {
         ("listen", config.has_role(RoleName::Gateway).then_some(config.listen)),
         ("http", Some(config.http)),
         ("admin_listen", config.admin_listen),
+        ("metrics_listen", config.metrics_listen),
         ("core.listen", config.core.listen),
         ("cluster.listen", is_cluster_node(config).then_some(config.cluster.listen)),
     ];
