@@ -9,6 +9,7 @@ use std::pin::Pin;
 
 use logstore::id::{MediaId, NodeId, TimeMs};
 use sequencer::MediaAbout;
+use sequencer::state::MediaRow;
 pub use skein_model::{SignedRequest, UPLOAD_OFFSET, UPLOAD_TAKES};
 
 use crate::RequestError;
@@ -29,6 +30,23 @@ pub trait MediaStore: Send + Sync + 'static {
     /// A single node restored from a cluster's backup is also responsible for the files of that cluster's other nodes.
     fn holds(&self, place: NodeId) -> bool {
         place == self.place()
+    }
+
+    /// The node that receives an upload, given the one at which an earlier attempt has begun.
+    #[doc(hidden)]
+    fn upload_place(&self, _begun: Option<NodeId>) -> NodeId {
+        self.place()
+    }
+
+    /// Where a file is now, or `None` if it has not been uploaded.
+    #[doc(hidden)]
+    fn locate<'a>(&'a self, media: MediaId, row: &'a MediaRow) -> Busy<'a, Option<NodeId>> {
+        Box::pin(async move {
+            if row.is_uploaded {
+                return Ok(Some(row.place));
+            }
+            Ok((self.holds(row.place) && self.has(media, &row.about).await?).then(|| self.place()))
+        })
     }
 
     /// Signs a request that uploads the file to the node on which this store keeps files. [`MediaStore::place`] returns

@@ -58,4 +58,6 @@ pub mod wire;
 pub use backend::local::about;
 #[doc(hidden)]
 pub use edge::descriptors::reserved_descriptors;
+#[doc(hidden)]
+pub use media::stored_path as media_file_path;
 pub use node::{cluster_ca, cluster_file, data_dir, new_data_dir};

@@ -639,6 +639,9 @@ operations! {
             handler admin::export::close;
         ReadEntries = 914, "admin.read_entries", ReadEntries => LogEntries, Admin, Once,
             handler admin::export::entries;
+        /// Reads a chunk of a media file, for a backup.
+        ReadMedia = 915, "admin.read_media", ReadMedia => MediaPiece, Admin, Reads,
+            handler admin::media::read;
         Trim = 920, "admin.trim", Trim => TrimReply, Admin, Repeats,
             refuses NoSuchConversation BadRange,
             handler conversation::trim;
@@ -709,6 +712,9 @@ operations! {
         /// Makes every node verify its stored files, and repair the corrupt ones.
         StartScrub = 948, "admin.start_scrub", StartScrub => StartedScrub, Admin, Repeats,
             handler admin::scrub::start;
+        /// Makes every node move its media files to the S3 store.
+        MoveMedia = 949, "admin.move_media", MoveMedia => MediaMoves, Admin, Repeats,
+            handler admin::media::move_to_bucket;
         SetWebhook = 950, "webhook.set", SetWebhook => WebhookList, Admin, Repeats,
             refuses TooLong LimitReached,
             limits webhook_name_bytes[SetWebhook.name] webhook_text_bytes[SetWebhook.url SetWebhook.secret] webhooks,

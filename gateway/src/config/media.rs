@@ -15,7 +15,7 @@ pub struct MediaConfig {
     pub store: MediaStoreName,
     /// The node's media directory. If empty, `media` in the data directory.
     pub directory: PathBuf,
-    /// The URL at which clients reach this node's HTTP port. If empty, `http://` plus the HTTP listen address, provided
+    /// The URL at which clients reach any node's HTTP port. If empty, `http://` plus the HTTP listen address, provided
     /// that clients can connect to that address.
     pub url: String,
     /// The MIME types that may be uploaded. Empty allows all.
@@ -28,6 +28,8 @@ pub struct MediaConfig {
     pub sweep_every: Span,
     /// Free space that uploads to a directory must leave on the file system.
     pub keep_free: Size,
+    /// Whether clients transfer the files of the S3 backend through the nodes, instead of directly.
+    pub relay_s3: bool,
     /// Settings for the S3 backend.
     pub s3: S3Config,
 }
@@ -73,6 +75,7 @@ impl Default for MediaConfig {
             unused_lifetime: hours(24),
             sweep_every: hours(1),
             keep_free: Size(1 << 30),
+            relay_s3: false,
             s3: S3Config { region: "us-east-1".into(), ..S3Config::default() },
         }
     }

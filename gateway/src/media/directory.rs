@@ -23,16 +23,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use fanout::{Code, RequestError};
 use logstore::id::MediaId;
 use logstore::io::{DataFile, Disk};
 use ring::digest::{Context, SHA256};
 
+use super::call::{CHUNK_BYTES, RETRY_AFTER};
 use super::upload_lock::{UploadGuard, UploadLocks};
 
 const INCOMING_DIR: &str = "incoming";
 const COMPLETED_DIR: &str = "kept";
-/// Read size for rehashing the received part of a resumed upload.
-const REHASH_CHUNK_BYTES: usize = 256 << 10;
 
 /// The media directory.
 pub(crate) struct MediaDirectory {
@@ -42,6 +42,8 @@ pub(crate) struct MediaDirectory {
     keep_free: u64,
     /// Counter that makes this process's upload file names unique.
     begun: AtomicU64,
+    /// The number of files that this process has completed.
+    stored: Arc<AtomicU64>,
     pub(crate) locks: UploadLocks,
 }
 
@@ -79,6 +81,22 @@ impl From<io::Error> for UploadError {
     }
 }
 
+impl From<UploadError> for RequestError {
+    fn from(why: UploadError) -> RequestError {
+        let message = why.to_string();
+        match why {
+            UploadError::Size { came, announced } if came > announced => RequestError::new(Code::TooLong, message),
+            UploadError::Size { .. } | UploadError::Hash => RequestError::new(Code::BadBody, message),
+            UploadError::Gap { .. } => RequestError::new(Code::BadRange, message),
+            UploadError::NoRoom => RequestError::later(Code::NoSpace, message, RETRY_AFTER),
+            UploadError::Disk(error) => {
+                tracing::error!(%error, "I/O error in the media directory");
+                RequestError::new(Code::Internal, "internal server error")
+            }
+        }
+    }
+}
+
 impl MediaDirectory {
     /// Opens the directory, creating it if necessary.
     pub(crate) fn open(root: &Path, keep_free: u64) -> io::Result<MediaDirectory> {
@@ -94,6 +112,7 @@ impl MediaDirectory {
             root: root.to_owned(),
             keep_free,
             begun: AtomicU64::new(0),
+            stored: Arc::default(),
             locks: UploadLocks::default(),
         })
     }
@@ -112,10 +131,22 @@ impl MediaDirectory {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
         let path = format!("{INCOMING_DIR}/{}-{number:x}", media_file_name(guard.media));
         let file = if from == 0 { self.create(guard.media, &path)? } else { self.reopen(guard.media, &path, from)? };
-        let (disk, seen) = (self.disk.clone(), Context::new(&SHA256));
-        let mut incoming =
-            PartialUpload { disk, guard, path, file, size, hash, came: from, seen, is_unfit: false, is_kept: false };
-        incoming.rehash()?;
+        let (disk, stored, seen) = (self.disk.clone(), self.stored.clone(), Context::new(&SHA256));
+        let mut incoming = PartialUpload {
+            disk,
+            stored,
+            guard,
+            path,
+            file,
+            size,
+            hash,
+            came: from,
+            seen,
+            is_unfit: false,
+            is_kept: false,
+        };
+        // The hash must also cover the bytes that were uploaded earlier.
+        incoming.seen = StoredFile { file: incoming.file.clone(), len: from }.digest()?;
         // Preallocate, so that concurrent uploads see the space as taken. `fallocate` refuses a length of 0.
         if size > 0 {
             incoming.file.allocate(size)?;
@@ -125,7 +156,7 @@ impl MediaDirectory {
 
     /// Creates the file for a fresh upload, discarding any earlier partial one.
     fn create(&self, media: MediaId, path: &str) -> io::Result<Arc<dyn DataFile>> {
-        self.remove_if_exists(&partial_path(media))?;
+        self.remove_interrupted(media)?;
         self.disk.create(path)
     }
 
@@ -169,9 +200,35 @@ impl MediaDirectory {
         Ok(sample)
     }
 
+    /// Lists the complete files whose ids end in the byte `last`.
+    pub(crate) fn list(&self, last: u8) -> io::Result<Vec<MediaId>> {
+        self.list_ids(&subdirectory(MediaId(last.into())))
+    }
+
+    pub(crate) fn list_interrupted(&self) -> io::Result<Vec<MediaId>> {
+        self.list_ids(INCOMING_DIR)
+    }
+
+    fn list_ids(&self, dir: &str) -> io::Result<Vec<MediaId>> {
+        Ok(self.disk.list(dir)?.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).map(MediaId).collect())
+    }
+
+    /// A number that rises whenever a file is added, before its upload is acknowledged.
+    pub(crate) fn stored_count(&self) -> u64 {
+        self.stored.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn path_of(&self, media: MediaId) -> PathBuf {
+        self.root.join(stored_path(media))
+    }
+
+    pub(crate) fn remove_interrupted(&self, media: MediaId) -> io::Result<()> {
+        self.remove_if_exists(&partial_path(media)).map(drop)
+    }
+
     /// Deletes a file if it exists. Readers that have it open can continue.
     pub(crate) fn remove(&self, media: MediaId) -> io::Result<()> {
-        self.remove_if_exists(&partial_path(media))?;
+        self.remove_interrupted(media)?;
         if self.remove_if_exists(&stored_path(media))? { self.disk.sync_dir(&subdirectory(media)) } else { Ok(()) }
     }
 
@@ -193,6 +250,7 @@ impl MediaDirectory {
 /// An upload in progress. Dropping it marks the upload as interrupted.
 pub(crate) struct PartialUpload {
     disk: Arc<dyn Disk>,
+    stored: Arc<AtomicU64>,
     /// The upload's lock. Released only after all file operations are done.
     guard: UploadGuard,
     path: String,
@@ -233,24 +291,13 @@ impl PartialUpload {
         self.disk.create_dir(&subdirectory(media))?;
         self.disk.rename(&self.path, &stored_path(media))?;
         self.is_kept = true;
+        self.stored.fetch_add(1, Ordering::SeqCst);
         Ok(self.disk.sync_dir(&subdirectory(media))?)
     }
 
     fn mark_invalid(&mut self, why: UploadError) -> UploadError {
         self.is_unfit = true;
         why
-    }
-
-    /// Hashes the bytes that were uploaded earlier, because the hash must cover the whole file.
-    fn rehash(&mut self) -> io::Result<()> {
-        let before = StoredFile { file: self.file.clone(), len: self.came };
-        let mut seen = 0;
-        while seen < before.len {
-            let piece = before.read(seen, REHASH_CHUNK_BYTES)?;
-            self.seen.update(&piece);
-            seen += piece.len() as u64;
-        }
-        Ok(())
     }
 
     /// Truncates the preallocated space, so that the file's length is the number of bytes received.
@@ -285,6 +332,18 @@ pub(crate) struct StoredFile {
 }
 
 impl StoredFile {
+    pub(crate) fn sha256(&self) -> io::Result<Vec<u8>> {
+        Ok(self.digest()?.finish().as_ref().to_vec())
+    }
+
+    fn digest(&self) -> io::Result<Context> {
+        let mut digest = Context::new(&SHA256);
+        for offset in (0..self.len).step_by(CHUNK_BYTES) {
+            digest.update(&self.read(offset, CHUNK_BYTES)?);
+        }
+        Ok(digest)
+    }
+
     /// Reads up to `bytes_max` bytes at offset `from`. The result is short only at the end of the file.
     pub(crate) fn read(&self, from: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; bytes_max.min(self.len.saturating_sub(from) as usize)];
@@ -316,7 +375,8 @@ fn subdirectory(media: MediaId) -> String {
     format!("{COMPLETED_DIR}/{:02x}", media.0 as u8)
 }
 
-fn stored_path(media: MediaId) -> String {
+/// The path of a complete file, relative to the media directory.
+pub fn stored_path(media: MediaId) -> String {
     format!("{}/{}", subdirectory(media), media_file_name(media))
 }
 

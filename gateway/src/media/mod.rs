@@ -1,16 +1,21 @@
-//! Media storage: either a local directory that the node serves itself, or an S3-compatible store.
+//! Media storage: the nodes' directories or an S3-compatible store, reached through any node.
 //!
 //! | File | Contents |
 //! |---|---|
 //! | `directory` | atomic storage of uploads as files |
 //! | `upload_lock` | the per-upload lock |
-//! | `signed_url` | signing and verification of the URLs given to clients |
-//! | `local_store` | the local directory as a store for the media service |
 //! | `s3`, `bucket_url`, `sigv4` | the S3 store, the address of its bucket, and its signatures |
+//! | `signed_url` | signing and verification of the URLs given to clients |
+//! | `call`, `nodes` | the call between processes, and the choice of the node to call |
+//! | `node_store` | the directory and the bucket as a store for the media service |
+//! | `files` | downloads, uploads and moves |
 
 mod bucket_url;
+mod call;
 mod directory;
-mod local_store;
+mod files;
+mod node_store;
+mod nodes;
 mod s3;
 mod signed_url;
 mod sigv4;
@@ -20,55 +25,46 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use fanout::media_store::MediaStore;
 use fanout::service::MediaPolicy;
-use logstore::id::NodeId;
 use reqwest::Url;
 use sequencer::Clock;
 
 use self::bucket_url::BucketUrl;
 use self::directory::MediaDirectory;
+use self::node_store::NodeStore;
 use crate::config::{Config, MediaConfig, MediaStoreName, RoleName};
 
-pub(crate) use directory::{PartialUpload, StoredFile, UploadError};
-pub(crate) use local_store::{HttpReachability, LocalStore, NodeAddressLookup, run_blocking};
-pub(crate) use signed_url::{BadUrl, SignedUrlParams, UrlKey, content_disposition};
-
-/// A process's media store.
-#[derive(Clone)]
-pub(crate) struct MediaStorage {
-    pub(crate) store: Arc<dyn MediaStore>,
-    /// The local media store that this process serves on its own HTTP port, if any.
-    pub(crate) local_store: Option<Arc<LocalStore>>,
-}
+pub(crate) use call::{
+    Action, CHUNK_BYTES, Chunks, FileCall, FileReply, FileResult, SignedFiles, no_such_media, unavailable,
+};
+pub(crate) use directory::UploadError;
+pub use directory::stored_path;
+pub(crate) use files::Files;
+pub(crate) use nodes::{Nodes, Peer, Peers, StoreKind, heir_of, removal};
+pub(crate) use signed_url::{SignedUrlParams, UrlKey, content_disposition};
 
 /// Opens the configured store. Returns `None` if media is disabled.
 pub(crate) fn open(
     config: &Config,
-    node: NodeId,
+    nodes: Nodes,
     key: UrlKey,
     http: SocketAddr,
     clock: Arc<dyn Clock>,
-    addresses: Option<NodeAddressLookup>,
-) -> std::io::Result<Option<MediaStorage>> {
-    match config.media.store {
-        MediaStoreName::Off => Ok(None),
-        MediaStoreName::S3 => {
-            Ok(Some(MediaStorage { store: Arc::new(s3::S3Store::open(&config.media.s3, clock)?), local_store: None }))
-        }
-        MediaStoreName::Directory => {
-            let directory = MediaDirectory::open(&upload_directory_path(config), config.media.keep_free.0)?;
-            let here = base_url(config, http).map_or(HttpReachability::Unadvertised, HttpReachability::At);
-            if here == HttpReachability::Unadvertised {
-                tracing::warn!(
-                    "uploads are disabled: set media.url to the URL at which clients reach {http}, or change \
-                     media.store"
-                );
-            }
-            let local_store = Arc::new(LocalStore::new(directory, node, key, here, addresses));
-            Ok(Some(MediaStorage { store: local_store.clone(), local_store: Some(local_store) }))
-        }
+) -> std::io::Result<Option<Arc<NodeStore>>> {
+    let bucket = match config.media.store {
+        MediaStoreName::Off => return Ok(None),
+        MediaStoreName::S3 => Some(s3::S3Store::open(&config.media.s3, clock)?),
+        MediaStoreName::Directory => None,
+    };
+    let directory = Arc::new(MediaDirectory::open(&upload_directory_path(config), config.media.keep_free.0)?);
+    let (url, relays_bucket) = (base_url(config, http), config.media.relay_s3);
+    let store = NodeStore { directory, bucket, relays_bucket, key, url, nodes };
+    if store.url.is_none() && store.direct_bucket().is_none() {
+        tracing::warn!(
+            "uploads are disabled: set media.url to the URL at which clients reach {http}, or change media.store"
+        );
     }
+    Ok(Some(Arc::new(store)))
 }
 
 /// The URL at which clients reach this node's HTTP port. `None` if none is configured and the listen address is
@@ -83,20 +79,20 @@ pub(crate) fn base_url(config: &Config, http: SocketAddr) -> Option<String> {
     }
 }
 
-/// The origin of the media URLs that clients are given, if the configuration names one.
+/// The origins of the media URLs that clients are given, separated by spaces, if the configuration names any. The S3
+/// endpoint counts whatever the store is: a standalone gateway has none, and other nodes may have changed theirs.
 pub(crate) fn configured_origin(media: &MediaConfig) -> Option<String> {
-    match media.store {
-        MediaStoreName::Off => None,
-        MediaStoreName::S3 => BucketUrl::new(&media.s3.endpoint, &media.s3.bucket).ok().map(|url| url.origin),
-        MediaStoreName::Directory => Url::parse(&media.url).ok().map(|url| url.origin().ascii_serialization()),
-    }
+    let own = Url::parse(&media.url).ok().map(|url| url.origin().ascii_serialization());
+    let bucket = BucketUrl::new(&media.s3.endpoint, &media.s3.bucket).ok().filter(|_| !media.relay_s3);
+    let origins: Vec<String> = own.into_iter().chain(bucket.map(|url| url.origin)).collect();
+    (media.store != MediaStoreName::Off && !origins.is_empty()).then(|| origins.join(" "))
 }
 
 /// Builds the media service's policy from the configuration.
-pub(crate) fn policy(config: &Config, storage: &MediaStorage) -> MediaPolicy {
+pub(crate) fn policy(config: &Config, store: Arc<NodeStore>) -> MediaPolicy {
     let media = &config.media;
     MediaPolicy {
-        store: storage.store.clone(),
+        store,
         types: media.types.clone(),
         url_lifetime: media.url_lifetime.0,
         unused_lifetime: media.unused_lifetime.0,
@@ -104,7 +100,7 @@ pub(crate) fn policy(config: &Config, storage: &MediaStorage) -> MediaPolicy {
     }
 }
 
-/// The path of the upload directory, used when `media.store` is a local directory.
+/// The path of the node's media directory.
 pub(crate) fn upload_directory_path(config: &Config) -> PathBuf {
     match &config.media.directory {
         said if said.as_os_str().is_empty() => config.data_dir.join("media"),
@@ -120,9 +116,9 @@ mod tests {
     fn the_origin_of_an_s3_store_includes_a_virtual_hosted_bucket() {
         let mut media = MediaConfig::default();
         (media.s3.endpoint, media.s3.bucket) = ("https://{bucket}.s3.example:443/".into(), "files".into());
-        assert_eq!(configured_origin(&media), None);
-        media.store = MediaStoreName::S3;
         assert_eq!(configured_origin(&media).as_deref(), Some("https://files.s3.example"));
+        media.relay_s3 = true;
+        assert_eq!(configured_origin(&media), None);
     }
 
     #[test]

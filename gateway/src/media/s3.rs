@@ -1,23 +1,25 @@
-//! Media in an S3-compatible store. Clients access it directly, with presigned requests.
+//! Media in an S3-compatible store. Clients access it with presigned requests, or through the nodes.
 //!
 //! Invariants: the length, type and SHA-256 are signed, so the store accepts no other content. Object names are built
 //! only from numbers.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use fanout::RequestError;
-use fanout::media_store::{Busy, MediaStore, SignedRequest};
+use bytes::Bytes;
+use fanout::media_store::SignedRequest;
 use fanout::push::read_secret;
-use logstore::id::{MediaId, NodeId, TimeMs};
+use logstore::id::{MediaId, TimeMs};
 use object_store::ObjectStoreExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use sequencer::{Clock, MediaAbout};
+use skein_client::Transfers;
 
 use super::bucket_url::BucketUrl;
 use super::signed_url::content_disposition;
@@ -30,11 +32,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum total time spent retrying one S3 request. After that the request fails, and the caller must try again later.
 const RETRY_TIME_LIMIT: Duration = Duration::from_secs(5);
+/// A node's upload to the store may take this long, plus a second for every [`PUT_BYTES_PER_SECOND_MIN`] bytes.
+const PUT_TIMEOUT: Duration = Duration::from_secs(20);
+const PUT_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
+/// The lifetime of the URL for such an upload: the clock skew that S3 tolerates in other requests.
+const PUT_URL_LIFETIME_MS: u64 = 15 * 60 * 1000;
 
 /// A client for an S3-compatible media store.
 pub(super) struct S3Store {
     store: AmazonS3,
     signer: Signer,
+    transfers: Transfers,
     clock: Arc<dyn Clock>,
 }
 
@@ -69,64 +77,68 @@ impl S3Store {
             .with_secret_access_key(&signer.secret)
             .build()
             .map_err(io::Error::other)?;
-        Ok(S3Store { store, signer, clock })
+        Ok(S3Store { store, signer, transfers: Transfers::new(None).map_err(io::Error::other)?, clock })
     }
 
     fn presign(&self, request: &Request<'_>, expires: TimeMs) -> String {
         let now = self.clock.now();
         self.signer.presign(request, now, Duration::from_millis(expires.0.saturating_sub(now.0)))
     }
-}
 
-impl MediaStore for S3Store {
-    fn place(&self) -> NodeId {
-        NodeId(0)
-    }
-
-    fn upload(&self, media: MediaId, about: &MediaAbout, expires: TimeMs) -> Result<SignedRequest, RequestError> {
+    pub(super) fn sign_upload(&self, media: MediaId, about: &MediaAbout, expires: TimeMs) -> SignedRequest {
         let headers = vec![
             ("content-length".to_string(), about.size.to_string()),
             ("content-type".to_string(), about.mime.clone()),
             ("x-amz-checksum-sha256".to_string(), BASE64_STANDARD.encode(about.hash)),
         ];
         let request = Request { method: "PUT", key: &object_key(media), headers: &headers, query: &[] };
-        Ok(SignedRequest { method: "PUT", url: self.presign(&request, expires), headers, expires })
+        SignedRequest { method: "PUT", url: self.presign(&request, expires), headers, expires }
     }
 
-    fn download(
-        &self,
-        _place: NodeId,
-        media: MediaId,
-        about: &MediaAbout,
-        expires: TimeMs,
-    ) -> Result<SignedRequest, RequestError> {
+    pub(super) fn sign_download(&self, media: MediaId, about: &MediaAbout, expires: TimeMs) -> SignedRequest {
         let disposition = content_disposition(&about.name);
         let query = [("response-content-disposition", disposition), ("response-content-type", about.mime.clone())];
         let request = Request { method: "GET", key: &object_key(media), headers: &[], query: &query };
-        Ok(SignedRequest { method: "GET", url: self.presign(&request, expires), headers: Vec::new(), expires })
+        SignedRequest { method: "GET", url: self.presign(&request, expires), headers: Vec::new(), expires }
     }
 
-    fn has<'a>(&'a self, media: MediaId, about: &'a MediaAbout) -> Busy<'a, bool> {
-        Box::pin(async move {
-            match self.store.head(&Path::from(object_key(media))).await {
-                Ok(found) => Ok(found.size == about.size),
-                Err(object_store::Error::NotFound { .. }) => Ok(false),
-                Err(error @ object_store::Error::PermissionDenied { .. }) => Err(io::Error::other(format!(
-                    "{error}; check that the key is valid and has s3:GetObject and s3:ListBucket, without which a \
-                     missing object is reported as forbidden"
-                ))),
-                Err(error) => Err(io::Error::other(error)),
-            }
-        })
+    /// Uploads a file as a client would, so that the store verifies it.
+    pub(super) async fn put(&self, media: MediaId, about: &MediaAbout, file: tokio::fs::File) -> io::Result<()> {
+        let request = self.sign_upload(media, about, TimeMs(self.clock.now().0 + PUT_URL_LIFETIME_MS));
+        let limit = PUT_TIMEOUT + Duration::from_secs(about.size / PUT_BYTES_PER_SECOND_MIN);
+        let sent = tokio::time::timeout(limit, self.transfers.upload(&request, file)).await?;
+        sent.map_err(|error| io::Error::other(error.to_string().replace(&request.url, &self.signer.endpoint)))?;
+        match self.size(media).await? {
+            Some(size) if size == about.size => Ok(()),
+            _ => Err(io::Error::other("the store has accepted an upload, but does not have it")),
+        }
     }
 
-    fn remove(&self, media: MediaId) -> Busy<'_, ()> {
-        Box::pin(async move {
-            match self.store.delete(&Path::from(object_key(media))).await {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-                Err(error) => Err(io::Error::other(error)),
-            }
-        })
+    pub(super) async fn size(&self, media: MediaId) -> io::Result<Option<u64>> {
+        Ok(if_found(self.store.head(&Path::from(object_key(media))).await)?.map(|found| found.size))
+    }
+
+    pub(super) async fn read(&self, media: MediaId, range: Range<u64>) -> io::Result<Option<Bytes>> {
+        if_found(self.store.get_range(&Path::from(object_key(media)), range).await)
+    }
+
+    pub(super) async fn remove(&self, media: MediaId) -> io::Result<()> {
+        match self.store.delete(&Path::from(object_key(media))).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+}
+
+fn if_found<T>(read: object_store::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Ok(found) => Ok(Some(found)),
+        Err(object_store::Error::NotFound { .. }) => Ok(None),
+        Err(error @ object_store::Error::PermissionDenied { .. }) => Err(io::Error::other(format!(
+            "{error}; check that the key is valid and has s3:GetObject and s3:ListBucket, without which a missing \
+             object is reported as forbidden"
+        ))),
+        Err(error) => Err(io::Error::other(error)),
     }
 }
 
@@ -173,7 +185,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_forbidden_error_names_the_missing_s3_permission() {
-        let error = store_with_restricted_mock().await.has(MediaId(0xa5), &MediaAbout::default()).await.unwrap_err();
+        let error = store_with_restricted_mock().await.size(MediaId(0xa5)).await.unwrap_err();
         assert!(error.to_string().contains("s3:ListBucket"), "{error}");
     }
 

@@ -11,13 +11,17 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use axum::extract::Query;
+use axum::http::Uri;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use fanout::{Code, RequestError};
 use logstore::id::{MediaId, TimeMs};
 use ring::hmac;
 use sequencer::MediaAbout;
 use serde::Deserialize;
 
+use super::call::no_such_media;
 use crate::auth::derived_key;
 
 /// The URL signing key, shared by all nodes of a cluster.
@@ -44,6 +48,16 @@ pub(crate) struct SignedUrlParams {
 }
 
 impl SignedUrlParams {
+    /// Parses the path and query of a media URL, without verifying them.
+    pub(crate) fn parse(url: &str) -> Result<(MediaId, SignedUrlParams), RequestError> {
+        let uri: Uri = url.parse().map_err(|_| BadUrl::Forged)?;
+        let is_id = |id: &&str| id.len() == 16 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let id = uri.path().strip_prefix("/media/").filter(is_id).and_then(|id| u64::from_str_radix(id, 16).ok());
+        let media = id.map(MediaId).ok_or_else(no_such_media)?;
+        let Query(params) = Query::try_from_uri(&uri).map_err(|_| BadUrl::Forged)?;
+        Ok((media, params))
+    }
+
     /// Whether this is an upload URL. Only upload URLs carry a hash.
     pub(crate) fn is_upload(&self) -> bool {
         !self.hash.is_empty()
@@ -57,6 +71,15 @@ pub(crate) enum BadUrl {
     Forged,
     /// The URL has expired.
     Over,
+}
+
+impl From<BadUrl> for RequestError {
+    fn from(why: BadUrl) -> RequestError {
+        match why {
+            BadUrl::Forged => RequestError::new(Code::Forbidden, "the URL's signature is invalid"),
+            BadUrl::Over => RequestError::new(Code::Forbidden, "the URL has expired"),
+        }
+    }
 }
 
 impl UrlKey {
@@ -89,6 +112,13 @@ impl UrlKey {
         url.push_str("&sig=");
         BASE64_URL_SAFE_NO_PAD.encode_string(tag, &mut url);
         url
+    }
+
+    /// Returns the file that `url` (path and query) gives access to with this method.
+    pub(crate) fn verify(&self, method: &str, url: &str, now: TimeMs) -> Result<MediaId, RequestError> {
+        let (media, params) = SignedUrlParams::parse(url)?;
+        self.check(method, url, params.until, now)?;
+        Ok(media)
     }
 
     /// Checks that `url` (path and query) was signed for this method and has not expired.

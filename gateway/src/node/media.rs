@@ -1,65 +1,64 @@
-//! Media setup for a node: connects the configured store, the media service and, for a local directory, the HTTP port.
+//! Media setup for a node: connects the configured store, the media service, the other nodes and the HTTP port.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use fanout::service::Services;
 use logstore::id::NodeId;
-use sequencer::{Clock, Sequencer};
+use sequencer::Sequencer;
 
 use super::error::StartError;
-use crate::backend::local::about::NodeMetadata;
+use super::http_server::HttpServer;
+use crate::backend::link::FilePeers;
+use crate::backend::local::about::NodeInfo;
 use crate::config::Config;
-use crate::edge::http::{LocalMedia, MediaTransferState};
-use crate::media::{self, HttpReachability, LocalStore, NodeAddressLookup, UrlKey};
+use crate::media::{self, Files, Nodes, StoreKind, UrlKey};
 
-/// Opens the media store and starts serving it. Returns the store if it is a local directory.
+/// Interval at which a node that has changed to S3 checks whether its directory still has files.
+const MIXED_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Opens the media store and starts serving it. Returns `None` if media is disabled.
 pub(super) fn start_media_store(
     config: &Config,
     key: UrlKey,
     node: NodeId,
-    http: SocketAddr,
     sequencer: &Arc<Sequencer>,
     services: &Services,
-    transfers: &MediaTransferState,
-) -> Result<Option<Arc<LocalStore>>, StartError> {
-    let (clock, among): (Arc<dyn Clock>, _) = (sequencer.clock(), Arc::downgrade(sequencer));
-    let addresses = move |place| {
-        among.upgrade().map_or(HttpReachability::Away, |sequencer| media_holder_address(place, node, &sequencer))
-    };
-    let addresses = (!sequencer.nodes().is_empty()).then(|| Arc::new(addresses) as NodeAddressLookup);
-    let opened = media::open(config, node, key, http, clock.clone(), addresses);
-    let opened = opened.map_err(|error| {
+    http: &HttpServer,
+) -> Result<Option<Arc<Files>>, StartError> {
+    let nodes = Nodes::new(node, sequencer, Box::new(FilePeers::new(sequencer)));
+    let opened = media::open(config, nodes, key, http.addr, sequencer.clock()).map_err(|error| {
         StartError::new(
             format!("cannot open the media store: {error}"),
             "correct [media] in the configuration, or set media.store = \"off\"",
         )
     })?;
-    let Some(storage) = opened else { return Ok(None) };
-    services.media.keep_by(media::policy(config, &storage));
-    if let Some(local_store) = storage.local_store.clone() {
-        transfers.serve(LocalMedia { local_store, media: services.media.clone(), clock });
+    let Some(store) = opened else { return Ok(None) };
+    services.media.keep_by(media::policy(config, store.clone()));
+    let files = Files::new(store, services.media.clone());
+    http.spawn_until_closed(Files::remove_strays_every(Arc::downgrade(&files), config.media.sweep_every.0));
+    if !sequencer.nodes().is_empty() {
+        http.spawn_until_closed(Files::hand_over_when_leaving(Arc::downgrade(&files)));
     }
-    Ok(storage.local_store)
+    Ok(Some(files))
 }
 
-/// Returns the address from which clients download the files that were uploaded to the node `place`. `here` is this
-/// node's id.
-fn media_holder_address(place: NodeId, here: NodeId, sequencer: &Sequencer) -> HttpReachability {
-    match sequencer.cluster_map().map_or(Some(place), |map| map.media_holder(place)) {
-        None => HttpReachability::GivenUp,
-        Some(holder) if holder == here => HttpReachability::Inherited,
-        Some(holder) => node_http_address(holder, sequencer),
-    }
-}
-
-/// Returns the base URL at which clients reach another node's HTTP port, according to the metadata that the node
-/// published.
-fn node_http_address(node: NodeId, sequencer: &Sequencer) -> HttpReachability {
-    match NodeMetadata::of(node, sequencer) {
-        // The node's software version is empty if it has just started and has not published its metadata yet.
-        known if known.version.is_empty() || !sequencer.hears(node) => HttpReachability::Away,
-        known if known.media.is_empty() => HttpReachability::Unadvertised,
-        known => HttpReachability::At(known.media),
+/// Publishes the node's metadata with its kind of store, and again once its last file has moved to S3.
+pub(super) async fn publish_metadata(about: NodeInfo, sequencer: Weak<Sequencer>, files: Weak<Files>) {
+    loop {
+        let store = match files.upgrade() {
+            None => None,
+            Some(files) if !files.has_bucket() => Some(StoreKind::Directory),
+            Some(files) if files.has_local_files().await == Ok(false) => Some(StoreKind::S3),
+            Some(_) => Some(StoreKind::Mixed),
+        };
+        about.clone().publish(store, sequencer.clone()).await;
+        if store != Some(StoreKind::Mixed) {
+            return;
+        }
+        tokio::time::sleep(MIXED_POLL_INTERVAL).await;
+        if files.strong_count() == 0 {
+            return;
+        }
     }
 }

@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hashbrown::HashSet;
-use logstore::id::{ClientMsgId, ConversationId, ConversationName, MediaId, SeqId, TimeMs, UserId};
+use logstore::id::{ClientMsgId, ConversationId, ConversationName, MediaId, NodeId, SeqId, TimeMs, UserId};
 use sequencer::state::{MediaRow, StateView, UploadsRow};
 use sequencer::{Command, MediaAbout, MediaStep, Outcome, Refusal, UploadTerms};
 pub use skein_model::{Download, Upload};
@@ -103,7 +103,8 @@ impl Media {
             day_bytes_max: limits.media_day_bytes,
         };
         let signed = policy.store.upload(media, &about, expires)?;
-        let place = policy.store.place();
+        let begun = self.core.home_shard_of(user).look(|state| state.media(media).map(|row| row.place)).await?;
+        let place = policy.store.upload_place(begun);
         self.execute_media_command(MediaStep::Create { media, owner: user, about, place, terms }).await?;
         Ok(Upload { media, request: signed })
     }
@@ -123,8 +124,8 @@ impl Media {
         {
             return Err(no_such_media());
         }
-        self.check_uploaded(media, &row).await?;
-        let request = policy.store.download(row.place, media, &row.about, self.signed_url_expiry(policy))?;
+        let place = self.locate(media, &row).await?;
+        let request = policy.store.download(place, media, &row.about, self.signed_url_expiry(policy))?;
         Ok(Download { about: row.about, request })
     }
 
@@ -135,22 +136,39 @@ impl Media {
     /// removed.
     pub async fn uploaded(&self, media: MediaId) -> Result<(), RequestError> {
         let store = &self.policy()?.store;
-        let place = store.place();
-        self.execute_media_command(MediaStep::Bytes { media, place, are_there: true }).await?;
+        self.record_upload(media, store.place()).await?;
         let shard = self.core.sequencer.handle_of_media(media);
         let is_here = shard.look(|state| state.media(media).is_none_or(|row| store.holds(row.place))).await?;
         if is_here { Ok(()) } else { store.remove(media).await.map_err(store_error) }
     }
 
-    /// Checks that a file has been uploaded. An external store sends no notification, so it is queried on demand.
+    /// Like [`Media::uploaded`], for a file at `place`, but never removes a copy.
+    #[doc(hidden)]
+    pub async fn record_upload(&self, media: MediaId, place: NodeId) -> Result<(), RequestError> {
+        self.execute_media_command(MediaStep::Bytes { media, place, are_there: true }).await
+    }
+
+    /// Makes `place` the node that receives an unfinished upload.
+    #[doc(hidden)]
+    pub async fn redirect_upload(&self, media: MediaId, row: &MediaRow, place: NodeId) -> Result<(), RequestError> {
+        // The quotas apply only to a new upload.
+        let terms = UploadTerms { until: row.until, open_max: 0, day_bytes_max: 0 };
+        let about = MediaAbout::clone(&row.about);
+        self.execute_media_command(MediaStep::Create { media, owner: row.owner, about, place, terms }).await
+    }
+
     async fn check_uploaded(&self, media: MediaId, row: &MediaRow) -> Result<(), RequestError> {
-        let store = &self.policy()?.store;
-        match () {
-            () if row.is_uploaded => Ok(()),
-            () if !store.holds(row.place) => Err(not_uploaded_error()),
-            () if store.has(media, &row.about).await.map_err(store_error)? => self.uploaded(media).await,
-            () => Err(not_uploaded_error()),
+        if row.is_uploaded { Ok(()) } else { self.locate(media, row).await.map(drop) }
+    }
+
+    /// Finds an uploaded file. An external store sends no notification, so its uploads are recorded here.
+    async fn locate(&self, media: MediaId, row: &MediaRow) -> Result<NodeId, RequestError> {
+        let found = self.policy()?.store.locate(media, row).await.map_err(store_error)?;
+        let place = found.ok_or_else(not_uploaded_error)?;
+        if !row.is_uploaded {
+            self.record_upload(media, place).await?;
         }
+        Ok(place)
     }
 
     async fn require_media_row(&self, media: MediaId) -> Result<MediaRow, RequestError> {

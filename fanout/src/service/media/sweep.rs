@@ -134,8 +134,7 @@ impl Media {
         until: Instant,
         swept: &mut MediaSwept,
     ) -> Result<(), RequestError> {
-        // The shard's replicas remove the files of a store that all nodes share.
-        let Some(policy) = self.policy.get().filter(|policy| policy.store.place() != NodeId(0)) else { return Ok(()) };
+        let Some(policy) = self.policy.get() else { return Ok(()) };
         let mut next = Some(self.sweeps.lock().remove(&shard.id()).unwrap_or_default());
         while let Some(after) = next {
             if Instant::now() >= until {
@@ -144,7 +143,8 @@ impl Media {
             }
             let page = query::ask(&self.core.sequencer, shard, ListAbandonedMedia { after: after.0 }).await?;
             for (media, place) in page.places_by_media {
-                if policy.store.holds(NodeId(place)) {
+                // The shard's replicas remove the files of a store that all nodes share.
+                if place != 0 && policy.store.holds(NodeId(place)) {
                     swept.count(MediaId(media), self.remove(MediaId(media)).await);
                 }
             }

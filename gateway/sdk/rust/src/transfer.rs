@@ -10,7 +10,7 @@ use futures::stream;
 use ring::digest::{Context, SHA256};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
-use skein_model::{SignedRequest, UPLOAD_OFFSET, UPLOAD_TAKES};
+use skein_model::{Code, SignedRequest, UPLOAD_OFFSET, UPLOAD_TAKES};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -91,12 +91,15 @@ impl Transfers {
             let rest = if offset == 0 { request.clone() } else { resume_upload_request(request, offset, size) };
             let interruption = match self.upload_from(&rest, from.clone(), offset).await {
                 Err(interruption @ Error::Unreachable { .. }) => interruption,
+                // The server has lost the node to which it relayed the upload.
+                Err(interruption) if interruption.code() == Some(Code::Unavailable) => interruption,
                 result => return result,
             };
             // If the request read no byte of the file, the media store is unreachable and there is no partial upload to
             // resume.
             let has_begun = from.lock().await.stream_position().await.is_ok_and(|at| at > offset);
-            let uploaded = if has_begun { self.uploaded_bytes(request).await } else { None };
+            let is_reachable = has_begun || interruption.code().is_some();
+            let uploaded = if is_reachable { self.uploaded_bytes(request).await } else { None };
             stalled = if uploaded > Some(offset) { 0 } else { stalled + 1 };
             match uploaded {
                 Some(uploaded) if uploaded == size => return Ok(()),

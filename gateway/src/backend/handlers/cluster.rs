@@ -19,7 +19,7 @@ use sequencer::cluster::redundancy;
 use sequencer::{ClusterNode, NodeHealth, Sequencer, ShardHandle};
 
 use super::account::device;
-use super::admin::{leadership, media_heir, membership, replica_queries};
+use super::admin::{leadership, media, media_heir, membership, replica_queries};
 use super::member::receipt;
 use super::{Answer, presence};
 use crate::backend::Caller;
@@ -93,7 +93,8 @@ pub(super) async fn cluster_report(core: &LocalCore, _: Caller, body: Bytes) -> 
     let losses = health.map(|(map, health)| redundancy::losses(&map, &health)).unwrap_or_default();
     let gateways = gateway_status::live_gateway_reports(core.sequencer(), core.now(), &nodes);
     let (replicas, placement) = describe_placement(core.sequencer()).unwrap_or_default();
-    Ok(encode(&proto::ClusterReport { nodes, gateways, placement, replicas, losses }))
+    let notices = media::replication_notice(core.sequencer()).into_iter().collect();
+    Ok(encode(&proto::ClusterReport { nodes, gateways, placement, replicas, losses, notices }))
 }
 
 /// A node's health, if its report settles it. A report gives problems only as text, and a node that is still joining

@@ -46,9 +46,9 @@ const _: () = assert!(BATCH_BYTES + (2 * 18 + 2 + TOKEN_PROOF_BYTES) * Resume::T
 /// A connection to a core node, on which a link can be opened.
 pub(crate) struct LinkTarget {
     node: NodeId,
-    channel: Channel,
+    pub(super) channel: Channel,
     /// The headers that every call carries.
-    headers: MetadataMap,
+    pub(super) headers: MetadataMap,
 }
 
 impl LinkTarget {

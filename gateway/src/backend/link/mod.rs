@@ -15,7 +15,7 @@
 //! |---|---|
 //! | gateway | `handshake`, `client`, `request_stream`, `live_stream`, `watermarks`; for sources `source_client`, `source_gate` |
 //! | core | `server`, `hello`, `requests`, `live_queue`, `progress`; for sources `served_sources`, `source_requests` |
-//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `placement`, `listings`, `core_address`, `status_report` |
+//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `placement`, `listings`, `files`, `core_address`, `status_report` |
 //!
 //! Invariants:
 //!
@@ -38,6 +38,7 @@ mod codec;
 mod convert;
 mod core_address;
 mod entry;
+mod files;
 mod handshake;
 mod hello;
 mod leaders;
@@ -64,6 +65,7 @@ use std::time::Duration;
 
 pub(crate) use client::{CoreLink, LinkTarget, Sender};
 pub(crate) use core_address::CoreAddress;
+pub(crate) use files::{FileConnections, FilePeers};
 pub(crate) use handshake::{Handshake, handshake};
 pub(crate) use leaders::BucketRangeLeaders;
 pub(crate) use live_stream::{LiveStream, StreamEnd};
@@ -108,3 +110,4 @@ const SENDS_METHOD_PATH: &str = "/skein.Core/Sends";
 const READS_METHOD_PATH: &str = "/skein.Core/Reads";
 const LISTINGS_METHOD_PATH: &str = "/skein.Core/Listings";
 const LIVE_METHOD_PATH: &str = "/skein.Core/Live";
+const FILE_METHOD_PATH: &str = "/skein.Core/File";

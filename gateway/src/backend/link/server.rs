@@ -34,6 +34,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::batches::batch_ready_messages;
 use super::codec::ProstCodec;
 use super::core_address::encode_cores;
+use super::files::{FileMethod, FilePart};
 use super::hello::HelloMethod;
 use super::listings::ListingsMethod;
 use super::live_queue::LiveQueue;
@@ -41,10 +42,11 @@ use super::progress::ProgressUpdates;
 use super::requests::{ReadyResponse, RequestHandler};
 use super::served_sources::ServedSources;
 use super::{
-    HELLO_METHOD_PATH, LINK_ID_METADATA_KEY, LISTINGS_METHOD_PATH, LIVE_METHOD_PATH, MESSAGE_BYTES_MAX,
-    READS_METHOD_PATH, SENDS_METHOD_PATH, SOURCES_METADATA_KEY, proto, status_report, transport,
+    FILE_METHOD_PATH, HELLO_METHOD_PATH, LINK_ID_METADATA_KEY, LISTINGS_METHOD_PATH, LIVE_METHOD_PATH,
+    MESSAGE_BYTES_MAX, READS_METHOD_PATH, SENDS_METHOD_PATH, SOURCES_METADATA_KEY, proto, status_report, transport,
 };
 use crate::backend::local::LocalCore;
+use crate::media::FileReply;
 use crate::wire::convert;
 
 /// Maximum number of requests in progress per stream. On a busy node, about this many sends are waiting for journal
@@ -250,7 +252,18 @@ impl LinkService {
                 let method = ListingsMethod(self.served.core.directory.clone());
                 new_grpc_handler::<proto::Listings, proto::Listing>().unary(method, request).await
             }
+            FILE_METHOD_PATH => self.respond_to_file_call(request).await,
             _ => Status::unimplemented("unknown gateway-to-core method").into_http(),
+        }
+    }
+
+    async fn respond_to_file_call(self, request: http::Request<Body>) -> http::Response<Body> {
+        let _answering = RequestGuard::begin(&self.served);
+        let method = FileMethod { files: self.served.core.files.clone(), is_for_peers: self.served.is_for_peers };
+        let mut grpc = new_grpc_handler::<FileReply, FilePart>();
+        tokio::select! {
+            response = grpc.client_streaming(method, request) => response,
+            () = self.must_end => stopping_error().into_http(),
         }
     }
 }

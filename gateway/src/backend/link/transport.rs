@@ -17,9 +17,9 @@ use tonic::transport::{Channel, Endpoint, Server};
 
 use super::{CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
 
-/// Maximum number of concurrent streams per gateway. A gateway uses eight, and the rest leaves room for streams that are
-/// closing.
-const STREAMS_MAX: u32 = 32;
+/// Maximum number of concurrent streams per connection. A gateway's links use eight, and its connection for files uses
+/// one for each transfer.
+const STREAMS_MAX: u32 = 4096;
 
 /// Creates a channel to a core whose certificate is valid for `name`. It connects on first use.
 pub(super) fn channel_to(

@@ -10,7 +10,7 @@ use sequencer::{Level, Sequencer};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, RoleName};
-use crate::media::base_url;
+use crate::media::{StoreKind, base_url};
 use crate::wire::{convert, proto};
 
 /// The former name of [`NodeInfo`].
@@ -38,12 +38,32 @@ pub struct NodeMetadata {
     pub media: String,
 }
 
-impl NodeMetadata {
-    /// Returns the metadata that `node` has published, or empty values if it has published none.
-    pub fn of(node: NodeId, sequencer: &Sequencer) -> NodeMetadata {
+/// The value of a node's item of cluster metadata.
+#[derive(Default, Serialize, Deserialize)]
+struct Published {
+    #[serde(flatten)]
+    metadata: NodeMetadata,
+    #[serde(default)]
+    media_store: String,
+}
+
+impl Published {
+    fn of(node: NodeId, sequencer: &Sequencer) -> Published {
         let facts = sequencer.facts();
         let known = facts.get(&metadata_key(node)).and_then(|text| serde_json::from_str(text).ok());
         known.unwrap_or_default()
+    }
+}
+
+impl NodeMetadata {
+    /// Returns the metadata that `node` has published, or empty values if it has published none.
+    pub fn of(node: NodeId, sequencer: &Sequencer) -> NodeMetadata {
+        Published::of(node, sequencer).metadata
+    }
+
+    /// Where `node` keeps media files. `None` if it has media disabled, or runs a release that does not say.
+    pub(crate) fn media_store_of(node: NodeId, sequencer: &Sequencer) -> Option<StoreKind> {
+        StoreKind::from_name(&Published::of(node, sequencer).media_store)
     }
 }
 
@@ -86,12 +106,18 @@ impl NodeInfo {
     /// Publishes this node's zone, roles, version and media details as cluster metadata, unless they are already
     /// stored. Keeps retrying for as long as the `Sequencer` exists.
     pub async fn tell(self, sequencer: Weak<Sequencer>) {
-        let known = NodeMetadata {
+        self.publish(None, sequencer).await;
+    }
+
+    /// Like [`NodeInfo::tell`], with the node's kind of media store.
+    pub(crate) async fn publish(self, store: Option<StoreKind>, sequencer: Weak<Sequencer>) {
+        let metadata = NodeMetadata {
             zone: self.zone,
             roles: role_names(&self.roles),
             version: VERSION.into(),
             media: self.media,
         };
+        let known = Published { metadata, media_store: store.map_or("", StoreKind::name).into() };
         let known = serde_json::to_string(&known).expect("the node's details serialize to JSON");
         while let Some(sequencer) = sequencer.upgrade() {
             match sequencer.tell(&metadata_key(self.node), Some(&known)).await {

@@ -28,7 +28,7 @@ use super::handles::GatewayHandle;
 use super::ipconf::GatewayDirectory;
 use crate::auth::{RegistrationPolicy, Tokens};
 use crate::config::Deletion;
-use crate::media::LocalStore;
+use crate::media::Files;
 
 /// This process's storage, ordering and delivery components, and its signing keys.
 pub(crate) struct LocalCore {
@@ -52,8 +52,8 @@ pub(crate) struct LocalCore {
     pub(crate) about: NodeInfo,
     /// The data format version (level) stored in `node.toml`.
     pub(crate) level: NodeLevel,
-    /// This node's media files, if they are stored in a local directory.
-    pub(crate) local_media: Option<Arc<LocalStore>>,
+    /// The media files. `None` if media is disabled.
+    pub(crate) files: Option<Arc<Files>>,
     /// The standalone gateways that receive live deliveries from this core node.
     pub(crate) followers: ConnectedGatewayStatuses,
     /// The gateways that clients may connect to.

@@ -11,6 +11,7 @@
 //!   connections' sync cursors are valid only in the current history.
 //! - Every request made for a user carries the user's credential, which their connection stores.
 
+mod files;
 mod follow;
 mod known_cores;
 mod listings;
@@ -38,7 +39,9 @@ use self::routes::Routes;
 use super::caller::Caller;
 use super::core::{Answer, Core, Positions, SubscribeError, runs_where_device_is};
 use super::handles::{ConnectionHandle, GatewayHandle};
-use super::link::{CoreAddress, CoreLink, Handshake, NoResponseReason, Sender, ShardRanges, handshake};
+use super::link::{
+    CoreAddress, CoreLink, FileConnections, Handshake, NoResponseReason, Sender, ShardRanges, handshake,
+};
 use super::missed::Missed;
 use super::source::Sources;
 use crate::auth::ClusterKeys;
@@ -70,6 +73,7 @@ pub(crate) struct RemoteCore<G> {
     keys: Arc<ClusterKeys>,
     link: watch::Sender<Option<Arc<CoreLink>>>,
     routes: Arc<Routes>,
+    files: FileConnections,
     followed: Mutex<UpstreamCoreNode>,
     sources: Arc<Sources<G>>,
 }
@@ -107,6 +111,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
         let (link, followed) = watch::channel(None);
         Arc::new(RemoteCore {
             routes: Arc::new(Routes::new(seeds, tls.clone(), greeted.history, followed)),
+            files: FileConnections::default(),
             known: Mutex::new(known),
             tls,
             listen,

@@ -1,4 +1,5 @@
-//! Media transfers, `PUT` and `GET /media/ID?…`, authorized by signed URLs.
+//! Media transfers, `PUT` and `GET /media/ID?…`, authorized by signed URLs. This module speaks HTTP, and
+//! [`SignedFiles`] finds the file.
 //!
 //! An interrupted upload can resume: `HEAD` on its URL returns the number of bytes stored, and a `PUT` with a
 //! `Content-Range` sends the rest.
@@ -9,13 +10,11 @@
 //! - An upload is acknowledged, and treated as uploaded, only once it is completely stored.
 //! - The number of concurrent transfers is bounded, and each lasts only while data is moving.
 
-use std::io;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use axum::body::{Body, BodyDataStream};
-use axum::extract::{ConnectInfo, Path, Query, Request, State};
+use axum::body::Body;
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::header::{
     ACCEPT_RANGES, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_RANGE,
@@ -24,41 +23,40 @@ use axum::http::header::{
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use bytes::{Bytes, BytesMut};
-use fanout::media_store::{UPLOAD_OFFSET, UPLOAD_TAKES};
-use fanout::service::Media;
+use fanout::media_store::UPLOAD_OFFSET;
 use fanout::{Code, RequestError};
 use futures::{StreamExt, stream};
 use logstore::id::MediaId;
-use sequencer::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::HttpState;
 use super::api::error_response;
 use super::conditional::{ConditionalResponse, evaluate_request};
 use super::deadline::Deadline;
-use crate::media::{LocalStore, PartialUpload, SignedUrlParams, StoredFile, UploadError, content_disposition};
+use super::origin::allowed_headers;
+use super::refusal::over_limit;
+use crate::media::{
+    Action, CHUNK_BYTES, Chunks, FileCall, SignedFiles, SignedUrlParams, UploadError, content_disposition,
+    no_such_media, unavailable,
+};
 
-/// Size of each chunk read or written.
-const CHUNK_BYTES: usize = 256 << 10;
-/// How long a client is told to wait before retrying a rejected media request.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The response headers that cross-origin scripts may read, in addition to the CORS-safelisted headers.
 const EXPOSED_HEADERS: &str = "accept-ranges, content-disposition, content-range, etag, retry-after, upload-offset";
 
 /// The handler state for media uploads and downloads. They are served once a media store is set.
 pub(crate) struct MediaTransferState {
-    of: OnceLock<LocalMedia>,
+    /// Unset while the process starts, and `None` if media is disabled.
+    of: OnceLock<Option<Arc<dyn SignedFiles>>>,
     places: Arc<Semaphore>,
 }
 
-/// The local media store, and the service that is notified of completed uploads.
-pub(crate) struct LocalMedia {
-    pub(crate) local_store: Arc<LocalStore>,
-    pub(crate) media: Arc<Media>,
-    pub(crate) clock: Arc<dyn Clock>,
+/// A transfer in progress.
+struct Transfer {
+    files: Arc<dyn SignedFiles>,
+    /// The path and query of the signed URL.
+    url: String,
+    patience: Deadline,
+    _place: OwnedSemaphorePermit,
 }
 
 impl MediaTransferState {
@@ -67,7 +65,7 @@ impl MediaTransferState {
     }
 
     /// Starts serving uploads and downloads from this media store.
-    pub(crate) fn serve(&self, serving: LocalMedia) {
+    pub(crate) fn serve(&self, serving: Option<Arc<dyn SignedFiles>>) {
         let _ = self.of.set(serving);
     }
 }
@@ -76,15 +74,12 @@ impl MediaTransferState {
 pub(super) async fn transfer(
     State(pages): State<HttpState>,
     ConnectInfo(patience): ConnectInfo<Deadline>,
-    Path(id): Path<String>,
     request: Request,
 ) -> Response {
     let mut response = if request.method() == Method::OPTIONS {
-        preflight_response()
+        preflight_response(request.headers())
     } else {
-        route_transfer(&pages.transfers, patience, &id, request)
-            .await
-            .unwrap_or_else(|fault| json_error_response(&fault))
+        route_transfer(&pages.transfers, patience, request).await.unwrap_or_else(|fault| json_error_response(&fault))
     };
     // The signed URL is the only credential, so its holder may use it from any origin.
     response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
@@ -97,55 +92,77 @@ pub(super) fn json_error_response(fault: &RequestError) -> Response {
 }
 
 /// The response to a browser's CORS preflight request.
-fn preflight_response() -> Response {
-    let headers = [
-        (ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, PUT"),
-        (ACCESS_CONTROL_ALLOW_HEADERS, "content-range, content-type, if-match, if-none-match, if-range, range"),
-    ];
+fn preflight_response(request: &HeaderMap) -> Response {
+    let allowed = allowed_headers("content-range, content-type, if-match, if-none-match, if-range, range", request);
+    let headers = [(ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, PUT"), (ACCESS_CONTROL_ALLOW_HEADERS, allowed.as_str())];
     (StatusCode::NO_CONTENT, headers).into_response()
 }
 
 async fn route_transfer(
     transfers: &MediaTransferState,
     patience: Deadline,
-    id: &str,
     request: Request,
 ) -> Result<Response, RequestError> {
-    let nothing = || RequestError::new(Code::NoSuchMedia, "no such media on this node");
-    let serving = transfers.of.get().ok_or_else(nothing)?;
-    let is_id = id.len() == 16 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let media = u64::from_str_radix(id, 16).ok().filter(|_| is_id).map(MediaId).ok_or_else(nothing)?;
-    let signed = check(serving, &request)?;
-    let full = |_| RequestError::later(Code::Busy, "too many concurrent transfers", RETRY_AFTER);
+    let files = transfers.of.get().ok_or_else(|| unavailable("this server is starting"))?;
+    let files = files.clone().ok_or_else(no_such_media)?;
+    let url = request.uri().path_and_query().map_or("", |path| path.as_str()).to_owned();
+    let (media, signed) = SignedUrlParams::parse(&url)?;
+    let full = |_| over_limit("transfers");
     let place = transfers.places.clone().try_acquire_owned().map_err(full)?;
-    let (head, body) = request.into_parts();
+    let (transfer, (head, body)) = (Transfer { files, url, patience, _place: place }, request.into_parts());
     if head.method == Method::PUT {
-        let from = check_upload_headers(&head.headers, &signed)?;
-        handle_upload(serving, media, &signed, from, patience, body.into_data_stream()).await?;
+        transfer.ask(Action::CheckUpload).await?;
+        transfer.upload(check_upload_headers(&head.headers, &signed)?, body).await?;
         return Ok(StatusCode::CREATED.into_response());
     }
-    if signed.is_upload() {
-        return report_upload_offset(serving, media, &signed).await;
+    if head.method == Method::HEAD && signed.is_upload() {
+        let offset = transfer.ask(Action::UploadOffset).await?.map(|there| [(UPLOAD_OFFSET, there.to_string())]);
+        return Ok((StatusCode::OK, offset, [(CACHE_CONTROL, "no-store")]).into_response());
     }
-    let local_store = serving.local_store.clone();
-    let found = run_blocking(move || Ok(local_store.directory.find(media)?)).await?.ok_or_else(nothing)?;
-    Ok(download(media, found, &signed, &head, patience, place))
+    let len = transfer.ask(Action::Size).await?.ok_or_else(no_such_media)?;
+    Ok(download(media, len, &signed, &head, transfer))
 }
 
-/// Verifies the URL's signature and returns its parameters.
-fn check(serving: &LocalMedia, request: &Request) -> Result<SignedUrlParams, RequestError> {
-    let forged = || RequestError::new(Code::Forbidden, "the URL's signature is invalid");
-    let uri = request.uri();
-    let Query(signed) = Query::<SignedUrlParams>::try_from_uri(uri).map_err(|_| forged())?;
-    // A HEAD request with an upload URL queries the upload's progress, so check it against the signature for PUT.
-    let is_upload = request.method() == Method::PUT || request.method() == Method::HEAD && signed.is_upload();
-    let method = if is_upload { "PUT" } else { "GET" };
-    let path = uri.path_and_query().map_or("", |path| path.as_str());
-    match serving.local_store.key.check(method, path, signed.until, serving.clock.now()) {
-        Ok(()) => Ok(signed),
-        Err(crate::media::BadUrl::Forged) => Err(forged()),
-        Err(crate::media::BadUrl::Over) => Err(RequestError::new(Code::Forbidden, "the URL has expired")),
+impl Transfer {
+    /// Verifies the URL, and returns the size that `action` asks for.
+    async fn ask(&self, action: Action) -> Result<Option<u64>, RequestError> {
+        Ok(self.files.call_signed(FileCall::signed(action, &self.url), None).await?.size)
     }
+
+    async fn upload(&self, offset: u64, body: Body) -> Result<(), RequestError> {
+        let call = FileCall { offset, ..FileCall::signed(Action::Upload, &self.url) };
+        self.files.call_signed(call, Some(upload_content(body, self.patience.clone()))).await.map(drop)
+    }
+
+    /// A response body that reads the file as it is consumed.
+    fn into_body(self, part: Range<u64>) -> Body {
+        Body::from_stream(stream::try_unfold((self, part), |(transfer, part)| async move {
+            if part.is_empty() {
+                return Ok(None);
+            }
+            transfer.patience.extend();
+            let (offset, length) = (part.start, part.end - part.start);
+            let call = FileCall { offset, length, ..FileCall::signed(Action::Read, &transfer.url) };
+            let piece = transfer.files.call_signed(call, None).await?.bytes;
+            let rest = offset + piece.len() as u64..part.end;
+            if piece.is_empty() { Err(no_such_media()) } else { Ok(Some((piece, (transfer, rest)))) }
+        }))
+    }
+}
+
+/// Reads an upload's body. Only a whole chunk extends the connection's deadline, so a trickle does not keep it open.
+fn upload_content(body: Body, patience: Deadline) -> Chunks {
+    let mut received = 0;
+    let pieces = body.into_data_stream().map(move |piece| {
+        let piece = piece.map_err(|error| error.to_string())?;
+        received += piece.len();
+        if received >= CHUNK_BYTES {
+            received = 0;
+            patience.extend();
+        }
+        Ok(piece)
+    });
+    pieces.boxed()
 }
 
 /// Checks an upload's headers against the type and size in its signed URL. Returns the file offset at which the body
@@ -168,7 +185,7 @@ fn check_upload_headers(headers: &HeaderMap, signed: &SignedUrlParams) -> Result
         from.ok_or_else(|| RequestError::new(Code::BadField, "content-range: must extend to the end of the file"))?;
     match header(CONTENT_LENGTH).and_then(|length| length.parse::<u64>().ok()) {
         Some(length) if length != size - from => {
-            Err(upload_error(UploadError::Size { came: from.saturating_add(length), announced: size }))
+            Err(UploadError::Size { came: from.saturating_add(length), announced: size }.into())
         }
         _ => Ok(from),
     }
@@ -190,136 +207,11 @@ fn resume_offset(range: &str, size: u64) -> Option<u64> {
     (all == size && first < size && last == size - 1).then_some(first)
 }
 
-/// Reports how much of an upload is stored. Cancels any request still uploading it, on the assumption that the client
-/// has lost that request and wants to resume.
-async fn report_upload_offset(
-    serving: &LocalMedia,
-    media: MediaId,
-    signed: &SignedUrlParams,
-) -> Result<Response, RequestError> {
-    let (local_store, guard) = (serving.local_store.clone(), serving.local_store.directory.locks.acquire(media).await);
-    let found = run_blocking(move || {
-        let found = (local_store.directory.find(media)?.is_some(), local_store.directory.received_bytes(media)?);
-        drop(guard);
-        Ok(found)
-    });
-    let there = match found.await? {
-        (true, _) => {
-            mark_uploaded(serving, media).await?;
-            Some(signed.size)
-        }
-        // The file is verified when its last byte arrives. So for an unfinished upload, report an offset that makes the
-        // client send at least that byte. For an empty file, report no offset, because 0 would mean that the upload is
-        // complete.
-        (false, report_upload_offset) => signed.size.checked_sub(1).map(|last| report_upload_offset.min(last)),
-    };
-    let offset = there.map(|there| [(UPLOAD_OFFSET, there.to_string())]);
-    Ok((StatusCode::OK, offset, [(CACHE_CONTROL, "no-store")]).into_response())
-}
-
-async fn handle_upload(
-    serving: &LocalMedia,
-    media: MediaId,
-    signed: &SignedUrlParams,
-    from: u64,
-    patience: Deadline,
-    body: BodyDataStream,
-) -> Result<(), RequestError> {
-    let (local_store, size, hash) = (serving.local_store.clone(), signed.size, expected_hash(signed)?);
-    let guard = local_store.directory.locks.acquire(media).await;
-    let wanted = guard.takeover_token();
-    let incoming = run_blocking(move || local_store.directory.begin_upload(guard, size, hash, from)).await?;
-    let incoming = receive_upload_body(incoming, body, &patience, &wanted).await?;
-    run_blocking(move || incoming.finish()).await?;
-    mark_uploaded(serving, media).await
-}
-
-/// Records that the upload is complete.
-async fn mark_uploaded(serving: &LocalMedia, media: MediaId) -> Result<(), RequestError> {
-    let told = serving.media.uploaded(media).await;
-    if told.as_ref().is_err_and(|fault| fault.code == Code::NoSuchMedia) {
-        let local_store = serving.local_store.clone();
-        run_blocking(move || Ok(local_store.directory.remove(media)?)).await?;
-    }
-    told
-}
-
-/// Writes an upload's body to its file in chunks. Data already received is also written if the request is interrupted
-/// or another request takes over the upload.
-async fn receive_upload_body(
-    mut incoming: PartialUpload,
-    mut body: BodyDataStream,
-    patience: &Deadline,
-    wanted: &CancellationToken,
-) -> Result<PartialUpload, RequestError> {
-    let (end, mut piece) = (Instant::now() + UPLOAD_TAKES, BytesMut::new());
-    loop {
-        let next = tokio::select! {
-            next = body.next() => next.transpose().map_err(|error| error.to_string()),
-            () = wanted.cancelled() => Err("another request has taken over this upload".into()),
-        };
-        let is_over = !matches!(next, Ok(Some(_)));
-        piece.extend_from_slice(next.as_ref().ok().and_then(Option::as_deref).unwrap_or_default());
-        if is_over || piece.len() >= CHUNK_BYTES {
-            let bytes = piece.split();
-            let taking = move || incoming.append(&bytes).map(|()| incoming);
-            incoming = run_blocking(taking).await?;
-            patience.extend();
-        }
-        match next {
-            Err(why) => return Err(RequestError::new(Code::BadBody, why)),
-            Ok(None) => return Ok(incoming),
-            Ok(Some(_)) if Instant::now() >= end => {
-                return Err(RequestError::new(Code::BadBody, "the upload timed out"));
-            }
-            Ok(Some(_)) => {}
-        }
-    }
-}
-
-fn expected_hash(signed: &SignedUrlParams) -> Result<[u8; 32], RequestError> {
-    let mut hash = [0; 32];
-    let digits = signed.hash.as_bytes().chunks_exact(2);
-    let bytes = digits.map(|digits| std::str::from_utf8(digits).ok().and_then(|d| u8::from_str_radix(d, 16).ok()));
-    for (place, byte) in hash.iter_mut().zip(bytes) {
-        *place = byte.ok_or_else(|| RequestError::new(Code::Forbidden, "the URL has no valid content hash"))?;
-    }
-    Ok(hash)
-}
-
-fn upload_error(why: UploadError) -> RequestError {
-    let message = why.to_string();
-    match why {
-        UploadError::Size { came, announced } if came > announced => RequestError::new(Code::TooLong, message),
-        UploadError::Size { .. } | UploadError::Hash => RequestError::new(Code::BadBody, message),
-        UploadError::Gap { .. } => RequestError::new(Code::BadRange, message),
-        UploadError::NoRoom => RequestError::later(Code::NoSpace, message, RETRY_AFTER),
-        UploadError::Disk(error) => {
-            tracing::error!(%error, "I/O error in the media directory");
-            RequestError::new(Code::Internal, "internal server error")
-        }
-    }
-}
-
-async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, UploadError> + Send + 'static,
-) -> Result<T, RequestError> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|panic| upload_error(UploadError::Disk(io::Error::other(panic))))?.map_err(upload_error)
-}
-
 /// Responds with the whole file or the requested range, unless a conditional header such as `If-None-Match` calls for
 /// another status.
-fn download(
-    media: MediaId,
-    file: StoredFile,
-    signed: &SignedUrlParams,
-    request: &Parts,
-    patience: Deadline,
-    place: OwnedSemaphorePermit,
-) -> Response {
+fn download(media: MediaId, len: u64, signed: &SignedUrlParams, request: &Parts, transfer: Transfer) -> Response {
     // The media id serves as the ETag, because an id is never reused and its content never changes.
-    let (etag, len) = (format!("\"{:016x}\"", media.0), file.len);
+    let etag = format!("\"{:016x}\"", media.0);
     let selection = evaluate_request(&request.method, &request.headers, &etag, len);
     let caching = [(ETAG, etag), (CACHE_CONTROL, "private, immutable".into())];
     let (status, range, part) = match selection {
@@ -343,23 +235,7 @@ fn download(
         (X_CONTENT_TYPE_OPTIONS, "nosniff".into()),
         (CONTENT_SECURITY_POLICY, "sandbox".into()),
     ];
-    (status, caching, content, range, file_body(file, part, patience, place)).into_response()
-}
-
-/// A response body that reads the file as it is consumed.
-fn file_body(file: StoredFile, part: Range<u64>, patience: Deadline, place: OwnedSemaphorePermit) -> Body {
-    let begin = (Arc::new(file), part, patience, place);
-    Body::from_stream(stream::try_unfold(begin, |(file, part, patience, place)| async move {
-        if part.is_empty() {
-            return Ok(None);
-        }
-        patience.extend();
-        let (reading, from) = (file.clone(), part.start);
-        let most = CHUNK_BYTES.min((part.end - from) as usize);
-        let piece = crate::media::run_blocking(move || reading.read(from, most)).await?;
-        let rest = from + piece.len() as u64..part.end;
-        Ok::<_, io::Error>(Some((Bytes::from(piece), (file, rest, patience, place))))
-    }))
+    (status, caching, content, range, transfer.into_body(part)).into_response()
 }
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ impl MinioServer {
     }
 
     /// Starts a node that connects to this S3 store under the host name `host`.
-    async fn start_node(&self, host: &str) -> Node {
+    async fn start_node(&self, host: &str, relays: bool) -> Node {
         let secret = self.dir.path().join("secret");
         std::fs::write(&secret, format!("{MINIO_USER_AND_PASSWORD}\n")).unwrap();
         std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)).unwrap();
@@ -82,7 +82,10 @@ impl MinioServer {
             secret_key_file: secret,
         };
         let data = self.dir.path().join("node");
-        start_with(&data, |config| (config.media.store, config.media.s3) = (MediaStoreName::S3, s3)).await
+        start_with(&data, |config| {
+            (config.media.store, config.media.s3, config.media.relay_s3) = (MediaStoreName::S3, s3, relays)
+        })
+        .await
     }
 }
 
@@ -97,7 +100,7 @@ impl Drop for MinioServer {
 async fn an_s3_store_accepts_the_declared_upload_and_serves_it_to_readers() {
     let Some(store) = MinioServer::start("media", None).await else { return };
     // Clients send the host in lower case, so that is what must be signed.
-    let node = store.start_node("LOCALHOST").await;
+    let node = store.start_node("LOCALHOST", false).await;
     send_and_recall(&node).await;
     transfer_ordinary_files(&node).await;
     node.drain().await;
@@ -106,9 +109,18 @@ async fn an_s3_store_accepts_the_declared_upload_and_serves_it_to_readers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_s3_store_is_reached_in_virtual_hosted_style() {
     let Some(store) = MinioServer::start(LOOPBACK_HOST_BUCKET, Some(VIRTUAL_HOST_DOMAIN)).await else { return };
-    let node = store.start_node(&format!("{{bucket}}.{VIRTUAL_HOST_DOMAIN}")).await;
+    let node = store.start_node(&format!("{{bucket}}.{VIRTUAL_HOST_DOMAIN}"), false).await;
     let url = send_and_recall(&node).await;
     assert_eq!(url.split('?').next().unwrap().matches('/').count(), 3, "the path has no bucket: {url}");
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ordinary_files_are_relayed_to_and_from_an_s3_store() {
+    let Some(store) = MinioServer::start("media", None).await else { return };
+    let node = store.start_node("127.0.0.1", true).await;
+    transfer_ordinary_files(&node).await;
+    assert_eq!(store.dir.path().join("store/media").read_dir().unwrap().count(), 5);
     node.drain().await;
 }
 

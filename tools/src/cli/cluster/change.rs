@@ -53,7 +53,8 @@ pub struct DrainArgs {
 /// Arguments of `skein cluster remove`.
 #[derive(ClapArgs)]
 pub struct RemoveArgs {
-    /// The node to which you have copied this node's media files
+    /// The node that takes over the media files; if this node is down, copy them there first [default: the replacement,
+    /// or the node with the most free space]
     #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "cancel")]
     media_heir: Option<u64>,
     /// Accept the loss of the media files that this node stores

@@ -4,6 +4,7 @@
 mod ca;
 mod change;
 mod init;
+mod move_media;
 mod placement;
 mod recover;
 mod scrub;
@@ -57,10 +58,11 @@ is refused. See docs/operations/membership.md.")]
     #[command(after_help = "\
 Examples:
   skein cluster remove 2 --dry-run --data-dir ./skein-data
-  skein cluster remove 2 --media-heir 1 --wait --data-dir ./skein-data
+  skein cluster remove 2 --wait --data-dir ./skein-data
 
-The node deletes its replicas and exits, and its id is never used again. A node that is down can be removed if
-the others keep a quorum. The exit code is 3 if the change is refused. See docs/operations/membership.md.")]
+The node copies its media files to another node, deletes its replicas and exits, and its id is never used again. A
+node that is down can be removed if the others keep a quorum. The exit code is 3 if the change is refused.
+See docs/operations/membership.md.")]
     Remove(change::RemoveArgs),
     /// Remove a node once its replacement has caught up, or let it join again with a new disk
     #[command(after_help = "\
@@ -107,6 +109,14 @@ Examples:
 
 The exit code is 3 if the move is refused. See docs/operations/placement.md.")]
     Move(placement::MoveArgs),
+    /// Move the media files from the nodes' directories to the S3 store
+    #[command(after_help = "\
+Examples:
+  skein cluster move-media --data-dir ./skein-data
+
+First restart each node with the S3 settings. Files stay readable throughout. If the move is interrupted, run the
+command again. The exit code is 3 if files may be left on a node. See docs/operations/media.md.")]
+    MoveMedia(move_media::Args),
     /// Verify all stored files on every node now, and repair the corrupt ones from other nodes
     #[command(after_help = "\
 Examples:
@@ -164,6 +174,7 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
         Command::SetReplicas(args) => block_on(placement::change(args.into(), globals, &mut printer)),
         Command::Rebalance(args) => block_on(placement::change(args.into(), globals, &mut printer)),
         Command::Move(args) => block_on(placement::change(args.into(), globals, &mut printer)),
+        Command::MoveMedia(args) => block_on(move_media::run(args, globals, &mut printer)),
         Command::Transfer(args) => block_on(transfer::run(args, globals, &mut printer)),
         Command::Upgrade(args) => block_on(upgrade::run(args, globals, &mut printer)),
     }

@@ -221,6 +221,8 @@ struct ClusterStatus {
     shards: Vec<ShardRow>,
     /// The zones and nodes that do not answer.
     losses: Vec<String>,
+    /// Advice on the cluster's setup.
+    notices: Vec<String>,
 }
 
 /// Requests the cluster status from one node, which collects it from the other nodes, and prints it.
@@ -234,11 +236,12 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
         // Open a new connection, because the administrator's token may expire before the membership change ends.
         overview = connect(&args.admin, globals).await?.0.cluster_overview().await?;
     }
-    let ClusterOverview { nodes: reports, gateways, replicas, placement, losses, .. } = overview;
+    let ClusterOverview { nodes: reports, gateways, replicas, placement, losses, notices, .. } = overview;
     let status = ClusterStatus {
         level: reports.iter().filter_map(|report| report.levels).map(|levels| levels.applied.0).max(),
         replicas,
         losses,
+        notices,
         shards: shard_rows(&reports, &placement),
         changes: change_rows(&reports),
         nodes: reports.into_iter().map(node_row).collect(),
@@ -259,6 +262,7 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
         printer.line("")?;
     }
     printer.list(&status.shards)?;
+    status.notices.iter().for_each(|notice| eprintln!("skein: note: {}", escape_controls(notice)));
     status.losses.iter().for_each(|loss| eprintln!("skein: warning: {}", escape_controls(loss)));
     status.changes.iter().for_each(|row| notice.show(row.waiting_for.as_deref()));
     Ok(())

@@ -1,12 +1,11 @@
 //! Membership changes of real processes, while clients send through a standalone gateway.
 
 mod cluster;
+mod files;
 mod load;
 mod placement;
 mod resize;
 mod shard_count;
-
-use std::process::Command;
 
 use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
@@ -76,8 +75,7 @@ fn drain_and_return_the_followed_node(cluster: &mut Cluster) {
 }
 
 fn replace_node_1_although_its_replacement_is_killed(cluster: &mut Cluster) {
-    cluster.assert_refused("replace 1", "would accept uploads");
-    cluster.assert_refused("replace 1 --media-heir 2", "would accept uploads");
+    cluster.assert_refused("replace 1 --media-heir 9", "no node 9");
     cluster.run("drain 1 --wait");
     cluster.run("replace 1");
     assert_eq!(cluster.run("cancel 1 --wait")["state"], "active");
@@ -96,10 +94,6 @@ fn replace_node_1_although_its_replacement_is_killed(cluster: &mut Cluster) {
 fn replace_node_2_with_a_media_heir(cluster: &mut Cluster) {
     cluster.join(5, 4);
     cluster.wait_for_members(&[2, 3, 4, 5]);
-    cluster.assert_refused("replace 2 --with 5", "--media-heir");
-    cluster.assert_refused("replace 2 --with 5 --media-heir 4", "node 4 lacks media files of node 2");
-    let (from, to) = (cluster.data(2).join("media/kept"), cluster.data(4).join("media"));
-    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
     assert_eq!(cluster.run("replace 2 --with 5 --media-heir 4 --wait")["state"], "removed");
     assert_has_left(cluster, 2);
 }

@@ -9,8 +9,8 @@ use skein_test_support::{has_programs, wait_for_blocking};
 
 use crate::support::manual::Operator;
 
-const ADDRESS: &str = "127.0.0.1:9000";
-const USER_AND_PASSWORD: &str = "skein-test";
+pub const ADDRESS: &str = "127.0.0.1:9000";
+pub const USER_AND_PASSWORD: &str = "skein-test";
 
 /// Starts MinIO with one empty bucket, and points the operator's `AWS_*` variables at it. Returns false if MinIO is
 /// not installed, and the test must be skipped.

@@ -139,6 +139,8 @@ pub struct ClusterOverview {
     pub placement: Vec<ShardNodes>,
     /// The zones and nodes that do not answer, as text for operators.
     pub losses: Vec<String>,
+    /// Advice on the cluster's setup, as text for operators.
+    pub notices: Vec<String>,
 }
 
 /// The nodes on which the cluster map places a shard.
@@ -202,6 +204,7 @@ impl Connection {
             replicas: Some(report.replicas).filter(|count| *count > 0),
             placement: try_convert_all(report.placement)?,
             losses: report.losses,
+            notices: report.notices,
         })
     }
 

@@ -25,9 +25,10 @@ pub enum NodeAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeMedia {
-    /// Requires that the node being removed stores no media files. The removal is refused if it may have any.
+    /// Requires that no media file is left behind. A running node copies its files to a node that the cluster chooses.
+    /// The removal of a node that is down is refused if it may have any.
     RequireNone,
-    /// The departing node's media files have been copied to the node with this id, which takes them over.
+    /// The node with this id takes over the media files. If the departing node is down, copy them there first.
     Heir(NodeId),
     /// No other node takes over the node's media files, so they are lost.
     GiveUp,

@@ -1,5 +1,5 @@
-//! Decides what happens to the media files of a node that is removed. Files in a local directory are not replicated, so
-//! the operator must either copy them to another node (the heir) or accept their loss.
+//! Decides what happens to the media files of a node that cannot hand them over, because it is down or the cluster has
+//! a node of an earlier release. The operator must either copy them to another node (the heir) or accept their loss.
 //!
 //! The heir is checked for a sample of the files. That detects a copy that was forgotten or put in the wrong place, but
 //! not every missing file.
@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::{Code, RequestError};
-use logstore::id::{MediaId, NodeId};
+use logstore::id::NodeId;
 use sequencer::cluster::{MediaDisposition, NodeState};
 
 use crate::backend::handlers::Answer;
 use crate::backend::handlers::cluster::request_from_node;
 use crate::backend::local::LocalCore;
-use crate::media::run_blocking;
+use crate::backend::local::about::NodeMetadata;
+use crate::media::StoreKind;
 use crate::wire::body::{encode, parse};
 use crate::wire::operation::Operation;
 use crate::wire::proto::StoredMedia;
@@ -39,13 +40,19 @@ pub(super) async fn disposition(
             require_media_copied_to_node(core, node, heir).await.map(|()| MediaDisposition::Heir(heir))
         }
         (None, true) => Ok(MediaDisposition::GivenUp),
-        // All nodes use the same kind of media store. This node has no local media directory, so the node being removed
-        // has none either, and need not be asked.
-        (None, false) if core.local_media.is_none() => Ok(MediaDisposition::NoFiles),
+        (None, false) if !may_have_files(core, node) => Ok(MediaDisposition::NoFiles),
         (None, false) => match media_stored_on_node(core, node, Vec::new()).await {
             Some(sample) if sample.is_empty() => Ok(MediaDisposition::NoFiles),
             _ => Ok(MediaDisposition::Undecided),
         },
+    }
+}
+
+/// A node that does not name its kind of store is assumed to have the same as this node.
+fn may_have_files(core: &LocalCore, node: NodeId) -> bool {
+    match NodeMetadata::media_store_of(node, core.sequencer()) {
+        Some(store) => store != StoreKind::S3,
+        None => core.files.as_ref().is_some_and(|files| !files.has_bucket()),
     }
 }
 
@@ -58,7 +65,7 @@ pub(super) async fn require_no_more_uploads(
     replacement: Option<NodeId>,
     media: MediaDisposition,
 ) -> Result<(), RequestError> {
-    let Some(map) = core.sequencer().cluster_map().filter(|_| core.local_media.is_some()) else { return Ok(()) };
+    let Some(map) = core.sequencer().cluster_map().filter(|_| may_have_files(core, node)) else { return Ok(()) };
     let state = |node: NodeId| map.node(node).map(|record| record.state);
     let covers_only_present_files = match media {
         MediaDisposition::Heir(_) => true,
@@ -110,20 +117,12 @@ async fn media_stored_on_node(core: &LocalCore, node: NodeId, media: Vec<u64>) -
 
 /// Answers another node's query about the media files stored on this node.
 pub(crate) async fn stored_media_for_peer(core: &LocalCore, question: Bytes) -> Answer {
-    let media = media_stored_locally(core, parse::<StoredMedia>(question)?.media).await;
-    let failed =
-        |error: std::io::Error| RequestError::new(Code::Internal, format!("cannot read the media files: {error}"));
-    Ok(encode(&StoredMedia { media: media.map_err(failed)? }))
+    Ok(encode(&StoredMedia { media: media_stored_locally(core, parse::<StoredMedia>(question)?.media).await? }))
 }
 
-async fn media_stored_locally(core: &LocalCore, mut media: Vec<u64>) -> std::io::Result<Vec<u64>> {
-    let Some(directory) = core.local_media.as_ref().map(|store| store.directory.clone()) else { return Ok(Vec::new()) };
-    run_blocking(move || {
-        if media.is_empty() {
-            return Ok(directory.sample()?.into_iter().map(|media| media.0).collect());
-        }
-        media.retain(|media| directory.find(MediaId(*media)).is_ok_and(|file| file.is_some()));
-        Ok(media)
-    })
-    .await
+async fn media_stored_locally(core: &LocalCore, media: Vec<u64>) -> Result<Vec<u64>, RequestError> {
+    match &core.files {
+        Some(files) => files.sample(media).await,
+        None => Ok(Vec::new()),
+    }
 }

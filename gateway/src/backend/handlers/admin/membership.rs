@@ -9,10 +9,12 @@ use bytes::Bytes;
 use fanout::{Code, RequestError};
 use futures::FutureExt;
 use logstore::id::NodeId;
-use sequencer::cluster::{Change, ChangeProgress, ChangeRefused, ChangeStage, ClusterHealth, ClusterMap};
+use sequencer::cluster::{
+    Change, ChangeProgress, ChangeRefused, ChangeStage, ClusterHealth, ClusterMap, MediaDisposition,
+};
 use sequencer::{Level, Sequencer};
 
-use super::media_heir;
+use super::{media_handover, media_heir};
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
 use crate::backend::local::LocalCore;
@@ -32,17 +34,47 @@ pub(crate) async fn drain(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 pub(crate) async fn remove(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::RemoveNode { node, dry_run, media_heir, give_up_media } = parse(body)?;
     let node = NodeId(node);
-    let media = media_heir::disposition(core, node, optional_node(media_heir), give_up_media).await?;
-    start(core, Change::Remove { node, media }, dry_run).await
+    let (media, hands_over) = plan_media(core, node, optional_node(media_heir), give_up_media, None).await?;
+    start_removal(core, Change::Remove { node, media }, media, hands_over, dry_run).await
 }
 
 pub(crate) async fn replace(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::ReplaceNode { node, dry_run, media_heir, give_up_media, replacement } = parse(body)?;
-    let node = NodeId(node);
-    let media = media_heir::disposition(core, node, optional_node(media_heir), give_up_media).await?;
-    let with = optional_node(replacement);
-    media_heir::require_no_more_uploads(core, node, with, media).await?;
-    start(core, Change::Replace { node, with, media }, dry_run).await
+    let (node, with) = (NodeId(node), optional_node(replacement));
+    let (media, hands_over) = plan_media(core, node, optional_node(media_heir), give_up_media, with).await?;
+    if !hands_over {
+        media_heir::require_no_more_uploads(core, node, with, media).await?;
+    }
+    start_removal(core, Change::Replace { node, with, media }, media, hands_over, dry_run).await
+}
+
+/// Decides what becomes of a node's media files, and whether the node copies them by itself.
+async fn plan_media(
+    core: &LocalCore,
+    node: NodeId,
+    named: Option<NodeId>,
+    give_up: bool,
+    replacement: Option<NodeId>,
+) -> Result<(MediaDisposition, bool), RequestError> {
+    if !give_up && let Some(heir) = media_handover::choose_heir(core, node, named, replacement).await {
+        return Ok((MediaDisposition::Heir(heir), true));
+    }
+    Ok((media_heir::disposition(core, node, named, give_up).await?, false))
+}
+
+async fn start_removal(
+    core: &LocalCore,
+    change: Change,
+    media: MediaDisposition,
+    hands_over: bool,
+    dry_run: bool,
+) -> Answer {
+    if let (MediaDisposition::Heir(heir), false) = (media, dry_run) {
+        // A refused change must leave nothing behind.
+        core.sequencer().change_cluster(change, true).await.map_err(refusal)?;
+        media_handover::record(core, change.node(), heir, hands_over).await?;
+    }
+    start(core, change, dry_run).await
 }
 
 pub(crate) async fn cancel(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
@@ -75,7 +107,7 @@ pub(in crate::backend::handlers) async fn describe_node(
     if node == core.about().node() && core.sequencer().until_removed().now_or_never().is_some() {
         (progress.stage, progress.shards_done, progress.obstacle) = (ChangeStage::Removed, progress.shards, None);
     }
-    Some(encode_progress(&progress, Some(map)))
+    Some(encode_progress(core, &progress, Some(map)))
 }
 
 async fn start(core: &LocalCore, change: Change, dry_run: bool) -> Answer {
@@ -83,22 +115,26 @@ async fn start(core: &LocalCore, change: Change, dry_run: bool) -> Answer {
     if !dry_run {
         tracing::info!("an administrator has started {change}");
     }
-    Ok(encode(&encode_progress(&progress, core.sequencer().cluster_map().as_deref())))
+    Ok(encode(&encode_progress(core, &progress, core.sequencer().cluster_map().as_deref())))
 }
 
-fn encode_progress(progress: &ChangeProgress, map: Option<&ClusterMap>) -> proto::NodeChange {
+fn encode_progress(core: &LocalCore, progress: &ChangeProgress, map: Option<&ClusterMap>) -> proto::NodeChange {
     let record = map.and_then(|map| map.node(progress.node)).filter(|_| progress.stage != ChangeStage::Removed);
+    let files = map.filter(|_| !progress.is_done()).and_then(|map| media_handover::obstacle(core, map, progress.node));
+    let has_only_files_left =
+        files.is_some() && progress.stage == ChangeStage::ChangingMembers && progress.shards_done == progress.shards;
+    let obstacles: Vec<String> = progress.obstacle.iter().cloned().chain(files).collect();
     proto::NodeChange {
         node: progress.node.0,
         state: record.map_or(REMOVED, |record| record.state.name()).into(),
-        stage: progress.stage.to_string(),
+        stage: if has_only_files_left { "copying the media files".into() } else { progress.stage.to_string() },
         finished: progress.is_done(),
         shards_done: progress.shards_done,
         shards: progress.shards,
         voters: progress.voters.iter().map(|node| node.0).collect(),
         generation: record.map_or(0, |record| record.generation),
         map_version: progress.map_version,
-        waiting_for: progress.obstacle.clone().unwrap_or_default(),
+        waiting_for: obstacles.join("; and for "),
         warning: progress.warning.clone().unwrap_or_default(),
     }
 }
@@ -120,8 +156,9 @@ pub(super) fn refusal(why: ChangeRefused) -> RequestError {
         ChangeRefused::MediaUndecided(node) => RequestError::new(
             Code::NotAllowed,
             format!(
-                "node {node} stores media files, or does not answer and may store some: copy them to another node and \
-                 name it with --media-heir, or accept their loss with --give-up-media"
+                "node {node} may store media files, and can hand them over only while it and another node are in reach \
+                 and all nodes run this release: start it, or copy the files to another node and name that with \
+                 --media-heir, or accept their loss with --give-up-media"
             ),
         ),
         _ => RequestError::new(Code::NotAllowed, why.to_string()),

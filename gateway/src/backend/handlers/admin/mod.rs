@@ -4,6 +4,8 @@
 
 pub(crate) mod export;
 pub(crate) mod leadership;
+pub(crate) mod media;
+mod media_handover;
 pub(crate) mod media_heir;
 pub(crate) mod membership;
 pub(crate) mod placement;

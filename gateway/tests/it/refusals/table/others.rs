@@ -189,6 +189,7 @@ pub const TABLE: &[Refusals] = &[
     ("admin.read_export", &[("boss", r#"{"export": "77"}"#, Code::BadField)]),
     ("admin.close_export", &[]),
     ("admin.read_entries", &[("boss", r#"{"shard": 99}"#, Code::BadField)]),
+    ("admin.read_media", &[]),
     (
         "admin.trim",
         &[
@@ -226,6 +227,7 @@ pub const TABLE: &[Refusals] = &[
     ("admin.cancel_node_change", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
     ("admin.get_node_change", &[("boss", r#"{"node": 1}"#, Code::NotAllowed)]),
     ("admin.start_scrub", &[]),
+    ("admin.move_media", &[]),
     (
         "webhook.set",
         &[

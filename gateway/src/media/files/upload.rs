@@ -1,0 +1,125 @@
+//! Uploads through any node.
+//!
+//! Invariants:
+//!
+//! - Every request of an upload goes to the node that the file's row names, so the upload resumes through any node. If
+//!   that node is down or leaving, the row is changed first, and the upload starts again.
+//! - An upload is acknowledged only once it is verified, durable and recorded in the log. On a node with a bucket, it
+//!   is in the bucket by then.
+
+use bytes::BytesMut;
+use fanout::media_store::{MediaStore, UPLOAD_TAKES};
+use fanout::{Code, RequestError};
+use futures::StreamExt;
+use logstore::id::MediaId;
+use sequencer::state::MediaRow;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::{Files, or_empty};
+use crate::media::call::{Action, CHUNK_BYTES, Chunks, FileCall, FileReply, FileResult, unavailable};
+use crate::media::directory::{MediaDirectory, PartialUpload, UploadError};
+use crate::media::node_store::{bucket_error, run_blocking};
+
+impl Files {
+    pub(super) async fn route_upload(&self, call: FileCall, content: Option<Chunks>) -> FileResult {
+        let (media, nodes) = (MediaId(call.media), &self.store.nodes);
+        let row = self.live_row(media).await?;
+        if row.is_uploaded && call.action() == Action::UploadOffset {
+            return Ok(FileReply::of_size(Some(row.about.size)));
+        }
+        let node = nodes.upload_node(Some(row.place));
+        if node != row.place && !row.is_uploaded {
+            self.service.redirect_upload(media, &row, node).await?;
+            if call.offset > 0 {
+                return Err(unavailable("the upload has moved to another node; ask for its offset again"));
+            }
+        }
+        if node == nodes.here {
+            return self.upload_here(&call, &row, content).await;
+        }
+        match nodes.peers.call(node, call.clone(), content).await {
+            // A node counts as running for some seconds after it has stopped. A client that resumes need not wait.
+            Err(fault) if fault.code == Code::Unavailable && call.action() == Action::UploadOffset => {
+                self.service.redirect_upload(media, &row, nodes.here).await?;
+                self.upload_here(&call, &row, None).await
+            }
+            answer => answer,
+        }
+    }
+
+    pub(super) async fn upload_here(&self, call: &FileCall, row: &MediaRow, content: Option<Chunks>) -> FileResult {
+        let media = MediaId(call.media);
+        if call.action() == Action::UploadOffset {
+            return self.upload_offset(media, row).await.map(FileReply::of_size);
+        }
+        let guard = self.store.directory.locks.acquire(media).await;
+        let (wanted, size, hash, from) = (guard.takeover_token(), row.about.size, row.about.hash, call.offset);
+        let incoming =
+            self.store.in_directory(move |directory| directory.begin_upload(guard, size, hash, from)).await?;
+        let incoming = receive(incoming, or_empty(content), &wanted).await?;
+        run_blocking(move || incoming.finish()).await?;
+        match call.action() {
+            Action::Copy => self.move_to_bucket(media, row).await?,
+            _ => self.complete_upload(media, row).await?,
+        }
+        Ok(FileReply::default())
+    }
+
+    /// Returns how much of an upload is stored. Cancels any request still uploading it, on the assumption that the
+    /// client has lost that request and wants to resume.
+    async fn upload_offset(&self, media: MediaId, row: &MediaRow) -> Result<Option<u64>, RequestError> {
+        let guard = self.store.directory.locks.acquire(media).await;
+        let look = move |directory: &MediaDirectory| -> Result<_, UploadError> {
+            let _guard = guard;
+            Ok((directory.find(media)?.is_some(), directory.received_bytes(media)?))
+        };
+        match self.store.in_directory(look).await? {
+            (true, _) => self.complete_upload(media, row).await.map(|()| Some(row.about.size)),
+            // The file is verified when its last byte arrives, so the client must send at least that byte. An empty
+            // file has no offset, because 0 would mean that the upload is complete.
+            (false, received) => Ok(row.about.size.checked_sub(1).map(|last| received.min(last))),
+        }
+    }
+
+    /// Records that a file which is complete in the directory has been uploaded.
+    async fn complete_upload(&self, media: MediaId, row: &MediaRow) -> Result<(), RequestError> {
+        if !self.has_bucket() && self.store.nodes.is_handing_over() {
+            return Err(unavailable("the node that received this upload is leaving the cluster; upload it again"));
+        }
+        self.move_to_bucket(media, row).await?;
+        let recorded = self.service.record_upload(media, self.store.place()).await;
+        if recorded.as_ref().is_err_and(|fault| fault.code == Code::NoSuchMedia) {
+            self.store.remove(media).await.map_err(bucket_error)?;
+        }
+        recorded
+    }
+}
+
+/// Writes an upload's content to its file in chunks. Data already received is also written if the request is
+/// interrupted or another request takes over the upload.
+async fn receive(
+    mut incoming: PartialUpload,
+    mut content: Chunks,
+    wanted: &CancellationToken,
+) -> Result<PartialUpload, RequestError> {
+    let (end, mut piece) = (Instant::now() + UPLOAD_TAKES, BytesMut::new());
+    loop {
+        let next = tokio::select! {
+            next = content.next() => next.transpose(),
+            () = wanted.cancelled() => Err("another request has taken over this upload".into()),
+            () = tokio::time::sleep_until(end) => Err("the upload timed out".into()),
+        };
+        let is_over = !matches!(next, Ok(Some(_)));
+        piece.extend_from_slice(next.as_ref().ok().and_then(Option::as_deref).unwrap_or_default());
+        if is_over || piece.len() >= CHUNK_BYTES {
+            let bytes = piece.split();
+            incoming = run_blocking(move || incoming.append(&bytes).map(|()| incoming)).await?;
+        }
+        match next {
+            Err(why) => return Err(RequestError::new(Code::BadBody, why)),
+            Ok(None) => return Ok(incoming),
+            Ok(Some(_)) => {}
+        }
+    }
+}
