@@ -59,3 +59,41 @@ fn prepared_files_pass_the_configuration_check_and_bad_hosts_create_nothing() {
     assert_eq!(operator.run("find files -perm /077"), "");
     assert!(operator.try_run(prepare).1.contains("will not be overwritten"));
 }
+
+#[test]
+fn prepared_files_offer_media_at_the_public_address_and_can_use_s3() {
+    let mut operator = Operator::new();
+    let prepare = |out: &str, more: &str| {
+        format!(
+            "skein config prepare --out {out} --config-dir '{out}/{{name}}' --hosts a,b --public-host chat.example {more}"
+        )
+    };
+    assert!(operator.run(&prepare("plain", "")).contains("replicated files need S3"));
+    let s3 = "--s3-endpoint http://s3:9000 --s3-bucket files --s3-key-id id";
+    operator.export("AWS_SECRET_ACCESS_KEY", "");
+    for (more, cause) in [
+        (s3, "secret key"),
+        ("--s3-endpoint http://s3", "--s3-bucket"),
+        ("--s3-endpoint http://s3/files", "without a path"),
+        ("--public-url chat.example", "https://"),
+    ] {
+        let (has_succeeded, output) = operator.try_run(&prepare("bad", more));
+        assert!(!has_succeeded && output.contains(cause) && !operator.path("bad").exists(), "{more}: {output}");
+    }
+    operator.export("AWS_SECRET_ACCESS_KEY", "hush");
+    assert!(
+        !operator.run(&prepare("relayed", &format!("{s3} --public-url https://chat.example/im/"))).contains("need S3")
+    );
+    operator.run(&prepare("direct", &format!("{s3} --s3-direct")));
+    operator.run("for dir in {relayed,direct}/{node-1,gateway}; do skein config check --config $dir/skein.toml; done");
+    for (file, text) in [
+        ("plain/node-2/skein.toml", "url = \"https://chat.example:7401\""),
+        ("relayed/node-2/skein.toml", "url = \"https://chat.example/im\"\nstore = \"s3\"\nrelay_s3 = true"),
+        ("relayed/gateway/skein.toml", "wss://chat.example/im/v1/ws"),
+        ("relayed/node-2/s3.key", "hush"),
+        ("direct/gateway/skein.toml", "endpoint = \"http://s3:9000\""),
+    ] {
+        assert!(std::fs::read_to_string(operator.path(file)).unwrap().contains(text), "{file}");
+    }
+    assert!(!operator.path("direct/gateway/s3.key").exists());
+}

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! OUT/ca/         ca.pem, ca.key                                              stays with the operator
-//! OUT/node-N/     skein.toml, token.pem, admin.pem, ca.pem, node.pem, node.key
+//! OUT/node-N/     skein.toml, token.pem, admin.pem, ca.pem, node.pem, node.key, and s3.key for S3
 //! OUT/gateway/    skein.toml, ca.pem, node.pem, node.key                      shared by all standalone gateways
 //! ```
 //!
 //! Invariants: OUT appears complete or not at all, and nothing is overwritten. Only its owner can read it.
+
+mod s3;
 
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,9 +21,11 @@ use gateway::cluster_ca::ClusterCa;
 use gateway::cluster_file::NODES_MAX;
 use logstore::id::NodeId;
 use logstore::io::private;
+use reqwest::Url;
 use rustls::pki_types::ServerName;
 use serde::Serialize;
 
+use self::s3::S3Args;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Printer, Row};
 
@@ -30,6 +34,7 @@ const HTTP_PORT: u16 = 7401;
 const CLUSTER_PORT: u16 = 7402;
 const CORE_PORT: u16 = 7403;
 const ADMIN_PORT: u16 = 7404;
+const METRICS_PORT: u16 = 7405;
 /// The name of the directory that holds the configuration files for standalone gateways.
 const GATEWAY: &str = "gateway";
 
@@ -45,6 +50,9 @@ pub struct Args {
     /// Host name or IP address by which clients reach a load balancer in front of the nodes or gateways
     #[arg(long, value_name = "HOST", value_parser = parse_host)]
     public_host: Option<Host>,
+    /// URL of that load balancer, if it does not serve HTTPS on port 7401, or has a path prefix
+    #[arg(long, value_name = "URL", value_parser = parse_http_url, requires = "public_host")]
+    public_url: Option<Url>,
     /// Directory in which each machine will keep its files; {name} stands for node-N or gateway
     #[arg(long, value_name = "DIR", default_value = "/etc/skein")]
     config_dir: String,
@@ -57,6 +65,8 @@ pub struct Args {
     /// Validity period of the certificates, in days
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..=3650))]
     days: u64,
+    #[command(flatten)]
+    s3: S3Args,
 }
 
 /// A valid DNS name or IP address.
@@ -81,6 +91,7 @@ impl Row for DirectoryRow {
 /// Runs `skein config prepare`.
 pub fn run(args: &Args, printer: &mut Printer) -> Outcome {
     check_hosts(&args.hosts)?;
+    let s3_secret = args.s3.secret()?;
     if args.out.exists() {
         return Err(anyhow!("{} already exists and will not be overwritten", args.out.display()).into());
     }
@@ -88,7 +99,7 @@ pub fn run(args: &Args, printer: &mut Printer) -> Outcome {
     let cannot_create = || format!("cannot create {}", args.out.display());
     let scratch = tempfile::Builder::new().prefix(".skein-prepare-").tempdir_in(parent).with_context(cannot_create)?;
     let draft = scratch.path().join("out");
-    write_all_files(args, &draft, scratch.path())?;
+    write_all_files(args, s3_secret.as_deref(), &draft, scratch.path())?;
     std::fs::rename(&draft, &args.out).with_context(cannot_create)?;
 
     let row = |name: &str, copy_to| DirectoryRow { directory: args.out.join(name).display().to_string(), copy_to };
@@ -98,6 +109,9 @@ pub fn run(args: &Args, printer: &mut Printer) -> Outcome {
     let mut rows: Vec<_> = args.nodes().map(node_row).collect();
     rows.push(row(GATEWAY, format!("{} on each standalone gateway, if any", args.config_dir_on_target_host(GATEWAY))));
     rows.push(row("ca", "a safe place that is not on any node; clients need only ca.pem".into()));
+    if args.hosts.len() > 1 && s3_secret.is_none() {
+        eprintln!("skein: note: each media file will be on one node's disk; replicated files need S3 (--s3-endpoint)");
+    }
     printer.list(&rows)
 }
 
@@ -111,7 +125,7 @@ fn check_hosts(hosts: &[Host]) -> Result<(), Failure> {
     }
 }
 
-fn write_all_files(args: &Args, out: &Path, scratch: &Path) -> anyhow::Result<()> {
+fn write_all_files(args: &Args, s3_secret: Option<&str>, out: &Path, scratch: &Path) -> anyhow::Result<()> {
     private::create_dir_all(out)?;
     let (lifetime, now) = (Duration::from_secs(args.days * 24 * 3600), SystemTime::now());
     let authority = ClusterCa::create(&out.join("ca"), now)?;
@@ -121,6 +135,9 @@ fn write_all_files(args: &Args, out: &Path, scratch: &Path) -> anyhow::Result<()
         authority.issue(node, &args.certificate_hosts(Some(host)), lifetime, now, &dir)?;
         for key in &signing_keys {
             write_file(&dir.join(key.file_name().context("a key file has no name")?), &std::fs::read(key)?)?;
+        }
+        if let Some(secret) = s3_secret {
+            write_file(&dir.join(s3::SECRET_FILE), secret.as_bytes())?;
         }
         write_file(&dir.join("skein.toml"), args.node_config(node, host).as_bytes())?;
     }
@@ -169,7 +186,7 @@ impl Args {
              [auth]\ntoken_key_file = {token_key}\nadmin_key_file = {admin_key}\n\n\
              [cluster]\nlisten = \"{cluster}\"\naddress = \"{address}\"\njoin = {join}\n\n\
              [core]\nlisten = \"{core}\"\n\n\
-             [media]\nurl = \"https://{http}\"\n",
+             [media]\nurl = {url}\n{store}",
             data_dir = toml_string(&self.data_dir.replace("{name}", &name)),
             shards = self.shards.map_or_else(String::new, |shards| format!("shards = {shards}\n")),
             client_settings = self.client_settings(&name, host.ip(), Some(self.public_host.as_ref().unwrap_or(host))),
@@ -179,16 +196,28 @@ impl Args {
             address = host.with_port(CLUSTER_PORT),
             join = list(others),
             core = listen_address(host.ip(), CORE_PORT),
-            http = host.with_port(HTTP_PORT),
+            url = toml_string(&self.http_url(self.public_host.as_ref().unwrap_or(host))),
+            store = self.s3.node_settings(&self.install_path_as_toml_string(&name, s3::SECRET_FILE)),
         )
     }
 
+    /// The URL at which clients reach the HTTP port of `host`, without a trailing slash.
+    fn http_url(&self, host: &Host) -> String {
+        match &self.public_url {
+            Some(url) => url.as_str().trim_end_matches('/').to_owned(),
+            None => format!("https://{}", host.with_port(HTTP_PORT)),
+        }
+    }
+
     fn gateway_config(&self) -> String {
+        let url =
+            self.public_host.as_ref().map(|host| format!("\n[media]\nurl = {}\n", toml_string(&self.http_url(host))));
+        let media = url.unwrap_or_default() + &self.s3.gateway_settings();
         format!(
             "# A standalone gateway. `skein config print` explains every key.\n\
              roles = [\"gateway\"]\n\
              {}\n\
-             [gateway]\ncore_hosts = {}\n",
+             [gateway]\ncore_hosts = {}\n{media}",
             self.client_settings(GATEWAY, None, self.public_host.as_ref()),
             list(self.hosts.iter().map(|host| host.with_port(CORE_PORT))),
         )
@@ -200,17 +229,18 @@ impl Args {
             ["ca.pem", "node.pem", "node.key"].map(|file| self.install_path_as_toml_string(name, file));
         let admin_ip = ip.filter(IpAddr::is_loopback).unwrap_or(Ipv4Addr::LOCALHOST.into());
         let ipconf = advertised.map_or_else(String::new, |host| {
-            let (tcp, http) = (host.with_port(CLIENT_PORT), host.with_port(HTTP_PORT));
-            format!("\n[ipconf]\ntcp = \"{tcp}\"\nwebsocket = \"wss://{http}/v1/ws\"\n")
+            let (tcp, base) = (host.with_port(CLIENT_PORT), self.http_url(host).replacen("http", "ws", 1));
+            format!("\n[ipconf]\ntcp = \"{tcp}\"\nwebsocket = \"{base}/v1/ws\"\n")
         });
         format!(
-            "listen = \"{}\"\nhttp = \"{}\"\nadmin_listen = \"{}\"\n\n\
+            "listen = \"{}\"\nhttp = \"{}\"\nadmin_listen = \"{}\"\nmetrics_listen = \"{}\"\n\n\
              # For clients. Replace these with a publicly trusted certificate, or give the clients ca.pem.\n\
              [tls]\ncert = {cert}\nkey = {key}\nhttps = true\n\n\
              [cluster.tls]\nca = {ca}\ncert = {cert}\nkey = {key}\n{ipconf}",
             listen_address(ip, CLIENT_PORT),
             listen_address(ip, HTTP_PORT),
             SocketAddr::new(admin_ip, ADMIN_PORT),
+            listen_address(ip, METRICS_PORT),
         )
     }
 }
@@ -231,6 +261,12 @@ fn parse_host(text: &str) -> Result<Host, String> {
         return Err("expected a host name or an IP address that others can connect to, without a port".into());
     }
     Ok(host)
+}
+
+fn parse_http_url(text: &str) -> Result<Url, String> {
+    let is_http = text.starts_with("https://") || text.starts_with("http://");
+    let url = Url::parse(text).ok().filter(|_| is_http && !text.contains(['@', '?', '#', '"']));
+    url.ok_or_else(|| "expected a URL that begins with https:// or http://, without a user or a query".into())
 }
 
 fn node_name(node: NodeId) -> String {
