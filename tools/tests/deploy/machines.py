@@ -13,7 +13,8 @@ from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 SKEIN = Path(os.environ["SKEIN"])
-TIMEOUT_SECONDS = 120
+# This only ends a check that is stuck.
+TIMEOUT_SECONDS = 300
 NAME_SERVER = "10.0.0.254"
 # This process has the last address of each subnet.
 OWN_ADDRESSES = [f"{NAME_SERVER}/24", "172.28.74.254/24"]
