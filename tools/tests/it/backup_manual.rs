@@ -49,6 +49,7 @@ fn backups_in_an_s3_store_share_segments_and_restore_to_a_point_in_time() {
     let save = "skein backup save s3://backups/skein --data-dir skein-data";
     operator.run(save);
     operator.send("skein-data", "one");
+    let media = operator.upload("skein-data", "quack");
     let second = operator.json(save).remove(0);
     assert!(second["new_files"].as_u64() < second["files"].as_u64(), "{second}");
     operator.send("skein-data", "two");
@@ -74,6 +75,7 @@ fn backups_in_an_s3_store_share_segments_and_restore_to_a_point_in_time() {
         operator.run(&format!("cp -a skein-data/keys {dir}/; skein server --config skein.toml --data-dir {dir} &"));
         wait_for_single_node(&mut operator, dir);
         assert_eq!(operator.texts(dir), texts);
+        assert_eq!(operator.download(dir, &media), "quack");
         operator.kill_node(dir);
     }
 }

@@ -1,6 +1,5 @@
 //! Backups of a three-node cluster, restored to a single node.
 
-use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::Value;
@@ -19,14 +18,8 @@ struct RestoredNode {
 
 impl RestoredNode {
     fn from(backups: &str, more: &[&str]) -> RestoredNode {
-        RestoredNode::with(backups, more, |_| ())
-    }
-
-    /// Restores a backup and starts a node on it. `prepare` runs between the restore and the start.
-    fn with(backups: &str, more: &[&str], prepare: impl FnOnce(&TestNode)) -> RestoredNode {
         let mut env = TestNode::unstarted(tempfile::tempdir().unwrap());
         let summary = env.admin(&[&["backup", "restore", backups], more].concat()).remove(0);
-        prepare(&env);
         let [clients, http] = free_addresses();
         let mut command = env.skein(&["server", "--dev", "--listen", &clients, "--http", &http]);
         command.args(["--set", "journal.file_bytes=4MiB", "--data-dir"]).arg(env.data());
@@ -83,12 +76,11 @@ fn a_restored_node_serves_the_media_that_other_nodes_of_the_cluster_had() {
     std::fs::write(&file, "quack").unwrap();
     cluster.sign_in("alice");
     let media = cluster.run(3, &["media", "put", &file, "--to", "bob", "-o", "json"]).done().json().remove(0);
-    cluster.admin(3, &["backup", "save", &backups]);
+    let get = ["media", "get", media["media"].as_str().unwrap(), "--out", "-"];
+    skein_test_support::wait_for_blocking("node 1 to know node 3", || cluster.run(1, &get).0.status.success());
+    cluster.admin(1, &["backup", "save", &backups]);
 
-    let restored = RestoredNode::with(&backups, &[], |env| {
-        let copy = Command::new("cp").arg("-a").arg(cluster.data(3).join("media")).arg(env.data()).status();
-        assert!(copy.unwrap().success());
-    });
+    let restored = RestoredNode::from(&backups, &[]);
     let out = restored.env.path("fetched.txt");
     restored.env.sign_in("alice");
     restored.env.run(&["media", "get", media["media"].as_str().unwrap(), "--out", out.to_str().unwrap()]).done();

@@ -11,6 +11,7 @@ mod avatars;
 mod backend_api;
 mod backup;
 mod backup_manual;
+mod backup_media;
 mod bad_files;
 mod bench;
 mod bootstrap;

@@ -46,6 +46,13 @@ impl KnownErasures {
         Ok(known)
     }
 
+    /// Reads the user erasures recorded in one backup.
+    pub fn of_backup(store: &Store, save: &Save) -> anyhow::Result<KnownErasures> {
+        let mut known = KnownErasures::default();
+        known.read_backup_erasures(store, save, &mut HashSet::new())?;
+        Ok(known)
+    }
+
     fn read_backup_erasures(
         &mut self,
         store: &Store,

@@ -111,7 +111,7 @@ fn download_segment(remote: &Remote, info: &SegmentInfo, draft: &Path, progress:
     Ok(file.sync_all()?)
 }
 
-fn remove_if_exists(path: &Path) -> anyhow::Result<()> {
+pub(super) fn remove_if_exists(path: &Path) -> anyhow::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("cannot remove {}", path.display()))

@@ -20,6 +20,7 @@ pub mod bucket;
 mod entries;
 pub mod erased;
 mod fetch;
+pub mod media;
 mod metadata;
 mod points;
 mod restore;
@@ -28,6 +29,7 @@ pub mod store;
 
 use entries::FetchOutcome;
 pub use fetch::FetchStats;
+use media::MediaStats;
 use metadata::{Save, SavedShard};
 use store::{Reservation, Store};
 
@@ -44,7 +46,8 @@ pub struct Args {
 enum Command {
     /// Back up a running node
     ///
-    /// Takes a consistent snapshot of all shards. Files that earlier backups already hold are reused.
+    /// Takes a consistent snapshot of all shards, and copies the media files in all nodes' directories. Files that
+    /// earlier backups already hold are reused.
     ///
     /// For an S3 store, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL unless the
     /// store is Amazon's.
@@ -84,6 +87,9 @@ struct SaveArgs {
     /// This takes no extra space, but does not protect against losing the disk.
     #[arg(long, requires = "data_dir")]
     link: bool,
+    /// Leave out the media files
+    #[arg(long)]
+    no_media: bool,
     /// Maximum time to wait for the node to write the snapshot to segment files
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = crate::common::args::duration)]
     timeout: Duration,
@@ -115,12 +121,23 @@ pub enum RestorePoints {
     None,
 }
 
+/// What a backup includes, and how it is taken.
+pub struct SaveOptions {
+    /// A data directory whose segment files are hard-linked, if possible.
+    pub link: Option<PathBuf>,
+    pub points: RestorePoints,
+    pub has_media: bool,
+    /// Maximum time to wait for the snapshot.
+    pub limit: Duration,
+}
+
 /// A completed backup.
 pub struct CompletedBackup {
     /// The backup's metadata.
     pub save: Save,
     /// The files that the backup added to the directory.
     pub fetched: FetchStats,
+    pub media: MediaStats,
     /// The additional time range that can be restored (by point-in-time restore) because of this backup.
     points: Option<points::Range>,
     /// Why this backup does not extend the range of point-in-time restore, even though an earlier backup exists.
@@ -142,6 +159,8 @@ pub struct BackupRow {
     /// Number of files that no older backup contains. `new_bytes` is their total size.
     new_files: u64,
     new_bytes: u64,
+    #[serde(flatten)]
+    media: MediaStats,
     /// Start of the time range that this backup makes available to point-in-time restore.
     points_from_ms: Option<u64>,
     /// The latest time to which this backup allows a point-in-time restore.
@@ -160,6 +179,7 @@ impl Row for BackupRow {
         "bytes",
         "new files",
         "new bytes",
+        "media files",
         "restorable from",
         "to",
         "state",
@@ -169,7 +189,7 @@ impl Row for BackupRow {
         let time = crate::common::time::log_time(TimeMs(self.log_time_ms));
         let numbers = [self.records, self.files, self.bytes, self.new_files, self.new_bytes];
         let begin = [self.save.to_string(), self.made.clone(), time, self.shards.to_string()];
-        let cells = begin.into_iter().chain(numbers.map(|number| number.to_string()));
+        let cells = begin.into_iter().chain(numbers.map(|number| number.to_string())).chain([self.media.describe()]);
         let point = |ms: Option<u64>| ms.map(|ms| crate::common::time::log_time(TimeMs(ms))).unwrap_or_default();
         cells.chain([point(self.points_from_ms), point(self.points_to_ms), self.state.clone()]).collect()
     }
@@ -184,7 +204,7 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
             if let Some(why) = &saved.no_points {
                 eprintln!("point-in-time restore is not possible between the previous backup and this one: {why}");
             }
-            printer.one(&row(&saved.save, saved.fetched, saved.points, "saved")?)
+            printer.one(&row(&saved.save, saved.fetched, saved.media, saved.points, "saved")?)
         }
         Command::Restore(args) => restore::run(args, &mut printer),
         Command::Status(args) => print_backup_status(&args, &mut printer),
@@ -198,9 +218,8 @@ fn take_backup_from_any_server(args: &SaveArgs, globals: &GlobalOptions) -> Resu
         return Err(Failure::Usage("--link requires a backup directory, not an S3 store".into()));
     }
     let (store, link) = (Store::open(&args.path)?, args.admin.data_dir.clone().filter(|_| args.link));
-    let attempt = |globals: &GlobalOptions| {
-        save(&store, &args.admin, link.clone(), RestorePoints::Between, args.timeout, globals)
-    };
+    let options = SaveOptions { link, points: RestorePoints::Between, has_media: !args.no_media, limit: args.timeout };
+    let attempt = |globals: &GlobalOptions| save(&store, &args.admin, &options, globals);
     let mut saved = attempt(globals);
     for server in &args.fallback_servers {
         let Err(failure) = saved else { break };
@@ -214,11 +233,10 @@ fn take_backup_from_any_server(args: &SaveArgs, globals: &GlobalOptions) -> Resu
 pub fn save(
     store: &Store,
     admin: &AdminArgs,
-    link: Option<PathBuf>,
-    points: RestorePoints,
-    limit: Duration,
+    options: &SaveOptions,
     globals: &GlobalOptions,
 ) -> Result<CompletedBackup, Failure> {
+    let &SaveOptions { ref link, points, has_media, limit } = options;
     let reservation = store.reserve()?;
     let (mut saves, number) = (store.saves()?, reservation.number);
     // In an S3 bucket, a concurrent backup with a higher number may have finished already. Consider only the earlier
@@ -234,6 +252,8 @@ pub fn save(
         let between = before.map(|before| entries::fetch(remote, store, before, &mut save)).transpose()?;
         Ok((save, between, fetch::fetch(remote, sets, store, link.as_deref())?))
     })?;
+    media::remove_list(store, number)?;
+    let media = if has_media { media::fetch(store, &save, admin, globals)? } else { MediaStats::default() };
     store.put(&save)?;
     saves.push(save.clone());
     let no_points = match between {
@@ -243,6 +263,7 @@ pub fn save(
     Ok(CompletedBackup {
         save,
         fetched,
+        media,
         points: points::range_added_by_newest(&saves),
         no_points,
         _reservation: reservation,
@@ -250,7 +271,13 @@ pub fn save(
 }
 
 /// Builds the output row for a backup.
-pub fn row(save: &Save, new: FetchStats, points: Option<points::Range>, state: &str) -> Result<BackupRow, Failure> {
+pub fn row(
+    save: &Save,
+    new: FetchStats,
+    media: MediaStats,
+    points: Option<points::Range>,
+    state: &str,
+) -> Result<BackupRow, Failure> {
     let manifests = save.shards.iter().map(SavedShard::manifest).collect::<anyhow::Result<Vec<_>>>()?;
     let infos = || manifests.iter().flat_map(|manifest| manifest.segments());
     Ok(BackupRow {
@@ -263,6 +290,7 @@ pub fn row(save: &Save, new: FetchStats, points: Option<points::Range>, state: &
         bytes: infos().map(|info| info.file_bytes).sum(),
         new_files: new.files,
         new_bytes: new.bytes,
+        media,
         points_from_ms: points.map(|points| points.from.0),
         points_to_ms: points.map(|points| points.to.0),
         state: state.to_owned(),
@@ -271,7 +299,7 @@ pub fn row(save: &Save, new: FetchStats, points: Option<points::Range>, state: &
 
 fn print_backup_status(args: &StatusArgs, printer: &mut Printer) -> Outcome {
     let store = Store::open(&args.path)?;
-    let mut seen = hashbrown::HashSet::new();
+    let (mut seen, mut checker) = (hashbrown::HashSet::new(), media::Checker::default());
     let (mut rows, mut bad) = (Vec::new(), 0);
     let saves = store.saves().map_err(|error| Failure::Mismatch(format!("{error:#}")))?;
     for (place, save) in saves.iter().enumerate() {
@@ -282,7 +310,9 @@ fn print_backup_status(args: &StatusArgs, printer: &mut Printer) -> Outcome {
             }
         }
         let before = place.checked_sub(1).map(|before| &saves[before]);
-        let state = match check_restorable(&store, before, save, args.deep) {
+        let checked = checker.check(&store, save.save, args.deep);
+        let media = checked.as_ref().copied().unwrap_or_default();
+        let state = match check_restorable(&store, before, save, args.deep).and(checked.map(drop)) {
             Ok(()) if args.deep => "verified".to_owned(),
             Ok(()) => "complete".to_owned(),
             Err(error) => {
@@ -290,12 +320,12 @@ fn print_backup_status(args: &StatusArgs, printer: &mut Printer) -> Outcome {
                 format!("{error:#}")
             }
         };
-        rows.push(row(save, new, points::range_added_by_newest(&saves[..=place]), &state)?);
+        rows.push(row(save, new, media, points::range_added_by_newest(&saves[..=place]), &state)?);
     }
     printer.list(&rows)?;
     match bad {
         0 => Ok(()),
-        bad => Err(Failure::Mismatch(format!("{bad} backups cannot be restored"))),
+        bad => Err(Failure::Mismatch(format!("{bad} backups cannot be restored in full"))),
     }
 }
 

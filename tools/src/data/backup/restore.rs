@@ -31,10 +31,11 @@ use sequencer::{Level, sealed_level, sealed_level_of};
 use serde::Serialize;
 
 use super::erased::KnownErasures;
+use super::media::{self, RestoredMedia};
 use super::metadata::Save;
 use super::restore_point::{self, RestorePoint};
 use super::store::{Store, sync_dir};
-use crate::common::exit::Outcome;
+use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Printer, Row, warn_if_exposed};
 use crate::common::progress::Progress;
 use crate::data::import::create_journal;
@@ -61,6 +62,9 @@ pub struct Args {
     /// Restore as node 1 of a new cluster, with this configuration file; the other nodes then join it
     #[arg(long, value_name = "FILE")]
     cluster_config: Option<PathBuf>,
+    /// Directory for the media files [default: media.directory of --cluster-config, or media in the data directory]
+    #[arg(long, value_name = "DIR")]
+    media_dir: Option<PathBuf>,
 }
 
 /// Summary of a restore.
@@ -81,6 +85,9 @@ struct RestoreSummary {
     /// Number of shards that were restored to a point before the requested time. This happens if clocks were set back,
     /// so that no later restore point is causally consistent across the shards.
     shards_cut_lower: usize,
+    media_files: u64,
+    /// Number of files that were uploaded to a node's directory, and are not restored.
+    missing_media_files: u64,
 }
 
 impl Row for RestoreSummary {
@@ -94,6 +101,7 @@ impl Row for RestoreSummary {
         "records",
         "users erased",
         "shards stopped early",
+        "media files",
     ];
 
     fn cells(&self) -> Vec<String> {
@@ -107,6 +115,7 @@ impl Row for RestoreSummary {
             self.records.to_string(),
             self.users_erased.to_string(),
             self.shards_cut_lower.to_string(),
+            self.media_files.to_string(),
         ]
     }
 }
@@ -118,6 +127,7 @@ pub(super) struct RestoredShards {
     pub(super) log_time: TimeMs,
     pub(super) records: u64,
     pub(super) cut_lower: usize,
+    media: RestoredMedia,
 }
 
 /// The data directory being created.
@@ -140,9 +150,15 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     let cluster =
         args.cluster_config.map(|file| load_cluster_config(file, &args.data_dir, &save, &sets)).transpose()?;
     let known = KnownErasures::of(&store)?;
-    let (history, laid_out) = create_data_dir(&save, &args.data_dir, |place| match &moment {
-        Some(moment) => restore_point::restore_shards(&store, moment, &sets, &known, place),
-        None => restore_shards(&store, &save, &sets, &known, place),
+    let configured = cluster.as_ref().map(|config| config.media.directory.clone()).filter(|dir| dir != Path::new(""));
+    let media_dir = args.media_dir.or(configured).unwrap_or_else(|| args.data_dir.join("media"));
+    let (history, laid_out) = create_data_dir(&save, &args.data_dir, |place| {
+        let shards = match &moment {
+            Some(moment) => restore_point::restore_shards(&store, moment, &sets, &known, place),
+            None => restore_shards(&store, &save, &sets, &known, place),
+        }?;
+        let media = media::restore(&store, save.save, &shards.open(place)?, &known, &media_dir)?;
+        Ok(RestoredShards { media, ..shards })
     })?;
     if let Some(config) = &cluster {
         convert_restored_node_to_cluster(config)?;
@@ -157,7 +173,26 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
         records: laid_out.records,
         users_erased: known.by_user().len(),
         shards_cut_lower: laid_out.cut_lower,
-    })
+        media_files: laid_out.media.files,
+        missing_media_files: laid_out.media.missing,
+    })?;
+    report_missing_media(laid_out.media, &media_dir)
+}
+
+fn report_missing_media(RestoredMedia { missing, is_damaged, .. }: RestoredMedia, dir: &Path) -> Outcome {
+    if is_damaged {
+        return Err(Failure::Mismatch(format!(
+            "the node is restored and can start, but lacks {missing} media files, because the backup is damaged; see \
+             `skein backup status --deep`"
+        )));
+    }
+    if missing > 0 {
+        eprintln!(
+            "skein: warning: {missing} media files are not in the backup; unless they were moved to S3, copy them to {}",
+            dir.join("kept").display()
+        );
+    }
+    Ok(())
 }
 
 /// Loads the configuration of the new cluster's first node, and checks that the backup can be restored as a cluster.
@@ -248,6 +283,11 @@ pub(super) fn start_segment_progress(sets: &[Arc<SegmentSet>]) -> Progress {
 }
 
 impl RestoredShards {
+    fn open(&self, place: &RestoreDestination<'_>) -> anyhow::Result<Vec<Arc<SegmentSet>>> {
+        let cache = Arc::new(BlockCache::new(1 << 20));
+        self.shards.iter().map(|shard| Ok(Arc::new(SegmentSet::open(place.disk, *shard, &cache)?))).collect()
+    }
+
     /// Adds a shard to the list of restored shards, stores its manifest, and verifies every segment that the manifest
     /// lists.
     pub(super) fn add_shard(&mut self, manifest: &Manifest, place: &RestoreDestination<'_>) -> anyhow::Result<()> {

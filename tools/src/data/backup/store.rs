@@ -5,6 +5,7 @@
 //! PATH/segments/00003/0000000001-0000000016.L1.3f2a9c0b11d4e587.segment     as in a data directory
 //! PATH/saves/0000000002.save                                               a backup's segments and last indexes
 //! PATH/entries/0000000002/00003.entries                                    shard 3's entries since the previous backup
+//! PATH/saves/0000000002.media, PATH/media/                                 media files: see the module `media`
 //! PATH/saves/0000000002.started                                            in a bucket: reserves the backup's number
 //!
 //! save:  a line of JSON, then "blake3 " and the 64 hex digits of that line's BLAKE3, newline included
@@ -200,6 +201,7 @@ impl Store {
     pub fn keep_only(&self, kept: &Save) -> anyhow::Result<usize> {
         for save in self.saves()?.into_iter().filter(|save| save.save != kept.save) {
             fs::remove_file(self.root.join(backup_file_path(save.save)))?;
+            super::media::remove_list(self, save.save)?;
         }
         sync_dir(&self.root.join(BACKUP_METADATA_DIR))?;
         remove_dir(&self.root.join(LOG_ENTRIES_DIR))?;
@@ -289,6 +291,11 @@ impl Read for StoredFile {
 /// Returns the path, within a store, of one shard's entries file.
 pub fn entries_path(save: u64, shard: ShardId) -> String {
     format!("{LOG_ENTRIES_DIR}/{save:010}/{:05}.entries", shard.0)
+}
+
+/// Returns the path, within a store, of the list of a backup's media files.
+pub fn media_list_path(save: u64) -> String {
+    format!("{BACKUP_METADATA_DIR}/{save:010}.media")
 }
 
 fn backup_file_path(number: u64) -> String {

@@ -142,9 +142,11 @@ fn export_native(args: Args, globals: &GlobalOptions) -> Outcome {
     }
     let link = args.admin.data_dir.clone().filter(|_| args.link);
     let store = Store::at(&args.out);
-    let saved = backup::save(&store, &args.admin, link, RestorePoints::None, args.timeout, globals)?;
+    let options = backup::SaveOptions { link, points: RestorePoints::None, has_media: true, limit: args.timeout };
+    let saved = backup::save(&store, &args.admin, &options, globals)?;
     store.keep_only(&saved.save)?;
-    Printer::new(globals).one(&backup::row(&saved.save, saved.fetched, None, "exported")?)
+    backup::media::keep_only(&store, saved.save.save)?;
+    Printer::new(globals).one(&backup::row(&saved.save, saved.fetched, saved.media, None, "exported")?)
 }
 
 fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
@@ -184,7 +186,7 @@ fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
 
 /// Creates an async runtime for the tasks of the connection to the node. They run apart from the thread that reads the
 /// snapshot and writes the output.
-fn runtime() -> io::Result<tokio::runtime::Runtime> {
+pub fn runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()
 }
 

@@ -25,4 +25,4 @@ pub mod verify;
 mod write;
 
 pub use left_out::warn_about_left_out;
-pub use write::{ExportScope, ExportTotals, write};
+pub use write::{ExportScope, ExportTotals, scan_state_table, write};

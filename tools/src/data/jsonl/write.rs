@@ -260,7 +260,7 @@ fn is_at_or_before_conversation(row: &anyhow::Result<(Key, Row)>, id: Conversati
 }
 
 /// Iterates over the rows of one state table across all shards, in key order.
-pub(super) fn scan_state_table(
+pub fn scan_state_table(
     sets: &[Arc<SegmentSet>],
     first: &Key,
 ) -> anyhow::Result<impl Iterator<Item = anyhow::Result<(Key, Row)>> + use<>> {

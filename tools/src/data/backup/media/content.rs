@@ -1,0 +1,128 @@
+//! A media file's content, identified by its hash, and verified whenever it is read or written.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Write};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use logstore::io::private;
+use ring::digest::{self, SHA256};
+use sequencer::MediaAbout;
+
+use crate::data::backup::store::{Store, sync_dir};
+
+pub(super) const CONTENT_DIR: &str = "media";
+pub(super) const BUFFER_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Content {
+    /// 64 hex digits.
+    pub(super) sha256: String,
+    pub(super) size: u64,
+}
+
+impl Content {
+    pub(super) fn of(about: &MediaAbout) -> Content {
+        Content { sha256: hex(&about.hash), size: about.size }
+    }
+
+    /// The path within a backup store.
+    pub(super) fn path(&self) -> String {
+        format!("{CONTENT_DIR}/{}/{}", &self.sha256[..2], self.sha256)
+    }
+
+    /// Checks that the store has this content's size or, with `deep`, its bytes.
+    pub(super) fn check(&self, store: &Store, deep: bool) -> anyhow::Result<()> {
+        let path = self.path();
+        let is_intact = store.read(&path).and_then(|file| {
+            if !deep {
+                return Ok(file.size()? == self.size);
+            }
+            let mut read = Hashing::new(io::sink());
+            io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut read)?;
+            Ok(read.content() == *self)
+        });
+        let is_intact = is_intact.with_context(|| format!("cannot read {store}/{path}"))?;
+        ensure!(is_intact, "{store}/{path} is damaged; delete it, and the next backup fetches it again");
+        Ok(())
+    }
+}
+
+struct Hashing<W> {
+    out: W,
+    digest: digest::Context,
+    size: u64,
+}
+
+impl<W> Hashing<W> {
+    fn new(out: W) -> Hashing<W> {
+        Hashing { out, digest: digest::Context::new(&SHA256), size: 0 }
+    }
+
+    fn content(&self) -> Content {
+        Content { sha256: hex(self.digest.clone().finish().as_ref()), size: self.size }
+    }
+}
+
+impl<W: Write> Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.digest.update(&bytes[..written]);
+        self.size += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+/// A file that is being written. It is deleted unless it is finished with the expected content.
+pub(super) struct Draft {
+    file: Hashing<File>,
+    path: PathBuf,
+}
+
+impl Draft {
+    /// Every draft in `dir` has the same name, so the next one replaces what a killed process has left.
+    pub(super) fn create(dir: &Path) -> anyhow::Result<Draft> {
+        let path = dir.join("draft.tmp");
+        let file = private::create_dir_all(dir).and_then(|()| private::create(&path));
+        Ok(Draft { file: Hashing::new(file.with_context(|| format!("cannot write {}", path.display()))?), path })
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        self.file.size
+    }
+
+    pub(super) fn append(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        self.file.write_all(bytes).with_context(|| format!("cannot write {}", self.path.display()))
+    }
+
+    /// Moves the file durably to a path below its directory. Returns false instead if its content is not `expected`.
+    pub(super) fn finish(self, expected: &Content, to: &Path) -> anyhow::Result<bool> {
+        if self.file.content() != *expected {
+            return Ok(false);
+        }
+        let dir = to.parent().context("a media file's path has no parent directory")?;
+        if !dir.is_dir() {
+            private::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+            let root = self.path.with_file_name("");
+            dir.ancestors().take_while(|above| above.starts_with(&root)).try_for_each(sync_dir)?;
+        }
+        let moved = self.file.out.sync_all().and_then(|()| fs::rename(&self.path, to));
+        moved.with_context(|| format!("cannot write {}", to.display()))?;
+        sync_dir(dir).map(|()| true)
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        // A finished draft no longer has this path.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -1,0 +1,121 @@
+//! Fetches the media files that a backup store lacks, through one node.
+//!
+//! Invariant: a file that the cluster cannot deliver does not prevent the backup of everything else. It is counted and
+//! reported, and the next backup tries again.
+
+use fanout::Code;
+use gateway::client::{Connection, Error};
+use gateway::wire::operation::Operation;
+use gateway::wire::proto::{MediaPiece, ReadMedia};
+use logstore::id::MediaId;
+use tokio::runtime::Runtime;
+
+use super::MediaStats;
+use super::content::{CONTENT_DIR, Content, Draft};
+use super::list::ListWriter;
+use super::rows::visit_files;
+use crate::common::admin::{AdminArgs, connect};
+use crate::common::exit::Failure;
+use crate::common::output::{GlobalOptions, escape_controls};
+use crate::common::progress::Progress;
+use crate::data::backup::erased::KnownErasures;
+use crate::data::backup::metadata::Save;
+use crate::data::backup::store::Store;
+
+/// The number of missing files that are named one by one.
+const WARNINGS_MAX: u64 = 10;
+
+enum Fetched {
+    Stored { is_new: bool },
+    NotInDirectory,
+    Missing(String),
+}
+
+/// The node through which files are read.
+struct Source<'a> {
+    admin: &'a AdminArgs,
+    globals: &'a GlobalOptions,
+    connection: Option<Connection>,
+    runtime: Runtime,
+}
+
+/// Adds the media files of `save`, whose segments are in the store already, and their list.
+pub(in crate::data::backup) fn fetch(
+    store: &Store,
+    save: &Save,
+    admin: &AdminArgs,
+    globals: &GlobalOptions,
+) -> Result<MediaStats, Failure> {
+    let (sets, erased) = (store.sets(save)?, KnownErasures::of_backup(store, save)?.by_user());
+    let mut count = 0;
+    visit_files(&sets, &erased, |_, _| {
+        count += 1;
+        anyhow::Ok(())
+    })?;
+    if count == 0 {
+        return Ok(MediaStats::default());
+    }
+    let mut source = Source { admin, globals, connection: None, runtime: crate::data::export::runtime()? };
+    let (mut list, mut stats) = (ListWriter::create(store, save.save)?, MediaStats::default());
+    let progress = Progress::begin("media files", count);
+    visit_files::<Failure>(&sets, &erased, |media, content| {
+        match source.fetch_file(store, media, &content)? {
+            Fetched::Stored { is_new } => list.add(&content).map(|()| stats.add(&content, is_new))?,
+            Fetched::NotInDirectory => {}
+            Fetched::Missing(why) => count_missing(&mut stats, media, &why),
+        }
+        progress.add(1);
+        Ok(())
+    })?;
+    list.finish(store, stats)?;
+    Ok(stats)
+}
+
+fn count_missing(stats: &mut MediaStats, media: MediaId, why: &str) {
+    stats.missing_media_files += 1;
+    if stats.missing_media_files <= WARNINGS_MAX {
+        eprintln!("skein: warning: the backup lacks media file {:016x}: {}", media.0, escape_controls(why));
+    }
+}
+
+impl Source<'_> {
+    fn fetch_file(&mut self, store: &Store, media: MediaId, content: &Content) -> Result<Fetched, Failure> {
+        if content.check(store, false).is_ok() {
+            return Ok(Fetched::Stored { is_new: false });
+        }
+        let mut draft = Draft::create(&store.staging_dir().join(CONTENT_DIR))?;
+        while draft.size() < content.size {
+            match self.read(ReadMedia { media: media.0, offset: draft.size() })? {
+                piece if piece.not_in_directory => return Ok(Fetched::NotInDirectory),
+                piece if !piece.failure.is_empty() => return Ok(Fetched::Missing(piece.failure)),
+                piece if piece.bytes.is_empty() => break,
+                piece => draft.append(&piece.bytes)?,
+            }
+        }
+        if !draft.finish(content, &store.staging_dir().join(content.path()))? {
+            return Ok(Fetched::Missing("it is damaged on its node".into()));
+        }
+        store.publish(&content.path())?;
+        Ok(Fetched::Stored { is_new: true })
+    }
+
+    /// Reads a chunk. Connects again if the connection has ended, as it does when its token expires.
+    fn read(&mut self, request: ReadMedia) -> Result<MediaPiece, Failure> {
+        if let Some(connection) = &self.connection
+            && let Ok(piece) = self.runtime.block_on(read_piece(connection, request))
+        {
+            return Ok(piece);
+        }
+        let connection = self.connection.insert(self.runtime.block_on(connect(self.admin, self.globals))?.0);
+        Ok(self.runtime.block_on(read_piece(connection, request))?)
+    }
+}
+
+async fn read_piece(connection: &Connection, request: ReadMedia) -> Result<MediaPiece, Error> {
+    match connection.call(Operation::ReadMedia, &request).await {
+        Err(error) if error.code() == Some(Code::UnknownOperation) => {
+            Ok(MediaPiece { failure: "the server's release cannot send media files".into(), ..MediaPiece::default() })
+        }
+        answer => answer,
+    }
+}

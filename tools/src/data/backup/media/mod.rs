@@ -1,0 +1,91 @@
+//! The media files in a backup: those that the nodes keep in their directories.
+//!
+//! ```text
+//! PATH/media/3f/3f2a…e587          a file's content, named by its SHA-256 and shared between backups
+//! PATH/saves/0000000002.media      the contents that backup 2 holds
+//! ```
+//!
+//! Invariants:
+//!
+//! - A content gets its name only once it matches the size and hash in the file's row, and is synced.
+//! - The rows decide what is restored, so a restore also finds files that only another backup has fetched. A backup's
+//!   list only says what must be present. A backup without a list holds no media.
+
+mod content;
+mod fetch;
+mod list;
+mod restore;
+mod rows;
+
+use std::fs;
+
+use hashbrown::HashSet;
+
+use self::content::{CONTENT_DIR, Content};
+use super::store::Store;
+
+pub(super) use fetch::fetch;
+pub(super) use list::remove as remove_list;
+pub(super) use restore::{RestoredMedia, restore};
+
+/// The media files of one backup.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize)]
+pub struct MediaStats {
+    pub media_files: u64,
+    pub media_bytes: u64,
+    /// Number of files that no older backup contains.
+    pub new_media_files: u64,
+    /// Number of files that could not be fetched.
+    pub missing_media_files: u64,
+}
+
+impl MediaStats {
+    fn add(&mut self, content: &Content, is_new: bool) {
+        self.media_files += 1;
+        self.media_bytes += content.size;
+        self.new_media_files += u64::from(is_new);
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let missing = Some(self.missing_media_files).filter(|count| *count > 0);
+        let missing = missing.map(|count| format!(", {count} MISSING")).unwrap_or_default();
+        format!("{} ({} new){missing}", self.media_files, self.new_media_files)
+    }
+}
+
+/// Checks the media files of a series of backups, each file once.
+#[derive(Default)]
+pub(super) struct Checker {
+    intact: HashSet<Content>,
+}
+
+impl Checker {
+    /// Checks that a backup has every file that it lists. With `deep`, verifies every byte.
+    pub(super) fn check(&mut self, store: &Store, save: u64, deep: bool) -> anyhow::Result<MediaStats> {
+        let mut stats = MediaStats::default();
+        let missing_media_files = list::read(store, save, |content| {
+            if !self.intact.contains(&content) {
+                content.check(store, deep)?;
+            }
+            stats.add(&content, self.intact.insert(content.clone()));
+            Ok(())
+        })?;
+        Ok(MediaStats { missing_media_files, ..stats })
+    }
+}
+
+/// Deletes from a backup directory the media files that backup `save` does not list.
+pub fn keep_only(store: &Store, save: u64) -> anyhow::Result<()> {
+    let (disk, mut listed) = (store.disk(), HashSet::new());
+    list::read(store, save, |content| {
+        listed.insert(content.path());
+        Ok(())
+    })?;
+    for dir in disk.list_dirs(CONTENT_DIR)?.iter().filter(|name| u8::from_str_radix(name, 16).is_ok()) {
+        let dir = format!("{CONTENT_DIR}/{dir}");
+        for path in disk.list(&dir)?.iter().map(|name| format!("{dir}/{name}")).filter(|path| !listed.contains(path)) {
+            fs::remove_file(store.staging_dir().join(path))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Finds the media files that a snapshot needs.
+//!
+//! Invariant: a file that an erased user uploaded before the erasure is left out, unless something that the erasure has
+//! spared refers to it, such as another user's forward. A running node's sweep comes to the same result.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use logstore::SegmentSet;
+use logstore::id::{ConversationId, MediaId, NodeId, SeqId, TimeMs, UserId};
+use logstore::segment::{PageEnd, PageRequest, SealedBody, SealedRecord};
+use sequencer::state::{Key, MediaRow};
+use sequencer::store::Row;
+
+use super::content::Content;
+use crate::data::jsonl::scan_state_table;
+
+/// Visits the files that were uploaded to a node's directory. `erased` gives the time of each user's latest erasure.
+pub(super) fn visit_files<E: From<anyhow::Error>>(
+    sets: &[Arc<SegmentSet>],
+    erased: &BTreeMap<UserId, TimeMs>,
+    mut visit: impl FnMut(MediaId, Content) -> Result<(), E>,
+) -> Result<(), E> {
+    for set in sets {
+        for found in scan_state_table(std::slice::from_ref(set), &Key::Media(MediaId(0)))? {
+            if let (Key::Media(media), Row::Media(row)) = found?
+                && row.is_there()
+                && row.is_uploaded
+                && row.place != NodeId(0)
+                && erased.get(&row.owner).map_or(Ok(true), |asked| survives_erasure(sets, media, &row, *asked))?
+            {
+                visit(media, Content::of(&row.about))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn survives_erasure(sets: &[Arc<SegmentSet>], media: MediaId, row: &MediaRow, asked: TimeMs) -> anyhow::Result<bool> {
+    let is_spared = |sender: UserId, time: TimeMs| sender != row.owner || time > asked;
+    for &(conversation, seq) in &row.messages {
+        if let Some(record) = find_record(sets, conversation, seq)?
+            && let SealedBody::Kept(body) = &record.body
+            && is_spared(record.sender, record.time)
+            && fanout::extras::media_of(record.kind, body).contains(&media)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(row.idle_since > asked
+        || row.avatars.iter().any(|avatar| avatar.since > asked)
+        || row.sending.iter().any(|(message, since)| is_spared(message.sender, *since)))
+}
+
+fn find_record(
+    sets: &[Arc<SegmentSet>],
+    conversation: ConversationId,
+    seq: SeqId,
+) -> anyhow::Result<Option<SealedRecord>> {
+    let request = PageRequest {
+        conversation,
+        first: seq,
+        last: seq,
+        from: PageEnd::Oldest,
+        records_max: 1,
+        bytes_max: usize::MAX,
+    };
+    for set in sets {
+        if let Some(record) = set.page(&request)?.records.pop() {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
+}

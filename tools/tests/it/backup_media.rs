@@ -1,0 +1,100 @@
+//! Media files in backups: incremental copies, damage and erasure.
+
+use std::path::{Path, PathBuf};
+
+use crate::support::test_node::{CommandOutput, TestNode, snapshot};
+
+/// Uploads a file as `user`, and returns its id.
+fn upload(node: &TestNode, user: &str, content: &str) -> String {
+    let file = node.path("upload.txt");
+    std::fs::write(&file, content).unwrap();
+    let put = ["media", "put", file.to_str().unwrap(), "--to", "carol", "--profile", user, "-o", "json"];
+    node.run(&put).done().json()[0]["media"].as_str().unwrap().to_owned()
+}
+
+/// The contents of the media files in a data or backup directory, sorted.
+fn contents(dir: &Path) -> Vec<String> {
+    let files = snapshot(&dir.join("media")).into_values();
+    let mut contents: Vec<_> = files.map(|(bytes, _)| String::from_utf8(bytes).unwrap()).collect();
+    contents.sort();
+    contents
+}
+
+fn path_of(dir: &Path, content: &str) -> PathBuf {
+    snapshot(&dir.join("media")).into_iter().find(|(_, (bytes, _))| bytes == content.as_bytes()).unwrap().0
+}
+
+fn backup(node: &TestNode, command: &str, more: &[&str]) -> CommandOutput {
+    node.run(&[&["backup", command, node.path("backups").to_str().unwrap(), "-o", "json"], more].concat())
+}
+
+fn restore(node: &TestNode, name: &str, save: &str) -> CommandOutput {
+    backup(node, "restore", &["--data-dir", node.path(name).to_str().unwrap(), "--save", save])
+}
+
+#[test]
+fn media_files_are_copied_once_and_damage_is_found() {
+    let node = TestNode::new();
+    let backups = node.path("backups");
+    node.sign_in("alice");
+    ["", "duck"].into_iter().for_each(|content| drop(upload(&node, "alice", content)));
+    assert_eq!(node.admin(&["backup", "save", backups.to_str().unwrap(), "--no-media"])[0]["media_files"], 0);
+    assert!(restore(&node, "without", "1").done().stderr_text().contains("2 media files are not in the backup"));
+    assert_eq!(node.save(&backups)["new_media_files"], 2);
+
+    ["swan", "goose"].into_iter().for_each(|content| drop(upload(&node, "alice", content)));
+    std::fs::write(path_of(&node.data(), "goose"), "moose").unwrap();
+    let saved = node.save(&backups);
+    assert!(saved["media_files"] == 3 && saved["new_media_files"] == 1 && saved["missing_media_files"] == 1, "{saved}");
+    assert_eq!(backup(&node, "status", &["--deep"]).done().json()[2]["missing_media_files"], 1);
+    restore(&node, "second", "2").done();
+    assert_eq!(contents(&node.path("second")), ["", "duck"]);
+
+    let duck = path_of(&backups, "duck");
+    std::fs::write(&duck, "dock").unwrap();
+    assert!(backup(&node, "status", &["--deep"]).ended_with(5).stdout_text().contains("is damaged"));
+    assert!(restore(&node, "damaged", "3").ended_with(5).stderr_text().contains("can start"));
+    assert_eq!(contents(&node.path("damaged")), ["", "swan"]);
+    std::fs::remove_file(&duck).unwrap();
+    backup(&node, "status", &[]).ended_with(5);
+    restore(&node, "incomplete", "2").ended_with(5);
+    assert_eq!(node.save(&backups)["new_media_files"], 1);
+    backup(&node, "status", &["--deep"]).done();
+
+    for (list, cause) in [("media 1\n", "truncated"), ("media 1\nend 2 0\n", "damaged"), ("media 2\n", "format 2")] {
+        std::fs::write(backups.join("saves/0000000002.media"), list).unwrap();
+        assert!(backup(&node, "status", &[]).ended_with(5).stdout_text().contains(cause), "{list}");
+    }
+}
+
+#[test]
+fn the_first_backup_with_a_media_file_still_restores() {
+    let backups = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/media-backup-1");
+    let node = TestNode::unstarted(tempfile::tempdir().unwrap());
+    assert_eq!(node.run(&["backup", "status", backups, "--deep", "-o", "json"]).done().json()[0]["media_files"], 1);
+    node.admin(&["backup", "restore", backups]);
+    assert_eq!(contents(&node.data()), ["quack"]);
+}
+
+#[test]
+fn an_erased_users_files_are_neither_restored_nor_saved_again() {
+    let node = TestNode::new();
+    let backups = node.path("backups");
+    ["alice", "bob"].into_iter().for_each(|user| node.sign_in(user));
+    let send =
+        |user, to, media: &str| node.run(&["send", "--to", to, "--media", media, "look", "--profile", user]).done();
+    let [sent, forwarded, _] = ["sent", "forwarded", "unused"].map(|content| upload(&node, "alice", content));
+    send("alice", "bob", &sent);
+    send("alice", "bob", &forwarded);
+    send("bob", "carol", &forwarded);
+    upload(&node, "bob", "bob's");
+    assert_eq!(node.save(&backups)["media_files"], 4);
+
+    node.admin(&["user", "erase", "alice"]);
+    upload(&node, "alice", "later");
+    assert_eq!(node.save(&backups)["media_files"], 3);
+    restore(&node, "restored", "1").done();
+    assert_eq!(contents(&node.path("restored")), ["bob's", "forwarded"]);
+    node.admin(&["export", "--format", "native", "--out", backups.to_str().unwrap()]);
+    assert_eq!(contents(&backups), ["bob's", "forwarded", "later"]);
+}
