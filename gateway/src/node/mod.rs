@@ -449,18 +449,19 @@ impl PreparedNode {
         if let Some(before) = before_send::open(config, clock.clone(), credentials)? {
             services.ask_first(before);
         }
-        let mut local_media = None;
+        let mut files = None;
         if !sequencer.is_read_only() {
             services.retain_by(config.retention.policy());
             let key = self.keys.media_urls.clone();
-            let transfers = &self.http_server.transfers;
-            local_media = media::start_media_store(config, key, node, http_addr, sequencer, &services, transfers)?;
+            files = media::start_media_store(config, key, node, sequencer, &services, &self.http_server)?;
         }
+        self.http_server.transfers.serve(files.clone().map(|files| files as _));
         let issuers = Arc::new(open_issuers(config, clock.clone())?);
         tokio::spawn(keep_keys(Arc::downgrade(&issuers)));
         let about = NodeInfo::of(config, node, http_addr);
         if !sequencer.nodes().is_empty() {
-            tokio::spawn(about.clone().tell(Arc::downgrade(sequencer)));
+            let files = files.as_ref().map(Arc::downgrade).unwrap_or_default();
+            tokio::spawn(media::publish_metadata(about.clone(), Arc::downgrade(sequencer), files));
         }
         Ok(Arc::new(LocalCore {
             services,
@@ -478,7 +479,7 @@ impl PreparedNode {
             hooks: Hooks::start(sequencer.clone(), Arc::new(WebhookClients::open(config, clock)?)),
             about,
             level: self.level.clone(),
-            local_media,
+            files,
             followers: Default::default(),
             directory: self.http_server.directory.clone(),
             ailment: Default::default(),

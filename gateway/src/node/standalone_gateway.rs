@@ -94,6 +94,7 @@ impl GatewayNode {
         let _ = running.set((cores.clone(), Arc::downgrade(&gateway)));
         let accepting = tokio::spawn(gateway.clone().serve(client_port.listen()?, tls));
         http_server.calls.set_gateway(&gateway);
+        http_server.transfers.serve(Some(cores.clone()));
         super::ipconf::start_ipconf_on_gateway(&config, client_addr, &http_server, &gateway, &cores);
         http_server
             .readiness

@@ -45,7 +45,7 @@ mod web;
 
 pub(crate) use api::ApiState;
 pub(crate) use ipconf::IpConfState;
-pub(crate) use media::{LocalMedia, MediaTransferState};
+pub(crate) use media::MediaTransferState;
 pub(crate) use origin::AllowedOrigins;
 pub(crate) use ready::{ProbeShardsFn, Readiness, ShardProbe};
 pub(crate) use server::{ListenerOptions, Shutdown};
