@@ -46,6 +46,8 @@ use crate::wire::{convert, proto};
 
 /// Retry delay for rejected requests.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long a request waits for its client's rate limits. It must be answered before its connection counts as stalled.
+const RATE_LIMIT_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The handler state for HTTP API requests. Requests are served once the node accepts clients.
 pub(crate) struct ApiState {
@@ -156,8 +158,12 @@ async fn run_rate_limited<'a>(
     request: SingleRequest,
     mut place: Option<SemaphorePermit<'a>>,
 ) -> Answer {
-    let mut gave_up_place = false;
+    let (mut gave_up_place, mut waited) = (false, Duration::ZERO);
     while let Some(wait) = request.charge_or_delay() {
+        waited += wait;
+        if waited > RATE_LIMIT_WAIT_MAX {
+            return Err(RequestError::later(Code::Busy, "this client is over its rate limits; retry later", wait));
+        }
         gave_up_place |= place.take().is_some();
         tokio::time::sleep(wait).await;
     }

@@ -116,3 +116,17 @@ async fn oversized_json_is_refused_before_it_is_parsed_and_the_client_can_read_w
     drop(client);
     node.drain().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_a_rate_limit_would_hold_for_long_is_told_when_to_retry() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_with(dir.path(), |config| {
+        config.abuse.shared_addresses.clear();
+        config.abuse.address_requests = "1/1d".parse().unwrap();
+    })
+    .await;
+    let answers = join_all((0..3).map(|_| request(node.http_addr(), "POST /v1/ping", "", ""))).await;
+    let refused = answers.iter().find(|answer| answer.status != 200).unwrap();
+    assert!(refused.refused() == "busy" && refused.head.contains("retry-after"), "{}", refused.head);
+    node.drain().await;
+}
