@@ -85,7 +85,10 @@ fn decode_usual_message(body: &Bytes, start: usize, end: usize) -> Option<Outgoi
     else {
         return None;
     };
-    (content_end == end && kind <= RecordKind::FORWARD.0).then(|| Outgoing {
+    if content_end != end || kind > RecordKind::FORWARD.0 {
+        return None;
+    }
+    Some(Outgoing {
         conversation: ConversationId::from_bytes(*conversation),
         client_msg_id: ClientMsgId(u128::from_be_bytes(*client_msg_id)),
         kind: RecordKind(kind),

@@ -69,7 +69,10 @@ impl Watch for OrderedWatch {
 
 impl<T> Shared<T> {
     fn wake_all(&self) {
-        let woken = std::mem::take(&mut self.waiters.lock().wakers);
+        let woken = match &mut self.waiters.lock().wakers {
+            wakers if wakers.is_empty() => return,
+            wakers => std::mem::take(wakers),
+        };
         woken.into_iter().for_each(|(_, waker)| waker.wake());
     }
 

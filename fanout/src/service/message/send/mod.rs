@@ -321,6 +321,7 @@ impl Gathering {
     }
 }
 
+#[inline(always)]
 fn to_send_outcome(result: Result<Outcome, sequencer::ProposalError>) -> SendOutcome {
     match result {
         Ok(Outcome::Sent(stored)) => Ok(stored),
