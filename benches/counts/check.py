@@ -59,7 +59,7 @@ def lowest_values(
     lowest: dict[Ceiling, float] = {}
     for _ in range(ATTEMPTS_MAX):
         try:
-            runs.append(measure(workload, meter))
+            runs.append(require_steady_idle_work(measure(workload, meter)))
         except Disturbed as why:
             print(f"counts: attempt discarded: {why}", file=sys.stderr)
             continue
@@ -69,6 +69,13 @@ def lowest_values(
     if not runs:
         raise Failure(f"all {ATTEMPTS_MAX} attempts to measure the workload {workload.name} were disturbed")
     return lowest
+
+
+def require_steady_idle_work(run: dict[str, Estimate]) -> dict[str, Estimate]:
+    """A node that lacks CPU time skips timers, so more can be subtracted from a window than it has counted."""
+    if "instructions" in run and run["instructions"].value < 0:
+        raise Disturbed("the node ran more instructions while idle than under load")
+    return run
 
 
 def value_for(ceiling: Ceiling, run: dict[str, Estimate]) -> float:

@@ -69,6 +69,10 @@ class Check(unittest.TestCase):
         with self.assertRaisesRegex(Failure, "were disturbed"):
             check([INSTRUCTIONS], Runs(*[Disturbed("an election")] * ATTEMPTS_MAX))
 
+    def test_a_negative_count_is_measured_again_and_never_passes(self) -> None:
+        with self.assertRaisesRegex(Failure, "were disturbed"):
+            check([INSTRUCTIONS], Runs(*[{"instructions": -1.0}] * ATTEMPTS_MAX))
+
     def test_a_count_of_zero_or_no_count_is_an_error(self) -> None:
         for outcome in ({"instructions": 0.0}, {"allocations": 1.0}):
             with self.assertRaisesRegex(Failure, "nothing was counted"):
