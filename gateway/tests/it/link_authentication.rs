@@ -13,7 +13,7 @@ use gateway::wire::{convert, proto};
 use logstore::id::{ConversationId, SeqId};
 use prost::Message;
 use sequencer::{Clock, SystemClock};
-use skein_test_support::within_timeout;
+use skein_test_support::{reserve_port, within_timeout};
 
 use crate::raw::link::{
     Announce, AnnounceToAll, Answer, Ask, Here, Outgoing, Question, Resume, ScriptedGateway, Sends,
@@ -164,8 +164,8 @@ async fn a_forged_token_is_refused_with_or_without_a_core() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateway_clients_stay_signed_in_across_cores_until_the_token_key_is_replaced() {
     let dir = tempfile::tempdir().unwrap();
-    let core = node(dir.path(), any()).await;
-    let listen = core.gateways_addr().unwrap();
+    let listen = reserve_port();
+    let core = node(dir.path(), listen).await;
     let gateway = gateway_of(vec![listen]).await;
     let (ann, mut to_ann, as_ann) = sign_in(gateway.client_addr(), "alice").await;
     let (_ben, _to_ben, as_ben) = sign_in(gateway.client_addr(), "bob").await;

@@ -13,13 +13,15 @@ use gateway::node::{GatewayNode, Node};
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 use logstore::id::{ConversationId, SeqId};
-use skein_test_support::{wait_for, within_timeout};
+use skein_test_support::{reserve_port, wait_for, within_timeout};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Status};
 
+/// Lets the system choose the port. A node that restarts at its address needs [`reserve_port`] instead, because any other
+/// socket may take the port while the node is down.
 pub fn any() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
 }
@@ -78,8 +80,8 @@ async fn next_records(pushes: &mut Pushes, conversation: ConversationId, count: 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_stay_connected_and_miss_nothing_while_the_only_core_restarts() {
     let dir = tempfile::tempdir().unwrap();
-    let core = core_only_node(dir.path(), any()).await;
-    let listen = core.gateways_addr().unwrap();
+    let listen = reserve_port();
+    let core = core_only_node(dir.path(), listen).await;
     let gateway = gateway_of(vec![listen]).await;
     let (ann, _, to_ann) = sign_in(gateway.client_addr(), "alice").await;
     let (ben, mut to_ben, as_ben) = sign_in(gateway.client_addr(), "bob").await;
@@ -122,8 +124,8 @@ async fn next_text(pushes: &mut Pushes) -> (String, bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_resume_at_another_core_node_and_resubscribe_only_if_it_lacks_recent_entries() {
     let dir = tempfile::tempdir().unwrap();
-    let mut core = node(dir.path(), any()).await;
-    let listen = core.gateways_addr().unwrap();
+    let listen = reserve_port();
+    let mut core = node(dir.path(), listen).await;
     let gateway = gateway_of(vec![listen]).await;
     if core.sequencer().replica_count().is_some() {
         // With the place index, a user's first conversation on a shard causes a subscription of its own.

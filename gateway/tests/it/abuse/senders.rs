@@ -1,5 +1,6 @@
 //! Backpressure for a sender above its rate, and load shedding.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,10 +35,10 @@ async fn flood(raw: &mut Raw, chat: &Bytes, epoch: u32, batches: usize) {
     }
 }
 
-/// Reads the next response to a send request, and returns the seq_ids that it acknowledges.
-async fn read_acknowledged_seq_ids(raw: &mut Raw) -> Vec<u64> {
-    let reply = proto::SendReply::decode(raw.frame().await.unwrap().body).unwrap();
-    reply.seq_ids.into_iter().filter(|seq_id| *seq_id > 0).collect()
+/// Reads the next response to a send request, and returns it with its request id. Responses arrive in any order.
+async fn read_send_reply(raw: &mut Raw) -> (u32, proto::SendReply) {
+    let frame = raw.frame().await.unwrap();
+    (frame.header.request_id, proto::SendReply::decode(frame.body).unwrap())
 }
 
 async fn assert_flooding_sender_is_slowed_but_others_are_not(server: Server) {
@@ -46,12 +47,15 @@ async fn assert_flooding_sender_is_slowed_but_others_are_not(server: Server) {
     let (mut flooder, mut other) = (signed_in(&server, 2, &alice).await, signed_in(&server, 2, &bob).await);
     let (chat, pauses) = (open(&mut flooder, "bob").await, server.metric(USER_PAUSES_METRIC).await);
     flood(&mut flooder, &chat, 0, 70).await;
-    let mut seq_ids = read_acknowledged_seq_ids(&mut flooder).await;
+    let mut replies = BTreeMap::from([read_send_reply(&mut flooder).await]);
     let overtaking = other.send_texts(&chat, &["me too"]).await.seq_ids[0];
     for _ in 1..70 {
-        seq_ids.extend(read_acknowledged_seq_ids(&mut flooder).await);
+        replies.extend([read_send_reply(&mut flooder).await]);
     }
-    assert!(seq_ids.len() == 70 * MESSAGES_PER_BATCH && seq_ids.is_sorted(), "nothing is refused or reordered");
+    assert_eq!(replies.values().find_map(|reply| reply.refusals.first()), None);
+    let seq_ids: Vec<u64> = replies.into_values().flat_map(|reply| reply.seq_ids).collect();
+    assert_eq!(seq_ids.len(), 70 * MESSAGES_PER_BATCH);
+    assert!(seq_ids[0] > 0 && seq_ids.is_sorted(), "messages are stored in the order of their requests");
     assert!(overtaking > 0 && overtaking < seq_ids[seq_ids.len() - 1]);
     let paused = server.metric(USER_PAUSES_METRIC).await;
     assert!(paused > pauses);
@@ -108,7 +112,7 @@ async fn overload_sheds_typing_presence_and_history_but_loses_no_acknowledged_me
         epoch += 1;
         flood(&mut flooder, &chat, epoch, batches).await;
         for _ in 0..batches {
-            stored.extend(read_acknowledged_seq_ids(&mut flooder).await);
+            stored.extend(read_send_reply(&mut flooder).await.1.seq_ids.into_iter().filter(|seq_id| *seq_id > 0));
         }
         let typing = proto::Typing { conversation: chat.clone(), user: 0 };
         reader.call::<proto::TypingReply>(Operation::Typing, &typing).await.unwrap();
