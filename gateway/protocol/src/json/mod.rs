@@ -4,8 +4,10 @@
 //!
 //! - Every message in `proto/client.proto` can be written and read, without any per-message code here.
 //! - A bytes field's name determines its JSON encoding, such as hex, text or base64 (see `JsonRepresentation`).
-//! - The JSON written for a message parses back to the same message.
+//! - The JSON written for a message parses back to the same message, apart from the fields that exist only in JSON:
+//!   an error's `name`, and decoded content (see `decoded`).
 
+mod decoded;
 mod fields;
 mod read;
 #[cfg(test)]
@@ -26,6 +28,8 @@ use uuid::Uuid;
 use crate::operation::Operation;
 use crate::{proto, schema};
 
+#[doc(hidden)]
+pub use decoded::{DecodedField, DecodedValue};
 pub use fields::{FieldLine, fields_of};
 pub use write::Written;
 

@@ -1,4 +1,5 @@
 use serde_json::json;
+use skein_model::{Forwarded, ForwardedMessage};
 
 use super::*;
 use crate::convert::id_bytes;
@@ -73,6 +74,71 @@ fn a_history_page_converts_to_json_even_if_a_message_has_unusual_extras() {
     assert_eq!(json["records"][0]["extras"]["preview"], "hi");
     let cut = page.slice(..page.len() - 1);
     assert!(serde_json::to_value(Written::answer(Operation::History, cut)).is_err());
+}
+
+fn record_to_json(kind: u32, content: Vec<u8>) -> Json {
+    let records = vec![proto::Record { kind, content: content.into(), ..Default::default() }];
+    to_json(Operation::History, proto::HistoryReply { records, ..Default::default() })["records"][0].take()
+}
+
+fn merged_forward(kind: u32, content: Vec<u8>) -> Vec<u8> {
+    let message = ForwardedMessage { sender: 7, kind, content: content.into(), ..Default::default() };
+    Forwarded { messages: vec![message] }.encode_to_vec()
+}
+
+#[test]
+fn a_signal_is_decoded_beside_its_content() {
+    let signal = proto::Signal { news: 7, about: 0, text: "system".into(), content: "Closed".into() }.encode_to_vec();
+    for kind in [140, 141] {
+        let record = record_to_json(kind, signal.clone());
+        assert_eq!(record["signal"], json!({"news": 7, "about": "0", "text": "system", "content": "Closed"}));
+        assert_eq!(record["content"].as_str().unwrap().as_bytes(), signal);
+    }
+    assert_eq!(record_to_json(2, signal).get("signal"), None);
+}
+
+#[test]
+fn a_signal_about_a_group_names_the_group() {
+    let decode = |news| {
+        let signal = proto::Signal { news, content: id_bytes(0x8000 << 112 | 7), ..Default::default() };
+        record_to_json(140, signal.encode_to_vec())["signal"].take()
+    };
+    for news in 8..=13 {
+        let group = "80000000000000000000000000000007";
+        assert_eq!(decode(news), json!({"news": news, "about": "0", "text": "", "conversation": group}));
+    }
+    assert_eq!(decode(7).get("conversation"), None, "an application's data is not an id");
+}
+
+#[test]
+fn nested_forwards_are_decoded_once_each_up_to_the_limit() {
+    let innermost = |levels: usize| {
+        let content = (1..levels).fold(merged_forward(1, b"hi".to_vec()), |inner, _| merged_forward(10, inner));
+        let mut message = record_to_json(10, content);
+        for level in 0..levels.min(decoded::NESTING_MAX) {
+            let has_content = message.get("content").or(message.get("content_base64")).is_some();
+            assert_eq!(has_content, level == 0, "{message}");
+            message = message["forwarded"]["messages"][0].take();
+        }
+        message
+    };
+    let text = json!({"sender": "7", "sent_at_ms": 0, "kind": 1, "content": "hi", "preview": "", "media": []});
+    assert_eq!(innermost(1), text);
+    assert_eq!(innermost(decoded::NESTING_MAX), text);
+    let too_deep = innermost(decoded::NESTING_MAX + 1);
+    assert_eq!(too_deep.get("forwarded"), None);
+    assert_eq!(too_deep["content"].as_str().unwrap().as_bytes(), merged_forward(1, b"hi".to_vec()));
+}
+
+#[test]
+fn content_that_is_removed_or_malformed_is_not_decoded() {
+    for (kind, field) in [(10, "forwarded"), (140, "signal")] {
+        assert_eq!(record_to_json(kind, Vec::new()).get(field), None);
+        let malformed = record_to_json(kind, vec![0xff]);
+        assert_eq!((malformed.get(field), &malformed["content_base64"]), (None, &json!("/w==")));
+    }
+    let outer = record_to_json(10, merged_forward(10, vec![0xff]));
+    assert_eq!(outer["forwarded"]["messages"][0]["content_base64"], "/w==");
 }
 
 #[test]

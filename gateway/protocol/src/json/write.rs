@@ -4,14 +4,15 @@
 //! A response can hold thousands of messages. For speed, each field's type and format are computed once (`MESSAGE_LAYOUTS`), and
 //! values are read directly from the encoded bytes without decoding the message first.
 
-use std::str;
 use std::sync::LazyLock;
+use std::{io, str};
 
 use bytes::Bytes;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde::ser::{Error, Serialize, SerializeMap, Serializer};
 use smallvec::{SmallVec, smallvec};
 
+use super::decoded::{DecodedField, DecodedValue, NESTING_MAX};
 use super::{BASE64_SUFFIX, JsonRepresentation, code_name};
 use crate::operation::Operation;
 use crate::reader::{Field, Malformed, Reader};
@@ -49,7 +50,7 @@ impl Written {
 
 impl Serialize for Written {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        MessageRef { of: self.of, bytes: &self.bytes }.serialize(serializer)
+        MessageRef { of: self.of, bytes: &self.bytes, nesting: 0 }.serialize(serializer)
     }
 }
 
@@ -58,6 +59,15 @@ struct MessageLayout {
     name: String,
     /// The fields, sorted by field number.
     fields: Vec<FieldLayout>,
+    decoded_fields: Vec<DecodedLayout>,
+}
+
+struct DecodedLayout {
+    field: &'static DecodedField,
+    /// The indexes of the selector and of `content` among the message's fields.
+    selector: usize,
+    content: usize,
+    value_type: ValueType,
 }
 
 struct FieldLayout {
@@ -105,7 +115,10 @@ impl MessageLayout {
             is_list: field.is_list(),
             tracks_presence: field.supports_presence(),
         };
-        MessageLayout { name: message.name().to_owned(), fields: message.fields().map(field).collect() }
+        let fields: Vec<FieldLayout> = message.fields().map(field).collect();
+        let decoded_fields =
+            DecodedField::of(message.name()).map(|field| DecodedLayout::new(field, &fields, all)).collect();
+        MessageLayout { name: message.name().to_owned(), fields, decoded_fields }
     }
 
     /// Collects the values of all fields, in field order.
@@ -131,6 +144,40 @@ impl MessageLayout {
     }
 }
 
+impl DecodedLayout {
+    fn new(field: &'static DecodedField, siblings: &[FieldLayout], all: &[MessageDescriptor]) -> DecodedLayout {
+        let index_of = |name: &str| {
+            let index = siblings.iter().position(|sibling| sibling.name == name);
+            index.expect("a decoded field refers to fields of its message")
+        };
+        let value_type = match field.value {
+            DecodedValue::Message(name) => ValueType::of_message(&schema::message(name), all),
+            DecodedValue::ConversationId => ValueType::Bytes(JsonRepresentation::Hex),
+        };
+        DecodedLayout { field, selector: index_of(field.selector), content: index_of("content"), value_type }
+    }
+
+    /// Returns a message's content, if the selector chooses this field and the content can be decoded.
+    fn find_content<'a>(&self, found: &[FieldValues<'a>]) -> Option<&'a [u8]> {
+        match (*found[self.selector].last()?, *found[self.content].last()?) {
+            (RawValue::Number(selector), RawValue::Bytes(content)) if self.field.selected.contains(&selector) => {
+                self.can_decode(content).then_some(content)
+            }
+            _ => None,
+        }
+    }
+
+    /// Content can be malformed, because an import stores whatever bytes it is given.
+    fn can_decode(&self, content: &[u8]) -> bool {
+        if matches!(self.field.value, DecodedValue::ConversationId) {
+            return content.len() == size_of::<u128>();
+        }
+        // This trial decodes no further content. Nested content gets its own trial when it is written.
+        let trial = TypedValue(&self.value_type, RawValue::Bytes(content), NESTING_MAX);
+        !content.is_empty() && serde_json::to_writer(io::sink(), &trial).is_ok()
+    }
+}
+
 impl ValueType {
     fn from_descriptor(field: &FieldDescriptor, all: &[MessageDescriptor]) -> ValueType {
         match field.kind() {
@@ -141,12 +188,14 @@ impl ValueType {
             Kind::Bool => ValueType::Bool,
             Kind::String => ValueType::Text,
             Kind::Bytes => ValueType::Bytes(JsonRepresentation::of(field)),
-            Kind::Message(inner) => {
-                let index = all.iter().position(|message| *message == inner);
-                ValueType::Message(index.expect("every nested message type must be in the list of message types"))
-            }
+            Kind::Message(inner) => ValueType::of_message(&inner, all),
             _ => unreachable!("unsupported type of protocol field {}", field.full_name()),
         }
+    }
+
+    fn of_message(inner: &MessageDescriptor, all: &[MessageDescriptor]) -> ValueType {
+        let index = all.iter().position(|message| message == inner);
+        ValueType::Message(index.expect("every nested message type must be in the list of message types"))
     }
 
     fn is_number(&self) -> bool {
@@ -173,16 +222,31 @@ impl ValueType {
 struct MessageRef<'a> {
     of: &'a MessageLayout,
     bytes: &'a [u8],
+    /// The number of decoded fields that enclose the message.
+    nesting: usize,
+}
+
+impl<'a> MessageRef<'a> {
+    /// Returns the decoded field to write, if there is one, and the content that it shows.
+    fn find_decoded_field(&self, found: &[FieldValues<'a>]) -> Option<(&'a DecodedLayout, &'a [u8])> {
+        let mut candidates = self.of.decoded_fields.iter().filter(|_| self.nesting < NESTING_MAX);
+        candidates.find_map(|layout| Some((layout, layout.find_content(found)?)))
+    }
 }
 
 impl Serialize for MessageRef<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let found = self.of.read_field_values(self.bytes).map_err(|_| malformed_message_error::<S::Error>())?;
+        let (decoded, nesting) = (self.find_decoded_field(&found), self.nesting);
+        let replaced = decoded.filter(|_| nesting > 0).map(|(layout, _)| layout.content);
         let mut map = serializer.serialize_map(None)?;
-        for (field, values) in self.of.fields.iter().zip(&found) {
+        for (index, (field, values)) in self.of.fields.iter().zip(&found).enumerate() {
             let (name, last) = (field.name.as_str(), values.last().copied());
             match (&field.value_type, last.unwrap_or(field.value_type.default_value())) {
-                (value_type, _) if field.is_list => map.serialize_entry(name, &TypedValueList(value_type, values))?,
+                _ if replaced == Some(index) => {}
+                (value_type, _) if field.is_list => {
+                    map.serialize_entry(name, &TypedValueList(value_type, values, nesting))?
+                }
                 _ if field.tracks_presence && last.is_none() => {}
                 (ValueType::Bytes(JsonRepresentation::Text), RawValue::Bytes(bytes))
                     if str::from_utf8(bytes).is_err() =>
@@ -196,22 +260,27 @@ impl Serialize for MessageRef<'_> {
                     map.serialize_entry(name, &code)?;
                     map.serialize_entry("name", code_name(code as u32))?;
                 }
-                (value_type, value) => map.serialize_entry(name, &TypedValue(value_type, value))?,
+                (value_type, value) => map.serialize_entry(name, &TypedValue(value_type, value, nesting))?,
             }
+        }
+        if let Some((DecodedLayout { field, value_type, .. }, content)) = decoded {
+            map.serialize_entry(field.name, &TypedValue(value_type, RawValue::Bytes(content), nesting + 1))?;
         }
         map.end()
     }
 }
 
-struct TypedValueList<'a>(&'a ValueType, &'a [RawValue<'a>]);
+/// A list of values, with their type and their [`MessageRef::nesting`].
+struct TypedValueList<'a>(&'a ValueType, &'a [RawValue<'a>], usize);
 
 impl Serialize for TypedValueList<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.1.iter().map(|value| TypedValue(self.0, *value)))
+        serializer.collect_seq(self.1.iter().map(|value| TypedValue(self.0, *value, self.2)))
     }
 }
 
-struct TypedValue<'a>(&'a ValueType, RawValue<'a>);
+/// A value, with its type and its [`MessageRef::nesting`].
+struct TypedValue<'a>(&'a ValueType, RawValue<'a>, usize);
 
 impl Serialize for TypedValue<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -235,7 +304,7 @@ impl Serialize for TypedValue<'_> {
             }
             (ValueType::Bytes(form), RawValue::Bytes(bytes)) => serializer.serialize_str(&form.encode_bytes(bytes)),
             (ValueType::Message(of), RawValue::Bytes(bytes)) => {
-                MessageRef { of: &MESSAGE_LAYOUTS[*of], bytes }.serialize(serializer)
+                MessageRef { of: &MESSAGE_LAYOUTS[*of], bytes, nesting: self.2 }.serialize(serializer)
             }
             _ => Err(malformed_message_error()),
         }

@@ -5,6 +5,7 @@ use tungstenite::protocol::frame::Frame as Fragment;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 
 use super::*;
+use crate::backend_api::Api;
 
 async fn connect_json(node: &Node) -> WebSocketClient {
     WebSocketClient::connect(node.http_addr(), JSON_SUBPROTOCOL).await
@@ -50,6 +51,42 @@ async fn two_users_chat_in_json() {
     let refused = bob.call("conversation.open", json!({"name": "nobody"})).await;
     assert_eq!((&refused["error"]["name"], refused.get("body")), (&json!("no_such_user"), None));
     drop((alice, bob));
+    node.drain().await;
+}
+
+/// Waits for the delivery of a record that `is_wanted` accepts.
+async fn receive_record(client: &mut WebSocketClient, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    loop {
+        let push = client.receive_op("push.deliver").await;
+        if let Some(record) = push["body"]["records"].as_array().unwrap().iter().find(|record| is_wanted(record)) {
+            return record.clone();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broadcasts_invitations_and_merged_forwards_need_no_protobuf_decoder() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let backend = Api::admin(&node).create_key("shop", &["system", "act-as"]).await;
+    let (alice, mut bob) = (backend.acting_as("alice"), sign_in(&node, "bob").await);
+    let chat = open_chat(&mut bob, "alice").await;
+    let seq_ids = alice.send(&chat, "hello").await["seq_ids"].take();
+    alice.ok("message.forward", json!({"conversation": chat, "seq_ids": seq_ids, "to_conversation": chat})).await;
+    let history = bob.call("message.history", json!({"conversation": chat})).await;
+    let merged = history["body"]["records"].as_array().unwrap().iter().find(|record| record["kind"] == 10).unwrap();
+    assert_eq!(merged["forwarded"]["messages"][0]["content"], "hello");
+
+    backend.ok("system.broadcast", json!({"text": "Closed on Monday"})).await;
+    let broadcast = receive_record(&mut bob, |record| record["kind"] == 140 && record["sender"] == "0").await;
+    assert_eq!(broadcast["signal"], json!({"news": 7, "about": "0", "text": "system", "content": "Closed on Monday"}));
+
+    let group = alice.ok("group.create", json!({"name": "geese"})).await["conversation"].take();
+    let bobs_id = alice.ok("user.find", json!({"names": ["bob"]})).await["users"][0]["user"].take();
+    alice.ok("group.invite", json!({"conversation": group, "users": [bobs_id]})).await;
+    let invitation = receive_record(&mut bob, |record| record["kind"] == 140 && record["sender"] != "0").await;
+    assert_eq!(invitation["signal"], json!({"news": 8, "about": "0", "text": "geese", "conversation": group}));
+    drop(bob);
     node.drain().await;
 }
 

@@ -18,7 +18,7 @@ use serde_json::{Map, Value as Json, json};
 use super::enums::{ENUMS, ERROR_NAME, NamedEnum};
 use super::required::is_required_in_requests;
 use crate::wire::bounds::limit_of;
-use crate::wire::json::JsonRepresentation;
+use crate::wire::json::{DecodedField, DecodedValue, JsonRepresentation};
 use crate::wire::operation::Operation;
 use crate::wire::schema;
 
@@ -88,6 +88,7 @@ impl Schemas {
                 properties.insert(format!("{}_base64", field.name()), encoded);
             }
         }
+        properties.extend(DecodedField::of(message.name()).map(|field| (field.name.to_owned(), decoded_schema(field))));
         let required = message.fields().filter(|field| is_required(field, direction));
         let mut required: Vec<String> = required.map(|field| field.name().to_owned()).collect();
         if message.name() == "Error" {
@@ -143,6 +144,16 @@ fn is_required(field: &FieldDescriptor, direction: Direction) -> bool {
         // A text field is not required in a response, because its base64 form may replace it.
         Direction::Response => !field.supports_presence() && JsonRepresentation::of(field) != JsonRepresentation::Text,
     }
+}
+
+/// The schema of a field that exists only in the JSON of responses.
+fn decoded_schema(field: &DecodedField) -> Json {
+    let mut schema = match field.value {
+        DecodedValue::Message(name) => schema_ref(name),
+        _ => bytes_schema(JsonRepresentation::Hex, Direction::Response),
+    };
+    schema["description"] = field.description.into();
+    schema
 }
 
 /// The schema of a `bytes` value. The server writes an id that is not set as an empty string.
@@ -204,6 +215,17 @@ mod tests {
         assert!(!["content", "content_base64", "extras"].into_iter().any(is_listed));
         assert_eq!(schemas["GroupSet"]["required"], json!([]));
         assert_eq!(schemas["Error"]["required"], json!(["code", "message", "retry_after_ms", "name"]));
+    }
+
+    #[test]
+    fn decoded_fields_are_described_and_only_in_responses() {
+        let schemas = Schemas::new();
+        assert!(schemas.in_requests.iter().all(|message| DecodedField::of(message).next().is_none()));
+        let schemas = schemas.build_components();
+        assert_eq!(schemas["Record"]["properties"]["signal"]["$ref"], "#/components/schemas/Signal");
+        assert_eq!(schemas["ForwardedMessage"]["properties"]["forwarded"]["$ref"], "#/components/schemas/Forwarded");
+        assert_eq!(schemas["Signal"]["properties"]["conversation"]["pattern"], "^([0-9a-f]{32})?$");
+        assert_eq!(schemas["Signal"]["required"], json!(["news", "about", "text"]));
     }
 
     #[test]
