@@ -53,18 +53,30 @@ impl JsonMemory {
 }
 
 fn count_containers_and_commas(text: &[u8]) -> (usize, usize) {
-    let (mut containers, mut commas, mut is_in_string) = (0, 0, false);
-    let mut bytes = text.iter();
-    while let Some(byte) = bytes.next() {
-        match (byte, is_in_string) {
-            (b'"', _) => is_in_string = !is_in_string,
-            (b'\\', true) => _ = bytes.next(),
-            (b'{' | b'[', false) => containers += 1,
-            (b',', false) => commas += 1,
+    let (mut containers, mut commas) = (0, 0);
+    for (_, byte) in bytes_outside_strings(text) {
+        match byte {
+            b'{' | b'[' => containers += 1,
+            b',' => commas += 1,
             _ => {}
         }
     }
     (containers, commas)
+}
+
+/// Returns the bytes of a JSON text that are not part of a string, with their offsets. The text need not be valid.
+pub(crate) fn bytes_outside_strings(text: &[u8]) -> impl Iterator<Item = (usize, u8)> {
+    let (mut bytes, mut is_in_string) = (text.iter().copied().enumerate(), false);
+    std::iter::from_fn(move || {
+        loop {
+            match (bytes.next()?, is_in_string) {
+                ((_, b'"'), _) => is_in_string = !is_in_string,
+                ((_, b'\\'), true) => _ = bytes.next(),
+                (_, true) => {}
+                (outside, false) => return Some(outside),
+            }
+        }
+    })
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ mod traffic;
 
 pub(crate) use address::network_of;
 pub(crate) use client::{Client, LargeFramePermit};
-pub(crate) use json_memory::JsonMemory;
+pub(crate) use json_memory::{JsonMemory, bytes_outside_strings};
 pub(crate) use lane::AdmissionQueue;
 pub(crate) use limiter::Limiter;
 pub(crate) use passwords::{PasswordAttempt, requires_password_hashing};

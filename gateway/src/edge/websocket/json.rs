@@ -10,32 +10,34 @@
 //!
 //! Invariants:
 //!
-//! - A message that is not a valid request is refused, and the connection stays open.
+//! - A message that is not a valid request is refused, and the connection stays open. The error has the message's `op`
+//!   and `id` in the field `request`, even if they are invalid or the message is not JSON.
 //! - Before `hello`, a connection buffers at most [`SMALL_FRAME_BYTES`] of text, unless it holds a memory permit.
 
 use std::io;
 use std::task::{Context, Poll, ready};
 use std::time::SystemTime;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use fanout::{Code, RequestError};
 use futures::future::BoxFuture;
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use tokio::io::ReadBuf;
 use tungstenite::protocol::frame::coding::CloseCode;
 
 use super::decoder::ProtocolViolation;
+use super::envelope::Envelope;
 use crate::client::MessageClock;
 use crate::edge::abuse::LargeFramePermit;
 use crate::edge::connection::Connection;
 use crate::edge::driver::SMALL_FRAME_BYTES;
 use crate::edge::session::{ConnectionGuard, Gateway};
-use crate::wire::frame::{self, CLIENT_FRAME_BYTES_MAX, FLAG_ERROR, HEADER_BYTES};
+use crate::wire::frame::{self, CLIENT_FRAME_BYTES_MAX, FLAG_ERROR, FLAG_RESPONSE, HEADER_BYTES, Header};
 use crate::wire::json::{self, Body, Written};
 use crate::wire::operation::Operation;
-use crate::wire::proto;
+use crate::wire::{convert, proto};
 
 /// Maximum size of a WebSocket message before the `hello` handshake. It equals the maximum size of a protocol frame, so
 /// that one memory reservation is enough for either a message or a frame.
@@ -118,10 +120,8 @@ impl JsonRequests {
         let text = String::from_utf8(std::mem::take(&mut self.text)).map_err(not_utf8)?;
         match encode_request(guard.gateway(), &text, &mut self.frames) {
             Ok(frame_bytes) => Ok(JsonConversionOutcome::Frame(frame_bytes)),
-            Err(InvalidRequest { operation, id, mut error }) => {
-                error.message.truncate(error.message.floor_char_boundary(ERROR_BYTES_MAX));
-                guard.gateway().metrics().count_refusal(error.code);
-                guard.connection().refuse(operation.map_or(NO_OPERATION, Operation::number), id, &error);
+            Err(invalid) => {
+                queue_refusal(guard, &text, invalid);
                 Ok(JsonConversionOutcome::Refused)
             }
         }
@@ -137,19 +137,21 @@ struct Request {
     body: Option<Json>,
 }
 
-/// The error for a message that is not a valid request, and what is known about that request.
+/// The error for a message that is not a valid request, and its operation if that is known.
 struct InvalidRequest {
     operation: Option<Operation>,
-    id: u32,
     error: RequestError,
 }
 
 /// Appends the frame for a request to `out`, and returns the frame's size.
 fn encode_request(gateway: &Gateway, text: &str, out: &mut BytesMut) -> Result<usize, InvalidRequest> {
-    let _memory = gateway.json_memory.try_reserve(text.as_bytes()).map_err(|error| refuse_unparsed(text, error))?;
+    let _memory = gateway.json_memory.try_reserve(text.as_bytes()).map_err(|error| InvalidRequest {
+        operation: Envelope::find(text).op.as_str().and_then(Operation::from_name),
+        error,
+    })?;
     let Request { op, id, body } = parse_request(text)?;
     let operation = Operation::requests().find(|operation| operation.name() == op);
-    let refuse = |code, message: String| InvalidRequest { operation, id, error: RequestError::new(code, message) };
+    let refuse = |code, message: String| InvalidRequest { operation, error: RequestError::new(code, message) };
     let operation = operation.ok_or_else(|| refuse(Code::UnknownOperation, format!("unknown operation {op:?}")))?;
     let clock = MessageClock::new(gateway.now(), SystemTime::now());
     let body = Body::request(operation, &body.unwrap_or_else(|| Json::Object(Default::default())), &|| clock.id().0);
@@ -162,32 +164,40 @@ fn encode_request(gateway: &Gateway, text: &str, out: &mut BytesMut) -> Result<u
     Ok(bytes)
 }
 
-/// Finds a refused request's operation and id without allocating memory for its body.
-fn refuse_unparsed(text: &str, error: RequestError) -> InvalidRequest {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Envelope {
-        op: String,
-        id: u32,
-    }
-    let Envelope { op, id } = serde_json::from_str(text).unwrap_or_default();
-    InvalidRequest { operation: Operation::from_name(&op), id, error }
-}
-
 fn parse_request(text: &str) -> Result<Request, InvalidRequest> {
-    let refuse =
-        |id, message: String| InvalidRequest { operation: None, id, error: RequestError::new(Code::BadBody, message) };
-    let json: Json = serde_json::from_str(text).map_err(|why| refuse(0, format!("the message is not JSON: {why}")))?;
-    let id = json["id"].as_u64().and_then(|id| u32::try_from(id).ok()).unwrap_or(0);
+    let refuse = |message: String| InvalidRequest { operation: None, error: RequestError::new(Code::BadBody, message) };
+    let json: Json = serde_json::from_str(text).map_err(|why| refuse(format!("the message is not JSON: {why}")))?;
     let expected = r#"expected {"op": NAME, "id": NUMBER, "body": OBJECT}"#;
     if !json.is_object() {
-        return Err(refuse(id, expected.to_owned()));
+        return Err(refuse(expected.to_owned()));
     }
-    serde_json::from_value(json).map_err(|why| refuse(id, format!("{expected}: {why}")))
+    serde_json::from_value(json).map_err(|why| refuse(format!("{expected}: {why}")))
+}
+
+/// An extension of the `Error` in a frame that [`queue_refusal`] queues. Only [`encode_message`] reads such a frame.
+#[derive(Clone, PartialEq, Message)]
+struct ErrorExtension {
+    /// The request's [`Envelope`], as JSON. The field number is far above those of `Error`.
+    #[prost(string, tag = "1000")]
+    envelope: String,
+}
+
+/// Answers a message that did not become a request frame.
+fn queue_refusal(guard: &ConnectionGuard, text: &str, InvalidRequest { operation, mut error }: InvalidRequest) {
+    error.message.truncate(error.message.floor_char_boundary(ERROR_BYTES_MAX));
+    guard.gateway().metrics().count_refusal(error.code);
+    let (operation, envelope) = (operation.map_or(NO_OPERATION, Operation::number), Envelope::find(text));
+    let (error, extension) = (convert::error(&error), ErrorExtension { envelope: json!(envelope).to_string() });
+    guard.connection().update(|shared| {
+        frame::encode_with(&mut shared.out, FLAG_RESPONSE | FLAG_ERROR, operation, envelope.request_id(), |out| {
+            error.encode_raw(out);
+            extension.encode_raw(out);
+        });
+    });
 }
 
 /// A response or push.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct ServerMessage {
     op: Option<&'static str>,
     id: u32,
@@ -195,18 +205,67 @@ struct ServerMessage {
     body: Option<Written>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Json>,
+    /// The [`Envelope`] of a message that did not become a request frame.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request: Option<Json>,
 }
 
-/// Converts a binary response or push frame to the JSON text of a WebSocket message.
+/// Converts a binary response or push frame to the JSON text of a WebSocket message. A response that cannot be converted
+/// becomes an error for its request. A push that cannot be converted fails, because the client must not miss it.
 pub(super) fn encode_message(frame: &[u8]) -> io::Result<Vec<u8>> {
     let decoded = frame::decode(&mut BytesMut::from(frame), frame.len()).map_err(io::Error::other)?;
     let frame::Frame { header, body } = decoded.ok_or(io::ErrorKind::UnexpectedEof)?;
-    let operation = Operation::from_number(header.operation);
-    let (body, error) = if header.flags & FLAG_ERROR == 0 {
-        (operation.map(|operation| Written::answer(operation, body)), None)
-    } else {
+    match encode_body(header, body) {
+        Err(why) if header.flags & FLAG_RESPONSE != 0 => {
+            encode_error(header, &convert::error(&RequestError::new(Code::Internal, why.to_string())), None)
+        }
+        encoded => encoded,
+    }
+}
+
+fn encode_body(header: Header, body: Bytes) -> io::Result<Vec<u8>> {
+    if header.flags & FLAG_ERROR != 0 {
+        let ErrorExtension { envelope } = ErrorExtension::decode(&body[..]).map_err(io::Error::other)?;
         let error = proto::Error::decode(body).map_err(io::Error::other)?;
-        (None, Some(json::refusal(&error)["error"].take()))
-    };
-    Ok(serde_json::to_vec(&ServerMessage { op: operation.map(Operation::name), id: header.request_id, body, error })?)
+        return encode_error(header, &error, serde_json::from_str(&envelope).ok());
+    }
+    let body = Operation::from_number(header.operation).map(|operation| Written::answer(operation, body));
+    Ok(serde_json::to_vec(&ServerMessage { body, ..ServerMessage::new(header) })?)
+}
+
+fn encode_error(header: Header, error: &proto::Error, request: Option<Json>) -> io::Result<Vec<u8>> {
+    let error = Some(json::refusal(error)["error"].take());
+    Ok(serde_json::to_vec(&ServerMessage { error, request, ..ServerMessage::new(header) })?)
+}
+
+impl ServerMessage {
+    fn new(header: Header) -> ServerMessage {
+        let op = Operation::from_number(header.operation).map(Operation::name);
+        ServerMessage { op, id: header.request_id, ..ServerMessage::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encode_malformed(flags: u8, operation: Operation) -> io::Result<Vec<u8>> {
+        let mut bytes = BytesMut::new();
+        frame::encode_with(&mut bytes, flags, operation.number(), 7, |out| out.extend_from_slice(&[0xff]));
+        encode_message(&bytes)
+    }
+
+    #[test]
+    fn a_response_that_cannot_be_converted_becomes_an_error_for_its_request() {
+        for flags in [FLAG_RESPONSE, FLAG_RESPONSE | FLAG_ERROR] {
+            let answer: Json = serde_json::from_slice(&encode_malformed(flags, Operation::History).unwrap()).unwrap();
+            assert_eq!((&answer["op"], &answer["id"]), (&json!("message.history"), &json!(7)));
+            assert_eq!((&answer["error"]["name"], answer.get("body")), (&json!("internal"), None));
+        }
+    }
+
+    #[test]
+    fn a_push_that_cannot_be_converted_is_not_skipped() {
+        assert!(encode_malformed(frame::FLAG_PUSH, Operation::Deliver).is_err());
+    }
 }

@@ -5,6 +5,7 @@
 //! | `stream` | presents a WebSocket as the byte stream of protocol frames that the connection driver expects |
 //! | `decoder`, `writer` | WebSocket framing, from and to the client |
 //! | `json` | the subprotocol `skein.json.v1`: text messages from and to protocol frames |
+//! | `envelope` | finds the `op` and `id` of a JSON request that was refused |
 //!
 //! Invariants:
 //!
@@ -13,6 +14,7 @@
 //!   read buffer, and outgoing bytes are written from its write buffer. So an idle connection has no WebSocket buffer.
 
 mod decoder;
+mod envelope;
 mod json;
 mod stream;
 mod writer;

@@ -121,6 +121,32 @@ async fn an_invalid_request_gets_an_error_and_the_connection_stays_open() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_error_identifies_a_request_that_cannot_be_parsed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let mut client = connect_json(&node).await;
+    let oversized = json!({"op": "ping", "id": "big", "body": vec![json!([]); 10_000]}).to_string();
+    for (text, id, request) in [
+        (r#"{"op": "ping", "body": {"echo": "\ud83e"}, "id": 1}"#, 1, json!({"op": "ping", "id": 1})),
+        (r#"{"body": {"echo": NaN}, "id": 2, "op": "ping"}"#, 2, json!({"op": "ping", "id": 2})),
+        (r#"{"op": "pong", "id": 3}"#, 3, json!({"op": "pong", "id": 3})),
+        (r#"{"op": "ping", "id": "a7"}"#, 0, json!({"op": "ping", "id": "a7"})),
+        (r#"{"op": "ping", "id": 1800000000000}"#, 0, json!({"op": "ping", "id": 1_800_000_000_000u64})),
+        (oversized.as_str(), 0, json!({"op": "ping", "id": "big"})),
+        ("hello", 0, json!({"op": null, "id": null})),
+    ] {
+        client.send(Message::text(text)).await;
+        let answer = client.receive_json().await;
+        assert_eq!((&answer["id"], &answer["request"]), (&json!(id), &request), "{answer}");
+        assert!(answer["error"]["name"].is_string(), "{answer}");
+    }
+    let refused = client.call("user.find", json!({})).await;
+    assert_eq!((&refused["error"]["name"], refused.get("request")), (&json!("unauthenticated"), None));
+    drop(client);
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_is_binary_too_long_or_not_utf8_closes_the_connection_and_stores_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
