@@ -1,4 +1,4 @@
-"""A blocking client. Operation and field numbers are those of docs/protocol.md and gateway/proto/client.proto."""
+"""A blocking client. Its numbers are those of docs/reference/operations.md and gateway/proto/client.proto."""
 
 import os
 import socket

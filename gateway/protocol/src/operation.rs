@@ -1,8 +1,8 @@
 //! The operation table, which is the single place where every request and server push is declared.
 //!
 //! All per-operation behaviour is derived from this table: dispatch, authorization, bot scopes, read-only mode, retries
-//! after losing the connection to a core node, field size limits and `/openapi.json`. Tests check that
-//! `docs/protocol.md` matches the table.
+//! after losing the connection to a core node, field size limits, `/openapi.json` and the page
+//! `docs/reference/operations.md`, which includes each row's doc comment.
 //!
 //! A request's row is `Variant = number, "name", Request => Response`, its permitted callers ([`Who`]) and its side
 //! effects ([`Effect`]). These columns may follow, in this order:
@@ -152,8 +152,8 @@ impl Operation {
 
 operations! {
     requests {
-        /// Authenticates a connection. It must be the first frame on a connection that subscribes to live delivery or
-        /// acts for a user.
+        /// Authenticates a connection with a token. It is sent once, and must be the first frame on a connection that
+        /// subscribes to live delivery or acts for a user.
         Hello = 1, "hello", Hello => HelloReply, Anybody, Once,
             refuses BadVersion BadState Unauthenticated SessionOver TooMany ScopeMissing,
             limits device_bytes[Hello.device] client_chars[Hello.client] token_bytes[Hello.token]
@@ -172,11 +172,13 @@ operations! {
             limits password_queue user_sessions,
             frame_bounds Login.name Login.password,
             handler account::login;
+        /// Exchanges a refresh token for new tokens.
         Refresh = 12, "account.refresh", Refresh => Tokens, Anybody, Repeats,
             refuses Unauthenticated SessionOver,
             limits token_bytes[Refresh.refresh_token],
             handler account::refresh;
-        /// Replaces the connection's access token with a newer one of the same user and session.
+        /// Extends the life of the connection, by replacing its access token with a newer one of the same user and
+        /// session.
         RenewToken = 240, "token.renew", RenewToken => RenewTokenReply, User, Repeats,
             refuses BadState Forbidden,
             limits token_bytes[RenewToken.token];
@@ -188,25 +190,28 @@ operations! {
         SignOut = 14, "account.signout", SignOut => AccountReply, User, Repeats,
             refuses NoSuchUser,
             handler account::sign_out;
-        /// Changes a password. An administrator can set any user's password without knowing the old password.
+        /// Changes a password, and ends all other sessions. It requires the old password, but an administrator can set
+        /// any user's password without it.
         ChangePassword = 15, "account.password", ChangePassword => AccountReply, User, Repeats,
             refuses BadCredentials NoSuchUser NotAllowed BadPassword RateLimited,
             limits password_bytes_min password_bytes[ChangePassword.new] password_queue,
             frame_bounds ChangePassword.old,
             handler account::change_password;
-        /// Deletes an account. An administrator can delete any account without its password.
+        /// Deletes an account permanently; its messages are kept or erased. It requires the password, but an
+        /// administrator can delete any account without it.
         DeleteAccount = 16, "account.delete", DeleteAccount => AccountReply, User, Once,
             refuses BadCredentials NoSuchUser LimitReached RateLimited,
             limits password_queue erasures shard_effects shard_unfinished,
             frame_bounds DeleteAccount.password,
             handler account::delete;
+        /// Prevents sign-in until the account is enabled again.
         DisableAccount = 17, "account.disable", DisableAccount => AccountReply, Admin, Repeats,
             refuses NoSuchUser LimitReached,
             limits shard_effects shard_unfinished,
             handler account::disable;
         ListSessions = 18, "account.sessions", ListSessions => SessionList, User, Reads,
             handler account::sessions;
-        /// Signs in with a token from a configured issuer.
+        /// Signs in with a token from a configured issuer (single sign-on).
         ExternalLogin = 19, "account.external", ExternalLogin => Tokens, Anybody, Repeats,
             refuses Unauthenticated Forbidden NoSuchUser NameTaken BadName LimitReached AccountDisabled,
             limits name_bytes token_bytes[ExternalLogin.token] user_sessions shard_effects,
@@ -222,12 +227,14 @@ operations! {
             refuses NoSuchConversation BadRange,
             limits history_records history_span,
             handler conversation::history;
-        /// Recalls a message, removing its content for everyone. An administrator can recall any user's message.
+        /// Recalls a message, removing its content for everyone. An administrator can recall any message, in its
+        /// sender's name.
         Recall = 22, "message.recall", Recall => RecallReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed BadRange IdempotencyConflict ClockSkew Expired LimitReached
                 Importing RateLimited,
             limits recall_seconds recalled_messages recalled_by_members recalled_by_one conversation_messages,
             handler message::recall;
+        /// Edits a message, and returns the position of the edit record.
         EditMessage = 23, "message.edit", EditMessage => EditReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed TooLong NotUtf8 TooMany BadRange IdempotencyConflict
                 ClockSkew Expired LimitReached Muted AdminsPost Dissolved Declined Unchecked RateLimited,
@@ -245,9 +252,11 @@ operations! {
             refuses NoSuchConversation BadRange LimitReached Importing,
             limits hidden_messages,
             handler member::settings::hide;
+        /// Lists a message's versions, oldest first.
         ListVersions = 26, "message.versions", ListVersions => HistoryReply, User, Reads,
             refuses NoSuchConversation NotAllowed BadRange,
             handler message::changes::versions;
+        /// Lists the users who reacted to a message, with their reactions.
         ListReactors = 27, "message.reactors", ListReactors => ReactorList, User, Reads,
             refuses NoSuchConversation NotMember NotAllowed BadRange,
             limits page_reactors,
@@ -280,6 +289,7 @@ operations! {
         ClearConversation = 43, "conversation.clear", ClearConversation => KeptReply, User, Repeats,
             refuses NoSuchConversation CursorAhead Importing,
             handler member::settings::clear;
+        /// Saves the caller's draft.
         SetDraft = 45, "conversation.draft", SetDraft => KeptReply, User, Repeats,
             refuses NoSuchConversation TooLong Importing,
             limits draft_bytes[SetDraft.text],
@@ -315,6 +325,8 @@ operations! {
             refuses NoSuchConversation NotMember,
             limits page_members,
             handler group::membership::members;
+        /// Sets a group's name, avatar, description, join policy, history visibility, posting rights, slow mode and
+        /// member limit.
         SetGroup = 55, "group.set", SetGroup => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed BadName TooLong IdempotencyConflict ClockSkew Expired
                 LimitReached Importing Dissolved,
@@ -339,15 +351,18 @@ operations! {
                 Importing Dissolved,
             limits muted_members,
             handler group::settings::mute;
+        /// Returns profiles, by name or id.
         GetProfiles = 60, "profile.get", GetProfiles => ProfileList, User, Reads,
             refuses TooMany,
             limits find_users[GetProfiles.names GetProfiles.ids],
             handler account::profile::profiles;
+        /// Replaces the whole profile.
         SetProfile = 61, "profile.set", Profile => AccountReply, User, Repeats,
             refuses NoSuchUser TooLong LimitReached,
             limits profile_bytes[Profile.nickname Profile.avatar Profile.bio Profile.extra] media_messages,
             frame_bounds Profile.name,
             handler account::profile::set_profile;
+        /// Sends a friend request. If the other user has already sent one, this accepts it.
         AskFriend = 62, "friend.request", AskFriend => Contact, User, Repeats,
             refuses NoSuchUser TooLong LimitReached RateLimited,
             limits greeting_bytes[AskFriend.greeting] friends contacts friend_requests user_signals shard_effects,
@@ -364,14 +379,17 @@ operations! {
             refuses NoSuchUser LimitReached NoRequest,
             limits shard_effects,
             handler contact::withdraw;
+        /// Ends the friendship for both users.
         EndFriend = 66, "friend.delete", OfUser => Contact, User, Repeats,
             refuses NoSuchUser LimitReached,
             limits shard_effects,
             handler contact::end;
+        /// Sets the caller's private name for a user.
         RemarkFriend = 67, "friend.remark", Remark => Contact, User, Repeats,
             refuses NoSuchUser TooLong LimitReached,
             limits greeting_bytes[Remark.remark] contacts shard_effects,
             handler contact::remark;
+        /// Lists the caller's contacts, or the changes since an earlier list.
         ListFriends = 68, "friend.list", ListContacts => ContactList, User, Reads,
             refuses NoSuchUser,
             limits page_contacts_bytes,
@@ -382,6 +400,7 @@ operations! {
             refuses NoSuchUser LimitReached,
             limits shard_effects shard_unfinished,
             handler contact::policy;
+        /// Blocks a user. The block is in force when the response arrives.
         Block = 70, "block.add", OfUser => Contact, User, Repeats,
             refuses NoSuchUser LimitReached,
             limits contacts shard_effects,
@@ -399,14 +418,16 @@ operations! {
             limits signal_name_bytes[SendSignal.name] signal_bytes[SendSignal.content] unread_signals
                 unread_signals_for_friends user_signals,
             handler message::signal::signal;
+        /// Reads the caller's system log, from the first unread record.
         ListSignals = 74, "signal.list", ListSignals => SignalList, User, Reads,
             limits history_records,
             handler message::signal::signals;
+        /// Privately marks a user as a favourite.
         StarFriend = 75, "friend.star", StarFriend => Contact, User, Repeats,
             refuses NoSuchUser LimitReached,
             limits contacts shard_effects,
             handler contact::star;
-        /// Replaces all of a contact's tags.
+        /// Replaces all of the caller's private tags for a user.
         TagFriend = 76, "friend.tag", TagFriend => Contact, User, Repeats,
             refuses NoSuchUser TooLong TooMany LimitReached,
             limits contact_tags[TagFriend.tags] tag_bytes contacts shard_effects,
@@ -441,6 +462,7 @@ operations! {
         GetGroup = 85, "group.get", GetGroup => GroupInfo, User, Reads,
             refuses NoSuchConversation,
             handler group::settings::get;
+        /// Pins or unpins a message for all members.
         PinMessage = 86, "group.pin", PinMessage => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed BadRange IdempotencyConflict ClockSkew Expired LimitReached
                 Importing Muted AdminsPost Dissolved,
@@ -452,7 +474,7 @@ operations! {
                 Importing Muted AdminsPost Dissolved RateLimited,
             limits nickname_bytes[SetNickname.nickname] user_signals,
             handler group::settings::set_nickname;
-        /// Creates an invite link with an expiry and a maximum number of uses.
+        /// Creates a join link with an expiry and a maximum number of uses. The link is returned only in this response.
         MakeLink = 88, "group.link", MakeLink => JoinLink, User, Once,
             refuses NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired LimitReached
                 Importing Dissolved,
@@ -461,9 +483,11 @@ operations! {
         RevokeLink = 89, "group.unlink", RevokeLink => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired Importing Dissolved,
             handler group::settings::revoke_link;
+        /// Confirms that the caller has read the announcement.
         ConfirmAnnouncement = 90, "group.confirm", ConfirmAnnouncement => ConfirmReply, User, Repeats,
             refuses NoSuchConversation NotMember BadRange Importing,
             handler group::membership::confirm;
+        /// Lists the members who have, or have not, confirmed the announcement.
         ListConfirmed = 91, "group.confirmed", ListConfirmed => ConfirmedList, User, Reads,
             refuses NoSuchConversation NotMember NotAllowed,
             limits page_members,
@@ -477,17 +501,18 @@ operations! {
             refuses NotAllowed TooMany,
             limits watched_users user_watches,
             handler presence::watch;
-        /// Sets the presence of the requesting connection only.
+        /// Marks the requesting connection as foreground or background. It needs a `hello` with `attach`.
         SetPresence = 102, "presence.set", SetPresence => SetPresenceReply, User, Repeats,
             handler presence::set;
         Typing = 103, "conversation.typing", Typing => TypingReply, User, Repeats,
             refuses NoSuchConversation NotMember,
             handler presence::typing;
         /// Selects the conversations whose messages this connection receives in full. For the other conversations, it
-        /// receives only the newest seq_id.
+        /// receives only the newest seq_id. It needs a `hello` with `attach`.
         SetInterest = 104, "conversation.interest", SetInterest => SetInterestReply, User, Repeats,
             refuses BadState TooMany,
             limits interest_conversations[SetInterest.except];
+        /// Lists the connected devices, and the devices registered for push notifications.
         ListDevices = 110, "device.list", ListDevices => DeviceList, User, Reads,
             refuses Forbidden,
             handler account::device::list;
@@ -512,18 +537,20 @@ operations! {
                 media_day_bytes,
             frame_bounds CreateMedia.sha256,
             handler media::create;
-        /// Returns a presigned HTTP request that downloads a media file.
+        /// Returns a media file's metadata, and a presigned HTTP request that downloads it.
         GetMedia = 121, "media.get", GetMedia => Media, User, Reads,
             refuses NotAllowed NoSuchMedia NotUploaded,
             handler media::get;
-        /// Creates a bot. An administrator who makes this request must specify the bot's owner.
+        /// Creates a bot that the caller owns. An administrator who makes this request must specify the bot's owner.
         CreateBot = 130, "bot.create", CreateBot => Bot, User, Repeats,
             refuses Forbidden NoSuchUser NotAllowed NameTaken BadName LimitReached,
             limits name_bytes[CreateBot.name] user_bots shard_effects,
             handler bot::create;
+        /// Lists the caller's bots, with their keys.
         ListBots = 131, "bot.list", ListBots => BotList, User, Reads,
             refuses NoSuchUser,
             handler bot::list;
+        /// Deletes a bot's account.
         RemoveBot = 132, "bot.remove", RemoveBot => AccountReply, User, Once,
             refuses NoSuchUser LimitReached,
             limits erasures shard_effects shard_unfinished,
@@ -534,15 +561,16 @@ operations! {
             limits bot_keys bot_key_name_bytes[AddBotKey.name],
             frame_bounds AddBotKey.scopes,
             handler bot::add_key;
+        /// Revokes a key, and signs out the connections that used it.
         RevokeBotKey = 134, "bot.revoke", RevokeBotKey => AccountReply, User, Repeats,
             refuses NoSuchUser,
             handler bot::revoke_key;
-        /// Exchanges an API key for a token.
+        /// Exchanges an API key for an access token. There is no refresh token.
         BotLogin = 135, "bot.login", BotLogin => Tokens, Anybody, Reads,
             refuses Unauthenticated,
             frame_bounds BotLogin.api_key,
             handler bot::login;
-        /// Sets a bot's webhook. A generated signing secret is returned only in this response.
+        /// Sets the webhook for a bot's incoming events. A generated signing secret is returned only in this response.
         SetBotWebhook = 136, "bot.webhook", SetBotWebhook => BotWebhook, User, Once,
             refuses NoSuchUser TooLong LimitReached,
             limits webhook_text_bytes[SetBotWebhook.url SetBotWebhook.secret] bot_webhooks,
@@ -614,6 +642,7 @@ operations! {
             refuses NoSuchUser TooMany,
             limits mint_names[MintTokens.names],
             handler admin::mint_tokens;
+        /// Lists every shard. One that the node does not store is described by another node's replica.
         ListShards = 902, "admin.list_shards", ListShards => ShardList, Admin, Reads,
             handler admin::list_shards;
         /// Moves the shards' journal entries to segment files ("seals" them). Responds once every new segment is
@@ -625,21 +654,24 @@ operations! {
         Probe = 904, "health.probe", Probe => ProbeReply, User, Repeats,
             handler admin::probe;
         /// Opens a consistent snapshot for export. Responds once every shard has applied the `Seal` command that marks
-        /// the snapshot's position in its log.
+        /// the snapshot's position in its log. With `every_shard`, unchanged shards are sealed again too.
         OpenExport = 910, "admin.open_export", OpenExport => OpenedExport, Admin, Once,
             limits exports,
             handler admin::export::open;
+        /// Lists the snapshot and its files, once the segments are written.
         ListExport = 911, "admin.list_export", ListExport => ExportList, Admin, Once,
             handler admin::export::list;
+        /// Reads bytes of an export's file.
         ReadExport = 912, "admin.read_export", ReadExport => ExportPiece, Admin, Once,
             refuses BadState,
             frame_bounds ReadExport.path,
             handler admin::export::read;
         CloseExport = 913, "admin.close_export", CloseExport => ClosedExport, Admin, Once,
             handler admin::export::close;
+        /// Reads committed entries of a shard's log. Returns none if the node no longer has the first requested entry.
         ReadEntries = 914, "admin.read_entries", ReadEntries => LogEntries, Admin, Once,
             handler admin::export::entries;
-        /// Reads a chunk of a media file, for a backup.
+        /// Reads a chunk of a media file from any node's directory, for a backup.
         ReadMedia = 915, "admin.read_media", ReadMedia => MediaPiece, Admin, Reads,
             handler admin::media::read;
         Trim = 920, "admin.trim", Trim => TrimReply, Admin, Repeats,
@@ -655,41 +687,48 @@ operations! {
             limits erasures,
             frame_bounds EraseUser.name,
             handler account::erasure::erase_user;
+        /// Lists the erasures that are unfinished.
         ListErasures = 923, "admin.list_erasures", ListErasures => Erasures, Admin, Reads,
             handler account::erasure::list_erasures;
-        /// Starts the compactions that are due, without waiting for them.
+        /// Lists the compactions that are due. With `begin`, starts them and does not wait.
         Compact = 924, "admin.compact", Compact => CompactPlans, Admin, Once,
             handler admin::storage::compact;
+        /// Applies retention now, and reports what was trimmed.
         Sweep = 925, "admin.sweep", Sweep => SweptShards, Admin, Once,
             handler admin::storage::sweep;
-        /// Submits a batch of import commands. Responds once they are in the log.
+        /// Runs a batch of import commands in order, and responds once those that are not refused are in the log. Every
+        /// command is idempotent. They are commands 30 to 38 and 64 of `docs/format.md`.
         ImportSteps = 930, "admin.import_steps", ImportSteps => ImportedSteps, Admin, Once,
             refuses NoSuchUser NoSuchConversation NotMember NameTaken IdempotencyConflict ClockSkew LimitReached
                 Importing NotEmpty,
             limits imported_members,
             frame_bounds ImportSteps.batch,
             handler import::apply;
+        /// Reports which of the accounts, names and conversations to be imported already exist.
         LookImport = 931, "admin.look_import", LookImport => ImportLook, Admin, Repeats,
             refuses TooMany,
             limits import_look[LookImport.users LookImport.names LookImport.conversations],
             handler import::lookup;
-        /// Reports what `admin.import_users` would do, and changes nothing.
+        /// Reports what `admin.import_users` would do with each account, and changes nothing.
         CheckUsers = 932, "admin.check_users", ImportUsers => CheckedUsers, Admin, Reads,
             refuses NameTaken BadName TooMany,
             limits name_bytes import_look,
             handler import::check_users;
-        /// Reports the status of every node. Nodes that do not respond are listed too.
+        /// Returns each node's report on itself and its replicas. An unreachable node is listed with the reason. With a
+        /// replica count, also lists the nodes of every shard.
         LookAtCluster = 940, "admin.look_at_cluster", LookAtCluster => ClusterReport, Admin, Reads,
             handler cluster::cluster_report;
-        /// Transfers shard leadership. Responds once each transfer has completed or been refused.
+        /// Transfers shard leadership. Responds once each transfer has completed or been refused. A transfer to an
+        /// unreachable or lagging node is refused.
         TransferLeads = 941, "admin.transfer_leads", TransferLeads => TransferredLeads, Admin, Once,
             frame_bounds TransferLeads.shards,
             handler admin::leadership::transfer;
-        /// Raises the cluster's format level. Responds once every shard is at the new level.
+        /// Raises all nodes and shards to the newest format level and then responds, or lists the obstacles and changes
+        /// nothing. See `docs/operations/upgrade.md`.
         UpgradeCluster = 942, "admin.upgrade_cluster", UpgradeCluster => UpgradedCluster, Admin, Repeats,
             frame_bounds UpgradeCluster.without,
             handler admin::upgrade::upgrade;
-        /// Starts moving a node's leaderships and clients to other nodes.
+        /// Starts moving a node's leaderships and clients to other nodes. See `docs/operations/membership.md`.
         DrainNode = 943, "admin.drain_node", DrainNode => NodeChange, Admin, Repeats,
             refuses NotAllowed,
             handler admin::membership::drain;
@@ -701,7 +740,7 @@ operations! {
         ReplaceNode = 945, "admin.replace_node", ReplaceNode => NodeChange, Admin, Repeats,
             refuses NotAllowed,
             handler admin::membership::replace;
-        /// Returns a node to service.
+        /// Ends a node's drain, removal or replacement, and returns the node to service.
         CancelNodeChange = 946, "admin.cancel_node_change", CancelNodeChange => NodeChange, Admin, Once,
             refuses NotAllowed,
             handler admin::membership::cancel;
@@ -709,10 +748,12 @@ operations! {
         GetNodeChange = 947, "admin.get_node_change", GetNodeChange => NodeChange, Admin, Reads,
             refuses NotAllowed,
             handler admin::membership::progress;
-        /// Makes every node verify its stored files, and repair the corrupt ones.
+        /// Makes every node verify its stored files, and repair the corrupt ones. `ClusterReport` shows the progress.
+        /// See `docs/operations/repair.md`.
         StartScrub = 948, "admin.start_scrub", StartScrub => StartedScrub, Admin, Repeats,
             handler admin::scrub::start;
-        /// Makes every node move its media files to the S3 store.
+        /// Makes every node move its media files to the S3 store, and reports each node's progress. See
+        /// `docs/operations/media.md`.
         MoveMedia = 949, "admin.move_media", MoveMedia => MediaMoves, Admin, Repeats,
             handler admin::media::move_to_bucket;
         SetWebhook = 950, "webhook.set", SetWebhook => WebhookList, Admin, Repeats,
@@ -724,12 +765,13 @@ operations! {
         ReplayWebhook = 952, "webhook.replay", ReplayWebhook => ReplayedWebhook, Admin, Repeats,
             frame_bounds ReplayWebhook.name ReplayWebhook.position,
             handler admin::webhook::replay;
-        /// Lists the audit log of administrative actions, newest first.
+        /// Lists the audit log of administrative actions, newest first. See `docs/operations/audit.md`.
         ListAuditEntries = 960, "admin.list_audit", ListAuditEntries => AuditEntries, Admin, Reads,
             limits operator_page,
             frame_bounds ListAuditEntries.operations ListAuditEntries.actor,
             handler operator::audit::list;
-        /// Reports where a message is stored, and who can see it, has received it and was notified of it.
+        /// Reports where a message is stored, and who can see it, has received it and was notified of it. See
+        /// `docs/operations/explain.md`.
         ExplainMessage = 961, "admin.explain_message", ExplainMessage => MessageExplanation, Admin, Reads,
             refuses NoSuchUser NoSuchConversation BadRange,
             limits operator_page,
@@ -762,7 +804,7 @@ operations! {
             refuses NoSuchConversation,
             limits page_members,
             handler group::membership::members;
-        /// Starts placing each shard on a given number of the nodes.
+        /// Starts placing each shard on a given number of the nodes. See `docs/operations/placement.md`.
         SetReplicas = 980, "admin.set_replicas", SetReplicas => ShardPlacement, Admin, Repeats,
             refuses NotAllowed,
             handler admin::placement::set_replicas;
@@ -780,18 +822,29 @@ operations! {
             handler admin::placement::progress;
     }
     pushes {
+        /// New or missed records. It needs a `hello` with `attach`.
         Deliver = 200, "push.deliver", Deliver;
+        /// The conversations that have changed since the session cursor. It needs a `hello` with `attach`.
         Attached = 201, "push.attached", Attached;
+        /// The end of a slot's catch-up. It needs a `hello` with `attach`.
         CaughtUp = 202, "push.caught_up", CaughtUp;
+        /// The session cursor is no longer valid. It needs a `hello` with `attach`.
         CursorReset = 203, "push.cursor_reset", CursorReset;
+        /// Messages were accepted, but are not yet durable. It needs `Send.want_accepted`.
         Accepted = 204, "push.accepted", Accepted;
+        /// Changes to delivered and read cursors, and to the user's conversation settings. It needs a `hello` with
+        /// `attach`.
         Receipts = 205, "push.receipts", Receipts;
+        /// The client should reconnect elsewhere. Any connection can get it.
         Drain = 206, "push.drain", Drain;
-        /// The reason why the server is about to close the connection.
+        /// The reason why the server is about to close the connection. Any connection can get it.
         Closing = 207, "push.closing", Error;
+        /// Another member is typing. It needs a `hello` with `attach`.
         TypingHint = 208, "push.typing", Typing;
+        /// Changes in users' presence. It needs `presence.watch`.
         PresenceHint = 209, "push.presence", Presences;
-        /// The newest seq_id of each conversation for which the client is not sent the messages themselves.
+        /// The newest seq_id of each conversation for which the client is not sent the messages themselves. It needs an
+        /// interest.
         Heads = 210, "push.heads", Heads;
     }
 }

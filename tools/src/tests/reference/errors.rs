@@ -9,8 +9,9 @@ const INTRODUCTION: &str = "\
 # Error codes
 
 A refused request returns a numeric code, a message for people, and `retry_after_ms`. Programs should act on the code,
-whose number and name never change. The [protocol](../protocol.md#errors) describes how a client should react to each,
-and which operations return it. For the exit codes of `skein`, see [Command line](cli.md#all-commands).
+whose number and name never change. The [protocol](../protocol.md#errors) describes how a client should react, and
+[Protocol operations](operations.md#what-each-operation-refuses) lists the codes of each operation. For the exit codes of
+`skein`, see [Command line](cli.md#all-commands).
 
 ";
 
@@ -37,11 +38,7 @@ pub fn page() -> String {
 /// Returns the doc comment above the line that declares a code: `BadBody = 101, "bad_body";`.
 fn doc_comment(code: Code, sources: &[String]) -> String {
     let declaration = format!("{code:?} = {}, \"{}\";", code.number(), code.name());
-    let found = sources.iter().find_map(|source| source.split_once(&declaration));
-    let (above, _) = found.unwrap_or_else(|| panic!("no source file contains `{declaration}`"));
-    let mut lines: Vec<&str> =
-        above.trim_end().lines().rev().map_while(|line| line.trim().strip_prefix("///")).collect();
-    assert!(!lines.is_empty(), "{code:?} has no doc comment");
-    lines.reverse();
-    lines.concat()
+    let comment = sources::doc_comment(&declaration, sources);
+    assert!(!comment.is_empty(), "{code:?} has no doc comment");
+    comment
 }

@@ -23,7 +23,9 @@ Each is a key of `[limits]` in the [configuration](../operations/configuration.m
 const FIXED_LIMITS_INTRODUCTION: &str = "\
 ## Fixed limits
 
-These cannot be configured.
+These cannot be configured. `shard_effects` bounds the internal messages that a shard has queued for other shards, and
+`shard_unfinished` bounds its multi-step changes in progress. Requests reach these two limits only if other shards have
+been unavailable for a long time.
 
 ";
 

@@ -12,6 +12,7 @@ mod errors;
 mod limits;
 mod markdown;
 mod metrics;
+mod operations;
 mod sources;
 
 const UPDATE_COMMAND: &str = "UPDATE_DOCS=1 cargo test --workspace reference";
@@ -39,6 +40,11 @@ fn the_limits_page_is_current() {
 #[test]
 fn the_metrics_reference_doc_is_up_to_date() {
     assert_page_is_current("metrics", &metrics::page());
+}
+
+#[test]
+fn the_operations_page_is_current() {
+    assert_page_is_current("operations", &operations::page());
 }
 
 fn assert_page_is_current(name: &str, text: &str) {

@@ -15,6 +15,16 @@ pub fn all() -> Vec<String> {
     paths.iter().map(|path| std::fs::read_to_string(path).unwrap()).collect()
 }
 
+/// Returns the doc comment above the line that begins with `declaration`. Empty if that line has none.
+pub fn doc_comment(declaration: &str, sources: &[String]) -> String {
+    let found = sources.iter().find_map(|source| source.split_once(declaration));
+    let (above, _) = found.unwrap_or_else(|| panic!("no source file contains `{declaration}`"));
+    let mut lines: Vec<&str> =
+        above.trim_end().lines().rev().map_while(|line| line.trim().strip_prefix("///")).collect();
+    lines.reverse();
+    lines.concat()
+}
+
 fn collect(dir: &Path, is_source: bool, paths: &mut Vec<PathBuf>) {
     for path in std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() && !path.ends_with("target") {
