@@ -133,7 +133,7 @@ def resolve_references(schema: Any, components: dict[str, Any]) -> Any:
 
 
 def allow_other_spellings(schema: dict[str, Any]) -> dict[str, Any]:
-    """Widens a request schema by the spellings that "JSON mapping" in docs/protocol.md also accepts."""
+    """Widens a request schema by the spellings that "The OpenAPI document" in docs/protocol/http.md also accepts."""
     null, digits = {"type": "null"}, {"type": "string", "pattern": r"^\+?[0-9]+$"}
     if schema["type"] == "object":
         fields = {key: {"anyOf": [allow_other_spellings(field), null]} for key, field in schema["properties"].items()}

@@ -1,4 +1,4 @@
-//! The JSON mapping of protocol messages, for people and HTTP clients. `docs/protocol.md` gives the rules.
+//! The JSON mapping of protocol messages, for people and HTTP clients. `docs/protocol/json.md` gives the rules.
 //!
 //! Invariants:
 //!

@@ -58,7 +58,7 @@ fn build_document() -> Json {
         "info": {
             "title": "Skein",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Every operation of the client protocol as a POST request; see docs/protocol.md. \
+            "description": "Every operation of the client protocol as a POST request; see docs/protocol/http.md. \
                 A 64-bit integer is a number up to 2^53, and a decimal string beyond that.",
         },
         "paths": paths,
