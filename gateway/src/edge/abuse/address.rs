@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::bucket::TokenBucket;
 use super::lane::AdmissionQueue;
+use super::service_keys::ServiceKeyUsage;
 use super::table::Expiring;
 use super::traffic::TrafficBuckets;
 use crate::config::Rate;
@@ -55,7 +56,7 @@ pub(super) struct AddressUsage {
     pub(super) traffic: TrafficBuckets,
     pub(super) failures: TokenBucket,
     pub(super) registrations: TokenBucket,
-    pub(super) service_key_failures: TokenBucket,
+    pub(super) service_keys: ServiceKeyUsage,
     /// When a log line about this address was last written.
     pub(super) logged: Option<Instant>,
 }
@@ -82,8 +83,10 @@ fn governor_quota(rate: Rate) -> Option<Quota> {
 impl Expiring for AddressState {
     fn has_expired(&self, now: Instant) -> bool {
         let usage = self.usage.lock();
-        let buckets = [usage.failures, usage.registrations, usage.service_key_failures];
-        usage.traffic.is_full(now) && buckets.iter().all(|bucket| bucket.is_full(now))
+        let buckets = [usage.failures, usage.registrations];
+        usage.traffic.is_full(now)
+            && buckets.iter().all(|bucket| bucket.is_full(now))
+            && usage.service_keys.has_expired(now)
     }
 }
 

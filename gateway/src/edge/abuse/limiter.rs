@@ -1,6 +1,7 @@
 //! A gateway's rate limiter state. Its tables are locked when a client connects or signs in, never when a message is
 //! sent.
 
+use std::hash::RandomState;
 use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub(crate) struct Limiter {
     pub(super) passwords: PasswordLimiter,
     pub(super) users: LimiterTable<UserId, Mutex<TrafficBuckets>>,
     pub(super) large_frame_bytes: Arc<Semaphore>,
+    pub(super) service_key_hasher: RandomState,
     addresses: LimiterTable<(IpAddr, bool), AddressState>,
     log_lines: DefaultDirectRateLimiter,
 }
@@ -47,6 +49,7 @@ impl Limiter {
             passwords: PasswordLimiter::new(&limits, workers),
             users: LimiterTable::new(),
             large_frame_bytes: Arc::new(Semaphore::new(PRE_HELLO_LARGE_FRAME_BUDGET_BYTES)),
+            service_key_hasher: RandomState::new(),
             addresses: LimiterTable::new(),
             log_lines: RateLimiter::direct(LOG_LINE_QUOTA),
             limits,

@@ -12,7 +12,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-/// Maximum number of idle entries in a table of rate limiter state. The largest entries take about 400 bytes each.
+/// Maximum number of idle entries in a table of rate limiter state. The largest entries take about 500 bytes each,
+/// plus up to 1 KiB if the address has sent service keys.
 const ENTRIES_MAX: usize = 32_768;
 /// Minimum number of insertions between two scans of the table for expired entries.
 const SWEEP_INTERVAL_MIN: usize = 256;

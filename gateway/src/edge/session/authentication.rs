@@ -132,7 +132,7 @@ impl Gateway {
         let request = proto::ExchangeServiceKey { key: bearer.into(), act_as: act_as.unwrap_or_default().into() };
         let body = encode(&request).freeze();
         let exchange = self.core().clone().answer(Caller::NOBODY, Operation::ExchangeServiceKey, body);
-        let answer = self.limiter().limit_service_key_check(from, exchange).await?;
+        let answer = self.limiter().limit_service_key_check(from, bearer, exchange).await?;
         Ok(parse::<proto::Tokens>(answer)?.access_token)
     }
 
