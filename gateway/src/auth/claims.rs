@@ -62,6 +62,9 @@ pub struct TokenClaims {
     /// Bot tokens only: the key's scopes, separated by spaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
+    /// The number of the service key that acts as the user, in decimal. Absent from the user's own tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acting_key: Option<String>,
     /// Refresh tokens only: the secret, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,

@@ -76,11 +76,23 @@ impl KeyRing {
 
     /// Issues an access token that belongs to an account but not to any session.
     pub fn issue_minted(&self, account: &Named, now: TimeMs, expires: TimeMs) -> String {
+        self.issue_without_session(account, None, now, expires)
+    }
+
+    /// Like `issue_minted`, but can also name the service key that acts as the user.
+    pub(super) fn issue_without_session(
+        &self,
+        account: &Named,
+        acting_key: Option<u64>,
+        now: TimeMs,
+        expires: TimeMs,
+    ) -> String {
+        let acting_key = acting_key.map(|key| key.to_string());
         let (sub, name) = (account.user.to_string(), account.name.clone());
         let sign_outs = Some(account.sign_outs).filter(|count| *count > 0);
         self.signer.sign(
             Purpose::Access,
-            TokenSubject { sub, name, sign_outs, ..TokenSubject::default() },
+            TokenSubject { sub, name, sign_outs, acting_key, ..TokenSubject::default() },
             now,
             expires,
         )
@@ -137,6 +149,7 @@ pub(super) struct TokenSubject {
     pub session: Option<String>,
     pub sign_outs: Option<u64>,
     pub scope: Option<String>,
+    pub acting_key: Option<String>,
     pub secret: Option<String>,
 }
 
@@ -167,6 +180,7 @@ impl Signer {
             session: subject.session,
             sign_outs: subject.sign_outs,
             scope: subject.scope,
+            acting_key: subject.acting_key,
             secret: subject.secret,
         };
         jsonwebtoken::encode(&header, &claims, &self.key).expect("Ed25519 signing cannot fail")

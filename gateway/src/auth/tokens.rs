@@ -35,6 +35,18 @@ impl NodeTokens {
         let ring = Arc::new(ring);
         self.ring.swap(ring.clone()).public() != ring.public()
     }
+
+    fn issue_without_session(&self, account: &Named, acting_key: Option<u64>, lifetime_ms: u64, now: TimeMs) -> Issued {
+        let asked = if lifetime_ms == 0 { self.access_lifetime } else { Duration::from_millis(lifetime_ms) };
+        let access_expires = expiry_after(asked.clamp(Duration::from_secs(1), self.lifetime_max), now);
+        Issued {
+            user: account.user,
+            name: account.name.clone(),
+            access_token: self.ring.load().issue_without_session(account, acting_key, now, access_expires),
+            refresh_token: String::new(),
+            access_expires,
+        }
+    }
 }
 
 /// An access token's expiry, rounded down to whole seconds so that the time reported to the client matches the token.
@@ -109,15 +121,11 @@ impl Tokens for NodeTokens {
     }
 
     fn mint(&self, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued {
-        let asked = if lifetime_ms == 0 { self.access_lifetime } else { Duration::from_millis(lifetime_ms) };
-        let access_expires = expiry_after(asked.clamp(Duration::from_secs(1), self.lifetime_max), now);
-        Issued {
-            user: account.user,
-            name: account.name.clone(),
-            access_token: self.ring.load().issue_minted(account, now, access_expires),
-            refresh_token: String::new(),
-            access_expires,
-        }
+        self.issue_without_session(account, None, lifetime_ms, now)
+    }
+
+    fn for_acting_key(&self, key: u64, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued {
+        self.issue_without_session(account, Some(key), lifetime_ms, now)
     }
 }
 
@@ -173,6 +181,15 @@ mod tests {
             let claims = tokens.verify(&tokens.mint(&alice(sign_outs), 0, NOW).access_token, NOW).unwrap();
             assert_eq!((claims.user, claims.session, claims.sign_outs), (UserId(7), 0, sign_outs));
         }
+    }
+
+    #[test]
+    fn the_token_of_an_acting_key_names_the_key_and_gets_no_proof_that_would_omit_it() {
+        let tokens = tokens();
+        let token = tokens.for_acting_key(u64::MAX, &alice(3), 60_000, NOW).access_token;
+        let (claims, proof) = tokens.verify_proof(token.as_bytes(), NOW).unwrap();
+        assert_eq!((claims.user, claims.role, claims.session), (UserId(7), Role::ActAs(u64::MAX), 0));
+        assert_eq!((claims.sign_outs, proof), (3, None));
     }
 
     #[test]

@@ -145,7 +145,7 @@ fn role_from_claims(claims: &TokenClaims) -> Role {
     let known = |scope: &&str| Scope::ALL.iter().any(|known| known.name() == *scope);
     match claims.scope.as_deref() {
         Some(scopes) => Role::Bot(Scopes::named(scopes.split_whitespace().filter(known)).unwrap_or_default()),
-        None => Role::User,
+        None => claims.acting_key.as_deref().and_then(|key| key.parse().ok()).map_or(Role::User, Role::ActAs),
     }
 }
 

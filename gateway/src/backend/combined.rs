@@ -13,7 +13,7 @@ use logstore::id::{ConnectionId, ConversationId, HistoryId, NodeId, ShardId, Use
 use tokio_util::task::AbortOnDropHandle;
 
 use super::link::{LinkServer, LinkTarget, Placement, ShardRanges};
-use super::local::LocalCore;
+use super::local::{LocalCore, auditor};
 use super::source::{Dial, Sources};
 use super::{
     Answer, Caller, ConnectionHandle, Core, GatewayHandle, Missed, Positions, SubscribeError, runs_where_device_is,
@@ -150,6 +150,10 @@ impl<G: GatewayHandle> Core for CombinedCore<G> {
 
     fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {
         self.local.send(sender, origin, messages, done);
+    }
+
+    fn audit_send(&self, caller: Caller, messages: &[Outgoing]) {
+        auditor::audit_send(&self.local, caller, messages);
     }
 
     fn register_device(self: Arc<Self>, user: UserId, device: Arc<Device>) {

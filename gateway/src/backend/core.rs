@@ -107,6 +107,10 @@ pub(crate) trait Core: Send + Sync + 'static {
     /// not block.
     fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done);
 
+    /// Records in the audit log that a service key is about to send these messages as a user. Does nothing if the core
+    /// node is remote, because such a node finds the key in the send's token.
+    fn audit_send(&self, caller: Caller, messages: &[Outgoing]);
+
     /// Registers a device as connected, until it is detached.
     fn register_device(self: Arc<Self>, user: UserId, device: Arc<Device>);
 
@@ -132,10 +136,11 @@ pub(crate) fn is_presence_request(operation: Operation) -> bool {
 }
 
 /// Whether an operation runs on the node that holds the caller's device. A user's request about their own devices takes
-/// the same path as the device's registration, so that it cannot overtake it.
+/// the same path as the device's registration, so that it cannot overtake it. An administrator or a service key has no
+/// device, and its request must reach a node that knows its role.
 pub(crate) fn runs_where_device_is(role: Role, operation: Operation) -> bool {
     let is_about_devices = matches!(operation, Operation::ListDevices | Operation::CloseDevices);
-    is_presence_request(operation) || (is_about_devices && role != Role::Admin)
+    is_presence_request(operation) || (is_about_devices && !matches!(role, Role::Admin | Role::ActAs(_)))
 }
 
 /// Inserts the errors of refused messages into the list of send outcomes, each at its message's original position.

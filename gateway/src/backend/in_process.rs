@@ -18,6 +18,7 @@ use super::handlers;
 use super::link::SourceId;
 use super::local::{LocalCore, auditor};
 use super::missed::Missed;
+use crate::auth::Role;
 use crate::wire::operation::Operation;
 
 impl LocalCore {
@@ -69,7 +70,7 @@ impl LocalCore {
 
     pub(super) fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {
         if sender == SYSTEM_USER {
-            auditor::audit_admin_system_messages(self, &messages);
+            auditor::audit_send(self, Caller { role: Role::Admin, ..Caller::NOBODY }, &messages);
         }
         self.services.messages.send(sender, origin, messages, done);
     }

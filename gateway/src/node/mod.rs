@@ -14,7 +14,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use fanout::hook::Hooks;
 use fanout::issuers::keep_keys;
@@ -47,8 +47,8 @@ use crate::backend::combined::{CombinedCore, NodeLinks};
 use crate::backend::handlers::cluster::serve_peers;
 use crate::backend::handlers::{ClusterPresence, forward_receipts, maintain_watches, publish_presence_changes};
 use crate::backend::link::LinkServer;
-use crate::backend::local::LocalCore;
 use crate::backend::local::about::NodeInfo;
+use crate::backend::local::{LocalCore, auditor};
 use crate::config::{Config, MemoryPlan, RoleName};
 use crate::edge::http::StatusPage;
 use crate::edge::session::Gateway;
@@ -163,6 +163,8 @@ struct StorageAndDelivery {
     gateways: Option<LinkServer>,
     /// The deliveries to this node's gateway, and to other nodes.
     links: NodeLinks,
+    /// The request backend, which `gateway` keeps alive.
+    backend: Weak<LocalCore>,
 }
 
 impl Node {
@@ -302,6 +304,7 @@ impl Node {
         let drain_others = |limit| OptionFuture::from(components.gateways.as_ref().map(|others| others.drain(limit)));
         http_server.drain(|limit| join(components.gateway.drain(limit), drain_others(limit))).await;
         components.links.stop_serving();
+        auditor::store_summaries(&components.backend).await;
         components.services.receipts.flush().await;
         components.tails.shutdown().await;
         components.sequencer.shutdown().await;
@@ -383,6 +386,8 @@ impl PreparedNode {
         forward_receipts(&core);
         tokio::spawn(publish_presence_changes(Arc::downgrade(&core)));
         tokio::spawn(maintain_watches(Arc::downgrade(&core)));
+        let backend = Arc::downgrade(&core);
+        tokio::spawn(auditor::store_summaries_periodically(backend.clone()));
         start_push(&self.config, &core, &credentials)?;
         let PreparedNode {
             config,
@@ -406,8 +411,17 @@ impl PreparedNode {
             Some(port) => Some(LinkServer::serve(port.listen()?, certificates.peer_tls_config(), core, identity.node)),
             None => None,
         };
-        let components =
-            Arc::new(StorageAndDelivery { journal, written, sequencer, services, tails, gateway, gateways, links });
+        let components = Arc::new(StorageAndDelivery {
+            journal,
+            written,
+            sequencer,
+            services,
+            tails,
+            gateway,
+            gateways,
+            links,
+            backend,
+        });
         status.running(&components);
         let shards = Arc::downgrade(&components.sequencer);
         http_server.readiness.set_wait_reason_source(move || {
@@ -476,6 +490,7 @@ impl PreparedNode {
             dev: self.identity.dev,
             exports: Arc::default(),
             audit_samples: Default::default(),
+            act_as_quotas: Default::default(),
             hooks: Hooks::start(sequencer.clone(), Arc::new(WebhookClients::open(config, clock)?)),
             about,
             level: self.level.clone(),

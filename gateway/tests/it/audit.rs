@@ -50,7 +50,7 @@ async fn actions_are_recorded_on_every_transport_without_names_or_secrets() {
     let ann = text(&shop.ok("user.create", json!({"name": "ann", "password": "a secret password"})).await["user"]);
     shop.ok("user.mint_tokens", json!({"names": ["ann"]})).await;
     shop.refusal("user.mint_tokens", json!({"names": ["nobody"]})).await;
-    // None of these three is an administrative action.
+    // Neither of these two is an administrative action.
     shop.ok("user.list", json!({})).await;
     shop.refusal("service_key.list", json!({})).await;
     let group = text(&shop.acting_as("ann").ok("group.create", json!({"name": "tea"})).await["conversation"]);
@@ -69,6 +69,7 @@ async fn actions_are_recorded_on_every_transport_without_names_or_secrets() {
         format!("key:shop user.create ok name=(omitted) password=(omitted) user={ann}"),
         format!("key:shop user.mint_tokens ok names=(omitted) user={ann}"),
         "key:shop user.mint_tokens no_such_user names=(omitted)".to_owned(),
+        format!("key:shop group.create ok act_as={ann} name=(omitted)"),
         format!("admin account.disable ok user={ann}"),
         format!("admin message.history ok conversation={group}"),
         format!("admin admin.erase_user ok user={ann}"),
@@ -78,11 +79,72 @@ async fn actions_are_recorded_on_every_transport_without_names_or_secrets() {
     expected.sort();
     recorded.sort();
     assert_eq!(recorded, expected);
-    assert_eq!(entries(&admin, json!({"actor": "key:shop"})).await.len(), 3);
+    assert_eq!(entries(&admin, json!({"actor": "key:shop"})).await.len(), 4);
     assert_eq!(entries(&admin, json!({"operations": ["user.create", "account.disable"]})).await.len(), 2);
     assert!(entries(&admin, json!({"since_ms": u64::MAX})).await.is_empty());
     gateway.drain().await;
     core.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn acting_as_a_user_is_recorded_with_the_key_and_the_user_on_a_node_and_on_a_gateway() {
+    let dir = tempfile::tempdir().unwrap();
+    let core = node(dir.path(), any()).await;
+    let gateway = gateway_of(vec![core.gateways_addr().unwrap()]).await;
+    let admin = Api::admin(&core);
+    let mut shop = admin.create_key("shop", &["act-as"]).await.acting_as("ann");
+    let tokens = register(&core, "ann").await;
+    let (ann, herself) = (tokens.user, admin.with_bearer(&tokens.access_token));
+    let mut expected = vec!["admin service_key.create ok name=shop scopes=act-as".to_owned()];
+    for address in [core.http_addr(), gateway.http_addr()] {
+        shop.address = address;
+        let group = herself.ok("group.create", json!({"name": "tea"})).await["conversation"].clone();
+        herself.send(&group, "her own").await;
+        shop.send(&group, "a secret").await;
+        for operation in ["message.history", "group.dissolve"] {
+            shop.ok(operation, json!({"conversation": group})).await;
+        }
+        for operation in ["account.sessions", "device.list", "receipt.read"] {
+            shop.ok(operation, json!({})).await;
+            expected.push(format!("key:shop {operation} ok act_as={ann}"));
+        }
+        shop.refusal("media.get", json!({"media": "77"})).await;
+        let group = text(&group);
+        expected.extend([
+            format!("key:shop message.send unknown act_as={ann} messages.conversation={group}"),
+            format!("key:shop message.history ok act_as={ann} conversation={group}"),
+            format!("key:shop group.dissolve ok act_as={ann} conversation={group}"),
+            format!("key:shop media.get no_such_media act_as={ann} media=77"),
+        ]);
+    }
+    let mut recorded = wait_for_entries(&admin, expected.len()).await;
+    expected.sort();
+    recorded.sort();
+    assert_eq!(recorded, expected);
+    gateway.drain().await;
+    core.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_sends_as_a_user_are_summarized_and_do_not_hide_another_operation() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let shop = Api::admin(&node).create_key("shop", &["act-as"]).await.acting_as("ann");
+    let ann = register(&node, "ann").await.user;
+    let group = shop.ok("group.create", json!({"name": "tea"})).await["conversation"].clone();
+    for _ in 0..105 {
+        shop.send(&group, "hello").await;
+    }
+    shop.ok("group.dissolve", json!({"conversation": group})).await;
+    let before = wait_for_entries(&Api::admin(&node), 103).await;
+    assert_eq!(before.iter().filter(|entry| entry.contains("message.send")).count(), 100);
+    assert!(before.contains(&format!("key:shop group.dissolve ok act_as={ann} conversation={}", text(&group))));
+    node.drain().await;
+
+    let node = start(dir.path()).await;
+    let after = wait_for_entries(&Api::admin(&node), 104).await;
+    assert_eq!(after[103..], [format!("key:shop message.send unknown act_as={ann} requests=5")]);
+    node.drain().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

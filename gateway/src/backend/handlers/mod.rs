@@ -31,7 +31,7 @@ use logstore::id::{ConversationId, UserId};
 
 use super::caller::Caller;
 use super::local::LocalCore;
-use super::local::auditor::AuditedAction;
+use super::local::auditor::{AuditedAction, acting_in};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
@@ -57,7 +57,9 @@ pub(crate) fn answer_now(core: &LocalCore, caller: Caller, operation: Operation,
         return Some(Err(fault));
     }
     let answer = match operation {
-        Operation::ListSessions => account::sessions(core, caller, body.clone()).now_or_never(),
+        Operation::ListSessions if acting_in(caller, operation, body).is_none() => {
+            account::sessions(core, caller, body.clone()).now_or_never()
+        }
         _ => None,
     };
     answer.map(|answer| answer.map_err(|fault| operation.told(fault)))

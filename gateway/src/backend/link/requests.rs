@@ -22,8 +22,8 @@ use super::served_sources::ServedSources;
 use super::server::{RequestGuard, ServerState, refusal_response};
 use super::source_gate::SourceId;
 use super::whole_node::WholeNodeLink;
-use crate::auth::{Claims, TOKEN_PROOF_BYTES, Throttle};
-use crate::backend::local::LocalCore;
+use crate::auth::{Claims, Role, TOKEN_PROOF_BYTES, Throttle};
+use crate::backend::local::{LocalCore, auditor};
 use crate::backend::trace_context::set_parent;
 use crate::backend::{Caller, Missed, RequestId, SubscribeError, merge_refusals, runs_where_device_is};
 use crate::wire::convert as wire;
@@ -106,12 +106,13 @@ impl RequestHandler {
         Ok(answers.boxed())
     }
 
-    /// Verifies a user's credential and their permission for `operation`.
-    fn authenticate(&self, user: UserId, proof: &[u8], operation: Operation) -> Result<(), RequestError> {
+    /// Verifies a user's credential and their permission for `operation`. Returns the credential's role.
+    fn authenticate(&self, user: UserId, proof: &[u8], operation: Operation) -> Result<Role, RequestError> {
         if self.served.is_for_peers {
-            return Ok(());
+            return Ok(Role::User);
         }
-        authenticate(&self.served.core, user, proof)?.0.role.check(operation)
+        let role = authenticate(&self.served.core, user, proof)?.0.role;
+        role.check(operation).map(|()| role)
     }
 
     fn required_sources(&self) -> Result<&ServedSources, MalformedMessage> {
@@ -136,8 +137,12 @@ impl RequestHandler {
         let (sender, origin) = (UserId(send.sender), ConnectionId(send.origin));
         let mut messages =
             send.messages.into_iter().map(convert::decode_outgoing_message).collect::<Result<Vec<_>, _>>()?;
-        if let Err(fault) = self.authenticate(sender, &send.proof, Operation::Send) {
-            return Ok(ready(refusal_response(&fault)).boxed());
+        match self.authenticate(sender, &send.proof, Operation::Send) {
+            Ok(role @ Role::ActAs(_)) => {
+                auditor::audit_send(&self.served.core, Caller { user: sender, role, ..Caller::NOBODY }, &messages);
+            }
+            Ok(_) => {}
+            Err(fault) => return Ok(ready(refusal_response(&fault)).boxed()),
         }
         let refusals = self.remove_invalid_messages(sender, &mut messages);
         self.followed.senders.lock().insert(origin);

@@ -5,14 +5,17 @@
 //! - Every request except a send reaches its handler through `handlers::answer`, whatever its transport, and is
 //!   recorded there.
 //! - An action that has begun is recorded once, even if its request is cancelled.
+//! - A request that a service key makes as a user is recorded under the key's name, within a quota (`act_as_quota`).
 //! - Each entry is written to the process's log first. If the entry then cannot be replicated, that log is its only
 //!   record.
 
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use fanout::RequestError;
 use fanout::service::Outgoing;
+use futures::future::join_all;
 use hashbrown::HashMap;
 use logstore::id::{ClientMsgId, TimeMs};
 use parking_lot::Mutex;
@@ -21,8 +24,9 @@ use sequencer::state::ServiceKey;
 use skein_protocol::audit::{AuditDetails, AuditPolicy};
 
 use super::LocalCore;
+use super::act_as_quota::{Acting, SUMMARY_INTERVAL, Summary};
 use crate::auth::Role;
-use crate::backend::Caller;
+use crate::backend::{Caller, SESSION_CHECK_BODY, is_presence_request};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
@@ -31,6 +35,8 @@ use crate::wire::{convert, proto};
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(600);
 /// The name under which the audit log records actions by the admin key and by the tokens that it signs.
 const ADMIN_ACTOR: &str = "admin";
+/// The outcome of an action whose result this node did not see, and of a summary.
+const UNKNOWN_OUTCOME: &str = "unknown";
 
 /// For each operation that the audit log records only periodically, the time when it was last recorded.
 #[derive(Default)]
@@ -52,6 +58,8 @@ pub(crate) struct AuditedAction<'a> {
     core: &'a LocalCore,
     operation: Operation,
     actor: String,
+    /// Set if the actor is a service key that acts as a user.
+    acting: Option<Acting>,
     began: TimeMs,
     /// The details to write to the audit log. `None` once the action has been recorded.
     details: Option<AuditDetails>,
@@ -60,16 +68,12 @@ pub(crate) struct AuditedAction<'a> {
 impl<'a> AuditedAction<'a> {
     /// Begins to audit a request. Returns `None` if the request is not an administrative action.
     pub(crate) fn begin(core: &'a LocalCore, caller: Caller, operation: Operation, body: &[u8]) -> Option<Self> {
-        if !matches!(caller.role, Role::Admin | Role::Service(_)) {
+        let acting = acting_in(caller, operation, body);
+        if acting.is_none() && !is_audited_admin_request(core, caller, operation) {
             return None;
         }
-        match operation.auditing() {
-            AuditPolicy::Never => return None,
-            AuditPolicy::Sampled if !core.audit_samples.is_due(operation, Instant::now()) => return None,
-            _ => {}
-        }
         let details = Some(AuditDetails::of_request(operation, body)?);
-        Some(AuditedAction { core, operation, actor: actor_name(core, caller), began: core.now(), details })
+        Some(AuditedAction { core, operation, actor: actor_name(core, caller), acting, began: core.now(), details })
     }
 
     /// Writes the audited action and its result to the audit log, and waits briefly for that entry to be durable.
@@ -83,19 +87,20 @@ impl<'a> AuditedAction<'a> {
     }
 
     fn record(&self, details: AuditDetails, outcome: &str) -> impl Future<Output = ()> + use<> {
-        let entry = proto::AuditEntry {
-            number: 0,
-            time_ms: self.began.0,
-            actor: self.actor.clone(),
-            operation: self.operation.name().into(),
-            details: details.into_proto(),
-            outcome: outcome.into(),
-            node: self.core.about().node().0,
+        let AuditedAction { core, operation, acting, began, .. } = *self;
+        let details = acting.map(Acting::detail).into_iter().chain(details.into_proto()).collect();
+        let entry = new_entry(core, self.actor.clone(), operation, began, details, outcome);
+        let storing = if acting.is_none_or(|acting| core.act_as_quotas.admit(acting, operation, &self.actor, began)) {
+            Some(log_and_store(core, &entry))
+        } else {
+            log_summarized(&entry);
+            None
         };
-        let details: Vec<_> = entry.details.iter().map(|detail| format!("{}={}", detail.name, detail.value)).collect();
-        let (actor, operation, details) = (self.actor.as_str(), self.operation.name(), details.join(" "));
-        tracing::info!(target: "audit", actor, operation, details, outcome, "administrative action");
-        self.core.services().audit.append(ClientMsgId(uuid::Uuid::now_v7().as_u128()), entry.encode_to_vec().into())
+        async move {
+            if let Some(storing) = storing {
+                storing.await;
+            }
+        }
     }
 }
 
@@ -104,21 +109,89 @@ impl Drop for AuditedAction<'_> {
         // Check that a runtime exists. A request is also dropped when the runtime shuts down, and no task can store its
         // audit entry then.
         if let Some(details) = self.details.take().filter(|_| tokio::runtime::Handle::try_current().is_ok()) {
-            drop(self.record(details, "unknown"));
+            drop(self.record(details, UNKNOWN_OUTCOME));
         }
     }
 }
 
-/// Records in the audit log that an administrator is sending messages as the system user. Sends do not pass through a
-/// request handler, so they are recorded here, without waiting for their outcome.
-pub(crate) fn audit_admin_system_messages(core: &LocalCore, messages: &[Outgoing]) {
+/// Returns the key and the user if a service key makes this request as a user. Omits the gateway's own session check,
+/// and presence requests, which affect only the request's connection.
+pub(in crate::backend) fn acting_in(caller: Caller, operation: Operation, body: &[u8]) -> Option<Acting> {
+    let Role::ActAs(key) = caller.role else { return None };
+    let is_session_check = operation == Operation::ListSessions && body == SESSION_CHECK_BODY;
+    (!is_session_check && !is_presence_request(operation)).then_some(Acting { key, user: caller.user })
+}
+
+fn is_audited_admin_request(core: &LocalCore, caller: Caller, operation: Operation) -> bool {
+    matches!(caller.role, Role::Admin | Role::Service(_))
+        && match operation.auditing() {
+            AuditPolicy::Never => false,
+            AuditPolicy::Sampled => core.audit_samples.is_due(operation, Instant::now()),
+            _ => true,
+        }
+}
+
+/// Records in the audit log that an administrator is sending messages as the system user, or a service key as a user.
+/// Sends do not pass through a request handler, so they are recorded here, without waiting for their outcome.
+pub(crate) fn audit_send(core: &LocalCore, caller: Caller, messages: &[Outgoing]) {
     let destination = |message: &Outgoing| proto::Outgoing {
         conversation: convert::id_bytes(message.conversation.0),
         ..Default::default()
     };
     let request = proto::Send { messages: messages.iter().map(destination).collect(), ..Default::default() };
-    let admin = Caller { role: Role::Admin, ..Caller::NOBODY };
-    drop(AuditedAction::begin(core, admin, Operation::Send, &request.encode_to_vec()));
+    drop(AuditedAction::begin(core, caller, Operation::Send, &request.encode_to_vec()));
+}
+
+/// Calls [`store_summaries`] once in each interval, until the node has stopped.
+pub(crate) async fn store_summaries_periodically(core: Weak<LocalCore>) {
+    while core.strong_count() > 0 {
+        tokio::time::sleep(SUMMARY_INTERVAL).await;
+        store_summaries(&core).await;
+    }
+}
+
+/// Stores the summaries of the requests that got no entry of their own, and waits briefly for them to be durable.
+pub(crate) async fn store_summaries(core: &Weak<LocalCore>) {
+    let Some(core) = core.upgrade() else { return };
+    let keys: Vec<u64> = core.sequencer().facts().service_keys().map(|key| service_key_id(&key)).collect();
+    let storing: Vec<_> =
+        core.act_as_quotas.take_summaries(&keys).into_iter().map(|summary| store_summary(&core, summary)).collect();
+    join_all(storing).await;
+}
+
+fn store_summary(core: &LocalCore, summary: Summary) -> impl Future<Output = ()> + use<> {
+    let details = summary.details();
+    log_and_store(core, &new_entry(core, summary.actor, summary.operation, summary.began, details, UNKNOWN_OUTCOME))
+}
+
+fn new_entry(
+    core: &LocalCore,
+    actor: String,
+    operation: Operation,
+    began: TimeMs,
+    details: Vec<proto::AuditDetail>,
+    outcome: &str,
+) -> proto::AuditEntry {
+    let (operation, node) = (operation.name().into(), core.about().node().0);
+    proto::AuditEntry { number: 0, time_ms: began.0, actor, operation, details, outcome: outcome.into(), node }
+}
+
+fn log_and_store(core: &LocalCore, entry: &proto::AuditEntry) -> impl Future<Output = ()> + use<> {
+    let (actor, operation, details, outcome) = log_fields(entry);
+    tracing::info!(target: "audit", actor, operation, details, outcome, "administrative action");
+    core.services().audit.append(ClientMsgId(uuid::Uuid::now_v7().as_u128()), entry.encode_to_vec().into())
+}
+
+/// Logs an entry that the audit log only counts. These can be many, so they have a target of their own.
+fn log_summarized(entry: &proto::AuditEntry) {
+    let (actor, operation, details, outcome) = log_fields(entry);
+    tracing::info!(target: "audit::summarized", actor, operation, details, outcome, "administrative action");
+}
+
+/// The entry's actor, operation, details and outcome.
+fn log_fields(entry: &proto::AuditEntry) -> (&str, &str, String, &str) {
+    let details: Vec<_> = entry.details.iter().map(|detail| format!("{}={}", detail.name, detail.value)).collect();
+    (&entry.actor, &entry.operation, details.join(" "), &entry.outcome)
 }
 
 /// Returns the number that identifies a service key. When the key is exchanged for a token, this number is stored in
@@ -128,11 +201,13 @@ pub(crate) fn service_key_id(key: &ServiceKey) -> u64 {
 }
 
 fn actor_name(core: &LocalCore, caller: Caller) -> String {
-    if caller.role == Role::Admin {
-        return ADMIN_ACTOR.into();
-    }
+    let number = match caller.role {
+        Role::Admin => return ADMIN_ACTOR.into(),
+        Role::ActAs(key) => key,
+        _ => caller.session,
+    };
     // The service key is not found if it was revoked after the request arrived.
-    let key = core.sequencer().facts().service_keys().find(|key| service_key_id(key) == caller.session);
+    let key = core.sequencer().facts().service_keys().find(|key| service_key_id(key) == number);
     format!("key:{}", key.as_ref().map_or("(unknown)", |key| key.name.as_str()))
 }
 

@@ -1,10 +1,11 @@
 //! The core role of this process: the services, shards and keys that request handlers use.
 //!
 //! `about` publishes this node's metadata, and `gateway_status` publishes the status of the gateways connected to it.
-//! `exports` holds the snapshots that are being exported. `auditor` records administrative actions.
-//! `core_addresses` lists where gateways reach the cores.
+//! `exports` holds the snapshots that are being exported. `auditor` records administrative actions, and
+//! `act_as_quota` limits its entries for keys that act as users. `core_addresses` lists where gateways reach the cores.
 
 pub mod about;
+mod act_as_quota;
 pub(crate) mod auditor;
 pub(crate) mod core_addresses;
 pub(crate) mod exports;
@@ -21,6 +22,7 @@ use logstore::id::{HistoryId, ShardId, TimeMs};
 use sequencer::{Clock, NodeLevel, Sequencer, ShardHandle};
 
 use self::about::NodeInfo;
+use self::act_as_quota::ActAsQuotas;
 use self::auditor::LastAuditTimeByOperation;
 use self::exports::Exports;
 use self::gateway_status::ConnectedGatewayStatuses;
@@ -48,6 +50,7 @@ pub(crate) struct LocalCore {
     pub(crate) dev: bool,
     pub(crate) exports: Arc<Exports>,
     pub(crate) audit_samples: LastAuditTimeByOperation,
+    pub(crate) act_as_quotas: ActAsQuotas,
     pub(crate) hooks: Arc<Hooks>,
     pub(crate) about: NodeInfo,
     /// The data format version (level) stored in `node.toml`.

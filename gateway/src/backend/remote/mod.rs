@@ -270,6 +270,8 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
         }
     }
 
+    fn audit_send(&self, _: Caller, _: &[Outgoing]) {}
+
     fn register_device(self: Arc<Self>, user: UserId, device: Arc<Device>) {
         self.sources.register_device(user, &device);
     }

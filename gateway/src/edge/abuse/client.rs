@@ -102,7 +102,7 @@ impl Client {
     pub(crate) fn sign_in(&self, claims: &Claims, now: Instant) {
         self.release_pending_connection();
         self.signed_in.get_or_init(|| {
-            let is_minted = claims.role == Role::User && claims.session == 0;
+            let is_minted = matches!(claims.role, Role::User | Role::ActAs(_)) && claims.session == 0;
             if matches!(claims.role, Role::Admin | Role::Service(_)) || (is_minted && self.address.is_shared) {
                 return UserLimits::Unlimited;
             }
@@ -242,6 +242,7 @@ mod tests {
         };
         for ip in ["127.0.0.1", "127.1.0.3", "10.213.0.254", "::1"] {
             assert_eq!((sent(ip, Role::User, 0), sent(ip, Role::User, 7)), (2000, 100), "{ip}");
+            assert_eq!(sent(ip, Role::ActAs(1), 0), 2000, "{ip}");
         }
         assert_eq!((sent(PUBLIC_IP, Role::Admin, 0), sent(PUBLIC_IP, Role::User, 0)), (2000, 100));
     }

@@ -19,14 +19,14 @@ use super::hello;
 use super::request::{self, timeout_error};
 use super::send_round::SendRound;
 use super::state_machine::{StateMachine, Timeouts, draining_error};
-use crate::auth::Claims;
-use crate::backend::Answer;
+use crate::auth::{Claims, Role};
+use crate::backend::{Answer, Caller};
 use crate::edge::abuse::Client;
 use crate::edge::connection::{Connection, ConnectionIdentity};
 use crate::edge::session::{ConnectionGuard, Gateway};
 use crate::wire::frame::{self, FLAG_ERROR, FLAG_RESPONSE, Frame, Header, SERVER_FRAME_BYTES_MAX};
 use crate::wire::operation::{Operation, Who};
-use crate::wire::{convert, proto};
+use crate::wire::{convert, proto, send};
 
 /// How long a client is told to wait before retrying, when its request is rejected because the connection limit is
 /// reached.
@@ -111,10 +111,22 @@ async fn begin(
     if operation == Operation::Hello {
         return hello::greet(gateway, connection, header, body).await.map(drop);
     }
+    if operation == Operation::Send {
+        audit_send_as_user(gateway, machine.caller(), &body);
+    }
     let mut sends = SendRound::new(gateway.clone(), connection.clone());
     request::begin(gateway, connection, &mut sends, machine.caller(), operation, header, body)?;
     sends.submit();
     Ok(())
+}
+
+/// Audits a send if a service key makes it as a user. Keys work only over HTTP, so the send path needs no such check.
+fn audit_send_as_user(gateway: &Gateway, caller: Caller, body: &Bytes) {
+    if matches!(caller.role, Role::ActAs(_))
+        && let Ok(request) = send::decode(body, gateway.limits().batch_messages as usize)
+    {
+        gateway.core().audit_send(caller, &request.messages);
+    }
 }
 
 /// Polls for the first response in the queued output.

@@ -54,7 +54,7 @@ pub(crate) fn check_receipts<'a>(
     operation: Operation,
     body: &Bytes,
 ) -> Option<CheckedRequest<'a>> {
-    if core.sequencer().is_read_only() || matches!(caller.role, Role::Admin | Role::Service(_)) {
+    if core.sequencer().is_read_only() || matches!(caller.role, Role::Admin | Role::Service(_) | Role::ActAs(_)) {
         return None;
     }
     let which = if operation == Operation::Read { CursorKind::Read } else { CursorKind::Delivered };

@@ -69,5 +69,6 @@ pub(crate) async fn exchange(core: &LocalCore, caller: Caller, body: Bytes) -> A
         return Err(RequestError::new(Code::ScopeMissing, "Skein-Act-As needs a service key with the scope act-as"));
     }
     let account = core.services().find_account_to_act_as(&act_as).await?;
-    Ok(encode(&convert::tokens(core.tokens().mint(&account, REQUEST_TOKEN_LIFETIME_MS, core.now()))))
+    let issued = core.tokens().for_acting_key(service_key_id(&key), &account, REQUEST_TOKEN_LIFETIME_MS, core.now());
+    Ok(encode(&convert::tokens(issued)))
 }
