@@ -16,7 +16,7 @@ use logstore::id::*;
 use parking_lot::Mutex;
 use prost::Message;
 use sequencer::state::StateView;
-use sequencer::{NewMarks, Token};
+use sequencer::{GroupEdited, NewMarks, Token};
 use skein_test_support::{TIMEOUT, within_timeout};
 use tokio::sync::mpsc;
 
@@ -172,6 +172,12 @@ impl World {
         self.send_with_kind(sender, group, RecordKind::TEXT.with_extras(), body).await
     }
 
+    async fn send_mention_of_all(&self, sender: UserId, group: ConversationId) -> SeqId {
+        let everyone = Extras { mentions_all: true, ..Extras::default() };
+        let body = extras::join(&everyone.encode_to_vec(), b"everyone");
+        self.send_with_kind(sender, group, RecordKind::TEXT.with_extras(), body).await
+    }
+
     /// Waits until the log records that all notifications for this record are done.
     pub async fn wait_for_notifications(&self, conversation: ConversationId, seq: SeqId) {
         let shard = self.replica_of(conversation);
@@ -270,6 +276,86 @@ async fn in_muted_and_large_groups_only_mentioned_users_are_notified() {
         let notice = woken.next_notification().await;
         assert_eq!((notice.user, notice.body.as_str(), notice.is_mention), (user, "ann: look", true));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_owners_or_admins_mention_of_everyone_notifies_a_large_group() {
+    let world = World::new().await;
+    let [ann, ben, cam, dan] = world.users(["ann", "ben", "cam", "dan"]).await;
+    let limits = Limits { push_group_members: 3, ..Limits::default() };
+    let mut woken = world.start_mock_pushes(limits, NO_STARTUP_DELAY, Vec::new());
+    for user in [ann, ben, cam, dan] {
+        world.register_phone(user).await;
+    }
+    for (sender, mut expected) in [(ann, vec![ben, cam]), (ben, vec![ann, cam]), (cam, vec![])] {
+        let group = world.group(ann, &[ben, cam, dan]).await;
+        let promote = GroupEdited::Roles { admin: true, users: vec![ben] };
+        world.services.groups.edit(ann, group, promote, id_now()).await.unwrap();
+        let muted = NewMarks { muted_until: Some(TimeMs(u64::MAX)), ..NewMarks::default() };
+        world.services.conversations.mark(dan, group, muted).await.unwrap();
+        let seq = world.send_mention_of_all(sender, group).await;
+        world.wait_for_notifications(group, seq).await;
+        let notices = woken.take();
+        assert!(notices.iter().all(|notice| notice.seq == seq && notice.is_mention), "{notices:?}");
+        let mut notified: Vec<UserId> = notices.iter().map(|notice| notice.user).collect();
+        notified.sort();
+        expected.sort();
+        assert_eq!(notified, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mention_of_everyone_in_a_large_group_does_not_delay_other_notifications() {
+    let world = World::new().await;
+    let [ann, ben, cam, dan, eve] = world.users(["ann", "ben", "cam", "dan", "eve"]).await;
+    // The mention may use one request at a time, and has more recipients than the queue has room for.
+    let limits = Limits { push_group_members: 3, push_requests: 4, push_waiting: 2, ..Limits::default() };
+    let mut woken = world.start_mock_pushes(limits, NO_STARTUP_DELAY, Vec::new());
+    for user in [ben, cam, dan, eve] {
+        world.register_phone(user).await;
+    }
+    let large = world.group(ann, &[ben, cam, dan]).await;
+    let mut small = world.group(ann, &[eve]).await;
+    while world.replica_of(small).id() != world.replica_of(large).id() {
+        small = world.group(ann, &[eve]).await;
+    }
+    let held = woken.hold_responses().await;
+    let seq = world.send_mention_of_all(ann, large).await;
+    let mut notified = vec![woken.next_notification().await.user];
+    world.say(ann, small, "meanwhile").await;
+    assert_eq!(woken.next_notification().await.user, eve);
+
+    drop(held);
+    world.wait_for_notifications(large, seq).await;
+    notified.extend(woken.take().iter().map(|notice| notice.user));
+    assert!(notified.len() == 3 && [ben, cam, dan].iter().all(|user| notified.contains(user)), "{notified:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mention_of_everyone_is_finished_after_a_restart() {
+    let world = World::new().await;
+    let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
+    let limits = Limits { push_group_members: 2, ..Limits::default() };
+    let postponed = vec![Pushed::Later { after: Duration::from_secs(3600) }];
+    let mut woken = world.start_mock_pushes(limits.clone(), NO_STARTUP_DELAY, postponed);
+    world.register_phone(ben).await;
+    world.register_phone(cam).await;
+    let group = world.group(ann, &[ben, cam]).await;
+    let seq = world.send_mention_of_all(ann, group).await;
+    let tried = [woken.next_notification().await.user, woken.next_notification().await.user];
+    let is_notified =
+        |state: &StateView<'_>, user: UserId| state.member(group, user).is_some_and(|row| row.woken == seq);
+    let notified = world
+        .replica_of(group)
+        .wait_for(TIMEOUT, |state| tried.into_iter().find(|user| is_notified(state, *user)))
+        .await
+        .unwrap();
+
+    let world = world.restarted().await;
+    let mut woken = world.start_mock_pushes(limits, NO_STARTUP_DELAY, Vec::new());
+    world.wait_for_notifications(group, seq).await;
+    let after_restart: Vec<UserId> = woken.take().iter().map(|notice| notice.user).collect();
+    assert_eq!(after_restart, [if notified == ben { cam } else { ben }]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

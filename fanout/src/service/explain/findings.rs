@@ -76,6 +76,8 @@ pub(super) struct MessageFacts {
     pub head: Option<RecordHead>,
     /// The users whom the message mentioned when it was sent.
     pub mentions: Vec<u64>,
+    /// Whether the message mentioned everyone, and its sender may now notify a large group.
+    pub notifies_everyone: bool,
     pub is_group: bool,
     /// Whether the group is so large that only mentions cause notifications.
     pub is_large_group: bool,
@@ -219,6 +221,7 @@ fn push_findings(message: &MessageFacts, user: UserId, member: &MemberRow, accou
     };
     let is_mentioned = message.mentions.contains(&user.0);
     let is_muted = member.marks().muted_until > message.now;
+    let is_group_too_large = message.is_large_group && !message.notifies_everyone;
     let is_token_late = account.first_token.is_some_and(|since| since > head.time);
     let causes = [
         (!message.has_providers, "no_provider", "the node that answered has no push provider configured"),
@@ -226,7 +229,7 @@ fn push_findings(message: &MessageFacts, user: UserId, member: &MemberRow, accou
         (is_token_late, "late_device_token", "all current devices were registered after the message was sent"),
         (!member.is_active(), "left_since", "has since left the conversation"),
         (is_muted && !is_mentioned, "muted", "has the conversation muted now, and was not mentioned"),
-        (message.is_large_group && !is_mentioned, "large_group", "in a group this large, only mentions notify"),
+        (is_group_too_large && !is_mentioned, "large_group", "in a group this large, only mentions notify"),
     ];
     let found = causes.into_iter().filter(|(applies, ..)| *applies);
     let found: Vec<Finding> = found.map(|(_, code, text)| finding(code, format!("no push: {text}"))).collect();
@@ -273,6 +276,7 @@ mod tests {
             state: MessageState::Stored,
             head: Some(head),
             mentions: Vec::new(),
+            notifies_everyone: false,
             is_group: true,
             is_large_group: false,
             has_providers: true,
@@ -315,6 +319,8 @@ mod tests {
         assert_eq!(codes(|message, _, _| message.is_large_group = true), "offline large_group");
         let mention = |message: &mut MessageFacts| (message.is_large_group, message.mentions) = (true, vec![USER.0]);
         assert_eq!(codes(|message, _, _| mention(message)), "offline push_unknown");
+        let everyone = |message: &mut MessageFacts| (message.is_large_group, message.notifies_everyone) = (true, true);
+        assert_eq!(codes(|message, _, _| everyone(message)), "offline push_unknown");
     }
 
     #[test]

@@ -18,6 +18,7 @@ use sequencer::{Sequencer, Shard, ShardHandle};
 
 use self::findings::{AccountFacts, MessageFacts, UserFacts};
 pub use self::findings::{Finding, MessageState, Recipient};
+use super::push::mention_all::may_notify_everyone;
 use super::push::worker::PUSH_FOLLOWER_NAME;
 use super::{
     ServiceContext, Services, catch_up, is_user_id, no_such_conversation, no_such_user, parse_conversation_id,
@@ -189,11 +190,17 @@ async fn message_facts(
         Some(head) if head.has_expired(now) => MessageState::Expired,
         Some(_) => MessageState::Erased,
     };
+    let extras = record.map(|record| Extras::of(record.head.kind, &record.body)).unwrap_or_default();
+    let notifies_everyone = match head.filter(|_| extras.mentions_all) {
+        Some(head) => shard.look(|state| may_notify_everyone(state, conversation, head.sender)).await?,
+        None => false,
+    };
     Ok(MessageFacts {
         seq: *seq,
         state,
         head,
-        mentions: record.map(|record| Extras::of(record.head.kind, &record.body).mentions).unwrap_or_default(),
+        mentions: extras.mentions,
+        notifies_everyone,
         is_group: row.group.is_some(),
         is_large_group: row
             .group

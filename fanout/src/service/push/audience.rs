@@ -1,16 +1,19 @@
 //! Finds the users who may need a push notification for a shard's newest messages.
 //!
 //! Invariants: a message's recipients are the users who were members when it was written, as recorded in the log. Users
-//! who have since left are excluded. In a large group, only users mentioned by name are considered.
+//! who have since left are excluded. In a large group, only users mentioned by name are listed at once. A mention of
+//! everyone there is returned as it is, and its recipients are listed later, one page at a time.
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use hashbrown::HashMap;
 use logstore::BodyPlace;
 use logstore::id::{ConversationId, ConversationName, TimeMs, UserId};
 use sequencer::state::{MemberRow, StateView};
 use sequencer::{Record, Shard};
 
+use super::mention_all::{MentionOfAll, may_notify_everyone};
 use super::policy::{self, MemberPushFacts};
 use super::queue::PendingPush;
 use crate::{Extras, RequestError};
@@ -19,9 +22,28 @@ use crate::{Extras, RequestError};
 const MEMBERS_PER_READ: usize = 500;
 
 /// A message and the users it mentions.
-struct MessageWithMentions {
+#[derive(Clone)]
+pub(super) struct MessageWithMentions {
+    /// The record, without its body.
     record: Record,
     named: Vec<u64>,
+    mentions_all: bool,
+}
+
+/// The candidate notifications for a batch of records.
+#[derive(Default)]
+pub(super) struct Audience {
+    pub calls: Vec<PendingPush>,
+    /// The mentions of everyone that notify a large group, oldest first within each group.
+    pub mentions_of_all: Vec<MentionOfAll<MessageWithMentions>>,
+}
+
+/// The candidate notifications for one page of a large group's members.
+pub(super) struct MemberPage {
+    pub group: ConversationId,
+    pub calls: Vec<PendingPush>,
+    /// The id after which the next page starts, or `None` if this is the last.
+    pub next_after: Option<UserId>,
 }
 
 /// Returns the candidate notifications for these records, skipping records older than `since`. A group with more than
@@ -31,20 +53,43 @@ pub(super) async fn pending_pushes(
     records: Vec<Record>,
     since: TimeMs,
     group_members: u64,
-) -> Result<Vec<PendingPush>, RequestError> {
+) -> Result<Audience, RequestError> {
     let mut heard: HashMap<ConversationId, Vec<MessageWithMentions>> = HashMap::new();
     for record in records {
         let is_there = record.head.body != BodyPlace::Removed && record.head.time >= since;
         if record.head.kind.is_countable() && is_there {
-            let named = Extras::of(record.head.kind, &record.body).mentions;
-            heard.entry(record.head.conversation).or_default().push(MessageWithMentions { record, named });
+            let Extras { mentions: named, mentions_all, .. } = Extras::of(record.head.kind, &record.body);
+            let record = Record { head: record.head, body: Bytes::new() };
+            heard.entry(record.head.conversation).or_default().push(MessageWithMentions {
+                record,
+                named,
+                mentions_all,
+            });
         }
     }
-    let mut calls = Vec::new();
+    let mut audience = Audience::default();
     for (conversation, heard) in heard {
-        collect_pushes_for_conversation(shard, conversation, &heard, group_members, &mut calls).await?;
+        collect_pushes_for_conversation(shard, conversation, &heard, group_members, &mut audience).await?;
     }
-    Ok(calls)
+    Ok(audience)
+}
+
+/// Returns the candidate notifications of a mention of everyone for the next members whose ids are above `after`. Omits
+/// the members whom the message also names, because [`pending_pushes`] has listed them.
+pub(super) async fn page_of_members(
+    shard: &Shard,
+    mention: MentionOfAll<MessageWithMentions>,
+    after: UserId,
+) -> Result<MemberPage, RequestError> {
+    let MentionOfAll { group, message, oldest, first, .. } = mention;
+    let page = shard.look(|state, _| {
+        let mut members = state.members_after(group, after, MEMBERS_PER_READ);
+        members.users.retain(|user| !message.named.contains(&user.0));
+        (pushes_for_users(state, group, &members.users, std::slice::from_ref(&message), false), members.next_after)
+    });
+    let (calls, next_after) = page.await?;
+    let calls = calls.into_iter().map(|call| PendingPush { oldest, first, ..call }).collect();
+    Ok(MemberPage { group, calls, next_after })
 }
 
 async fn collect_pushes_for_conversation(
@@ -52,12 +97,13 @@ async fn collect_pushes_for_conversation(
     conversation: ConversationId,
     heard: &[MessageWithMentions],
     group_members: u64,
-    calls: &mut Vec<PendingPush>,
+    Audience { calls, mentions_of_all }: &mut Audience,
 ) -> Result<(), RequestError> {
     let (users, is_large) = match conversation.name() {
         Some(ConversationName::Direct(low, high)) => (vec![low, high], false),
         Some(ConversationName::System(user)) => (vec![user], false),
         Some(ConversationName::Group(_)) if is_large_group(shard, conversation, group_members).await? => {
+            mentions_of_all.extend(notifying_mentions_of_all(shard, conversation, heard).await?);
             let named: BTreeSet<u64> = heard.iter().flat_map(|one| one.named.iter().copied()).collect();
             (named.into_iter().map(UserId).collect(), true)
         }
@@ -73,6 +119,23 @@ async fn collect_pushes_for_conversation(
 async fn is_large_group(shard: &Shard, group: ConversationId, members: u64) -> Result<bool, RequestError> {
     let count = |state: &StateView<'_>| state.conversation(group)?.group.as_ref().map(|group| group.member_count);
     Ok(shard.look(|state, _| count(state)).await?.is_none_or(|count| u64::from(count) > members))
+}
+
+/// Returns the messages that mention everyone and whose senders may notify a large group.
+async fn notifying_mentions_of_all(
+    shard: &Shard,
+    group: ConversationId,
+    heard: &[MessageWithMentions],
+) -> Result<Vec<MentionOfAll<MessageWithMentions>>, RequestError> {
+    let mut mentions = Vec::new();
+    for message in heard {
+        let head = message.record.head;
+        if message.mentions_all && shard.look(|state, _| may_notify_everyone(state, group, head.sender)).await? {
+            let (seq, first) = (head.seq, head.index);
+            mentions.push(MentionOfAll { group, message: message.clone(), seq, oldest: seq, first });
+        }
+    }
+    Ok(mentions)
 }
 
 async fn collect_pushes_for_members(
@@ -138,6 +201,7 @@ pub(super) fn policy_input(row: &MemberRow, user: UserId, record: &Record, now: 
         sees: row.is_active() && row.sees(record.head.seq) && row.hidden().binary_search(&record.head.seq).is_err(),
         is_muted: row.marks().muted_until > now,
         is_named: false,
+        notifies_everyone: false,
         in_large_group: false,
     }
 }

@@ -13,6 +13,7 @@ use sequencer::state::{MemberRow, PushToken, SignalBody, StateView};
 use sequencer::{Clock, Record, Sequencer, Shard};
 
 use super::audience;
+use super::mention_all::may_notify_everyone;
 use super::policy::{self, MemberPushFacts, PushRecipientState, PushVerdict, SkipReason};
 use super::queue::PendingPush;
 use super::worker::WhoIsThere;
@@ -133,9 +134,11 @@ impl PushDecider {
         records.retain(|record| !blocks.has(record.head.sender));
         while let Some(record) = records.pop() {
             let extras = Extras::of(record.head.kind, &record.body);
-            let is_concerned =
-                policy::should_notify_member(seen.policy_input(user, &record, extras.mentions.contains(&user.0)));
-            if !is_concerned {
+            let notifies_everyone = seen.in_large_group
+                && extras.mentions_all
+                && shard.look(|state, _| may_notify_everyone(state, conversation, record.head.sender)).await?;
+            let member = seen.policy_input(user, &record, extras.mentions.contains(&user.0));
+            if !policy::should_notify_member(MemberPushFacts { notifies_everyone, ..member }) {
                 continue;
             }
             let calls = |before: &Record| Extras::of(before.head.kind, &before.body).calls(user);

@@ -8,7 +8,8 @@
 //!
 //! `worker` runs the loop that reads the log and sends notifications, and pauses a failing device or provider
 //! (`backoff`). `registration` stores the devices' tokens. `badge` and `badge_update` correct the app's badge after the
-//! user reads messages on another device. The providers are in `outbound/push/`.
+//! user reads messages on another device. The providers are in `outbound/push/`. A mention of everyone in a large group
+//! (`mention_all`) is sent through a `lane` of its own, so that it delays no other notification.
 //!
 //! Invariants:
 //!
@@ -23,6 +24,8 @@ mod backoff;
 pub(super) mod badge;
 mod badge_update;
 mod decide;
+mod lane;
+pub(super) mod mention_all;
 mod policy;
 mod queue;
 pub(super) mod registration;

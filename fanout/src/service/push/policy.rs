@@ -20,6 +20,8 @@ pub(super) struct MemberPushFacts {
     pub is_muted: bool,
     /// Whether the message mentions the member by name.
     pub is_named: bool,
+    /// Whether the message mentions everyone, and is from a sender who may notify a large group.
+    pub notifies_everyone: bool,
     /// The group is so large that only mentions cause notifications.
     pub in_large_group: bool,
 }
@@ -99,9 +101,9 @@ const STOP_AWAITING_RECONNECT_AFTER_MS: u64 = 30_000;
 const RECHECK_INTERVAL_MS: u64 = 30_000;
 
 /// Whether a message warrants notifying a member. A mention by name overrides muting, and applies in groups of any
-/// size.
+/// size. An owner's or admin's mention of everyone also applies in groups of any size, but does not override muting.
 pub(super) fn should_notify_member(member: MemberPushFacts) -> bool {
-    let is_quiet = member.is_muted || member.in_large_group;
+    let is_quiet = member.is_muted || (member.in_large_group && !member.notifies_everyone);
     member.sees && !member.is_sender && (member.is_named || !is_quiet)
 }
 
@@ -177,8 +179,14 @@ mod tests {
     use logstore::id::{ClientMsgId, UserId};
     use proptest::prelude::*;
 
-    const NOTIFIABLE_MEMBER: MemberPushFacts =
-        MemberPushFacts { is_sender: false, sees: true, is_muted: false, is_named: false, in_large_group: false };
+    const NOTIFIABLE_MEMBER: MemberPushFacts = MemberPushFacts {
+        is_sender: false,
+        sees: true,
+        is_muted: false,
+        is_named: false,
+        notifies_everyone: false,
+        in_large_group: false,
+    };
     const DEFAULT_USER_STATE: PushRecipientState = PushRecipientState {
         seq: SeqId(7),
         reached: SeqId(6),
@@ -205,6 +213,13 @@ mod tests {
             assert!(!should_notify_member(quiet));
             assert!(should_notify_member(MemberPushFacts { is_named: true, ..quiet }));
         }
+    }
+
+    #[test]
+    fn a_mention_of_everyone_notifies_in_a_large_group_unless_it_is_muted() {
+        let member = MemberPushFacts { in_large_group: true, notifies_everyone: true, ..NOTIFIABLE_MEMBER };
+        assert!(should_notify_member(member));
+        assert!(!should_notify_member(MemberPushFacts { is_muted: true, ..member }));
     }
 
     #[test]

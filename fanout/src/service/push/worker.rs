@@ -4,6 +4,8 @@
 //!
 //! - A new leader sends no notification until the gateways have had time to report who is connected.
 //! - The worker reads more of the log only while its notification queue has room.
+//! - Mentions of everyone in large groups have their own queue, and on each node use only a share of the requests to a
+//!   provider. Their next page of members is read only when that queue has room and nothing in it is due.
 //! - The worker's stored log position advances only past messages whose notifications were handed to a provider or were
 //!   not needed.
 //! - Once a second, the worker also writes to the log which members it has notified, so that a new leader does not
@@ -15,17 +17,21 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
+use logstore::id::{ConversationId, LogIndex, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::state::PushToken;
 use sequencer::{Command, Follow, Sequencer, Shard, ShardScale, Token, TokenChange, TokenOf, Woken};
+use tokio::sync::Semaphore;
 
+use super::audience::{MemberPage, MessageWithMentions};
 use super::backoff;
 use super::backoff::Backoff;
 use super::badge::BadgeTracker;
 use super::decide::{PushDecider, PushDecision};
+use super::lane::{Lane, PushResult};
+use super::mention_all::MemberScans;
 use super::policy::SkipReason;
-use super::queue::{PendingPush, Queue};
+use super::queue::PendingPush;
 use super::{audience, badge_update};
 use crate::outbound::follower;
 use crate::outbound::follower::{LogBatch, LogReader};
@@ -46,6 +52,10 @@ const CLOCK_STEP_MIN_MS: u64 = 5_000;
 /// Maximum number of push notifications per shard that are being evaluated or sent concurrently. [`ShardScale`]
 /// multiplies it.
 const CONCURRENT_PUSHES_MAX: usize = 64;
+/// Mentions of everyone in large groups use at most one in this many of a provider's concurrent requests.
+const BULK_REQUESTS_DIVISOR: u64 = 4;
+/// Their queue is this many times shorter than `push_waiting`, plus one page of members.
+const BULK_QUEUE_DIVISOR: usize = 10;
 /// How many members one log command records as notified. Such a command is about 16 KiB.
 const NOTIFIED_MEMBERS_PER_COMMAND: usize = 500;
 
@@ -116,8 +126,10 @@ pub fn start(
     let scale = sequencer.shard_scale();
     let in_flight_max = scale.apply(CONCURRENT_PUSHES_MAX);
     let badges = Arc::new(Mutex::new(BadgeTracker::new(badge_users_max(&limits, scale))));
+    let bulk_max = (limits.push_requests / BULK_REQUESTS_DIVISOR).clamp(1, CONCURRENT_PUSHES_MAX as u64) as usize;
+    let (bulk_permits, backoff) = (Semaphore::new(bulk_max), Mutex::default());
     let decider = PushDecider { services, sequencer: Arc::clone(&sequencer), there, clock, limits };
-    let pushes = Arc::new(PushContext { decider, providers, backoff: Mutex::default(), badges, in_flight_max });
+    let pushes = Arc::new(PushContext { decider, providers, backoff, badges, in_flight_max, bulk_max, bulk_permits });
     if pushes.providers.names().into_iter().any(|name| pushes.providers.supports_badge(name)) {
         pushes.decider.services.receipts.set_badge_tracker(Arc::clone(&pushes.badges));
         tokio::spawn(badge_update::run_badge_updates(Arc::clone(&pushes)));
@@ -140,16 +152,9 @@ pub(super) struct PushContext {
     pub(super) badges: Arc<Mutex<BadgeTracker>>,
     /// Maximum number of notifications that one worker evaluates or sends concurrently.
     in_flight_max: usize,
-}
-
-/// The outcome of a pending push.
-enum PushResult {
-    /// All of the user's devices were notified of the messages up to this seq_id.
-    Woken(SeqId),
-    /// No notification is needed, for the given reason.
-    Left(&'static str),
-    Again(PendingPush, TimeMs),
-    LookAgain(PendingPush, TimeMs),
+    /// The same limit for mentions of everyone in large groups. `bulk_permits` applies it to all workers together.
+    bulk_max: usize,
+    bulk_permits: Semaphore,
 }
 
 /// Sends notifications whenever this node leads the shard.
@@ -187,17 +192,22 @@ struct LeaderPushWorker<'a> {
     pushes: &'a Arc<PushContext>,
     reader: LogReader,
     read: LogIndex,
-    queue: Queue,
+    ordinary: Lane<'a>,
+    /// The notifications for mentions of everyone in large groups.
+    bulk: Lane<'a>,
+    scans: MemberScans<MessageWithMentions>,
+    /// The page of members that is being read for a scan. There is at most one.
+    page: FuturesUnordered<BoxFuture<'a, Result<MemberPage, RequestError>>>,
     /// The members who were sent a push notification that has not been recorded in the shard's log yet.
     woken: Vec<Woken>,
-    in_flight: FuturesUnordered<BoxFuture<'a, (super::queue::QueueKey, PushResult)>>,
 }
 
 impl<'a> LeaderPushWorker<'a> {
     fn new(shard: &'a Arc<Shard>, pushes: &'a Arc<PushContext>, reader: LogReader) -> LeaderPushWorker<'a> {
         let read = reader.begins_after();
-        let (queue, woken, in_flight) = (Queue::default(), Vec::new(), FuturesUnordered::new());
-        LeaderPushWorker { shard, pushes, reader, read, queue, woken, in_flight }
+        let (ordinary, bulk) = (Lane::new(pushes.in_flight_max), Lane::new(pushes.bulk_max));
+        let (scans, page, woken) = (MemberScans::new(), FuturesUnordered::new(), Vec::new());
+        LeaderPushWorker { shard, pushes, reader, read, ordinary, bulk, scans, page, woken }
     }
 
     /// Sends push notifications until another node becomes the shard's leader or the shard stops.
@@ -210,15 +220,22 @@ impl<'a> LeaderPushWorker<'a> {
             if std::mem::replace(&mut last_time, now).0 > now.0 + CLOCK_STEP_MIN_MS {
                 self.restart_timers(now);
             }
-            self.start_due_pushes();
+            self.start_due_pushes(now);
+            self.start_next_page(now, room.div_ceil(BULK_QUEUE_DIVISOR));
             let due = self.time_until_next_due();
             tokio::select! {
-                stretch = self.reader.next(), if self.queue.len() < room => match stretch? {
+                stretch = self.reader.next(), if self.ordinary.queue.len() + self.scans.len() < room => match stretch? {
                     Some(stretch) => self.enqueue_batch(stretch).await?,
                     None => break,
                 },
-                Some((place, flown)) = self.in_flight.next(), if !self.in_flight.is_empty() => self.handle_push_result(place, flown),
-                () = tokio::time::sleep(due), if self.in_flight.len() < self.pushes.in_flight_max => {}
+                Some((place, result)) = self.ordinary.next_result() => {
+                    self.woken.extend(self.ordinary.handle_result(place, result, self.pushes.now()));
+                }
+                Some((place, result)) = self.bulk.next_result() => {
+                    self.woken.extend(self.bulk.handle_result(place, result, self.pushes.now()));
+                }
+                Some(page) = self.page.next() => self.enqueue_page(page?),
+                () = tokio::time::sleep(due) => {}
                 _ = look.tick() => self.save_progress().await?,
             }
         }
@@ -233,60 +250,67 @@ impl<'a> LeaderPushWorker<'a> {
 
     /// Ends all waits after the clock was set back, because they would otherwise last until it has caught up.
     fn restart_timers(&mut self, now: TimeMs) {
-        self.queue.make_all_due(now);
+        self.ordinary.queue.make_all_due(now);
+        self.bulk.queue.make_all_due(now);
         self.pushes.badges.lock().make_all_due(now);
         *self.pushes.backoff.lock() = Backoff::default();
     }
 
     fn time_until_next_due(&self) -> Duration {
-        let due = self.queue.next_due().map_or(u64::MAX, |due| due.0);
+        let due =
+            self.ordinary.next_start().into_iter().chain(self.bulk.next_start()).min().map_or(u64::MAX, |due| due.0);
         Duration::from_millis(due.saturating_sub(self.now().0)).min(POLL_INTERVAL)
     }
 
     async fn enqueue_batch(&mut self, stretch: LogBatch) -> Result<(), RequestError> {
         let limits = &self.pushes.decider.limits;
         let since = self.pushes.oldest_notifiable_time();
-        let calls = audience::pending_pushes(self.shard, stretch.records, since, limits.push_group_members).await?;
+        let found = audience::pending_pushes(self.shard, stretch.records, since, limits.push_group_members).await?;
         let now = self.now();
-        calls.into_iter().for_each(|call| self.queue.add(call, now));
+        found.calls.into_iter().for_each(|call| self.ordinary.queue.add(call, now));
+        found.mentions_of_all.into_iter().for_each(|mention| self.scans.add(mention));
         self.read = stretch.upto;
         Ok(())
     }
 
-    fn start_due_pushes(&mut self) {
-        while self.in_flight.len() < self.pushes.in_flight_max {
-            let Some(call) = self.queue.take(self.now()) else { return };
-            let (shard, pushes, place) = (self.shard, self.pushes, call.place);
-            self.in_flight.push(async move { (place, pushes.push_or_retry(shard, call).await) }.boxed());
-        }
+    fn start_due_pushes(&mut self, now: TimeMs) {
+        let (shard, pushes) = (self.shard, self.pushes);
+        self.ordinary.start_due(now, move |call| pushes.push_or_retry(shard, call));
+        self.bulk.start_due(now, move |call| async move {
+            let _permit = pushes.bulk_permits.acquire().await;
+            pushes.push_or_retry(shard, call).await
+        });
     }
 
-    fn handle_push_result(&mut self, place: (UserId, ConversationId), flown: PushResult) {
-        match flown {
-            PushResult::Woken(seq) => {
-                let (user, conversation) = place;
-                self.woken.push(Woken { conversation, user, seq });
-                self.finish_push(place, "pushed");
-            }
-            PushResult::Left(why) => self.finish_push(place, why),
-            PushResult::Again(call, at) if call.notified.is_empty() => self.queue.schedule_retry(call, at),
-            PushResult::Again(call, at) => {
-                let now = self.now();
-                self.queue.schedule_partial_retry(call, at, now);
-            }
-            PushResult::LookAgain(call, at) => self.queue.recheck(call, at),
+    /// Starts reading a large group's next page of members, if the notifications of earlier pages have started and
+    /// fewer than `room` are tracked.
+    fn start_next_page(&mut self, now: TimeMs, room: usize) {
+        let has_backlog = self.bulk.queue.next_due().is_some_and(|due| due <= now);
+        if has_backlog || self.bulk.queue.len() >= room || !self.page.is_empty() {
+            return;
         }
+        let Some((mention, after)) = self.scans.begin_page() else { return };
+        let shard = self.shard;
+        let reading = async move {
+            // Pages that are in memory and notify nobody would otherwise follow each other without a pause.
+            tokio::task::yield_now().await;
+            audience::page_of_members(shard, mention, after).await
+        };
+        self.page.push(reading.boxed());
     }
 
-    fn finish_push(&mut self, place: (UserId, ConversationId), outcome: &'static str) {
-        metrics::counter!("skein_push_calls_total", "outcome" => outcome).increment(1);
-        self.queue.done(place, self.now());
+    fn enqueue_page(&mut self, page: MemberPage) {
+        let now = self.now();
+        page.calls.into_iter().for_each(|call| self.bulk.queue.add(call, now));
+        self.scans.finish_page(page.group, page.next_after);
     }
 
     async fn save_progress(&mut self) -> Result<(), RequestError> {
-        self.update_gauges(self.queue.len(), self.reader.lag_entries());
+        self.update_gauges(self.ordinary.queue.len() + self.bulk.queue.len(), self.reader.lag_entries());
         self.record_notified().await?;
-        self.reader.reached(self.queue.finished_log_index(self.read)).await
+        let scanned = self.scans.finished_log_index(self.read);
+        let finished = self.ordinary.queue.finished_log_index(scanned).min(self.bulk.queue.finished_log_index(scanned));
+        self.reader.reached(finished).await
     }
 
     /// Records in the log which members have been notified. The worker's stored log position cannot show this. It stops
