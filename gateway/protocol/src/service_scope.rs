@@ -21,7 +21,7 @@ pub enum ServiceScope {
     Tokens = 4,
     /// Manage any group.
     Groups = 8,
-    /// Read any conversation, and recall its messages.
+    /// Read any conversation, with its messages' files and earlier versions, and recall its messages.
     Moderation = 16,
     /// Send system messages.
     System = 32,
@@ -148,7 +148,7 @@ impl Operation {
             | Op::RevokeLink
             | Op::SetLifetime
             | Op::DissolveGroup => ServiceScope::Groups,
-            Op::History | Op::Recall => ServiceScope::Moderation,
+            Op::History | Op::ListVersions | Op::GetMedia | Op::Recall => ServiceScope::Moderation,
             Op::SendSystemMessage | Op::BeginBroadcast | Op::ListBroadcasts => ServiceScope::System,
             _ => return None,
         })
@@ -209,6 +209,14 @@ mod tests {
             assert_eq!(ServiceScopes::from_iter([scope]).check(operation), Ok(()));
             let error = ServiceScopes::from_bits(!(scope as u32)).check(operation).unwrap_err();
             assert!(error.code == Code::ScopeMissing && error.message.ends_with(scope.name()), "{error}");
+        }
+    }
+
+    #[test]
+    fn everything_that_a_moderator_can_do_is_audited() {
+        let is_for_moderators = |operation: &Operation| operation.service_scope() == Some(ServiceScope::Moderation);
+        for operation in Operation::requests().filter(is_for_moderators) {
+            assert_eq!(operation.auditing(), crate::audit::AuditPolicy::Always, "{}", operation.name());
         }
     }
 

@@ -31,7 +31,7 @@ async fn entries(api: &Api, mut request: Value) -> Vec<String> {
 }
 
 /// Waits until the log has `count` entries. A request waits only briefly for its entry to be stored.
-async fn wait_for_entries(api: &Api, count: usize) -> Vec<String> {
+pub async fn wait_for_entries(api: &Api, count: usize) -> Vec<String> {
     wait_for(format!("{count} audit entries"), async || {
         let lines = entries(api, json!({})).await;
         if lines.len() >= count { Ok(lines) } else { Err(lines) }

@@ -12,7 +12,7 @@
 //! - A file can be downloaded by its uploader, by anyone who can read a message that refers to it, and by anyone who
 //!   sees it as an [`avatar`]. To everyone else it appears not to exist.
 //! - Whether a user can read a message is checked on every download, by reading the conversation's history as that
-//!   user.
+//!   user. The system user, as whom moderators read, can read every message that has not been removed.
 //! - A message refers only to the media it was sent with: an edit cannot add any. Anyone who can read a message can
 //!   also read its earlier versions.
 
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use hashbrown::HashSet;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, MediaId, NodeId, SeqId, TimeMs, UserId};
-use sequencer::state::{MediaRow, StateView, UploadsRow};
+use sequencer::state::{MediaRow, SYSTEM_USER, StateView, UploadsRow};
 use sequencer::{Command, MediaAbout, MediaStep, Outcome, Refusal, UploadTerms};
 pub use skein_model::{Download, Upload};
 
@@ -119,7 +119,8 @@ impl Media {
     ) -> Result<Download, RequestError> {
         let policy = self.policy()?;
         let row = self.require_media_row(media).await?;
-        if !self.may_attach_media_to_message(user, media, &row, by).await?
+        if row.owner != user
+            && !self.can_read_any_message_with_media(user, media, &row, by).await?
             && !avatar::is_visible_as_avatar(&self.core, user, media, &row).await?
         {
             return Err(no_such_media());
@@ -176,15 +177,16 @@ impl Media {
     }
 
     /// Whether the user may attach the file to a message: they uploaded it or received it in a message. Having seen it
-    /// as an avatar is not enough. Otherwise anyone could attach the file, and so prevent its deletion.
+    /// as an avatar is not enough. Otherwise anyone could attach the file, and so prevent its deletion. Nor is
+    /// a moderator's access enough.
     async fn may_attach_media_to_message(
         &self,
         user: UserId,
         media: MediaId,
         row: &MediaRow,
-        by: Option<ConversationId>,
     ) -> Result<bool, RequestError> {
-        Ok(row.owner == user || self.can_read_any_message_with_media(user, media, row, by).await?)
+        Ok(row.owner == user
+            || (user != SYSTEM_USER && self.can_read_any_message_with_media(user, media, row, None).await?))
     }
 
     /// Whether the user can read any message that refers to the media.
@@ -216,7 +218,7 @@ impl Media {
         Ok(false)
     }
 
-    /// Returns the conversations that refer to the media file and of which the user is or was a member. Checking only
+    /// Returns the conversations that refer to the media file and in which the user can read. Checking only
     /// these avoids reading up to a thousand messages in other conversations.
     async fn referring_conversations_of_user(
         &self,
@@ -225,7 +227,7 @@ impl Media {
     ) -> Result<HashSet<ConversationId>, RequestError> {
         let sent = row.messages.iter().map(|(conversation, _)| *conversation);
         let all: HashSet<ConversationId> = sent.chain(row.sending.iter().map(|(m, _)| m.conversation)).collect();
-        let is_in = |state: &StateView<'_>, one: ConversationId| state.member(one, user).is_some();
+        let is_in = |state: &StateView<'_>, one: ConversationId| state.reader(one, user).is_some();
         Ok(self.core.filter_with_linearizable_reads(all, |one| *one, is_in).await?.into_iter().collect())
     }
 

@@ -127,7 +127,7 @@ impl Media {
 
     async fn record_reference(&self, message: MessageName, media: MediaId) -> Result<(), RequestError> {
         let row = self.require_media_row(media).await?;
-        if !self.may_attach_media_to_message(message.sender, media, &row, None).await? {
+        if !self.may_attach_media_to_message(message.sender, media, &row).await? {
             return Err(no_such_media());
         }
         self.check_uploaded(media, &row).await?;

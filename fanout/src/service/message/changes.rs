@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
-use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, StateView};
+use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView};
 use sequencer::{Command, Edit, MessageName, Outcome, React, Record};
 use unicode_normalization::UnicodeNormalization;
 
@@ -101,14 +101,15 @@ impl Messages {
         Ok(told)
     }
 
-    /// Lists a message's versions, starting at record `from` (0 for the original).
+    /// Lists a message's versions, starting at record `from` (0 for the original). The system user, as whom
+    /// moderators read, sees every version.
     pub async fn versions(
         &self,
         user: UserId,
         (conversation, seq): (ConversationId, SeqId),
         from: SeqId,
     ) -> Result<VersionsPage, RequestError> {
-        let message = self.read_visible_message(user, conversation, seq).await?;
+        let message = self.read_original_message(user, conversation, seq).await?;
         let upkeep = |state: &StateView<'_>| state.conversation(conversation).and_then(|row| row.upkeep.clone());
         let looked = self
             .core
@@ -184,8 +185,22 @@ impl Messages {
         record.filter(|record| record.head.kind.plain() == kind).map(|_| place).ok_or(fault)
     }
 
-    /// Reads a message that is visible to the user, in its original form.
+    /// Reads a message that is visible to a current or former member, in its original form. The system user is no
+    /// member: it may read a message, but not act on it as one.
     pub(in crate::service) async fn read_visible_message(
+        &self,
+        user: UserId,
+        conversation: ConversationId,
+        seq: SeqId,
+    ) -> Result<Record, RequestError> {
+        if user == SYSTEM_USER {
+            return Err(no_such_conversation());
+        }
+        self.read_original_message(user, conversation, seq).await
+    }
+
+    /// Reads a message that is visible to a member or to the system user, in its original form.
+    async fn read_original_message(
         &self,
         user: UserId,
         conversation: ConversationId,
@@ -194,7 +209,7 @@ impl Messages {
         parse_conversation_id(conversation)?;
         let shard = self.core.shard_of(conversation);
         let sees = |state: &StateView<'_>| {
-            let (row, member) = (state.conversation(conversation)?, state.member(conversation, user)?);
+            let (row, member) = (state.conversation(conversation)?, state.reader(conversation, user)?);
             Some(VisibleRecords::of(member, row.last_seq).from(row.floor().before).holds(seq))
         };
         let no_such = || no_such_message(seq);
@@ -311,7 +326,7 @@ fn has_unpublished_reactions(state: &StateView<'_>, conversation: ConversationId
 /// The seq_ids of a message's edits that are visible to the user.
 fn visible_edit_seq_ids(state: &StateView<'_>, conversation: ConversationId, seq: SeqId, user: UserId) -> Vec<SeqId> {
     let (Some(changed), Some(member)) =
-        (stored_edits_and_reactions(state, conversation, seq), state.member(conversation, user))
+        (stored_edits_and_reactions(state, conversation, seq), state.reader(conversation, user))
     else {
         return Vec::new();
     };

@@ -14,11 +14,14 @@ use gateway::node::Node;
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, MediaId, UserId};
 use sequencer::{Clock, SystemClock};
+use serde_json::json;
 use skein_test_support::{wait_for, within_timeout};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
+use crate::audit::wait_for_entries;
+use crate::backend_api::{Api, text};
 use crate::raw::{register, start, start_with};
 
 /// Returns the bytes of a fake picture that is too large for a single write.
@@ -110,6 +113,46 @@ async fn a_picture_reaches_its_recipient_and_nobody_else() {
     // Recalling the message revokes access, including through URLs that were already issued.
     ada.recall(direct, logstore::id::SeqId(1), new_client_msg_id()).await.unwrap();
     assert_eq!(ben.get_media(upload.media, None).await.unwrap_err().code(), Some(Code::NoSuchMedia));
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moderator_sees_a_messages_file_and_first_text_until_it_is_recalled_and_is_audited() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let admin = Api::admin(&node);
+    let moderator = admin.create_key("mod", &["moderation"]).await;
+    let backend = admin.create_key("shop", &["act-as", "groups"]).await;
+    let ((ada, _), (_, ben_id)) = (signed_in(&node, "ada").await, signed_in(&node, "ben").await);
+    let (direct, transfers) = (ada.open_direct(ben_id).await.unwrap().conversation, Transfers::new(None).unwrap());
+    let upload = ada.create_media(&upload_metadata(direct, b"a duck").await, new_client_msg_id()).await.unwrap();
+    transfers.upload(&upload.request, Cursor::new(b"a duck".to_vec())).await.unwrap();
+    let file = json!({"media": upload.media.0.to_string()});
+    let message = json!({"conversation": direct.to_string(), "seq_id": 1});
+    assert!(moderator.refusal("media.get", file.clone()).await.starts_with("404 no_such_media"), "it was not sent");
+
+    let insult =
+        Outgoing { kind: RecordKind::TEXT, content: "an insult".into(), ..media_message(direct, upload.media) };
+    ada.send(1, &[insult]).await.unwrap().remove(0).unwrap();
+    let edit = json!({"conversation": direct.to_string(), "seq_id": 1, "content": "kind words"});
+    backend.acting_as("ada").ok("message.edit", edit).await;
+    let versions = moderator.ok("message.versions", message.clone()).await;
+    let texts: Vec<String> = versions["records"].as_array().unwrap().iter().map(|one| text(&one["content"])).collect();
+    assert_eq!(texts, ["an insult", "kind words"]);
+    let url = text(&moderator.ok("media.get", file.clone()).await["request"]["url"]);
+    let (status, _, bytes) =
+        raw_request(&node, &format!("GET {}", &url[url.find("/media/").unwrap()..]), "", b"").await;
+    assert_eq!((status, &bytes[..]), (200, &b"a duck"[..]));
+
+    moderator.ok("message.recall", message.clone()).await;
+    for (operation, request, gone) in [("media.get", file, "no_such_media"), ("message.versions", message, "bad_range")]
+    {
+        assert!(backend.refusal(operation, request.clone()).await.starts_with("403 scope_missing"), "{operation}");
+        assert!(moderator.refusal(operation, request).await.contains(gone), "{operation}");
+    }
+    let entries = wait_for_entries(&admin, 9).await;
+    assert!(entries.contains(&format!("key:mod media.get ok media={}", upload.media.0)), "{entries:?}");
+    assert!(entries.contains(&format!("key:mod message.versions ok conversation={direct} seq_id=1")), "{entries:?}");
     node.drain().await;
 }
 

@@ -34,7 +34,7 @@ Scopes:
   users       create, list and search users
   tokens      mint users' access tokens
   groups      manage any group
-  moderation  read any conversation and recall its messages
+  moderation  read any conversation, with files and edits, and recall its messages
   system      send system messages to a user, a group or everyone
   operator    sign in to the admin page
 
