@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use fanout::before_send::{Question, Verdict};
-use fanout::{Extras, extras};
+use fanout::{Extras, Forwarded, extras};
+use logstore::RecordKind;
 use prost::Message;
 use serde::Deserialize;
 
@@ -18,6 +19,7 @@ pub fn question(questions: &[Question]) -> Bytes {
 
 fn to_hook_message(Question { sender, message, edits }: &Question) -> proto::AskedMessage {
     let (encoded, content) = extras::split(message.kind, &message.body);
+    let is_merged = message.kind.plain() == RecordKind::MERGED;
     proto::AskedMessage {
         sender: sender.0,
         conversation: convert::id_bytes(message.conversation.0),
@@ -26,7 +28,25 @@ fn to_hook_message(Question { sender, message, edits }: &Question) -> proto::Ask
         content: message.body.slice_ref(content),
         extras: (!encoded.is_empty()).then(|| Extras::decode(encoded).unwrap_or_default()),
         edits: edits.0,
+        recipient: convert::recipient(message.conversation, *sender),
+        forwarded_texts: if is_merged { forwarded_texts(content) } else { Vec::new() },
     }
+}
+
+/// Lists the texts and previews in a merged forward, in order, including those of the merged forwards within it.
+fn forwarded_texts(content: &[u8]) -> Vec<String> {
+    let last_first = |content: &[u8]| Forwarded::decode(content).unwrap_or_default().messages.into_iter().rev();
+    let (mut texts, mut unread) = (Vec::new(), Vec::from_iter(last_first(content)));
+    while let Some(message) = unread.pop() {
+        texts.push(message.preview);
+        if message.kind == u32::from(RecordKind::MERGED.0) {
+            unread.extend(last_first(&message.content[..]));
+        } else {
+            texts.extend(String::from_utf8(message.content.to_vec()).ok());
+        }
+    }
+    texts.retain(|text| !text.is_empty());
+    texts
 }
 
 #[derive(Deserialize)]
@@ -67,8 +87,8 @@ fn verdict(encoded: JsonVerdict) -> Verdict {
 
 #[cfg(test)]
 mod tests {
+    use fanout::ForwardedMessage;
     use fanout::service::Outgoing;
-    use logstore::RecordKind;
     use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 
     use super::*;
@@ -91,6 +111,40 @@ mod tests {
         assert_eq!((&text["content"], text.get("extras")), (&"hé\"llo".into(), None));
         assert_eq!((&image["content_base64"], &image["extras"]["preview"]), (&"/w==".into(), &"a duck".into()));
         assert_eq!(image["conversation"], ConversationId::group(7).to_string());
+    }
+
+    fn as_json(asked: Question) -> serde_json::Value {
+        serde_json::from_slice::<serde_json::Value>(&question(&[asked])).unwrap()["messages"][0].take()
+    }
+
+    #[test]
+    fn only_a_message_in_a_direct_conversation_of_its_sender_has_a_recipient() {
+        let direct = |one, other| ConversationId::direct(UserId(one), UserId(other));
+        let group = ConversationId::group(7);
+        for (conversation, recipient) in
+            [(direct(5, 9), "9"), (direct(2, 5), "2"), (direct(5, 5), "5"), (direct(2, 9), "0"), (group, "0")]
+        {
+            let mut asked = sample_hook_request(RecordKind::TEXT, "hello".into());
+            asked.message.conversation = conversation;
+            assert_eq!(as_json(asked)["recipient"], recipient, "{conversation}");
+        }
+    }
+
+    #[test]
+    fn the_texts_of_nested_forwards_are_listed_in_order() {
+        let message = |kind: RecordKind, content: Bytes, preview: &str| ForwardedMessage {
+            kind: kind.0.into(),
+            content,
+            preview: preview.into(),
+            ..ForwardedMessage::default()
+        };
+        let merge = |messages: Vec<ForwardedMessage>| Bytes::from(Forwarded { messages }.encode_to_vec());
+        let text = |text: &'static str| message(RecordKind::TEXT, text.into(), "");
+        let inner = merge(vec![text("three"), message(RecordKind::IMAGE, Bytes::from_static(b"\xff"), "four")]);
+        let outer = merge(vec![text("one"), message(RecordKind::MERGED, inner, "two"), text("five")]);
+        let listed = |kind| as_json(sample_hook_request(kind, outer.clone()))["forwarded_texts"].take();
+        assert_eq!(listed(RecordKind::MERGED), serde_json::json!(["one", "two", "three", "four", "five"]));
+        assert_eq!(listed(RecordKind::CUSTOM), serde_json::json!([]));
     }
 
     #[test]

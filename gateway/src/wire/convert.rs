@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use fanout::service::{ConversationSummary, ErasureStatus, FoundConversation, MembersPage, ReadersPage, Swept};
 use fanout::tail::{Device, DeviceClass, GatewayId, Hint};
 use fanout::{Code, Extras, RequestError};
-use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId, TimeMs, UserId};
+use logstore::id::{ConnectionId, ConversationId, ConversationName, LogIndex, SeqId, ShardId, TimeMs, UserId};
 use logstore::{BodyPlace, Manifest};
 use prost::Message;
 use sequencer::state::{MembershipBody, RecallBody, Role, SignalBody};
@@ -40,6 +40,15 @@ pub fn tokens(issued: Issued) -> proto::Tokens {
 /// Converts a user's id and name to a protobuf `UserRef`.
 pub fn user_ref((user, name): (UserId, String)) -> proto::UserRef {
     proto::UserRef { user: user.0, name }
+}
+
+/// The user who receives what `sender` writes in a 1:1 conversation. 0 unless it is a 1:1 of the sender.
+pub(super) fn recipient(conversation: ConversationId, sender: UserId) -> u64 {
+    match conversation.name() {
+        Some(ConversationName::Direct(low, high)) if low == sender => high.0,
+        Some(ConversationName::Direct(low, high)) if high == sender => low.0,
+        _ => 0,
+    }
 }
 
 /// Converts the current state of an import's target conversation to its protobuf message.

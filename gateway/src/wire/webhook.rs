@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use fanout::hook::{Position, Told};
 use fanout::tail::Presence;
 use logstore::RecordKind;
-use logstore::id::TimeMs;
+use logstore::id::{TimeMs, UserId};
 use prost::Message;
 use sequencer::Record;
 
@@ -14,11 +14,18 @@ const BODY_MESSAGE_NAME: &str = "WebhookBody";
 
 /// Builds the body of a webhook request that reports these records of one shard.
 pub fn records(source: &Told<'_>, records: &[Record]) -> Bytes {
-    let event = |one: &Record| proto::WebhookEvent {
-        r#type: event_type_name(one.head.kind).into(),
-        position: Position::At(source.shard, one.head.index).to_string(),
-        record: Some(to_wire_record(one)),
-        presence: None,
+    let event = |one: &Record| {
+        let record = to_wire_record(one);
+        // An operator takes no part in the conversation, so their recall has the recipient of the recalled message.
+        let by_operator = record.recalled.as_ref().filter(|recalled| recalled.by_operator);
+        let sender = by_operator.map_or(one.head.sender, |recalled| UserId(recalled.sender));
+        proto::WebhookEvent {
+            r#type: event_type_name(one.head.kind).into(),
+            position: Position::At(source.shard, one.head.index).to_string(),
+            record: Some(record),
+            presence: None,
+            recipient: convert::recipient(one.head.conversation, sender),
+        }
     };
     let events = records.iter().map(event).collect();
     json::to_bytes(
@@ -63,7 +70,7 @@ mod tests {
     use fanout::tail::Standing;
     use logstore::BodyPlace;
     use logstore::RecordHead;
-    use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, ShardId, UserId};
+    use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, ShardId};
 
     use super::*;
 
@@ -94,6 +101,7 @@ mod tests {
         assert_eq!((&event["position"], &event["record"]["content"]), (&"2-44".into(), &"hé\"llo".into()));
         assert_eq!((&event["record"]["seq_id"], &event["record"]["sender"]), (&3.into(), &"5".into()));
         assert!(event.get("presence").is_none());
+        assert_eq!(event["recipient"], "0", "a group has no recipient");
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod abuse;
 mod audit;
 mod backend_api;
 mod bad_input;
+mod before_send;
 mod bot;
 mod client;
 mod contact;

@@ -1,0 +1,102 @@
+//! The pre-send hook of a node, over HTTP.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::routing::post;
+use gateway::config::{Config, Span};
+use gateway::node::Node;
+use serde_json::{Value, json};
+use skein_test_support::within_timeout;
+use tempfile::TempDir;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use crate::backend_api::Api;
+use crate::raw::{register, start_with};
+
+const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+
+/// A node with a mock hook, and two users.
+struct Fixture {
+    node: Node,
+    /// Each message that the hook was asked about.
+    asked: UnboundedReceiver<Value>,
+    ann: Api,
+    ann_id: String,
+    ben: Api,
+    ben_id: String,
+    _files: (TempDir, tempfile::NamedTempFile),
+}
+
+impl Fixture {
+    async fn start(change: impl FnOnce(&mut Config)) -> Fixture {
+        let (url, asked) = start_receiver("messages").await;
+        let (dir, secret_file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(&secret_file, SECRET).unwrap();
+        let node = start_with(dir.path(), |config| {
+            (config.before_send.url, config.before_send.secret_file) = (url, secret_file.path().into());
+            config.before_send.deadline = Span(Duration::from_secs(10));
+            change(config);
+        })
+        .await;
+        let [(ann, ann_id), (ben, ben_id)] = [register(&node, "ann").await, register(&node, "ben").await]
+            .map(|tokens| (Api::admin(&node).with_bearer(&tokens.access_token), tokens.user.to_string()));
+        Fixture { node, asked, ann, ann_id, ben, ben_id, _files: (dir, secret_file) }
+    }
+
+    /// Opens the 1:1 conversation of the two users.
+    async fn direct(&self) -> Value {
+        self.ann.ok("conversation.open", json!({"user": self.ben_id})).await["conversation"].take()
+    }
+
+    /// Returns the messages that the hook was asked about since the last call.
+    fn take_asked(&mut self) -> Vec<Value> {
+        std::iter::from_fn(|| self.asked.try_recv().ok()).collect()
+    }
+}
+
+/// Starts a server that reports each item of a request's `list`, and answers with a verdict on it. Returns its URL.
+async fn start_receiver(list: &'static str) -> (String, UnboundedReceiver<Value>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, (report, reported)) = (format!("http://{}", listener.local_addr().unwrap()), unbounded_channel());
+    let answer = move |body: String| async move {
+        let body: Value = serde_json::from_str(&body).unwrap();
+        let mut verdicts = Vec::new();
+        for item in body[list].as_array().unwrap() {
+            report.send(item.clone()).unwrap();
+            verdicts.extend(verdict_on(item));
+        }
+        json!({"verdicts": verdicts}).to_string()
+    };
+    tokio::spawn(axum::serve(listener, Router::new().route("/", post(answer))).into_future());
+    (url, reported)
+}
+
+fn verdict_on(message: &Value) -> Option<Value> {
+    match message["content"].as_str().unwrap_or_default() {
+        "forgotten" => None,
+        "garbled" => Some(json!({"verdict": 7})),
+        content if content.contains("pills") => Some(json!({"verdict": "refuse", "reason": null})),
+        _ => Some(json!({"verdict": "allow", "reason": null})),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hook_and_webhooks_name_the_recipient_of_a_direct_message() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    let (admin, (url, mut events)) = (Api::admin(&fixture.node), start_receiver("events").await);
+    admin.ok("webhook.set", json!({"name": "archive", "url": url, "secret": SECRET, "messages": true})).await;
+    let (direct, ann, ben) = (fixture.direct().await, fixture.ann_id.clone(), fixture.ben_id.clone());
+    fixture.ann.send(&direct, "hello").await;
+    let reply = fixture.ben.send(&direct, "good morning").await["seq_ids"][0].take();
+    admin.ok("message.recall", json!({"conversation": direct, "seq_id": reply})).await;
+
+    let recipients: Vec<Value> = fixture.take_asked().iter().map(|message| message["recipient"].clone()).collect();
+    assert_eq!(recipients, [ben.as_str(), ann.as_str()]);
+    for (kind, recipient) in [("message.stored", &ben), ("message.stored", &ann), ("message.recalled", &ann)] {
+        let event = within_timeout("an event", events.recv()).await.unwrap();
+        assert_eq!((&event["type"], &event["recipient"]), (&json!(kind), &json!(recipient)), "{event}");
+    }
+    fixture.node.drain().await;
+}
