@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use fanout::before_send::{BeforeSend, BeforeSendOptions, Judge, Question, REQUESTS_MAX, Verdict};
+use bytes::Bytes;
+use fanout::before_send::{BeforeSend, BeforeSendOptions, Decision, Judge, Question, REQUESTS_MAX, Verdict};
 use fanout::push::webhook::{Secrets, Webhook};
 use fanout::push::{Bounds, Caller, Http, Pushed, read_secret};
 use futures::FutureExt;
@@ -22,8 +23,6 @@ use crate::wire::before_send;
 /// Extra time that a hook request may run beyond the message's deadline, so that a slow first request can still
 /// establish a connection for later requests to reuse.
 const CONNECT_GRACE: Duration = Duration::from_secs(1);
-/// Maximum size of a hook response. Enough for a refusal with a long reason for every message in a batch.
-const RESPONSE_BYTES_MAX: usize = 512 << 10;
 
 /// The HTTP client that calls the pre-send hook's server.
 struct HookClient {
@@ -69,7 +68,7 @@ fn open_webhook(
         within: asked.deadline.0 + CONNECT_GRACE,
         // The request needs no size limit of its own, because the size limits of the messages already bound it.
         request_bytes: usize::MAX,
-        answer_bytes: RESPONSE_BYTES_MAX,
+        answer_bytes: before_send::RESPONSE_BYTES_MAX,
     };
     let caller = Caller::open("before_send", &asked.ca_file, Http::Any, bounds, clock);
     let webhook =
@@ -79,25 +78,30 @@ fn open_webhook(
 
 impl Judge for HookClient {
     fn judge<'a>(&'a self, questions: &'a [Question]) -> BoxFuture<'a, Option<Vec<Verdict>>> {
-        async move {
-            let webhook = self.webhook.load_full();
-            let verdicts = match webhook.ask(before_send::question(questions)).await {
-                Ok(answer) => before_send::verdicts(&answer)
-                    .filter(|verdicts| verdicts.len() == questions.len())
-                    .ok_or_else(|| "the response does not contain one verdict per message".to_owned()),
-                Err(Pushed::Refused { reason }) => Err(reason),
-                Err(_) => Err("the before_send hook is unreachable or temporarily unavailable".to_owned()),
-            };
-            self.log_availability(&verdicts);
-            verdicts.ok()
-        }
-        .boxed()
+        async move { self.decide(questions).await.into_iter().map(Decision::into_verdict).collect() }.boxed()
+    }
+
+    fn decide<'a>(&'a self, questions: &'a [Question]) -> BoxFuture<'a, Vec<Decision>> {
+        self.ask(before_send::question(questions), questions.len()).boxed()
     }
 }
 
 impl HookClient {
-    fn log_availability(&self, verdicts: &Result<Vec<Verdict>, String>) {
-        match verdicts {
+    /// Sends a request with this many messages, and returns one decision for each.
+    async fn ask(&self, request: Bytes, messages: usize) -> Vec<Decision> {
+        let webhook = self.webhook.load_full();
+        let decisions = webhook.ask(request).await.map(|answer| before_send::decisions(&answer, messages));
+        self.log_availability(match &decisions {
+            Ok(decisions) if decisions.iter().all(|decision| matches!(decision, Decision::Made(_))) => Ok(()),
+            Ok(_) => Err("the response does not contain one valid verdict per message"),
+            Err(Pushed::Refused { reason }) => Err(reason.as_str()),
+            Err(_) => Err("the before_send hook is unreachable or temporarily unavailable"),
+        });
+        decisions.unwrap_or_else(|_| vec![Decision::Missing; messages])
+    }
+
+    fn log_availability(&self, result: Result<(), &str>) {
+        match result {
             Ok(_) if self.is_lost.swap(false, Ordering::Relaxed) => {
                 tracing::info!("the pre-send hook is working again")
             }

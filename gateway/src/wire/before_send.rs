@@ -1,16 +1,17 @@
-//! The pre-send hook's request and response formats. Both are JSON.
+//! The pre-send hook's JSON formats: the request in this file, and the response in `response`.
+
+mod response;
 
 use bytes::Bytes;
-use fanout::before_send::{Question, Verdict};
+use fanout::before_send::Question;
 use fanout::{Extras, Forwarded, extras};
 use logstore::RecordKind;
 use prost::Message;
-use serde::Deserialize;
 
 use super::{convert, json, proto};
 
-/// Maximum length of the refusal reason that is passed to the sender.
-const REASON_CHARS_MAX: usize = 200;
+pub use response::verdicts;
+pub(crate) use response::{RESPONSE_BYTES_MAX, decisions};
 
 /// Encodes the request that asks the pre-send hook to check a batch of messages.
 pub fn question(questions: &[Question]) -> Bytes {
@@ -47,42 +48,6 @@ fn forwarded_texts(content: &[u8]) -> Vec<String> {
     }
     texts.retain(|text| !text.is_empty());
     texts
-}
-
-#[derive(Deserialize)]
-struct HookResponse {
-    verdicts: Vec<JsonVerdict>,
-}
-
-#[derive(Deserialize)]
-#[serde(tag = "verdict", rename_all = "lowercase")]
-enum JsonVerdict {
-    Allow,
-    Refuse {
-        #[serde(default)]
-        reason: String,
-    },
-}
-
-/// Parses the hook's response. Returns `None` if it is malformed.
-pub fn verdicts(answer: &[u8]) -> Option<Vec<Verdict>> {
-    let HookResponse { verdicts } = serde_json::from_slice(skein_input::without_bom(answer)).ok()?;
-    Some(verdicts.into_iter().map(verdict).collect())
-}
-
-fn verdict(encoded: JsonVerdict) -> Verdict {
-    match encoded {
-        JsonVerdict::Allow => Verdict::Allow,
-        JsonVerdict::Refuse { reason } => {
-            let reason: String = reason
-                .trim()
-                .chars()
-                .filter(|c| !fanout::text::is_terminal_control(*c))
-                .take(REASON_CHARS_MAX)
-                .collect();
-            Verdict::Refuse { reason: if reason.is_empty() { "rejected by the pre-send hook".into() } else { reason } }
-        }
-    }
 }
 
 #[cfg(test)]
@@ -145,22 +110,5 @@ mod tests {
         let listed = |kind| as_json(sample_hook_request(kind, outer.clone()))["forwarded_texts"].take();
         assert_eq!(listed(RecordKind::MERGED), serde_json::json!(["one", "two", "three", "four", "five"]));
         assert_eq!(listed(RecordKind::CUSTOM), serde_json::json!([]));
-    }
-
-    #[test]
-    fn one_invalid_verdict_invalidates_the_whole_response() {
-        let refuse = |reason: &str| Verdict::Refuse { reason: reason.into() };
-        let encoded =
-            br#"{"verdicts": [{"verdict": "allow"}, {"verdict": "refuse", "reason": " no\n ducks "}], "more": 1}"#;
-        assert_eq!(verdicts(encoded), Some(vec![Verdict::Allow, refuse("no ducks")]));
-        assert_eq!(
-            verdicts(br#"{"verdicts": [{"verdict": "refuse"}]}"#),
-            Some(vec![refuse("rejected by the pre-send hook")])
-        );
-        let endless = format!(r#"{{"verdicts": [{{"verdict": "refuse", "reason": "{}"}}]}}"#, "é".repeat(9999));
-        assert_eq!(verdicts(endless.as_bytes()), Some(vec![refuse(&"é".repeat(REASON_CHARS_MAX))]));
-        for nonsense in ["", "ok", "{}", "[]", r#"{"verdicts": [{}]}"#, r#"{"verdicts": [{"verdict": "perhaps"}]}"#] {
-            assert_eq!(verdicts(nonsense.as_bytes()), None, "{nonsense}");
-        }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::post;
+use fanout::before_send::OnFailure;
 use gateway::config::{Config, Span};
 use gateway::node::Node;
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use crate::backend_api::Api;
+use crate::backend_api::{Api, text};
 use crate::raw::{register, start_with};
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
@@ -48,6 +49,29 @@ impl Fixture {
     /// Opens the 1:1 conversation of the two users.
     async fn direct(&self) -> Value {
         self.ann.ok("conversation.open", json!({"user": self.ben_id})).await["conversation"].take()
+    }
+
+    /// Creates a group of the two users.
+    async fn group(&self) -> Value {
+        self.ann.ok("group.create", json!({"name": "tea", "members": [self.ben_id]})).await["conversation"].take()
+    }
+
+    /// Sends texts in one request. Returns "ok" or the error's name for each.
+    async fn send_all(&self, messages: &[(&Value, &str)]) -> Vec<String> {
+        let list: Vec<Value> = messages.iter().map(|(to, text)| json!({"conversation": to, "content": text})).collect();
+        let reply = self.ann.ok("message.send", json!({"messages": list})).await;
+        let mut outcomes = vec!["ok".to_owned(); messages.len()];
+        for refusal in reply["refusals"].as_array().unwrap() {
+            outcomes[refusal["position"].as_u64().unwrap() as usize] = text(&refusal["error"]["name"]);
+        }
+        outcomes
+    }
+
+    /// The text messages that the second user reads in a conversation.
+    async fn stored(&self, conversation: &Value) -> Vec<String> {
+        let page = self.ben.ok("message.history", json!({"conversation": conversation})).await;
+        let texts = page["records"].as_array().unwrap().iter().filter(|record| record["kind"] == 1);
+        texts.map(|record| text(&record["content"])).collect()
     }
 
     /// Returns the messages that the hook was asked about since the last call.
@@ -98,5 +122,28 @@ async fn the_hook_and_webhooks_name_the_recipient_of_a_direct_message() {
         let event = within_timeout("an event", events.recv()).await.unwrap();
         assert_eq!((&event["type"], &event["recipient"]), (&json!(kind), &json!(recipient)), "{event}");
     }
+    fixture.node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_bad_verdict_lets_a_refused_message_through() {
+    let fixture = Fixture::start(|config| config.before_send.on_failure = OnFailure::Allow).await;
+    let group = fixture.group().await;
+    let batch = [(&group, "pills"), (&group, "garbled"), (&group, "more pills"), (&group, "hello")];
+    assert_eq!(fixture.send_all(&batch).await, ["declined", "ok", "declined", "ok"]);
+    assert_eq!(fixture.send_all(&[(&group, "forgotten")]).await, ["ok"]);
+    assert_eq!(fixture.send_all(&[(&group, "forgotten"), (&group, "pills")]).await, ["unchecked", "unchecked"]);
+    assert_eq!(fixture.stored(&group).await, ["garbled", "hello", "forgotten"]);
+    fixture.node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_verdict_holds_back_only_its_message_and_later_ones_in_the_conversation() {
+    let fixture = Fixture::start(|config| config.before_send.on_failure = OnFailure::Refuse).await;
+    let (group, direct) = (fixture.group().await, fixture.direct().await);
+    let batch = [(&group, "first"), (&group, "pills"), (&group, "garbled"), (&direct, "hello"), (&group, "last")];
+    assert_eq!(fixture.send_all(&batch).await, ["ok", "declined", "unchecked", "ok", "unchecked"]);
+    assert_eq!(fixture.stored(&group).await, ["first"]);
+    assert_eq!(fixture.stored(&direct).await, ["hello"]);
     fixture.node.drain().await;
 }

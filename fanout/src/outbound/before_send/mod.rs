@@ -6,8 +6,12 @@
 //!     └── wait until the deadline, then apply the failure policy ◀─────────────┘
 //! ```
 //!
-//! Invariants: no message waits beyond the deadline, whatever the hook does. Only a few hook requests are in flight at
-//! once, and messages that arrive in the meantime are batched into the next request.
+//! Invariants:
+//!
+//! - No message waits beyond the deadline, whatever the hook does.
+//! - Only a few hook requests are in flight at once, and messages that arrive in the meantime are batched into the next
+//!   request.
+//! - The failure policy applies to each message separately, and never accepts one that the hook may have refused.
 
 mod queue;
 mod quota;
@@ -18,6 +22,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::RecordKind;
 use logstore::id::{ConversationName, SeqId, UserId};
@@ -60,6 +65,29 @@ pub enum Verdict {
     },
 }
 
+/// What the hook's response says about one message.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Decision {
+    /// A valid verdict.
+    Made(Verdict),
+    /// No valid verdict. The failure policy applies.
+    Missing,
+    /// No valid verdict, but a refusal that may be meant for this message. The sender must retry.
+    PossiblyRefused,
+}
+
+impl Decision {
+    /// The verdict, if there is a valid one.
+    pub fn into_verdict(self) -> Option<Verdict> {
+        match self {
+            Decision::Made(verdict) => Some(verdict),
+            Decision::Missing | Decision::PossiblyRefused => None,
+        }
+    }
+}
+
 /// An implementation of the pre-send hook, which checks messages before they are stored.
 pub trait Judge: Send + Sync {
     /// Returns one verdict per message, in order, or `None` if the response is missing or invalid.
@@ -68,6 +96,12 @@ pub trait Judge: Send + Sync {
     /// verdict, so that a slow connection to the hook can still be established. The same message may be submitted more
     /// than once.
     fn judge<'a>(&'a self, questions: &'a [Question]) -> BoxFuture<'a, Option<Vec<Verdict>>>;
+
+    /// Like `judge`, but a response may be valid for only some of the messages. Returns one decision per message.
+    #[doc(hidden)]
+    fn decide<'a>(&'a self, questions: &'a [Question]) -> BoxFuture<'a, Vec<Decision>> {
+        async move { self.judge(questions).await.unwrap_or_default().into_iter().map(Decision::Made).collect() }.boxed()
+    }
 }
 
 /// What happens to a message if the pre-send hook does not decide on it in time.
@@ -151,37 +185,61 @@ pub(crate) struct PendingVerdicts {
     on_failure: OnFailure,
     /// This request's share of the sender's quota of waiting messages, and the channel for the hook's verdicts. `None`
     /// if the sender already has too many messages waiting.
-    waiting: Option<(QuotaShare, oneshot::Receiver<Vec<Verdict>>)>,
+    waiting: Option<(QuotaShare, oneshot::Receiver<Vec<Decision>>)>,
 }
 
 impl PendingVerdicts {
-    /// Waits for the pre-send hook's verdicts, but no longer than the deadline. Returns one verdict per message, in
-    /// order. Fails if the hook returns no verdicts and `on_failure` is set to refuse, or if too many of the sender's
-    /// messages are waiting for the hook.
-    pub async fn verdicts(self) -> Result<Vec<Verdict>, RequestError> {
+    /// Waits for the pre-send hook's verdicts, but no longer than the deadline. Returns one result per message, in
+    /// order. A temporary error means that the message has no verdict and cannot be accepted without one.
+    pub async fn verdicts(self) -> Vec<Result<Verdict, RequestError>> {
         let Some((_share, answer)) = self.waiting else {
-            return Err(RequestError::later(
-                Code::Unchecked,
-                "too many of your messages are waiting for the pre-send hook; retry later",
-                QUOTA_RETRY_AFTER,
-            ));
+            let why = "too many of your messages are waiting for the pre-send hook; retry later";
+            return vec![Err(RequestError::later(Code::Unchecked, why, QUOTA_RETRY_AFTER)); self.messages];
         };
-        if let Ok(Ok(verdicts)) = timeout_at(self.until, answer).await {
-            let refused = verdicts.iter().filter(|verdict| **verdict != Verdict::Allow).count();
-            record_outcome_metric("refused", refused);
-            record_outcome_metric("allowed", verdicts.len() - refused);
-            return Ok(verdicts);
-        }
-        record_outcome_metric("unanswered", self.messages);
-        match self.on_failure {
-            OnFailure::Allow => Ok(vec![Verdict::Allow; self.messages]),
-            OnFailure::Refuse => {
-                Err(RequestError::later(Code::Unchecked, "the pre-send hook is unavailable; retry later", RETRY_AFTER))
+        let decisions = match timeout_at(self.until, answer).await {
+            Ok(Ok(decisions)) => decisions,
+            _ => vec![Decision::Missing; self.messages],
+        };
+        record_outcome_metrics(&decisions);
+        let on_failure = self.on_failure;
+        decisions.into_iter().map(|decision| apply_failure_policy(decision, on_failure)).collect()
+    }
+
+    /// Waits for the verdicts, and fails unless all messages may be stored. A refusal takes precedence over a temporary
+    /// error, because a retry would not help.
+    pub async fn require_all_allowed(self) -> Result<(), RequestError> {
+        let mut result = Ok(());
+        for verdict in self.verdicts().await {
+            match verdict {
+                Ok(Verdict::Allow) => {}
+                Ok(Verdict::Refuse { reason }) => return Err(RequestError::new(Code::Declined, reason)),
+                Err(fault) => result = Err(fault),
             }
+        }
+        result
+    }
+}
+
+fn apply_failure_policy(decision: Decision, on_failure: OnFailure) -> Result<Verdict, RequestError> {
+    match (decision, on_failure) {
+        (Decision::Made(verdict), _) => Ok(verdict),
+        (Decision::Missing, OnFailure::Allow) => Ok(Verdict::Allow),
+        (Decision::Missing, OnFailure::Refuse) | (Decision::PossiblyRefused, _) => {
+            Err(RequestError::later(Code::Unchecked, "the pre-send hook is unavailable; retry later", RETRY_AFTER))
         }
     }
 }
 
-fn record_outcome_metric(outcome: &'static str, messages: usize) {
-    metrics::counter!("skein_before_send_total", "outcome" => outcome).increment(messages as u64);
+fn record_outcome_metrics(decisions: &[Decision]) {
+    let (mut allowed, mut refused, mut unanswered) = (0, 0, 0);
+    for decision in decisions {
+        match decision {
+            Decision::Made(Verdict::Allow) => allowed += 1,
+            Decision::Made(Verdict::Refuse { .. }) => refused += 1,
+            Decision::Missing | Decision::PossiblyRefused => unanswered += 1,
+        }
+    }
+    for (outcome, messages) in [("allowed", allowed), ("refused", refused), ("unanswered", unanswered)] {
+        metrics::counter!("skein_before_send_total", "outcome" => outcome).increment(messages);
+    }
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Judge, Question, Verdict};
+use super::{Decision, Judge, Question};
 
 /// Maximum number of concurrent requests to the pre-send hook. While fewer are in flight, a message is sent to the hook
 /// immediately.
@@ -23,7 +23,7 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 /// responding.
 pub(super) const QUEUED_MESSAGES_MAX: usize = 4096;
 
-type VerdictSender = oneshot::Sender<Vec<Verdict>>;
+type VerdictSender = oneshot::Sender<Vec<Decision>>;
 
 /// The messages of one client request, waiting in the queue.
 struct QueuedRequest {
@@ -60,7 +60,7 @@ impl HookQueue {
     }
 
     /// Queues messages to be checked by the pre-send hook. The hook's verdicts on them are returned together.
-    pub fn join(self: &Arc<Self>, questions: Vec<Question>) -> oneshot::Receiver<Vec<Verdict>> {
+    pub fn join(self: &Arc<Self>, questions: Vec<Question>) -> oneshot::Receiver<Vec<Decision>> {
         let (answer, answered) = oneshot::channel();
         let mut queue = self.queue.lock();
         if queue.messages + questions.len() > QUEUED_MESSAGES_MAX {
@@ -79,10 +79,12 @@ impl HookQueue {
     async fn run_requests(self: Arc<Self>) {
         while let Some(HookBatch { questions, answers }) = self.take_next_batch() {
             let began = Instant::now();
-            let verdicts = self.judge.judge(&questions).await;
+            let verdicts = self.judge.decide(&questions).await;
             metrics::histogram!("skein_before_send_seconds").record(began.elapsed().as_secs_f64());
             // If the hook returned the wrong number of verdicts, they cannot be matched to the messages.
-            let Some(verdicts) = verdicts.filter(|verdicts| verdicts.len() == questions.len()) else { continue };
+            if verdicts.len() != questions.len() {
+                continue;
+            }
             let mut verdicts = verdicts.into_iter();
             for (messages, answer) in answers {
                 // Ignore a failure to send the verdicts: the caller may have timed out.

@@ -53,6 +53,13 @@ impl Judge for SilentHook {
     }
 }
 
+impl PendingVerdicts {
+    /// The verdicts on all messages, or the first error.
+    async fn all_verdicts(self) -> Result<Vec<Verdict>, RequestError> {
+        self.verdicts().await.into_iter().collect()
+    }
+}
+
 fn refused() -> Verdict {
     Verdict::Refuse { reason: "no".into() }
 }
@@ -84,11 +91,11 @@ async fn messages_are_batched_while_all_requests_are_in_flight_and_each_gets_its
     let then = [&["yes", "no"][..], &["no"], &["yes"]].map(|texts| before.ask(questions(texts)));
     judge.turns.add_permits(REQUESTS_MAX + 1);
     for asked in first {
-        assert_eq!(asked.verdicts().await, Ok(vec![Verdict::Allow]));
+        assert_eq!(asked.all_verdicts().await, Ok(vec![Verdict::Allow]));
     }
     let mut verdicts = Vec::new();
     for asked in then {
-        verdicts.push(asked.verdicts().await.unwrap());
+        verdicts.push(asked.all_verdicts().await.unwrap());
     }
     assert_eq!(verdicts, [vec![Verdict::Allow, refused()], vec![refused()], vec![Verdict::Allow]]);
     assert_eq!(*judge.asked.lock(), [&[1; REQUESTS_MAX][..], &[4]].concat());
@@ -100,7 +107,7 @@ async fn a_hook_that_misses_the_deadline_is_not_waited_for() {
         [(OnFailure::Allow, Ok(vec![Verdict::Allow; 2])), (OnFailure::Refuse, Err(Code::Unchecked))]
     {
         let before = BeforeSend::new(GatedHook::with(0), options(on_failure, Duration::from_millis(5)));
-        let said = before.ask(questions(&["no", "yes"])).verdicts().await;
+        let said = before.ask(questions(&["no", "yes"])).all_verdicts().await;
         assert!(said.as_ref().err().is_none_or(|fault| !fault.retry_after.is_zero()), "the sender may retry");
         assert_eq!(said.map_err(|fault| fault.code), expected);
     }
@@ -109,7 +116,7 @@ async fn a_hook_that_misses_the_deadline_is_not_waited_for() {
 #[tokio::test]
 async fn a_response_with_missing_verdicts_fails_at_once() {
     let before = BeforeSend::new(Arc::new(SilentHook), options(OnFailure::Allow, TIMEOUT));
-    assert_eq!(before.ask(questions(&["no"])).verdicts().await, Ok(vec![Verdict::Allow]));
+    assert_eq!(before.ask(questions(&["no"])).all_verdicts().await, Ok(vec![Verdict::Allow]));
 }
 
 #[tokio::test]
@@ -118,14 +125,14 @@ async fn the_queue_is_bounded_and_skips_callers_that_gave_up() {
     let before = BeforeSend::new(judge.clone(), options(OnFailure::Allow, TIMEOUT));
     let first = judge.start_max_concurrent_requests(&before).await;
     let waiting = before.ask(flooding_user_messages(QUEUED_MESSAGES_MAX));
-    assert_eq!(before.ask(questions(&["no"])).verdicts().await, Ok(vec![Verdict::Allow]));
+    assert_eq!(before.ask(questions(&["no"])).all_verdicts().await, Ok(vec![Verdict::Allow]));
 
     drop(waiting);
     judge.turns.add_permits(2 * REQUESTS_MAX);
     for asked in first {
-        assert_eq!(asked.verdicts().await, Ok(vec![Verdict::Allow]));
+        assert_eq!(asked.all_verdicts().await, Ok(vec![Verdict::Allow]));
     }
-    assert_eq!(before.ask(questions(&["no"])).verdicts().await, Ok(vec![refused()]), "there is room again");
+    assert_eq!(before.ask(questions(&["no"])).all_verdicts().await, Ok(vec![refused()]), "there is room again");
     assert_eq!(*judge.asked.lock(), [1; REQUESTS_MAX + 1]);
 }
 
@@ -133,10 +140,10 @@ async fn the_queue_is_bounded_and_skips_callers_that_gave_up() {
 async fn a_sender_who_floods_the_hook_cannot_bypass_it_or_delay_other_senders() {
     let before = BeforeSend::new(GatedHook::with(REQUESTS_MAX), options(OnFailure::Allow, TIMEOUT));
     let first = before.ask(flooding_user_messages(PENDING_MESSAGES_PER_SENDER_MAX));
-    assert_eq!(before.ask(flooding_user_messages(1)).verdicts().await.unwrap_err().code, Code::Unchecked);
-    assert_eq!(before.ask(questions(&["no"])).verdicts().await, Ok(vec![refused()]));
-    first.verdicts().await.unwrap();
-    assert_eq!(before.ask(flooding_user_messages(1)).verdicts().await, Ok(vec![Verdict::Allow]));
+    assert_eq!(before.ask(flooding_user_messages(1)).all_verdicts().await.unwrap_err().code, Code::Unchecked);
+    assert_eq!(before.ask(questions(&["no"])).all_verdicts().await, Ok(vec![refused()]));
+    first.all_verdicts().await.unwrap();
+    assert_eq!(before.ask(flooding_user_messages(1)).all_verdicts().await, Ok(vec![Verdict::Allow]));
 }
 
 #[test]

@@ -7,13 +7,14 @@
 //!   written to any log.
 //! - If an earlier attempt already appended the message, the sender gets the stored seq_id, whatever the hook decides
 //!   about the retry.
+//! - A message that must be resent for lack of a verdict holds back only the later messages of its conversation.
 
 use bytes::Bytes;
 use hashbrown::HashMap;
 use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId, UserId};
 
-use super::{SendRequest, Sender};
+use super::{SendRequest, Sender, hold_back};
 use crate::outbound::before_send::{BeforeSend, PendingVerdicts, Question, Verdict};
 use crate::service::{Outgoing, SendOutcome};
 use crate::{Code, RequestError};
@@ -61,43 +62,47 @@ impl Sender {
     ) -> Result<(), RequestError> {
         let Some(before) = self.before.get().filter(|before| before.applies_to(message)) else { return Ok(()) };
         let question = Question { sender, message: message.clone(), edits };
-        match before.ask(vec![question]).verdicts().await?.pop() {
-            Some(Verdict::Refuse { reason }) => Err(RequestError::new(Code::Declined, reason)),
-            Some(Verdict::Allow) | None => Ok(()),
-        }
+        before.ask(vec![question]).require_all_allowed().await
     }
 }
 
-/// Waits for the pre-send hook's verdicts on a request's messages and applies them. If the hook failed, also returns
-/// the error for each affected conversation.
-pub(super) async fn await_and_apply_verdicts(
-    mut request: SendRequest,
-) -> (SendRequest, HashMap<ConversationId, RequestError>) {
-    let Some(judged) = request.judged.take() else { return (request, HashMap::new()) };
+/// Waits for the pre-send hook's verdicts on a request's messages and applies them.
+pub(super) async fn await_and_apply_verdicts(mut request: SendRequest) -> SendRequest {
+    let Some(judged) = request.judged.take() else { return request };
     let MessagesAwaitingHook { asked, positions } = *judged;
-    match asked.verdicts().await {
-        Ok(verdicts) => {
-            (replace_rejected_with_placeholders(request, positions.into_iter().zip(verdicts)), HashMap::new())
-        }
-        Err(fault) => {
-            let to = positions.into_iter().map(|position| request.messages[position].conversation);
-            let failed = to.map(|conversation| (conversation, fault.clone())).collect();
-            (request, failed)
+    let (mut refused, mut unchecked) = (Vec::new(), HashMap::new());
+    for (position, verdict) in positions.into_iter().zip(asked.verdicts().await) {
+        match verdict {
+            Ok(Verdict::Allow) => {}
+            Ok(Verdict::Refuse { reason }) => refused.push((position, RequestError::new(Code::Declined, reason))),
+            Err(fault) => {
+                unchecked.entry(request.messages[position].conversation).or_insert((position, fault));
+            }
         }
     }
+    hold_back_unchecked(replace_rejected_with_placeholders(request, refused), &unchecked)
+}
+
+/// Holds back each conversation's messages from its first unchecked one on, so that none overtakes it. `unchecked` has
+/// that message's position and error.
+fn hold_back_unchecked(
+    request: SendRequest,
+    unchecked: &HashMap<ConversationId, (usize, RequestError)>,
+) -> SendRequest {
+    if unchecked.is_empty() {
+        return request;
+    }
+    let error_of = |(position, message): (usize, &Outgoing)| {
+        let (first, fault) = unchecked.get(&message.conversation)?;
+        (position >= *first).then(|| fault.clone())
+    };
+    let held = request.messages.iter().enumerate().map(error_of).collect();
+    hold_back(request, held)
 }
 
 /// Replaces each message that the hook rejected with a placeholder: an empty body and a record kind that the state
 /// machine always refuses. The placeholder is proposed with the hash of the original message.
-fn replace_rejected_with_placeholders(
-    mut request: SendRequest,
-    verdicts: impl Iterator<Item = (usize, Verdict)>,
-) -> SendRequest {
-    let why_not = |(position, verdict): (usize, Verdict)| match verdict {
-        Verdict::Allow => None,
-        Verdict::Refuse { reason } => Some((position, RequestError::new(Code::Declined, reason))),
-    };
-    let refused: Vec<(usize, RequestError)> = verdicts.filter_map(why_not).collect();
+fn replace_rejected_with_placeholders(mut request: SendRequest, refused: Vec<(usize, RequestError)>) -> SendRequest {
     if refused.is_empty() {
         return request;
     }

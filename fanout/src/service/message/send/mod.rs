@@ -184,11 +184,10 @@ impl Sender {
     /// only temporarily, the message is not proposed. The proposer then rejects later messages in that conversation,
     /// until the client resends them with a higher epoch (the number of its run of ordered sends).
     async fn open_conversations_and_propose(self: &Arc<Self>, request: SendRequest) {
-        let (mut request, mut failed) = before_send::await_and_apply_verdicts(request).await;
-        let (done, not_noted) =
+        let mut request = before_send::await_and_apply_verdicts(request).await;
+        let (done, mut failed) =
             self.media.record_media_references(request.sender, &mut request.messages, request.done).await;
         request.done = done;
-        failed.extend(not_noted);
         failed.extend(rate_limit_errors(&request.over));
         let named: Vec<ConversationId> =
             direct_conversations_of(&request.messages).filter(|to| !failed.contains_key(to)).collect();
@@ -211,22 +210,15 @@ impl Sender {
 
     /// Proposes a request's messages. If `failed` holds a temporary error for a conversation, the messages to that
     /// conversation are not proposed, and are answered with that error.
-    fn propose_except_failed(&self, request: SendRequest, failed: HashMap<ConversationId, RequestError>) {
-        let SendRequest { sender, origin, messages, hashes, done, .. } = request;
-        let conversations: Vec<ConversationId> = messages.iter().map(|m| m.conversation).collect();
-        let held_back = |c: &ConversationId| failed.get(c).filter(|fault| !fault.retry_after.is_zero()).cloned();
-        let held: Vec<Option<RequestError>> = conversations.iter().map(held_back).collect();
-        let (messages, hashes) = (drop_failed_items(messages, &held), drop_failed_items(hashes, &held));
-        let merge = move |outcomes: Vec<SendOutcome>| {
-            let mut outcomes = outcomes.into_iter();
-            let all = conversations.iter().zip(held).map(|(conversation, held)| match held {
-                Some(fault) => Err(fault),
-                None => replace_not_found_with_cause(outcomes.next(), failed.get(conversation)),
-            });
-            done(all.collect());
-        };
-        let (over, done) = (SmallVec::new(), Box::new(merge));
-        self.propose(SendRequest { sender, origin, messages, over, judged: None, hashes, done });
+    fn propose_except_failed(&self, mut request: SendRequest, failed: HashMap<ConversationId, RequestError>) {
+        let causes: Vec<_> = request.messages.iter().map(|m| failed.get(&m.conversation).cloned()).collect();
+        let held = causes.iter().map(|cause| cause.clone().filter(|fault| !fault.retry_after.is_zero())).collect();
+        let done = request.done;
+        request.done = Box::new(move |outcomes: Vec<SendOutcome>| {
+            let outcomes = outcomes.into_iter().zip(causes);
+            done(outcomes.map(|(outcome, cause)| replace_not_found_with_cause(outcome, cause)).collect());
+        });
+        self.propose(hold_back(request, held));
     }
 
     /// Groups the request's messages by shard, and submits one proposal to each of those shards.
@@ -260,6 +252,22 @@ fn conversation_rate_limit_error() -> RequestError {
         "this conversation is over its message rate limit; retry later",
         RATE_RETRY_AFTER,
     )
+}
+
+/// Removes message `i` from the request if `held[i]` is an error, which becomes that message's outcome.
+fn hold_back(mut request: SendRequest, held: Vec<Option<RequestError>>) -> SendRequest {
+    request.messages = drop_failed_items(request.messages, &held);
+    request.hashes = drop_failed_items(request.hashes, &held);
+    let done = request.done;
+    request.done = Box::new(move |outcomes: Vec<SendOutcome>| {
+        let mut outcomes = outcomes.into_iter();
+        let all = held.into_iter().map(|held| match held {
+            Some(fault) => Err(fault),
+            None => outcomes.next().unwrap_or_else(|| Err(no_such_conversation())),
+        });
+        done(all.collect());
+    });
+    request
 }
 
 /// Drops the items that failed: item `i` of `all` is dropped if `held[i]` is an error. An empty `all` gives an empty
@@ -333,10 +341,10 @@ fn to_send_outcome(result: Result<Outcome, sequencer::ProposalError>) -> SendOut
 
 /// If a message's 1:1 conversation could not be created, replaces the message's "not found" outcome with the error
 /// (`why`) that prevented the creation.
-fn replace_not_found_with_cause(outcome: Option<SendOutcome>, why: Option<&RequestError>) -> SendOutcome {
+fn replace_not_found_with_cause(outcome: SendOutcome, why: Option<RequestError>) -> SendOutcome {
     let not_there = |fault: &RequestError| matches!(fault.code, Code::NoSuchConversation | Code::NotMember);
-    match (outcome.unwrap_or_else(|| Err(no_such_conversation())), why) {
-        (Err(fault), Some(why)) if not_there(&fault) => Err(why.clone()),
+    match (outcome, why) {
+        (Err(fault), Some(why)) if not_there(&fault) => Err(why),
         (outcome, _) => outcome,
     }
 }
