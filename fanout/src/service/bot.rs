@@ -199,7 +199,7 @@ impl Services {
         // Derive the account's request id from the owner's id too. Otherwise another user who knew the request id could
         // get this bot's account by repeating the request.
         let said = [owner.0.to_be_bytes().as_slice(), &request.0.to_be_bytes()].concat();
-        let bot = self.accounts.create(name, accounts::derive_request_id("skein bot 1", &said)).await?;
+        let bot = self.accounts.create(owner, name, accounts::derive_request_id("skein bot 1", &said)).await?;
         if let Err(fault) = self.bots.assign_owner(owner, bot).await {
             if self.is_bot_creation_impossible(owner, &fault).await? {
                 self.delete_account(bot, false).await?;

@@ -7,14 +7,16 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::{AccountStatus, Contact, Friendship, Profile, StateView, WhoMayWrite, WhoSees};
-use sequencer::{Command, ContactChange, FriendStep, Outcome, People};
+use sequencer::{Command, ContactChange, FriendStep, MessageName, Outcome, People};
 pub use skein_model::{ContactView, WantedContacts};
 
 use super::account::unexpected_outcome_error;
 use super::media::avatar;
 use super::tags::{TagFilter, normalize_tags};
+use super::text_check::TextField;
 use super::{ServiceContext, check_request_id, is_user_id, name, no_such_user};
 use crate::read::summary::peer_of;
 use crate::scheduling::concurrent::try_concurrently;
@@ -87,6 +89,7 @@ impl Relations {
         if !is_user_id(user) {
             return Err(no_such_user());
         }
+        self.core.check_texts(user, None, &profile_texts(&profile)).await?;
         let new_avatar = profile.avatar.clone();
         let change = self.core.propose_user_change(user, People::SetProfile { user, profile });
         avatar::set_avatar(&self.core, user, ConversationId::system(user), &new_avatar, change).await
@@ -143,6 +146,8 @@ impl Relations {
         if let FriendStep::Ask(greeting) = &step {
             check_text_length("a greeting", greeting.len(), self.core.limits.greeting_bytes)?;
             self.core.check_signal_rate(user).await?;
+            let texts = [(TextField::FriendGreeting, greeting.as_bytes())];
+            self.core.check_texts(user, Some(ConversationId::direct(user, peer)), &texts).await?;
         }
         if matches!(step, FriendStep::Ask(_) | FriendStep::Accept) {
             if !self.core.account_exists(peer).await? {
@@ -268,6 +273,11 @@ impl Relations {
             }
             () if !is_user_id(to) => return Err(no_such_user()),
             () => self.core.check_signal_rate(from).await?,
+        }
+        let texts = [(TextField::SignalName, name.as_bytes()), (TextField::SignalContent, &content[..])];
+        if let Err(fault) = self.core.check_texts(from, Some(ConversationId::direct(from, to)), &texts).await {
+            let sent = MessageName { conversation: ConversationId::system(to), sender: from, id: request };
+            return self.core.original_seq_id_if_retry(sent, RecordKind::SIGNAL, fault).await;
         }
         let signal = Command::People(Box::new(People::Signal { to, from, request, name, content }));
         match self.core.execute(self.core.home_shard_of(to), signal).await? {
@@ -410,6 +420,15 @@ fn build_contact_view(user: UserId, contact: &Contact, now: TimeMs) -> ContactVi
         greeting: if is_request { contact.greeting.clone() } else { String::new() },
         since: contact.since,
     }
+}
+
+fn profile_texts(Profile { nickname, avatar, bio, extra }: &Profile) -> [(TextField, &[u8]); 4] {
+    [
+        (TextField::ProfileNickname, nickname.as_bytes()),
+        (TextField::ProfileAvatar, avatar.as_bytes()),
+        (TextField::ProfileBio, bio.as_bytes()),
+        (TextField::ProfileExtra, extra.as_bytes()),
+    ]
 }
 
 fn check_text_length(what: &str, len: usize, most: u64) -> Result<(), RequestError> {

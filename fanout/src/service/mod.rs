@@ -9,7 +9,7 @@
 //! replica of the shard. Background jobs work on the replicas that this node leads.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, ShardId, UserId};
@@ -42,6 +42,7 @@ pub(crate) mod push;
 mod rate_limit;
 mod recovery;
 mod tags;
+mod text_check;
 
 pub use crate::outgoing::Outgoing;
 pub use crate::read::summary::ConversationSummary;
@@ -131,7 +132,16 @@ impl Services {
         let additions = RateLimiter::new(Rate::UserGroupAdditions, limits.user_group_adds, &sequencer, &clock);
         let confirmations = confirm::RecheckSchedule::default();
         let list_order = conversation::order::ListOrder::default();
-        let core = Arc::new(ServiceContext { sequencer, limits, clock, signals, additions, confirmations, list_order });
+        let core = Arc::new(ServiceContext {
+            sequencer,
+            limits,
+            clock,
+            signals,
+            additions,
+            confirmations,
+            list_order,
+            before_send: OnceLock::new(),
+        });
         serve_queries(&core);
         tokio::spawn(recovery::resume_unfinished_operations_loop(Arc::downgrade(&core)));
         tokio::spawn(crate::place_index::build_place_index(Arc::downgrade(&core.sequencer)));
@@ -206,6 +216,8 @@ struct ServiceContext {
     additions: RateLimiter,
     confirmations: confirm::RecheckSchedule,
     list_order: conversation::order::ListOrder,
+    /// The pre-send hook, if one is installed.
+    before_send: OnceLock<BeforeSend>,
 }
 
 impl ServiceContext {

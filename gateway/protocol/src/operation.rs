@@ -162,7 +162,7 @@ operations! {
         Ping = 2, "ping", Ping => Pong, Anybody, Reads;
         Register = 10, "account.register", Register => Tokens, Anybody, Repeats,
             refuses BadCredentials Forbidden NameTaken BadName BadPassword LimitReached AccountDisabled BadInvite
-                RateLimited,
+                Declined Unchecked RateLimited,
             limits name_bytes[Register.name] password_bytes_min password_bytes[Register.password] password_queue
                 user_sessions shard_effects,
             frame_bounds Register.invite,
@@ -213,7 +213,8 @@ operations! {
             handler account::sessions;
         /// Signs in with a token from a configured issuer (single sign-on).
         ExternalLogin = 19, "account.external", ExternalLogin => Tokens, Anybody, Repeats,
-            refuses Unauthenticated Forbidden NoSuchUser NameTaken BadName LimitReached AccountDisabled,
+            refuses Unauthenticated Forbidden NoSuchUser NameTaken BadName LimitReached AccountDisabled Declined
+                Unchecked,
             limits name_bytes token_bytes[ExternalLogin.token] user_sessions shard_effects,
             handler account::external;
         Send = 20, "message.send", Send => SendReply, User, Once,
@@ -245,7 +246,7 @@ operations! {
         /// counts are published.
         React = 24, "message.react", React => ReactReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed TooLong BadRange IdempotencyConflict ClockSkew Expired
-                LimitReached Muted AdminsPost Dissolved RateLimited,
+                LimitReached Muted AdminsPost Dissolved Declined Unchecked RateLimited,
             limits reaction_bytes[React.reaction] message_reactions conversation_messages,
             handler message::changes::react;
         HideMessage = 25, "message.hide", HideMessage => KeptReply, User, Repeats,
@@ -304,7 +305,7 @@ operations! {
             handler message::forward;
         CreateGroup = 50, "group.create", CreateGroup => GroupReply, User, Repeats,
             refuses NoSuchUser NoSuchConversation NotAllowed BadName TooLong TooMany IdempotencyConflict LimitReached
-                Importing RateLimited,
+                Importing Declined Unchecked RateLimited,
             limits title_bytes[CreateGroup.name] change_users[CreateGroup.members] group_members user_groups
                 user_group_adds,
             handler group::membership::create;
@@ -329,13 +330,13 @@ operations! {
         /// member limit.
         SetGroup = 55, "group.set", SetGroup => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed BadName TooLong IdempotencyConflict ClockSkew Expired
-                LimitReached Importing Dissolved,
+                LimitReached Importing Dissolved Declined Unchecked,
             limits title_bytes[GroupSet.name] group_text_bytes[GroupSet.avatar GroupSet.description] group_members
                 slow_seconds media_messages,
             handler group::settings::set;
         AnnounceToGroup = 56, "group.announce", AnnounceToGroup => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed TooLong IdempotencyConflict ClockSkew Expired Importing
-                Dissolved,
+                Dissolved Declined Unchecked,
             limits group_text_bytes[AnnounceToGroup.text],
             handler group::settings::announce;
         SetRoles = 57, "group.role", SetRoles => GroupReply, User, Repeats,
@@ -358,13 +359,13 @@ operations! {
             handler account::profile::profiles;
         /// Replaces the whole profile.
         SetProfile = 61, "profile.set", Profile => AccountReply, User, Repeats,
-            refuses NoSuchUser TooLong LimitReached,
+            refuses NoSuchUser TooLong LimitReached Declined Unchecked,
             limits profile_bytes[Profile.nickname Profile.avatar Profile.bio Profile.extra] media_messages,
             frame_bounds Profile.name,
             handler account::profile::set_profile;
         /// Sends a friend request. If the other user has already sent one, this accepts it.
         AskFriend = 62, "friend.request", AskFriend => Contact, User, Repeats,
-            refuses NoSuchUser TooLong LimitReached RateLimited,
+            refuses NoSuchUser TooLong LimitReached Declined Unchecked RateLimited,
             limits greeting_bytes[AskFriend.greeting] friends contacts friend_requests user_signals shard_effects,
             handler contact::request_friend;
         AcceptFriend = 63, "friend.accept", OfUser => Contact, User, Repeats,
@@ -414,7 +415,8 @@ operations! {
             limits page_contacts_bytes,
             handler contact::blocked;
         SendSignal = 73, "signal.send", SendSignal => SignalReply, User, Repeats,
-            refuses NoSuchUser NotAllowed TooLong IdempotencyConflict ClockSkew Expired LimitReached RateLimited,
+            refuses NoSuchUser NotAllowed TooLong IdempotencyConflict ClockSkew Expired LimitReached Declined Unchecked
+                RateLimited,
             limits signal_name_bytes[SendSignal.name] signal_bytes[SendSignal.content] unread_signals
                 unread_signals_for_friends user_signals,
             handler message::signal::signal;
@@ -471,7 +473,7 @@ operations! {
         /// Sets the group nickname of the caller, or of a member with a lower role.
         SetNickname = 87, "group.nickname", SetNickname => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed BadName TooLong IdempotencyConflict ClockSkew Expired
-                Importing Muted AdminsPost Dissolved RateLimited,
+                Importing Muted AdminsPost Dissolved Declined Unchecked RateLimited,
             limits nickname_bytes[SetNickname.nickname] user_signals,
             handler group::settings::set_nickname;
         /// Creates a join link with an expiry and a maximum number of uses. The link is returned only in this response.
@@ -532,7 +534,8 @@ operations! {
             handler push::remove;
         /// Starts or continues an upload. Returns a presigned HTTP request for the upload's next step.
         CreateMedia = 120, "media.create", CreateMedia => MediaUpload, User, Repeats,
-            refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong IdempotencyConflict LimitReached,
+            refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong IdempotencyConflict LimitReached
+                Declined Unchecked,
             limits media_type_bytes[CreateMedia.type] media_name_bytes[CreateMedia.name] media_bytes media_uploads
                 media_day_bytes,
             frame_bounds CreateMedia.sha256,
@@ -543,7 +546,7 @@ operations! {
             handler media::get;
         /// Creates a bot that the caller owns. An administrator who makes this request must specify the bot's owner.
         CreateBot = 130, "bot.create", CreateBot => Bot, User, Repeats,
-            refuses Forbidden NoSuchUser NotAllowed NameTaken BadName LimitReached,
+            refuses Forbidden NoSuchUser NotAllowed NameTaken BadName LimitReached Declined Unchecked,
             limits name_bytes[CreateBot.name] user_bots shard_effects,
             handler bot::create;
         /// Lists the caller's bots, with their keys.

@@ -367,6 +367,8 @@ pub struct BeforeSendConfig {
     pub conversations: AskedIn,
     /// The message kinds that the pre-send hook checks. Empty means all.
     pub kinds: Vec<u8>,
+    /// Whether the pre-send hook also checks the other texts that users show to each other, such as names.
+    pub all_texts: bool,
 }
 
 /// The `[log]` configuration section.
@@ -502,6 +504,7 @@ impl Default for Config {
                 on_failure: OnFailure::Allow,
                 conversations: AskedIn::All,
                 kinds: Vec::new(),
+                all_texts: false,
             },
             abuse: AbuseConfig::default(),
             log: LogConfig { format: LogFormat::Auto, level: "info".into() },

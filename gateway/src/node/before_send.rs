@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use fanout::before_send::{BeforeSend, BeforeSendOptions, Decision, Judge, Question, REQUESTS_MAX, Verdict};
+use fanout::before_send::{
+    BeforeSend, BeforeSendOptions, Decision, Judge, Question, REQUESTS_MAX, Submission, Verdict,
+};
 use fanout::push::webhook::{Secrets, Webhook};
 use fanout::push::{Bounds, Caller, Http, Pushed, read_secret};
 use futures::FutureExt;
@@ -52,7 +54,8 @@ pub(super) fn open(
         conversations: asked.conversations,
         kinds: asked.kinds.iter().copied().map(RecordKind).collect(),
     };
-    Ok(Some(BeforeSend::new(Arc::new(HookClient { webhook, is_lost: AtomicBool::new(false) }), options)))
+    let client = Arc::new(HookClient { webhook, is_lost: AtomicBool::new(false) });
+    Ok(Some(BeforeSend::new(client, options).with_all_texts(asked.all_texts)))
 }
 
 fn open_webhook(
@@ -78,11 +81,12 @@ fn open_webhook(
 
 impl Judge for HookClient {
     fn judge<'a>(&'a self, questions: &'a [Question]) -> BoxFuture<'a, Option<Vec<Verdict>>> {
-        async move { self.decide(questions).await.into_iter().map(Decision::into_verdict).collect() }.boxed()
+        let submissions: Vec<Submission> = questions.iter().cloned().map(Submission::from).collect();
+        async move { self.decide(&submissions).await.into_iter().map(Decision::into_verdict).collect() }.boxed()
     }
 
-    fn decide<'a>(&'a self, questions: &'a [Question]) -> BoxFuture<'a, Vec<Decision>> {
-        self.ask(before_send::question(questions), questions.len()).boxed()
+    fn decide<'a>(&'a self, submissions: &'a [Submission]) -> BoxFuture<'a, Vec<Decision>> {
+        self.ask(before_send::request(submissions), submissions.len()).boxed()
     }
 }
 

@@ -3,7 +3,7 @@
 mod response;
 
 use bytes::Bytes;
-use fanout::before_send::Question;
+use fanout::before_send::{Question, Submission};
 use fanout::{Extras, Forwarded, extras};
 use logstore::RecordKind;
 use prost::Message;
@@ -15,22 +15,30 @@ pub(crate) use response::{RESPONSE_BYTES_MAX, decisions};
 
 /// Encodes the request that asks the pre-send hook to check a batch of messages.
 pub fn question(questions: &[Question]) -> Bytes {
-    json::to_bytes("BeforeSend", &proto::BeforeSend { messages: questions.iter().map(to_hook_message).collect() })
+    request(&questions.iter().cloned().map(Submission::from).collect::<Vec<_>>())
 }
 
-fn to_hook_message(Question { sender, message, edits }: &Question) -> proto::AskedMessage {
+/// Like [`question`], for messages and other texts.
+pub(crate) fn request(submissions: &[Submission]) -> Bytes {
+    json::to_bytes("BeforeSend", &proto::BeforeSend { messages: submissions.iter().map(to_hook_message).collect() })
+}
+
+fn to_hook_message(submission: &Submission) -> proto::AskedMessage {
+    let Question { sender, message, edits } = &submission.question;
+    let id_if_any = |id: u128| if id == 0 { Bytes::new() } else { convert::id_bytes(id) };
     let (encoded, content) = extras::split(message.kind, &message.body);
     let is_merged = message.kind.plain() == RecordKind::MERGED;
     proto::AskedMessage {
         sender: sender.0,
-        conversation: convert::id_bytes(message.conversation.0),
-        client_msg_id: convert::id_bytes(message.client_msg_id.0),
+        conversation: id_if_any(message.conversation.0),
+        client_msg_id: id_if_any(message.client_msg_id.0),
         kind: u32::from(message.kind.plain().0),
         content: message.body.slice_ref(content),
         extras: (!encoded.is_empty()).then(|| Extras::decode(encoded).unwrap_or_default()),
         edits: edits.0,
         recipient: convert::recipient(message.conversation, *sender),
         forwarded_texts: if is_merged { forwarded_texts(content) } else { Vec::new() },
+        field: submission.field.into(),
     }
 }
 

@@ -21,14 +21,14 @@ use crate::raw::{Raw, register, start_with};
 
 /// An external token issuer for tests. The errors for a token with an unknown or missing issuer are tested in
 /// `fanout/src/issuers/`.
-struct Issuer {
+pub struct Issuer {
     name: &'static str,
     key: EncodingKey,
     file: tempfile::NamedTempFile,
 }
 
 impl Issuer {
-    fn new(name: &'static str, seed: u8) -> Issuer {
+    pub fn new(name: &'static str, seed: u8) -> Issuer {
         let file = tempfile::NamedTempFile::new().unwrap();
         let public = SigningKey::from_bytes(&[seed; 32]).verifying_key();
         let x = URL_SAFE_NO_PAD.encode(public.as_bytes());
@@ -40,7 +40,7 @@ impl Issuer {
         Issuer { name, key: EncodingKey::from_ed_der(&der), file }
     }
 
-    fn token(&self, subject: &str, name: &str) -> String {
+    pub fn token(&self, subject: &str, name: &str) -> String {
         let header = Header { kid: Some(self.name.into()), ..Header::new(Algorithm::EdDSA) };
         let ends = SystemClock.now().0 / 1000 + 3600;
         let claims = json!({ "iss": self.name, "aud": "skein", "sub": subject, "name": name, "exp": ends });
@@ -48,7 +48,7 @@ impl Issuer {
     }
 
     /// Configures a node to trust this issuer.
-    fn add_to_config(&self, config: &mut Config, create_users: bool) {
+    pub fn add_to_config(&self, config: &mut Config, create_users: bool) {
         let (issuer, audience, name_claim) = (self.name.into(), vec!["skein".into()], "name".into());
         let jwks_file = PathBuf::from(self.file.path());
         let options =

@@ -6,6 +6,8 @@
 //!     └── wait until the deadline, then apply the failure policy ◀─────────────┘
 //! ```
 //!
+//! With `all_texts`, the other texts that users show to each other take the same way, each in the form of a message.
+//!
 //! Invariants:
 //!
 //! - No message waits beyond the deadline, whatever the hook does.
@@ -25,7 +27,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::RecordKind;
-use logstore::id::{ConversationName, SeqId, UserId};
+use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -51,6 +53,23 @@ pub struct Question {
     pub message: Outgoing,
     /// For an edit, the seq_id of the message being edited. 0 for a new message.
     pub edits: SeqId,
+}
+
+/// A message or another text that is submitted to the pre-send hook.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Submission {
+    /// The message, or the text in the form of a message.
+    pub question: Question,
+    /// What the text is, such as `group.name`. Empty for a message.
+    pub field: &'static str,
+}
+
+impl From<Question> for Submission {
+    fn from(question: Question) -> Submission {
+        Submission { question, field: "" }
+    }
 }
 
 /// The hook's decision on a message.
@@ -99,8 +118,10 @@ pub trait Judge: Send + Sync {
 
     /// Like `judge`, but a response may be valid for only some of the messages. Returns one decision per message.
     #[doc(hidden)]
-    fn decide<'a>(&'a self, questions: &'a [Question]) -> BoxFuture<'a, Vec<Decision>> {
-        async move { self.judge(questions).await.unwrap_or_default().into_iter().map(Decision::Made).collect() }.boxed()
+    fn decide<'a>(&'a self, submissions: &'a [Submission]) -> BoxFuture<'a, Vec<Decision>> {
+        let questions: Vec<Question> = submissions.iter().map(|submission| submission.question.clone()).collect();
+        async move { self.judge(&questions).await.unwrap_or_default().into_iter().map(Decision::Made).collect() }
+            .boxed()
     }
 }
 
@@ -144,6 +165,7 @@ pub struct BeforeSendOptions {
 /// Runs the pre-send hook on messages before they are appended.
 pub struct BeforeSend {
     options: BeforeSendOptions,
+    all_texts: bool,
     queue: Arc<HookQueue>,
     quotas: Arc<SenderQuotas>,
 }
@@ -152,27 +174,42 @@ impl BeforeSend {
     /// Sets up the before-send hook, an external check of outgoing messages. The hook is not contacted until the first
     /// message is sent.
     pub fn new(judge: Arc<dyn Judge>, options: BeforeSendOptions) -> BeforeSend {
-        BeforeSend { options, queue: Arc::new(HookQueue::new(judge)), quotas: Arc::default() }
+        BeforeSend { options, all_texts: false, queue: Arc::new(HookQueue::new(judge)), quotas: Arc::default() }
+    }
+
+    /// Sets whether the hook also checks the texts other than messages that users show to each other.
+    #[doc(hidden)]
+    pub fn with_all_texts(self, all_texts: bool) -> BeforeSend {
+        BeforeSend { all_texts, ..self }
     }
 
     /// Whether the pre-send hook must check this message.
     pub(crate) fn applies_to(&self, message: &Outgoing) -> bool {
-        let BeforeSendOptions { conversations, kinds, .. } = &self.options;
-        let is_here = match conversations {
-            AskedIn::All => true,
-            AskedIn::Direct => matches!(message.conversation.name(), Some(ConversationName::Direct(..))),
-            AskedIn::Group => matches!(message.conversation.name(), Some(ConversationName::Group(_))),
-        };
+        let (is_here, kinds) = (self.applies_in(message.conversation), &self.options.kinds);
         // Check bundles of forwarded messages (`MERGED`) whatever kinds are configured, because they may contain
         // messages of any kind, from conversations that are not checked.
         let kind = message.kind.plain();
         is_here && (kinds.is_empty() || kinds.contains(&kind) || kind == RecordKind::MERGED)
     }
 
+    /// Whether the pre-send hook must check the texts other than messages in this conversation, or those in none.
+    pub(crate) fn applies_to_texts_in(&self, conversation: Option<ConversationId>) -> bool {
+        self.all_texts && conversation.is_none_or(|conversation| self.applies_in(conversation))
+    }
+
+    fn applies_in(&self, conversation: ConversationId) -> bool {
+        match self.options.conversations {
+            AskedIn::All => true,
+            AskedIn::Direct => matches!(conversation.name(), Some(ConversationName::Direct(..))),
+            AskedIn::Group => matches!(conversation.name(), Some(ConversationName::Group(_))),
+        }
+    }
+
     /// Submits the messages of one client request to the pre-send hook. Must be called inside a Tokio runtime.
-    pub(crate) fn ask(&self, questions: Vec<Question>) -> PendingVerdicts {
+    pub(crate) fn ask(&self, questions: Vec<impl Into<Submission>>) -> PendingVerdicts {
+        let questions: Vec<Submission> = questions.into_iter().map(Into::into).collect();
         let (messages, until) = (questions.len(), Instant::now() + self.options.deadline);
-        let share = questions.first().and_then(|first| self.quotas.take(first.sender, messages));
+        let share = questions.first().and_then(|first| self.quotas.take(first.question.sender, messages));
         let waiting = share.map(|share| (share, self.queue.join(questions)));
         PendingVerdicts { messages, until, on_failure: self.options.on_failure, waiting }
     }

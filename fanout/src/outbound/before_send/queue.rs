@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Decision, Judge, Question};
+use super::{Decision, Judge, Submission};
 
 /// Maximum number of concurrent requests to the pre-send hook. While fewer are in flight, a message is sent to the hook
 /// immediately.
@@ -27,7 +27,7 @@ type VerdictSender = oneshot::Sender<Vec<Decision>>;
 
 /// The messages of one client request, waiting in the queue.
 struct QueuedRequest {
-    questions: Vec<Question>,
+    questions: Vec<Submission>,
     answer: VerdictSender,
 }
 
@@ -35,7 +35,7 @@ struct QueuedRequest {
 /// expects.
 #[derive(Default)]
 struct HookBatch {
-    questions: Vec<Question>,
+    questions: Vec<Submission>,
     answers: Vec<(usize, VerdictSender)>,
 }
 
@@ -60,7 +60,7 @@ impl HookQueue {
     }
 
     /// Queues messages to be checked by the pre-send hook. The hook's verdicts on them are returned together.
-    pub fn join(self: &Arc<Self>, questions: Vec<Question>) -> oneshot::Receiver<Vec<Decision>> {
+    pub fn join(self: &Arc<Self>, questions: Vec<Submission>) -> oneshot::Receiver<Vec<Decision>> {
         let (answer, answered) = oneshot::channel();
         let mut queue = self.queue.lock();
         if queue.messages + questions.len() > QUEUED_MESSAGES_MAX {
@@ -104,7 +104,7 @@ impl HookQueue {
             if answer.is_closed() {
                 continue;
             }
-            bytes += questions.iter().map(|question| question.message.body.len()).sum::<usize>();
+            bytes += questions.iter().map(|submission| submission.question.message.body.len()).sum::<usize>();
             together.answers.push((questions.len(), answer));
             together.questions.extend(questions);
         }

@@ -161,3 +161,19 @@ fn the_hook_is_asked_only_about_configured_kinds_and_conversations() {
     let image = message(RecordKind::IMAGE.with_extras(), group, "x");
     assert!(asks(AskedIn::All, &[RecordKind::IMAGE], image) && !asks(AskedIn::All, &[RecordKind::IMAGE], text(group)));
 }
+
+#[test]
+fn other_texts_are_checked_only_with_all_texts_and_in_the_configured_conversations() {
+    let places = [None, Some(ConversationId::direct(UserId(1), UserId(2))), Some(ConversationId::group(1))];
+    for (all_texts, conversations, expected) in [
+        (false, AskedIn::All, [false, false, false]),
+        (true, AskedIn::All, [true, true, true]),
+        (true, AskedIn::Direct, [true, true, false]),
+        (true, AskedIn::Group, [true, false, true]),
+    ] {
+        let kinds = vec![RecordKind::IMAGE];
+        let options = BeforeSendOptions { conversations, kinds, ..options(OnFailure::Allow, TIMEOUT) };
+        let before = BeforeSend::new(Arc::new(SilentHook), options).with_all_texts(all_texts);
+        assert_eq!(places.map(|place| before.applies_to_texts_in(place)), expected, "{conversations:?}");
+    }
+}

@@ -128,6 +128,7 @@ impl Accounts {
     async fn reserve_name_and_identity(&self, name: &str, claim: &str) -> Result<UserId, RequestError> {
         let request = creation_request(claim, rand::random());
         let mut looks = self.lookalike_keys_if_name_is_free(name, request).await?;
+        self.check_name_with_hook(UserId(0), name).await?;
         if looks.is_empty() {
             looks.push(name.to_owned());
         }

@@ -75,6 +75,7 @@ impl Accounts {
         let name = &*name::normalize_account_name(name, &self.core.limits)?;
         check_length(password, &self.core.limits)?;
         let looks = self.lookalike_keys_if_name_is_free(name, request).await?;
+        self.check_name_with_hook(UserId(0), name).await?;
         let phc = self.hash_password(password).await?;
         let user = self.reserve_name(name, looks, phc.clone(), request).await?;
         let given = self.verify_retried_registration(user, password, &phc).await?;
@@ -103,11 +104,20 @@ impl Accounts {
         Ok((user, name))
     }
 
-    /// Creates an account without a password. Nobody can sign in to such an account with a password.
-    pub(super) async fn create(&self, name: &str, request: ClientMsgId) -> Result<UserId, RequestError> {
+    /// Creates an account without a password, at the request of `by`. Nobody can sign in to such an account with a
+    /// password.
+    pub(super) async fn create(&self, by: UserId, name: &str, request: ClientMsgId) -> Result<UserId, RequestError> {
         let name = name::normalize_account_name(name, &self.core.limits)?;
         let looks = self.lookalike_keys_if_name_is_free(&name, request).await?;
+        self.check_name_with_hook(by, &name).await?;
         self.reserve_name(&name, looks, String::new(), request).await
+    }
+
+    /// Runs the pre-send hook on a name that the caller has just found to be free. Its verdict does not count if the
+    /// account exists, because the request is then a retry and creates nothing.
+    async fn check_name_with_hook(&self, by: UserId, name: &str) -> Result<(), RequestError> {
+        let Err(fault) = self.core.check_new_account_name(by, name).await else { return Ok(()) };
+        self.named(name).await?.map(drop).ok_or(fault)
     }
 
     /// Reserves a user name that the caller has just found to be free, and waits until the account with that name has

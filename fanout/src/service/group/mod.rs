@@ -20,6 +20,7 @@ use sequencer::state::{MemberRow, MembersAfter, Role, SYSTEM_USER, StateView};
 use sequencer::{Command, GroupChange, Outcome};
 
 use super::account::unexpected_outcome_error;
+use super::text_check::TextField;
 use super::{
     ServiceContext, check_request_id, has_live_account, is_user_id, name, no_such_conversation, not_member_error,
 };
@@ -77,6 +78,7 @@ impl Groups {
         self.check_member_limit(0, members.len() + 1)?;
         let group = derive_group_id(creator, request);
         self.check_group_quota(group, &[&members[..], &[creator]].concat()).await?;
+        self.check_name_with_hook(creator, group, name).await?;
         let create = Command::GroupCreate { group, creator, request, name: name.to_owned(), members };
         match self.core.execute(self.core.shard_of(group), create).await? {
             Outcome::Group { seq, added, .. } => {
@@ -85,6 +87,20 @@ impl Groups {
             }
             other => Err(unexpected_outcome_error(&other)),
         }
+    }
+
+    /// Runs the pre-send hook on a new group's name. Its verdict does not count if the group exists, because the
+    /// request is then a retry and stores nothing.
+    async fn check_name_with_hook(
+        &self,
+        creator: UserId,
+        group: ConversationId,
+        name: &str,
+    ) -> Result<(), RequestError> {
+        let texts = [(TextField::GroupName, name.as_bytes())];
+        let Err(fault) = self.core.check_texts(creator, Some(group), &texts).await else { return Ok(()) };
+        let exists = |state: &StateView<'_>| state.conversation(group).is_some_and(|row| row.group.is_some());
+        if self.core.shard_of(group).read_linearizable(exists).await? { Ok(()) } else { Err(fault) }
     }
 
     /// Adds members. Returns the record's seq_id and the users added, or 0 and an empty list if all were already

@@ -22,7 +22,7 @@ impl Messages {
         // readable.
         if is_pinned && let Err(fault) = self.read_visible_message(user, conversation, seq).await {
             let change = MessageName { conversation, sender: user, id: request };
-            return self.original_seq_id_if_retry(change, RecordKind::GROUP_EDITED, fault).await;
+            return self.core.original_seq_id_if_retry(change, RecordKind::GROUP_EDITED, fault).await;
         }
         let what = GroupEdited::Pinned { seq, is_pinned };
         let edit = GroupEdit { group: conversation, actor: user, request, checked_upto: 0, what, admins: Vec::new() };

@@ -1,13 +1,15 @@
 //! Reading and changing a group's settings.
 
+use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{GroupSettings, MEMBERS_MAX, Role, SYSTEM_USER, StateView};
-use sequencer::{Command, GroupEdit, GroupEdited, GroupSet, Joining, Outcome};
+use sequencer::{Command, GroupEdit, GroupEdited, GroupSet, Joining, MessageName, Outcome};
 
 use super::{Groups, check_is_group_id, check_request_id};
 use crate::exact_number::clamp_time;
 use crate::service::account::unexpected_outcome_error;
 use crate::service::media::avatar;
+use crate::service::text_check::TextField;
 use crate::service::{name, no_such_conversation};
 use crate::{Code, RequestError};
 
@@ -43,6 +45,10 @@ impl Groups {
         check_request_id(request)?;
         check_is_group_id(group)?;
         self.check_edit(actor, &what).await?;
+        if let Err(fault) = self.core.check_texts(actor, Some(group), &texts_of(&what)).await {
+            let change = MessageName { conversation: group, sender: actor, id: request };
+            return self.core.original_seq_id_if_retry(change, RecordKind::GROUP_EDITED, fault).await;
+        }
         if let GroupEdited::Muted { until, .. } | GroupEdited::Linked { until, .. } = &mut what {
             *until = clamp_time(*until);
         }
@@ -125,6 +131,23 @@ impl Groups {
         let fits = text.len() as u64 <= most;
         fits.then_some(())
             .ok_or_else(|| RequestError::new(Code::TooLong, format!("{what} is longer than {most} bytes")))
+    }
+}
+
+/// The texts that a change to a group shows to other users.
+fn texts_of(what: &GroupEdited) -> Vec<(TextField, &[u8])> {
+    match what {
+        GroupEdited::Set(GroupSet { name, avatar, description, .. }) => {
+            let all = [
+                (TextField::GroupName, name),
+                (TextField::GroupAvatar, avatar),
+                (TextField::GroupDescription, description),
+            ];
+            all.into_iter().filter_map(|(field, text)| Some((field, text.as_ref()?.as_bytes()))).collect()
+        }
+        GroupEdited::Announced(text) => vec![(TextField::GroupAnnouncement, text.as_bytes())],
+        GroupEdited::Nicknamed { name, .. } => vec![(TextField::GroupNickname, name.as_bytes())],
+        _ => Vec::new(),
     }
 }
 

@@ -31,6 +31,7 @@ use sequencer::{Command, MediaAbout, MediaStep, Outcome, Refusal, UploadTerms};
 pub use skein_model::{Download, Upload};
 
 use super::message::{HistoryQuery, unedited_history};
+use super::text_check::TextField;
 use super::{ServiceContext, check_request_id, no_such_conversation, not_member_error, parse_conversation_id};
 use crate::media_store::MediaStore;
 use crate::{Code, RequestError, extras};
@@ -97,6 +98,7 @@ impl Media {
                 self.check_upload_quotas(user, media, about.size)
             })
             .await?;
+        self.check_metadata_with_hook(user, media, &about).await?;
         let terms = UploadTerms {
             until: expires,
             open_max: u32::try_from(limits.media_uploads).unwrap_or(u32::MAX),
@@ -107,6 +109,21 @@ impl Media {
         let place = policy.store.upload_place(begun);
         self.execute_media_command(MediaStep::Create { media, owner: user, about, place, terms }).await?;
         Ok(Upload { media, request: signed })
+    }
+
+    /// Runs the pre-send hook on an upload's file name and type, whose parameters can hold any text. Its verdict does
+    /// not count if the same upload was already declared.
+    async fn check_metadata_with_hook(
+        &self,
+        user: UserId,
+        media: MediaId,
+        about: &MediaAbout,
+    ) -> Result<(), RequestError> {
+        let conversation = Some(about.conversation).filter(|id| *id != ConversationId::default());
+        let texts = [(TextField::MediaName, about.name.as_bytes()), (TextField::MediaType, about.mime.as_bytes())];
+        let Err(fault) = self.core.check_texts(user, conversation, &texts).await else { return Ok(()) };
+        let declared = undeleted_media_row(&self.core, media).await?;
+        declared.filter(|row| row.about.name == about.name && row.about.mime == about.mime).map(drop).ok_or(fault)
     }
 
     /// Allows the user to download a file if they can read a message that refers to it, or can see it as an avatar. If

@@ -11,8 +11,10 @@ use crate::extras::media_of;
 use crate::read::quotes::strip_stale_quotes;
 use crate::read::visibility::VisibleRecords;
 use crate::service::account::unexpected_outcome_error;
+use crate::service::text_check::TextField;
 use crate::service::{
-    Messages, Outgoing, check_message, check_request_id, is_uuid_v7, no_such_conversation, parse_conversation_id,
+    Messages, Outgoing, ServiceContext, check_message, check_request_id, is_uuid_v7, no_such_conversation,
+    parse_conversation_id,
 };
 use crate::{Code, RequestError, extras};
 
@@ -52,7 +54,7 @@ impl Messages {
         let name = MessageName { conversation, sender: user, id: request };
         let (message, until) = match self.read_editable_message_and_deadline(user, conversation, seq).await {
             Ok(message) => message,
-            Err(fault) => return self.original_seq_id_if_retry(name, RecordKind::EDIT, fault).await,
+            Err(fault) => return self.core.original_seq_id_if_retry(name, RecordKind::EDIT, fault).await,
         };
         let (said, content) = new;
         let plain = message.head.kind.plain();
@@ -67,7 +69,7 @@ impl Messages {
         check_edit_adds_no_media(&message, &as_sent)?;
         self.sender.check_rate(conversation).await?;
         if let Err(fault) = self.sender.check_edit(user, seq, &as_sent).await {
-            return self.original_seq_id_if_retry(name, RecordKind::EDIT, fault).await;
+            return self.core.original_seq_id_if_retry(name, RecordKind::EDIT, fault).await;
         }
         let (actor, content) = (user, as_sent.body);
         let edit = Edit { conversation, actor, request, checked_upto: 0, until, seq, kind, content };
@@ -86,11 +88,15 @@ impl Messages {
     ) -> Result<SeqId, RequestError> {
         let text = self.normalize_reaction(text)?;
         check_request_id(request)?;
+        let change = MessageName { conversation, sender: user, id: request };
         if let Err(fault) = self.read_visible_message(user, conversation, seq).await {
-            let change = MessageName { conversation, sender: user, id: request };
-            return self.original_seq_id_if_retry(change, RecordKind::REACTED, fault).await;
+            return self.core.original_seq_id_if_retry(change, RecordKind::REACTED, fault).await;
         }
         self.sender.check_rate(conversation).await?;
+        let texts = [(TextField::MessageReaction, text.as_bytes())];
+        if is_added && let Err(fault) = self.core.check_texts(user, Some(conversation), &texts).await {
+            return self.core.original_seq_id_if_retry(change, RecordKind::REACTED, fault).await;
+        }
         let react = React { conversation, actor: user, request, checked_upto: 0, seq, text, is_added };
         let told = self.change(conversation, Command::React(Box::new(react))).await?;
         // No read barrier is needed, because a read through a shard's handle includes the commands executed through it.
@@ -165,24 +171,6 @@ impl Messages {
         let message = self.read_visible_message(user, conversation, seq).await?;
         let until = self.edit_deadline(user, &message).await?;
         Ok((message, until))
-    }
-
-    /// Checks whether a request that failed with `fault` is a retry of a change that was already accepted. If so,
-    /// returns the seq_id of that change's record, whatever has happened to the message since. Otherwise returns
-    /// `fault`.
-    pub(in crate::service) async fn original_seq_id_if_retry(
-        &self,
-        change: MessageName,
-        kind: RecordKind,
-        fault: RequestError,
-    ) -> Result<SeqId, RequestError> {
-        if !fault.retry_after.is_zero() || !is_uuid_v7(change.id) {
-            return Err(fault);
-        }
-        let (conversation, shard) = (change.conversation, self.core.shard_of(change.conversation));
-        let Some(place) = shard.place_of(change).await? else { return Err(fault) };
-        let record = shard.history(conversation, place, place, 1, usize::MAX).await?.pop();
-        record.filter(|record| record.head.kind.plain() == kind).map(|_| place).ok_or(fault)
     }
 
     /// Reads a message that is visible to a current or former member, in its original form. The system user is no
@@ -282,6 +270,26 @@ impl Messages {
             head.kind = edit.kind;
             Some(Record { head, body: body.slice_ref(edit.content) })
         }))
+    }
+}
+
+impl ServiceContext {
+    /// Checks whether a request that failed with `fault` is a retry of a change that was already accepted. If so,
+    /// returns the seq_id of that change's record, whatever has happened to the message since. Otherwise returns
+    /// `fault`.
+    pub(in crate::service) async fn original_seq_id_if_retry(
+        &self,
+        change: MessageName,
+        kind: RecordKind,
+        fault: RequestError,
+    ) -> Result<SeqId, RequestError> {
+        if !fault.retry_after.is_zero() || !is_uuid_v7(change.id) {
+            return Err(fault);
+        }
+        let (conversation, shard) = (change.conversation, self.shard_of(change.conversation));
+        let Some(place) = shard.place_of(change).await? else { return Err(fault) };
+        let record = shard.history(conversation, place, place, 1, usize::MAX).await?.pop();
+        record.filter(|record| record.head.kind.plain() == kind).map(|_| place).ok_or(fault)
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) struct MessagesAwaitingHook {
 impl Sender {
     /// Installs the pre-send hook. Only the first call has an effect.
     pub(in crate::service) fn ask_first(&self, before: BeforeSend) {
-        if self.before.set(before).is_err() {
+        if self.core.before_send.set(before).is_err() {
             tracing::warn!("the pre-send hook is already set up; ignoring the second setup");
         }
     }
@@ -42,7 +42,7 @@ impl Sender {
         messages: &[Outgoing],
         refused: &[ConversationId],
     ) -> Option<Box<MessagesAwaitingHook>> {
-        let before = self.before.get()?;
+        let before = self.core.before_send.get()?;
         let (mut positions, mut questions) = (Vec::new(), Vec::new());
         for (position, message) in messages.iter().enumerate() {
             if before.applies_to(message) && !refused.contains(&message.conversation) {
@@ -60,7 +60,9 @@ impl Sender {
         edits: SeqId,
         message: &Outgoing,
     ) -> Result<(), RequestError> {
-        let Some(before) = self.before.get().filter(|before| before.applies_to(message)) else { return Ok(()) };
+        let Some(before) = self.core.before_send.get().filter(|before| before.applies_to(message)) else {
+            return Ok(());
+        };
         let question = Question { sender, message: message.clone(), edits };
         before.ask(vec![question]).require_all_allowed().await
     }

@@ -16,8 +16,8 @@ mod before_send;
 mod shard_batch;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
@@ -30,7 +30,6 @@ use tokio::sync::oneshot;
 
 use super::{Outgoing, SendOutcome};
 use crate::extras::media_of;
-use crate::outbound::before_send::BeforeSend;
 use crate::service::conversation::direct::OpenDirectCache;
 use crate::service::media::Media;
 use crate::service::rate_limit::{OverLimit, RATE_RETRY_AFTER, Rate, RateLimiter};
@@ -62,7 +61,6 @@ pub(in crate::service) struct Sender {
     core: Arc<ServiceContext>,
     opens: Arc<OpenDirectCache>,
     media: Arc<Media>,
-    before: OnceLock<BeforeSend>,
     rates: RateLimiter,
     /// For each connection, the requests queued behind a request on the slow path. A connection has an entry exactly as
     /// long as its slow-path task is running.
@@ -81,7 +79,7 @@ impl Sender {
             &core.clock,
         );
         let (slow, slow_connections) = (Mutex::new(HashMap::new()), AtomicUsize::new(0));
-        Sender { core, opens, media, before: OnceLock::new(), rates, slow, slow_connections }
+        Sender { core, opens, media, rates, slow, slow_connections }
     }
 
     /// Sends one request's messages; see [`crate::service::Messages::send`].

@@ -285,6 +285,14 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "a_declined_or_unchecked_message_is_refused_and_not_stored",
     ),
     (
+        &[Code::Declined, Code::Unchecked],
+        "account.register account.external message.react group.create group.set group.announce group.nickname \
+         profile.set friend.request signal.send media.create bot.create",
+        "a pre-send hook that checks all texts",
+        "gateway/tests/it/before_send.rs",
+        "with_all_texts_no_text_reaches_other_users_without_the_hooks_consent",
+    ),
+    (
         &[Code::RateLimited],
         "message.send message.forward message.edit message.react",
         "a lower limit",
