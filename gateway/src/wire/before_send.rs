@@ -4,8 +4,7 @@ mod response;
 
 use bytes::Bytes;
 use fanout::before_send::{Question, Submission};
-use fanout::{Extras, Forwarded, extras};
-use logstore::RecordKind;
+use fanout::{Extras, extras};
 use prost::Message;
 
 use super::{convert, json, proto};
@@ -27,7 +26,6 @@ fn to_hook_message(submission: &Submission) -> proto::AskedMessage {
     let Question { sender, message, edits } = &submission.question;
     let id_if_any = |id: u128| if id == 0 { Bytes::new() } else { convert::id_bytes(id) };
     let (encoded, content) = extras::split(message.kind, &message.body);
-    let is_merged = message.kind.plain() == RecordKind::MERGED;
     proto::AskedMessage {
         sender: sender.0,
         conversation: id_if_any(message.conversation.0),
@@ -37,31 +35,15 @@ fn to_hook_message(submission: &Submission) -> proto::AskedMessage {
         extras: (!encoded.is_empty()).then(|| Extras::decode(encoded).unwrap_or_default()),
         edits: edits.0,
         recipient: convert::recipient(message.conversation, *sender),
-        forwarded_texts: if is_merged { forwarded_texts(content) } else { Vec::new() },
         field: submission.field.into(),
     }
 }
 
-/// Lists the texts and previews in a merged forward, in order, including those of the merged forwards within it.
-fn forwarded_texts(content: &[u8]) -> Vec<String> {
-    let last_first = |content: &[u8]| Forwarded::decode(content).unwrap_or_default().messages.into_iter().rev();
-    let (mut texts, mut unread) = (Vec::new(), Vec::from_iter(last_first(content)));
-    while let Some(message) = unread.pop() {
-        texts.push(message.preview);
-        if message.kind == u32::from(RecordKind::MERGED.0) {
-            unread.extend(last_first(&message.content[..]));
-        } else {
-            texts.extend(String::from_utf8(message.content.to_vec()).ok());
-        }
-    }
-    texts.retain(|text| !text.is_empty());
-    texts
-}
-
 #[cfg(test)]
 mod tests {
-    use fanout::ForwardedMessage;
     use fanout::service::Outgoing;
+    use fanout::{Forwarded, ForwardedMessage};
+    use logstore::RecordKind;
     use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 
     use super::*;
@@ -104,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_texts_of_nested_forwards_are_listed_in_order() {
+    fn the_hook_can_read_the_texts_of_nested_forwards() {
         let message = |kind: RecordKind, content: Bytes, preview: &str| ForwardedMessage {
             kind: kind.0.into(),
             content,
@@ -115,8 +97,17 @@ mod tests {
         let text = |text: &'static str| message(RecordKind::TEXT, text.into(), "");
         let inner = merge(vec![text("three"), message(RecordKind::IMAGE, Bytes::from_static(b"\xff"), "four")]);
         let outer = merge(vec![text("one"), message(RecordKind::MERGED, inner, "two"), text("five")]);
-        let listed = |kind| as_json(sample_hook_request(kind, outer.clone()))["forwarded_texts"].take();
-        assert_eq!(listed(RecordKind::MERGED), serde_json::json!(["one", "two", "three", "four", "five"]));
-        assert_eq!(listed(RecordKind::CUSTOM), serde_json::json!([]));
+        let shown = |kind| as_json(sample_hook_request(kind, outer.clone()))["forwarded"]["messages"].take();
+        let outer = shown(RecordKind::MERGED);
+        let inner = &outer[1]["forwarded"]["messages"];
+        let texts = [
+            &outer[0]["content"],
+            &outer[1]["preview"],
+            &inner[0]["content"],
+            &inner[1]["preview"],
+            &outer[2]["content"],
+        ];
+        assert_eq!(texts, ["one", "two", "three", "four", "five"]);
+        assert!(shown(RecordKind::CUSTOM).is_null());
     }
 }

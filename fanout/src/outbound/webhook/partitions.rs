@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use logstore::RecordKind;
 use logstore::id::LogIndex;
 use sequencer::Record;
 
@@ -113,7 +114,9 @@ impl Partition {
     fn batch_len(&self) -> usize {
         let mut bytes = 0;
         let fits = self.queue.iter().take(BATCH_RECORDS_MAX).take_while(|queued| {
-            bytes += queued.record.body.len();
+            // JSON shows a merged forward twice: as its content, and decoded.
+            let copies = if queued.record.head.kind.plain() == RecordKind::MERGED { 2 } else { 1 };
+            bytes += copies * queued.record.body.len();
             bytes <= BATCH_BYTES_MAX
         });
         fits.count().max(1)
@@ -160,6 +163,15 @@ mod tests {
         assert_eq!((partitions.delivered_upto(), partitions.start_requests().count()), (LogIndex(30), 1));
         partitions.finish_request(PartitionId(0));
         assert_eq!(partitions.delivered_upto(), LogIndex(40));
+    }
+
+    #[test]
+    fn a_merged_forward_takes_twice_its_size_in_a_request() {
+        let mut forward = record(0, 4 << 10);
+        forward.head.kind = RecordKind::MERGED;
+        let mut partitions = Partitions::new(1, LogIndex(0));
+        partitions.push(vec![forward; 8], LogIndex(0));
+        assert_eq!(partitions.start_requests().next().unwrap().1.len(), 4);
     }
 
     #[test]
