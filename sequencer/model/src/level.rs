@@ -24,8 +24,10 @@ impl Level {
     pub const SIXTH: Level = Level(6);
     /// The format level at which log time recovers from a wrong clock.
     pub const SEVENTH: Level = Level(7);
+    /// The format level that adds what a public service needs, such as bans, reports and limits that do not run out.
+    pub const EIGHTH: Level = Level(8);
     /// The highest format level that this build reads and writes.
-    pub const NEWEST: Level = Level::SEVENTH;
+    pub const NEWEST: Level = Level::EIGHTH;
 
     /// Whether this build supports this format level.
     pub fn is_known(self) -> bool {
@@ -69,6 +71,13 @@ impl Level {
             Level::SEVENTH => &[
                 "message times, expiry and sessions recover as soon as a clock that was ahead is corrected",
                 "nothing is deleted because of a jump of the clock until the new time has lasted for a day",
+            ],
+            Level::EIGHTH => &[
+                "signing a device out also ends a token that a backend minted, and sessions name their devices",
+                "groups can ban users, and users can report messages, users and groups",
+                "recalls, and other counts that grow over the years, have no lifetime limit",
+                "a backend can name users by external ids, and can suspend and delete them",
+                "apps can store their own data on groups, members and messages, and pin messages in a 1:1",
             ],
             _ => &[],
         }
