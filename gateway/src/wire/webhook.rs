@@ -1,21 +1,20 @@
 //! Webhook payloads: the protocol's `WebhookBody`, as JSON.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use fanout::hook::{Position, Told};
 use fanout::tail::Presence;
 use logstore::RecordKind;
 use logstore::id::{TimeMs, UserId};
-use prost::Message;
 use sequencer::Record;
 
-use super::{convert, json, proto, record};
+use super::{convert, json, proto};
 
 const BODY_MESSAGE_NAME: &str = "WebhookBody";
 
 /// Builds the body of a webhook request that reports these records of one shard.
 pub fn records(source: &Told<'_>, records: &[Record]) -> Bytes {
     let event = |one: &Record| {
-        let record = to_wire_record(one);
+        let record = convert::record(one);
         // An operator takes no part in the conversation, so their recall has the recipient of the recalled message.
         let by_operator = record.recalled.as_ref().filter(|recalled| recalled.by_operator);
         let sender = by_operator.map_or(one.head.sender, |recalled| UserId(recalled.sender));
@@ -55,14 +54,6 @@ fn event_type_name(kind: RecordKind) -> &'static str {
         kind if kind.is_countable() => "message.stored",
         _ => "message.changed",
     }
-}
-
-/// Converts a stored record to the protobuf message that a member of the conversation would receive.
-fn to_wire_record(one: &Record) -> proto::Record {
-    let mut page = BytesMut::new();
-    record::put_element(&mut page, &one.head, &one.body);
-    let page = proto::HistoryReply::decode(page).expect("a locally encoded record decodes");
-    page.records.into_iter().next().unwrap_or_default()
 }
 
 #[cfg(test)]
