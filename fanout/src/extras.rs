@@ -1,17 +1,18 @@
-//! Validation of message extras: mentions, the quoted message, a preview and attached media.
+//! Validation of message extras: mentions, the quoted message, a preview, attached media and the application's data.
 //!
 //! Their types and layout are defined in [`skein_model::extras`].
 
 use logstore::id::MediaId;
 use prost::Message;
 use sequencer::Record;
+pub(crate) use skein_model::extras::EXTRA_BYTES_MAX;
 pub use skein_model::extras::{Extras, MEDIA_MAX, MENTIONS_MAX, PREVIEW_BYTES_MAX, Quote, join, media_of, split};
 
 use crate::exact_number::SAFE_INTEGER_MAX;
 use crate::{Code, RequestError};
 
 /// Maximum size of a message's encoded extras (mentions, quote, preview and media). It leaves room for two previews,
-/// the maximum number of mentions, and fields that this version does not know.
+/// the maximum number of mentions, the application's data, and fields that this version does not know.
 pub(crate) const EXTRAS_BYTES_MAX: usize = 4096;
 
 /// Whether a record refers to this media.
@@ -28,11 +29,12 @@ pub(crate) fn validate_extras(extras: &[u8]) -> Option<RequestError> {
     if extras.is_empty() || extras.len() > EXTRAS_BYTES_MAX {
         return too_long("extras", EXTRAS_BYTES_MAX);
     }
-    let Ok(Extras { preview, mentions, reply_to, media, .. }) = Extras::decode(extras) else {
+    let Ok(Extras { preview, mentions, reply_to, media, extra, .. }) = Extras::decode(extras) else {
         return Some(RequestError::new(Code::BadBody, "the message's extras cannot be decoded"));
     };
     match reply_to {
         _ if preview.len() > PREVIEW_BYTES_MAX => too_long("preview", PREVIEW_BYTES_MAX),
+        _ if extra.len() > EXTRA_BYTES_MAX => too_long("extra", EXTRA_BYTES_MAX),
         _ if mentions.len() > MENTIONS_MAX => Some(RequestError::new(
             Code::TooMany,
             format!("too many mentions: a message can mention at most {MENTIONS_MAX} users, or all members"),
@@ -94,8 +96,10 @@ mod tests {
             mentions_all: true,
             reply_to: quote(1, 512),
             media: vec![1; MEDIA_MAX],
+            extra: "x".repeat(EXTRA_BYTES_MAX),
         };
         assert_eq!(code(good.clone()), None);
+        assert_eq!(code(Extras { extra: "x".repeat(EXTRA_BYTES_MAX + 1), ..good.clone() }), Some(Code::TooLong));
         assert_eq!(code(Extras { media: vec![1; MEDIA_MAX + 1], ..good.clone() }), Some(Code::TooMany));
         assert_eq!(code(Extras { preview: "x".repeat(513), ..good.clone() }), Some(Code::TooLong));
         assert_eq!(code(Extras { mentions: vec![1; 101], ..good.clone() }), Some(Code::TooMany));

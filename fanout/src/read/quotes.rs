@@ -101,7 +101,14 @@ mod tests {
 
     fn reply_extras(preview: &str) -> Extras {
         let reply_to = Some(Quote { seq_id: 7, sender: 3, preview: preview.into() });
-        Extras { preview: "no".into(), mentions: vec![5, 6], mentions_all: true, reply_to, media: vec![9] }
+        Extras {
+            preview: "no".into(),
+            mentions: vec![5, 6],
+            mentions_all: true,
+            reply_to,
+            media: vec![9],
+            extra: "{}".into(),
+        }
     }
 
     #[test]

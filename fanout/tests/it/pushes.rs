@@ -234,7 +234,7 @@ async fn every_message_kind_is_preserved_in_history_lists_and_notifications() {
     let mut woken = world.start_mock_pushes(Limits::default(), NO_STARTUP_DELAY, Vec::new());
     world.register_phone(ben).await;
     for ((plain, content, words), preview) in kinds.into_iter().flat_map(|kind| [(kind, ""), (kind, "a duck")]) {
-        let with_preview = Extras { preview: preview.into(), ..Extras::default() }.encode_to_vec();
+        let with_preview = Extras { preview: preview.into(), extra: "{}".into(), ..Extras::default() }.encode_to_vec();
         let (kind, body) = match preview {
             "" => (plain, Bytes::from_static(content)),
             _ => (plain.with_extras(), extras::join(&with_preview, content)),
@@ -251,6 +251,7 @@ async fn every_message_kind_is_preserved_in_history_lists_and_notifications() {
         }
         let (notice, words) = (woken.next_notification().await, if preview.is_empty() { words } else { preview });
         assert_eq!((notice.conversation, notice.body), (group, format!("ann: {words}")), "{kind:?}");
+        assert_eq!(notice.extra, if preview.is_empty() { "" } else { "{}" });
     }
 }
 

@@ -223,7 +223,8 @@ operations! {
                 Declined Unchecked PredecessorFailed RateLimited,
             limits batch_messages[Send.messages] text_bytes[Outgoing.content] extras_bytes
                 preview_bytes[Extras.preview Quote.preview] message_mentions[Extras.mentions]
-                message_media[Extras.media] media_messages conversation_messages epoch_conversations shard_effects;
+                message_media[Extras.media] message_extra_bytes[Extras.extra] media_messages conversation_messages
+                epoch_conversations shard_effects;
         History = 21, "message.history", History => HistoryReply, User, Reads,
             refuses NoSuchConversation BadRange,
             limits history_records history_span,
@@ -240,7 +241,7 @@ operations! {
             refuses NoSuchConversation NotMember NotAllowed TooLong NotUtf8 TooMany BadRange IdempotencyConflict
                 ClockSkew Expired LimitReached Muted AdminsPost Dissolved Declined Unchecked RateLimited,
             limits edit_seconds text_bytes[EditMessage.content] extras_bytes preview_bytes message_mentions
-                message_media message_edits conversation_messages,
+                message_media message_extra_bytes message_edits conversation_messages,
             handler message::changes::edit;
         /// Adds or removes a reaction. In groups of more than 200 members, the response waits until the new reaction
         /// counts are published.
@@ -307,7 +308,7 @@ operations! {
             refuses NoSuchUser NoSuchConversation NotAllowed BadName TooLong TooMany IdempotencyConflict LimitReached
                 Importing Declined Unchecked RateLimited,
             limits title_bytes[CreateGroup.name] change_users[CreateGroup.members] group_members user_groups
-                user_group_adds,
+                user_group_adds group_extra_bytes[CreateGroup.extra],
             handler group::membership::create;
         AddMembers = 51, "group.add", ChangeMembers => GroupReply, User, Repeats,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired
@@ -326,13 +327,13 @@ operations! {
             refuses NoSuchConversation NotMember,
             limits page_members,
             handler group::membership::members;
-        /// Sets a group's name, avatar, description, join policy, history visibility, posting rights, slow mode and
-        /// member limit.
+        /// Sets a group's name, avatar, description, join policy, history visibility, posting rights, slow mode,
+        /// member limit and application-defined data.
         SetGroup = 55, "group.set", SetGroup => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed BadName TooLong IdempotencyConflict ClockSkew Expired
                 LimitReached Importing Dissolved Declined Unchecked,
             limits title_bytes[GroupSet.name] group_text_bytes[GroupSet.avatar GroupSet.description] group_members
-                slow_seconds media_messages,
+                slow_seconds media_messages group_extra_bytes[GroupSet.extra],
             handler group::settings::set;
         AnnounceToGroup = 56, "group.announce", AnnounceToGroup => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed TooLong IdempotencyConflict ClockSkew Expired Importing
@@ -464,18 +465,34 @@ operations! {
         GetGroup = 85, "group.get", GetGroup => GroupInfo, User, Reads,
             refuses NoSuchConversation,
             handler group::settings::get;
-        /// Pins or unpins a message for all members.
+        /// The same as `message.pin`, except that a bot needs the scope `groups` for it.
         PinMessage = 86, "group.pin", PinMessage => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed BadRange IdempotencyConflict ClockSkew Expired LimitReached
                 Importing Muted AdminsPost Dissolved,
             limits pinned_messages,
             handler group::settings::pin;
+        /// Pins or unpins a message for all members of a group, or for both users of a 1:1.
+        PinAnyMessage = 310, "message.pin", PinMessage => GroupReply, User, Repeats,
+            refuses NoSuchConversation NotMember NotAllowed BadRange IdempotencyConflict ClockSkew Expired LimitReached
+                Importing Muted AdminsPost Dissolved,
+            limits pinned_messages,
+            handler group::settings::pin;
+        /// Lists the pinned messages of a group or a 1:1.
+        ListPins = 311, "message.pins", ListPins => PinList, User, Reads,
+            refuses NoSuchConversation NotMember,
+            handler group::settings::pins;
         /// Sets the group nickname of the caller, or of a member with a lower role.
         SetNickname = 87, "group.nickname", SetNickname => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed BadName TooLong IdempotencyConflict ClockSkew Expired
                 Importing Muted AdminsPost Dissolved Declined Unchecked RateLimited,
             limits nickname_bytes[SetNickname.nickname] user_signals,
             handler group::settings::set_nickname;
+        /// Sets the application-defined data of the caller in a group, or of a member with a lower role.
+        SetMemberExtra = 312, "group.member_extra", SetMemberExtra => GroupReply, User, Repeats,
+            refuses NoSuchConversation NotMember NotAllowed TooLong IdempotencyConflict ClockSkew Expired Importing
+                Muted AdminsPost Dissolved Declined Unchecked RateLimited,
+            limits member_extra_bytes[SetMemberExtra.extra] user_signals,
+            handler group::settings::set_member_extra;
         /// Creates a join link with an expiry and a maximum number of uses. The link is returned only in this response.
         MakeLink = 88, "group.link", MakeLink => JoinLink, User, Once,
             refuses NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired LimitReached

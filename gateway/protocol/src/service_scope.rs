@@ -145,6 +145,7 @@ impl Operation {
             | Op::TransferGroup
             | Op::MuteMembers
             | Op::SetNickname
+            | Op::SetMemberExtra
             | Op::RevokeLink
             | Op::SetLifetime
             | Op::DissolveGroup => ServiceScope::Groups,

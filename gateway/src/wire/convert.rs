@@ -173,11 +173,13 @@ pub fn conversation(summary: &ConversationSummary) -> proto::Conversation {
 /// Converts a page of group members to its protobuf message.
 pub fn members(page: MembersPage) -> proto::MemberList {
     let mut nicknames = page.nicknames.into_iter().peekable();
+    let mut extras = page.extras.into_iter().peekable();
     let member = |(user, role, join): (UserId, Role, SeqId)| proto::Member {
         user: user.0,
         role: role_number(role),
         join_seq: join.0,
         nickname: nicknames.next_if(|(named, _)| *named == user).map_or_else(String::new, |(_, nickname)| nickname),
+        extra: extras.next_if(|(of, _)| *of == user).map_or_else(String::new, |(_, extra)| extra),
     };
     proto::MemberList {
         members: page.members.into_iter().map(member).collect(),

@@ -28,13 +28,13 @@ pub fn info(group: ConversationId, info: GroupInfo) -> proto::GroupInfo {
         members_max: Some(settings.members_max),
         slow_seconds: Some(settings.slow_seconds),
         members_pin: Some(settings.members_pin),
+        extra: Some(settings.extra.text().to_owned()),
     };
     let pending = settings.pending.iter().map(|pending| proto::GroupPending {
         user: pending.user.0,
         invited_by: if pending.is_invited() { pending.by.0 } else { 0 },
         since_ms: pending.since.0,
     });
-    let pin = |pin: &Pin| proto::GroupPin { seq_id: pin.seq.0, by: pin.by.0, since_ms: pin.since.0 };
     let link = |link: &JoinLink| proto::GroupLink {
         link_id: id_bytes(link.id.0),
         by: link.by.0,
@@ -52,10 +52,15 @@ pub fn info(group: ConversationId, info: GroupInfo) -> proto::GroupInfo {
         muted: settings.silenced.iter().map(|silenced| muted_to_wire(silenced.user, silenced.until)).collect(),
         pending: pending.collect(),
         dissolved: settings.is_dissolved,
-        pins: settings.pins.iter().map(pin).collect(),
+        pins: pins(&settings.pins),
         links: settings.links.iter().map(link).collect(),
         announcement_seq: settings.announced.0,
         confirmed: settings.confirmed,
         has_confirmed,
     }
+}
+
+/// Encodes the pins of a group or a 1:1.
+pub(crate) fn pins(pins: &[Pin]) -> Vec<proto::GroupPin> {
+    pins.iter().map(|pin| proto::GroupPin { seq_id: pin.seq.0, by: pin.by.0, since_ms: pin.since.0 }).collect()
 }

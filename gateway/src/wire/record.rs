@@ -128,13 +128,14 @@ pub fn ordinal_of_message(element: &[u8]) -> Option<Ordinal> {
     kind.is_countable().then_some(ordinal)
 }
 
-/// Whether a record encoded by [`put_element`] is a change of a group's members or of a member's nickname.
+/// Whether a record encoded by [`put_element`] is a change of a group's members or of a member's nickname or
+/// application-defined data.
 pub fn is_of_members(element: &[u8]) -> bool {
     match ordinal_and_kind(element).map(|(_, kind)| kind) {
         Some(RecordKind::GROUP_EDITED) => {
             let edit =
                 record_byte_range(element).and_then(|(start, end)| GroupFieldOnly::decode(&element[start..end]).ok());
-            matches!(edit.and_then(|edit| edit.group?.what), Some(What::Nicknamed(_)))
+            matches!(edit.and_then(|edit| edit.group?.what), Some(What::Nicknamed(_) | What::MemberExtra(_)))
         }
         kind => kind == Some(RecordKind::MEMBERSHIP),
     }

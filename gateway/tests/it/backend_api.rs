@@ -266,6 +266,7 @@ async fn a_backend_manages_a_private_group_without_being_a_member() {
         ("group.mute", json!({"muted": {"user": cam, "until_ms": 4_000_000_000_000_u64}})),
         ("group.role", json!({"roles": {"admin": true, "users": [ben]}})),
         ("group.nickname", json!({"user": ann, "nickname": "founder"})),
+        ("group.member_extra", json!({"user": ann, "extra": "gold"})),
         ("conversation.expire", json!({"lifetime_ms": 86_400_000})),
         ("group.transfer", json!({"user": ben})),
         ("group.kick", json!({"users": [ann]})),

@@ -320,6 +320,7 @@ async fn edits_and_reactions_reach_members_and_reveal_nothing_to_later_joiners()
         request_id: new_id(),
         content: "first".into(),
         extras: None,
+        remove_extra: false,
     };
     let edited: proto::EditReply = to_ada.call(Operation::EditMessage, &edit).await.unwrap();
     let react = proto::React {

@@ -57,7 +57,12 @@ async fn write_in_new_place(node: &Node, creator: &proto::Tokens, member: &proto
     let mut raw = Raw::signed_in(node, &creator.access_token).await;
     loop {
         let known = indexed_slots(node, member).await;
-        let request = proto::CreateGroup { name: "club".into(), members: vec![member.user], request_id: new_id() };
+        let request = proto::CreateGroup {
+            name: "club".into(),
+            members: vec![member.user],
+            request_id: new_id(),
+            extra: String::new(),
+        };
         let group = raw.call::<proto::GroupReply>(Operation::CreateGroup, &request).await.unwrap().conversation;
         let slot = slot_of(node, &group);
         if !known.contains(&slot) {

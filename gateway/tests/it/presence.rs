@@ -343,6 +343,7 @@ async fn a_rate_limited_conversation_refuses_for_a_second_and_others_continue() 
             request_id: new_id(),
             content,
             extras: None,
+            remove_extra: false,
         };
         raw.send(Operation::EditMessage, &edit).await;
         let forward = proto::ForwardMessages {

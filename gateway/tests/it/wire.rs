@@ -277,13 +277,14 @@ fn any_extras() -> impl Strategy<Value = Extras> {
     let quote =
         (1u64.., any::<u64>(), ".{0,20}").prop_map(|(seq_id, sender, preview)| Quote { seq_id, sender, preview });
     let media = vec(any::<u64>(), 0..5);
-    (".{1,20}", vec(any::<u64>(), 0..5), any::<bool>(), proptest::option::of(quote), media).prop_map(
-        |(preview, mentions, mentions_all, reply_to, media)| Extras {
+    (".{1,20}", vec(any::<u64>(), 0..5), any::<bool>(), proptest::option::of(quote), media, ".{0,9}").prop_map(
+        |(preview, mentions, mentions_all, reply_to, media, extra)| Extras {
             preview,
             mentions,
             mentions_all,
             reply_to,
             media,
+            extra,
         },
     )
 }

@@ -31,6 +31,9 @@ const MESSAGE_KIND_FIELD: u64 = 3;
 const MESSAGE_CONTENT: u64 = 4;
 const MESSAGE_PREVIEW: u64 = 5;
 const MESSAGE_MEDIA_FIELD: u64 = 6;
+const MESSAGE_EXTRA: u64 = 9;
+/// The fields of a forwarded message that hold what its sender wrote.
+const MESSAGE_AUTHORED_FIELDS: [u64; 4] = [MESSAGE_CONTENT, MESSAGE_PREVIEW, MESSAGE_MEDIA_FIELD, MESSAGE_EXTRA];
 
 /// Maximum nesting depth of forwarded messages that is searched. It bounds the recursion.
 const NESTING_MAX: usize = 100;
@@ -107,7 +110,8 @@ pub(crate) fn body_without_copied_text(kind: RecordKind, body: &[u8], part: u64)
 /// The text fields of a group edit that an erasure clears. The group's name is not among them.
 pub(super) fn erasable_texts(edit: &mut GroupEdited) -> Vec<&mut String> {
     let mut texts = match edit {
-        GroupEdited::Set(set) => set.description.iter_mut().chain(&mut set.avatar).collect(),
+        GroupEdited::Set(set) => set.description.iter_mut().chain(&mut set.avatar).chain(&mut set.extra).collect(),
+        GroupEdited::MemberExtra { extra, .. } => vec![extra],
         GroupEdited::Announced(text) | GroupEdited::Nicknamed { name: text, .. } => vec![text],
         _ => Vec::new(),
     };
@@ -116,13 +120,15 @@ pub(super) fn erasable_texts(edit: &mut GroupEdited) -> Vec<&mut String> {
 }
 
 /// Returns the users to whom the text of a group edit belongs. Erasing any of these users clears the text. They are the
-/// edit's sender and, for a nickname, also the user who has that nickname.
+/// edit's sender and, for a member's nickname or application-defined data, also that member.
 fn group_edit_authors(mut edit: GroupEdited, sender: UserId) -> Vec<UserId> {
     if erasable_texts(&mut edit).is_empty() {
         return Vec::new();
     }
     match edit {
-        GroupEdited::Nicknamed { user, .. } if user != sender => vec![sender, user],
+        GroupEdited::Nicknamed { user, .. } | GroupEdited::MemberExtra { user, .. } if user != sender => {
+            vec![sender, user]
+        }
         _ => vec![sender],
     }
 }
@@ -184,7 +190,7 @@ fn collect_forwarded_copies(forwarded: &[u8], depth_left: usize, found: &mut Vec
 }
 
 fn has_content(message: &[u8]) -> bool {
-    fields(message).any(|field| [MESSAGE_CONTENT, MESSAGE_PREVIEW, MESSAGE_MEDIA_FIELD].contains(&field.number))
+    fields(message).any(|field| MESSAGE_AUTHORED_FIELDS.contains(&field.number))
 }
 
 /// Returns the content of a forwarded message if that message is itself a merged forward (a bundle of messages).
@@ -228,7 +234,7 @@ fn strip_messages_from_sender(forwarded: &[u8], sender: UserId, depth_left: usiz
 }
 
 fn strip_message_from_sender(message: &[u8], sender: UserId, depth_left: usize) -> Option<Vec<u8>> {
-    let head = || without_fields(message, &[MESSAGE_CONTENT, MESSAGE_PREVIEW, MESSAGE_MEDIA_FIELD]);
+    let head = || without_fields(message, &MESSAGE_AUTHORED_FIELDS);
     if integer_field(message, MESSAGE_SENDER_FIELD_NUMBER) == sender.0 {
         return Some(head());
     }

@@ -170,7 +170,7 @@ impl CopiedTextSearch<'_> {
         let Some(mut edit) = GroupEdited::decode(body) else { return Ok(()) };
         let texts = erasable_texts(&mut edit).into_iter().map(|text| text_hash(text)).collect();
         match edit {
-            GroupEdited::Nicknamed { user: member, .. } => {
+            GroupEdited::Nicknamed { user: member, .. } | GroupEdited::MemberExtra { user: member, .. } => {
                 self.add_row_redaction(user, &Key::Member(group, member), texts)
             }
             _ => self.add_row_redaction(user, &Key::Conversation(group), texts),
@@ -231,10 +231,13 @@ impl CopiedTextSearch<'_> {
 /// The users who wrote the text stored in a state row. Only authors that the row or its key names are returned.
 fn row_text_authors(key: &Key, row: &Row) -> Vec<UserId> {
     match (key, row) {
-        (_, Row::Conversation(row)) => row.upkeep.iter().flat_map(|kept| &kept.drafts).map(|(user, _)| *user).collect(),
+        (_, Row::Conversation(row)) => {
+            let of_drafts = row.upkeep.iter().flat_map(|kept| &kept.drafts).map(|(user, _)| *user);
+            of_drafts.chain(row.settings.as_ref().and_then(|settings| settings.extra.author())).collect()
+        }
         (Key::Member(_, user), Row::Member(row)) => {
             let has_draft = row.personal.as_ref().is_some_and(|personal| personal.draft.is_some());
-            Vec::from_iter((has_draft || !row.nickname().is_empty()).then_some(*user))
+            Vec::from_iter((has_draft || !row.nickname().is_empty() || !row.extra().is_empty()).then_some(*user))
         }
         (Key::User(user), Row::User(row)) if row.person.is_some() => {
             let requests = row.person().contacts.iter().filter(|(_, peer)| peer.friendship == Friendship::Invited);

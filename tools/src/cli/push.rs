@@ -117,6 +117,7 @@ fn test_notification(args: &TestArgs) -> Notice {
         seq: SeqId(0),
         is_mention: false,
         keep_secs: 60,
+        extra: String::new(),
     }
 }
 

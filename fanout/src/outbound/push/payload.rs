@@ -6,17 +6,25 @@ use super::Notification;
 
 /// The maximum size of a push notification's whole payload, as set by Apple and Google.
 const PAYLOAD_BYTES_MAX: usize = 4096;
+/// The maximum size of a message's application-defined data in a payload, as a JSON string. Only data with many control
+/// characters exceeds it. Such data is left out, because the app could not parse a part of it.
+const EXTRA_JSON_BYTES_MAX: usize = 2 * crate::extras::EXTRA_BYTES_MAX + 2;
 /// Marks truncated text.
 const TRUNCATION_MARK: &str = "…";
 
 /// The data passed to the app along with the visible text. All values are strings, as Google requires.
 pub(in crate::outbound) fn app_data(notice: &Notification) -> Value {
-    json!({
+    let mut data = json!({
         "conversation": notice.conversation.to_string(),
         "seq": notice.seq.to_string(),
         "user": notice.user.to_string(),
         "mention": notice.is_mention.to_string(),
-    })
+    });
+    let extra = Value::from(notice.extra.as_str());
+    if !notice.extra.is_empty() && extra.to_string().len() <= EXTRA_JSON_BYTES_MAX {
+        data["extra"] = extra;
+    }
+    data
 }
 
 /// Whether the notification has visible text, as opposed to only updating the badge.
@@ -66,7 +74,16 @@ mod tests {
             seq: SeqId(1),
             is_mention: false,
             keep_secs: 60,
+            extra: String::new(),
         }
+    }
+
+    #[test]
+    fn the_app_gets_the_messages_extra_whole_or_not_at_all() {
+        let data = |extra: &str| app_data(&Notification { extra: extra.into(), ..notice("a".into(), "b".into()) });
+        let [quotes, controls] = ["\"", "\u{1}"].map(|one| one.repeat(crate::extras::EXTRA_BYTES_MAX));
+        assert_eq!(data(&quotes)["extra"], quotes);
+        assert_eq!((data("").get("extra"), data(&controls).get("extra")), (None, None));
     }
 
     proptest! {

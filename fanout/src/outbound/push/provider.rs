@@ -40,6 +40,8 @@ pub struct Notification {
     pub is_mention: bool,
     /// Time to live in seconds: how long the provider may store the notification while the phone is offline.
     pub keep_secs: u32,
+    /// The message's application-defined data. Empty if there is none, or if notifications show no content.
+    pub extra: String,
 }
 
 /// A push notification provider.
@@ -61,7 +63,7 @@ pub trait Provider: Send + Sync {
     }
 }
 
-/// Redacts a notification's device token, title and body from the reason of a `Pushed::Refused` outcome.
+/// Redacts a notification's device token and texts from the reason of a `Pushed::Refused` outcome.
 pub(super) fn redact_notification(notice: &Notification, pushed: Pushed) -> Pushed {
-    redact(&[&notice.target.token, &notice.title, &notice.body], pushed)
+    redact(&[&notice.target.token, &notice.title, &notice.body, &notice.extra], pushed)
 }

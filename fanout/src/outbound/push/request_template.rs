@@ -111,6 +111,7 @@ impl RequestTemplate {
             seq: SeqId(1),
             is_mention: true,
             keep_secs: 1,
+            extra: awkward.into(),
         };
         let (secret, access_token, sign) = (awkward, awkward, awkward);
         let values = PlaceholderValues { notice: Some(&notice), now: TimeMs(1), secret, access_token, sign, json: "" };

@@ -18,6 +18,7 @@ pub(in crate::outbound) enum Placeholder {
     Body,
     CollapseId,
     Conversation,
+    Extra,
     Json,
     KeepMs,
     KeepSeconds,
@@ -34,12 +35,13 @@ pub(in crate::outbound) enum Placeholder {
 }
 
 /// Each placeholder with its name as written in templates.
-const PLACEHOLDER_NAMES: [(&str, Placeholder); 18] = [
+const PLACEHOLDER_NAMES: [(&str, Placeholder); 19] = [
     ("access_token", Placeholder::AccessToken),
     ("badge", Placeholder::Badge),
     ("body", Placeholder::Body),
     ("collapse_id", Placeholder::CollapseId),
     ("conversation", Placeholder::Conversation),
+    ("extra", Placeholder::Extra),
     ("json", Placeholder::Json),
     ("keep_ms", Placeholder::KeepMs),
     ("keep_seconds", Placeholder::KeepSeconds),
@@ -158,6 +160,7 @@ fn notification_value(notice: &Notification, name: Placeholder) -> Cow<'_, str> 
         Placeholder::Title => notice.title.as_str().into(),
         Placeholder::Body => notice.body.as_str().into(),
         Placeholder::CollapseId => notice.collapse_id.as_str().into(),
+        Placeholder::Extra => notice.extra.as_str().into(),
         Placeholder::Badge => notice.badge.to_string().into(),
         Placeholder::Conversation => notice.conversation.to_string().into(),
         Placeholder::KeepMs => (u64::from(notice.keep_secs) * 1000).to_string().into(),

@@ -28,7 +28,7 @@ pub(crate) fn open(
 
 impl Provider for Webhook {
     fn push<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, Pushed> {
-        let body = json!({
+        let mut body = json!({
             "type": "push",
             "token": notice.target.token,
             "user": notice.user.to_string(),
@@ -41,6 +41,9 @@ impl Provider for Webhook {
             "collapse_id": notice.collapse_id,
             "keep_seconds": notice.keep_secs,
         });
+        if !notice.extra.is_empty() {
+            body["extra"] = notice.extra.as_str().into();
+        }
         Box::pin(self.post(body.to_string().into()))
     }
 }

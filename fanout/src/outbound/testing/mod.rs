@@ -255,5 +255,6 @@ pub(crate) fn notice(token: &str) -> Notification {
         seq: SeqId(45),
         is_mention: true,
         keep_secs: 3600,
+        extra: String::new(),
     }
 }

@@ -16,7 +16,7 @@ mod succession;
 use std::sync::Arc;
 
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, SeqId, TimeMs, UserId};
-use sequencer::state::{MemberRow, MembersAfter, Role, SYSTEM_USER, StateView};
+use sequencer::state::{GroupSettings, MemberRow, MembersAfter, Role, SYSTEM_USER, StateView};
 use sequencer::{Command, GroupChange, Outcome};
 
 use super::account::unexpected_outcome_error;
@@ -42,6 +42,9 @@ pub struct MembersPage {
     pub members: Vec<(UserId, Role, SeqId)>,
     /// The group nicknames of the members who have one, in order of user id.
     pub nicknames: Vec<(UserId, String)>,
+    /// The application-defined data of the members who have any, in order of user id.
+    #[doc(hidden)]
+    pub extras: Vec<(UserId, String)>,
     /// The next page's cursor, or `None` if this is the last page.
     pub next_after: Option<UserId>,
     /// Current number of members.
@@ -53,7 +56,8 @@ pub struct Groups {
     core: Arc<ServiceContext>,
 }
 
-/// The default and maximum number of members per page. A page of the maximum size makes a response of about 26 KiB.
+/// The default and maximum number of members per page. A page of the maximum size makes a response of about 26 KiB,
+/// plus the nicknames and application-defined data.
 const PAGE_MEMBERS_DEFAULT: usize = 200;
 pub(super) const PAGE_MEMBERS_MAX: usize = 1000;
 
@@ -71,15 +75,34 @@ impl Groups {
         members: Vec<UserId>,
         request: ClientMsgId,
     ) -> Result<(ConversationId, SeqId, Vec<UserId>), RequestError> {
+        self.create_with_extra(creator, name, "", members, request).await
+    }
+
+    /// Like `create`, for a group with application-defined data.
+    #[doc(hidden)]
+    pub async fn create_with_extra(
+        &self,
+        creator: UserId,
+        name: &str,
+        extra: &str,
+        members: Vec<UserId>,
+        request: ClientMsgId,
+    ) -> Result<(ConversationId, SeqId, Vec<UserId>), RequestError> {
         check_request_id(request)?;
         name::check_title(name, &self.core.limits)?;
+        settings::check_extra(extra, GroupSettings::EXTRA_BYTES_MAX)?;
         self.core.check_member_addition_rate(creator).await?;
         self.check_actor_may_add(creator, &members).await?;
         self.check_member_limit(0, members.len() + 1)?;
         let group = derive_group_id(creator, request);
         self.check_group_quota(group, &[&members[..], &[creator]].concat()).await?;
-        self.check_name_with_hook(creator, group, name).await?;
-        let create = Command::GroupCreate { group, creator, request, name: name.to_owned(), members };
+        let texts = [(TextField::GroupName, name.as_bytes()), (TextField::GroupExtra, extra.as_bytes())];
+        self.check_new_group_with_hook(creator, group, &texts).await?;
+        let (name, extra) = (name.to_owned(), extra.to_owned());
+        let create = match extra.is_empty() {
+            true => Command::GroupCreate { group, creator, request, name, members },
+            false => Command::GroupCreateWithExtra { group, creator, request, name, members, extra },
+        };
         match self.core.execute(self.core.shard_of(group), create).await? {
             Outcome::Group { seq, added, .. } => {
                 self.core.wait_until_indexed(group, &[&added[..], &[creator]].concat()).await;
@@ -89,16 +112,15 @@ impl Groups {
         }
     }
 
-    /// Runs the pre-send hook on a new group's name. Its verdict does not count if the group exists, because the
+    /// Runs the pre-send hook on a new group's texts. Its verdict does not count if the group exists, because the
     /// request is then a retry and stores nothing.
-    async fn check_name_with_hook(
+    async fn check_new_group_with_hook(
         &self,
         creator: UserId,
         group: ConversationId,
-        name: &str,
+        texts: &[(TextField, &[u8])],
     ) -> Result<(), RequestError> {
-        let texts = [(TextField::GroupName, name.as_bytes())];
-        let Err(fault) = self.core.check_texts(creator, Some(group), &texts).await else { return Ok(()) };
+        let Err(fault) = self.core.check_texts(creator, Some(group), texts).await else { return Ok(()) };
         let exists = |state: &StateView<'_>| state.conversation(group).is_some_and(|row| row.group.is_some());
         if self.core.shard_of(group).read_linearizable(exists).await? { Ok(()) } else { Err(fault) }
     }
@@ -199,7 +221,11 @@ impl Groups {
             next = run.next_after;
         }
         let mut page = build_members_page(members, limit, member_count);
-        page.nicknames = shard.look(|state| nicknames(state, group, &page.members)).await?;
+        let texts = |state: &StateView<'_>| {
+            let nicknames = member_texts(state, group, &page.members, MemberRow::nickname);
+            (nicknames, member_texts(state, group, &page.members, MemberRow::extra))
+        };
+        (page.nicknames, page.extras) = shard.look(texts).await?;
         Ok(page)
     }
 
@@ -306,12 +332,18 @@ fn build_members_page(mut members: Vec<(UserId, Role, SeqId)>, limit: usize, mem
     let more = members.len() > limit;
     members.truncate(limit);
     let next_after = members.last().filter(|_| more).map(|(user, ..)| *user);
-    MembersPage { members, nicknames: Vec::new(), next_after, member_count }
+    MembersPage { members, nicknames: Vec::new(), extras: Vec::new(), next_after, member_count }
 }
 
-fn nicknames(state: &StateView<'_>, group: ConversationId, members: &[(UserId, Role, SeqId)]) -> Vec<(UserId, String)> {
-    let rows = members.iter().filter_map(|(user, ..)| Some((*user, state.member(group, *user)?.nickname())));
-    rows.filter(|(_, nickname)| !nickname.is_empty()).map(|(user, nickname)| (user, nickname.to_owned())).collect()
+/// The text in one field of these members' rows, for each member who has one.
+fn member_texts(
+    state: &StateView<'_>,
+    group: ConversationId,
+    members: &[(UserId, Role, SeqId)],
+    field: fn(&MemberRow) -> &str,
+) -> Vec<(UserId, String)> {
+    let rows = members.iter().filter_map(|(user, ..)| Some((*user, field(state.member(group, *user)?))));
+    rows.filter(|(_, text)| !text.is_empty()).map(|(user, text)| (user, text.to_owned())).collect()
 }
 
 fn member_count_of(state: &StateView<'_>, group: ConversationId) -> u32 {

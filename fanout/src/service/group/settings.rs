@@ -2,9 +2,10 @@
 
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
-use sequencer::state::{GroupSettings, MEMBERS_MAX, Role, SYSTEM_USER, StateView};
+use sequencer::state::{GroupSettings, InGroup, MEMBERS_MAX, Role, SYSTEM_USER, StateView};
 use sequencer::{Command, GroupEdit, GroupEdited, GroupSet, Joining, MessageName, Outcome};
 
+use super::pin::visible_pins;
 use super::{Groups, check_is_group_id, check_request_id};
 use crate::exact_number::clamp_time;
 use crate::service::account::unexpected_outcome_error;
@@ -98,6 +99,11 @@ impl Groups {
                 name::check_nickname(name)?;
                 self.core.check_signal_rate(actor).await
             }
+            GroupEdited::MemberExtra { extra, .. } => {
+                check_extra(extra, InGroup::EXTRA_BYTES_MAX)?;
+                // A backend may fill in the data of a whole group.
+                if actor == SYSTEM_USER { Ok(()) } else { self.core.check_signal_rate(actor).await }
+            }
             GroupEdited::Invited(users) => {
                 self.core.check_signal_rate(actor).await?;
                 self.check_actor_may_add(actor, users).await
@@ -112,6 +118,7 @@ impl Groups {
         }
         self.check_text_length("the avatar", set.avatar.as_deref().unwrap_or_default())?;
         self.check_text_length("the description", set.description.as_deref().unwrap_or_default())?;
+        check_extra(set.extra.as_deref().unwrap_or_default(), GroupSettings::EXTRA_BYTES_MAX)?;
         let most = self.core.limits.group_members.min(MEMBERS_MAX as u64);
         if set.members_max.is_some_and(|members| u64::from(members) > most) {
             return Err(RequestError::new(Code::LimitReached, format!("a group can have at most {most} members")));
@@ -134,19 +141,29 @@ impl Groups {
     }
 }
 
+/// Checks the size of a group's or a member's application-defined data.
+pub(super) fn check_extra(extra: &str, bytes_max: usize) -> Result<(), RequestError> {
+    if extra.len() > bytes_max {
+        return Err(RequestError::new(Code::TooLong, format!("extra is too long: at most {bytes_max} bytes")));
+    }
+    Ok(())
+}
+
 /// The texts that a change to a group shows to other users.
 fn texts_of(what: &GroupEdited) -> Vec<(TextField, &[u8])> {
     match what {
-        GroupEdited::Set(GroupSet { name, avatar, description, .. }) => {
+        GroupEdited::Set(GroupSet { name, avatar, description, extra, .. }) => {
             let all = [
                 (TextField::GroupName, name),
                 (TextField::GroupAvatar, avatar),
                 (TextField::GroupDescription, description),
+                (TextField::GroupExtra, extra),
             ];
             all.into_iter().filter_map(|(field, text)| Some((field, text.as_ref()?.as_bytes()))).collect()
         }
         GroupEdited::Announced(text) => vec![(TextField::GroupAnnouncement, text.as_bytes())],
         GroupEdited::Nicknamed { name, .. } => vec![(TextField::GroupNickname, name.as_bytes())],
+        GroupEdited::MemberExtra { extra, .. } => vec![(TextField::GroupMemberExtra, extra.as_bytes())],
         _ => Vec::new(),
     }
 }
@@ -175,8 +192,8 @@ pub(in crate::service) fn info(
         (settings.announced, settings.confirmed) = (SeqId(0), 0);
     }
     settings.links.retain(|link| now < link.until);
-    let is_seen = |seq| is_system || member.is_some_and(|member| member.sees(seq));
-    settings.pins.retain(|pin| is_seen(pin.seq) && !row.is_pin_over(pin, now));
+    let pin_reader = if is_system { state.reader(group, reader) } else { member };
+    settings.pins = pin_reader.map_or_else(Vec::new, |member| visible_pins(row, member, now));
     if !is_system && !matches!(role, Some(Role::Owner | Role::Admin)) {
         settings.silenced.retain(|silenced| silenced.user == reader);
         settings.pending.retain(|pending| pending.user == reader);

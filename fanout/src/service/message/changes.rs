@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
+use prost::Message;
 use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView};
 use sequencer::{Command, Edit, MessageName, Outcome, React, Record};
 use unicode_normalization::UnicodeNormalization;
@@ -16,7 +17,7 @@ use crate::service::{
     Messages, Outgoing, ServiceContext, check_message, check_request_id, is_uuid_v7, no_such_conversation,
     parse_conversation_id,
 };
-use crate::{Code, RequestError, extras};
+use crate::{Code, Extras, RequestError, extras};
 
 /// One page of a message's edit history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,20 +44,40 @@ const VERSIONS_PAGE_BYTES: usize = 256 << 10;
 pub(in crate::service) const REACTING_USERS_PER_PAGE_MAX: usize = 500;
 
 impl Messages {
-    /// Replaces the content of one of the user's own messages. Returns the seq_id of the edit record.
+    /// Replaces the content of one of the user's own messages. Returns the seq_id of the edit record. The message keeps
+    /// its application-defined data unless the new extras have some, so that a client that does not know the data
+    /// cannot lose it.
     pub async fn edit(
+        &self,
+        user: UserId,
+        message: (ConversationId, SeqId),
+        request: ClientMsgId,
+        new: (Bytes, Bytes),
+    ) -> Result<SeqId, RequestError> {
+        self.edit_with(user, message, request, new, true).await
+    }
+
+    /// Like `edit`. Without `keeps_extra`, the message's application-defined data is replaced even by none.
+    #[doc(hidden)]
+    pub async fn edit_with(
         &self,
         user: UserId,
         (conversation, seq): (ConversationId, SeqId),
         request: ClientMsgId,
         new: (Bytes, Bytes),
+        keeps_extra: bool,
     ) -> Result<SeqId, RequestError> {
         let name = MessageName { conversation, sender: user, id: request };
         let (message, until) = match self.read_editable_message_and_deadline(user, conversation, seq).await {
             Ok(message) => message,
             Err(fault) => return self.core.original_seq_id_if_retry(name, RecordKind::EDIT, fault).await,
         };
-        let (said, content) = new;
+        let (mut said, content) = new;
+        if keeps_extra && Extras::decode(&said[..]).is_ok_and(|new| new.extra.is_empty()) {
+            let kept = Extras { extra: self.extra_to_keep(&message, name).await?, ..Extras::default() };
+            // Concatenating two protobuf encodings merges them.
+            said = [&said[..], &kept.encode_to_vec()].concat().into();
+        }
         let plain = message.head.kind.plain();
         let (kind, body) = match said.is_empty() {
             true => (plain, content),
@@ -159,6 +180,19 @@ impl Messages {
                 .map(|_| page_of_reacting_users(state, (conversation, seq), &text, after, limit))
         });
         looked.await?.ok_or_else(crate::service::not_member_error)
+    }
+
+    /// The application-defined data of a message's newest version. For a retried `edit`, it is that of the version
+    /// which the first attempt stored, so that the retry has the same body whatever later edits have changed.
+    async fn extra_to_keep(&self, original: &Record, edit: MessageName) -> Result<String, RequestError> {
+        let (conversation, seq) = (original.head.conversation, original.head.seq);
+        let shard = self.core.shard_of(conversation);
+        let edits = shard.look(|state| visible_edit_seq_ids(state, conversation, seq, edit.sender)).await?;
+        let extra_of = |version: &Record| Extras::of(version.head.kind, &version.body).extra;
+        let Some(&newest) = edits.last() else { return Ok(extra_of(original)) };
+        let first_attempt = if is_uuid_v7(edit.id) { shard.place_of(edit).await? } else { None };
+        let version = self.read_edited_version(conversation, first_attempt.unwrap_or(newest)).await?;
+        Ok(version.as_ref().map(extra_of).unwrap_or_default())
     }
 
     /// Returns a message that the user may edit, and the deadline for editing it.

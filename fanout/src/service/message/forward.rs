@@ -6,7 +6,7 @@
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use prost::Message;
-use sequencer::{MessageName, Record};
+use sequencer::{Level, MessageName, Record};
 
 use super::changes::{as_message, no_such_message};
 use super::check_server_built_message;
@@ -55,7 +55,11 @@ impl Messages {
         if records.iter().any(|record| record.head.expires > TimeMs(0)) {
             return Err(RequestError::new(Code::NotAllowed, "disappearing messages cannot be forwarded"));
         }
-        let messages: Vec<ForwardedMessage> = records.iter().map(to_forwarded_message).collect();
+        let mut messages: Vec<ForwardedMessage> = records.iter().map(to_forwarded_message).collect();
+        if self.core.shard_of(to).level() < Level::EIGHTH {
+            // A replica that runs an earlier release would leave this field in place when it erases the sender.
+            messages.iter_mut().for_each(|message| message.extra.clear());
+        }
         let mut media: Vec<u64> = messages.iter().flat_map(|message| message.media.iter().copied()).collect();
         media.sort_unstable();
         media.dedup();
@@ -114,7 +118,7 @@ fn validate_forwarded_seq_ids(messages: &[SeqId]) -> Result<(), RequestError> {
 
 fn to_forwarded_message(record: &Record) -> ForwardedMessage {
     let Record { head, body } = record;
-    let Extras { preview, media, .. } = Extras::of(head.kind, body);
+    let Extras { preview, media, extra, .. } = Extras::of(head.kind, body);
     let (_, content) = extras::split(head.kind, body);
     ForwardedMessage {
         sender: head.sender.0,
@@ -123,5 +127,6 @@ fn to_forwarded_message(record: &Record) -> ForwardedMessage {
         content: body.slice_ref(content),
         preview,
         media,
+        extra,
     }
 }

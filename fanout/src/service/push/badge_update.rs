@@ -90,5 +90,6 @@ fn badge_notification(user: UserId, Token { provider, token }: Token, badge: u32
         seq: SeqId(0),
         is_mention: false,
         keep_secs: NOTIFICATION_TTL_SECS,
+        extra: String::new(),
     }
 }

@@ -159,6 +159,9 @@ impl PushDecider {
         let (title, body) = self.notification_text(&message.record, group).await?;
         let badge = self.services.conversations.badge(user).await?;
         let keep_secs = notification_ttl_secs(&message.record, self.clock.now());
+        let shows_content = self.limits.push_text_bytes > 0;
+        let Record { head, body: stored } = &message.record;
+        let extra = if shows_content { Extras::of(head.kind, stored).extra } else { String::new() };
         let notice = |PushToken { token, since, .. }: PushToken| {
             let target = PushTarget { provider: token.provider, token: token.token };
             let notice = Notification {
@@ -172,6 +175,7 @@ impl PushDecider {
                 seq: message.record.head.seq,
                 is_mention: message.is_mention,
                 keep_secs,
+                extra: extra.clone(),
             };
             (notice, since)
         };

@@ -25,6 +25,7 @@ pub fn edited_to_wire(what: GroupEdited) -> proto::GroupEdited {
         }
         GroupEdited::Unlinked(link) => What::Unlinked(proto::GroupUnlinked { link_id: id_bytes(link.0) }),
         GroupEdited::Nicknamed { user, name } => What::Nicknamed(proto::GroupNickname { user: user.0, nickname: name }),
+        GroupEdited::MemberExtra { user, extra } => What::MemberExtra(proto::GroupMemberExtra { user: user.0, extra }),
         GroupEdited::Pinned { seq, is_pinned } => {
             What::Pinned(proto::GroupPinned { seq_id: seq.0, removed: !is_pinned })
         }
@@ -51,6 +52,7 @@ pub fn edited_from_wire(edited: proto::GroupEdited) -> Option<GroupEdited> {
         }
         What::Unlinked(wire) => GroupEdited::Unlinked(link_id(&wire.link_id).ok()?),
         What::Nicknamed(wire) => GroupEdited::Nicknamed { user: UserId(wire.user), name: wire.nickname },
+        What::MemberExtra(wire) => GroupEdited::MemberExtra { user: UserId(wire.user), extra: wire.extra },
         What::Pinned(wire) => GroupEdited::Pinned { seq: SeqId(wire.seq_id), is_pinned: !wire.removed },
         What::Invited(wire) => GroupEdited::Invited(users(wire.users)),
         What::Asked(_) => GroupEdited::Asked,
@@ -72,6 +74,7 @@ pub fn set_to_wire(set: GroupSet) -> proto::GroupSet {
         members_max: set.members_max,
         slow_seconds: set.slow_seconds,
         members_pin: set.members_pin,
+        extra: set.extra,
     }
 }
 
@@ -87,6 +90,7 @@ pub fn set_from_wire(set: proto::GroupSet) -> Result<GroupSet, RequestError> {
         members_max: set.members_max,
         slow_seconds: set.slow_seconds,
         members_pin: set.members_pin,
+        extra: set.extra,
     })
 }
 

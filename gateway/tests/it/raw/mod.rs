@@ -353,7 +353,8 @@ pub async fn register(node: &Node, name: &str) -> proto::Tokens {
 
 /// Creates a group with the caller and these members.
 pub async fn create_group(raw: &mut Raw, name: &str, members: &[u64]) -> Bytes {
-    let request = proto::CreateGroup { name: name.into(), members: members.to_vec(), request_id: new_id() };
+    let request =
+        proto::CreateGroup { name: name.into(), members: members.to_vec(), request_id: new_id(), extra: String::new() };
     raw.call::<proto::GroupReply>(Operation::CreateGroup, &request).await.unwrap().conversation
 }
 

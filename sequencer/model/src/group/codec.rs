@@ -75,7 +75,9 @@ macro_rules! layouts {
 
             fn read(input: &mut &[u8]) -> Result<GroupEdited, Expected> {
                 match u8::read(input)? {
-                    tag @ (SETTINGS_TAG | EXTENDED_SETTINGS_TAG) => read_group_settings(tag, input).map(GroupEdited::Set),
+                    tag @ (SETTINGS_TAG | EXTENDED_SETTINGS_TAG | SETTINGS_WITH_EXTRA_TAG) => {
+                        read_group_settings(tag, input).map(GroupEdited::Set)
+                    }
                     $($($tag => {
                         $($(let $field = Field::read(input)?;)*)?
                         $(let $only = Field::read(input)?;)?
@@ -90,6 +92,7 @@ macro_rules! layouts {
             /// The lowest cluster level (storage format version) at which a cluster accepts this change.
             pub fn level(&self) -> Level {
                 match self {
+                    GroupEdited::Set(set) if set.extra.is_some() => Level::EIGHTH,
                     GroupEdited::Set(_) => Level::FIRST,
                     $($(GroupEdited::$variant { .. } => Level::$level,)*)+
                 }
@@ -114,30 +117,46 @@ layouts! {
         14 => Unlinked(link);
         20 => Lifetime(ms);
     }
+    since EIGHTH {
+        24 => MemberExtra { user, extra };
+    }
 }
 
-/// The type tags of the two stored layouts of [`GroupEdited::Set`]. The extended layout has two more fields at the end,
-/// and is used only if one of them is set.
+/// The type tags of the stored layouts of [`GroupEdited::Set`]. The extended layout has two more fields at the end, and
+/// the third adds `extra` to that. A change is written in the shortest layout that holds it.
 const SETTINGS_TAG: u8 = 1;
 const EXTENDED_SETTINGS_TAG: u8 = 10;
+const SETTINGS_WITH_EXTRA_TAG: u8 = 23;
 
 macro_rules! set_layouts {
-    ($($field:ident),*; extended $($extra:ident),*) => {
+    ($($field:ident),*; extended $($extended:ident),*) => {
         fn write_group_settings(set: &GroupSet, out: &mut impl FnMut(&[u8])) {
-            let is_extended = $(set.$extra.is_some())||*;
-            out(&[if is_extended { EXTENDED_SETTINGS_TAG } else { SETTINGS_TAG }]);
+            let tag = tag_of_group_settings(set);
+            out(&[tag]);
             $(set.$field.write(out);)*
-            if is_extended {
-                $(set.$extra.write(out);)*
+            if tag != SETTINGS_TAG {
+                $(set.$extended.write(out);)*
+            }
+            if let Some(extra) = &set.extra {
+                extra.write(out);
+            }
+        }
+
+        fn tag_of_group_settings(set: &GroupSet) -> u8 {
+            match set.extra {
+                Some(_) => SETTINGS_WITH_EXTRA_TAG,
+                None if $(set.$extended.is_some())||* => EXTENDED_SETTINGS_TAG,
+                None => SETTINGS_TAG,
             }
         }
 
         fn read_group_settings(tag: u8, input: &mut &[u8]) -> Result<GroupSet, Expected> {
             let set = GroupSet {
                 $($field: Field::read(input)?,)*
-                $($extra: if tag == EXTENDED_SETTINGS_TAG { Field::read(input)? } else { None },)*
+                $($extended: if tag == SETTINGS_TAG { None } else { Field::read(input)? },)*
+                extra: (tag == SETTINGS_WITH_EXTRA_TAG).then(|| String::read(input)).transpose()?,
             };
-            if tag == SETTINGS_TAG $(|| set.$extra.is_some())* { Ok(set) } else { Err("at least one extended setting") }
+            if tag == tag_of_group_settings(&set) { Ok(set) } else { Err("at least one extended setting") }
         }
     };
 }

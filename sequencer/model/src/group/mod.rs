@@ -46,7 +46,14 @@ pub enum GroupEdited {
         /// The nickname, whose length has been validated. An empty nickname restores the user's usual name.
         name: String,
     },
-    /// Pins or unpins a message.
+    /// Sets the application-defined data of a member of this group.
+    MemberExtra {
+        /// The member.
+        user: UserId,
+        /// The data. An empty text removes it.
+        extra: String,
+    },
+    /// Pins or unpins a message. This change is also valid in a 1:1 conversation.
     Pinned {
         /// The message's seq_id.
         seq: SeqId,
@@ -74,6 +81,7 @@ impl GroupEdited {
             GroupEdited::Transferred(user) | GroupEdited::Muted { user, .. } | GroupEdited::Nicknamed { user, .. } => {
                 std::slice::from_ref(user)
             }
+            GroupEdited::MemberExtra { user, .. } => std::slice::from_ref(user),
             GroupEdited::Set(_)
             | GroupEdited::Announced(_)
             | GroupEdited::Pinned { .. }
@@ -107,6 +115,8 @@ pub struct GroupSet {
     pub slow_seconds: Option<u32>,
     /// Whether ordinary members who may write can also pin messages.
     pub members_pin: Option<bool>,
+    /// Application-defined data. An empty text removes it.
+    pub extra: Option<String>,
 }
 
 /// How users can join a group without being added by a member.

@@ -1,4 +1,4 @@
-//! Message extras: mentions, the quoted message, a preview and attached media.
+//! Message extras: mentions, the quoted message, a preview, attached media and the application's data.
 //!
 //! The extras precede the content in the stored message body, exactly as the client encoded them. A flag in the
 //! record's kind marks their presence ([`RecordKind::EXTRAS`]):
@@ -36,6 +36,9 @@ pub struct Extras {
     /// The ids of the media files attached to the message.
     #[prost(fixed64, repeated, tag = "6")]
     pub media: Vec<u64>,
+    /// Application-defined data, which the server does not interpret.
+    #[prost(string, tag = "9")]
+    pub extra: String,
 }
 
 /// A view of [`Extras`] (a message's optional metadata) that has only the media field. Decoding into it skips the other
@@ -68,6 +71,9 @@ pub const MENTIONS_MAX: usize = 100;
 
 /// Maximum number of media attached to one message: enough for an album.
 pub const MEDIA_MAX: usize = 30;
+
+/// Maximum size of a message's application-defined data. It leaves a push notification room for its text.
+pub const EXTRA_BYTES_MAX: usize = 1024;
 
 impl Extras {
     /// Whether the message has no extras (metadata such as mentions), that is, whether no field is set.

@@ -33,4 +33,7 @@ pub struct ForwardedMessage {
     /// The ids of the media files attached to the original message.
     #[prost(fixed64, repeated, tag = "6")]
     pub media: Vec<u64>,
+    /// The application-defined data of the original message.
+    #[prost(string, tag = "9")]
+    pub extra: String,
 }

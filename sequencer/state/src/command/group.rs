@@ -1,6 +1,6 @@
 //! Commands that change a group's membership and settings.
 
-use logstore::id::{ClientMsgId, ConversationId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, ConversationName, UserId};
 use skein_model::{GroupEdited, LinkId};
 
 use crate::Level;
@@ -87,6 +87,13 @@ layouts! {
     since FIRST {
         50 => GroupEdit { group, actor, request, checked_upto, admins: ImpliedValue(Vec::new()), what } if admins.is_empty();
         52 => GroupEdit { group, actor, request, checked_upto, admins: NonDefaultFormat("a list of at least one admin"), what };
+    }
+}
+
+impl GroupEdit {
+    /// Whether this pins or unpins a message of a 1:1. Every format level can encode that, but only level 8 applies it.
+    pub(super) fn is_pin_in_direct(&self) -> bool {
+        matches!((&self.what, self.group.name()), (GroupEdited::Pinned { .. }, Some(ConversationName::Direct(..))))
     }
 }
 

@@ -161,6 +161,22 @@ pub enum Command {
         /// The initial members. The creator is added if missing.
         members: Vec<UserId>,
     },
+    /// Like `GroupCreate`, for a group that has application-defined data from the start.
+    #[doc(hidden)]
+    GroupCreateWithExtra {
+        /// The group's id.
+        group: ConversationId,
+        /// The user who creates the group and becomes its owner.
+        creator: UserId,
+        /// Idempotency key.
+        request: ClientMsgId,
+        /// The group's name.
+        name: String,
+        /// The initial members.
+        members: Vec<UserId>,
+        /// The data. Its length has already been checked.
+        extra: String,
+    },
     /// Changes a group's membership and appends one membership record.
     GroupChange(GroupChange),
     /// Edits a group and appends one record of the edit. It covers every kind of change other than membership changes.
@@ -349,6 +365,9 @@ layouts! {
     since SIXTH {
         161 => Command::CopyMetadata { after, upto, removed, changed };
     }
+    since EIGHTH {
+        180 => Command::GroupCreateWithExtra { group, creator, request, name, members, extra };
+    }
     nested Backend(Box<BackendStep>);
     nested Bot(Box<BotStep>);
     nested GroupChange(GroupChange);
@@ -364,7 +383,10 @@ layouts! {
 impl Command {
     /// The lowest data format version (level) that a shard must have to accept this command.
     pub fn level(&self) -> Level {
-        self.layout_level()
+        match self {
+            Command::GroupEdit(edit) if edit.is_pin_in_direct() => Level::EIGHTH,
+            _ => self.layout_level(),
+        }
     }
 
     /// Returns the fields used to detect a retry of this command: its conversation, and `checked_upto`, the newest

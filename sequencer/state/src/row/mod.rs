@@ -31,6 +31,7 @@ pub use cluster::{ClusterMap, MediaDisposition, NodeRecord, NodeState, RemovedNo
 pub use contact::{Peer, RelationRow};
 pub use conversation::upkeep::{Floor, Importing, Recalled, Upkeep};
 pub use conversation::{ConversationRow, DirectRow, GroupRow};
+pub use group::extra::GroupExtra;
 pub use group::links::JoinLink;
 pub use group::pins::Pin;
 pub use group::{GroupSettings, MEMBERS_MAX, Pending, Silenced};

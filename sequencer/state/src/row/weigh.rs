@@ -27,7 +27,8 @@ impl Weigh for MemberRow {
             let draft = personal.draft.as_ref().map_or(0, |draft| draft.len());
             size_of_val(&**personal) + size_of_val(&personal.hidden[..]) + draft
         });
-        let in_group = self.in_group.as_ref().map_or(0, |kept| size_of_val(&**kept) + kept.nickname.len());
+        let in_group =
+            self.in_group.as_ref().map_or(0, |kept| size_of_val(&**kept) + kept.nickname.len() + kept.extra.len());
         intervals + in_group + personal + self.name_at_leave().map_or(0, str::len)
     }
 }

@@ -57,6 +57,8 @@ pub use crate::row::AccountStatus as Standing;
 /// The former name of [`ClusterMetadata`].
 #[doc(hidden)]
 pub use crate::row::ClusterMetadata as Facts;
+#[doc(hidden)]
+pub use crate::row::GroupExtra;
 pub(crate) use crate::row::MessageKey;
 pub use crate::row::SKEW_MS;
 pub use crate::row::{

@@ -287,7 +287,7 @@ fn arbitrary_import() -> impl Strategy<Value = Import> {
 
 fn arbitrary_group_edit() -> impl Strategy<Value = GroupEdited> {
     let joining = prop_oneof![Just(Joining::Invited), Just(Joining::Requested), Just(Joining::Open)];
-    let texts = prop::collection::vec(prop::option::of(arbitrary_text()), 3);
+    let texts = prop::collection::vec(prop::option::of(arbitrary_text()), 4);
     let bits = any::<[Option<bool>; 3]>();
     prop_oneof![
         (texts, prop::option::of(joining), bits, any::<[Option<u32>; 2]>()).prop_map(
@@ -303,6 +303,7 @@ fn arbitrary_group_edit() -> impl Strategy<Value = GroupEdited> {
                     members_max,
                     slow_seconds,
                     members_pin,
+                    extra: texts.remove(0),
                 })
             }
         ),
@@ -318,6 +319,7 @@ fn arbitrary_group_edit() -> impl Strategy<Value = GroupEdited> {
         }),
         any::<u128>().prop_map(|link| GroupEdited::Unlinked(LinkId(link))),
         any::<(u64, bool)>().prop_map(|(seq, is_pinned)| GroupEdited::Pinned { seq: SeqId(seq), is_pinned }),
+        (arbitrary_user(), arbitrary_text()).prop_map(|(user, extra)| GroupEdited::MemberExtra { user, extra }),
         arbitrary_users().prop_map(GroupEdited::Invited),
         Just(GroupEdited::Asked),
         arbitrary_users().prop_map(GroupEdited::Declined),

@@ -423,6 +423,7 @@ fn create_group_request(shared: &SharedState<'_>, conversation: u32) -> proto::C
         name: format!("{}{}", shared.run, planned.id),
         members: planned.members[1..].iter().map(|&user| shared.accounts[user as usize].user).collect(),
         request_id: Bytes::copy_from_slice(&shared.groups[conversation as usize].request),
+        extra: String::new(),
     }
 }
 

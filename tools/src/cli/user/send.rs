@@ -64,6 +64,9 @@ pub struct Args {
     /// Mention all members
     #[arg(long)]
     mention_all: bool,
+    /// Application-defined data to store with each message
+    #[arg(long, value_name = "TEXT")]
+    extra: Option<String>,
     /// Upload and attach this file; may be repeated
     #[arg(long, value_name = "FILE", conflicts_with = "id")]
     file: Vec<PathBuf>,
@@ -171,6 +174,7 @@ async fn build_message_extras(args: &Args, connection: &Connection) -> Result<Ex
         reply_to: args.reply_to.map(|seq_id| Quote { seq_id, ..Quote::default() }),
         preview: if args.media.is_empty() { String::new() } else { args.text.join(" ") },
         media: args.media.clone(),
+        extra: args.extra.clone().unwrap_or_default(),
     })
 }
 

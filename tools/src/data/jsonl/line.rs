@@ -172,7 +172,7 @@ mod tests {
             intervals in proptest::collection::vec(any::<(u64, u64)>(), 0..5),
             role in 0..3u8,
             personal in proptest::option::of((any::<[bool; 3]>(), any::<u64>(), proptest::collection::vec(any::<u64>(), 0..4))),
-            (nickname, confirmed) in ("\\PC{0,9}", 0..3u64),
+            (nickname, confirmed, extra) in ("\\PC{0,9}", 0..3u64, "\\PC{0,9}"),
             (name_at_leave, opened) in (proptest::option::of("\\PC{0,9}"), any::<bool>()),
             later in (proptest::option::of(1..u64::MAX), proptest::option::of(any::<String>())),
         ) {
@@ -183,7 +183,7 @@ mod tests {
             let [user, visible_from, delivered, read, read_ordinal, join_ordinal, left_ordinal, left_ms] = numbers;
             let member = Member {
                 user: Number(user), role, visible_from, delivered, read, read_ordinal, join_ordinal, left_ordinal, left_ms, intervals, personal,
-                nickname, confirmed, name_at_leave, opened,
+                nickname, confirmed, name_at_leave, opened, extra,
             };
             prop_assert_eq!(&Member::of(UserId(user), &member.row(LogIndex(9))), &member);
             let line = Line::Member(member);

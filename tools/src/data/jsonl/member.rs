@@ -53,6 +53,9 @@ pub struct Member {
     /// Whether the member opened this 1:1 conversation while it still had no messages.
     #[serde(default, skip_serializing_if = "is_default")]
     pub opened: bool,
+    /// Application-defined data in the group, or empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub extra: String,
 }
 
 /// One member's personal settings for a conversation.
@@ -113,6 +116,7 @@ impl Member {
             confirmed: row.confirmed().0,
             name_at_leave: row.name_at_leave().map(str::to_owned),
             opened: row.opened,
+            extra: row.extra().to_owned(),
         }
     }
 
@@ -120,7 +124,8 @@ impl Member {
     pub fn row(&self, changed_at: LogIndex) -> MemberRow {
         let interval = |&(join, end): &(u64, u64)| Interval { join: SeqId(join), end: (end > 0).then_some(SeqId(end)) };
         let (nickname, confirmed) = (self.nickname.clone(), SeqId(self.confirmed));
-        let in_group = InGroup { nickname, confirmed, name_at_leave: self.name_at_leave.clone(), ..InGroup::default() };
+        let (name_at_leave, extra) = (self.name_at_leave.clone(), self.extra.clone());
+        let in_group = InGroup { nickname, confirmed, name_at_leave, extra, ..InGroup::default() };
         MemberRow {
             intervals: self.intervals.iter().map(interval).collect(),
             visible_from: SeqId(self.visible_from),

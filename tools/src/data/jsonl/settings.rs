@@ -1,13 +1,13 @@
 //! Group settings, as they appear in a conversation's line of a JSON lines export.
 
 use logstore::id::{SeqId, TimeMs, UserId};
-use sequencer::state::{GroupSettings, JoinLink, Pending, Pin, Silenced};
+use sequencer::state::{GroupExtra, GroupSettings, JoinLink, Pending, Pin, Silenced};
 use sequencer::{Joining, LinkId};
 use serde::{Deserialize, Serialize};
 
 use super::value::{HexId, Number, is_default};
 
-/// A group's settings.
+/// A group's settings, or the pins of a 1:1.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
@@ -53,6 +53,9 @@ pub struct Settings {
     /// Number of members who have confirmed the announcement.
     #[serde(default, skip_serializing_if = "is_default")]
     pub confirmed: u32,
+    /// Application-defined data, and the user who wrote it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extra: Option<(String, Number)>,
 }
 
 /// Who may join a group without being added by a member.
@@ -95,6 +98,7 @@ impl Settings {
             links: row.links.iter().map(link).collect(),
             announced: row.announced.0,
             confirmed: row.confirmed,
+            extra: row.extra.author().map(|author| (row.extra.text().to_owned(), Number(author.0))),
         }
     }
 
@@ -137,6 +141,7 @@ impl Settings {
             links: self.links.into_iter().map(link).collect(),
             announced: SeqId(self.announced),
             confirmed: self.confirmed,
+            extra: self.extra.map(|(text, author)| GroupExtra::new(text, UserId(author.0))).unwrap_or_default(),
         }
     }
 }

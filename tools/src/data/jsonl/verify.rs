@@ -10,7 +10,7 @@ use hashbrown::{HashMap, HashSet};
 use logstore::id::{Bucket, ConversationId, ConversationName, ServerMsgId, TimeMs, UserId};
 use logstore::segment::BODY_BYTES_MAX;
 use logstore::{Lifetime, RecordKind};
-use sequencer::state::{MEMBERS_MAX, MemberRow, Upkeep};
+use sequencer::state::{InGroup, MEMBERS_MAX, MemberRow, Upkeep};
 
 use super::account::{Account, Name, Relation};
 use super::changes::{ChangedLine, ReactorLine};
@@ -262,7 +262,9 @@ impl Verifier {
             self.update_latest_time(keep.time_ms);
         }
         if let Some(settings) = &line.settings {
-            let is_sound = line.group.is_some() && settings.clone().row().is_sound();
+            let (settings, is_direct) =
+                (settings.clone().row(), matches!(id.name(), Some(ConversationName::Direct(..))));
+            let is_sound = (line.group.is_some() || (is_direct && settings.has_only_pins())) && settings.is_sound();
             check_condition(is_sound, || "invalid group settings".into())?;
         }
         self.update_latest_time(line.last_time_ms);
@@ -286,6 +288,10 @@ impl Verifier {
             check_condition(user == low.0 || user == high.0, || format!("user {user} is not part of this 1:1"))?;
         }
         check_membership_intervals(member, head)?;
+        let extra_bytes_max = if head.is_group { InGroup::EXTRA_BYTES_MAX } else { 0 };
+        check_condition(member.extra.len() <= extra_bytes_max, || {
+            format!("extra is only for the members of groups, and at most {} bytes", InGroup::EXTRA_BYTES_MAX)
+        })?;
         let within = member.delivered <= head.last_seq && member.read <= head.last_seq;
         let ordinals = [member.read_ordinal, member.join_ordinal, member.left_ordinal];
         let within = within && ordinals.iter().all(|ordinal| *ordinal <= head.last_ordinal);

@@ -69,7 +69,9 @@ impl ItemRow {
         let (_, content) = extras::split(kind, body);
         let text = std::str::from_utf8(content).ok().filter(|_| kind.plain() == RecordKind::TEXT);
         let bytes = hex.then(|| self::hex(body));
-        self.with("bytes", body.len()).with_optional_attribute("text", text).with_optional_attribute("hex", bytes)
+        let extra = Some(extras::Extras::of(kind, body).extra).filter(|extra| !extra.is_empty());
+        let row = self.with("bytes", body.len()).with_optional_attribute("text", text);
+        row.with_optional_attribute("extra", extra).with_optional_attribute("hex", bytes)
     }
 
     /// Adds to this output row a message's reaction counts, and the reaction that changed.

@@ -82,8 +82,6 @@ impl TryFrom<proto::GroupInfo> for GroupInfo {
             invited_by: Some(UserId(pending.invited_by)).filter(|by| by.0 != 0),
             since: TimeMs(pending.since_ms),
         };
-        let pin =
-            |pin: proto::GroupPin| GroupPin { seq: SeqId(pin.seq_id), by: UserId(pin.by), since: TimeMs(pin.since_ms) };
         let link = |link: proto::GroupLink| -> Result<GroupLink, Error> {
             let (by, until) = (UserId(link.by), TimeMs(link.until_ms));
             Ok(GroupLink { id: link_id(&link.link_id)?, by, until, uses: link.uses_left })
@@ -99,7 +97,7 @@ impl TryFrom<proto::GroupInfo> for GroupInfo {
             muted: info.muted.iter().map(|muted| (UserId(muted.user), TimeMs(muted.until_ms))).collect(),
             pending: info.pending.into_iter().map(pending).collect(),
             is_dissolved: info.dissolved,
-            pins: info.pins.into_iter().map(pin).collect(),
+            pins: info.pins.into_iter().map(pin_from_wire).collect(),
             links: info.links.into_iter().map(link).collect::<Result<_, _>>()?,
             announced: SeqId(info.announcement_seq),
             confirmed: info.confirmed,
@@ -154,6 +152,8 @@ pub struct Member {
     pub join: SeqId,
     /// The member's nickname in this group. Empty if they have none.
     pub nickname: String,
+    /// The member's application-defined data in this group. Empty if there is none.
+    pub extra: String,
 }
 
 /// A page of members.
@@ -174,6 +174,7 @@ impl From<proto::MemberList> for MemberPage {
             role: m.role,
             join: SeqId(m.join_seq),
             nickname: m.nickname,
+            extra: m.extra,
         };
         MemberPage {
             members: list.members.into_iter().map(member).collect(),
@@ -186,10 +187,21 @@ impl From<proto::MemberList> for MemberPage {
 impl Connection {
     /// Creates a group. A retry with the same `request` id returns the same group.
     pub async fn create_group(&self, name: &str, members: &[UserId], request: ClientMsgId) -> Result<Group, Error> {
+        self.create_group_with_extra(name, "", members, request).await
+    }
+
+    /// Like [`Connection::create_group`], for a group with application-defined data.
+    pub async fn create_group_with_extra(
+        &self,
+        name: &str,
+        extra: &str,
+        members: &[UserId],
+        request: ClientMsgId,
+    ) -> Result<Group, Error> {
         let (members, request_id) = (user_ids_to_wire(members), request_id_to_wire(request));
         self.request_group_change(
             Operation::CreateGroup,
-            &proto::CreateGroup { name: name.into(), members, request_id },
+            &proto::CreateGroup { name: name.into(), members, request_id, extra: extra.into() },
         )
         .await
     }
@@ -253,7 +265,7 @@ impl Connection {
     }
 
     /// Edits a group, or asks to join it. Adding and removing members are separate calls. For a 1:1 conversation, this
-    /// sets the message lifetime. Retrying with the same `request` id is idempotent.
+    /// sets the message lifetime or a pin. Retrying with the same `request` id is idempotent.
     pub async fn edit_group(
         &self,
         group: ConversationId,
@@ -303,6 +315,10 @@ impl Connection {
                 let body = proto::SetNickname { conversation, user, nickname, request_id };
                 self.request_group_change(Operation::SetNickname, &body).await
             }
+            Some(What::MemberExtra(proto::GroupMemberExtra { user, extra })) => {
+                let body = proto::SetMemberExtra { conversation, user, extra, request_id };
+                self.request_group_change(Operation::SetMemberExtra, &body).await
+            }
             Some(What::Pinned(proto::GroupPinned { seq_id, removed: remove })) => {
                 let body = proto::PinMessage { conversation, seq_id, request_id, remove };
                 self.request_group_change(Operation::PinMessage, &body).await
@@ -332,6 +348,37 @@ impl Connection {
                     .await
             }
         }
+    }
+
+    /// Sets a member's application-defined data in a group. An empty text removes it.
+    pub async fn set_member_extra(
+        &self,
+        group: ConversationId,
+        user: UserId,
+        extra: &str,
+        request: ClientMsgId,
+    ) -> Result<Group, Error> {
+        self.edit_group(group, GroupEdited::MemberExtra { user, extra: extra.into() }, request).await
+    }
+
+    /// Pins or unpins a message of a group or a 1:1. Returns the seq_id of the change's record, or 0 if nothing
+    /// changed.
+    pub async fn pin_message(
+        &self,
+        (conversation, seq): (ConversationId, SeqId),
+        request: ClientMsgId,
+        is_pinned: bool,
+    ) -> Result<SeqId, Error> {
+        let (conversation, request_id) = (conversation_id_to_wire(conversation), request_id_to_wire(request));
+        let body = proto::PinMessage { conversation, seq_id: seq.0, request_id, remove: !is_pinned };
+        Ok(self.request_group_change(Operation::PinAnyMessage, &body).await?.seq_id)
+    }
+
+    /// Lists the pinned messages of a group or a 1:1 that this user can see, in message order.
+    pub async fn pins(&self, conversation: ConversationId) -> Result<Vec<GroupPin>, Error> {
+        let body = proto::ListPins { conversation: conversation_id_to_wire(conversation) };
+        let list: proto::PinList = self.call(Operation::ListPins, &body).await?;
+        Ok(list.pins.into_iter().map(pin_from_wire).collect())
     }
 
     /// Creates a join link. `uses` is the maximum number of joins, and `until` is the expiry time. Returns the link and
@@ -414,6 +461,10 @@ impl Connection {
     async fn request_group_change(&self, operation: Operation, body: &impl Message) -> Result<Group, Error> {
         self.call::<proto::GroupReply>(operation, body).await?.try_into()
     }
+}
+
+fn pin_from_wire(pin: proto::GroupPin) -> GroupPin {
+    GroupPin { seq: SeqId(pin.seq_id), by: UserId(pin.by), since: TimeMs(pin.since_ms) }
 }
 
 fn link_id(bytes: &[u8]) -> Result<LinkId, Error> {

@@ -56,13 +56,35 @@ impl Connection {
     }
 
     /// Replaces the content of one of the user's own messages. Returns the seq_id of the edit record. A retry with the
-    /// same `request` id returns the same record.
+    /// same `request` id returns the same record. If `extras.extra` is empty, the message keeps its current one.
     pub async fn edit(
+        &self,
+        message: (ConversationId, SeqId),
+        request: ClientMsgId,
+        content: Bytes,
+        extras: Extras,
+    ) -> Result<SeqId, Error> {
+        self.request_edit(message, request, content, extras, false).await
+    }
+
+    /// Like [`Connection::edit`], but an empty `extras.extra` removes the message's application-defined data.
+    pub async fn edit_replacing_extra(
+        &self,
+        message: (ConversationId, SeqId),
+        request: ClientMsgId,
+        content: Bytes,
+        extras: Extras,
+    ) -> Result<SeqId, Error> {
+        self.request_edit(message, request, content, extras, true).await
+    }
+
+    async fn request_edit(
         &self,
         (conversation, seq): (ConversationId, SeqId),
         request: ClientMsgId,
         content: Bytes,
         extras: Extras,
+        remove_extra: bool,
     ) -> Result<SeqId, Error> {
         let body = proto::EditMessage {
             conversation: conversation_id_to_wire(conversation),
@@ -70,6 +92,7 @@ impl Connection {
             request_id: request_id_to_wire(request),
             content,
             extras: (!extras.is_empty()).then_some(extras),
+            remove_extra,
         };
         Ok(SeqId(self.call::<proto::EditReply>(Operation::EditMessage, &body).await?.seq_id))
     }

@@ -103,6 +103,43 @@ async fn the_conversation_list_follows_live_changes_as_the_servers_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_messages_extra_and_the_pins_of_a_direct_conversation_reach_the_store() {
+    let server = Server::start().await;
+    let (alice, chat) = server.open_chat().await;
+    let with = |extra: &str| Extras { extra: extra.into(), ..Extras::default() };
+    let seq = post_messages(&alice, &[Outgoing { extras: with("first"), ..new_text(chat, "one") }]).await;
+    let message = (chat, seq);
+    let pinned = alice.pin_message(message, new_id(), true).await.unwrap();
+    let mut bob = server.start_device("bob").await;
+    bob.wait_for_record(chat, pinned).await;
+    let stored = |store: &Store, seq| store.message(chat, seq).unwrap().unwrap();
+    assert_eq!(stored(&bob.store, pinned).group, Some(GroupEdited::Pinned { seq, is_pinned: true }));
+    assert_eq!(bob.store.conversation(chat).unwrap().unwrap().unread, 1, "a pin is not unread");
+
+    let (keeping, text) = (new_id(), Bytes::from("two"));
+    let kept = alice.edit(message, keeping, text.clone(), Extras::default()).await.unwrap();
+    bob.wait_for_record(chat, kept).await;
+    assert_eq!(stored(&bob.store, seq).extras, with("first"));
+    alice.edit(message, new_id(), "three".into(), with("second")).await.unwrap();
+    assert_eq!(alice.edit(message, keeping, text, Extras::default()).await.unwrap(), kept, "a retry");
+    let kept = alice.edit(message, new_id(), "four".into(), Extras::default()).await.unwrap();
+    bob.wait_for_record(chat, kept).await;
+    assert_eq!(stored(&bob.store, seq).extras, with("second"));
+    let removed = alice.edit_replacing_extra(message, new_id(), "five".into(), Extras::default()).await.unwrap();
+    bob.wait_for_record(chat, removed).await;
+    assert_eq!(stored(&bob.store, seq).extras, Extras::default());
+
+    let other_device = server.connect("bob").await;
+    assert_eq!(other_device.pins(chat).await.unwrap()[0].seq, seq);
+    let unpinned = other_device.pin_message(message, new_id(), false).await.unwrap();
+    bob.wait_for_record(chat, unpinned).await;
+    assert_eq!(stored(&bob.store, unpinned).group, Some(GroupEdited::Pinned { seq, is_pinned: false }));
+    assert_eq!(alice.pins(chat).await.unwrap(), []);
+    bob.stop().await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn older_history_is_loaded_in_pages_and_keeps_the_unread_count() {
     let server = Server::start().await;
     let (alice, chat) = server.open_chat().await;

@@ -10,15 +10,16 @@ use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 
-/// Default and maximum number of members per page: about 20 KiB.
+/// Default and maximum number of members per page: about 20 KiB, plus their texts.
 const MEMBERS_PER_PAGE: usize = 1000;
 
 pub(crate) async fn create(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::CreateGroup = parse(body)?;
     let request_id = convert::request_id(&request.request_id)?;
     let members = convert::users(request.members);
-    let created = core.services().groups.create(caller.user, &request.name, members, request_id).await?;
-    let (group, seq, members) = created;
+    let created =
+        core.services().groups.create_with_extra(caller.user, &request.name, &request.extra, members, request_id);
+    let (group, seq, members) = created.await?;
     Ok(encode_group_reply(group, seq, members))
 }
 

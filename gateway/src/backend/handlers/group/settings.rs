@@ -58,12 +58,25 @@ pub(crate) async fn set_nickname(core: &LocalCore, caller: Caller, body: Bytes) 
     apply_group_edit(core, caller, (&request.conversation, &request.request_id), what).await
 }
 
+pub(crate) async fn set_member_extra(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
+    let request: proto::SetMemberExtra = parse(body)?;
+    let user = if request.user == 0 { caller.user } else { UserId(request.user) };
+    let what = GroupEdited::MemberExtra { user, extra: request.extra };
+    apply_group_edit(core, caller, (&request.conversation, &request.request_id), what).await
+}
+
 pub(crate) async fn pin(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::PinMessage = parse(body)?;
     let group = convert::conversation_id(&request.conversation)?;
     let (message, request_id) = ((group, SeqId(request.seq_id)), convert::request_id(&request.request_id)?);
     let seq = core.services().messages.pin(caller.user, message, request_id, !request.remove).await?;
     Ok(encode_group_reply(group, seq, Vec::new()))
+}
+
+pub(crate) async fn pins(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
+    let request: proto::ListPins = parse(body)?;
+    let pins = core.services().messages.pins(caller.user, convert::conversation_id(&request.conversation)?).await?;
+    Ok(encode(&proto::PinList { pins: group::pins(&pins) }))
 }
 
 pub(crate) async fn make_link(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

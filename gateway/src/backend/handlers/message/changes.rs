@@ -23,7 +23,8 @@ pub(crate) async fn edit(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
         (parse_message_ref(&request.conversation, request.seq_id)?, convert::request_id(&request.request_id)?);
     let extras =
         request.extras.filter(|extras| !extras.is_empty()).map_or_else(Bytes::new, |e| e.encode_to_vec().into());
-    let told = core.services().messages.edit(caller.user, message, id, (extras, request.content)).await?;
+    let (new, keeps_extra) = ((extras, request.content), !request.remove_extra);
+    let told = core.services().messages.edit_with(caller.user, message, id, new, keeps_extra).await?;
     Ok(encode(&proto::EditReply { seq_id: told.0 }))
 }
 

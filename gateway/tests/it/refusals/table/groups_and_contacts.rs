@@ -2,7 +2,23 @@
 
 use fanout::Code;
 
-use super::Refusals;
+use super::{By, Refusals};
+
+/// The refusals of both operations that pin a message.
+const PIN: &[(By, &str, Code)] = &[
+    ("eve", r#"{"conversation": "$group", "seq_id": $said}"#, Code::NoSuchConversation),
+    ("eve", r#"{"conversation": "$left", "seq_id": $goodbye}"#, Code::NotMember),
+    ("ben", r#"{"conversation": "$group", "seq_id": $said}"#, Code::NotAllowed),
+    ("ada", r#"{"conversation": "$group", "seq_id": 1}"#, Code::NotAllowed),
+    ("ada", r#"{"conversation": "$group", "seq_id": 99}"#, Code::BadRange),
+    ("ada", r#"{"conversation": "$group", "seq_id": $said, "request_id": "$random"}"#, Code::BadField),
+    ("ben", r#"{"conversation": "$group", "seq_id": $said, "request_id": "$sent"}"#, Code::IdempotencyConflict),
+    ("ben", r#"{"conversation": "$group", "seq_id": $said, "request_id": "$future"}"#, Code::ClockSkew),
+    ("ben", r#"{"conversation": "$hushed", "seq_id": $whisper}"#, Code::Muted),
+    ("ben", r#"{"conversation": "$news", "seq_id": $headline}"#, Code::AdminsPost),
+    ("ben", r#"{"conversation": "$eve_and_ada", "seq_id": 1, "remove": true}"#, Code::NoSuchConversation),
+    ("ada", r#"{"conversation": "$eve_and_ada", "seq_id": 1, "remove": true}"#, Code::NotAllowed),
+];
 
 pub const TABLE: &[Refusals] = &[
     (
@@ -301,19 +317,14 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     ("group.get", &[("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation)]),
+    ("group.pin", PIN),
+    ("message.pin", PIN),
     (
-        "group.pin",
+        "message.pins",
         &[
-            ("eve", r#"{"conversation": "$group", "seq_id": $said}"#, Code::NoSuchConversation),
-            ("eve", r#"{"conversation": "$left", "seq_id": $goodbye}"#, Code::NotMember),
-            ("ben", r#"{"conversation": "$group", "seq_id": $said}"#, Code::NotAllowed),
-            ("ada", r#"{"conversation": "$group", "seq_id": 1}"#, Code::NotAllowed),
-            ("ada", r#"{"conversation": "$group", "seq_id": 99}"#, Code::BadRange),
-            ("ada", r#"{"conversation": "$group", "seq_id": $said, "request_id": "$random"}"#, Code::BadField),
-            ("ben", r#"{"conversation": "$group", "seq_id": $said, "request_id": "$sent"}"#, Code::IdempotencyConflict),
-            ("ben", r#"{"conversation": "$group", "seq_id": $said, "request_id": "$future"}"#, Code::ClockSkew),
-            ("ben", r#"{"conversation": "$hushed", "seq_id": $whisper}"#, Code::Muted),
-            ("ben", r#"{"conversation": "$news", "seq_id": $headline}"#, Code::AdminsPost),
+            ("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation),
+            ("ben", r#"{"conversation": "$eve_and_ada"}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$left"}"#, Code::NotMember),
         ],
     ),
     (
@@ -329,6 +340,20 @@ pub const TABLE: &[Refusals] = &[
             ("ben", r#"{"conversation": "$group", "nickname": "B", "request_id": "$random"}"#, Code::BadField),
             ("ben", r#"{"conversation": "$group", "nickname": "B", "request_id": "$sent"}"#, Code::IdempotencyConflict),
             ("ben", r#"{"conversation": "$group", "nickname": "B", "request_id": "$future"}"#, Code::ClockSkew),
+        ],
+    ),
+    (
+        "group.member_extra",
+        &[
+            ("ben", r#"{"conversation": "$nowhere", "extra": "Ben"}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$group", "extra": "Eve"}"#, Code::NotMember),
+            ("ben", r#"{"conversation": "$group", "user": "$dan", "extra": "Dan"}"#, Code::NotAllowed),
+            ("ben", r#"{"conversation": "$hushed", "extra": "Ben"}"#, Code::Muted),
+            ("ben", r#"{"conversation": "$news", "extra": "Ben"}"#, Code::AdminsPost),
+            ("ben", r#"{"conversation": "$group", "extra": "$long"}"#, Code::TooLong),
+            ("ben", r#"{"conversation": "$group", "extra": "B", "request_id": "$random"}"#, Code::BadField),
+            ("ben", r#"{"conversation": "$group", "extra": "B", "request_id": "$sent"}"#, Code::IdempotencyConflict),
+            ("ben", r#"{"conversation": "$group", "extra": "B", "request_id": "$future"}"#, Code::ClockSkew),
         ],
     ),
     (

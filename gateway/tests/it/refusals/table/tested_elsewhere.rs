@@ -180,7 +180,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::LimitReached],
-        "group.mute group.invite group.pin group.link",
+        "group.mute group.invite group.pin message.pin group.link",
         "512 muted members, 1,024 invited users, 50 pinned messages, or 32 links",
         "sequencer/state/tests/it/state/group_edits.rs",
         "the_lists_stored_in_a_group_have_size_limits",
@@ -217,7 +217,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::Expired],
         "message.recall message.edit message.react group.add group.kick group.leave group.set \
          group.announce group.role group.transfer group.mute group.dissolve group.invite group.answer \
-         group.join group.approve group.pin group.nickname \
+         group.join group.approve group.pin message.pin group.nickname group.member_extra \
          group.link group.unlink conversation.expire",
         "an id from before what was trimmed since",
         "sequencer/state/tests/it/state/refusals.rs",
@@ -248,7 +248,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::Importing],
         "message.recall message.hide conversation.set conversation.clear conversation.draft group.add group.kick \
          group.leave group.set group.announce group.role group.transfer group.mute group.dissolve \
-         group.invite group.answer group.approve group.pin group.nickname group.link \
+         group.invite group.answer group.approve group.pin message.pin group.nickname group.member_extra group.link \
          group.unlink group.confirm conversation.expire",
         "a conversation that is being imported",
         "sequencer/state/tests/it/state/refusals.rs",
@@ -265,7 +265,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::Dissolved],
         "message.send message.forward message.edit message.react group.add group.set group.announce group.role \
          group.transfer group.mute group.invite group.answer group.join group.approve group.pin \
-         group.nickname group.link group.unlink conversation.expire",
+         message.pin group.nickname group.member_extra group.link group.unlink conversation.expire",
         "members who are still being taken out",
         "sequencer/state/tests/it/state/group_edits.rs",
         "a_dissolved_group_refuses_everything_except_members_leaving",
@@ -287,7 +287,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     (
         &[Code::Declined, Code::Unchecked],
         "account.register account.external message.react group.create group.set group.announce group.nickname \
-         profile.set friend.request signal.send media.create bot.create",
+         group.member_extra profile.set friend.request signal.send media.create bot.create",
         "a pre-send hook that checks all texts",
         "gateway/tests/it/before_send.rs",
         "with_all_texts_no_text_reaches_other_users_without_the_hooks_consent",
@@ -322,7 +322,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::RateLimited],
-        "friend.request group.invite group.join group.nickname",
+        "friend.request group.invite group.join group.nickname group.member_extra",
         "a lower limit",
         "fanout/tests/it/people.rs",
         "requests_and_invitations_count_toward_the_signal_rate_limit",

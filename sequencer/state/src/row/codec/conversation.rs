@@ -12,7 +12,8 @@ use skein_model::{ImportId, Retention};
 
 use super::StateRow;
 use super::group::{
-    PART_ANNOUNCEMENT, PART_SLOW_MODE, put_optional_settings, put_settings, read_optional_settings, read_settings,
+    PART_ANNOUNCEMENT, PART_EXTRA, PART_SLOW_MODE, put_group_extra, put_optional_settings, put_settings,
+    read_group_extra, read_optional_settings, read_settings,
 };
 use super::member::read_draft;
 use crate::Level;
@@ -128,6 +129,9 @@ impl StateRow for ConversationRow {
         if let Some(upkeep) = &self.upkeep {
             put_former_member_fields(out, upkeep);
         }
+        if let Some(settings) = &self.settings {
+            put_group_extra(out, &settings.extra);
+        }
         out.u8(0);
     }
 
@@ -162,6 +166,9 @@ impl StateRow for ConversationRow {
                 }
                 PART_FORMER_INVITERS if self.has_version_2_fields() => {
                     self.optional_state_mut().former_inviters = read_former_inviters(f)?
+                }
+                PART_EXTRA if self.settings.is_some() => {
+                    Arc::make_mut(self.settings.get_or_insert_default()).extra = read_group_extra(f)?;
                 }
                 _ => return f.expected("a known tag for an optional part of a conversation row"),
             }

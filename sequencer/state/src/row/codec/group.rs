@@ -5,7 +5,7 @@ use logstore::id::{SeqId, TimeMs, UserId};
 use skein_model::{Joining, LinkId};
 
 use crate::codec::{Field, Fields, Malformed, Sink, newtypes};
-use crate::row::{GroupSettings, InGroup, JoinLink, MembershipBody, Pending, Pin, Silenced};
+use crate::row::{GroupExtra, GroupSettings, InGroup, JoinLink, MembershipBody, Pending, Pin, Silenced};
 
 /// Tags that identify optional parts of an encoded conversation row. These parts hold the group settings that are not
 /// in the main settings part.
@@ -13,6 +13,8 @@ pub(super) const PART_SLOW_MODE: u8 = 6;
 pub(super) const PART_PINS: u8 = 7;
 pub(super) const PART_INVITE_LINKS: u8 = 8;
 pub(super) const PART_ANNOUNCEMENT: u8 = 9;
+/// The tag of the application-defined data, in a conversation row and in a member row. Added in format level 8.
+pub(super) const PART_EXTRA: u8 = 15;
 
 pub(super) fn put_settings(out: &mut BytesMut, settings: &GroupSettings) {
     for text in [&settings.avatar, &settings.description, &settings.announcement] {
@@ -122,6 +124,26 @@ fn read_pin(f: &mut Fields<'_>) -> Result<Pin, Malformed> {
     Ok(Pin { seq: SeqId(f.u64()?), by: UserId(f.u64()?), since: TimeMs(f.u64()?) })
 }
 
+/// Writes a group's application-defined data with its tag, if there is any.
+pub(super) fn put_group_extra(out: &mut impl Sink, extra: &GroupExtra) {
+    if let Some(author) = extra.author() {
+        out.u8(PART_EXTRA);
+        out.text(extra.text());
+        out.u64(author.0);
+    }
+}
+
+/// Reads what [`put_group_extra`] wrote after the tag.
+pub(super) fn read_group_extra(f: &mut Fields<'_>) -> Result<GroupExtra, Malformed> {
+    Ok(GroupExtra::new(read_extra(f)?, UserId(f.u64()?)))
+}
+
+/// Reads application-defined data, which is stored only if it is not empty.
+pub(super) fn read_extra(f: &mut Fields<'_>) -> Result<String, Malformed> {
+    let text = f.text()?;
+    if text.is_empty() { f.expected("non-empty application data") } else { Ok(text) }
+}
+
 /// Writes a member's group-specific data.
 pub(super) fn put_member_group_data(out: &mut impl Sink, data: &InGroup) {
     out.u64(data.wrote_at.0);
@@ -132,7 +154,7 @@ pub(super) fn put_member_group_data(out: &mut impl Sink, data: &InGroup) {
 /// Decodes a member's group-specific data, as encoded by [`put_member_group_data`].
 pub(super) fn read_member_group_data(f: &mut Fields<'_>) -> Result<InGroup, Malformed> {
     let (wrote_at, nickname, confirmed) = (TimeMs(f.u64()?), f.text()?, SeqId(f.u64()?));
-    let data = InGroup { wrote_at, nickname, confirmed, name_at_leave: None };
+    let data = InGroup { wrote_at, nickname, confirmed, ..InGroup::default() };
     if data == InGroup::default() { f.expected("non-empty group data for the member") } else { Ok(data) }
 }
 

@@ -134,6 +134,10 @@ impl MemberRow {
         if self.opened {
             out.u8(PART_DIRECT_CONVERSATION_OPENED);
         }
+        if !self.extra().is_empty() {
+            out.u8(group::PART_EXTRA);
+            out.text(self.extra());
+        }
         out.u8(0);
     }
 
@@ -150,6 +154,10 @@ impl MemberRow {
                     self.update_member_group_data(|kept| kept.name_at_leave = Some(name));
                 }
                 (PART_DIRECT_CONVERSATION_OPENED, _) => self.opened = true,
+                (group::PART_EXTRA, _) => {
+                    let extra = group::read_extra(f)?;
+                    self.update_member_group_data(|kept| kept.extra = extra);
+                }
                 (_, Some(row)) => read_settings_part(part, f, Arc::make_mut(row))?,
                 _ => return f.expected("a known tag for an optional part of a member row"),
             }

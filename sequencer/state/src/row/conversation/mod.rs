@@ -29,13 +29,19 @@ pub struct ConversationRow {
     pub upkeep: Option<Arc<Upkeep>>,
     /// The group's settings, if it has any besides its name. They are here rather than in `group`, so that sending a
     /// message needs only one `Option` check to see that no setting restricts it. The `Arc` lets versions of the row
-    /// share them.
+    /// share them. From format level 8, a 1:1 has settings while it has pinned messages.
     pub settings: Option<Arc<GroupSettings>>,
 }
 
 impl ConversationRow {
     /// The lowest data format version (level) in which this row can be stored.
     pub(crate) fn level(&self) -> Level {
+        let needs_level_8 = |settings: &Arc<GroupSettings>| {
+            settings.extra.author().is_some() || (self.direct.is_some() && !settings.pins.is_empty())
+        };
+        if self.settings.as_ref().is_some_and(needs_level_8) {
+            return Level::EIGHTH;
+        }
         if self.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_level_3_fields()) { Level::THIRD } else { Level::FIRST }
     }
 }

@@ -1,8 +1,9 @@
-//! Group settings: everything about a group besides its name and members.
+//! Group settings: everything about a group besides its name and members. A 1:1 keeps its pins here too.
 //!
 //! Invariants: a group with default settings stores none, so a send to it only checks an `Option`. Lists of users are
 //! bounded and in ascending user order. Mutes are evaluated against log time.
 
+pub(super) mod extra;
 pub(super) mod links;
 pub(super) mod pins;
 
@@ -13,7 +14,7 @@ use skein_model::Joining;
 
 use crate::Refusal;
 use crate::row::OwnRow;
-use crate::row::{ConversationRow, JoinLink, Pin, Role};
+use crate::row::{ConversationRow, GroupExtra, JoinLink, Pin, Role};
 
 /// A group's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -22,6 +23,9 @@ pub struct GroupSettings {
     pub avatar: String,
     /// The group's description.
     pub description: String,
+    /// Application-defined data. Stored from format level 8.
+    #[doc(hidden)]
+    pub extra: GroupExtra,
     /// The current announcement. Empty if there is none.
     pub announcement: String,
     /// The join policy for users whom nobody has added.
@@ -120,13 +124,14 @@ impl GroupSettings {
         let links = self.links.windows(2).all(|pair| pair[0].id < pair[1].id);
         let links = links && self.links.len() <= Self::LINKS_MAX && self.links.iter().all(|link| link.uses > 0);
         let fits = self.silenced.len() <= Self::SILENCED_MAX && self.pending.len() <= Self::PENDING_MAX;
+        let fits = fits && self.extra.text().len() <= Self::EXTRA_BYTES_MAX;
         let confirmed = self.announced > SeqId(0) || self.confirmed == 0;
         silenced && pending && pins && links && confirmed && fits && !self.is_empty()
     }
 
     /// Heap memory owned by this value, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let texts = self.avatar.len() + self.description.len() + self.announcement.len();
+        let texts = self.avatar.len() + self.description.len() + self.announcement.len() + self.extra.text().len();
         let people = size_of_val(&self.silenced[..]) + size_of_val(&self.pending[..]);
         texts + people + size_of_val(&self.pins[..]) + size_of_val(&self.links[..])
     }

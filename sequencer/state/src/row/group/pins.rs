@@ -1,4 +1,4 @@
-//! A group's pinned messages, as its settings store them.
+//! The pinned messages of a group or a 1:1, as its settings store them.
 
 use logstore::id::{SeqId, TimeMs, UserId};
 
@@ -16,6 +16,12 @@ pub struct Pin {
 }
 
 impl GroupSettings {
-    /// Maximum pinned messages per group. With more pins, a pinned message would no longer stand out.
+    /// Maximum pinned messages per conversation. With more pins, a pinned message would no longer stand out.
     pub const PINS_MAX: usize = 50;
+
+    /// Whether the settings hold nothing but pins, as those of a 1:1 must.
+    #[doc(hidden)]
+    pub fn has_only_pins(&self) -> bool {
+        *self == GroupSettings { pins: self.pins.clone(), ..GroupSettings::default() }
+    }
 }

@@ -1,8 +1,8 @@
 //! A member's group-specific data other than their role: nickname, last send time for slow mode, confirmed
-//! announcement, and the group's name when they left.
+//! announcement, the group's name when they left, and application-defined data.
 //!
 //! Invariants: group-specific data adds nothing to the size of a member's row unless some of it is set. A member who
-//! leaves and rejoins keeps their nickname, and their slow mode wait continues.
+//! leaves and rejoins keeps their nickname and application-defined data, and their slow mode wait continues.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -24,26 +24,35 @@ pub struct InGroup {
     /// For a former member, the group's name when they left. `None` if that is the group's [original
     /// name](crate::state::Upkeep::first_name). Stored from format level 3.
     pub name_at_leave: Option<String>,
+    /// Application-defined data. Stored from format level 8.
+    #[doc(hidden)]
+    pub extra: String,
 }
 
 impl InGroup {
     /// Maximum length of a member's nickname in a group, in bytes.
     pub const NICKNAME_BYTES_MAX: usize = 128;
+    /// Maximum size of a member's application-defined data. A full page of members must still fit into a frame.
+    #[doc(hidden)]
+    pub const EXTRA_BYTES_MAX: usize = 512;
 
-    /// Whether any field that format level 1 can store is set. That level can store every field except `name_at_leave`.
+    /// Whether any field that format level 1 can store is set. It cannot store `name_at_leave` and `extra`.
     pub(crate) fn has_level_1_fields(&self) -> bool {
         self.wrote_at > TimeMs(0) || !self.nickname.is_empty() || self.confirmed > SeqId(0)
     }
 }
 
-/// `name_at_leave` is hashed only if it is set. Rows written at format levels 1 and 2 lack it, and must have the same
-/// digest in every release.
+/// `name_at_leave` and `extra` are hashed only if they are set. Rows written at earlier format levels lack them, and
+/// must have the same digest in every release.
 impl Hash for InGroup {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let InGroup { wrote_at, nickname, confirmed, name_at_leave } = self;
+        let InGroup { wrote_at, nickname, confirmed, name_at_leave, extra } = self;
         (wrote_at, nickname, confirmed).hash(hasher);
         if let Some(name) = name_at_leave {
             name.hash(hasher);
+        }
+        if !extra.is_empty() {
+            extra.hash(hasher);
         }
     }
 }
@@ -52,6 +61,12 @@ impl MemberRow {
     /// The member's nickname in this group. Empty means their usual name.
     pub fn nickname(&self) -> &str {
         self.in_group.as_ref().map_or("", |kept| kept.nickname.as_str())
+    }
+
+    /// The member's application-defined data in this group. Empty if there is none.
+    #[doc(hidden)]
+    pub fn extra(&self) -> &str {
+        self.in_group.as_ref().map_or("", |kept| kept.extra.as_str())
     }
 
     /// The seq_id of the latest announcement that the member has confirmed, or 0 if none.

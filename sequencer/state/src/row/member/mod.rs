@@ -126,6 +126,9 @@ impl MemberRow {
 
     /// The lowest format level that can store this row.
     pub(crate) fn level(&self) -> Level {
+        if !self.extra().is_empty() {
+            return Level::EIGHTH;
+        }
         if self.opened || self.name_at_leave().is_some() { Level::THIRD } else { Level::FIRST }
     }
 }

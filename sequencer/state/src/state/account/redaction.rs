@@ -11,7 +11,7 @@ use logstore::id::{LogIndex, SeqId, UserId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::row::{
-    ChangesRow, ConversationRow, Friendship, Key, MemberRow, Profile, ReactorsRow, RedactionTarget, UserRow,
+    ChangesRow, ConversationRow, Friendship, GroupExtra, Key, MemberRow, Profile, ReactorsRow, RedactionTarget, UserRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -138,17 +138,24 @@ fn redact_user_from_conversation(row: &mut ConversationRow, user: UserId, is_the
             text.clear();
         }
     }
+    if settings.extra.author() == Some(user) {
+        settings.extra = GroupExtra::default();
+    }
     row.set_settings(settings);
 }
 
-/// Removes an erased user's text from a member row. If it is their own row, clears the nickname and the draft. If it is
-/// another member's row, clears the nickname only if the erased user set it.
+/// Removes an erased user's text from a member row. If it is their own row, clears the nickname, the
+/// application-defined data and the draft. In another member's row, clears only the texts that the erased user set.
 fn redact_member_row(row: &mut MemberRow, is_own: bool, is_theirs: impl Fn(&str) -> bool, index: LogIndex) {
     if is_own {
         row.clear_draft();
     }
     if is_own || is_theirs(row.nickname()) {
         row.update_member_group_data(|kept| kept.nickname.clear());
+        row.changed_at = index;
+    }
+    if (is_own && !row.extra().is_empty()) || is_theirs(row.extra()) {
+        row.update_member_group_data(|kept| kept.extra.clear());
         row.changed_at = index;
     }
 }

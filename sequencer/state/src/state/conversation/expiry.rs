@@ -11,10 +11,8 @@
 use logstore::id::{SeqId, TimeMs};
 use logstore::{Lifetime, RecordKind};
 
-use crate::row::{ConversationRow, MessageKey, Upkeep};
-use crate::state::ShardState;
-use crate::state::message::send::authorise_write;
-use crate::{Applied, GroupEdit, GroupEdited, Outcome, Refusal, Send};
+use crate::Refusal;
+use crate::row::{ConversationRow, Upkeep};
 
 impl Upkeep {
     /// Maximum length of a conversation's history of message lifetime settings. It is limited because reading a page of
@@ -78,34 +76,6 @@ impl ConversationRow {
             let ended = Lifetime { from: self.last_seq.next(), ms: 0 };
             self.optional_state_mut().lifetimes.push(ended);
         }
-    }
-}
-
-impl ShardState {
-    /// Applies a settings change to a 1:1 conversation. Only the message lifetime can be changed. Either user may
-    /// change it, provided that they may write to the conversation.
-    pub(in crate::state) fn edit_direct(
-        &mut self,
-        key: &MessageKey,
-        edit: &GroupEdit,
-        offset: u32,
-        out: &mut Applied,
-    ) -> Result<Outcome, Refusal> {
-        let row = self.conversation(edit.group).ok_or(Refusal::NoSuchConversation)?;
-        let GroupEdited::Lifetime(ms) = edit.what else { return Err(Refusal::NoSuchConversation) };
-        authorise_write(edit.group, edit.actor, row, || None, self.own.time)?;
-        if row.lifetime_ms() == ms {
-            return Ok(Outcome::Done);
-        }
-        row.check_lifetime_change_limit(ms)?;
-        let body = edit.what.encode();
-        let asked = Send::hash_of(RecordKind::GROUP_EDITED, &body);
-        let stored = self.append_generated_record(key, RecordKind::GROUP_EDITED, asked, body, offset, out);
-        self.conversations
-            .get_mut(&edit.group)
-            .expect("the conversation exists, because a record was just appended to it")
-            .set_lifetime(ms);
-        Ok(Outcome::Sent(stored))
     }
 }
 

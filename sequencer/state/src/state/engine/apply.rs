@@ -139,7 +139,10 @@ impl ShardState {
             }
             Command::OpenDirect { initiator, peer } => self.open_direct(initiator, peer, out),
             Command::GroupCreate { group, creator, request, name, members } => {
-                self.create_group(group, creator, request, name, members, offset, out)
+                self.create_group(group, creator, request, name, members, String::new(), offset, out)
+            }
+            Command::GroupCreateWithExtra { group, creator, request, name, members, extra } => {
+                self.create_group(group, creator, request, name, members, extra, offset, out)
             }
             Command::GroupChange(change) => self.change_group_members(&change, offset, out),
             Command::GroupEdit(edit) => self.edit_group(&edit, offset, out),

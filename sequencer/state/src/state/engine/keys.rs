@@ -25,7 +25,8 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             touch(Key::User(*initiator));
             touch(Key::Relation(*initiator, *peer));
         }
-        Command::GroupCreate { group, creator, members, .. } => {
+        Command::GroupCreate { group, creator, members, .. }
+        | Command::GroupCreateWithExtra { group, creator, members, .. } => {
             touch(Key::Conversation(*group));
             keys_of_members(*group, members.iter().chain([creator]), touch);
         }

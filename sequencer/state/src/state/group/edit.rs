@@ -7,7 +7,9 @@ use logstore::RecordKind;
 use logstore::id::{BodyHash, TimeMs, UserId};
 
 use super::signals::signals_for_edit;
-use crate::row::{ConversationRow, GroupSettings, JoinLink, MemberRow, MessageKey, Pending, Role, is_valid_user_id};
+use crate::row::{
+    ConversationRow, GroupExtra, GroupSettings, JoinLink, MemberRow, MessageKey, Pending, Role, is_valid_user_id,
+};
 use crate::state::message::generated::duplicate_or_conflict;
 use crate::state::{MEMBERS_MAX, ShardState};
 use crate::{Applied, GroupEdit, GroupEdited, GroupSet, Joining, Outcome, Refusal, Send};
@@ -24,6 +26,8 @@ struct EditableGroupState {
     roles: Vec<(UserId, Role)>,
     /// The member whose nickname in the group changes, and their new nickname.
     nickname: Option<(UserId, String)>,
+    /// The member whose application-defined data changes, and their new data.
+    member_extra: Option<(UserId, String)>,
 }
 
 impl ShardState {
@@ -79,7 +83,9 @@ impl ShardState {
     /// Members can invite if the group is open. Non-members can ask to join, and anyone can decline an invitation or
     /// request that concerns only themselves.
     fn authorise_edit(&self, edit: &GroupEdit, settings: &GroupSettings) -> Result<(), Refusal> {
-        use GroupEdited::{Asked, Declined, Dissolved, Invited, Linked, Nicknamed, Pinned, Roles, Transferred};
+        use GroupEdited::{
+            Asked, Declined, Dissolved, Invited, Linked, MemberExtra, Nicknamed, Pinned, Roles, Transferred,
+        };
         let actor = self.member(edit.group, edit.actor).filter(|row| row.is_active());
         match (&edit.what, actor.map(|row| row.role)) {
             (Asked, _) => Ok(()),
@@ -88,8 +94,8 @@ impl ShardState {
             (Invited(_) | Linked { .. } | Pinned { .. }, None) => Err(Refusal::NotMember),
             (_, None) if self.acts_as_system(edit.actor) => Ok(()),
             (_, None) => Err(Refusal::NotMember),
-            // All members see a nickname, so setting one requires permission to write.
-            (Nicknamed { user, .. }, Some(role)) if *user == edit.actor => {
+            // All members see these texts, so setting one requires permission to write.
+            (Nicknamed { user, .. } | MemberExtra { user, .. }, Some(role)) if *user == edit.actor => {
                 settings.check_may_write(edit.actor, role, self.own.time)
             }
             (_, Some(Role::Owner)) => Ok(()),
@@ -114,7 +120,7 @@ impl ShardState {
             return Err(Refusal::Dissolved);
         }
         match &edit.what {
-            GroupEdited::Set(set) => edited.apply_settings(set)?,
+            GroupEdited::Set(set) => edited.apply_settings(set, edit.actor)?,
             GroupEdited::Announced(text) => settings.announcement.clone_from(text),
             GroupEdited::Roles { admin, users } => {
                 let role = if *admin { Role::Admin } else { Role::Member };
@@ -139,7 +145,12 @@ impl ShardState {
                 settings.add_link(JoinLink { id: *id, by: edit.actor, until: *until, uses: *uses }, &self.own)?;
             }
             GroupEdited::Unlinked(id) => settings.links.retain(|link| link.id != *id),
-            GroupEdited::Nicknamed { user, name } => edited.nickname = self.nickname_change(edit, *user, name)?,
+            GroupEdited::Nicknamed { user, name } => {
+                edited.nickname = self.member_text_change(edit, *user, MemberRow::nickname, name)?;
+            }
+            GroupEdited::MemberExtra { user, extra } => {
+                edited.member_extra = self.member_text_change(edit, *user, MemberRow::extra, extra)?;
+            }
             GroupEdited::Pinned { seq, is_pinned } => {
                 self.set_message_pinned(edit, *seq, *is_pinned, &mut settings.pins)?
             }
@@ -179,16 +190,22 @@ impl ShardState {
         Ok(changed)
     }
 
-    /// Returns the user and their new nickname, or `None` if the nickname is unchanged. An admin can rename ordinary
-    /// members, and only the owner can rename the owner.
-    fn nickname_change(&self, edit: &GroupEdit, user: UserId, name: &str) -> Result<Option<(UserId, String)>, Refusal> {
+    /// Returns the user and their new nickname or application-defined data, or `None` if it equals the `current` one.
+    /// An admin can change those of ordinary members, and only the owner those of the owner.
+    fn member_text_change(
+        &self,
+        edit: &GroupEdit,
+        user: UserId,
+        current: fn(&MemberRow) -> &str,
+        text: &str,
+    ) -> Result<Option<(UserId, String)>, Refusal> {
         let is_below =
             user == edit.actor || self.acts_as_system(edit.actor) || self.role_of(edit, edit.actor)? == Role::Owner;
         if !is_below && self.role_of(edit, user)? != Role::Member {
             return Err(Refusal::NotAllowed);
         }
         let row = self.member(edit.group, user).filter(|row| row.is_active()).ok_or(Refusal::NotMember)?;
-        Ok((row.nickname() != name).then(|| (user, name.to_owned())))
+        Ok((current(row) != text).then(|| (user, text.to_owned())))
     }
 
     fn invite(&self, edit: &GroupEdit, users: &[UserId], settings: &mut GroupSettings) -> Result<(), Refusal> {
@@ -226,6 +243,12 @@ impl ShardState {
             member.update_member_group_data(|kept| kept.nickname = name);
             member.changed_at = out.index;
         }
+        if let Some((user, extra)) = edited.member_extra
+            && let Some(member) = self.members.get_mut(&(edit.group, user))
+        {
+            member.update_member_group_data(|kept| kept.extra = extra);
+            member.changed_at = out.index;
+        }
         self.save_original_name(edit.group, &edited.name);
         let row = self
             .conversations
@@ -248,10 +271,18 @@ impl EditableGroupState {
         let group = row.group.as_ref().filter(|group| group.member_count > 0)?;
         let settings = row.settings.as_deref().cloned().unwrap_or_default();
         let (name, owner, lifetime_ms) = (group.name.clone(), group.owner, row.lifetime_ms());
-        Some(EditableGroupState { name, owner, settings, lifetime_ms, roles: Vec::new(), nickname: None })
+        Some(EditableGroupState {
+            name,
+            owner,
+            settings,
+            lifetime_ms,
+            roles: Vec::new(),
+            nickname: None,
+            member_extra: None,
+        })
     }
 
-    fn apply_settings(&mut self, set: &GroupSet) -> Result<(), Refusal> {
+    fn apply_settings(&mut self, set: &GroupSet, actor: UserId) -> Result<(), Refusal> {
         fn overwrite_if_some<T: Clone>(place: &mut T, value: &Option<T>) {
             if let Some(value) = value {
                 place.clone_from(value);
@@ -272,6 +303,9 @@ impl EditableGroupState {
         overwrite_if_some(&mut self.settings.members_max, &set.members_max);
         overwrite_if_some(&mut self.settings.slow_seconds, &set.slow_seconds);
         overwrite_if_some(&mut self.settings.members_pin, &set.members_pin);
+        if let Some(text) = set.extra.as_ref().filter(|text| *text != self.settings.extra.text()) {
+            self.settings.extra = GroupExtra::new(text.clone(), actor);
+        }
         Ok(())
     }
 }

@@ -15,7 +15,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::signals::signals_for_change;
 use crate::row::{
-    ConversationRow, GroupRow, GroupSettings, Interval, MemberRow, MembershipBody, MessageKey, Role, is_valid_user_id,
+    ConversationRow, GroupExtra, GroupRow, GroupSettings, Interval, MemberRow, MembershipBody, MessageKey, Role,
+    is_valid_user_id,
 };
 use crate::state::{MEMBERS_MAX, ShardState};
 use crate::{Applied, GroupChange, Outcome, Refusal};
@@ -29,6 +30,7 @@ impl ShardState {
         request: ClientMsgId,
         name: String,
         members: Vec<UserId>,
+        extra: String,
         offset: u32,
         out: &mut Applied,
     ) -> Result<Outcome, Refusal> {
@@ -36,7 +38,7 @@ impl ShardState {
         self.check_shard_owns_conversation(group)?;
         self.check_not_hidden_by_import(group)?;
         let added = initial_members(creator, &members);
-        let asked = hash_of_creation(&name, &added);
+        let asked = hash_of_creation(&name, &extra, &added);
         if let Some(row) = self.conversation(group).and_then(|row| row.group.as_ref()) {
             if (row.creator, row.request) != (creator, request) {
                 return Err(Refusal::NotAllowed);
@@ -54,7 +56,9 @@ impl ShardState {
         }
         self.check_room_for_places(&added)?;
         let row = GroupRow { name, owner: creator, creator, request, asked, member_count: 0, created: self.own.time };
-        self.conversations.insert(group, empty_group(row, out));
+        let mut row = empty_group(row, out);
+        row.set_settings(GroupSettings { extra: GroupExtra::new(extra, creator), ..GroupSettings::default() });
+        self.conversations.insert(group, row);
         self.figures.conversations += 1;
         let key = MessageKey { conversation: group, sender: creator, id: request };
         let body = MembershipBody { actor: creator, joined: added, ..MembershipBody::default() };
@@ -347,9 +351,14 @@ pub(in crate::state) fn hash_of_membership_change(add: &[UserId], remove: &[User
     BodyHash(hasher_of_users(add, remove).digest())
 }
 
-pub(in crate::state) fn hash_of_creation(name: &str, members: &[UserId]) -> BodyHash {
+pub(in crate::state) fn hash_of_creation(name: &str, extra: &str, members: &[UserId]) -> BodyHash {
     let mut hasher = hasher_of_users(members, &[]);
     hasher.update(name.as_bytes());
+    if !extra.is_empty() {
+        // No UTF-8 text contains this byte, so it separates the two unambiguously.
+        hasher.update(&[0xff]);
+        hasher.update(extra.as_bytes());
+    }
     BodyHash(hasher.digest())
 }
 

@@ -1,7 +1,7 @@
-//! A group's pinned messages.
+//! The pinned messages of a group or a 1:1.
 //!
-//! Invariants: a group has few pins, stored in ascending order. A recalled or trimmed message is unpinned by the same
-//! log entry, without a separate unpin record. A member cannot pin a message that they cannot see.
+//! Invariants: a conversation has few pins, stored in ascending order. A recalled or trimmed message is unpinned by the
+//! same log entry, without a separate unpin record. A member cannot pin a message that they cannot see.
 
 use logstore::Lifetime;
 use logstore::id::{SeqId, TimeMs};
@@ -38,7 +38,7 @@ impl ShardState {
         Ok(())
     }
 
-    /// Returns the group's row if the record exists and the actor can see it.
+    /// Returns the conversation's row if the record exists and the actor can see it.
     fn check_record_visible(&self, edit: &GroupEdit, seq: SeqId) -> Result<&ConversationRow, Refusal> {
         let row = self.conversation(edit.group).ok_or(Refusal::NoSuchConversation)?;
         let is_gone = row.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_removed(seq));

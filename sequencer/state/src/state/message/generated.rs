@@ -32,7 +32,10 @@ pub fn head_fields_of(command: &Command) -> Option<RecordHeaderFields> {
     let membership = |sender, request, hash| RecordHeaderFields { kind: RecordKind::MEMBERSHIP, sender, request, hash };
     match command {
         Command::GroupCreate { creator, request, name, members, .. } => {
-            Some(membership(*creator, *request, hash_of_creation(name, &initial_members(*creator, members))))
+            Some(membership(*creator, *request, hash_of_creation(name, "", &initial_members(*creator, members))))
+        }
+        Command::GroupCreateWithExtra { creator, request, name, members, extra, .. } => {
+            Some(membership(*creator, *request, hash_of_creation(name, extra, &initial_members(*creator, members))))
         }
         Command::GroupChange(change) => {
             Some(membership(change.actor, change.request, hash_of_membership_change(&change.add, &change.remove)))

@@ -142,6 +142,8 @@ fn every_command_requires_its_expected_format_level() {
                 Level::SIXTH
             }
             60 if matches!(command, Command::Personal(Personal { what: PersonalChange::Open, .. })) => Level::THIRD,
+            180 => Level::EIGHTH,
+            50 if extra_and_pin_cases().iter().any(|(case, ..)| *case == command) => Level::EIGHTH,
             _ => Level::FIRST,
         };
         assert_eq!(command.level(), level, "{command:?}");
@@ -165,6 +167,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         cluster_map_cases,
         metadata_copy_cases,
         group_edit_cases,
+        extra_and_pin_cases,
         member_cases,
         message_cases,
         media_cases,
@@ -444,6 +447,23 @@ fn group_edit_cases() -> Vec<GoldenCase> {
         |what| GroupEdit { group: CHAT, actor: ANN, request: REQUEST, checked_upto: 1, what, admins: Vec::new() };
     let head = le![101u128, 102u64, 104u128, 1u64];
     edits.map(|(what, bytes)| (Command::GroupEdit(Box::new(edit(what))), 50, le![head, bytes])).into()
+}
+
+fn extra_and_pin_cases() -> Vec<GoldenCase> {
+    let (name, members, extra) = ("club".into(), vec![BEN], "{}".into());
+    let create = Command::GroupCreateWithExtra { group: CHAT, creator: ANN, request: REQUEST, name, members, extra };
+    let edit = |group: ConversationId, what, bytes: Vec<u8>| {
+        let edit = GroupEdit { group, actor: ANN, request: REQUEST, checked_upto: 1, what, admins: Vec::new() };
+        (Command::GroupEdit(Box::new(edit)), 50, le![group.0, 102u64, 104u128, 1u64, bytes])
+    };
+    let set = GroupSet { extra: Some("{}".into()), ..GroupSet::default() };
+    let pin = GroupEdited::Pinned { seq: SeqId(2), is_pinned: true };
+    vec![
+        (create, 180, le![101u128, 102u64, 104u128, "club", 1u32, 103u64, "{}"]),
+        edit(CHAT, GroupEdited::Set(set), le![23u8, [0u8; 9], "{}"]),
+        edit(CHAT, GroupEdited::MemberExtra { user: BEN, extra: "{}".into() }, le![24u8, 103u64, "{}"]),
+        edit(ConversationId::direct(ANN, BEN), pin, le![11u8, 2u64, true]),
+    ]
 }
 
 fn member_cases() -> Vec<GoldenCase> {

@@ -10,6 +10,7 @@ mod clocks;
 mod dedup;
 mod direct;
 mod effects;
+mod extra_and_pins;
 mod followers;
 mod former_members;
 mod group_edits;

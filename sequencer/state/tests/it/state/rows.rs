@@ -15,11 +15,11 @@ use proptest::prelude::*;
 use skein_state::state::engine::row::Row;
 use skein_state::state::{
     AccountStatus, AvatarRef, Begun, Changed, ChangesRow, ClusterMetadata, Contact, ConversationRow, DirectRow,
-    EndedGeneration, ErasedRow, Erasure, Erasures, Figures, Floor, Follower, Followers, Friendship, GroupRow,
-    GroupSettings, Importing, InGroup, InboxRow, Interval, JoinLink, Key, Layout, MediaRow, MemberRow, MergedSpan,
-    NameRow, OutboxHead, OwnRow, Peer, Pending, Person, PersonalRow, Pin, PlaceIndexStage, Profile, PushToken,
-    PushTokensRow, Reaction, Reactor, ReactorsRow, Recalled, RedactionTarget, RelationRow, Role, SessionRow, ShardRow,
-    Silenced, Trimmed, Unfinished, Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees,
+    EndedGeneration, ErasedRow, Erasure, Erasures, Figures, Floor, Follower, Followers, Friendship, GroupExtra,
+    GroupRow, GroupSettings, Importing, InGroup, InboxRow, Interval, JoinLink, Key, Layout, MediaRow, MemberRow,
+    MergedSpan, NameRow, OutboxHead, OwnRow, Peer, Pending, Person, PersonalRow, Pin, PlaceIndexStage, Profile,
+    PushToken, PushTokensRow, Reaction, Reactor, ReactorsRow, Recalled, RedactionTarget, RelationRow, Role, SessionRow,
+    ShardRow, Silenced, Trimmed, Unfinished, Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees,
 };
 use skein_state::{AccountSeed, Effect, ImportId, Joining, LinkId, Marks, MediaAbout, MessageName, Retention, Token};
 
@@ -159,6 +159,7 @@ fn any_group_settings() -> impl Strategy<Value = GroupSettings> {
             let pending = pending.into_iter().map(|(user, [by, since])| (UserId(user), UserId(by), TimeMs(since)));
             let pins = pins.into_iter().map(|(seq, [by, since])| (SeqId(seq), UserId(by), TimeMs(since)));
             GroupSettings {
+                extra: GroupExtra::new(avatar.chars().skip(3).collect(), UserId(muted_until)),
                 avatar,
                 description,
                 announcement,
@@ -211,9 +212,9 @@ fn any_member_row() -> impl Strategy<Value = MemberRow> {
         let draft = draft.map(|text| text.into());
         Arc::new(PersonalRow { marks, hidden: hidden.into_iter().map(SeqId).collect(), draft })
     });
-    let in_group = (1..u64::MAX, "\\PC{0,9}", any::<u64>(), option::of("\\PC{0,9}"));
-    let in_group = in_group.prop_map(|(wrote_at, nickname, confirmed, name_at_leave)| {
-        Arc::new(InGroup { wrote_at: TimeMs(wrote_at), nickname, confirmed: SeqId(confirmed), name_at_leave })
+    let in_group = (1..u64::MAX, "\\PC{0,9}", any::<u64>(), option::of("\\PC{0,9}"), "\\PC{0,3}");
+    let in_group = in_group.prop_map(|(wrote_at, nickname, confirmed, name_at_leave, extra)| {
+        Arc::new(InGroup { wrote_at: TimeMs(wrote_at), nickname, confirmed: SeqId(confirmed), name_at_leave, extra })
     });
     let parts =
         (vec(any_membership_interval(), 0..4), role, any::<[u64; 9]>(), option::of(personal), option::of(in_group));

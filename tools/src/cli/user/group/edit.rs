@@ -82,6 +82,19 @@ pub enum Command {
         #[arg(long, value_name = "NAME")]
         of: Option<String>,
     },
+    /// Set or clear a member's application-defined data
+    #[command(after_help = "Examples:\n  skein group member-extra friends '{\"seat\": 4}' --of dave")]
+    MemberExtra {
+        /// The group's id or name
+        #[arg(value_name = "ID")]
+        group: String,
+        /// The data; omit to clear it
+        #[arg(default_value = "")]
+        extra: String,
+        /// Set this member's data instead of yours (owner and admins only)
+        #[arg(long, value_name = "NAME")]
+        of: Option<String>,
+    },
     /// Pin a message for all members
     #[command(after_help = "Examples:\n  skein group pin friends 7")]
     Pin(GroupMessage),
@@ -186,6 +199,9 @@ pub struct Set {
     /// Minimum time between a member's messages; 0s turns it off
     #[arg(long, value_name = "TIME", value_parser = crate::common::args::duration)]
     slow_mode: Option<Duration>,
+    /// Application-defined data; an empty text clears it
+    #[arg(long, value_name = "TEXT")]
+    extra: Option<String>,
 }
 
 /// The roles that can be assigned to a group member.
@@ -239,6 +255,10 @@ pub async fn make(command: Command, signed: &Authenticated) -> Result<Group, Fai
             let user = resolve_user_ids(connection, of.as_slice()).await?.first().copied().unwrap_or_default();
             (group, GroupEdited::Nicknamed { user, name })
         }
+        Command::MemberExtra { group, extra, of } => {
+            let user = resolve_user_ids(connection, of.as_slice()).await?.first().copied().unwrap_or_default();
+            (group, GroupEdited::MemberExtra { user, extra })
+        }
         Command::Pin(GroupMessage { group, seq }) => (group, GroupEdited::Pinned { seq: SeqId(seq), is_pinned: true }),
         Command::Unpin(GroupMessage { group, seq }) => {
             (group, GroupEdited::Pinned { seq: SeqId(seq), is_pinned: false })
@@ -276,6 +296,7 @@ impl From<Set> for GroupSet {
             members_max: set.members_max,
             slow_seconds: set.slow_mode.map(|time| u32::try_from(time.as_secs()).unwrap_or(u32::MAX)),
             members_pin: set.members_pin,
+            extra: set.extra,
         }
     }
 }
@@ -298,6 +319,8 @@ struct GroupInfoRow {
     /// Minimum time between a member's messages.
     slow_seconds: u32,
     members_pin: bool,
+    /// Application-defined data.
+    extra: String,
     /// The seq_ids of pinned messages.
     pinned: Vec<u64>,
     /// Invite links.
@@ -373,6 +396,7 @@ fn group_info_row(group: ConversationId, info: GroupInfo, names: &UserNameCache)
         members_max: set.members_max.unwrap_or_default(),
         slow_seconds: set.slow_seconds.unwrap_or_default(),
         members_pin: set.members_pin.unwrap_or_default(),
+        extra: set.extra.unwrap_or_default(),
         pinned: info.pins.iter().map(|pin| pin.seq.0).collect(),
         links: info.links.iter().map(link::describe).collect(),
         dissolved: info.is_dissolved,

@@ -37,6 +37,9 @@ pub enum Command {
         /// Initial members besides you
         #[arg(value_name = "MEMBER")]
         members: Vec<String>,
+        /// Application-defined data
+        #[arg(long, value_name = "TEXT")]
+        extra: Option<String>,
     },
     /// Add members
     #[command(after_help = "Examples:\n  skein group add friends dave erin")]
@@ -106,6 +109,8 @@ struct MemberRow {
     nickname: String,
     role: &'static str,
     join_seq: u64,
+    /// Application-defined data.
+    extra: String,
 }
 
 impl Row for MemberRow {
@@ -123,7 +128,9 @@ pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printe
     let signed = identity.connect().await?;
     let (connection, clock) = (&signed.connection, signed.welcome.clock);
     let answer = match command {
-        Command::Create { name, members } => create_group(connection, clock, &name, &members).await?,
+        Command::Create { name, members, extra } => {
+            create_group(connection, clock, &name, &extra.unwrap_or_default(), &members).await?
+        }
         Command::Add(whom) => change_members(&whom, connection, clock, true).await?,
         Command::Remove(whom) => change_members(&whom, connection, clock, false).await?,
         Command::Leave { group } => {
@@ -159,11 +166,12 @@ async fn create_group(
     connection: &Connection,
     clock: MessageClock,
     name: &str,
+    extra: &str,
     members: &[String],
 ) -> Result<Group, Failure> {
     let members = resolve_user_ids(connection, members).await?;
     let (first, more) = members.split_at(members.len().min(USERS_PER_MEMBERSHIP_CHANGE));
-    let mut group = connection.create_group(name, first, clock.id()).await?;
+    let mut group = connection.create_group_with_extra(name, extra, first, clock.id()).await?;
     for some in more.chunks(USERS_PER_MEMBERSHIP_CHANGE) {
         let added = connection.add_members(group.conversation, some, clock.id()).await?;
         group.changed.extend(added.changed);
@@ -211,6 +219,7 @@ async fn print_members(connection: &Connection, group: ConversationId, printer: 
         nickname: member.nickname.clone(),
         role: role_name(member.role),
         join_seq: member.join.0,
+        extra: member.extra.clone(),
     };
     printer.list(&found.iter().map(row).collect::<Vec<_>>())
 }

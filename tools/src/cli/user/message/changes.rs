@@ -19,6 +19,9 @@ pub struct EditArgs {
     /// The new text
     #[arg(value_name = "TEXT", required = true)]
     text: Vec<String>,
+    /// Replace the message's application-defined data; an empty text clears it
+    #[arg(long, value_name = "TEXT")]
+    extra: Option<String>,
 }
 
 /// Arguments of `react_to_message`.
@@ -38,8 +41,8 @@ pub struct React {
 struct ChangeRow {
     conversation: String,
     seq_id: u64,
-    /// The seq_id of the record of the edit or reaction. 0 if nothing changed, or if a large group publishes the change
-    /// later in a batch.
+    /// The seq_id of the record of the edit, reaction or pin. 0 if nothing changed, or if a large group publishes the
+    /// change later in a batch.
     change_seq_id: u64,
 }
 
@@ -66,16 +69,23 @@ impl Row for ReactorRow {
     }
 }
 
-/// Replaces a message's text, keeping its quote and mentions.
+/// Replaces a message's text, keeping its quote and mentions, and by default its application-defined data.
 pub async fn edit(args: EditArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let message = args.place.parse_ids()?;
     let connection = Identity::of(globals)?.connect().await?.connection;
     let (conversation, seq) = message;
     let query = HistoryQuery { conversation, from: seq, to: seq, limit: 1, newest_first: false };
     let now = connection.history(query).await?.records.into_iter().next();
-    let extras = now.map_or_else(Extras::default, |record| Extras { preview: String::new(), ..record.extras });
+    let mut extras = now.map_or_else(Extras::default, |record| Extras { preview: String::new(), ..record.extras });
     let request = request_id(&connection).await?;
-    let by = connection.edit(message, request, args.text.join(" ").into(), extras).await?;
+    let text = args.text.join(" ").into();
+    let by = match args.extra {
+        Some(extra) => {
+            extras.extra = extra;
+            connection.edit_replacing_extra(message, request, text, extras).await?
+        }
+        None => connection.edit(message, request, text, extras).await?,
+    };
     printer.list(&[ChangeRow { conversation: message.0.to_string(), seq_id: message.1.0, change_seq_id: by.0 }])
 }
 
@@ -85,6 +95,19 @@ pub async fn react_to_message(args: React, globals: &GlobalOptions, printer: &mu
     let connection = Identity::of(globals)?.connect().await?.connection;
     let request = request_id(&connection).await?;
     let by = connection.react(message, request, &args.reaction, args.remove).await?;
+    printer.list(&[ChangeRow { conversation: message.0.to_string(), seq_id: message.1.0, change_seq_id: by.0 }])
+}
+
+/// Pins or unpins a message.
+pub async fn set_pinned(
+    place: &MessageRef,
+    is_pinned: bool,
+    globals: &GlobalOptions,
+    printer: &mut Printer,
+) -> Result<(), Failure> {
+    let message = place.parse_ids()?;
+    let connection = Identity::of(globals)?.connect().await?.connection;
+    let by = connection.pin_message(message, request_id(&connection).await?, is_pinned).await?;
     printer.list(&[ChangeRow { conversation: message.0.to_string(), seq_id: message.1.0, change_seq_id: by.0 }])
 }
 

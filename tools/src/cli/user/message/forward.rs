@@ -54,6 +54,9 @@ pub struct ForwardedRow {
     kind: String,
     /// The forwarded message's text, or its preview if the content is not text.
     says: String,
+    /// Application-defined data.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    extra: String,
 }
 
 /// Runs `skein message forward`.
@@ -83,6 +86,7 @@ pub fn rows(messages: Vec<ForwardedMessage>, names: &UserNameCache) -> Vec<Forwa
             1 => String::from_utf8_lossy(&message.content).into_owned(),
             _ => message.preview,
         },
+        extra: message.extra,
     };
     messages.into_iter().map(row).collect()
 }

@@ -12,9 +12,10 @@ use crate::common::output::{GlobalOptions, Printer};
 
 mod changes;
 pub mod forward;
+mod pins;
 mod recall;
 
-/// Edit, react to, forward and recall messages
+/// Edit, react to, pin, forward and recall messages
 #[derive(Subcommand)]
 pub enum Command {
     /// Remove a message's content for everyone; the message keeps its seq_id
@@ -41,6 +42,19 @@ Examples:
     /// Show who has reacted to a message, and with what
     #[command(after_help = "Examples:\n  skein message reactions 80000000000000000000000000000007 12")]
     Reactions(MessageRef),
+    /// Pin a message for everyone in a group or a 1:1
+    #[command(after_help = "Examples:\n  skein message pin 80000000000000000000000000000007 12")]
+    Pin(MessageRef),
+    /// Unpin a message
+    #[command(after_help = "Examples:\n  skein message unpin 80000000000000000000000000000007 12")]
+    Unpin(MessageRef),
+    /// List the pinned messages of a group or a 1:1
+    #[command(after_help = "Examples:\n  skein message pins 80000000000000000000000000000007")]
+    Pins {
+        /// The conversation's id, as `skein conversations -o json` prints it
+        #[arg(value_name = "ID")]
+        conversation: String,
+    },
 }
 
 /// Identifies a message.
@@ -70,6 +84,9 @@ pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printe
         Command::Forward(args) => forward::run(args, globals, printer).await,
         Command::Versions(place) => changes::print_message_versions(&place, globals, printer).await,
         Command::Reactions(place) => changes::show_reactions(&place, globals, printer).await,
+        Command::Pin(place) => changes::set_pinned(&place, true, globals, printer).await,
+        Command::Unpin(place) => changes::set_pinned(&place, false, globals, printer).await,
+        Command::Pins { conversation } => pins::run(&conversation, globals, printer).await,
     }
 }
 

@@ -78,6 +78,9 @@ pub struct RecordRow {
     /// Ids of attachments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     media: Vec<String>,
+    /// Application-defined data.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    extra: String,
     /// Forwarded messages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     forwarded: Vec<ForwardedRow>,
@@ -218,6 +221,7 @@ impl RecordRow {
             mentions: extras.mentions.iter().map(|user| names.of(UserId(*user))).collect(),
             mentions_all: extras.mentions_all,
             media: extras.media.iter().map(u64::to_string).collect(),
+            extra: extras.extra.clone(),
             forwarded,
             signal,
             signal_event: structured::signal_event(record, names),
@@ -427,6 +431,7 @@ fn describe_group_edit(what: &GroupEdited, names: &UserNameCache) -> String {
             format!("{} no longer has a nickname in this group", users())
         }
         GroupEdited::Nicknamed { name, .. } => format!("{} has the nickname {name:?} in this group", users()),
+        GroupEdited::MemberExtra { .. } => format!("the application data of {} changed", users()),
         GroupEdited::Pinned { seq, is_pinned: true } => format!("pinned message {seq}"),
         GroupEdited::Pinned { seq, is_pinned: false } => format!("unpinned message {seq}"),
         GroupEdited::Invited(_) => format!("{} invited", users()),

@@ -33,6 +33,9 @@ pub(super) fn group_change(change: &GroupEdited, names: &UserNameCache) -> Value
         GroupEdited::Nicknamed { user, name } => {
             json!({"type": "nickname_changed", "user": name_of(user), "nickname": name})
         }
+        GroupEdited::MemberExtra { user, extra } => {
+            json!({"type": "member_extra_changed", "user": name_of(user), "extra": extra})
+        }
         GroupEdited::Pinned { seq, is_pinned: true } => json!({"type": "pinned", "seq_id": seq.0}),
         GroupEdited::Pinned { seq, is_pinned: false } => json!({"type": "unpinned", "seq_id": seq.0}),
         GroupEdited::Invited(users) => json!({"type": "invited", "users": names.of_all(users)}),
@@ -90,6 +93,7 @@ fn settings_change(settings: &GroupSet) -> Value {
         "members_max": settings.members_max,
         "slow_seconds": settings.slow_seconds,
         "members_pin": settings.members_pin,
+        "extra": settings.extra,
     })
 }
 
