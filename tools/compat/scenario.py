@@ -48,6 +48,7 @@ class Round:
         self.text_in_other_encodings()
         self.former_members_and_empty_chats()
         self.avatars()
+        self.extras_and_direct_pins()
         for who in ["ann", "ben", "cat"]:
             self.check(who, "conversation.list", {}, ignore=["as_of"])
             self.check(who, "signal.list", {"all": True}, lapses=True)
@@ -275,6 +276,22 @@ class Round:
         self.call("ann", "group.set", **at, set={"name": "Third name"})
         self.check_history("ben", group)
         self.open("cat", "ben")
+
+    def extras_and_direct_pins(self) -> None:
+        ids = self.ids
+        group = self.call("ann", "group.create", name="Extra", members=[ids["ben"]], extra='{"v":1}')["conversation"]
+        at: Json = {"conversation": group}
+        self.call("ann", "group.set", **at, set={"extra": '{"v":2}'})
+        self.call("ann", "group.member_extra", **at, user=ids["ben"], extra='{"seat":4}')
+        direct = self.open("ann", "ben")
+        sent = self.send("ann", direct, "with data", extras={"extra": '{"order":7}'})
+        self.call("ann", "message.edit", conversation=direct, seq_id=sent, content="still with data")
+        self.call("ben", "message.pin", conversation=direct, seq_id=sent)
+        self.call("ann", "message.forward", conversation=direct, seq_ids=[sent], to_conversation=group)
+        self.check("ben", "group.get", at)
+        self.check("ben", "group.members", at)
+        self.check("ann", "message.pins", {"conversation": direct})
+        self.check_history("ben", group)
 
     def avatars(self) -> None:
         group, picture = self.group("Pictured", "ben"), self.scratch / "avatar.png"

@@ -29,6 +29,7 @@ mod erasure_cluster;
 mod erasure_coverage;
 mod export;
 mod external_login;
+mod extra_and_pins;
 mod format_v1;
 mod frozen_node;
 mod full_disk;
