@@ -96,6 +96,8 @@ pub use skein_state::{cluster, state};
 
 pub use clock::{Clock, SystemClock};
 pub use codec::Malformed;
+#[doc(hidden)]
+pub use command::ModerationStep;
 pub use command::{
     AccountSeed, BackendStep, Batch, BatchBuilder, Befriended, BotStep, Command, ContactChange, CountReactions,
     CursorMove, Edit, Effect, Follow, GroupChange, GroupEdit, Import, ImportedRecord, MapStep, MediaStep, People,

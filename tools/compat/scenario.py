@@ -49,6 +49,7 @@ class Round:
         self.former_members_and_empty_chats()
         self.avatars()
         self.extras_and_direct_pins()
+        self.reports()
         for who in ["ann", "ben", "cat"]:
             self.check(who, "conversation.list", {}, ignore=["as_of"])
             self.check(who, "signal.list", {"all": True}, lapses=True)
@@ -242,6 +243,30 @@ class Round:
         if self.number == 1:
             self.skein.call("system.broadcast", {"text": "a system message to everyone"})
             wait_until(lambda: self.skein.call("system.broadcasts", {})["broadcasts"][0]["done"], "the broadcast")
+
+    def reports(self) -> None:
+        """Level 8. The files of `report.get` are left out, because their URLs differ on every call."""
+        group = self.group("Reported", "ben")
+        at: Json = {"conversation": group}
+        seq = self.send("ben", group, "a reported message")
+        self.call("ben", "message.edit", **at, seq_id=seq, content="a reported edit")
+        self.call("ben", "message.react", **at, seq_id=seq, reaction="removed")
+        self.call("ben", "group.nickname", **at, nickname="a reported nickname")
+        self.call("ann", "message.report", **at, seq_id=seq, reason="spam", text="the reporter's words")
+        self.call("ann", "user.report", **at, seq_id=seq, user=self.ids["ben"], reason="harassment")
+        self.call("ben", "group.report", **at, reason="other")
+        reports = self.skein.call("report.list", {"newest_first": True, "limit": 3})["reports"]
+        self.skein.call("report.resolve", {"report": reports[0]["report"], "status": "dismissed", "note": "a note"})
+        self.skein.call("moderation.remove", {"field": "message.reaction", **at, "seq_id": seq, "reaction": "removed"})
+        rude = self.register("rude")["user"]
+        self.call("rude", "profile.set", nickname="kept", bio="a removed bio")
+        self.call("rude", "friend.request", user=self.ids["ann"], greeting="a removed greeting")
+        self.skein.call("moderation.remove", {"field": "profile.bio", "user": rude})
+        self.skein.call("moderation.remove", {"field": "friend.greeting", "user": rude, "recipient": self.ids["ann"]})
+        for report in reports:
+            self.check(None, "report.get", {"report": report["report"]}, ignore=["files"])
+        self.check("ann", "profile.get", {"ids": [rude]})
+        self.check_history("ann", group)
 
     def removals(self) -> None:
         trimmed = self.open("cat", "dan")

@@ -78,6 +78,8 @@ enum Command {
     Audit(admin::AuditArgs),
     /// Show where a message is stored, who received it, and why a user did not (requires the admin key)
     Explain(admin::ExplainArgs),
+    /// Work through users' reports, and remove content (requires the admin key)
+    Moderation(admin::ModerationArgs),
     /// Test a push notification provider
     Push(push::Args),
     /// List shards, or flush their journals to segment files (requires the admin key)
@@ -144,6 +146,7 @@ pub fn run(version: &'static str) -> std::process::ExitCode {
         Command::Webhook(args) => admin::run_webhook(args, &globals),
         Command::Audit(args) => admin::run_audit(args, &globals),
         Command::Explain(args) => admin::run_explain(args, &globals),
+        Command::Moderation(args) => admin::run_moderation(args, &globals),
         Command::Push(args) => push::run(args, &globals),
         Command::Shard(args) => admin::run_shard(args, &globals),
         Command::Log(args) => log::run(args, &globals),

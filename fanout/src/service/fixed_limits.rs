@@ -2,8 +2,8 @@
 
 use sequencer::state::{
     Bot, Broadcast, Changed, Contact, Erasures, GroupSettings, InGroup, MEMBERS_MAX, MemberRow, OutboxRow, Person,
-    PersonalRow, PushTokensRow, ServiceKey, UNREAD_SIGNALS_FOR_FRIENDS_MAX, UNREAD_SIGNALS_MAX, Unfinished, Upkeep,
-    UserRow,
+    PersonalRow, PushTokensRow, Report, ServiceKey, UNREAD_SIGNALS_FOR_FRIENDS_MAX, UNREAD_SIGNALS_MAX, Unfinished,
+    Upkeep, UserRow,
 };
 
 use super::member::readers;
@@ -55,6 +55,9 @@ const _: () = assert_match_published_limits(&[
     ("user_query_bytes", backend::QUERY_BYTES_MAX),
     ("broadcasts", Broadcast::MAX),
     ("broadcast_bytes", Broadcast::TEXT_BYTES_MAX),
+    ("report_text_bytes", Report::TEXT_BYTES_MAX),
+    ("report_note_bytes", Report::NOTE_BYTES_MAX),
+    ("report_content_bytes", Report::CONTENT_BYTES_MAX),
     ("media_type_bytes", media::MIME_BYTES_MAX),
     ("media_name_bytes", media::NAME_BYTES_MAX),
     ("webhooks", webhook::HOOKS_MAX),

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, ShardId, UserId};
-use sequencer::state::{AuditLog, SYSTEM_USER, StateView};
+use sequencer::state::{ReportLog, SYSTEM_USER, StateView};
 use sequencer::{Clock, Command, Outcome, People, Sequencer, ShardHandle, SystemClock};
 
 use crate::outbound::before_send::BeforeSend;
@@ -37,6 +37,7 @@ mod import;
 mod media;
 mod member;
 mod message;
+mod moderation;
 mod name;
 pub(crate) mod push;
 mod rate_limit;
@@ -72,9 +73,13 @@ pub use message::changes::{ReactorsPage, VersionsPage};
 pub use message::forward::Forward;
 pub use message::send::{Done, Gathering};
 pub use message::{HistoryPage, HistoryQuery, Messages, SendOutcome, check_count, check_message};
+#[doc(hidden)]
+pub use moderation::{ContentPlace, Moderation, ReportDetails, ReportPage, ReportQuery};
 pub use push::registration::Devices;
 #[doc(hidden)]
 pub use rate_limit::limits_conversation_rate;
+#[doc(hidden)]
+pub use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus};
 
 use conversation::direct::OpenDirectCache;
 use rate_limit::{RATE_RETRY_AFTER, Rate, RateLimiter};
@@ -355,6 +360,13 @@ impl ServiceContext {
         }
     }
 
+    /// Generates a UUIDv7, for a command that no client has given an id.
+    fn new_request_id(&self) -> ClientMsgId {
+        let random: u128 = rand::random();
+        let time = u128::from(self.clock.now().0) << 80;
+        ClientMsgId(time | 7 << 76 | (random >> 116) << 64 | 0b10 << 62 | (random & ((1 << 62) - 1)))
+    }
+
     /// Applies the per-user rate limit to an action that writes a notification (a signal) to another user's system log.
     async fn check_signal_rate(&self, from: UserId) -> Result<(), RequestError> {
         self.check_user_rate(&self.signals, from, "too many requests that notify other users").await
@@ -400,10 +412,13 @@ fn check_request_id(request: ClientMsgId) -> Result<(), RequestError> {
     is_uuid_v7(request).then_some(()).ok_or_else(|| RequestError::new(Code::BadField, "request_id: not a UUIDv7"))
 }
 
-/// Parses a conversation id. A malformed id gives the error "no such conversation". So does the id of the audit log,
-/// which must not be read, trimmed or changed as a conversation.
+/// Parses a conversation id. A malformed id gives the error "no such conversation". So do the ids of the audit log
+/// and the log of reports, which must not be read, trimmed or changed as conversations.
 fn parse_conversation_id(conversation: ConversationId) -> Result<ConversationName, RequestError> {
-    conversation.name().filter(|_| conversation != AuditLog::conversation()).ok_or_else(no_such_conversation)
+    match conversation.name() {
+        Some(ConversationName::System(SYSTEM_USER | ReportLog::OWNER)) | None => Err(no_such_conversation()),
+        Some(name) => Ok(name),
+    }
 }
 
 /// The error for both a conversation that does not exist and one that the caller may not see.

@@ -1,6 +1,7 @@
 //! Access to uploads and their garbage collection, over a mock store.
 
 mod avatars;
+mod reports;
 mod wrong_clock;
 
 use std::collections::BTreeSet;

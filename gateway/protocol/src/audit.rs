@@ -8,17 +8,21 @@
 //!   `NAME_FIELDS` lists its field. An audit entry therefore holds no secret, no message and no user's name.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
+use skein_model::ContentField;
 
 use crate::operation::{Effect, Operation};
 use crate::{proto, schema};
 
 /// The string fields whose values are written to the audit log. They name cluster objects, such as keys and webhooks,
-/// not users.
-const NAME_FIELDS: [(&str, &str); 6] = [
+/// or kinds of things, but not users.
+const NAME_FIELDS: [(&str, &str); 9] = [
     ("AddBotKey", "scopes"),
     ("CreateServiceKey", "name"),
     ("CreateServiceKey", "scopes"),
+    ("ListReports", "status"),
+    ("RemoveContent", "field"),
     ("ReplayWebhook", "name"),
+    ("ResolveReport", "status"),
     ("RevokeServiceKey", "name"),
     ("SetWebhook", "name"),
 ];
@@ -55,6 +59,7 @@ impl Operation {
         match self {
             Op::MintTokens | Op::MintUserTokens => AuditPolicy::Always,
             Op::History | Op::ListVersions | Op::GetMedia | Op::ExplainMessage => AuditPolicy::Always,
+            Op::ListReports | Op::GetReport => AuditPolicy::Always,
             Op::ReadEntries | Op::ReadMedia | Op::ImportSteps => AuditPolicy::Sampled,
             Op::ListExport | Op::ReadExport | Op::LookImport | Op::Probe => AuditPolicy::Never,
             _ if self.about().effect == Effect::Reads => AuditPolicy::Never,
@@ -147,13 +152,17 @@ fn format_audit_value(field: &FieldDescriptor, value: &Value) -> String {
             Ok(id) => format!("{:032x}", u128::from_be_bytes(id)),
             Err(_) => OMITTED.into(),
         },
-        Value::String(text) if is_name_field(field) && is_valid_key_or_webhook_name(text) => text.clone(),
+        Value::String(text) if is_name_field(field) && is_recordable_name(text) => text.clone(),
         _ => OMITTED.into(),
     }
 }
 
 fn is_name_field(field: &FieldDescriptor) -> bool {
     NAME_FIELDS.contains(&(field.parent_message().name(), field.name()))
+}
+
+fn is_recordable_name(text: &str) -> bool {
+    is_valid_key_or_webhook_name(text) || ContentField::names().contains(&text)
 }
 
 /// Whether a text could be the name of a service key or a webhook. Returns false for a service key itself, which a user

@@ -653,6 +653,45 @@ operations! {
             refuses Unauthenticated Forbidden NoSuchUser AccountDisabled ScopeMissing,
             frame_bounds ExchangeServiceKey.key ExchangeServiceKey.act_as,
             handler service::key::exchange;
+        /// Reports a message to the moderators. See `docs/operations/moderation.md`.
+        ReportMessage = 330, "message.report", ReportMessage => ReportReply, User, Repeats,
+            refuses NoSuchConversation NotAllowed TooLong BadRange RateLimited,
+            limits user_reports report_text_bytes[ReportMessage.text] report_content_bytes,
+            frame_bounds ReportMessage.reason,
+            handler moderation::report_message;
+        /// Reports a user to the moderators.
+        ReportUser = 331, "user.report", ReportUser => ReportReply, User, Repeats,
+            refuses NoSuchUser NoSuchConversation NotAllowed TooLong BadRange RateLimited,
+            limits user_reports report_text_bytes[ReportUser.text],
+            frame_bounds ReportUser.reason,
+            handler moderation::report_user;
+        /// Reports a group to the moderators.
+        ReportGroup = 332, "group.report", ReportGroup => ReportReply, User, Repeats,
+            refuses NoSuchConversation NotAllowed TooLong RateLimited,
+            limits user_reports report_text_bytes[ReportGroup.text],
+            frame_bounds ReportGroup.reason,
+            handler moderation::report_group;
+        /// Lists reports, without what was reported.
+        ListReports = 333, "report.list", ListReports => ReportList, Admin, Reads,
+            refuses NotAllowed ScopeMissing,
+            limits operator_page,
+            frame_bounds ListReports.status,
+            handler moderation::list;
+        /// Returns a report, a copy of what was reported, what is there now, and the files of both.
+        GetReport = 334, "report.get", GetReport => ReportDetails, Admin, Reads,
+            refuses NotAllowed BadRange ScopeMissing,
+            handler moderation::get;
+        /// Closes a report, or opens it again.
+        ResolveReport = 335, "report.resolve", ResolveReport => Report, Admin, Repeats,
+            refuses NotAllowed TooLong BadRange ScopeMissing,
+            limits report_note_bytes[ResolveReport.note],
+            frame_bounds ResolveReport.status,
+            handler moderation::resolve;
+        /// Removes a message, a signal, a reaction, a greeting, or a text or avatar of a user or group.
+        RemoveContent = 336, "moderation.remove", RemoveContent => RemovedContent, Admin, Repeats,
+            refuses NoSuchUser NoSuchConversation NotMember NotAllowed BadRange Importing Dissolved ScopeMissing,
+            frame_bounds RemoveContent.field RemoveContent.reaction,
+            handler moderation::remove;
         ImportUsers = 900, "admin.import_users", ImportUsers => ImportedUsers, Admin, Once,
             refuses NameTaken BadName LimitReached,
             limits name_bytes[ImportUser.name] shard_effects,

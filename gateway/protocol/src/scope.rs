@@ -108,6 +108,8 @@ impl Operation {
         match area {
             // Any bot API key may call `ListSessions`, because that call is used to check whether a key is valid.
             _ if about.who == Who::Anybody || self == Operation::ListSessions => ForBots::Always,
+            // An owner's bots would multiply the owner's rate of reports.
+            _ if matches!(self, Operation::ReportMessage | Operation::ReportGroup) => ForBots::Never,
             "token" => ForBots::Always,
             "account" | "device" | "bot" => ForBots::Never,
             _ if about.who != Who::User => ForBots::Never,

@@ -10,7 +10,7 @@ use crate::operation::{Operation, Who};
 
 /// A permission of a service key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
+#[repr(u16)]
 #[non_exhaustive]
 pub enum ServiceScope {
     /// Allows the service key to run any user operation on behalf of any user.
@@ -25,8 +25,10 @@ pub enum ServiceScope {
     Moderation = 16,
     /// Send system messages.
     System = 32,
-    /// Use the admin page: inspect the cluster, its users and its audit log, and withdraw access.
+    /// Use the admin page: inspect the cluster, its users and its audit log, handle reports, and withdraw access.
     Operator = 64,
+    /// Read and resolve users' reports, and remove anything that a user has shown to others.
+    Reports = 256,
 }
 
 impl ServiceScope {
@@ -39,6 +41,7 @@ impl ServiceScope {
         ServiceScope::Moderation,
         ServiceScope::System,
         ServiceScope::Operator,
+        ServiceScope::Reports,
     ];
 
     /// The scope's name.
@@ -51,6 +54,7 @@ impl ServiceScope {
             ServiceScope::Moderation => "moderation",
             ServiceScope::System => "system",
             ServiceScope::Operator => "operator",
+            ServiceScope::Reports => "reports",
         }
     }
 
@@ -62,7 +66,7 @@ impl ServiceScope {
 
 /// A set of service scopes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ServiceScopes(u8);
+pub struct ServiceScopes(u16);
 
 impl ServiceScopes {
     /// Parses the scope names for a new service key. Fails if the list is empty.
@@ -83,9 +87,14 @@ impl ServiceScopes {
         ServiceScope::ALL.iter().copied().filter(|scope| bits & *scope as u32 != 0).collect()
     }
 
-    /// Returns this set of service scopes as a bit mask.
+    /// Returns the low eight bits of [`ServiceScopes::mask`], which leave out the scope `reports`.
     pub fn bits(self) -> u8 {
-        self.0
+        self.0 as u8
+    }
+
+    /// Returns this set of service scopes as a bit mask.
+    pub fn mask(self) -> u32 {
+        self.0.into()
     }
 
     /// The scopes' names.
@@ -95,7 +104,7 @@ impl ServiceScopes {
 
     /// Whether the set has this scope.
     pub fn contains(self, scope: ServiceScope) -> bool {
-        self.0 & scope as u8 != 0
+        self.0 & scope as u16 != 0
     }
 
     /// Checks that a service key with these scopes may request `operation` on its own behalf, rather than on behalf of
@@ -104,6 +113,7 @@ impl ServiceScopes {
         let refuse = |code: Code, why: &str| Err(RequestError::new(code, format!("{} {why}", operation.name())));
         match (operation.service_scope(), operation.about().who) {
             (Some(scope), _) if self.contains(scope) => Ok(()),
+            (Some(_), _) if self.contains(ServiceScope::Operator) && operation.is_open_to_operators() => Ok(()),
             (Some(scope), _) => {
                 refuse(Code::ScopeMissing, &format!("needs a service key with the scope {}", scope.name()))
             }
@@ -122,7 +132,7 @@ impl ServiceScopes {
 
 impl FromIterator<ServiceScope> for ServiceScopes {
     fn from_iter<I: IntoIterator<Item = ServiceScope>>(scopes: I) -> ServiceScopes {
-        ServiceScopes(scopes.into_iter().fold(0, |bits, scope| bits | scope as u8))
+        ServiceScopes(scopes.into_iter().fold(0, |bits, scope| bits | scope as u16))
     }
 }
 
@@ -151,12 +161,13 @@ impl Operation {
             | Op::DissolveGroup => ServiceScope::Groups,
             Op::History | Op::ListVersions | Op::GetMedia | Op::Recall => ServiceScope::Moderation,
             Op::SendSystemMessage | Op::BeginBroadcast | Op::ListBroadcasts => ServiceScope::System,
+            Op::ListReports | Op::GetReport | Op::ResolveReport | Op::RemoveContent => ServiceScope::Reports,
             _ => return None,
         })
     }
 
     /// Whether a service key with the scope `operator` may request this admin operation. No such operation reveals a
-    /// message's content, or gives anyone a credential.
+    /// message that nobody has reported, or gives anyone a credential.
     pub fn is_open_to_operators(self) -> bool {
         use Operation as Op;
         let inspects_cluster = matches!(
@@ -169,7 +180,8 @@ impl Operation {
         );
         let investigates = matches!(self, Op::ListAuditEntries | Op::ExplainMessage);
         let controls_access = matches!(self, Op::DisableAccount | Op::EndSessions | Op::RevokeServiceKey);
-        inspects_cluster || inspects_users || investigates || controls_access
+        let moderates = self.service_scope() == Some(ServiceScope::Reports);
+        inspects_cluster || inspects_users || investigates || controls_access || moderates
     }
 }
 
@@ -183,13 +195,17 @@ mod tests {
         let is_allowed =
             |operation: &Operation| operation.about().who != Who::Anybody && operator.check(*operation).is_ok();
         let allowed: Vec<Operation> = Operation::requests().filter(is_allowed).collect();
-        assert!(
-            allowed.iter().all(|operation| operation.about().who == Who::Admin && operation.service_scope().is_none())
-        );
+        for operation in &allowed {
+            let scope = operation.service_scope();
+            assert!(operation.about().who == Who::Admin && scope.is_none_or(|scope| scope == ServiceScope::Reports));
+        }
         let writes =
             allowed.into_iter().filter(|operation| operation.about().effect != crate::operation::Effect::Reads);
         let writes: Vec<&str> = writes.map(Operation::name).collect();
-        assert_eq!(writes, ["account.disable", "service_key.revoke", "admin.end_sessions"]);
+        assert_eq!(
+            writes,
+            ["account.disable", "service_key.revoke", "report.resolve", "moderation.remove", "admin.end_sessions"]
+        );
     }
 
     #[test]
@@ -199,7 +215,18 @@ mod tests {
         let allowed: Vec<&str> = Operation::requests().filter(is_allowed).map(Operation::name).collect();
         assert_eq!(
             allowed,
-            ["user.create", "user.list", "user.mint_tokens", "system.send", "system.broadcast", "system.broadcasts"]
+            [
+                "user.create",
+                "user.list",
+                "user.mint_tokens",
+                "system.send",
+                "system.broadcast",
+                "system.broadcasts",
+                "report.list",
+                "report.get",
+                "report.resolve",
+                "moderation.remove"
+            ]
         );
     }
 
@@ -208,14 +235,17 @@ mod tests {
         for operation in Operation::requests() {
             let Some(scope) = operation.service_scope() else { continue };
             assert_eq!(ServiceScopes::from_iter([scope]).check(operation), Ok(()));
-            let error = ServiceScopes::from_bits(!(scope as u32)).check(operation).unwrap_err();
+            let implied_by = if scope == ServiceScope::Reports { ServiceScope::Operator as u32 } else { 0 };
+            let error = ServiceScopes::from_bits(!(scope as u32 | implied_by)).check(operation).unwrap_err();
             assert!(error.code == Code::ScopeMissing && error.message.ends_with(scope.name()), "{error}");
         }
     }
 
     #[test]
     fn everything_that_a_moderator_can_do_is_audited() {
-        let is_for_moderators = |operation: &Operation| operation.service_scope() == Some(ServiceScope::Moderation);
+        let is_for_moderators = |operation: &Operation| {
+            matches!(operation.service_scope(), Some(ServiceScope::Moderation | ServiceScope::Reports))
+        };
         for operation in Operation::requests().filter(is_for_moderators) {
             assert_eq!(operation.auditing(), crate::audit::AuditPolicy::Always, "{}", operation.name());
         }
@@ -223,9 +253,9 @@ mod tests {
 
     #[test]
     fn scopes_round_trip_through_names_and_bits() {
-        for bits in 1..128 {
+        for bits in (1..128).chain(256..384) {
             let names: Vec<String> = ServiceScopes::from_bits(bits).names().map(str::to_owned).collect();
-            assert_eq!(u32::from(ServiceScopes::parse(&names).unwrap().bits()), bits);
+            assert_eq!(ServiceScopes::parse(&names).unwrap().mask(), bits);
         }
         assert_eq!(ServiceScopes::parse(&[]).unwrap_err().code, Code::BadField);
         assert!(ServiceScopes::parse(&["admin".into()]).unwrap_err().message.contains("\"admin\" is unknown"));

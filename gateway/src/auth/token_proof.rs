@@ -63,7 +63,7 @@ impl ProofKeys {
             Role::Admin => 1,
             // A service key's scopes that do not fit in the proof's role byte get no proof of verification. None is
             // needed, because such a token is used for only one request.
-            Role::Service(scopes) if scopes.bits() >= SERVICE_ROLE_BIT => return None,
+            Role::Service(scopes) if scopes.mask() >= u32::from(SERVICE_ROLE_BIT) => return None,
             // A proof has no room for the number of a key that acts as a user. That token also serves one request.
             Role::ActAs(_) => return None,
             Role::Service(scopes) => SERVICE_ROLE_BIT | scopes.bits(),

@@ -350,3 +350,22 @@ pub(crate) fn node_health(health: &sequencer::NodeHealth) -> proto::NodeHealth {
         scrub_findings: health.scrub_findings,
     }
 }
+
+/// Converts a report, without its copies.
+pub(crate) fn report(number: u64, report: sequencer::state::Report) -> proto::Report {
+    let subject = report.subject;
+    proto::Report {
+        report: number,
+        kind: subject.kind.name().into(),
+        reason: report.reason.name().into(),
+        text: report.text,
+        reporter: report.reporter.0,
+        user: subject.user.0,
+        conversation: if subject.conversation.0 == 0 { Default::default() } else { id_bytes(subject.conversation.0) },
+        seq_id: subject.seq.0,
+        filed_ms: report.filed.0,
+        status: report.status.name().into(),
+        resolved_ms: report.resolved.0,
+        note: report.note,
+    }
+}

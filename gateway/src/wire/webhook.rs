@@ -6,6 +6,7 @@ use fanout::tail::Presence;
 use logstore::RecordKind;
 use logstore::id::{TimeMs, UserId};
 use sequencer::Record;
+use sequencer::state::ReportLog;
 
 use super::{convert, json, proto};
 
@@ -14,15 +15,21 @@ const BODY_MESSAGE_NAME: &str = "WebhookBody";
 /// Builds the body of a webhook request that reports these records of one shard.
 pub fn records(source: &Told<'_>, records: &[Record]) -> Bytes {
     let event = |one: &Record| {
+        let position = Position::At(source.shard, one.head.index).to_string();
+        if one.head.conversation == ReportLog::conversation() {
+            let report = ReportLog::decode_note(&one.body).map(|(number, report)| convert::report(number, report));
+            return proto::WebhookEvent { r#type: "report.created".into(), position, report, ..Default::default() };
+        }
         let record = convert::record(one);
         // An operator takes no part in the conversation, so their recall has the recipient of the recalled message.
         let by_operator = record.recalled.as_ref().filter(|recalled| recalled.by_operator);
         let sender = by_operator.map_or(one.head.sender, |recalled| UserId(recalled.sender));
         proto::WebhookEvent {
             r#type: event_type_name(one.head.kind).into(),
-            position: Position::At(source.shard, one.head.index).to_string(),
+            position,
             record: Some(record),
             presence: None,
+            report: None,
             recipient: convert::recipient(one.head.conversation, sender),
         }
     };

@@ -48,6 +48,7 @@ const TESTS_BY_LIMIT: &[(&str, &str, &str)] = &[
         "fanout/tests/it/people.rs",
         "an_application_that_sends_too_many_signals_is_told_to_retry_after_a_second",
     ),
+    ("user_reports", "gateway/tests/it/moderation.rs", "reports_reach_only_moderators_count_once_and_are_rate_limited"),
     ("greeting_bytes", "gateway/tests/it/contact.rs", "invalid_requests_are_refused_and_store_nothing"),
     ("profile_bytes", "gateway/tests/it/contact.rs", "invalid_requests_are_refused_and_store_nothing"),
     ("signal_bytes", "gateway/tests/it/contact.rs", "invalid_requests_are_refused_and_store_nothing"),

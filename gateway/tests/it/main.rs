@@ -23,6 +23,7 @@ mod ipconf;
 mod limits;
 mod link_authentication;
 mod media;
+mod moderation;
 mod node;
 mod omitted_bounds;
 mod place_index;

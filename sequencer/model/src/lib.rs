@@ -10,6 +10,7 @@
 //! | contacts | [`ContactView`], [`Friendship`] |
 //! | media | [`MediaAbout`], [`Upload`], [`Download`] |
 //! | presence | [`Presence`] |
+//! | reports | [`ReportReason`], [`ReportStatus`], [`ContentField`] |
 //!
 //! The id types of [`skein_ids`] are re-exported.
 //!
@@ -35,6 +36,7 @@ mod media;
 mod member;
 mod message;
 mod presence;
+mod report;
 
 #[doc(hidden)]
 pub use compat::*;
@@ -50,4 +52,5 @@ pub use member::{Kept, Marks, NewMarks};
 pub use message::extras::{self, Extras, Quote};
 pub use message::{Changes, Forwarded, ForwardedMessage, ReactionCount};
 pub use presence::{DeviceClass, Presence, PresenceStatus};
+pub use report::{ContentField, ReportKind, ReportReason, ReportStatus};
 pub use skein_ids::*;

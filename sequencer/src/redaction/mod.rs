@@ -18,7 +18,7 @@ mod rules;
 pub(crate) mod scan;
 pub(crate) mod search;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use logstore::RecordKind;
@@ -33,6 +33,13 @@ pub(crate) use search::search;
 
 /// Each user's most recently requested erasure.
 pub type Erased = BTreeMap<UserId, ErasedRow>;
+
+/// Returns the users whose messages the content of a merged forward holds, at any depth, in ascending order.
+#[doc(hidden)]
+pub fn forwarded_authors(content: &[u8]) -> Vec<UserId> {
+    let copies = body::find_copied_texts(RecordKind::MERGED, UserId(0), content);
+    BTreeSet::from_iter(copies.into_iter().map(|copy| copy.author)).into_iter().collect()
+}
 
 /// Returns a record's body with all text copied from erased users removed: quotes, forwarded messages and texts of
 /// group edits. Returns `None` if there is no such text. Readers use this until the segments have been rewritten.

@@ -13,7 +13,7 @@ use logstore::{RecordKind, SegmentSet};
 use super::body::{CopiedText, CopiedTextOrigin, erasable_texts, find_copied_texts};
 use crate::redaction::Erased;
 use crate::state::text_hash;
-use crate::state::{Friendship, Key, ReactedBody, greeting_author, redacted_rows};
+use crate::state::{Friendship, Key, ReactedBody, ReportRow, greeting_author, redacted_rows};
 use crate::store::Row;
 use crate::{Error, GroupEdited, Malformed, Redaction, Result};
 
@@ -247,6 +247,7 @@ fn row_text_authors(key: &Key, row: &Row) -> Vec<UserId> {
         (_, Row::PushTokens(row)) => row.0.iter().map(|token| token.user).collect(),
         (_, Row::Media(row)) if !row.about.name.is_empty() => vec![row.owner],
         (_, Row::OutboxPage(effects)) => effects.iter().filter_map(greeting_author).collect(),
+        (_, Row::Reports(ReportRow::Report(report))) => report.authors(),
         _ => Vec::new(),
     }
 }

@@ -27,6 +27,8 @@ pub mod state;
 pub mod table;
 
 pub use codec::Malformed;
+#[doc(hidden)]
+pub use command::ModerationStep;
 pub use command::{
     AccountSeed, BackendStep, Batch, BatchBuilder, Befriended, BotStep, Command, ContactChange, CountReactions,
     CursorMove, Edit, Effect, Follow, GroupChange, GroupEdit, Import, ImportedRecord, MapStep, MediaStep, People,

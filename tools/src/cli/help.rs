@@ -11,9 +11,9 @@ const COMMAND_GROUPS: [(&str, &str); 5] = [
     (
         "Chat",
         "register login logout whoami profiles send tail chat history conversations message media avatar group friend \
-         keep expire device bot call",
+         keep expire report device bot call",
     ),
-    ("Administer", "health cluster shard user token service-key conversation webhook push audit explain"),
+    ("Administer", "health cluster shard user token service-key conversation webhook push audit explain moderation"),
     ("Data", "backup export import log"),
     ("Test", "replay bench plan torture"),
 ];

@@ -61,6 +61,7 @@ mod reload;
 mod removal;
 mod repair;
 mod replay_survives_kill;
+mod reports;
 mod server;
 mod shard_access;
 mod standalone_gateways;

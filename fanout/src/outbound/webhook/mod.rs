@@ -1,4 +1,4 @@
-//! Webhooks: notify other servers of stored messages, group changes and presence changes.
+//! Webhooks: notify other servers of stored messages, group changes, reports and presence changes.
 //!
 //! ```text
 //!   a shard's log ──▶ events ──▶ bodies ──▶ one receiver        independently per hook and shard
@@ -68,6 +68,9 @@ const BOT_HOOKS_MAX: usize = 32;
 const _: () = assert!(1 + HOOKS_MAX + BOT_HOOKS_MAX <= Followers::MAX);
 /// Maximum combined size of URL and secret, because a hook must fit in one cluster metadata value.
 pub(crate) const URL_AND_SECRET_BYTES_MAX: usize = 900;
+/// The word in a webhook's stored list of events that subscribes it to reports. [`Wanted`] has no field for it, because
+/// programs build that struct from all its fields.
+const REPORTS_WORD: &str = "reports";
 /// The interval between checks for changes to the set of webhooks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -166,6 +169,7 @@ pub struct Hooks {
 
 struct RunningHook {
     hook: Hook,
+    wants_reports: bool,
     presence_changes: Arc<PresenceChanges>,
     /// The task that delivers presence changes.
     presence: Option<JoinHandle<()>>,
@@ -236,11 +240,25 @@ impl Hooks {
 
     /// Creates or updates a webhook, and enables it. A new webhook receives events from now on. An existing webhook
     /// keeps its secret if `hook` has no secret.
-    pub async fn set(&self, mut hook: Hook) -> Result<(), RequestError> {
+    pub async fn set(&self, hook: Hook) -> Result<(), RequestError> {
+        self.set_with_reports(hook, false).await
+    }
+
+    /// Like [`Hooks::set`], and says whether the webhook receives users' reports.
+    #[doc(hidden)]
+    pub async fn set_with_reports(&self, mut hook: Hook, wants_reports: bool) -> Result<(), RequestError> {
         let _alone = self.making.lock().await;
         hook.secret = self.given_or_stored_hook_secret(&hook);
-        self.validate_admin_hook(&hook)?;
-        self.store_hook(hook).await
+        self.validate_admin_hook(&hook, wants_reports)?;
+        self.store_hook(hook, wants_reports).await
+    }
+
+    /// Whether a webhook receives users' reports. A bot's never does.
+    #[doc(hidden)]
+    pub fn wants_reports(&self, hook: &Hook) -> bool {
+        let facts = self.sequencer.facts();
+        let events = facts.get(&follower(&hook.name)).and_then(|stored| stored.lines().next());
+        events.is_some_and(|events| events.split(',').any(|word| word == REPORTS_WORD))
     }
 
     /// Creates or updates a bot's webhook, provided that fewer than `most` other bots have a webhook. The webhook
@@ -263,7 +281,7 @@ impl Hooks {
             return Err(RequestError::new(Code::LimitReached, "the server's limit on bot webhooks has been reached"));
         }
         self.check_hook_url_and_secret(&hook)?;
-        self.store_hook(hook).await?;
+        self.store_hook(hook, false).await?;
         Ok(made)
     }
 
@@ -274,13 +292,13 @@ impl Hooks {
         if given.is_empty() { known().unwrap_or_default() } else { given }
     }
 
-    async fn store_hook(&self, hook: Hook) -> Result<(), RequestError> {
+    async fn store_hook(&self, hook: Hook, wants_reports: bool) -> Result<(), RequestError> {
         let name = follower(&hook.name);
         let is_new = self.sequencer.current_facts().await?.get(&name).is_none();
         let mut changes = Vec::new();
         for FollowerOnShard { shard, position, applied } in follower::find_on_all_shards(&self.sequencer, &name).await?
         {
-            match hook.wanted.includes_events_from_shard_logs() {
+            match hook.wanted.includes_events_from_shard_logs() || wants_reports {
                 // A removed webhook with this name may have left its log position on this shard, if the shard was
                 // unreachable during the removal. A new webhook must not resume from that position.
                 true if is_new || position.is_none() => {
@@ -291,7 +309,7 @@ impl Hooks {
             }
         }
         try_concurrently(changes).await?;
-        self.sequencer.tell(&name, Some(&hook.to_metadata_value())).await?;
+        self.sequencer.tell(&name, Some(&hook.to_metadata_value(wants_reports))).await?;
         DisabledFlag::of(&self.sequencer, &hook).clear().await?;
         // Start the webhook's delivery tasks now, so that events right after this call returns are reported. Other
         // nodes notice the webhook within a second.
@@ -312,7 +330,7 @@ impl Hooks {
     /// Redelivers all events from the log position `from` onwards, and enables the webhook.
     pub async fn replay(&self, name: &str, from: Position) -> Result<(), RequestError> {
         let hook = self.existing_hook(name)?;
-        if !hook.wanted.includes_events_from_shard_logs() {
+        if !hook.wanted.includes_events_from_shard_logs() && !self.wants_reports(&hook) {
             return Err(RequestError::new(
                 Code::BadField,
                 format!("webhook {name:?} receives only presence events, which are not stored and cannot be replayed"),
@@ -352,14 +370,14 @@ impl Hooks {
         known.ok_or_else(|| RequestError::new(Code::BadField, format!("there is no webhook {name:?}")))
     }
 
-    fn validate_admin_hook(&self, hook: &Hook) -> Result<(), RequestError> {
+    fn validate_admin_hook(&self, hook: &Hook, wants_reports: bool) -> Result<(), RequestError> {
         let bad = |why: String| Err(RequestError::new(Code::BadField, why));
         let hooks = self.list();
         match () {
             () if !is_valid_name(&hook.name) => {
                 bad(format!("name: use lowercase letters, digits, - and _, at most {NAME_BYTES_MAX} bytes"))
             }
-            () if hook.wanted == Wanted::default() => {
+            () if hook.wanted == Wanted::default() && !wants_reports => {
                 bad("a webhook must subscribe to at least one kind of event".into())
             }
             () if hooks.len() >= HOOKS_MAX && hooks.iter().all(|other| other.name != hook.name) => Err(
@@ -410,39 +428,49 @@ impl Hooks {
 
     /// Starts and stops delivery tasks so that they match the webhooks that currently exist.
     fn reconcile_tasks(&self) {
-        let hooks = self.all_hooks();
+        let hooks: Vec<(bool, Hook)> =
+            self.all_hooks().into_iter().map(|hook| (self.wants_reports(&hook), hook)).collect();
         let mut running = self.running.lock();
-        running.retain(|_, running| hooks.contains(&running.hook));
-        for hook in hooks {
+        running.retain(|_, old| hooks.iter().any(|(reports, hook)| *reports == old.wants_reports && *hook == old.hook));
+        for (wants_reports, hook) in hooks {
             if running.contains_key(&hook.name) {
                 continue;
             }
-            match self.start_delivery_tasks(&hook) {
+            match self.start_delivery_tasks(&hook, wants_reports) {
                 Ok(started) => drop(running.insert(hook.name.clone(), started)),
                 Err(why) => {
                     // Only log the failure: starting this webhook cannot succeed until its settings are changed or the
                     // node restarts.
                     tracing::warn!(hook = hook.name, why, "cannot start a webhook on this node");
                     let presence_changes = Arc::new(PresenceChanges::new(Wanted::default()));
-                    running
-                        .insert(hook.name.clone(), RunningHook { hook, presence_changes, presence: None, logs: None });
+                    let idle = RunningHook { hook, wants_reports, presence_changes, presence: None, logs: None };
+                    running.insert(idle.hook.name.clone(), idle);
                 }
             }
         }
     }
 
-    fn start_delivery_tasks(&self, hook: &Hook) -> Result<RunningHook, String> {
+    fn start_delivery_tasks(&self, hook: &Hook, wants_reports: bool) -> Result<RunningHook, String> {
         let receiver = self.create_receiver_client(hook)?;
         let (outside, clock) = (Arc::clone(&self.outside), self.sequencer.clock());
         let home = |bot| Arc::clone(self.sequencer.handle_of(ConversationId::system(bot)));
         let listener = hook.bot().map(|bot| BotAccount { bot, home: home(bot) });
         let disabled = DisabledFlag::of(&self.sequencer, hook);
-        let sending = HookSender::new(hook, disabled, listener, receiver, outside, clock, self.sequencer.shard_scale());
+        let sending = HookSender::new(
+            (hook, wants_reports),
+            disabled,
+            listener,
+            receiver,
+            outside,
+            clock,
+            self.sequencer.shard_scale(),
+        );
         let presence_changes = Arc::new(PresenceChanges::new(hook.wanted));
         let presence = tokio::spawn(Arc::clone(&sending).deliver_presence(Arc::clone(&presence_changes)));
         let follow = move |shard| Arc::clone(&sending).follow(shard);
-        let logs = hook.wanted.includes_events_from_shard_logs().then(|| self.sequencer.for_each_replica(follow));
-        Ok(RunningHook { hook: hook.clone(), presence_changes, presence: Some(presence), logs })
+        let follows_logs = hook.wanted.includes_events_from_shard_logs() || wants_reports;
+        let logs = follows_logs.then(|| self.sequencer.for_each_replica(follow));
+        Ok(RunningHook { hook: hook.clone(), wants_reports, presence_changes, presence: Some(presence), logs })
     }
 }
 
@@ -460,9 +488,9 @@ impl Hook {
     }
 
     /// Encodes the hook for the cluster metadata: events, secret and URL, one per line.
-    fn to_metadata_value(&self) -> String {
+    fn to_metadata_value(&self, wants_reports: bool) -> String {
         let Wanted { messages, groups, presence } = self.wanted;
-        let words = [(messages, "messages"), (groups, "groups"), (presence, "presence")];
+        let words = [(messages, "messages"), (groups, "groups"), (presence, "presence"), (wants_reports, REPORTS_WORD)];
         let wanted: Vec<&str> = words.into_iter().filter(|(is, _)| *is).map(|(_, word)| word).collect();
         format!("{}\n{}\n{}", wanted.join(","), self.secret, self.url)
     }
@@ -516,7 +544,7 @@ mod tests {
                 secret: "whsec_AAAA BBBB".into(),
                 wanted: Wanted { messages: bits & 1 != 0, groups: bits & 2 != 0, presence: bits & 4 != 0 },
             };
-            assert_eq!(Hook::from_metadata_value("archive", &hook.to_metadata_value()), Some(hook));
+            assert_eq!(Hook::from_metadata_value("archive", &hook.to_metadata_value(bits > 4)), Some(hook));
         }
         assert_eq!(Hook::from_metadata_value("archive", "something else"), None);
     }

@@ -20,6 +20,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use logstore::RecordKind;
 use logstore::id::{ConversationName, LogIndex, TimeMs};
+use sequencer::state::ReportLog;
 use sequencer::{Clock, Record, Shard, ShardScale};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -49,6 +50,7 @@ const PRESENCE_ATTEMPTS_MAX: u32 = 8;
 pub(super) struct HookSender {
     name: String,
     wanted: Wanted,
+    wants_reports: bool,
     disabled: DisabledFlag,
     /// The bot that owns the webhook, or `None` if it is not a bot's webhook.
     listener: Option<BotAccount>,
@@ -93,7 +95,7 @@ impl Drop for LagReset<'_> {
 
 impl HookSender {
     pub fn new(
-        hook: &Hook,
+        (hook, wants_reports): (&Hook, bool),
         disabled: DisabledFlag,
         listener: Option<BotAccount>,
         receiver: Arc<dyn Post>,
@@ -104,6 +106,7 @@ impl HookSender {
         Arc::new(HookSender {
             name: hook.name.clone(),
             wanted: hook.wanted,
+            wants_reports,
             disabled,
             listener,
             receiver,
@@ -215,6 +218,7 @@ impl HookSender {
     fn subscribes_to_record(&self, record: &Record) -> bool {
         let is_of_group = matches!(record.head.kind, RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED);
         match record.head.conversation.name() {
+            Some(ConversationName::System(ReportLog::OWNER)) => self.wants_reports,
             Some(ConversationName::System(_)) | None => false,
             Some(_) => {
                 if is_of_group {

@@ -8,7 +8,7 @@
 use std::sync::{Arc, OnceLock};
 
 use logstore::BodyPlace;
-use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, TimeMs, UserId};
+use logstore::id::{ClientMsgId, ConversationId, ConversationName, Ordinal, SeqId, TimeMs, UserId};
 use sequencer::state::{Role, StateView};
 use sequencer::{Command, Outcome, Recall, Record, Retention};
 
@@ -121,6 +121,19 @@ impl Removals {
 
     /// Lets an operator recall any message on behalf of its sender.
     pub async fn recall_as_operator(
+        &self,
+        conversation: ConversationId,
+        seq: SeqId,
+        request: ClientMsgId,
+    ) -> Result<SeqId, RequestError> {
+        if let ConversationName::System(_) = parse_conversation_id(conversation)? {
+            return Err(RequestError::new(Code::NotAllowed, "a signal cannot be recalled: use moderation.remove"));
+        }
+        self.recall_message_or_signal(conversation, seq, request).await
+    }
+
+    /// Like `recall_as_operator`, but from format level 8 also in a user's system log.
+    pub(in crate::service) async fn recall_message_or_signal(
         &self,
         conversation: ConversationId,
         seq: SeqId,

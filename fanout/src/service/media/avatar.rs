@@ -66,6 +66,17 @@ pub(super) async fn is_visible_as_avatar(
     Ok(!core.filter_with_linearizable_reads(places, |of| *of, sees).await?.is_empty())
 }
 
+/// Returns the uploaded file that `text`, the avatar of the user or group `of`, shows.
+pub(in crate::service) async fn uploaded_file(
+    core: &ServiceContext,
+    of: ConversationId,
+    text: &[u8],
+) -> Result<Option<MediaId>, RequestError> {
+    let Some(media) = str::from_utf8(text).ok().and_then(parse_media_id) else { return Ok(None) };
+    let row = undeleted_media_row(core, media).await?;
+    Ok(row.filter(|row| row.avatars.iter().any(|avatar| avatar.of == of)).map(|_| media))
+}
+
 /// Cleans up the references that record a media file's use as an avatar. Removes the references of profiles and groups
 /// that no longer use the file as their avatar. Also determines the outcome of unconfirmed avatar changes that began
 /// before the time `final_before`. Returns whether any avatar that used the file had been replaced.
@@ -121,10 +132,14 @@ fn supports_avatars(core: &ServiceContext, owner: UserId) -> bool {
 
 /// Returns the media id in `text`, if it is an upload of this user that can become an avatar.
 async fn parse_own_upload_id(core: &ServiceContext, user: UserId, text: &str) -> Result<Option<MediaId>, RequestError> {
-    let id = text.parse::<u64>().ok().filter(|id| id.to_string() == text).map(MediaId);
+    let id = parse_media_id(text);
     let Some(media) = id.filter(|media| media.home() == ConversationId::system(user).bucket()) else { return Ok(None) };
     let is_own = undeleted_media_row(core, media).await?.is_some_and(|row| row.owner == user);
     Ok((is_own && supports_avatars(core, user)).then_some(media))
+}
+
+fn parse_media_id(text: &str) -> Option<MediaId> {
+    text.parse::<u64>().ok().filter(|id| id.to_string() == text).map(MediaId)
 }
 
 /// Records a new avatar reference to the file, and returns the number that identifies this attempt to set the avatar.

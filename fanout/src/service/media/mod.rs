@@ -18,6 +18,7 @@
 
 pub(super) mod avatar;
 mod metadata;
+mod reported;
 mod send;
 mod sweep;
 
@@ -317,8 +318,13 @@ impl Media {
     }
 }
 
-/// Returns the row of a file that exists and is not being deleted.
+/// Returns the row of a file that exists for users: it is not being deleted, and not merely kept for a report.
 async fn undeleted_media_row(core: &ServiceContext, media: MediaId) -> Result<Option<MediaRow>, RequestError> {
+    Ok(stored_media_row(core, media).await?.filter(|row| !row.is_kept_only_by_reports()))
+}
+
+/// Returns the row of a file that exists and is not being deleted.
+async fn stored_media_row(core: &ServiceContext, media: MediaId) -> Result<Option<MediaRow>, RequestError> {
     let shard = core.sequencer.handle_of_media(media);
     Ok(shard.read_linearizable(|state| state.media(media).filter(|row| row.is_there()).cloned()).await?)
 }

@@ -144,7 +144,7 @@ impl Media {
     }
 
     /// Records the outcome of sending each message in the state rows of the media files attached to that message.
-    async fn record_send_outcomes(self: Arc<Self>, messages: Vec<(MessageName, SeqId, Vec<MediaId>)>) {
+    pub(super) async fn record_send_outcomes(self: Arc<Self>, messages: Vec<(MessageName, SeqId, Vec<MediaId>)>) {
         for (message, seq, media) in messages {
             join_all(media.into_iter().map(|media| self.record_send_outcome(media, message, seq))).await;
         }

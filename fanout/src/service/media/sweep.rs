@@ -19,7 +19,7 @@ use hashbrown::HashMap;
 use logstore::id::{ConversationId, MediaId, NodeId, SeqId, ShardId, TimeMs};
 use parking_lot::Mutex;
 use prost::Message;
-use sequencer::state::{MediaRow, StateView};
+use sequencer::state::{MediaRow, ReportLog, StateView};
 use sequencer::{Command, MediaStep, Sequencer, Shard, ShardHandle};
 
 use super::{Media, avatar};
@@ -213,6 +213,11 @@ impl Media {
             let now = before.max(shard.now());
             let may_reappear = |head: &logstore::RecordHead| head.has_expired(now) && !head.has_expired(confirmed);
             match found {
+                Ok(found) if conversation == ReportLog::conversation() && !found.is_empty() => {
+                    if !self.is_kept_by_report(&found[0], media).await? {
+                        gone.push((conversation, seq));
+                    }
+                }
                 Ok(found) if found.iter().any(|record| may_reappear(&record.head)) => {}
                 Ok(found) if found.iter().any(|record| extras::references_media(record, media)) => {}
                 Ok(_) => gone.push((conversation, seq)),

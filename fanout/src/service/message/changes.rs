@@ -222,7 +222,7 @@ impl Messages {
     }
 
     /// Reads a message that is visible to a member or to the system user, in its original form.
-    async fn read_original_message(
+    pub(in crate::service) async fn read_original_message(
         &self,
         user: UserId,
         conversation: ConversationId,

@@ -116,7 +116,7 @@ fn validate_forwarded_seq_ids(messages: &[SeqId]) -> Result<(), RequestError> {
     }
 }
 
-fn to_forwarded_message(record: &Record) -> ForwardedMessage {
+pub(in crate::service) fn to_forwarded_message(record: &Record) -> ForwardedMessage {
     let Record { head, body } = record;
     let Extras { preview, media, extra, .. } = Extras::of(head.kind, body);
     let (_, content) = extras::split(head.kind, body);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
+use logstore::id::{ConversationId, SeqId, UserId};
 use parking_lot::Mutex;
 use sequencer::{Command, CountReactions};
 use tokio::sync::watch;
@@ -89,7 +89,7 @@ impl ReactionBatcher {
         let next_at = Instant::now() + UPDATE_INTERVAL_MIN;
         self.rounds.lock().insert(message, MessageBatchState { next_at, waiting: None });
         let (conversation, seq) = message;
-        let count = CountReactions { conversation, actor, request: self.new_request_id(), checked_upto: 0, seq };
+        let count = CountReactions { conversation, actor, request: self.core.new_request_id(), checked_upto: 0, seq };
         let done = self.core.execute(self.core.shard_of(conversation), Command::CountReactions(count)).await;
         tell.send_replace(Some(done.map(drop)));
         sleep_until(next_at).await;
@@ -97,12 +97,5 @@ impl ReactionBatcher {
         if rounds.get(&message).is_some_and(|round| round.waiting.is_none() && round.next_at == next_at) {
             rounds.remove(&message);
         }
-    }
-
-    /// Generates a UUIDv7.
-    fn new_request_id(&self) -> ClientMsgId {
-        let random: u128 = rand::random();
-        let time = u128::from(self.core.clock.now().0) << 80;
-        ClientMsgId(time | 7 << 76 | (random >> 116) << 64 | 0b10 << 62 | (random & ((1 << 62) - 1)))
     }
 }

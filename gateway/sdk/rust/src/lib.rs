@@ -94,6 +94,7 @@ pub use request::{
     SendReply, Shard, ShardNodes, ShardPlacement, SweptShard, TransferredLead, Upgrade, Webhook, WokenDevice,
     avatar_media,
 };
+pub use request::{ContentPlace, Report, ReportDetails, ReportList, ReportQuery, ReportedItem};
 #[cfg(feature = "admin")]
 pub use request::{ExportFile, ExportShard, Exported, IMPORT_BYTES_MAX, ImportLook, ImportPlace, LogFormat};
 pub use session::{
@@ -119,6 +120,7 @@ pub use skein_model::{
     PresenceStatus, Quote, ReactionCount, Retention, SignedRequest, Standing, Upload, WantedContacts, WhoMayWrite,
     WhoSees,
 };
+pub use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus};
 pub use skein_protocol as protocol;
 
 /// Exists only so that the README's example is compiled as a doctest.

@@ -27,18 +27,22 @@ pub(super) async fn create(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
 pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::GetMedia { media, conversation } = parse(body)?;
     let by = optional_conversation(&conversation)?;
-    let Download { about, request } = core.services().media.get(caller.user, MediaId(media), by).await?;
-    Ok(encode(&proto::Media {
-        media,
+    let download = core.services().media.get(caller.user, MediaId(media), by).await?;
+    Ok(encode(&download_to_proto(MediaId(media), download)))
+}
+
+pub(super) fn download_to_proto(media: MediaId, Download { about, request }: Download) -> proto::Media {
+    proto::Media {
+        media: media.0,
         r#type: about.mime.clone(),
         size: about.size,
         sha256: Bytes::copy_from_slice(&about.hash),
         name: about.name.clone(),
         request: Some(signed_request_to_proto(request)),
-    }))
+    }
 }
 
-fn optional_conversation(bytes: &Bytes) -> Result<Option<ConversationId>, RequestError> {
+pub(super) fn optional_conversation(bytes: &Bytes) -> Result<Option<ConversationId>, RequestError> {
     if bytes.is_empty() { Ok(None) } else { convert::conversation_id(bytes).map(Some) }
 }
 

@@ -17,6 +17,7 @@ mod import;
 mod media;
 mod member;
 mod message;
+mod moderation;
 mod operator;
 mod paging;
 mod presence;

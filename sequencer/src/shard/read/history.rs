@@ -24,7 +24,7 @@ use crate::shard::core::ShardCore;
 use crate::shard::maintenance::repair::ReadRetry;
 use crate::shard::read::expired;
 use crate::shard::read::removed::RemovalFilter;
-use crate::state::{self, RecordHeaderFields, SignalBody};
+use crate::state::{self, RecallBody, RecordHeaderFields, SignalBody};
 use crate::{Edit, Error, ImportedRecord, Result};
 
 /// The number of journal entries read per batch. At the default entry size, a batch is at most 1 MiB.
@@ -256,9 +256,7 @@ pub(crate) fn rebuild_record(
     payload: &Bytes,
 ) -> std::result::Result<Record, Malformed> {
     let source = match made_body {
-        Some(body) if matches!(conversation.name(), Some(ConversationName::System(_))) => {
-            system_notification_fields(body)
-        }
+        Some(body) if is_system_notification(conversation, &body) => system_notification_fields(body),
         Some(body) => server_generated_record_fields(payload, slot.command_offset, body),
         None => decode_command_fields_at(payload, slot.command_offset),
     }?;
@@ -326,6 +324,12 @@ fn imported_record_fields(record: ImportedRecord, command_offset: u32) -> Comman
     let place = |body: &Bytes| BodyPlace::InEntry { offset, len: body.len() as u32 };
     let body = record.body.as_ref().map_or(BodyPlace::Removed, place);
     CommandFields { kind, sender, client_msg_id, body_hash, body, bytes: record.body.unwrap_or_default() }
+}
+
+/// Whether a generated body is a notification. The only other record in a system log is a moderator's recall of one,
+/// whose body is shorter than any notification's.
+fn is_system_notification(conversation: ConversationId, body: &[u8]) -> bool {
+    matches!(conversation.name(), Some(ConversationName::System(_))) && RecallBody::decode(body).is_none()
 }
 
 /// Decodes the fields of a notification in a user's system log. Such a record stores all of them in its body.

@@ -17,7 +17,9 @@ use skein_model::ImportId;
 
 use crate::codec::{Field, Fields, ListItem, Malformed, RemainingBytes, Sink, layouts};
 use crate::row::codec::StateRow;
-use crate::row::{Changed, ConversationRow, MemberRow, MessageKey, NameRow, Reactor, RelationRow, UserRow};
+use crate::row::{
+    Changed, ConversationRow, MemberRow, MessageKey, NameRow, Reactor, RelationRow, Report, ReportLog, UserRow,
+};
 
 /// One of the commands that make up an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +112,9 @@ pub enum Import {
         /// The import to abort.
         import: ImportId,
     },
+    /// Adds a report to the queue, under the next number. Does nothing if the queue already has it.
+    #[doc(hidden)]
+    Report(Box<Report>),
 }
 
 layouts! {
@@ -124,6 +129,9 @@ layouts! {
         37 => Import::End { conversation, import, last_seq, last_ordinal, last_time, members };
         38 => Import::GiveUp { conversation, import };
         64 => Import::Changes { conversation, import, messages, reactors };
+    }
+    since EIGHTH {
+        205 => Import::Report(report);
     }
     nested Record(ImportedRecord);
 }
@@ -186,6 +194,7 @@ impl Import {
             | Import::End { conversation, .. }
             | Import::GiveUp { conversation, .. } => *conversation,
             Import::Record(record) => record.conversation,
+            Import::Report(_) => ReportLog::conversation(),
         })
     }
 }

@@ -32,6 +32,7 @@ mod import;
 mod media;
 mod member;
 mod message;
+mod moderation;
 mod place_index;
 mod push;
 mod redaction;
@@ -55,6 +56,8 @@ pub use import::{Import, ImportedRecord};
 pub use media::MediaStep;
 pub use member::{CursorMove, Personal, PersonalChange};
 pub use message::{CountReactions, Edit, React, Recall, Send};
+#[doc(hidden)]
+pub use moderation::ModerationStep;
 pub use place_index::PlaceIndexStep;
 pub use push::{TokenChange, TokenHeld, TokenOf};
 pub use redaction::Redaction;
@@ -307,6 +310,9 @@ pub enum Command {
     Bot(Box<BotStep>),
     /// A command of the backend API.
     Backend(Box<BackendStep>),
+    /// A command of reporting or moderation.
+    #[doc(hidden)]
+    Moderation(Box<ModerationStep>),
     /// A step in building the place index, which lists the shards on which each user has a conversation.
     PlaceIndex(PlaceIndexStep),
     /// A change to the cluster map, which lists the cluster's nodes and the shards' voters.
@@ -375,6 +381,7 @@ layouts! {
     nested Import(Box<Import>);
     nested Map(Box<MapStep>);
     nested Media(Box<MediaStep>);
+    nested Moderation(Box<ModerationStep>);
     nested People(Box<People>);
     nested PlaceIndex(PlaceIndexStep);
     nested Token(Box<TokenChange>);

@@ -3,7 +3,7 @@
 use logstore::id::LogIndex;
 use logstore::id::{Bucket, ConversationId, MediaId, SeqId, ShardId, UserId};
 
-use crate::row::ChangesRow;
+use crate::row::{ChangesRow, ReportKey};
 
 /// The key of one state row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -72,6 +72,9 @@ pub enum Key {
     /// A user's row of the place index: the other shards on which they have a conversation. It is stored on the shard
     /// that holds their account.
     UserShards(UserId),
+    /// A row of the queue of reports.
+    #[doc(hidden)]
+    Reports(ReportKey),
 }
 
 impl Key {
@@ -115,7 +118,10 @@ impl Key {
     /// Whether the row with this key may hold user-written text, or refer to rows that do.
     pub fn may_hold_words(&self) -> bool {
         let of_people = matches!(self, Key::User(_) | Key::PushTokens(_) | Key::Media(_) | Key::OutboxPage(..));
-        of_people || matches!(self, Key::Conversation(_) | Key::Member(..) | Key::Changes(..) | Key::Reactors(..))
+        let is_report = matches!(self, Key::Reports(ReportKey::Report(_)));
+        of_people
+            || is_report
+            || matches!(self, Key::Conversation(_) | Key::Member(..) | Key::Changes(..) | Key::Reactors(..))
     }
 }
 

@@ -7,6 +7,7 @@ use logstore::id::{ClientMsgId, ConversationId, MediaId, NodeId, SeqId, TimeMs, 
 use skein_model::MediaAbout;
 
 use crate::Refusal;
+use crate::row::ReportLog;
 
 /// A file that has been uploaded, or is about to be.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,6 +74,20 @@ impl MediaRow {
     /// Whether no message or avatar refers to the file.
     pub fn is_idle(&self) -> bool {
         self.sending.is_empty() && self.messages.is_empty() && self.avatars.is_empty()
+    }
+
+    /// The number of reports that keep the file from being deleted.
+    #[doc(hidden)]
+    pub fn report_count(&self) -> usize {
+        let sending = self.sending.iter().map(|(message, _)| message.conversation);
+        let referring = sending.chain(self.messages.iter().map(|(conversation, _)| *conversation));
+        referring.filter(|conversation| *conversation == ReportLog::conversation()).count()
+    }
+
+    /// Whether the file would have been deleted, had it not been reported.
+    #[doc(hidden)]
+    pub fn is_kept_only_by_reports(&self) -> bool {
+        !self.is_idle() && self.report_count() == self.sending.len() + self.messages.len() + self.avatars.len()
     }
 
     pub(crate) fn add_message_reference(

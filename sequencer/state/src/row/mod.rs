@@ -19,6 +19,7 @@ mod message;
 mod place_index;
 mod placement;
 mod push;
+mod report;
 mod shard;
 mod weigh;
 
@@ -46,6 +47,11 @@ pub use message::signal::{News, SignalBody};
 pub use place_index::{PlaceIndexStage, UserShardsRow};
 pub use placement::{MapUpdate, PlanUpdate, ReplicaRole};
 pub use push::{PushToken, PushTokensRow, Token};
+#[doc(hidden)]
+pub use report::{
+    LatestReport, Report, ReportKey, ReportLog, ReportQueue, ReportQueueBuilder, ReportRate, ReportRow, ReportSubject,
+    ReportedContent,
+};
 #[doc(hidden)]
 pub use shard::clock::ClockHistory;
 pub use shard::clock::SKEW_MS;

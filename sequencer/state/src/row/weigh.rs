@@ -2,7 +2,7 @@
 
 use crate::row::{
     Changed, ChangesRow, ConversationRow, InboxRow, MediaRow, MemberRow, NameRow, PushTokensRow, ReactorsRow,
-    RelationRow, UploadsRow, UserRow, UserShardsRow,
+    RelationRow, ReportRow, ReportedContent, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -79,6 +79,20 @@ impl Weigh for MediaRow {
     fn heap_bytes(&self) -> usize {
         let about = size_of_val(&*self.about) + self.about.mime.len() + self.about.name.len();
         about + size_of_val(&self.sending[..]) + size_of_val(&self.messages[..]) + size_of_val(&self.avatars[..])
+    }
+}
+
+impl Weigh for ReportRow {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            ReportRow::Report(report) => {
+                let content: usize = report.content.iter().map(ReportedContent::encoded_len).sum();
+                size_of_val(&**report) + report.text.len() + report.note.len() + content
+            }
+            ReportRow::Statuses(statuses) => statuses.len(),
+            ReportRow::Queue(queue) => queue.newest.len(),
+            ReportRow::Latest(_) | ReportRow::Reporter(_) => 0,
+        }
     }
 }
 

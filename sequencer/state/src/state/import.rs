@@ -82,6 +82,7 @@ impl ShardState {
                 self.end_import(conversation, import, &end, out)?;
             }
             Import::GiveUp { conversation, import } => self.abort_import(conversation, import, out)?,
+            Import::Report(report) => self.import_report(*report)?,
         }
         Ok(Outcome::Done)
     }

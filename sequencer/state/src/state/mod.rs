@@ -13,6 +13,7 @@
 //! | `member` | One member's cursors, settings and drafts |
 //! | `message` | Sends, edits, reactions, removals and signals |
 //! | `media` | Uploads, and the messages that refer to them |
+//! | `moderation` | Reports, and moderators' removals |
 //! | `place_index` | The shards on which each user has a conversation |
 //! | `push` | Push tokens and log followers |
 //! | `import` | Accounts and conversations that keep their original ids, seq_ids and times |
@@ -36,6 +37,7 @@ mod media;
 mod member;
 mod message;
 mod metadata_copy;
+mod moderation;
 mod place_index;
 mod push;
 
@@ -70,6 +72,11 @@ pub use crate::row::{
     Reacted, ReactedBody, Reaction, Reactor, ReactorsRow, RecallBody, Recalled, RedactionTarget, RelationRow, Role,
     SYSTEM_SIGNAL_NAME, SYSTEM_USER, ServiceKey, SessionRow, ShardRow, SignalBody, Silenced, Trimmed, Unfinished,
     Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees, name_home,
+};
+#[doc(hidden)]
+pub use crate::row::{
+    LatestReport, Report, ReportKey, ReportLog, ReportQueue, ReportQueueBuilder, ReportRate, ReportRow, ReportSubject,
+    ReportedContent,
 };
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]
@@ -122,6 +129,7 @@ pub struct ShardState {
     media: Table<MediaId, MediaRow>,
     uploads: Table<UserId, UploadsRow>,
     user_shards: Table<UserId, UserShardsRow>,
+    reports: Table<ReportKey, ReportRow>,
     outboxes: Table<ShardId, OutboxRow>,
     inboxes: Table<ShardId, InboxRow>,
     index: MemberIndex,
@@ -179,6 +187,7 @@ impl ShardState {
             media: Table::new(256),
             uploads: Table::new(256),
             user_shards: Table::new(256),
+            reports: Table::new(64),
             outboxes: Table::new(1),
             inboxes: Table::new(1),
             index: MemberIndex::new(),

@@ -13,6 +13,7 @@ mod conversation;
 mod erase;
 mod explain;
 mod import;
+mod moderation;
 mod service_key;
 mod shard;
 mod token;
@@ -20,6 +21,7 @@ mod webhook;
 
 pub use audit::AuditArgs;
 pub use explain::ExplainArgs;
+pub use moderation::ModerationArgs;
 pub use service_key::ServiceKeyArgs;
 pub use webhook::{ReplayFrom, WebhookArgs, read_secret_from_stdin};
 
@@ -131,6 +133,11 @@ pub fn run_audit(args: AuditArgs, globals: &GlobalOptions) -> Outcome {
 /// Runs `skein explain`.
 pub fn run_explain(args: ExplainArgs, globals: &GlobalOptions) -> Outcome {
     block_on(explain::run(args, globals, &mut Printer::new(globals)))
+}
+
+/// Runs `skein moderation`.
+pub fn run_moderation(args: ModerationArgs, globals: &GlobalOptions) -> Outcome {
+    block_on(moderation::run(args, globals, &mut Printer::new(globals)))
 }
 
 /// Runs `skein service-key`.

@@ -52,6 +52,8 @@ enum EventCategory {
     Groups,
     /// Users coming online and going offline
     Presence,
+    /// Users' reports
+    Reports,
 }
 
 #[derive(Args)]
@@ -139,7 +141,8 @@ async fn set_webhook(args: SetArgs, globals: &GlobalOptions) -> Result<Vec<Webho
     let secret = read_secret_from_stdin(args.secret_stdin)?;
     let wants =
         [EventCategory::Messages, EventCategory::Groups, EventCategory::Presence].map(|one| args.events.contains(&one));
-    match connect(&args.admin, globals).await?.0.set_webhook(&args.name, &args.url, &secret, wants).await {
+    let (connection, reports) = (connect(&args.admin, globals).await?.0, args.events.contains(&EventCategory::Reports));
+    match connection.set_webhook_with_reports(&args.name, &args.url, &secret, wants, reports).await {
         // Let the server decide whether a secret is required: only it knows whether the webhook already exists, in
         // which case the webhook keeps its secret.
         Err(Error::Refused(refusal)) if !args.secret_stdin && refusal.message.contains("no secret") => {
@@ -165,7 +168,8 @@ fn now_minus(time: Duration) -> TimeMs {
 }
 
 fn webhook_row(webhook: Webhook) -> WebhookRow {
-    let words = ["messages", "groups", "presence"].into_iter().zip(webhook.wants);
+    let words =
+        ["messages", "groups", "presence"].into_iter().zip(webhook.wants).chain([("reports", webhook.wants_reports)]);
     let events = words.filter(|(_, wants)| *wants).map(|(word, _)| word).collect();
     WebhookRow {
         name: webhook.name,

@@ -26,6 +26,7 @@ mod media;
 mod member;
 mod message;
 mod record;
+mod report;
 mod send;
 mod stop;
 mod tail;
@@ -110,6 +111,11 @@ pub enum Command {
         #[command(subcommand)]
         command: message::Command,
     },
+    /// Report a message, a user or a group to the moderators
+    Report {
+        #[command(subcommand)]
+        command: report::Command,
+    },
     /// Chat in the terminal: full-screen, or line by line in one conversation
     Chat(chat::Args),
     /// Call a protocol operation with JSON, or list all operations
@@ -141,6 +147,7 @@ pub fn run(command: Command, globals: &GlobalOptions) -> Outcome {
             Command::Message { command } => message::run(command, globals, &mut printer).await,
             Command::Media { command } => media::run(command, globals, &mut printer).await,
             Command::Avatar { command } => avatar::run(command, globals, &mut printer).await,
+            Command::Report { command } => report::run(command, globals, &mut printer).await,
             Command::Chat(args) => chat::run(args, globals, &mut printer).await,
             Command::Call(args) => call::run(args, globals, &mut printer).await,
             Command::Health(args) => health::run(args, globals, &mut printer).await,

@@ -13,12 +13,13 @@ use anyhow::{Context, bail};
 use logstore::id::{ConversationId, TimeMs, UserId};
 use logstore::segment::{Item, SealedBody, SealedRecord};
 use sequencer::founding::{CONTENT_INDEX, Content};
-use sequencer::state::{ChangesRow, Key, ReactorsRow, name_home};
+use sequencer::state::{ChangesRow, Key, ReactorsRow, Report, ReportLog, ReportQueueBuilder, name_home};
 use sequencer::store::Row;
 
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::read::Lines;
 use crate::data::jsonl::removed::strip_erased_user_content;
+use crate::data::jsonl::report::ReportLine;
 use crate::data::jsonl::service_key::to_cluster_metadata;
 use crate::data::jsonl::verify::VerifiedExportSummary;
 
@@ -61,12 +62,24 @@ pub fn without_erased(mut record: SealedRecord, erased: &Erased) -> SealedRecord
     record
 }
 
+/// Converts a line to a report without the words of erased users.
+pub fn report_without_erased(line: ReportLine, erased: &Erased) -> Result<Report, String> {
+    let mut report = line.report()?;
+    report.erase(|user, written| erased.get(&user).is_some_and(|asked| written <= *asked));
+    Ok(report)
+}
+
 /// Adds the input's state rows to `content` in key order.
-pub fn rows(input: &mut File, verified: &VerifiedExportSummary, content: &mut Content<'_>) -> anyhow::Result<()> {
+pub fn rows(
+    input: &mut File,
+    verified: &VerifiedExportSummary,
+    erased: &Erased,
+    content: &mut Content<'_>,
+) -> anyhow::Result<()> {
     // One pass over the import's input, called for each line. The input is read once per state table, in the key order
     // of the tables.
     type TablePass = fn(&mut StateRowBuilder<'_, '_>, Line) -> anyhow::Result<()>;
-    let passes: [TablePass; 9] = [
+    let passes: [TablePass; 10] = [
         |rows, line| rows.add_conversation_row(line),
         |rows, line| rows.add_member_row(line),
         |rows, line| rows.add_account_row(line),
@@ -76,16 +89,24 @@ pub fn rows(input: &mut File, verified: &VerifiedExportSummary, content: &mut Co
         |rows, line| rows.add_edits_and_reactions(line),
         |rows, line| rows.add_reacting_user(line),
         |rows, line| rows.add_lifetimes_row(line),
+        |rows, line| rows.add_report(line),
     ];
     for pass in passes {
         input.rewind()?;
         let mut lines = Lines::new(BufReader::with_capacity(1 << 20, input.by_ref().take(verified.records_at)));
-        let mut rows =
-            StateRowBuilder { verified, content: &mut *content, conversation: ConversationId(0), waiting: None };
+        let mut rows = StateRowBuilder {
+            verified,
+            erased,
+            content: &mut *content,
+            conversation: ConversationId(0),
+            waiting: None,
+            reports: ReportQueueBuilder::default(),
+        };
         while let Some(line) = lines.next_line()? {
             pass(&mut rows, line)?;
         }
         rows.flush_pending_row()?;
+        rows.add_index_of_reports()?;
         // Check that the lines before the first record have not changed since the input was verified. If the input has
         // no records, these are all the lines before the end line.
         if lines.hash_of_previous_lines() != verified.head_hash {
@@ -97,11 +118,13 @@ pub fn rows(input: &mut File, verified: &VerifiedExportSummary, content: &mut Co
 
 struct StateRowBuilder<'c, 'a> {
     verified: &'c VerifiedExportSummary,
+    erased: &'c Erased,
     content: &'c mut Content<'a>,
     /// The conversation that the following lines belong to.
     conversation: ConversationId,
     /// A state row that has not been written yet, because later input lines may add data to it.
     waiting: Option<(Key, Row)>,
+    reports: ReportQueueBuilder,
 }
 
 impl StateRowBuilder<'_, '_> {
@@ -121,6 +144,20 @@ impl StateRowBuilder<'_, '_> {
             Some(lifetimes) => Ok(self.content.row(id, &Key::Lifetimes(id), &Row::Lifetimes(lifetimes))?),
             None => Ok(()),
         }
+    }
+
+    fn add_report(&mut self, line: Line) -> anyhow::Result<()> {
+        let Line::Report(line) = line else { return Ok(()) };
+        let (key, row) = self.reports.add(report_without_erased(line, self.erased).map_err(anyhow::Error::msg)?);
+        Ok(self.content.row(ReportLog::conversation(), &Key::Reports(key), &Row::Reports(row))?)
+    }
+
+    /// Adds the rows that index the reports of this pass, if there were any.
+    fn add_index_of_reports(&mut self) -> anyhow::Result<()> {
+        for (key, row) in std::mem::take(&mut self.reports).finish() {
+            self.content.row(ReportLog::conversation(), &Key::Reports(key), &Row::Reports(row))?;
+        }
+        Ok(())
     }
 
     fn add_member_row(&mut self, line: Line) -> anyhow::Result<()> {

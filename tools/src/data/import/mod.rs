@@ -191,7 +191,7 @@ fn create_data_dir(
         input.rewind()?;
         fill::records(progress_reader(input, &progress), verified, erased, content)?;
         erased.iter().for_each(|(user, asked)| content.note_erased(*user, *asked));
-        fill::rows(input, verified, content)
+        fill::rows(input, verified, erased, content)
     })?;
     create_journal(&disk, node, &planted)?;
     let identity = gateway::data_dir::Identity {

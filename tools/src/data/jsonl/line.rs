@@ -11,6 +11,7 @@ use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
 use super::member::Member;
 use super::record::{Record, Trimmed};
+use super::report::ReportLine;
 use super::service_key::ExportedServiceKey;
 
 /// The export format version that this code writes.
@@ -28,6 +29,8 @@ pub enum Line {
     Name(Name),
     /// One user's side of a 1:1 conversation.
     Relation(Relation),
+    /// A user's report.
+    Report(ReportLine),
     /// A conversation; its members follow.
     Conversation(Conversation),
     /// A member of the preceding conversation.
@@ -103,7 +106,7 @@ impl End {
             Line::Member(_) => self.members += 1,
             Line::Record(_) => self.records += 1,
             Line::Export(_) | Line::Name(_) | Line::Relation(_) | Line::Trimmed(_) | Line::End(_) => {}
-            Line::Changed(_) | Line::Reactor(_) => {}
+            Line::Changed(_) | Line::Reactor(_) | Line::Report(_) => {}
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The JSON lines export format for conversations and accounts, which is independent of the source cluster.
 //!
 //! [`line`](mod@line) defines the kinds of line. One module per kind converts it to and from state rows or records:
-//! [`account`], [`conversation`] with `settings`, `member`, [`changes`] and [`record`]. [`value`] encodes ids and
-//! bytes. [`write`](fn@write) generates the lines from sealed shards, [`read`] parses them one by one, and [`verify`]
+//! [`account`], [`conversation`] with `settings`, `member`, [`changes`], [`report`] and [`record`]. [`value`] encodes
+//! ids and bytes. [`write`](fn@write) generates the lines from sealed shards, [`read`] parses them one by one, and [`verify`]
 //! checks that they are consistent. See `docs/format.md`.
 //!
 //! Invariants: the lines depend only on the content, not on shards, nodes, log positions or the time of the export.
@@ -18,6 +18,7 @@ mod member;
 pub mod read;
 pub mod record;
 pub mod removed;
+pub mod report;
 pub mod service_key;
 mod settings;
 pub mod value;

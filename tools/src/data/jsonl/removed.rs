@@ -11,7 +11,7 @@ use logstore::id::{ConversationId, SeqId, UserId};
 use logstore::segment::{Item, SealedBody, SealedRecord, TrimmedRange};
 use sequencer::Level;
 use sequencer::redaction::strip_erased_users_text;
-use sequencer::state::{OwnRow, Upkeep, changed_by};
+use sequencer::state::{OwnRow, Report, Upkeep, changed_by};
 
 use super::expired::ExpiryTracker;
 
@@ -43,6 +43,12 @@ impl SnapshotRemovals {
     /// Whether the message `seq` of a conversation was removed.
     pub fn has_removed(&self, conversation: ConversationId, seq: SeqId) -> bool {
         self.upkeep.get(&conversation).is_some_and(|upkeep| upkeep.has_removed(seq))
+    }
+
+    /// Returns a report without the words that pending erasures cover.
+    pub fn without_erased_words(&self, mut report: Report) -> Report {
+        self.erasing.iter().for_each(|own| report.erase_pending(&own.erasures));
+        report
     }
 
     /// Hides removed content in `item` (a record or a range of trimmed records), and returns the item as a client would

@@ -70,6 +70,7 @@ enum ExportSection {
     Accounts,
     Names,
     Relations,
+    Reports,
     Conversations,
     Records,
 }
@@ -142,6 +143,7 @@ impl Verifier {
             Line::Account(_) => ExportSection::Accounts,
             Line::Name(_) => ExportSection::Names,
             Line::Relation(_) => ExportSection::Relations,
+            Line::Report(_) => ExportSection::Reports,
             Line::Conversation(_) | Line::Member(_) | Line::Changed(_) | Line::Reactor(_) => {
                 ExportSection::Conversations
             }
@@ -166,6 +168,7 @@ impl Verifier {
             Line::Account(account) => self.verify_account(account),
             Line::Name(name) => self.verify_name(name),
             Line::Relation(relation) => self.verify_relation(relation),
+            Line::Report(line) => line.clone().report().map(|_| self.update_latest_time(line.filed_ms)),
             Line::Conversation(conversation) => self.verify_conversation(conversation),
             Line::Member(member) => self.verify_member(member),
             Line::Changed(changed) => self.verify_edits_and_reactions(changed),

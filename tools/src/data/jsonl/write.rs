@@ -1,7 +1,7 @@
 //! Generates the lines of an export from the segment files of a snapshot.
 //!
 //! ```text
-//! export | accounts by id | names | relations | conversations by id, each with its members by id and what became of its messages | records | end
+//! export | accounts by id | names | relations | reports | conversations by id, each with its members by id and what became of its messages | records | end
 //! ```
 //!
 //! Invariants: each section of the export takes one pass over the sorted rows or records of all shards, so memory use
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use hashbrown::HashSet;
 use logstore::id::{ConversationId, LogIndex, SegmentOrdinal, SeqId, UserId};
 use logstore::{SegmentSet, items_of, rows_of};
-use sequencer::state::Key;
+use sequencer::state::{Key, ReportKey, ReportRow};
 use sequencer::store::Row;
 
 use super::account::{Account, Name, Relation};
@@ -23,6 +23,7 @@ use super::conversation::Conversation;
 use super::line::{End, FORMAT, Header, Line};
 use super::member::Member;
 use super::removed::{MergedTrimmedRanges, SnapshotRemovals};
+use super::report::ReportLine;
 use super::service_key::ExportedServiceKey;
 
 /// Which conversations and accounts an export includes.
@@ -66,6 +67,9 @@ pub fn write(
     writer.write_accounts()?;
     writer.write_names()?;
     writer.write_relations()?;
+    if complete {
+        writer.write_reports()?;
+    }
     writer.write_conversations()?;
     writer.write_records()?;
     writer.lines.finish()
@@ -171,6 +175,15 @@ impl<W: Write> ExportWriter<'_, W> {
             {
                 self.write_line(&Line::Relation(relation))?;
             }
+        }
+        Ok(())
+    }
+
+    fn write_reports(&mut self) -> anyhow::Result<()> {
+        for row in scan_state_table(self.sets, &Key::Reports(ReportKey::Report(0)))? {
+            let (_, Row::Reports(ReportRow::Report(report))) = row? else { break };
+            let report = self.removed.without_erased_words(Arc::unwrap_or_clone(report));
+            self.write_line(&Line::Report(ReportLine::of(report)))?;
         }
         Ok(())
     }

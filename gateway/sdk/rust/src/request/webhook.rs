@@ -20,6 +20,8 @@ pub struct Webhook {
     /// Whether the webhook is disabled because its receiver answered 410 Gone. Updating the webhook or replaying its
     /// events enables it again.
     pub disabled: bool,
+    /// Whether the webhook subscribes to users' reports.
+    pub wants_reports: bool,
 }
 
 impl Connection {
@@ -31,8 +33,20 @@ impl Connection {
         secret: &str,
         [messages, groups, presence]: [bool; 3],
     ) -> Result<Vec<Webhook>, Error> {
+        self.set_webhook_with_reports(name, url, secret, [messages, groups, presence], false).await
+    }
+
+    /// Like [`Connection::set_webhook`], and says whether the webhook subscribes to users' reports.
+    pub async fn set_webhook_with_reports(
+        &self,
+        name: &str,
+        url: &str,
+        secret: &str,
+        [messages, groups, presence]: [bool; 3],
+        reports: bool,
+    ) -> Result<Vec<Webhook>, Error> {
         let (name, url, secret) = (name.into(), url.into(), secret.into());
-        let body = proto::SetWebhook { name, url, secret, messages, groups, presence };
+        let body = proto::SetWebhook { name, url, secret, messages, groups, presence, reports };
         Ok(webhooks_from_wire(self.call(Operation::SetWebhook, &body).await?))
     }
 
@@ -56,6 +70,7 @@ fn webhooks_from_wire(list: proto::WebhookList) -> Vec<Webhook> {
         wants: [one.messages, one.groups, one.presence],
         positions: one.positions,
         disabled: one.disabled,
+        wants_reports: one.reports,
     };
     list.webhooks.into_iter().map(webhook).collect()
 }

@@ -13,13 +13,13 @@ use crate::wire::proto;
 
 /// Creates or updates a webhook. An empty URL removes it.
 pub(crate) async fn set(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let proto::SetWebhook { name, url, secret, messages, groups, presence } = parse(body)?;
+    let proto::SetWebhook { name, url, secret, messages, groups, presence, reports } = parse(body)?;
     wait_for_current_webhooks(core).await?;
     if url.is_empty() {
         core.hooks().remove(&name).await?;
     } else {
         let wanted = Wanted { messages, groups, presence };
-        core.hooks().set(Hook { name, url, secret, wanted }).await?;
+        core.hooks().set_with_reports(Hook { name, url, secret, wanted }, reports).await?;
     }
     list(core, caller, Bytes::new()).await
 }
@@ -32,6 +32,7 @@ pub(crate) async fn list(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
         let (positions, disabled) = (delivery_positions(core, &hook).await?, core.hooks().is_disabled(&hook));
         let Wanted { messages, groups, presence } = hook.wanted;
         webhooks.push(proto::Webhook {
+            reports: core.hooks().wants_reports(&hook),
             name: hook.name,
             url: hook.url,
             messages,

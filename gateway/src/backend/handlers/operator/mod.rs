@@ -11,6 +11,6 @@ use super::paging::page_size;
 /// The page size to use if a request does not specify one.
 const DEFAULT_PAGE_SIZE: usize = 100;
 
-fn page_limit(asked: u32) -> usize {
+pub(super) fn page_limit(asked: u32) -> usize {
     page_size(asked, DEFAULT_PAGE_SIZE, OPERATOR_PAGE_MAX as u64)
 }

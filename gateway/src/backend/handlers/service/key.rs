@@ -28,7 +28,10 @@ pub(crate) async fn create(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     if scopes.contains(ServiceScope::Operator) && core.sequencer().level() < Level::FIFTH {
         return Err(Refusal::NeedsUpgrade.into());
     }
-    let key = core.services().backend.create_key(&name, scopes.bits().into()).await?;
+    if scopes.contains(ServiceScope::Reports) && core.sequencer().level() < Level::EIGHTH {
+        return Err(Refusal::NeedsUpgrade.into());
+    }
+    let key = core.services().backend.create_key(&name, scopes.mask()).await?;
     Ok(encode(&proto::NewServiceKey { key }))
 }
 

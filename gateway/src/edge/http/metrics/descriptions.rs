@@ -62,6 +62,7 @@ fn describe_connection_metrics() {
         "Administrative actions, by result: stored in the audit log, or only in the node's own log because of \
              needs_upgrade, read_only or dropped"
     );
+    describe_counter!("skein_reports_total", "Reports that users have filed through this node, without repeats");
     describe_counter!("skein_requests_refused_total", "Requests answered with an error");
     describe_counter!("skein_messages_sent_total", "Messages acknowledged as durable, including retries");
     describe_counter!("skein_deliveries_total", "Records delivered live, to connections that are not lagging");

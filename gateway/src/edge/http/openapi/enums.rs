@@ -4,6 +4,7 @@
 //! every number in such a comment is listed here.
 
 use fanout::Code;
+use fanout::service::{ContentField, ReportKind, ReportReason, ReportStatus};
 use prost_reflect::FieldDescriptor;
 use serde_json::{Value as Json, json};
 
@@ -111,6 +112,26 @@ pub(super) const ENUMS: &[NamedEnum] = &[
         values: EnumValues::Strings(|| ServiceScope::ALL.iter().map(|scope| scope.name()).collect()),
     },
     NamedEnum {
+        name: "ReportKind",
+        fields: &["Report.kind"],
+        values: EnumValues::Strings(ReportKind::names),
+    },
+    NamedEnum {
+        name: "ReportReason",
+        fields: &["ReportMessage.reason", "ReportUser.reason", "ReportGroup.reason", "Report.reason"],
+        values: EnumValues::Strings(ReportReason::names),
+    },
+    NamedEnum {
+        name: "ReportStatus",
+        fields: &["ListReports.status", "ResolveReport.status", "Report.status"],
+        values: EnumValues::Strings(ReportStatus::names),
+    },
+    NamedEnum {
+        name: "ContentField",
+        fields: &["RemoveContent.field", "ReportedItem.field"],
+        values: EnumValues::Strings(ContentField::names),
+    },
+    NamedEnum {
         name: "TransferMethod",
         fields: &["SignedRequest.method"],
         values: EnumValues::Strings(|| vec!["GET", "PUT"]),
@@ -124,7 +145,7 @@ pub(super) const ENUMS: &[NamedEnum] = &[
         name: "WebhookEventType",
         fields: &["WebhookEvent.type"],
         values: EnumValues::Strings(|| {
-            vec!["message.stored", "message.recalled", "message.changed", "group.changed", "user.presence"]
+            vec!["message.stored", "message.recalled", "message.changed", "group.changed", "user.presence", "report.created"]
         }),
     },
 ];

@@ -6,7 +6,8 @@
 use prost_reflect::FieldDescriptor;
 
 /// The requests in which `conversation` is optional. All other requests that have this field require it.
-const REQUESTS_WITH_OPTIONAL_CONVERSATION: [&str; 4] = ["CreateMedia", "GetMedia", "JoinGroup", "SendSystemMessage"];
+const REQUESTS_WITH_OPTIONAL_CONVERSATION: [&str; 6] =
+    ["CreateMedia", "GetMedia", "JoinGroup", "RemoveContent", "ReportUser", "SendSystemMessage"];
 
 /// The required fields of each message, besides `conversation`.
 const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
@@ -34,6 +35,7 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("ForwardMessages", &["seq_ids", "to_conversation"]),
     ("GetMedia", &["media"]),
     ("GetNodeChange", &["node"]),
+    ("GetReport", &["report"]),
     ("GroupRoles", &["users"]),
     ("Hello", &["version", "token"]),
     ("HideMessage", &["seq_id"]),
@@ -57,11 +59,16 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("RegisterDevice", &["device", "provider", "token"]),
     ("Remark", &["user"]),
     ("RemoveBot", &["bot"]),
+    ("RemoveContent", &["field"]),
     ("RemoveNode", &["node"]),
     ("RenewToken", &["token"]),
     ("ReplaceNode", &["node"]),
     ("ReplayBotWebhook", &["bot"]),
     ("ReplayWebhook", &["name"]),
+    ("ReportGroup", &["reason"]),
+    ("ReportMessage", &["seq_id", "reason"]),
+    ("ReportUser", &["user", "reason"]),
+    ("ResolveReport", &["report", "status"]),
     ("RevokeBotKey", &["bot", "key"]),
     ("RevokeLink", &["link_id"]),
     ("RevokeServiceKey", &["name"]),

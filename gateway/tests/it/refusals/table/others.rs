@@ -168,6 +168,56 @@ pub const TABLE: &[Refusals] = &[
     ("service_key.revoke", &[("boss", r#"{"name": "nobody"}"#, Code::BadField)]),
     ("service_key.exchange", &[("", r#"{"key": "$service_key"}"#, Code::Forbidden)]),
     (
+        "message.report",
+        &[
+            ("ada", r#"{"conversation": "$group", "seq_id": $said, "reason": "boring"}"#, Code::BadField),
+            ("eve", r#"{"conversation": "$group", "seq_id": $said, "reason": "spam"}"#, Code::NoSuchConversation),
+            ("ada", r#"{"conversation": "$left", "seq_id": $parting, "reason": "spam"}"#, Code::NotAllowed),
+            ("ada", r#"{"conversation": "$group", "reason": "spam", "text": "$long$long$long$long"}"#, Code::TooLong),
+            ("ada", r#"{"conversation": "$group", "seq_id": 999, "reason": "spam"}"#, Code::BadRange),
+        ],
+    ),
+    (
+        "user.report",
+        &[
+            ("ada", r#"{"user": "77", "reason": "spam"}"#, Code::NoSuchUser),
+            ("eve", r#"{"user": "$ben", "conversation": "$group", "reason": "spam"}"#, Code::NoSuchConversation),
+            ("ada", r#"{"user": "$ada", "reason": "spam"}"#, Code::NotAllowed),
+            ("ada", r#"{"user": "$ben", "reason": "spam", "text": "$long$long$long$long"}"#, Code::TooLong),
+            ("ada", r#"{"user": "$ben", "conversation": "$group", "seq_id": 999, "reason": "spam"}"#, Code::BadRange),
+        ],
+    ),
+    (
+        "group.report",
+        &[
+            ("eve", r#"{"conversation": "$hushed", "reason": "spam"}"#, Code::NoSuchConversation),
+            ("boss", r#"{"conversation": "$group", "reason": "spam"}"#, Code::NotAllowed),
+            ("ben", r#"{"conversation": "$group", "reason": "spam", "text": "$long$long$long$long"}"#, Code::TooLong),
+        ],
+    ),
+    ("report.list", &[("boss", r#"{"status": "new"}"#, Code::BadField), ("shop", "{}", Code::ScopeMissing)]),
+    ("report.get", &[("boss", r#"{"report": 9}"#, Code::BadRange), ("shop", "{}", Code::ScopeMissing)]),
+    (
+        "report.resolve",
+        &[
+            ("boss", r#"{"report": 9, "status": "dismissed", "note": "$long$long"}"#, Code::TooLong),
+            ("boss", r#"{"report": 9, "status": "dismissed"}"#, Code::BadRange),
+            ("shop", "{}", Code::ScopeMissing),
+        ],
+    ),
+    (
+        "moderation.remove",
+        &[
+            ("boss", r#"{"field": "password"}"#, Code::BadField),
+            ("boss", r#"{"field": "profile.bio", "user": "77"}"#, Code::NoSuchUser),
+            ("boss", r#"{"field": "group.name", "conversation": "$nowhere"}"#, Code::NoSuchConversation),
+            ("boss", r#"{"field": "group.nickname", "conversation": "$hushed", "user": "$eve"}"#, Code::NotMember),
+            ("boss", r#"{"field": "message", "conversation": "$group", "seq_id": 1}"#, Code::NotAllowed),
+            ("boss", r#"{"field": "message", "conversation": "$group", "seq_id": 999}"#, Code::BadRange),
+            ("shop", "{}", Code::ScopeMissing),
+        ],
+    ),
+    (
         "admin.import_users",
         &[
             ("boss", r#"{"users": [{"name": "a/b"}]}"#, Code::BadName),

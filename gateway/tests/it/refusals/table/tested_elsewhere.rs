@@ -256,7 +256,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::Importing],
-        "admin.retain",
+        "admin.retain moderation.remove",
         "a conversation that is being imported",
         "sequencer/state/tests/it/state/imports.rs",
         "only_the_import_can_change_a_conversation_being_imported",
@@ -265,7 +265,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::Dissolved],
         "message.send message.forward message.edit message.react group.add group.set group.announce group.role \
          group.transfer group.mute group.invite group.answer group.join group.approve group.pin \
-         message.pin group.nickname group.member_extra group.link group.unlink conversation.expire",
+         message.pin group.nickname group.member_extra group.link group.unlink conversation.expire moderation.remove",
         "members who are still being taken out",
         "sequencer/state/tests/it/state/group_edits.rs",
         "a_dissolved_group_refuses_everything_except_members_leaving",
@@ -403,6 +403,20 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "a dissolved group",
         "gateway/tests/it/backend_api.rs",
         "system_messages_reach_a_user_a_group_and_everyone",
+    ),
+    (
+        &[Code::RateLimited],
+        "message.report user.report group.report",
+        "many reports in an hour",
+        "gateway/tests/it/moderation.rs",
+        "reports_reach_only_moderators_count_once_and_are_rate_limited",
+    ),
+    (
+        &[Code::NotAllowed],
+        "report.list report.get report.resolve",
+        "a cluster below format level 8",
+        "tools/tests/it/reports.rs",
+        "reports_and_removals_need_format_level_8",
     ),
     (
         &[Code::NotAllowed],

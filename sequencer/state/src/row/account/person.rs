@@ -137,6 +137,13 @@ impl Contact {
 }
 
 impl Person {
+    /// The greeting of the friend request that `from` has sent to this user. Empty if there is none.
+    #[doc(hidden)]
+    pub fn greeting_from(&self, from: UserId) -> &str {
+        let request = self.contacts.get(&from).filter(|contact| contact.friendship == Friendship::Invited);
+        request.map_or("", |contact| &contact.greeting)
+    }
+
     /// Hard limit on a user's contacts, whatever the configuration says. That many contacts form a 1 MB row, which is
     /// written whole to the next segment whenever any of them has changed.
     pub const CONTACTS_MAX: usize = 10_000;

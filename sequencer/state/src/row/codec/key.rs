@@ -30,6 +30,7 @@
 //!        34 redacted       see `redaction.rs`
 //!        35 cluster map    none
 //!        37 user shards    user u64
+//!        48 reports        see `report.rs`
 //! ```
 //!
 //! Invariants: keys sort as bytes exactly as they sort as [`Key`]s, so a conversation's members are adjacent. Decoding
@@ -38,7 +39,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use logstore::id::{ConversationId, MediaId, SeqId, ShardId, UserId};
 
-use super::redaction;
+use super::{redaction, report};
 use crate::codec::{Fields, Malformed};
 use crate::row::Key;
 
@@ -67,6 +68,7 @@ const TABLE_MESSAGE_LIFETIMES: u8 = 33;
 pub(super) const TABLE_REDACTED: u8 = 34;
 const TABLE_CLUSTER_MAP: u8 = 35;
 const TABLE_USER_SHARDS: u8 = 37;
+const TABLE_REPORTS: u8 = 48;
 
 /// Maximum encoded length of any state row key, except keys that contain an account name.
 const KEY_LEN_MAX: usize = 1 + 2 + 16 + 8;
@@ -180,6 +182,10 @@ impl Key {
                 out.put_u8(TABLE_USER_SHARDS);
                 out.put_u64(user.0);
             }
+            Key::Reports(key) => {
+                out.put_u8(TABLE_REPORTS);
+                report::put_report_key(&mut out, *key);
+            }
             Key::Redacted(note) => {
                 out.put_u8(TABLE_REDACTED);
                 redaction::put_redaction_key(&mut out, note);
@@ -254,6 +260,7 @@ impl Key {
             TABLE_USER_SHARDS => Key::UserShards(read_user_id(&mut f)?),
             TABLE_MESSAGE_LIFETIMES => Key::Lifetimes(read_conversation_id(&mut f)?),
             TABLE_REDACTED => Key::Redacted(Box::new(redaction::read_redaction_key(&mut f)?)),
+            TABLE_REPORTS => Key::Reports(report::read_report_key(&mut f)?),
             _ => return Err(Malformed { offset: 0, what: "a known table tag at the start of the row key" }),
         };
         f.finish()?;

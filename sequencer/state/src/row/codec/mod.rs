@@ -15,6 +15,7 @@ mod message;
 mod place_index;
 mod push;
 mod redaction;
+mod report;
 mod shard;
 pub(crate) mod value;
 

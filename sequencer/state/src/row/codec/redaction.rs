@@ -5,6 +5,7 @@ use bytes::{BufMut, BytesMut};
 use logstore::id::{ConversationId, LogIndex, SeqId, UserId};
 
 use super::key::TABLE_REDACTED;
+use crate::Level;
 use crate::codec::{Fields, Format, Malformed, Sink};
 use crate::row::{Key, RedactionTarget};
 
@@ -60,5 +61,9 @@ impl Format<Key> for RedactedRowKey {
         let wrong = Malformed { offset: f.at(), what: "the key of a row that can hold user text" };
         let bytes = Some(f.rest()).filter(|bytes| bytes.first() != Some(&TABLE_REDACTED));
         bytes.and_then(|bytes| Key::decode(bytes).ok()).filter(Key::may_hold_words).ok_or(wrong)
+    }
+
+    fn min_level(self, key: &Key) -> Level {
+        if matches!(key, Key::Reports(_)) { Level::EIGHTH } else { Level::FIRST }
     }
 }

@@ -11,7 +11,8 @@ use logstore::id::{LogIndex, SeqId, UserId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::row::{
-    ChangesRow, ConversationRow, Friendship, GroupExtra, Key, MemberRow, Profile, ReactorsRow, RedactionTarget, UserRow,
+    ChangesRow, ConversationRow, Friendship, GroupExtra, Key, MemberRow, Profile, ReactorsRow, RedactionTarget,
+    ReportRow, UserRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -54,6 +55,7 @@ impl ShardState {
             Key::Reactors(id, seq, part) => self.reactors.get(&(id, seq, part)).cloned().map(Row::Reactors),
             Key::PushTokens(place) => self.tokens.get(&place).cloned().map(Row::PushTokens),
             Key::Media(media) => self.media.get(&media).cloned().map(Row::Media),
+            Key::Reports(key) => self.reports.get(&key).cloned().map(Row::Reports),
             _ => None,
         }
     }
@@ -69,6 +71,7 @@ impl ShardState {
             (&Key::Reactors(id, seq, part), Row::Reactors(row)) => self.reactors.insert((id, seq, part), row),
             (&Key::PushTokens(place), Row::PushTokens(row)) => self.tokens.insert(place, row),
             (&Key::Media(media), Row::Media(row)) => self.media.insert(media, row),
+            (&Key::Reports(key), Row::Reports(row)) => self.reports.insert(key, row),
             (key, row) => unreachable!("a redacted row's type must match its key: {key:?}, {row:?}"),
         }
         key
@@ -103,6 +106,7 @@ pub fn redacted_rows(
             }
         }
         (_, Row::Media(row)) if row.owner == user => Arc::make_mut(&mut row.about).name.clear(),
+        (_, Row::Reports(ReportRow::Report(report))) => Arc::make_mut(report).erase(|author, _| author == user),
         (_, Row::OutboxPage(effects)) => {
             effects.iter_mut().filter(|effect| greeting_author(effect) == Some(user)).for_each(clear_greeting);
         }
@@ -175,7 +179,7 @@ fn clear_personal_data_in_user_row(row: &mut UserRow, index: LogIndex) {
     }
 }
 
-fn clear_friend_request_from(row: &mut UserRow, user: UserId, index: LogIndex) {
+pub(in crate::state) fn clear_friend_request_from(row: &mut UserRow, user: UserId, index: LogIndex) {
     let contact = row.person.as_mut().and_then(|person| Arc::make_mut(person).contacts.get_mut(&user));
     if let Some(contact) = contact.filter(|contact| contact.friendship == Friendship::Invited) {
         contact.greeting.clear();

@@ -122,7 +122,12 @@ impl ShardState {
         Ok(Outcome::Done)
     }
 
-    fn set_profile(&mut self, user: UserId, profile: Profile, out: &mut Applied) -> Result<Outcome, Refusal> {
+    pub(in crate::state) fn set_profile(
+        &mut self,
+        user: UserId,
+        profile: Profile,
+        out: &mut Applied,
+    ) -> Result<Outcome, Refusal> {
         self.account_mut(user)?.person_mut().profile = profile;
         Ok(self.notify_own_devices(user, UserId(0), out))
     }

@@ -182,6 +182,7 @@ impl ShardState {
                 self.copy_metadata(after, upto, removed, changed)
             }
             Command::Backend(step) => self.apply_backend_command(*step, out),
+            Command::Moderation(step) => self.apply_moderation_command(*step, out),
             Command::PlaceIndex(step) => self.apply_place_index_command(step, out),
         };
         done.unwrap_or_else(Outcome::Refused)
@@ -231,6 +232,7 @@ impl ShardState {
         self.media.freeze();
         self.uploads.freeze();
         self.user_shards.freeze();
+        self.reports.freeze();
         self.outboxes.freeze();
         self.inboxes.freeze();
         self.index.freeze();
@@ -249,6 +251,7 @@ impl ShardState {
         self.media.fold_step(kept);
         self.uploads.fold_step(kept);
         self.user_shards.fold_step(kept);
+        self.reports.fold_step(kept);
         self.outboxes.fold_step(kept);
         self.inboxes.fold_step(kept);
         self.index.fold_step(kept);
@@ -349,6 +352,7 @@ mod tests {
             state.reactors.frozen_count(),
             state.media.frozen_count(),
             state.uploads.frozen_count(),
+            state.reports.frozen_count(),
         ];
         let people = [
             state.users.frozen_count(),

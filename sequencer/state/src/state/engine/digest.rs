@@ -32,6 +32,7 @@ impl ShardState {
             .wrapping_add(digest_rows(9, self.reactors.iter()))
             .wrapping_add(digest_rows(10, self.media.iter()))
             .wrapping_add(digest_rows(11, self.uploads.iter()))
+            .wrapping_add(digest_rows(48, self.reports.iter()))
             .wrapping_add(digest_rows(12, self.user_shards.iter()))
     }
 
@@ -53,6 +54,7 @@ impl ShardState {
             .wrapping_add(digest_rows(9, self.reactors.unsealed()))
             .wrapping_add(digest_rows(10, self.media.unsealed()))
             .wrapping_add(digest_rows(11, self.uploads.unsealed()))
+            .wrapping_add(digest_rows(48, self.reports.unsealed()))
             .wrapping_add(digest_rows(12, self.user_shards.unsealed()));
         let (mut sum, mut after) = (unsealed, None);
         loop {
@@ -106,6 +108,7 @@ impl ShardState {
             (Key::Media(media), Row::Media(row)) => digest_unless_in_memory(10, &self.media, media, row),
             (Key::Uploads(user), Row::Uploads(row)) => digest_unless_in_memory(11, &self.uploads, user, row),
             (Key::UserShards(user), Row::UserShards(row)) => digest_unless_in_memory(12, &self.user_shards, user, row),
+            (Key::Reports(key), Row::Reports(row)) => digest_unless_in_memory(48, &self.reports, key, row),
             _ => 0,
         }
     }

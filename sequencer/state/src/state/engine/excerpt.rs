@@ -170,6 +170,7 @@ impl StateView<'_> {
             Key::Media(id) => self.media(*id).cloned().map(Row::Media),
             Key::Uploads(user) => self.uploads(*user).cloned().map(Row::Uploads),
             Key::UserShards(user) => self.user_shards(*user).cloned().map(Row::UserShards),
+            Key::Reports(key) => self.report_row(*key).cloned().map(Row::Reports),
             Key::Outbox(to) => state.outboxes.get(to).map(|outbox| Row::Outbox(outbox.head())),
             Key::Inbox(from) => state.inbox(*from).map(Row::Inbox),
             Key::Shard => Some(Row::Shard(Box::new(state.shard_row_for_excerpt()))),

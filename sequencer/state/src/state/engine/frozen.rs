@@ -15,8 +15,8 @@ use super::member_index::Layer;
 use crate::row::codec::StateRow;
 use crate::row::{
     ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key, MediaRow,
-    MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
-    UserShardsRow,
+    MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow, ShardRow,
+    UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::engine::row::Row;
 use crate::state::engine::row::codec::{
@@ -60,6 +60,7 @@ pub struct FrozenGeneration {
     media: Arc<Sharded<MediaId, MediaRow>>,
     uploads: Arc<Sharded<UserId, UploadsRow>>,
     user_shards: Arc<Sharded<UserId, UserShardsRow>>,
+    reports: Arc<Sharded<ReportKey, ReportRow>>,
     outboxes: Arc<Sharded<ShardId, OutboxRow>>,
     inboxes: Arc<Sharded<ShardId, InboxRow>>,
     index: Arc<Layer>,
@@ -115,6 +116,7 @@ impl FrozenGeneration {
         let media = lazy_iterator(|| sorted_encoded_rows(&self.media, Key::Media));
         let uploads = lazy_iterator(|| sorted_encoded_rows(&self.uploads, Key::Uploads));
         let user_shards = lazy_iterator(|| sorted_encoded_rows(&self.user_shards, Key::UserShards));
+        let reports = lazy_iterator(|| sorted_encoded_rows(&self.reports, Key::Reports));
         let woken = tokens.chain(followers);
         let lifetimes = lazy_iterator(|| self.message_lifetime_rows());
         let files = media.chain(uploads);
@@ -132,6 +134,7 @@ impl FrozenGeneration {
             .chain(files)
             .chain(notes)
             .chain(user_shards)
+            .chain(reports)
     }
 
     fn membership_index_rows(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
@@ -241,6 +244,7 @@ impl ShardState {
             media: self.media.frozen(age)?,
             uploads: self.uploads.frozen(age)?,
             user_shards: self.user_shards.frozen(age)?,
+            reports: self.reports.frozen(age)?,
             outboxes: self.outboxes.frozen(age)?,
             inboxes: self.inboxes.frozen(age)?,
             index: self.index.frozen(age)?,

@@ -7,9 +7,9 @@
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 
 use super::member_index::direct_conversation_users;
-use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow};
+use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue};
 use crate::state::claimed;
-use crate::{BackendStep, Command, Effect, Follow, Import, MediaStep, People, Redaction};
+use crate::{BackendStep, Command, Effect, Follow, Import, MediaStep, ModerationStep, People, Redaction};
 
 /// Calls `touch` with the key of every state row that applying `command` may read or change.
 pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
@@ -101,6 +101,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             BackendStep::Audit { .. } => touch(Key::Conversation(AuditLog::conversation())),
             BackendStep::AddServiceKey { .. } | BackendStep::BeginBroadcast { .. } => {}
         },
+        Command::Moderation(step) => keys_of_moderation(step, touch),
         Command::Follow(Follow::Woken(woken)) => {
             woken.iter().for_each(|one| touch(Key::Member(one.conversation, one.user)));
         }
@@ -134,6 +135,28 @@ fn keys_of_edit_or_reaction(conversation: ConversationId, actor: UserId, seq: Se
     [Key::Conversation(conversation), Key::Member(conversation, actor), Key::changes(conversation, seq)]
         .into_iter()
         .for_each(touch);
+}
+
+fn keys_of_moderation(step: &ModerationStep, touch: &mut impl FnMut(Key)) {
+    match *step {
+        ModerationStep::File { ref report, .. } => {
+            touch(Key::Conversation(ReportLog::conversation()));
+            let rows = [ReportKey::Queue, ReportKey::Reporter(report.reporter), report.latest_key()];
+            rows.map(Key::Reports).into_iter().for_each(touch);
+        }
+        ModerationStep::Resolve { number, .. } => {
+            let page = ReportKey::Statuses(ReportQueue::place_of(number).0);
+            [ReportKey::Queue, page, ReportKey::Report(number)].map(Key::Reports).into_iter().for_each(touch);
+        }
+        ModerationStep::RemoveReaction { conversation, seq, .. } => {
+            touch(Key::Conversation(conversation));
+            touch(Key::changes(conversation, seq));
+            (0..ReactorsRow::PARTS).for_each(|part| touch(Key::Reactors(conversation, seq, part)));
+        }
+        ModerationStep::ClearProfile { user, .. } | ModerationStep::ClearGreeting { to: user, .. } => {
+            keys_of_user(user, &[], touch);
+        }
+    }
 }
 
 fn keys_of_redaction(step: &Redaction, touch: &mut impl FnMut(Key)) {
@@ -202,6 +225,7 @@ fn keys_of_import(step: &Import, touch: &mut impl FnMut(Key)) {
             reactors.iter().map(part).for_each(|(seq, part)| touch(Key::Reactors(*conversation, seq, part)));
         }
         Import::Record(record) => touch(Key::Conversation(record.conversation)),
+        Import::Report(report) => [ReportKey::Queue, report.latest_key()].map(Key::Reports).into_iter().for_each(touch),
     }
 }
 

@@ -48,6 +48,7 @@ impl ShardState {
             self.media.memory_bytes(),
             self.uploads.memory_bytes(),
             self.user_shards.memory_bytes(),
+            self.reports.memory_bytes(),
         ];
         let written: usize = tables.iter().map(|(written, _)| written).sum();
         let all: usize = tables.iter().map(|(_, all)| all).sum();
@@ -100,7 +101,8 @@ impl ShardState {
         self.changes.keep_at_most(bytes / 32);
         self.reactors.keep_at_most(bytes / 64);
         self.media.keep_at_most(bytes / 64);
-        self.uploads.keep_at_most(bytes / 64);
+        self.uploads.keep_at_most(bytes / 128);
+        self.reports.keep_at_most(bytes / 128);
         self.user_shards.keep_at_most(bytes / 32);
     }
 
@@ -142,6 +144,7 @@ impl ShardState {
             || self.reactors.has_evicted()
             || self.media.has_evicted()
             || self.user_shards.has_evicted()
+            || self.reports.has_evicted()
             || self.uploads.has_evicted();
         if !self.is_whole || !evicted {
             return None;
@@ -162,6 +165,7 @@ impl ShardState {
             Key::Media(media) => self.media.get_in_memory(media).is_some(),
             Key::Uploads(user) => self.uploads.get_in_memory(user).is_some(),
             Key::UserShards(user) => self.user_shards.get_in_memory(user).is_some(),
+            Key::Reports(key) => self.reports.get_in_memory(key).is_some(),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => true,
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => true,
             Key::Lifetimes(_) | Key::Redacted(_) | Key::ClusterMap => true,
@@ -205,6 +209,8 @@ impl ShardState {
             (Key::Uploads(user), Some(Row::Uploads(row))) => self.uploads.load(user, Some(row)),
             (Key::UserShards(user), None) => self.user_shards.load(user, None),
             (Key::UserShards(user), Some(Row::UserShards(row))) => self.user_shards.load(user, Some(row)),
+            (Key::Reports(key), None) => self.reports.load(key, None),
+            (Key::Reports(key), Some(Row::Reports(row))) => self.reports.load(key, Some(row)),
             (
                 Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures,
                 None,
@@ -229,6 +235,7 @@ impl ShardState {
             Key::Media(media) => self.media.unload(media),
             Key::Uploads(user) => self.uploads.unload(user),
             Key::UserShards(user) => self.user_shards.unload(user),
+            Key::Reports(key) => self.reports.unload(key),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => {}
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => {}
             Key::Lifetimes(_) | Key::Redacted(_) | Key::ClusterMap => {}

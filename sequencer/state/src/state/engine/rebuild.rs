@@ -163,6 +163,7 @@ impl Rebuild {
             Key::Media(media) => self.state.media.get_in_memory(media).is_some(),
             Key::Uploads(user) => self.state.uploads.get_in_memory(user).is_some(),
             Key::UserShards(user) => self.state.user_shards.get_in_memory(user).is_some(),
+            Key::Reports(key) => self.state.reports.get_in_memory(key).is_some(),
         };
         is_held || self.gone.contains(key)
     }
@@ -216,6 +217,9 @@ impl Rebuild {
             }
             (Key::UserShards(user), Row::UserShards(row)) => {
                 state.user_shards.insert_into_base(user, row);
+            }
+            (Key::Reports(key), Row::Reports(row)) => {
+                state.reports.insert_into_base(key, row);
             }
             (key, row) => unreachable!("a row's type must match its key: {key:?}, {row:?}"),
         }

@@ -21,8 +21,8 @@ use smallvec::SmallVec;
 use super::member_index::direct_conversation_users;
 use crate::row::{
     ChangesRow, ClusterMetadata, ConversationRow, DirectRow, InboxRow, Key, MediaRow, MemberRow, NameRow,
-    PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, Role, SYSTEM_USER, UploadsRow, UserRow,
-    UserShardsRow,
+    PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow, Role, SYSTEM_USER,
+    UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -278,6 +278,18 @@ impl<'a> StateView<'a> {
             Some(row) => row,
             None => match self.loaded_row(Key::Reactors(conversation, seq, part))? {
                 Row::Reactors(row) => Some(row),
+                _ => None,
+            },
+        }
+    }
+
+    /// A row of the queue of reports, if this shard stores the queue.
+    #[doc(hidden)]
+    pub fn report_row(&self, key: ReportKey) -> Option<&'a ReportRow> {
+        match self.state.reports.get_in_memory(&key) {
+            Some(row) => row,
+            None => match self.loaded_row(Key::Reports(key))? {
+                Row::Reports(row) => Some(row),
                 _ => None,
             },
         }

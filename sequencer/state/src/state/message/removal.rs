@@ -18,7 +18,7 @@ use super::generated::duplicate_or_conflict;
 use super::send::UNSEALED_RECORD_OVERHEAD_BYTES;
 use crate::row::{ConversationRow, Erasure, Floor, MessageKey, RecallBody, Recalled, Role, Upkeep, is_valid_user_id};
 use crate::state::ShardState;
-use crate::{Applied, Outcome, Recall, Refusal, Retention};
+use crate::{Applied, Level, Outcome, Recall, Refusal, Retention};
 
 impl ShardState {
     pub(crate) fn trim(&mut self, conversation: ConversationId, floor: Floor) -> Result<Outcome, Refusal> {
@@ -86,13 +86,14 @@ impl ShardState {
     }
 
     /// Checks that the actor may recall the message. A sender may recall their own message while still a member, and a
-    /// group's owner and admins may recall any message. An operator acts on behalf of the sender. Returns the actor's
-    /// role, or `None` for an operator.
+    /// group's owner and admins may recall any message. An operator acts on behalf of the sender, and from format
+    /// level 8 may also recall a signal. Returns the actor's role, or `None` for an operator.
     fn authorise_recall(&self, recall: &Recall) -> Result<Option<Role>, Refusal> {
         let may_have_sent = match recall.conversation.name() {
             Some(ConversationName::Direct(low, high)) => recall.sender == low || recall.sender == high,
             Some(ConversationName::Group(_)) => is_valid_user_id(recall.sender) || self.acts_as_system(recall.sender),
-            _ => false,
+            Some(ConversationName::System(_)) => recall.by_operator && self.own.level >= Level::EIGHTH,
+            None => false,
         };
         let actor = self.member(recall.conversation, recall.actor).filter(|row| row.is_active());
         let is_own = recall.actor == recall.sender;

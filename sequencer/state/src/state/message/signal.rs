@@ -1,10 +1,11 @@
 //! A user's system log: a private conversation that all their devices receive. It holds notifications from other users,
 //! and notifications about changes that the user made.
 //!
-//! Invariants: only the state machine writes to a system log, through [`ShardState::notify`]. The log is created with
-//! its first record. Each record's body repeats the record's sender and id. This is needed because a record may be
-//! created by a cross-shard message (an effect), and the command that delivers such a message contains neither the
-//! sender nor the id.
+//! Invariants: only the state machine writes to a system log, through [`ShardState::notify`], except for a moderator's
+//! recall of a signal. The log is created with its first record.
+//!
+//! Each notification's body repeats the record's sender and id. This is needed because a record may be created by a
+//! cross-shard message (an effect), and the command that delivers such a message contains neither the sender nor the id.
 
 use bytes::Bytes;
 use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, UserId};

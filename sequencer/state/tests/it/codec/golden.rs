@@ -138,6 +138,7 @@ fn every_command_requires_its_expected_format_level() {
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
             152 | 153 | 161 | 167 | 168 => Level::SIXTH,
+            200..=205 => Level::EIGHTH,
             10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::Placed { .. })) => {
                 Level::SIXTH
             }
@@ -171,6 +172,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         member_cases,
         message_cases,
         media_cases,
+        moderation_cases,
         push_cases,
         place_index_cases,
         import_cases,
@@ -322,6 +324,41 @@ fn backend_cases() -> Vec<GoldenCase> {
         (BackendStep::Audit { request: REQUEST, entry: "entry".into() }, 160, le![104u128, b"entry"]),
     ];
     steps.map(|(step, kind, fields)| (Command::Backend(Box::new(step)), kind, fields)).into()
+}
+
+fn moderation_cases() -> Vec<GoldenCase> {
+    use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus};
+    use skein_state::ModerationStep as Step;
+    use skein_state::state::{Report, ReportSubject, ReportedContent};
+
+    let (field, status) = (ContentField::ProfileBio, ReportStatus::Dismissed);
+    let copy =
+        ReportedContent { field, authors: vec![BEN], written: TimeMs(4), media: vec![MEDIA], body: "bio".into() };
+    let report = Report {
+        reporter: ANN,
+        subject: ReportSubject { kind: ReportKind::User, user: BEN, conversation: CHAT, seq: SeqId(1) },
+        reason: ReportReason::Other,
+        text: "why".into(),
+        filed: TimeMs(2),
+        status,
+        resolved: TimeMs(3),
+        note: "note".into(),
+        content: vec![copy],
+    };
+    let head = le![102u64, 2u8, 103u64, 101u128, 1u64, 10u8, "why", 2u64, 3u8, 3u64, "note"];
+    let stored = le![head, 1u32, 5u8, 1u32, 103u64, 4u64, 1u32, 106u64, "bio"];
+    let file = Step::File { request: REQUEST, follows: 5, hourly_max: 6, report: report.clone() };
+    let reaction = Step::RemoveReaction { conversation: CHAT, seq: SeqId(1), user: BEN, text: "x".into() };
+    let steps = [
+        (file, 200, le![104u128, 5u64, 6u32, stored]),
+        (Step::Resolve { number: 1, status, drops_content: true, note: "n".into() }, 201, le![1u64, 3u8, true, "n"]),
+        (reaction, 202, le![101u128, 1u64, 103u64, "x"]),
+        (Step::ClearProfile { user: BEN, field }, 203, le![103u64, 5u8]),
+        (Step::ClearGreeting { to: ANN, from: BEN }, 204, le![102u64, 103u64]),
+    ];
+    let import = (Command::Import(Box::new(Import::Report(Box::new(report)))), 205, stored);
+    let steps = steps.map(|(step, kind, fields)| (Command::Moderation(Box::new(step)), kind, fields));
+    steps.into_iter().chain([import]).collect()
 }
 
 /// The map's fields are private, so its case starts from the bytes of its row.

@@ -23,6 +23,7 @@ mod log;
 mod media;
 mod merges;
 mod metadata;
+mod moderation;
 mod people;
 mod personal;
 mod place_index;

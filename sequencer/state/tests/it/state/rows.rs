@@ -66,6 +66,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         any_id().prop_map(|media| Key::Media(MediaId(media))),
         any_user_id().prop_map(Key::Uploads),
         any_user_id().prop_map(Key::UserShards),
+        any_report_key().prop_map(Key::Reports),
         any_conversation_id().prop_map(Key::Lifetimes),
         any_redacted().prop_map(|note| Key::Redacted(Box::new(note))),
     ]
@@ -674,5 +675,16 @@ fn any_redacted() -> impl Strategy<Value = RedactionTarget> {
         (any_conversation_id(), any_user_id()).prop_map(|(of, user)| RedactionTarget::Row(Key::Member(of, user))),
         any_user_id().prop_map(|user| RedactionTarget::Row(Key::User(user))),
         (any_user_id(), any_id()).prop_map(|(user, upto)| RedactionTarget::Searched(user, LogIndex(upto))),
+    ]
+}
+
+fn any_report_key() -> impl Strategy<Value = skein_state::state::ReportKey> {
+    use skein_state::state::ReportKey;
+    prop_oneof![
+        any_id().prop_map(ReportKey::Report),
+        any_id().prop_map(ReportKey::Statuses),
+        (any_user_id(), any_id()).prop_map(|(reporter, subject)| ReportKey::Latest(reporter, subject)),
+        any_user_id().prop_map(ReportKey::Reporter),
+        Just(ReportKey::Queue),
     ]
 }

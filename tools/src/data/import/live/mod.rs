@@ -1,7 +1,7 @@
 //! `skein import --live`: imports an export into a running cluster, where its conversations must be empty or absent.
 //!
 //! ```text
-//! input --> verify --> compare --> accounts --> hidden conversations --> records --> reveal --> relations
+//! input --> verify --> compare --> accounts --> hidden conversations --> records --> reveal --> relations --> reports
 //! ```
 //!
 //! Invariants:
@@ -163,7 +163,8 @@ async fn send_import_commands(
     // conversations on one shard become visible at the same time.
     let ends = steps::FinalSteps::new(source.import, source.verified, source.plan);
     send_command_per_line(input, source, sender, |line| ends.of(line)).await?;
-    send_command_per_line(input, source, sender, steps::relation_to_command).await
+    send_command_per_line(input, source, sender, steps::relation_to_command).await?;
+    send_command_per_line(input, source, sender, |line| steps::report_to_command(line, source.erased)).await
 }
 
 /// Reads the input lines that precede the message records, and sends the import command, if any, that `step` returns

@@ -69,6 +69,7 @@ fn describe_step(step: &Import) -> String {
         Import::Changes { conversation, .. } => format!("edits and reactions of conversation {conversation}"),
         Import::Record(record) => format!("record {} of conversation {}", record.seq, record.conversation),
         Import::End { conversation, .. } => format!("the end of conversation {conversation}"),
+        Import::Report(report) => format!("a report by account {}", report.reporter),
         Import::GiveUp { conversation, .. } => format!("aborting conversation {conversation}"),
     }
 }

@@ -9,7 +9,7 @@ use sequencer::state::{Changed, MemberRow, Reactor, UserRow};
 use sequencer::{Import, ImportId, ImportedRecord};
 
 use super::compare::RemainingImport;
-use crate::data::import::fill::{Erased, without_erased};
+use crate::data::import::fill::{Erased, report_without_erased, without_erased};
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::record::Record;
 use crate::data::jsonl::verify::VerifiedExportSummary;
@@ -191,6 +191,12 @@ pub fn relation_to_command(line: Line) -> Option<Import> {
     let Line::Relation(relation) = line else { return None };
     let (user, peer) = (UserId(relation.user.0), UserId(relation.peer.0));
     Some(Import::Relation { user, peer, row: relation.row() })
+}
+
+/// Converts a report line, which has been verified, into an import command without the words of erased users.
+pub fn report_to_command(line: Line, erased: &Erased) -> Option<Import> {
+    let Line::Report(line) = line else { return None };
+    report_without_erased(line, erased).ok().map(|report| Import::Report(Box::new(report)))
 }
 
 /// Converts a record into an import command, leaving out the body if the record was erased.

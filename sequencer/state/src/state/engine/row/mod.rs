@@ -10,7 +10,7 @@ use logstore::id::{LogIndex, SeqId};
 use crate::Effect;
 use crate::row::{
     ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, MediaRow,
-    MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ShardRow, UploadsRow, UserRow,
+    MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportRow, ShardRow, UploadsRow, UserRow,
     UserShardsRow,
 };
 use crate::table::Weigh;
@@ -64,6 +64,9 @@ pub enum Row {
     Uploads(UploadsRow),
     /// The value of `Key::UserShards`: the other shards on which a user has a conversation.
     UserShards(UserShardsRow),
+    /// The value of `Key::Reports`.
+    #[doc(hidden)]
+    Reports(ReportRow),
     /// The value of `Key::Lifetimes`: the settings that determine when messages expire.
     Lifetimes(Vec<Lifetime>),
     /// The value of `Key::Redacted`: the index of the log entry that requested the removal of a copy of an erased
@@ -93,6 +96,7 @@ impl Row {
             Row::Media(row) => row.heap_bytes(),
             Row::Uploads(row) => row.heap_bytes(),
             Row::UserShards(row) => row.heap_bytes(),
+            Row::Reports(row) => row.heap_bytes(),
             Row::Lifetimes(lifetimes) => size_of_val(&lifetimes[..]),
         };
         size_of::<Row>() + heap

@@ -1,0 +1,92 @@
+//! Handlers for reports and for moderators' removals.
+
+use bytes::{Bytes, BytesMut};
+use fanout::service::{ContentField, ContentPlace, ReportDetails, ReportKind, ReportQuery, ReportReason, ReportStatus};
+use fanout::{ForwardedMessage, RequestError};
+use logstore::id::{ConversationId, SeqId, UserId};
+use prost::Message;
+use sequencer::state::{ReportSubject, ReportedContent};
+
+use super::Answer;
+use super::media::{download_to_proto, optional_conversation};
+use super::operator::page_limit;
+use crate::backend::Caller;
+use crate::backend::local::LocalCore;
+use crate::wire::body::{encode, parse};
+use crate::wire::{convert, proto};
+
+pub(super) async fn report_message(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
+    let proto::ReportMessage { conversation, seq_id, reason, text } = parse(body)?;
+    let conversation = convert::conversation_id(&conversation)?;
+    let subject = ReportSubject { kind: ReportKind::Message, user: UserId(0), conversation, seq: SeqId(seq_id) };
+    file(core, caller, subject, &reason, text).await
+}
+
+pub(super) async fn report_user(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
+    let proto::ReportUser { user, reason, text, conversation, seq_id } = parse(body)?;
+    let conversation = conversation_or_zero(&conversation)?;
+    let subject = ReportSubject { kind: ReportKind::User, user: UserId(user), conversation, seq: SeqId(seq_id) };
+    file(core, caller, subject, &reason, text).await
+}
+
+pub(super) async fn report_group(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
+    let proto::ReportGroup { conversation, reason, text } = parse(body)?;
+    let conversation = convert::conversation_id(&conversation)?;
+    let subject = ReportSubject { kind: ReportKind::Group, user: UserId(0), conversation, seq: SeqId(0) };
+    file(core, caller, subject, &reason, text).await
+}
+
+async fn file(core: &LocalCore, caller: Caller, subject: ReportSubject, reason: &str, text: String) -> Answer {
+    let reason = ReportReason::parse("reason", reason)?;
+    let is_new = core.services().moderation().await?.report(caller.user, subject, reason, text).await?;
+    Ok(encode(&proto::ReportReply { duplicate: !is_new }))
+}
+
+pub(super) async fn list(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::ListReports { status, after, limit, newest_first } = parse(body)?;
+    let status = (!status.is_empty()).then(|| ReportStatus::parse("status", &status)).transpose()?;
+    let query = ReportQuery { status, after, newest_first, limit: page_limit(limit) };
+    let page = core.services().moderation().await?.list(query).await?;
+    let reports = page.reports.into_iter().map(|(number, report)| convert::report(number, report)).collect();
+    Ok(encode(&proto::ReportList { reports, next_after: page.next_after, open: page.open }))
+}
+
+pub(super) async fn get(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::GetReport { report: number } = parse(body)?;
+    let ReportDetails { report, current, files } = core.services().moderation().await?.get(number).await?;
+    Ok(encode(&proto::ReportDetails {
+        reported: report.content.iter().map(item_to_proto).collect(),
+        current: current.iter().map(item_to_proto).collect(),
+        files: files.into_iter().map(|(media, download)| download_to_proto(media, download)).collect(),
+        report: Some(convert::report(number, report)),
+    }))
+}
+
+pub(super) async fn resolve(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::ResolveReport { report: number, status, note, drop_content } = parse(body)?;
+    let status = ReportStatus::parse("status", &status)?;
+    let report = core.services().moderation().await?.resolve(number, status, note, drop_content).await?;
+    Ok(encode(&convert::report(number, report)))
+}
+
+pub(super) async fn remove(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::RemoveContent { field, conversation, seq_id, user, recipient, reaction } = parse(body)?;
+    let (field, conversation) = (ContentField::parse("field", &field)?, conversation_or_zero(&conversation)?);
+    let (seq, user, recipient) = (SeqId(seq_id), UserId(user), UserId(recipient));
+    let place = ContentPlace { conversation, seq, user, recipient, reaction };
+    core.services().moderation().await?.remove(field, place).await?;
+    Ok(BytesMut::new())
+}
+
+fn conversation_or_zero(bytes: &Bytes) -> Result<ConversationId, RequestError> {
+    Ok(optional_conversation(bytes)?.unwrap_or_default())
+}
+
+fn item_to_proto(content: &ReportedContent) -> proto::ReportedItem {
+    let (text, message) = match content.field {
+        ContentField::Message => (String::new(), ForwardedMessage::decode(content.body.clone()).ok()),
+        _ => (String::from_utf8_lossy(&content.body).into_owned(), None),
+    };
+    let media = content.media.iter().map(|media| media.0).collect();
+    proto::ReportedItem { field: content.field.name().into(), text, message, media }
+}

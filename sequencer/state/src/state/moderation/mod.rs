@@ -1,0 +1,30 @@
+//! Reports, and moderators' removals.
+
+mod removal;
+mod report;
+
+use super::ShardState;
+use crate::{Applied, ModerationStep, Outcome, Refusal};
+
+impl ShardState {
+    pub(super) fn apply_moderation_command(
+        &mut self,
+        step: ModerationStep,
+        out: &mut Applied,
+    ) -> Result<Outcome, Refusal> {
+        self.check_shard_owns_conversation(step.place())?;
+        match step {
+            ModerationStep::File { request, follows, hourly_max, report } => {
+                self.file_report(request, follows, hourly_max, report, out)
+            }
+            ModerationStep::Resolve { number, status, drops_content, note } => {
+                self.resolve_report(number, status, drops_content, note)
+            }
+            ModerationStep::RemoveReaction { conversation, seq, user, text } => {
+                self.remove_reaction(conversation, seq, user, &text)
+            }
+            ModerationStep::ClearProfile { user, field } => self.clear_profile_field(user, field, out),
+            ModerationStep::ClearGreeting { to, from } => self.clear_greeting(to, from, out),
+        }
+    }
+}
