@@ -114,6 +114,40 @@ test("an operator inspects the server, finds why a message did not arrive, and a
   });
 });
 
+test("a moderator reads a report, removes the message and resolves the report", async ({ server, visit }) => {
+  const [alice, bob] = await Promise.all([server.signIn("alice"), server.signIn("bob")]);
+  const conversation = await bob.openDirect("alice");
+  const seq_id = await bob.send(conversation, `insult ${MARKUP}`);
+  await alice.call("message.report", { conversation, seq_id, reason: "harassment", text: `complaint ${MARKUP}` });
+  await bob.call("message.edit", { conversation, seq_id, content: "kind words" });
+  const key = server.runAsAdmin(["service-key", "create", "ops", "--scope", "operator"]);
+
+  const { page } = await visit();
+  await page.goto(`${server.url}/admin`);
+  await page.evaluate(axe.source);
+  const open = () => page.getByRole("navigation").getByRole("link", { name: "Reports" }).click();
+  const region = (name: string) => page.getByRole("region", { name, exact: true });
+  await submit(page, "Sign in", { "Service key": key });
+  await open();
+  await expect(region("Reports")).toContainText(`complaint ${MARKUP}`);
+  await checkScreen(page, "admin-reports");
+
+  await page.getByRole("link", { name: "message report 1" }).click();
+  await expect(region("Now")).toContainText("kind words");
+  await checkScreen(page, "admin-report");
+  await confirm(page, "Remove");
+  await expect(page.getByText("Nothing is left.")).toBeVisible();
+  await expect(region("When it was reported")).toContainText(`insult ${MARKUP}`);
+  expect(await alice.readTexts(conversation)).not.toContain("kind words");
+
+  await confirm(page, "Mark as actioned");
+  await expect(page.getByRole("button", { name: "Reopen" })).toBeVisible();
+  await open();
+  await expect(page.getByText("No report was found.")).toBeVisible();
+  await page.getByRole("link", { name: "Actioned" }).click();
+  await expect(region("Reports")).toContainText("harassment");
+});
+
 test("rates and quantiles cover only the time between two readings", () => {
   const read = (timeMs: number, sent: number, [fast, slow, all]: number[]) =>
     parseMetrics(

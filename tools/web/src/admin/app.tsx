@@ -1,6 +1,7 @@
 import {
   Activity,
   Archive,
+  Flag,
   KeyRound,
   LogOut,
   MessageCircleQuestionMark,
@@ -20,6 +21,7 @@ import { ClusterScreen } from "./views/cluster.tsx";
 import { ExplainScreen } from "./views/explain.tsx";
 import { GroupsScreen } from "./views/groups.tsx";
 import { KeysScreen, WebhooksScreen } from "./views/integrations.tsx";
+import { ReportsScreen } from "./views/reports.tsx";
 import { TrafficScreen } from "./views/traffic.tsx";
 import { UsersScreen } from "./views/users.tsx";
 
@@ -28,6 +30,7 @@ const SCREENS = [
   { name: "traffic", title: "Traffic", icon: Activity, view: TrafficScreen },
   { name: "users", title: "Users", icon: Users, view: UsersScreen },
   { name: "groups", title: "Groups", icon: MessagesSquare, view: GroupsScreen },
+  { name: "reports", title: "Reports", icon: Flag, view: ReportsScreen },
   { name: "explain", title: "Explain", icon: MessageCircleQuestionMark, view: ExplainScreen },
   { name: "webhooks", title: "Webhooks", icon: Webhook, view: WebhooksScreen },
   { name: "keys", title: "Service keys", icon: KeyRound, view: KeysScreen },

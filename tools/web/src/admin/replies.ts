@@ -11,6 +11,10 @@ export interface Replies {
   "admin.list_members": { members: Member[]; next_after: string };
   "admin.list_users": { users: Account[]; next_after: string };
   "admin.look_at_cluster": ClusterReport;
+  "moderation.remove": unknown;
+  "report.get": { report: Report; reported: ReportedItem[]; current: ReportedItem[]; files: ReportedFile[] };
+  "report.list": { reports: Report[]; next_after: number; open: number };
+  "report.resolve": unknown;
   "service_key.list": { keys: ServiceKey[] };
   "service_key.revoke": unknown;
   "webhook.list": { webhooks: Webhook[] };
@@ -100,6 +104,7 @@ export interface Webhook {
   messages: boolean;
   groups: boolean;
   presence: boolean;
+  reports: boolean;
   positions: string[];
   disabled: boolean;
 }
@@ -118,6 +123,45 @@ export interface AuditEntry {
   details: { name: string; value: string }[];
   outcome: string;
   node: number;
+}
+
+export type ReportStatus = "open" | "actioned" | "dismissed";
+
+export interface Report {
+  report: number;
+  kind: "message" | "user" | "group";
+  reason: string;
+  text: string;
+  reporter: string;
+  user: string;
+  conversation: string;
+  seq_id: number;
+  filed_ms: number;
+  status: ReportStatus;
+  note: string;
+}
+
+export interface ReportedItem {
+  field: string;
+  text: string;
+  message?: MessageCopy;
+  media: string[];
+}
+
+export interface MessageCopy {
+  preview: string;
+  extra: string;
+  content?: string;
+  content_base64?: string;
+  forwarded?: { messages: MessageCopy[] };
+}
+
+export interface ReportedFile {
+  media: string;
+  type: string;
+  size: number;
+  name: string;
+  request: { url: string };
 }
 
 export interface Explanation {

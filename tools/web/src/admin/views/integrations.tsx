@@ -7,7 +7,7 @@ import { Status, Table } from "../parts.tsx";
 import { useQuery } from "../query.tsx";
 import { linkTo } from "../route.ts";
 
-const EVENT_KINDS = ["messages", "groups", "presence"] as const;
+const EVENT_KINDS = ["messages", "groups", "presence", "reports"] as const;
 
 export function WebhooksScreen() {
   const { data, status } = useQuery(() => call("webhook.list"));
