@@ -105,6 +105,8 @@ pub use command::{
     TokenOf, Woken, encoded_len,
 };
 #[doc(hidden)]
+pub use command::{BanTerms, GroupBan};
+#[doc(hidden)]
 pub use compat::*;
 pub use health::NodeHealth;
 pub use proposal::{PipelineSlot, Proposal, ProposalResult};
@@ -133,7 +135,8 @@ pub use shard::{
 #[doc(hidden)]
 pub use shard_scale::ShardScale;
 pub use skein_model::{
-    FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks, Retention,
+    BanChange, FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks,
+    Retention,
 };
 pub use skein_state::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
 pub use skein_state::{Error, ProposalError, Result};

@@ -42,6 +42,7 @@ class Round:
         self.direct_messages()
         self.main_group()
         self.other_groups()
+        self.bans()
         self.bots_and_devices()
         self.removals()
         self.backend_api()
@@ -212,6 +213,19 @@ class Round:
         self.call("ann", "conversation.expire", conversation=expiring, lifetime_ms=0)
         self.send("ann", expiring, "stays")
         self.check_history("ben", expiring)
+
+    def bans(self) -> None:
+        """Level 8."""
+        ids, group = self.ids, self.group("Guarded", "ben", "dan")
+        at: Json = {"conversation": group}
+        self.call("ann", "group.set", **at, set={"joining": 3})
+        self.send("dan", group, "removed with the ban")
+        self.call("ann", "group.ban", **at, users=[ids["dan"]], reason="Spam", remove_seconds=3600)
+        self.call("ann", "group.ban", **at, users=[ids["cat"], ids["eve"]], until_ms=YEAR_2080_MS)
+        self.call("ann", "group.unban", **at, users=[ids["cat"]])
+        self.check("ann", "group.bans", at)
+        self.check("dan", "group.join", at)
+        self.check_history("ben", group)
 
     def bots_and_devices(self) -> None:
         bot = self.call("ann", "bot.create", name=self.name("bot"))["user"]

@@ -1,11 +1,12 @@
 //! Checks at compile time that the published table [`Limits::FIXED`] lists exactly the constants that are enforced.
 
 use sequencer::state::{
-    Bot, Broadcast, Changed, Contact, Erasures, GroupSettings, InGroup, MEMBERS_MAX, MemberRow, OutboxRow, Person,
+    Ban, Bot, Broadcast, Changed, Contact, Erasures, GroupSettings, InGroup, MEMBERS_MAX, MemberRow, OutboxRow, Person,
     PersonalRow, PushTokensRow, Report, ServiceKey, UNREAD_SIGNALS_FOR_FRIENDS_MAX, UNREAD_SIGNALS_MAX, Unfinished,
     Upkeep, UserRow,
 };
 
+use super::conversation::banned_messages;
 use super::member::readers;
 use super::message::{changes, forward};
 use super::{backend, bot, contact, group, media};
@@ -31,6 +32,10 @@ const _: () = assert_match_published_limits(&[
     ("member_returns", MemberRow::INTERVALS_MAX),
     ("pending_members", GroupSettings::PENDING_MAX),
     ("muted_members", GroupSettings::SILENCED_MAX),
+    ("ban_reason_bytes", Ban::REASON_BYTES_MAX),
+    ("ban_remove_seconds", banned_messages::SECONDS_MAX as usize),
+    ("ban_searched_records", banned_messages::SEARCHED_RECORDS_MAX as usize),
+    ("ban_removed_messages", banned_messages::MESSAGES_MAX),
     ("lifetime_seconds", group::LIFETIME_SECONDS_MAX),
     ("lifetimes", Upkeep::LIFETIMES_MAX),
     ("join_links", GroupSettings::LINKS_MAX),

@@ -80,6 +80,8 @@ pub use push::registration::Devices;
 pub use rate_limit::limits_conversation_rate;
 #[doc(hidden)]
 pub use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus};
+#[doc(hidden)]
+pub use {conversation::banned_messages::RemovedMessages, group::BansPage};
 
 use conversation::direct::OpenDirectCache;
 use rate_limit::{RATE_RETRY_AFTER, Rate, RateLimiter};

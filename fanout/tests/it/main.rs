@@ -4,6 +4,7 @@
 
 mod accounts;
 mod attach;
+mod bans;
 mod before_send;
 mod bots;
 mod changes;

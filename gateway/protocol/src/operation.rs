@@ -312,7 +312,7 @@ operations! {
             handler group::membership::create;
         AddMembers = 51, "group.add", ChangeMembers => GroupReply, User, Repeats,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired
-                LimitReached Importing Dissolved RateLimited,
+                LimitReached Importing Dissolved Banned RateLimited,
             limits change_users[ChangeMembers.users] group_members user_groups user_group_adds member_returns
                 shard_effects,
             handler group::membership::add;
@@ -443,23 +443,23 @@ operations! {
             handler group::settings::dissolve;
         Invite = 81, "group.invite", ChangeMembers => GroupReply, User, Repeats,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired
-                LimitReached Importing Dissolved RateLimited,
+                LimitReached Importing Dissolved Banned RateLimited,
             limits change_users pending_members user_signals shard_effects,
             handler group::settings::invite;
         AnswerInvitation = 82, "group.answer", AnswerInvitation => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired LimitReached
-                Importing Dissolved NotPending RateLimited,
+                Importing Dissolved NotPending Banned RateLimited,
             limits group_members user_groups member_returns user_signals shard_effects,
             handler group::settings::answer;
         JoinGroup = 83, "group.join", JoinGroup => GroupReply, User, Repeats,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired
-                LimitReached Dissolved NoSuchLink RateLimited,
+                LimitReached Dissolved NoSuchLink Banned RateLimited,
             limits group_members user_groups member_returns pending_members user_signals shard_effects,
             frame_bounds JoinGroup.link,
             handler group::settings::join;
         ApproveMembers = 84, "group.approve", ApproveMembers => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired LimitReached
-                Importing Dissolved NotPending,
+                Importing Dissolved NotPending Banned,
             limits change_users[ApproveMembers.users] group_members user_groups member_returns shard_effects,
             handler group::settings::approve;
         GetGroup = 85, "group.get", GetGroup => GroupInfo, User, Reads,
@@ -511,6 +511,25 @@ operations! {
             refuses NoSuchConversation NotMember NotAllowed,
             limits page_members,
             handler group::membership::confirmed;
+        /// Removes users from a group and keeps them out, for ever or until a time. It can also recall their recent
+        /// messages.
+        BanUsers = 300, "group.ban", BanUsers => BanReply, User, Repeats,
+            refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong TooMany IdempotencyConflict ClockSkew
+                Expired Importing Dissolved Declined Unchecked RateLimited,
+            limits change_users[BanUsers.users] ban_reason_bytes[BanUsers.reason] ban_remove_seconds
+                ban_searched_records ban_removed_messages user_group_adds,
+            handler group::ban::ban;
+        /// Lifts bans. It does not make the users members again.
+        UnbanUsers = 301, "group.unban", ChangeMembers => GroupReply, User, Repeats,
+            refuses NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired Importing
+                Dissolved,
+            limits change_users,
+            handler group::ban::unban;
+        /// Lists a group's bans, for its owner and admins.
+        ListBans = 302, "group.bans", ListBans => BanList, User, Reads,
+            refuses NoSuchConversation NotMember NotAllowed,
+            limits page_members,
+            handler group::ban::list;
         AskPresence = 100, "presence.get", AskPresence => Presences, User, Reads,
             refuses NotAllowed TooMany,
             limits watched_users[AskPresence.users],

@@ -148,6 +148,9 @@ impl Operation {
             | Op::ListMembers
             | Op::AddMembers
             | Op::RemoveMembers
+            | Op::BanUsers
+            | Op::UnbanUsers
+            | Op::ListBans
             | Op::ApproveMembers
             | Op::SetGroup
             | Op::AnnounceToGroup

@@ -65,7 +65,8 @@ pub fn found_conversation(found: &FoundConversation) -> proto::ImportPlace {
 /// Converts the body of a membership change record to its protobuf message.
 pub fn membership(body: MembershipBody) -> proto::Membership {
     let ids = |users: Vec<UserId>| users.into_iter().map(|user| user.0).collect();
-    proto::Membership { actor: body.actor.0, joined: ids(body.joined), left: ids(body.left), owner: body.owner.0 }
+    let bans = body.bans.map(|bans| Box::new(skein_protocol::convert::group::bans_to_wire(*bans)));
+    proto::Membership { actor: body.actor.0, joined: ids(body.joined), left: ids(body.left), owner: body.owner.0, bans }
 }
 
 /// Converts the body of a record that recalls a message to its protobuf message.

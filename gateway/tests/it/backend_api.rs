@@ -288,6 +288,14 @@ async fn a_backend_manages_a_private_group_without_being_a_member() {
     );
     assert_eq!(key.ok("group.members", in_group(json!({}))).await["members"].as_array().unwrap().len(), 3);
     assert_begins(key.refusal("message.history", in_group(json!({}))).await, "403 scope_missing");
+    full.acting_as("dan").send(&group, "spam").await;
+    let sweeping = in_group(json!({"users": [dan], "remove_seconds": 3600}));
+    assert_begins(key.refusal("group.ban", sweeping.clone()).await, "403 scope_missing: remove_seconds");
+    assert_eq!(key.ok("group.ban", in_group(json!({"users": [dan]}))).await["changed"], json!([dan]));
+    assert_eq!(full.ok("group.ban", sweeping).await["removed_messages"], 1);
+    assert_begins(key.refusal("group.add", in_group(json!({"users": [dan]}))).await, "403 banned");
+    assert_eq!(key.ok("group.bans", in_group(json!({}))).await["bans"][0]["user"], json!(dan));
+    assert_eq!(key.ok("group.unban", in_group(json!({"users": [dan]}))).await["changed"], json!([dan]));
     key.ok("group.dissolve", in_group(json!({}))).await;
     assert_eq!(key.ok("group.members", in_group(json!({}))).await["members"], json!([]));
     node.drain().await;

@@ -166,6 +166,7 @@ fn requests_with(text: &str, group: &Value, seq_id: &Value, user: &str) -> Vec<(
         ("friend.greeting", "friend.request", json!({"user": user, "greeting": text})),
         ("group.announcement", "group.announce", json!({"conversation": group, "text": text})),
         ("group.avatar", "group.set", json!({"conversation": group, "set": {"avatar": text}})),
+        ("group.ban_reason", "group.ban", json!({"conversation": group, "users": [user], "reason": text})),
         ("group.description", "group.set", json!({"conversation": group, "set": {"name": "t", "description": text}})),
         ("group.extra", "group.set", json!({"conversation": group, "set": {"extra": text}})),
         ("group.extra", "group.create", json!({"name": "t", "extra": text, "members": [user]})),

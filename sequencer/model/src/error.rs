@@ -115,6 +115,8 @@ codes! {
     SlowMode = 334, "slow_mode";
     /// The invite link is expired, used up, revoked or unknown.
     NoSuchLink = 335, "no_such_link";
+    /// The user is banned from the group. The message tells that user until when.
+    Banned = 336, "banned";
     /// The media does not exist or is not visible to you.
     NoSuchMedia = 340, "no_such_media";
     /// The media has been created but not yet uploaded.

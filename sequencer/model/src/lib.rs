@@ -43,7 +43,7 @@ pub use compat::*;
 pub use contact::{ContactView, FriendStep, Friendship, WantedContacts, WhoMayWrite, WhoSees};
 pub use conversation::Retention;
 pub use error::{Code, RequestError};
-pub use group::{GroupEdited, GroupSet, Joining, LinkId};
+pub use group::{BanChange, GroupEdited, GroupSet, Joining, LinkId};
 pub use import::ImportId;
 pub use level::Level;
 pub use limits::{Limit, Limits};

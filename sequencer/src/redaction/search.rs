@@ -239,6 +239,7 @@ fn row_text_authors(key: &Key, row: &Row) -> Vec<UserId> {
             let has_draft = row.personal.as_ref().is_some_and(|personal| personal.draft.is_some());
             Vec::from_iter((has_draft || !row.nickname().is_empty() || !row.extra().is_empty()).then_some(*user))
         }
+        (_, Row::Ban(row)) => Vec::from_iter(row.reason_author()),
         (Key::User(user), Row::User(row)) if row.person.is_some() => {
             let requests = row.person().contacts.iter().filter(|(_, peer)| peer.friendship == Friendship::Invited);
             requests.filter(|(_, peer)| !peer.greeting.is_empty()).map(|(peer, _)| *peer).chain([*user]).collect()

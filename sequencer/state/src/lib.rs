@@ -35,9 +35,12 @@ pub use command::{
     Personal, PersonalChange, PlaceIndexStep, React, Recall, Redaction, Send, Sessions, TokenChange, TokenHeld,
     TokenOf, Woken, encoded_len,
 };
+#[doc(hidden)]
+pub use command::{BanTerms, GroupBan};
 pub use error::{Error, ProposalError, Result};
 pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
 pub use row::{MessageName, Token, UploadTerms};
 pub use skein_model::{
-    FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks, Retention,
+    BanChange, FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks,
+    Retention,
 };

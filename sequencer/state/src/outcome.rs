@@ -124,6 +124,8 @@ pub enum Refusal {
     },
     /// The invite link is expired, used up, revoked or unknown.
     NoSuchLink,
+    /// A user who would join, be invited or ask to join is banned from the group.
+    Banned,
     /// The entry does not decode, which indicates a bug in the proposer.
     Malformed,
     /// The command needs a newer data format level than the shard has. Only `skein cluster upgrade` raises the level.
@@ -161,6 +163,7 @@ impl Refusal {
             Refusal::TooSoon { .. } => 27,
             Refusal::NoSuchLink => 28,
             Refusal::NeedsUpgrade => 29,
+            Refusal::Banned => 30,
         }
     }
 }

@@ -42,6 +42,7 @@ impl From<Refusal> for RequestError {
             Refusal::AdminsPost => (Code::AdminsPost, "only admins can post in this group"),
             Refusal::Dissolved => (Code::Dissolved, "the group has been dissolved"),
             Refusal::NoSuchLink => (Code::NoSuchLink, "the link is expired, used up, revoked or unknown"),
+            Refusal::Banned => (Code::Banned, "the user is banned from this group"),
             Refusal::LimitReached => (Code::LimitReached, "a limit has been reached"),
             Refusal::NeedsUpgrade => {
                 (Code::NotAllowed, "this needs a newer data format: the operator must run `skein cluster upgrade`")

@@ -11,7 +11,7 @@ use crate::support::search::{found_in_bytes, secret};
 use crate::support::test_node::TestNode;
 
 impl TestNode {
-    fn restore(&self, backups: &Path, more: &[&str]) -> (TestNode, Value) {
+    pub fn restore(&self, backups: &Path, more: &[&str]) -> (TestNode, Value) {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         let args = ["backup", "restore", backups.to_str().unwrap(), "-o", "json", "--data-dir", data.to_str().unwrap()];

@@ -13,6 +13,7 @@ mod backup;
 mod backup_manual;
 mod backup_media;
 mod bad_files;
+mod bans;
 mod bench;
 mod bootstrap;
 mod bots;

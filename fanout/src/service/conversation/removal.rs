@@ -149,7 +149,7 @@ impl Removals {
         self.recall_record(&record, (record.head.sender, request), true).await
     }
 
-    async fn recall_record(
+    pub(super) async fn recall_record(
         &self,
         record: &Record,
         (actor, request): (UserId, ClientMsgId),

@@ -1,6 +1,6 @@
 //! Uses stored facts to explain why a user cannot see a message, has not received it, or was not notified of it.
 //!
-//! Invariant: a finding claims no more than the server knows. Membership is recorded for every message. For blocks,
+//! Invariant: a finding claims no more than the server knows. Membership is recorded for every message. For bans, blocks,
 //! mutes, push tokens and presence, only the current state is known, so findings about them include the word "now".
 
 use logstore::RecordHead;
@@ -99,6 +99,7 @@ impl MessageFacts {
 pub(super) struct UserFacts {
     pub user: UserId,
     pub member: Option<MemberRow>,
+    pub is_banned: bool,
     pub account: Option<AccountFacts>,
 }
 
@@ -126,6 +127,7 @@ pub(super) fn explain(message: &MessageFacts, facts: &UserFacts, presence: Optio
         Ok(member) => member,
         Err(outsider) => {
             findings.push(outsider);
+            findings.extend(facts.is_banned.then(|| finding("banned", "is now banned from the group")));
             return recipient;
         }
     };
@@ -285,7 +287,10 @@ mod tests {
         };
         let first_token = Some(TimeMs(1));
         let account = AccountFacts { name: "ann".into(), is_disabled: false, blocks_sender: false, first_token };
-        (message, UserFacts { user: USER, member: Some(member(&[(1, None)])), account: Some(account) })
+        (
+            message,
+            UserFacts { user: USER, member: Some(member(&[(1, None)])), is_banned: false, account: Some(account) },
+        )
     }
 
     fn member(intervals: &[(u64, Option<u64>)]) -> MemberRow {

@@ -90,6 +90,8 @@ struct ConversationView {
     seq: SeqId,
     pushed_upto: Option<LogIndex>,
     members: Vec<(UserId, Option<MemberRow>)>,
+    /// Those of `members` who are banned now, in ascending order.
+    banned: Vec<UserId>,
     next_after: Option<UserId>,
 }
 
@@ -123,7 +125,10 @@ impl Services {
         let facts = |state: &StateView<'_>, user: &UserId| account_facts(state, *user, sender);
         let accounts = core.map_on_shards(&ids, |user| ConversationId::system(*user), facts).await?;
         let users = view.members.into_iter().zip(accounts);
-        let users = users.map(|((user, member), account)| UserFacts { user, member, account }).collect();
+        let is_banned = |user| view.banned.binary_search(&user).is_ok();
+        let users =
+            users.map(|((user, member), account)| UserFacts { user, member, is_banned: is_banned(user), account });
+        let users = users.collect();
         Ok(Explanation {
             seq: view.seq,
             newest: view.row.last_seq,
@@ -163,10 +168,12 @@ fn view_conversation(
             (page.users, page.next_after)
         }
     };
+    let is_banned = |user: &UserId| row.group.is_some() && state.ban(conversation, *user, state.time()).is_some();
     Ok(ConversationView {
         row: row.clone(),
         seq,
         pushed_upto: state.follower(PUSH_FOLLOWER_NAME).map(|follower| follower.upto),
+        banned: users.iter().copied().filter(is_banned).collect(),
         members: users.into_iter().map(|user| (user, state.member(conversation, user).cloned())).collect(),
         next_after,
     })

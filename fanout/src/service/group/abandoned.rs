@@ -36,6 +36,10 @@ impl Groups {
     /// belong to deleted users and tries again.
     pub(super) async fn propose_invitation_or_join_request(&self, edit: GroupEdit) -> Result<SeqId, RequestError> {
         match self.propose_edit(edit.clone()).await {
+            Err(fault) if fault.code == Code::Banned => {
+                let users = if edit.what == GroupEdited::Asked { &[edit.actor][..] } else { edit.what.users() };
+                Err(self.ban_error_or(fault, edit.actor, edit.group, users).await)
+            }
             Err(fault) if fault.code == Code::LimitReached => {
                 match self.remove_deleted_users_entries(edit.group).await? {
                     0 => Err(fault),

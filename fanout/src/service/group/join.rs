@@ -3,11 +3,12 @@
 //! Invariant: a join is an ordinary membership change, which the shard's state machine authorizes. The checks here only
 //! select which change to propose.
 
-use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{MemberRow, Pending, Role, SYSTEM_USER, StateView};
 use sequencer::{GroupEdit, GroupEdited};
 
-use super::settings::info;
+use super::ban::check_not_banned;
+use super::settings::{GroupInfo, info};
 use super::{Groups, check_is_group_id, check_request_id, current_members_after};
 use crate::service::{has_live_account, no_such_conversation, not_member_error};
 use crate::{Code, RequestError};
@@ -28,7 +29,7 @@ impl Groups {
         request: ClientMsgId,
     ) -> Result<(SeqId, bool), RequestError> {
         check_request_id(request)?;
-        let known = self.info_with_own_pending_join(user, group).await?;
+        let known = self.info_for_joining(user, group).await?;
         if known.role.is_some() {
             return Ok((SeqId(0), true));
         }
@@ -47,6 +48,22 @@ impl Groups {
         };
         let asked = GroupEdit { group, actor: user, request, checked_upto: 0, what: GroupEdited::Asked, admins };
         self.propose_invitation_or_join_request(asked).await.map(|seq| (seq, false))
+    }
+
+    /// Returns the details of a group that the user wants to join. A banned user is told of the ban, even by a group that
+    /// they cannot see.
+    async fn info_for_joining(&self, user: UserId, group: ConversationId) -> Result<GroupInfo, RequestError> {
+        check_is_group_id(group)?;
+        let shard = self.core.shard_of(group);
+        let now = shard.now();
+        let look = |state: &StateView<'_>| {
+            let known = info(state, user, group, now);
+            if known.as_ref().is_none_or(|known| known.role.is_none()) {
+                check_not_banned(state, user, group, &[user], now)?;
+            }
+            known.ok_or_else(no_such_conversation)
+        };
+        shard.read_linearizable(look).await?
     }
 
     /// The admins to notify of a join request.
@@ -73,7 +90,7 @@ impl Groups {
         if !accept {
             return self.edit(user, group, GroupEdited::Declined(vec![user]), request).await.map(|seq| (seq, false));
         }
-        let known = self.info_with_own_pending_join(user, group).await?;
+        let known = self.info_for_joining(user, group).await?;
         if known.role.is_none() && !known.settings.pending(user).is_some_and(Pending::is_invited) {
             return Err(RequestError::new(Code::NotPending, "you have no pending invitation to this group"));
         }
@@ -95,7 +112,8 @@ impl Groups {
         check_is_group_id(group)?;
         self.check_users_per_change(users.len())?;
         let shard = self.core.shard_of(group);
-        shard.read_linearizable(|state| check_join_requests(state, actor, group, &users)).await??;
+        let now = shard.now();
+        shard.read_linearizable(|state| check_join_requests(state, actor, group, &users, now)).await??;
         if let Some(user) =
             self.core.filter_users_by_account_state(&users, |state, user| !has_live_account(state, user)).await?.first()
         {
@@ -115,6 +133,7 @@ fn check_join_requests(
     actor: UserId,
     group: ConversationId,
     users: &[UserId],
+    now: TimeMs,
 ) -> Result<(), RequestError> {
     let known = info(state, actor, group, state.time()).ok_or_else(no_such_conversation)?;
     let is_in = |user: UserId| state.member(group, user).is_some_and(MemberRow::is_active);
@@ -126,6 +145,7 @@ fn check_join_requests(
         None if actor == SYSTEM_USER => {}
         None => return Err(not_member_error()),
     }
+    check_not_banned(state, actor, group, users, now)?;
     let has_asked = |user: UserId| known.settings.pending(user).is_some_and(|pending| !pending.is_invited());
     match users.iter().find(|user| !has_asked(**user) && !is_in(**user)) {
         Some(user) => Err(RequestError::new(Code::NotPending, format!("user {user} has not asked to join"))),

@@ -2,11 +2,13 @@
 
 mod abandoned;
 mod announcement;
+mod ban;
 mod dissolve;
 mod join;
 mod leave;
 mod lifetime;
 mod link;
+mod mute;
 mod pending;
 mod pin;
 mod quota;
@@ -27,6 +29,7 @@ use super::{
 use crate::{Code, RequestError};
 
 pub use announcement::ConfirmedPage;
+pub use ban::BansPage;
 pub(super) use dissolve::finish_dissolution;
 pub(super) use lifetime::LIFETIME_SECONDS_MAX;
 pub use link::NewLink;
@@ -165,7 +168,12 @@ impl Groups {
         // Other requests may be adding members concurrently, so the state machine checks the limit again when it
         // applies the change.
         let members_max = u32::try_from(self.core.limits.group_members).unwrap_or(u32::MAX);
-        let (seq, added, _) = self.change(GroupChange { members_max, ..change }).await?;
+        let (seq, added, _) = match self.change(GroupChange { members_max, ..change.clone() }).await {
+            Err(fault) if fault.code == Code::Banned => {
+                return Err(self.ban_error_or(fault, change.actor, group, &change.add).await);
+            }
+            changed => changed?,
+        };
         self.core.wait_until_indexed(group, &added).await;
         Ok((seq, added))
     }
@@ -291,7 +299,7 @@ fn derive_group_id(creator: UserId, request: ClientMsgId) -> ConversationId {
 
 /// Derives the request id for a group change that the server itself initiates, from the current time and the affected
 /// user.
-fn server_request_id(now: TimeMs, about: UserId) -> ClientMsgId {
+pub(super) fn server_request_id(now: TimeMs, about: UserId) -> ClientMsgId {
     ClientMsgId(u128::from(now.0) << 80 | 7 << 76 | 2 << 62 | u128::from(about.0))
 }
 

@@ -54,11 +54,13 @@ impl Groups {
             *until = clamp_time(*until);
         }
         let invites = matches!(what, GroupEdited::Invited(_));
+        let mutes = matches!(what, GroupEdited::Muted { .. });
         let new_avatar = if let GroupEdited::Set(set) = &what { set.avatar.clone() } else { None };
         let edit = GroupEdit { group, actor, request, checked_upto: 0, what, admins: Vec::new() };
         match new_avatar {
             Some(text) => avatar::set_avatar(&self.core, actor, group, &text, self.propose_edit(edit)).await,
             None if invites => self.propose_invitation_or_join_request(edit).await,
+            None if mutes => self.propose_mute(edit).await,
             None => self.propose_edit(edit).await,
         }
     }
@@ -73,22 +75,13 @@ impl Groups {
 
     /// Returns a group's details. A non-member can see a group only if they could ask to join it or are invited.
     pub async fn info(&self, reader: UserId, group: ConversationId) -> Result<GroupInfo, RequestError> {
-        let mut info = self.info_with_own_pending_join(reader, group).await?;
-        self.drop_pending_joins_of_deleted_users(&mut info.settings.pending).await?;
-        Ok(info)
-    }
-
-    /// Returns a group's details like `info`, for a caller that needs only the reader's own invitation or join request,
-    /// not those of other users.
-    pub(super) async fn info_with_own_pending_join(
-        &self,
-        reader: UserId,
-        group: ConversationId,
-    ) -> Result<GroupInfo, RequestError> {
         check_is_group_id(group)?;
         let shard = self.core.shard_of(group);
         let now = shard.now();
-        shard.read_linearizable(|state| info(state, reader, group, now)).await?.ok_or_else(no_such_conversation)
+        let found = shard.read_linearizable(|state| info(state, reader, group, now)).await?;
+        let mut info = found.ok_or_else(no_such_conversation)?;
+        self.drop_pending_joins_of_deleted_users(&mut info.settings.pending).await?;
+        Ok(info)
     }
 
     async fn check_edit(&self, actor: UserId, what: &GroupEdited) -> Result<(), RequestError> {

@@ -1,7 +1,7 @@
 //! Conversions for group changes and settings.
 
 use skein_ids::{SeqId, TimeMs, UserId};
-use skein_model::{Code, GroupEdited, GroupSet, Joining, LinkId, RequestError};
+use skein_model::{BanChange, Code, GroupEdited, GroupSet, Joining, LinkId, RequestError};
 
 use super::{id_bytes, id16, users};
 use crate::proto;
@@ -112,6 +112,19 @@ pub fn muted_from_wire(muted: &proto::GroupMuted) -> GroupEdited {
 /// Encodes that `user` is muted in a group until the given time.
 pub fn muted_to_wire(user: UserId, until: TimeMs) -> proto::GroupMuted {
     proto::GroupMuted { user: user.0, until_ms: until.0 }
+}
+
+/// Encodes the bans that a membership record imposes or lifts.
+pub fn bans_to_wire(bans: BanChange) -> proto::BanChange {
+    proto::BanChange { users: user_ids_to_wire(bans.users), until_ms: bans.until.0, lifted: bans.is_lifted }
+}
+
+/// The inverse of [`bans_to_wire`].
+pub fn bans_from_wire(bans: proto::BanChange) -> BanChange {
+    match bans.lifted {
+        true => BanChange::lifted(users(bans.users)),
+        false => BanChange::imposed(users(bans.users), TimeMs(bans.until_ms)),
+    }
 }
 
 fn join_policy_to_wire(joining: Joining) -> u32 {

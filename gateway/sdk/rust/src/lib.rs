@@ -88,11 +88,11 @@ pub use clock::MessageClock;
 pub use connection::{Connection, Greeting, Options, Push, Pushes, Reply, Welcome, ipconf};
 pub use error::{Error, Refusal, TlsProblem};
 pub use request::{
-    BegunErasure, Bot, BotKey, BotWebhook, ClusterOverview, CompactPlan, ConversationPage, Erasure, GatewayReport,
-    Group, GroupInfo, GroupLink, GroupPending, GroupPin, Member, MemberPage, NodeAction, NodeChange, NodeHealth,
-    NodeLevels, NodeMedia, NodeReport, NodeShare, PendingNode, PlacementAction, Probe, Profile, Reactor, SealedShard,
-    SendReply, Shard, ShardNodes, ShardPlacement, SweptShard, TransferredLead, Upgrade, Webhook, WokenDevice,
-    avatar_media,
+    Ban, BanOptions, BanPage, Banned, BegunErasure, Bot, BotKey, BotWebhook, ClusterOverview, CompactPlan,
+    ConversationPage, Erasure, GatewayReport, Group, GroupInfo, GroupLink, GroupPending, GroupPin, Member, MemberPage,
+    NodeAction, NodeChange, NodeHealth, NodeLevels, NodeMedia, NodeReport, NodeShare, PendingNode, PlacementAction,
+    Probe, Profile, Reactor, SealedShard, SendReply, Shard, ShardNodes, ShardPlacement, SweptShard, TransferredLead,
+    Upgrade, Webhook, WokenDevice, avatar_media,
 };
 pub use request::{ContentPlace, Report, ReportDetails, ReportList, ReportQuery, ReportedItem};
 #[cfg(feature = "admin")]
@@ -115,8 +115,8 @@ pub use skein_ids::{
     RecordKind, SeqId, ServerMsgId, ShardId, TimeMs, UserId,
 };
 pub use skein_model::{
-    Changes, Code, ContactView as Contact, Download, Extras, Forwarded, ForwardedMessage, FriendStep, Friendship,
-    GroupEdited, GroupSet, ImportId, Joining, Kept, Level, LinkId, Marks, MediaAbout, NewMarks, Presence,
+    BanChange, Changes, Code, ContactView as Contact, Download, Extras, Forwarded, ForwardedMessage, FriendStep,
+    Friendship, GroupEdited, GroupSet, ImportId, Joining, Kept, Level, LinkId, Marks, MediaAbout, NewMarks, Presence,
     PresenceStatus, Quote, ReactionCount, Retention, SignedRequest, Standing, Upload, WantedContacts, WhoMayWrite,
     WhoSees,
 };

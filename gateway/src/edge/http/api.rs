@@ -288,6 +288,7 @@ pub(super) fn status_of(code: Code) -> StatusCode {
     match code {
         Code::UnknownOperation => StatusCode::NOT_FOUND,
         Code::Forbidden | Code::NotMember | Code::NotAllowed | Code::ScopeMissing => StatusCode::FORBIDDEN,
+        Code::Banned => StatusCode::FORBIDDEN,
         Code::NameTaken | Code::IdempotencyConflict | Code::PredecessorFailed => StatusCode::CONFLICT,
         Code::NotEmpty | Code::Importing => StatusCode::CONFLICT,
         Code::TooLong | Code::TooMany => StatusCode::PAYLOAD_TOO_LARGE,

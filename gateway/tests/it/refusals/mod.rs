@@ -180,6 +180,8 @@ const SETUP_REQUESTS: &[(&str, &str, &str, By, &str)] = &[
     ("", "", "group.set", "ada", r#"{"conversation": "$full", "set": {"joining": 2}}"#),
     ("", "", "group.invite", "ada", r#"{"conversation": "$full", "users": ["$fay"]}"#),
     ("", "", "group.join", "eve", r#"{"conversation": "$full"}"#),
+    ("$guarded", "/conversation", "group.create", "ada", r#"{"name": "guarded"}"#),
+    ("", "", "group.ban", "ada", r#"{"conversation": "$guarded", "users": ["$fay"]}"#),
     ("$eve_and_ada", "/conversation", "conversation.open", "eve", r#"{"user": "$ada"}"#),
     ("", "", "block.add", "eve", r#"{"user": "$ada"}"#),
     ("", "", "friend.request", "ada", r#"{"user": "$cam"}"#),

@@ -94,6 +94,30 @@ impl GroupEdited {
     }
 }
 
+/// The bans that a membership record imposes or lifts. Their reasons are in no record.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BanChange {
+    /// The users whose ban changed, in ascending order.
+    pub users: Vec<UserId>,
+    /// When the bans end, in log time. 0 if they are permanent or lifted.
+    pub until: TimeMs,
+    /// Whether the bans are lifted rather than imposed.
+    pub is_lifted: bool,
+}
+
+impl BanChange {
+    /// Bans that last until the given time, or for ever if it is 0.
+    pub fn imposed(users: Vec<UserId>, until: TimeMs) -> BanChange {
+        BanChange { users, until, is_lifted: false }
+    }
+
+    /// Bans that are lifted.
+    pub fn lifted(users: Vec<UserId>) -> BanChange {
+        BanChange { users, until: TimeMs(0), is_lifted: true }
+    }
+}
+
 /// An update to a group's settings. `None` leaves a setting unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSet {

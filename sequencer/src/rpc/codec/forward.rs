@@ -275,6 +275,7 @@ const REFUSALS: &[Refusal] = &[
     Refusal::Dissolved,
     Refusal::TooSoon { wait_ms: 0 },
     Refusal::NoSuchLink,
+    Refusal::Banned,
     Refusal::NeedsUpgrade,
 ];
 

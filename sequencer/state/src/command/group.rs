@@ -1,10 +1,10 @@
 //! Commands that change a group's membership and settings.
 
-use logstore::id::{ClientMsgId, ConversationId, ConversationName, UserId};
+use logstore::id::{ClientMsgId, ConversationId, ConversationName, TimeMs, UserId};
 use skein_model::{GroupEdited, LinkId};
 
 use crate::Level;
-use crate::codec::{AlwaysSome, Field, Fields, ImpliedValue, Malformed, NonDefaultFormat, Sink, layouts};
+use crate::codec::{AlwaysSome, Field, Fields, ImpliedValue, Malformed, NonDefaultFormat, Sink, layout, layouts};
 
 /// A change of a group's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +58,44 @@ impl GroupChange {
     ) -> GroupChange {
         let (checked_upto, heir) = (0, UserId(0));
         GroupChange { group, actor, request, checked_upto, heir, add, remove, members_max: 0, link: None }
+    }
+}
+
+/// A command that bans users from a group, or lifts their bans. It appends a membership record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct GroupBan {
+    /// The group.
+    pub group: ConversationId,
+    /// The requesting user, whose role determines what is allowed.
+    pub actor: UserId,
+    /// Idempotency key, unique within (group, actor).
+    pub request: ClientMsgId,
+    /// Set by the proposer. See [`Send::checked_upto`](super::Send::checked_upto).
+    pub checked_upto: u64,
+    /// The users, who need not be members.
+    pub users: Vec<UserId>,
+    /// The terms of the bans. `None` lifts them.
+    pub terms: Option<BanTerms>,
+}
+
+/// The duration and the reason of a ban.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct BanTerms {
+    /// The log time at which the ban ends. 0 if it is permanent.
+    pub until: TimeMs,
+    /// A note for the group's owner and admins.
+    pub reason: String,
+}
+
+layout!(BanTerms { until, reason });
+
+layouts! {
+    GroupBan;
+    since EIGHTH {
+        170 => GroupBan { group, actor, request, checked_upto, users, terms: AlwaysSome } if terms.is_some();
+        171 => GroupBan { group, actor, request, checked_upto, users, terms: ImpliedValue(None) };
     }
 }
 

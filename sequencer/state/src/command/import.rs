@@ -18,7 +18,7 @@ use skein_model::ImportId;
 use crate::codec::{Field, Fields, ListItem, Malformed, RemainingBytes, Sink, layouts};
 use crate::row::codec::StateRow;
 use crate::row::{
-    Changed, ConversationRow, MemberRow, MessageKey, NameRow, Reactor, RelationRow, Report, ReportLog, UserRow,
+    Ban, Changed, ConversationRow, MemberRow, MessageKey, NameRow, Reactor, RelationRow, Report, ReportLog, UserRow,
 };
 
 /// One of the commands that make up an import.
@@ -89,6 +89,17 @@ pub enum Import {
     },
     /// Imports the conversation's next record.
     Record(ImportedRecord),
+    /// Stores a user's ban from a group that is being imported.
+    Ban {
+        /// The group.
+        conversation: ConversationId,
+        /// The id of the import.
+        import: ImportId,
+        /// The banned user.
+        user: UserId,
+        /// The ban. `None` takes it back, before the import is aborted.
+        ban: Option<Ban>,
+    },
     /// Completes the conversation's import and makes it visible.
     End {
         /// The conversation.
@@ -131,6 +142,7 @@ layouts! {
         64 => Import::Changes { conversation, import, messages, reactors };
     }
     since EIGHTH {
+        172 => Import::Ban { conversation, import, user, ban };
         205 => Import::Report(report);
     }
     nested Record(ImportedRecord);
@@ -190,6 +202,7 @@ impl Import {
             Import::Name { name, .. } => crate::row::name_home(name),
             Import::Begin { conversation, .. }
             | Import::Members { conversation, .. }
+            | Import::Ban { conversation, .. }
             | Import::Changes { conversation, .. }
             | Import::End { conversation, .. }
             | Import::GiveUp { conversation, .. } => *conversation,

@@ -51,7 +51,7 @@ pub use cluster::MapStep;
 pub use contact::{Befriended, ContactChange};
 pub use effect::Effect;
 pub use follower::{Follow, Woken};
-pub use group::{GroupChange, GroupEdit};
+pub use group::{BanTerms, GroupBan, GroupChange, GroupEdit};
 pub use import::{Import, ImportedRecord};
 pub use media::MediaStep;
 pub use member::{CursorMove, Personal, PersonalChange};
@@ -184,6 +184,8 @@ pub enum Command {
     GroupChange(GroupChange),
     /// Edits a group and appends one record of the edit. It covers every kind of change other than membership changes.
     GroupEdit(Box<GroupEdit>),
+    /// Bans users from a group or lifts their bans, and appends one membership record.
+    GroupBan(Box<GroupBan>),
     /// Advances members' delivered and read positions, in a batch collected by the gateway. Positions only move
     /// forward. The command is cheap, and appends no record.
     MoveCursors(Vec<CursorMove>),
@@ -376,6 +378,7 @@ layouts! {
     }
     nested Backend(Box<BackendStep>);
     nested Bot(Box<BotStep>);
+    nested GroupBan(Box<GroupBan>);
     nested GroupChange(GroupChange);
     nested GroupEdit(Box<GroupEdit>);
     nested Import(Box<Import>);
@@ -404,6 +407,7 @@ impl Command {
         match self {
             Command::Recall(recall) => Some((recall.conversation, &mut recall.checked_upto)),
             Command::GroupEdit(edit) => Some((edit.group, &mut edit.checked_upto)),
+            Command::GroupBan(ban) => Some((ban.group, &mut ban.checked_upto)),
             Command::Edit(edit) => Some((edit.conversation, &mut edit.checked_upto)),
             Command::React(react) => Some((react.conversation, &mut react.checked_upto)),
             Command::CountReactions(count) => Some((count.conversation, &mut count.checked_upto)),

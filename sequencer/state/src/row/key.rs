@@ -72,6 +72,8 @@ pub enum Key {
     /// A user's row of the place index: the other shards on which they have a conversation. It is stored on the shard
     /// that holds their account.
     UserShards(UserId),
+    /// A user's ban from a group.
+    Ban(ConversationId, UserId),
     /// A row of the queue of reports.
     #[doc(hidden)]
     Reports(ReportKey),
@@ -121,7 +123,10 @@ impl Key {
         let is_report = matches!(self, Key::Reports(ReportKey::Report(_)));
         of_people
             || is_report
-            || matches!(self, Key::Conversation(_) | Key::Member(..) | Key::Changes(..) | Key::Reactors(..))
+            || matches!(
+                self,
+                Key::Conversation(_) | Key::Member(..) | Key::Ban(..) | Key::Changes(..) | Key::Reactors(..)
+            )
     }
 }
 

@@ -32,6 +32,7 @@ pub use cluster::{ClusterMap, MediaDisposition, NodeRecord, NodeState, RemovedNo
 pub use contact::{Peer, RelationRow};
 pub use conversation::upkeep::{Floor, Importing, Recalled, Upkeep};
 pub use conversation::{ConversationRow, DirectRow, GroupRow};
+pub use group::ban::{Ban, BanRow};
 pub use group::extra::GroupExtra;
 pub use group::links::JoinLink;
 pub use group::pins::Pin;

@@ -1,7 +1,7 @@
 //! Estimates the heap memory that each kind of row owns.
 
 use crate::row::{
-    Changed, ChangesRow, ConversationRow, InboxRow, MediaRow, MemberRow, NameRow, PushTokensRow, ReactorsRow,
+    BanRow, Changed, ChangesRow, ConversationRow, InboxRow, MediaRow, MemberRow, NameRow, PushTokensRow, ReactorsRow,
     RelationRow, ReportRow, ReportedContent, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::table::Weigh;
@@ -30,6 +30,12 @@ impl Weigh for MemberRow {
         let in_group =
             self.in_group.as_ref().map_or(0, |kept| size_of_val(&**kept) + kept.nickname.len() + kept.extra.len());
         intervals + in_group + personal + self.name_at_leave().map_or(0, str::len)
+    }
+}
+
+impl Weigh for BanRow {
+    fn heap_bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |ban| ban.reason.len())
     }
 }
 

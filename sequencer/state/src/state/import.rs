@@ -15,7 +15,7 @@ use super::message::send::UNSEALED_RECORD_OVERHEAD_BYTES;
 use super::{MEMBERS_MAX, SKEW_MS, ShardState, direct_conversation_users};
 use crate::command::batch::IMPORTED_RECORD_HEADER_LEN;
 use crate::row::{
-    ConversationRow, DirectRow, Floor, Importing, MemberRow, MessageKey, NameRow, RelationRow, Upkeep, UserRow,
+    Ban, ConversationRow, DirectRow, Floor, Importing, MemberRow, MessageKey, NameRow, RelationRow, Upkeep, UserRow,
     is_valid_user_id,
 };
 use crate::{Applied, CommittedRecord, Import, ImportId, ImportedRecord, Outcome, Refusal, Stored};
@@ -76,6 +76,7 @@ impl ShardState {
                     self.import_edits_and_reactions(conversation, messages, &reactors)?;
                 }
             }
+            Import::Ban { conversation, import, user, ban } => self.import_ban(conversation, import, user, ban)?,
             Import::Record(record) => self.import_record(record, offset, out)?,
             Import::End { conversation, import, last_seq, last_ordinal, last_time, members } => {
                 let end = ExpectedStateAfterImport { last: (last_seq, last_ordinal, last_time), members };
@@ -207,6 +208,26 @@ impl ShardState {
             group.member_count = count;
         }
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES;
+        Ok(())
+    }
+
+    fn import_ban(
+        &mut self,
+        group: ConversationId,
+        import: ImportId,
+        user: UserId,
+        ban: Option<Ban>,
+    ) -> Result<(), Refusal> {
+        if !self.is_import_in_progress(group, import)? {
+            return Ok(());
+        }
+        let is_group = matches!(group.name(), Some(ConversationName::Group(_)));
+        match ban {
+            _ if !is_group || !is_valid_user_id(user) => return Err(Refusal::ImportMisfit),
+            Some(ban) if ban.reason.len() > Ban::REASON_BYTES_MAX => return Err(Refusal::ImportMisfit),
+            Some(ban) => self.put_ban(group, user, Some(ban)),
+            None => self.clear_bans(group, &[user]),
+        }
         Ok(())
     }
 

@@ -9,7 +9,7 @@
 //! | `cluster` | The cluster map, in the meta shard |
 //! | `contact` | Friendships |
 //! | `conversation` | Opening a 1:1; message lifetimes |
-//! | `group` | Membership changes, settings, links and pins |
+//! | `group` | Membership changes, settings, links, pins and bans |
 //! | `member` | One member's cursors, settings and drafts |
 //! | `message` | Sends, edits, reactions, removals and signals |
 //! | `media` | Uploads, and the messages that refer to them |
@@ -75,8 +75,8 @@ pub use crate::row::{
 };
 #[doc(hidden)]
 pub use crate::row::{
-    LatestReport, Report, ReportKey, ReportLog, ReportQueue, ReportQueueBuilder, ReportRate, ReportRow, ReportSubject,
-    ReportedContent,
+    Ban, BanRow, LatestReport, Report, ReportKey, ReportLog, ReportQueue, ReportQueueBuilder, ReportRate, ReportRow,
+    ReportSubject, ReportedContent,
 };
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]
@@ -120,6 +120,7 @@ pub struct ShardState {
     dedup: Dedup,
     conversations: Table<ConversationId, ConversationRow>,
     members: Table<(ConversationId, UserId), MemberRow>,
+    bans: Table<(ConversationId, UserId), BanRow>,
     users: Table<UserId, UserRow>,
     names: Table<String, NameRow>,
     relations: Table<(UserId, UserId), RelationRow>,
@@ -178,6 +179,7 @@ impl ShardState {
             dedup: Dedup::new(),
             conversations: Table::new(1024),
             members: Table::new(1024),
+            bans: Table::new(256),
             users: Table::new(256),
             names: Table::new(256),
             relations: Table::new(1024),

@@ -590,8 +590,13 @@ proptest! {
     #[test]
     fn a_membership_body_round_trips(
         actor in arbitrary_user(), joined in arbitrary_users(), left in arbitrary_users(), owner in prop_oneof![Just(UserId(0)), arbitrary_user()],
+        bans in proptest::option::of((arbitrary_users(), any::<Option<u64>>())),
     ) {
-        let body = MembershipBody { actor, joined, left, owner };
+        let bans = bans.map(|(users, until)| match until {
+            Some(until) => Box::new(skein_state::BanChange::imposed(users, TimeMs(until))),
+            None => Box::new(skein_state::BanChange::lifted(users)),
+        });
+        let body = MembershipBody { actor, joined, left, owner, bans };
         let bytes = body.encode();
         prop_assert_eq!(MembershipBody::decode(&bytes), Some(body));
         prop_assert_eq!(MembershipBody::decode(&bytes[..bytes.len() - 1]), None);

@@ -27,7 +27,7 @@ Shows every record except expired messages. Without expiry, a user who has alway
 contiguous seq_ids.
 
 Fields with -o json: conversation, seq_id, kind (text, membership, ...), server_msg_id, client_msg_id, sender,
-sent_at and ordinal. Depending on the kind, also text, content_base64, or actor, joined, left and owner.
+sent_at and ordinal. Depending on the kind, also text, content_base64, or actor, joined, left, owner and bans.
 The sentences in group, reacted and signal are for people. Programs should read group_change, reaction_change
 and signal_event; see docs/json-output.md.")]
 pub struct Args {

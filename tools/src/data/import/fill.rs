@@ -13,7 +13,7 @@ use anyhow::{Context, bail};
 use logstore::id::{ConversationId, TimeMs, UserId};
 use logstore::segment::{Item, SealedBody, SealedRecord};
 use sequencer::founding::{CONTENT_INDEX, Content};
-use sequencer::state::{ChangesRow, Key, ReactorsRow, Report, ReportLog, ReportQueueBuilder, name_home};
+use sequencer::state::{BanRow, ChangesRow, Key, ReactorsRow, Report, ReportLog, ReportQueueBuilder, name_home};
 use sequencer::store::Row;
 
 use crate::data::jsonl::line::Line;
@@ -79,7 +79,7 @@ pub fn rows(
     // One pass over the import's input, called for each line. The input is read once per state table, in the key order
     // of the tables.
     type TablePass = fn(&mut StateRowBuilder<'_, '_>, Line) -> anyhow::Result<()>;
-    let passes: [TablePass; 10] = [
+    let passes: [TablePass; 11] = [
         |rows, line| rows.add_conversation_row(line),
         |rows, line| rows.add_member_row(line),
         |rows, line| rows.add_account_row(line),
@@ -89,6 +89,7 @@ pub fn rows(
         |rows, line| rows.add_edits_and_reactions(line),
         |rows, line| rows.add_reacting_user(line),
         |rows, line| rows.add_lifetimes_row(line),
+        |rows, line| rows.add_ban_row(line),
         |rows, line| rows.add_report(line),
     ];
     for pass in passes {
@@ -166,6 +167,22 @@ impl StateRowBuilder<'_, '_> {
             Line::Member(member) => {
                 let key = Key::Member(self.conversation, UserId(member.user.0));
                 self.content.row(self.conversation, &key, &Row::Member(member.row(CONTENT_INDEX)))?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn add_ban_row(&mut self, line: Line) -> anyhow::Result<()> {
+        match line {
+            Line::Conversation(conversation) => self.conversation = ConversationId(conversation.conversation.0),
+            Line::Ban(line) => {
+                let (user, ban) = line.into_ban();
+                self.content.row(
+                    self.conversation,
+                    &Key::Ban(self.conversation, user),
+                    &Row::Ban(BanRow(Some(ban))),
+                )?;
             }
             _ => {}
         }

@@ -7,6 +7,7 @@ use logstore::segment::Item;
 use serde::{Deserialize, Serialize};
 
 use super::account::{Account, Name, Relation};
+use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
 use super::member::Member;
@@ -40,6 +41,8 @@ pub enum Line {
     Changed(ChangedLine),
     /// A user who reacted to a message. These lines follow the `Changed` lines.
     Reactor(ReactorLine),
+    /// A ban from the preceding conversation. These lines follow the `Reactor` lines.
+    Ban(BanLine),
     /// A record.
     Record(Record),
     /// An export line for a range of records that were trimmed (removed from the start of their conversation).
@@ -106,7 +109,7 @@ impl End {
             Line::Member(_) => self.members += 1,
             Line::Record(_) => self.records += 1,
             Line::Export(_) | Line::Name(_) | Line::Relation(_) | Line::Trimmed(_) | Line::End(_) => {}
-            Line::Changed(_) | Line::Reactor(_) | Line::Report(_) => {}
+            Line::Changed(_) | Line::Reactor(_) | Line::Ban(_) | Line::Report(_) => {}
         }
     }
 }

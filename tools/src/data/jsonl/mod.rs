@@ -1,7 +1,7 @@
 //! The JSON lines export format for conversations and accounts, which is independent of the source cluster.
 //!
 //! [`line`](mod@line) defines the kinds of line. One module per kind converts it to and from state rows or records:
-//! [`account`], [`conversation`] with `settings`, `member`, [`changes`], [`report`] and [`record`]. [`value`] encodes
+//! [`account`], [`conversation`] with `settings`, `member`, `ban`, [`changes`], [`report`] and [`record`]. [`value`] encodes
 //! ids and bytes. [`write`](fn@write) generates the lines from sealed shards, [`read`] parses them one by one, and [`verify`]
 //! checks that they are consistent. See `docs/format.md`.
 //!
@@ -9,6 +9,7 @@
 //! Importing and exporting again yields the same bytes.
 
 pub mod account;
+mod ban;
 pub mod changes;
 pub mod conversation;
 mod expired;

@@ -10,9 +10,10 @@ use hashbrown::{HashMap, HashSet};
 use logstore::id::{Bucket, ConversationId, ConversationName, ServerMsgId, TimeMs, UserId};
 use logstore::segment::BODY_BYTES_MAX;
 use logstore::{Lifetime, RecordKind};
-use sequencer::state::{InGroup, MEMBERS_MAX, MemberRow, Upkeep};
+use sequencer::state::{Ban, InGroup, MEMBERS_MAX, MemberRow, Upkeep};
 
 use super::account::{Account, Name, Relation};
+use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::{Conversation, Keep};
 use super::line::{End, FORMAT, Line};
@@ -109,6 +110,8 @@ struct Verifier {
     completed: u64,
     conversation: Option<ConversationId>,
     last_member: Option<u64>,
+    /// The conversation and the user of the latest ban.
+    last_ban: Option<(ConversationId, u64)>,
     last_changed: u64,
     last_reactor: Option<(u64, u8, u64)>,
     /// For each reaction, how many of the users who added it have not appeared in the export yet. The key identifies a
@@ -144,7 +147,7 @@ impl Verifier {
             Line::Name(_) => ExportSection::Names,
             Line::Relation(_) => ExportSection::Relations,
             Line::Report(_) => ExportSection::Reports,
-            Line::Conversation(_) | Line::Member(_) | Line::Changed(_) | Line::Reactor(_) => {
+            Line::Conversation(_) | Line::Member(_) | Line::Changed(_) | Line::Reactor(_) | Line::Ban(_) => {
                 ExportSection::Conversations
             }
             Line::Record(_) | Line::Trimmed(_) => ExportSection::Records,
@@ -171,6 +174,7 @@ impl Verifier {
             Line::Report(line) => line.clone().report().map(|_| self.update_latest_time(line.filed_ms)),
             Line::Conversation(conversation) => self.verify_conversation(conversation),
             Line::Member(member) => self.verify_member(member),
+            Line::Ban(ban) => self.verify_ban(ban),
             Line::Changed(changed) => self.verify_edits_and_reactions(changed),
             Line::Reactor(reactor) => self.verify_reacting_user(reactor),
             Line::Record(record) => self.verify_record(record),
@@ -313,6 +317,21 @@ impl Verifier {
         head.members += u32::from(member.is_active());
         check_condition(head.members as usize <= MEMBERS_MAX, || format!("more than {MEMBERS_MAX} members"))?;
         self.update_latest_time(member.left_ms);
+        Ok(())
+    }
+
+    fn verify_ban(&mut self, ban: &BanLine) -> CheckResult {
+        let is_group = |id: &ConversationId| self.heads.get(id).is_some_and(|head| head.is_group);
+        let group =
+            self.conversation.filter(is_group).ok_or("a ban line must follow the conversation line of a group")?;
+        let user = ban.user.0;
+        check_condition((1..ConversationId::ID_LIMIT).contains(&user), || format!("{user} is not a valid account id"))?;
+        check_condition(self.last_ban < Some((group, user)), || format!("the ban of user {user} is out of order"))?;
+        check_condition(ban.reason.len() <= Ban::REASON_BYTES_MAX, || {
+            format!("the reason of a ban is longer than {} bytes", Ban::REASON_BYTES_MAX)
+        })?;
+        self.last_ban = Some((group, user));
+        self.update_latest_time(ban.since_ms);
         Ok(())
     }
 

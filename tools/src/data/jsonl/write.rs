@@ -14,10 +14,11 @@ use std::sync::Arc;
 use hashbrown::HashSet;
 use logstore::id::{ConversationId, LogIndex, SegmentOrdinal, SeqId, UserId};
 use logstore::{SegmentSet, items_of, rows_of};
-use sequencer::state::{Key, ReportKey, ReportRow};
+use sequencer::state::{BanRow, Key, ReportKey, ReportRow};
 use sequencer::store::Row;
 
 use super::account::{Account, Name, Relation};
+use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
 use super::line::{End, FORMAT, Header, Line};
@@ -192,6 +193,7 @@ impl<W: Write> ExportWriter<'_, W> {
         let mut members = scan_state_table(self.sets, &Key::Member(ConversationId(0), UserId(0)))?.peekable();
         let mut changes = scan_state_table(self.sets, &Key::Changes(ConversationId(0), 0))?.peekable();
         let mut reactors = scan_state_table(self.sets, &Key::Reactors(ConversationId(0), SeqId(0), 0))?.peekable();
+        let mut bans = scan_state_table(self.sets, &Key::Ban(ConversationId(0), UserId(0)))?.peekable();
         for row in scan_state_table(self.sets, &Key::Conversation(ConversationId(0)))? {
             let (Key::Conversation(id), Row::Conversation(row)) = row? else { break };
             let conversation = Conversation::of(id, &row);
@@ -213,6 +215,13 @@ impl<W: Write> ExportWriter<'_, W> {
             }
             while let Some(row) = reactors.next_if(|row| is_at_or_before_conversation(row, id)) {
                 self.write_edits_and_reactions(id, row?)?;
+            }
+            while let Some(row) = bans.next_if(|row| is_at_or_before_conversation(row, id)) {
+                if let (Key::Ban(of, user), Row::Ban(BanRow(Some(ban)))) = row?
+                    && of == id
+                {
+                    self.write_line(&Line::Ban(BanLine::of(user, ban)))?;
+                }
             }
         }
         Ok(())
@@ -266,7 +275,7 @@ impl<W: Write> ExportWriter<'_, W> {
 /// the caller reports it at once.
 fn is_at_or_before_conversation(row: &anyhow::Result<(Key, Row)>, id: ConversationId) -> bool {
     match row {
-        Ok((Key::Member(of, _) | Key::Changes(of, _) | Key::Reactors(of, ..), _)) => *of <= id,
+        Ok((Key::Member(of, _) | Key::Ban(of, _) | Key::Changes(of, _) | Key::Reactors(of, ..), _)) => *of <= id,
         Ok(_) => false,
         Err(_) => true,
     }

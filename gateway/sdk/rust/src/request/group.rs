@@ -226,7 +226,7 @@ impl Connection {
         self.change_members(Operation::RemoveMembers, group, users, request).await
     }
 
-    async fn change_members(
+    pub(super) async fn change_members(
         &self,
         operation: Operation,
         group: ConversationId,

@@ -2,6 +2,7 @@
 //! message, calls the operation and converts the response.
 
 mod account;
+mod ban;
 mod bot;
 mod cluster;
 mod contact;
@@ -27,6 +28,7 @@ mod shard;
 mod webhook;
 
 pub use account::{BegunErasure, Erasure, PendingNode};
+pub use ban::{Ban, BanOptions, BanPage, Banned};
 pub use bot::{Bot, BotKey, BotWebhook};
 pub use cluster::{ClusterOverview, GatewayReport, NodeLevels, NodeReport, ShardNodes, TransferredLead, Upgrade};
 pub use conversation::{ConversationPage, SweptShard};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skein_ids::{ClientMsgId, ConversationId, Ordinal, RecordKind, SeqId, ServerMsgId, TimeMs, UserId};
-use skein_model::{Changes, Extras, GroupEdited, ReactionCount};
+use skein_model::{BanChange, Changes, Extras, GroupEdited, ReactionCount};
 use skein_protocol::convert::{group, message};
 use skein_protocol::proto;
 
@@ -125,12 +125,15 @@ pub struct Membership {
     pub left: Vec<UserId>,
     /// The new owner, if the previous owner left. 0 if unchanged.
     pub owner: UserId,
+    /// The bans that the record imposes or lifts. Those of the banned users who were members are in `left` too.
+    pub bans: Option<Box<BanChange>>,
 }
 
 impl From<proto::Membership> for Membership {
     fn from(change: proto::Membership) -> Membership {
         let (joined, left) = (user_ids_from_wire(change.joined), user_ids_from_wire(change.left));
-        Membership { actor: UserId(change.actor), joined, left, owner: UserId(change.owner) }
+        let bans = change.bans.map(|bans| Box::new(group::bans_from_wire(*bans)));
+        Membership { actor: UserId(change.actor), joined, left, owner: UserId(change.owner), bans }
     }
 }
 

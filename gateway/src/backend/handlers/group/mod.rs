@@ -1,4 +1,6 @@
-//! Handlers for groups: `membership` creates groups and changes their members, and `settings` does everything else.
+//! Handlers for groups: `membership` creates groups and changes their members, `ban` keeps users out, and `settings` does
+//! everything else.
 
+pub(crate) mod ban;
 pub(crate) mod membership;
 pub(crate) mod settings;

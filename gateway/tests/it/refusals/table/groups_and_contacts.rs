@@ -1,4 +1,4 @@
-//! Requests that must be refused, for groups, friends and user notifications (signals): operations 50 to 99.
+//! Requests that must be refused, for groups, friends and user notifications (signals): operations 50 to 99, and bans.
 
 use fanout::Code;
 
@@ -37,6 +37,7 @@ pub const TABLE: &[Refusals] = &[
     (
         "group.add",
         &[
+            ("ada", r#"{"conversation": "$guarded", "users": ["$fay"]}"#, Code::Banned),
             ("ben", r#"{"conversation": "$group", "users": ["$fay"]}"#, Code::NotAllowed),
             ("ada", r#"{"conversation": "$group", "users": ["$eve"]}"#, Code::NotAllowed),
             ("eve", r#"{"conversation": "$group", "users": ["$fay"]}"#, Code::NotMember),
@@ -265,6 +266,7 @@ pub const TABLE: &[Refusals] = &[
     (
         "group.invite",
         &[
+            ("ada", r#"{"conversation": "$guarded", "users": ["$fay"]}"#, Code::Banned),
             ("ben", r#"{"conversation": "$group", "users": ["$fay"]}"#, Code::NotAllowed),
             ("eve", r#"{"conversation": "$group", "users": ["$fay"]}"#, Code::NotMember),
             ("ada", r#"{"conversation": "$group", "users": ["77"]}"#, Code::NoSuchUser),
@@ -281,6 +283,7 @@ pub const TABLE: &[Refusals] = &[
     (
         "group.answer",
         &[
+            ("fay", r#"{"conversation": "$guarded", "accept": true}"#, Code::Banned),
             ("eve", r#"{"conversation": "$group", "accept": true}"#, Code::NoSuchConversation),
             ("eve", r#"{"conversation": "$asking", "accept": true}"#, Code::NotPending),
             ("ben", r#"{"conversation": "$group", "accept": false, "request_id": "$sent"}"#, Code::IdempotencyConflict),
@@ -291,6 +294,7 @@ pub const TABLE: &[Refusals] = &[
     (
         "group.join",
         &[
+            ("fay", r#"{"conversation": "$guarded"}"#, Code::Banned),
             ("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation),
             ("boss", r#"{"conversation": "$asking"}"#, Code::NoSuchUser),
             ("fay", r#"{"conversation": "$asking", "request_id": "$declined"}"#, Code::IdempotencyConflict),
@@ -302,6 +306,7 @@ pub const TABLE: &[Refusals] = &[
     (
         "group.approve",
         &[
+            ("ada", r#"{"conversation": "$guarded", "users": ["$fay"], "accept": true}"#, Code::Banned),
             ("ben", r#"{"conversation": "$group", "users": ["$fay"], "accept": true}"#, Code::NotAllowed),
             ("ada", r#"{"conversation": "$group", "users": ["$fay"], "accept": true}"#, Code::NotPending),
             ("ada", r#"{"conversation": "$nowhere", "users": ["$fay"], "accept": true}"#, Code::NoSuchConversation),
@@ -401,6 +406,49 @@ pub const TABLE: &[Refusals] = &[
     ),
     (
         "group.confirmed",
+        &[
+            ("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$left"}"#, Code::NotMember),
+            ("ben", r#"{"conversation": "$group"}"#, Code::NotAllowed),
+        ],
+    ),
+    (
+        "group.ban",
+        &[
+            ("ada", r#"{"conversation": "$nowhere", "users": ["$dan"]}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$group", "users": ["$dan"]}"#, Code::NotMember),
+            ("ben", r#"{"conversation": "$group", "users": ["$dan"]}"#, Code::NotAllowed),
+            ("ada", r#"{"conversation": "$group", "users": [1, 2, 3, 4, 5, 6]}"#, Code::TooMany),
+            (
+                "ben",
+                r#"{"conversation": "$group", "users": ["$dan"], "request_id": "$sent"}"#,
+                Code::IdempotencyConflict,
+            ),
+            ("ada", r#"{"conversation": "$group", "users": ["$dan"], "request_id": "$future"}"#, Code::ClockSkew),
+            ("cam", r#"{"conversation": "$group", "users": ["$ada"]}"#, Code::NotAllowed),
+            ("ada", r#"{"conversation": "$group", "users": ["77"]}"#, Code::NoSuchUser),
+            ("ada", r#"{"conversation": "$group", "users": ["$dan"], "reason": "$long"}"#, Code::TooLong),
+            ("ada", r#"{"conversation": "$group", "users": ["$dan"], "until_ms": 1}"#, Code::BadField),
+            ("ada", r#"{"conversation": "$group", "users": ["$dan"], "remove_seconds": 604801}"#, Code::BadField),
+        ],
+    ),
+    (
+        "group.unban",
+        &[
+            ("ada", r#"{"conversation": "$nowhere", "users": ["$dan"]}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$group", "users": ["$dan"]}"#, Code::NotMember),
+            ("ben", r#"{"conversation": "$group", "users": ["$dan"]}"#, Code::NotAllowed),
+            ("ada", r#"{"conversation": "$group", "users": [1, 2, 3, 4, 5, 6]}"#, Code::TooMany),
+            (
+                "ben",
+                r#"{"conversation": "$group", "users": ["$dan"], "request_id": "$sent"}"#,
+                Code::IdempotencyConflict,
+            ),
+            ("ada", r#"{"conversation": "$group", "users": ["$dan"], "request_id": "$future"}"#, Code::ClockSkew),
+        ],
+    ),
+    (
+        "group.bans",
         &[
             ("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation),
             ("eve", r#"{"conversation": "$left"}"#, Code::NotMember),

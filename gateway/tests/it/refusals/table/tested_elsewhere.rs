@@ -271,6 +271,14 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "a_dissolved_group_refuses_everything_except_members_leaving",
     ),
     (
+        &[Code::Expired, Code::Importing, Code::Dissolved],
+        "group.ban group.unban",
+        "an old id, an import, or members who are still being taken out",
+        "sequencer/state/tests/it/state/bans.rs",
+        "bans_cannot_change_in_a_dissolved_or_importing_group_or_with_an_expired_id",
+    ),
+    (&[Code::RateLimited], "group.ban", "a lower limit", "fanout/tests/it/bans.rs", "bans_are_rate_limited"),
+    (
         &[Code::PredecessorFailed],
         "message.send",
         "two requests of one connection",
@@ -287,7 +295,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     (
         &[Code::Declined, Code::Unchecked],
         "account.register account.external message.react group.create group.set group.announce group.nickname \
-         group.member_extra profile.set friend.request signal.send media.create bot.create",
+         group.member_extra group.ban profile.set friend.request signal.send media.create bot.create",
         "a pre-send hook that checks all texts",
         "gateway/tests/it/before_send.rs",
         "with_all_texts_no_text_reaches_other_users_without_the_hooks_consent",

@@ -1,11 +1,12 @@
-//! Encoding of a group's settings, of a member's group-specific data, and of the body of a membership record.
+//! Encoding of a group's settings, of a member's group-specific data, of a ban, and of the body of a membership record.
 
 use bytes::{Bytes, BytesMut};
 use logstore::id::{SeqId, TimeMs, UserId};
-use skein_model::{Joining, LinkId};
+use skein_model::{BanChange, Joining, LinkId};
 
-use crate::codec::{Field, Fields, Malformed, Sink, newtypes};
-use crate::row::{GroupExtra, GroupSettings, InGroup, JoinLink, MembershipBody, Pending, Pin, Silenced};
+use super::StateRow;
+use crate::codec::{Field, Fields, Malformed, Sink, layout, newtypes};
+use crate::row::{Ban, BanRow, GroupExtra, GroupSettings, InGroup, JoinLink, MembershipBody, Pending, Pin, Silenced};
 
 /// Tags that identify optional parts of an encoded conversation row. These parts hold the group settings that are not
 /// in the main settings part.
@@ -15,6 +16,10 @@ pub(super) const PART_INVITE_LINKS: u8 = 8;
 pub(super) const PART_ANNOUNCEMENT: u8 = 9;
 /// The tag of the application-defined data, in a conversation row and in a member row. Added in format level 8.
 pub(super) const PART_EXTRA: u8 = 15;
+
+/// The flags of a membership record's body. The second is written from format level 8 on.
+const FLAG_NEW_OWNER: u8 = 1;
+const FLAG_BANS: u8 = 2;
 
 pub(super) fn put_settings(out: &mut BytesMut, settings: &GroupSettings) {
     for text in [&settings.avatar, &settings.description, &settings.announcement] {
@@ -167,11 +172,14 @@ pub(super) fn read_member_group_data(f: &mut Fields<'_>) -> Result<InGroup, Malf
 /// |        |        |              |                |                |                | the new owner | u64 each
 /// +--------+--------+--------------+----------------+----------------+----------------+---------------+-------------------
 /// ```
+///
+/// With flag 2, the bans that changed follow: lifted bool, until u64, list of users u64.
 pub(crate) fn put_membership(body: &MembershipBody) -> Bytes {
-    let MembershipBody { actor, joined, left, owner } = body;
+    let MembershipBody { actor, joined, left, owner, bans } = body;
     let has_owner = *owner != UserId(0);
+    let flags = (u8::from(has_owner) * FLAG_NEW_OWNER) | (u8::from(bans.is_some()) * FLAG_BANS);
     let mut out = BytesMut::with_capacity(28 + 8 * (joined.len() + left.len()));
-    out.put(&[1, u8::from(has_owner), 0, 0]);
+    out.put(&[1, flags, 0, 0]);
     out.count(joined.len());
     out.count(left.len());
     out.u64(actor.0);
@@ -181,30 +189,57 @@ pub(crate) fn put_membership(body: &MembershipBody) -> Bytes {
     for user in joined.iter().chain(left) {
         out.u64(user.0);
     }
+    if let Some(bans) = bans {
+        out.bool(bans.is_lifted);
+        out.field(&bans.until);
+        out.field(&bans.users);
+    }
     out.freeze()
 }
 
 /// Decodes the body of a group membership record from the bytes that [`put_membership`] wrote.
 pub(crate) fn read_membership(bytes: &[u8]) -> Result<MembershipBody, Malformed> {
     let mut f = Fields::new(bytes, 0);
-    let [1, flags @ (0 | 1), 0, 0] = f.array("the header of a membership record's body")? else {
+    let [1, flags @ 0..=3, 0, 0] = f.array("the header of a membership record's body")? else {
         return Err(Malformed { offset: 0, what: "a membership record body of version 1 with only known flags" });
     };
     let (joined_len, left_len) = (f.u32()? as usize, f.u32()? as usize);
     let actor = UserId(f.u64()?);
-    let owner = UserId(if flags == 1 { f.u64()? } else { 0 });
-    if flags == 1 && owner == UserId(0) {
+    let has_owner = flags & FLAG_NEW_OWNER != 0;
+    let owner = UserId(if has_owner { f.u64()? } else { 0 });
+    if has_owner && owner == UserId(0) {
         return f.expected("a nonzero owner id");
     }
-    let mut users = bytes[f.at()..].chunks_exact(8);
-    if joined_len + left_len != users.len() || !users.remainder().is_empty() {
-        return f.expected("as many user ids as the membership record's counts state");
+    let (joined, left) = (read_counted_users(&mut f, joined_len)?, read_counted_users(&mut f, left_len)?);
+    let bans = (flags & FLAG_BANS != 0).then(|| read_ban_change(&mut f).map(Box::new)).transpose()?;
+    f.finish()?;
+    Ok(MembershipBody { actor, joined, left, owner, bans })
+}
+
+fn read_counted_users(f: &mut Fields<'_>, count: usize) -> Result<Vec<UserId>, Malformed> {
+    let bytes = f.take(count.saturating_mul(8), "as many user ids as the membership record's counts state")?;
+    let user = |id: &[u8]| UserId(u64::from_le_bytes(id.try_into().expect("each chunk is 8 bytes long")));
+    Ok(bytes.chunks_exact(8).map(user).collect())
+}
+
+fn read_ban_change(f: &mut Fields<'_>) -> Result<BanChange, Malformed> {
+    match (f.bool()?, f.field()?, f.field()?) {
+        (false, until, users) => Ok(BanChange::imposed(users, until)),
+        (true, TimeMs(0), users) => Ok(BanChange::lifted(users)),
+        _ => f.expected("no end time for lifted bans"),
     }
-    let mut next = |count| -> Vec<UserId> {
-        let users = users.by_ref().take(count);
-        users.map(|u| UserId(u64::from_le_bytes(u.try_into().expect("each chunk is 8 bytes long")))).collect()
-    };
-    Ok(MembershipBody { actor, joined: next(joined_len), left: next(left_len), owner })
+}
+
+layout!(Ban { by, since, until, reason });
+
+impl StateRow for BanRow {
+    fn put(&self, out: &mut BytesMut) {
+        out.field(&self.0);
+    }
+
+    fn read(f: &mut Fields<'_>) -> Result<BanRow, Malformed> {
+        f.field().map(BanRow)
+    }
 }
 
 impl Field for Joining {

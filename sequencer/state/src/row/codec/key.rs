@@ -30,6 +30,7 @@
 //!        34 redacted       see `redaction.rs`
 //!        35 cluster map    none
 //!        37 user shards    user u64
+//!        40 ban            conversation u128, user u64
 //!        48 reports        see `report.rs`
 //! ```
 //!
@@ -68,6 +69,7 @@ const TABLE_MESSAGE_LIFETIMES: u8 = 33;
 pub(super) const TABLE_REDACTED: u8 = 34;
 const TABLE_CLUSTER_MAP: u8 = 35;
 const TABLE_USER_SHARDS: u8 = 37;
+const TABLE_BANS: u8 = 40;
 const TABLE_REPORTS: u8 = 48;
 
 /// Maximum encoded length of any state row key, except keys that contain an account name.
@@ -102,6 +104,11 @@ impl Key {
             Key::Member(conversation, user) => {
                 out.put_u8(TABLE_MEMBER);
                 out.put_u128(conversation.0);
+                out.put_u64(user.0);
+            }
+            Key::Ban(group, user) => {
+                out.put_u8(TABLE_BANS);
+                out.put_u128(group.0);
                 out.put_u64(user.0);
             }
             Key::User(user) => {
@@ -229,6 +236,7 @@ impl Key {
         let key = match f.u8()? {
             TABLE_CONVERSATION => Key::Conversation(read_conversation_id(&mut f)?),
             TABLE_MEMBER => Key::Member(read_conversation_id(&mut f)?, read_user_id(&mut f)?),
+            TABLE_BANS => Key::Ban(read_conversation_id(&mut f)?, read_user_id(&mut f)?),
             TABLE_USER => Key::User(read_user_id(&mut f)?),
             TABLE_USER_NAMES => return decode_name_key(&bytes[1..]),
             TABLE_RELATION => Key::Relation(read_user_id(&mut f)?, read_user_id(&mut f)?),

@@ -3,10 +3,12 @@
 //! Invariants: a group with default settings stores none, so a send to it only checks an `Option`. Lists of users are
 //! bounded and in ascending user order. Mutes are evaluated against log time.
 
+pub(super) mod ban;
 pub(super) mod extra;
 pub(super) mod links;
 pub(super) mod pins;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use logstore::id::{SeqId, TimeMs, UserId};
@@ -90,8 +92,10 @@ impl GroupSettings {
     /// that needs more can allow only admins to post instead.
     pub const SILENCED_MAX: usize = 512;
     /// Maximum pending invitations and join requests of a group. That many occupy 24 KiB of its row. At the limit, new
-    /// ones are refused until some are resolved.
+    /// ones are refused until some are resolved or, from format level 8, old enough to lapse.
     pub const PENDING_MAX: usize = 1024;
+    /// How long an invitation or join request is safe from lapsing: 30 days, like a friend request.
+    const PENDING_KEPT_MS: u64 = 30 * 24 * 3600 * 1000;
 
     /// The time until which a user is muted, either individually or because the whole group is muted. A time in the
     /// past means that they are not muted.
@@ -167,6 +171,21 @@ impl GroupSettings {
         Ok(())
     }
 
+    /// Lets as many of the oldest invitations and join requests lapse as is needed to fit those of `users` in. Recent
+    /// ones never lapse, so a flood of requests cannot push them out.
+    pub(crate) fn make_room_for_pending(&mut self, users: &BTreeSet<UserId>, now: TimeMs) {
+        let added = users.iter().filter(|user| self.pending(**user).is_none()).count();
+        let excess = (self.pending.len() + added).saturating_sub(Self::PENDING_MAX);
+        if excess == 0 {
+            return;
+        }
+        let is_old = |one: &&Pending| one.since.0.saturating_add(Self::PENDING_KEPT_MS) <= now.0;
+        let others = self.pending.iter().filter(|one| !users.contains(&one.user));
+        let by_age: BTreeSet<(TimeMs, UserId)> = others.filter(is_old).map(|one| (one.since, one.user)).collect();
+        let lapsed: BTreeSet<UserId> = by_age.into_iter().take(excess).map(|(_, user)| user).collect();
+        self.pending.retain(|one| !lapsed.contains(&one.user));
+    }
+
     /// Adds a pending invitation or join request. Inviting a user replaces that user's pending join request.
     pub(crate) fn add_invitation_or_join_request(&mut self, pending: Pending) -> Result<(), Refusal> {
         match self.pending.binary_search_by_key(&pending.user, |known| known.user) {
@@ -185,7 +204,7 @@ impl ConversationRow {
         self.settings = (!settings.is_empty()).then(|| Arc::new(settings));
     }
 
-    /// Removes the pending invitations and requests of users who have joined.
+    /// Removes the pending invitations and requests of users who have joined or been banned, given in ascending order.
     pub(crate) fn remove_pending_joins(&mut self, joined: &[UserId]) {
         let Some(settings) = &self.settings else { return };
         if joined.iter().any(|user| settings.pending(*user).is_some()) {

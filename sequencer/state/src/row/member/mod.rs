@@ -80,8 +80,8 @@ pub struct MemberRow {
 }
 
 impl MemberRow {
-    /// Maximum number of times that a user can join one conversation. It is bounded because each record is checked
-    /// against all of the user's membership intervals.
+    /// Maximum number of a user's membership intervals in one conversation. It is bounded because each record is checked
+    /// against all of them. From format level 8, a further join makes room; below it, the join is refused.
     pub const INTERVALS_MAX: usize = 64;
 
     /// The member row of a user who joins for the first time, at record `seq`. Earlier records are hidden from them.
@@ -122,6 +122,29 @@ impl MemberRow {
     /// Whether the user may see a record.
     pub fn sees(&self, seq: SeqId) -> bool {
         seq >= self.visible_from && self.intervals.iter().any(|i| i.holds(seq))
+    }
+
+    /// Brings the intervals back within their limit after a join. Two that touch become one; failing that, the shortest
+    /// is forgotten, so the user never comes to see more than before. The latest leave and join are kept as they are,
+    /// because they answer retries.
+    pub(crate) fn limit_intervals(&mut self) {
+        if self.intervals.len() <= Self::INTERVALS_MAX {
+            return;
+        }
+        let older = &self.intervals[..self.intervals.len() - 2];
+        if let Some(at) = older.windows(2).position(|pair| pair[0].end == Some(pair[1].join)) {
+            let next = self.intervals.remove(at + 1);
+            self.intervals[at].end = next.end;
+            return;
+        }
+        let length = |interval: &Interval| interval.end.map_or(u64::MAX, |end| end.0.saturating_sub(interval.join.0));
+        let Some((shortest, _)) = older.iter().enumerate().min_by_key(|(_, interval)| length(interval)) else { return };
+        // A cleared history is recognized by a `visible_from` above the first join, so that has to stay true.
+        let has_cleared = self.visible_from > self.intervals[0].join;
+        self.intervals.remove(shortest);
+        if has_cleared {
+            self.visible_from = self.visible_from.max(self.intervals[0].join.next());
+        }
     }
 
     /// The lowest format level that can store this row.

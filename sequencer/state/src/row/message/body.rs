@@ -3,6 +3,7 @@
 use logstore::RecordKind;
 use logstore::id::SeqId;
 use logstore::id::{Ordinal, UserId};
+use skein_model::BanChange;
 
 use crate::row::Reaction;
 
@@ -67,4 +68,6 @@ pub struct MembershipBody {
     pub left: Vec<UserId>,
     /// The group's new owner if the previous owner left, or 0 if ownership is unchanged.
     pub owner: UserId,
+    /// The bans that the record imposes or lifts. Those of the banned users who were members are in `left` too.
+    pub bans: Option<Box<BanChange>>,
 }

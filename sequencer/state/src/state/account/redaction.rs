@@ -50,6 +50,7 @@ impl ShardState {
         match *key {
             Key::Conversation(id) => self.conversations.get(&id).cloned().map(Row::Conversation),
             Key::Member(id, user) => self.members.get(&(id, user)).cloned().map(Row::Member),
+            Key::Ban(id, user) => self.bans.get(&(id, user)).cloned().map(Row::Ban),
             Key::User(user) => self.users.get(&user).cloned().map(Row::User),
             Key::Changes(id, page) => self.changes.get(&(id, page)).cloned().map(Row::Changes),
             Key::Reactors(id, seq, part) => self.reactors.get(&(id, seq, part)).cloned().map(Row::Reactors),
@@ -66,6 +67,7 @@ impl ShardState {
         match (&key, row) {
             (&Key::Conversation(id), Row::Conversation(row)) => self.conversations.insert(id, row),
             (&Key::Member(id, user), Row::Member(row)) => self.members.insert((id, user), row),
+            (&Key::Ban(id, user), Row::Ban(row)) => self.bans.insert((id, user), row),
             (&Key::User(user), Row::User(row)) => self.users.insert(user, row),
             (&Key::Changes(id, page), Row::Changes(row)) => self.changes.insert((id, page), row),
             (&Key::Reactors(id, seq, part), Row::Reactors(row)) => self.reactors.insert((id, seq, part), row),
@@ -95,6 +97,7 @@ pub fn redacted_rows(
     match (key, &mut row) {
         (_, Row::Conversation(row)) => redact_user_from_conversation(row, user, is_theirs),
         (Key::Member(_, member), Row::Member(row)) => redact_member_row(row, *member == user, is_theirs, index),
+        (_, Row::Ban(row)) => row.clear_reason_by(user),
         (Key::User(of), Row::User(row)) if *of == user => clear_personal_data_in_user_row(row, index),
         (_, Row::User(row)) => clear_friend_request_from(row, user, index),
         (_, Row::Changes(row)) => clear_unused_reactions(row),

@@ -146,6 +146,7 @@ impl ShardState {
             }
             Command::GroupChange(change) => self.change_group_members(&change, offset, out),
             Command::GroupEdit(edit) => self.edit_group(&edit, offset, out),
+            Command::GroupBan(ban) => self.change_bans(&ban, offset, out),
             Command::MoveCursors(moves) => Ok(self.move_cursors(&moves, out)),
             Command::Effects { from, incarnation, first, effects } => {
                 self.apply_incoming_effects(from, incarnation, first, effects, out)
@@ -223,6 +224,7 @@ impl ShardState {
         self.capture_state_at_seal();
         self.conversations.freeze();
         self.members.freeze();
+        self.bans.freeze();
         self.users.freeze();
         self.names.freeze();
         self.relations.freeze();
@@ -242,6 +244,7 @@ impl ShardState {
         let kept = self.frozen_layers_to_keep();
         self.conversations.fold_step(kept);
         self.members.fold_step(kept);
+        self.bans.fold_step(kept);
         self.users.fold_step(kept);
         self.names.fold_step(kept);
         self.relations.fold_step(kept);
@@ -358,6 +361,7 @@ mod tests {
             state.users.frozen_count(),
             state.names.frozen_count(),
             state.relations.frozen_count(),
+            state.bans.frozen_count(),
             state.tokens.frozen_count(),
             state.user_shards.frozen_count(),
         ];

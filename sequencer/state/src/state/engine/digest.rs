@@ -24,6 +24,7 @@ impl ShardState {
         self.digest_of_resident_state()
             .wrapping_add(digest_rows(0, self.conversations.iter()))
             .wrapping_add(digest_rows(1, self.members.iter()))
+            .wrapping_add(digest_rows(40, self.bans.iter()))
             .wrapping_add(digest_rows(2, self.users.iter()))
             .wrapping_add(digest_rows(3, self.names.iter()))
             .wrapping_add(digest_rows(4, self.relations.iter()))
@@ -46,6 +47,7 @@ impl ShardState {
             .digest_of_resident_state()
             .wrapping_add(digest_rows(0, self.conversations.unsealed()))
             .wrapping_add(digest_rows(1, self.members.unsealed()))
+            .wrapping_add(digest_rows(40, self.bans.unsealed()))
             .wrapping_add(digest_rows(2, self.users.unsealed()))
             .wrapping_add(digest_rows(3, self.names.unsealed()))
             .wrapping_add(digest_rows(4, self.relations.unsealed()))
@@ -93,6 +95,7 @@ impl ShardState {
             (Key::Member(conversation, user), Row::Member(row)) => {
                 digest_unless_in_memory(1, &self.members, &(*conversation, *user), row)
             }
+            (Key::Ban(group, user), Row::Ban(row)) => digest_unless_in_memory(40, &self.bans, &(*group, *user), row),
             (Key::User(id), Row::User(row)) => digest_unless_in_memory(2, &self.users, id, row),
             (Key::Name(name), Row::Name(row)) => digest_unless_in_memory(3, &self.names, name, row),
             (Key::Relation(user, peer), Row::Relation(row)) => {

@@ -33,6 +33,7 @@ pub struct ExcerptRequest {
     /// The users whose conversations are wanted.
     places: Vec<UserId>,
     members: Vec<MemberRangeRequest>,
+    bans: Vec<MemberRangeRequest>,
 }
 
 /// A replica's response to an [`ExcerptRequest`]. Each list is in the order of the request.
@@ -42,6 +43,7 @@ pub struct ExcerptResponse {
     rows: Vec<Option<Row>>,
     places: Vec<Vec<ConversationId>>,
     members: Vec<StoredMembersPage>,
+    bans: Vec<StoredMembersPage>,
     outbox_targets: Vec<ShardId>,
     /// The first and last bucket of each range that the shard owns.
     buckets: Vec<(Bucket, Bucket)>,
@@ -67,6 +69,7 @@ impl ExcerptRequest {
         merge(&mut self.rows, missing.rows.into_iter().filter(|key| !RESIDENT_KEYS.contains(key)).collect());
         merge(&mut self.places, missing.places);
         merge(&mut self.members, missing.members);
+        merge(&mut self.bans, missing.bans);
     }
 
     /// Copies the requested rows from a view of a local replica.
@@ -75,11 +78,16 @@ impl ExcerptRequest {
             let page = view.members_after(range.group, range.after, range.rows_max);
             StoredMembersPage { users: page.users, upto: page.next_after }
         };
+        let page_of_bans = |range: &MemberRangeRequest| {
+            let page = view.ban_rows_after(range.group, range.after, range.rows_max);
+            StoredMembersPage { users: page.users, upto: page.next_after }
+        };
         let own_ranges = view.table().1.iter().filter(|(.., owner)| *owner == view.shard());
         ExcerptResponse {
             rows: RESIDENT_KEYS.iter().chain(&self.rows).map(|key| view.row(key)).collect(),
             places: self.places.iter().map(|user| view.places_of(*user).into_vec()).collect(),
             members: self.members.iter().map(page).collect(),
+            bans: self.bans.iter().map(page_of_bans).collect(),
             outbox_targets: view.outbox_targets(),
             buckets: own_ranges.map(|(first, last, _)| (*first, *last)).collect(),
         }
@@ -93,7 +101,7 @@ impl ExcerptResponse {
             out.option(row.as_ref(), |out, row| out.sized_bytes(&row.encode()));
         }
         self.places.iter().for_each(|places| out.field(places));
-        self.members.iter().for_each(|page| out.field(page));
+        self.members.iter().chain(&self.bans).for_each(|page| out.field(page));
         out.field(&self.outbox_targets);
         out.field(&self.buckets);
     }
@@ -120,6 +128,9 @@ impl StateExcerpt {
         }
         for range in &request.members {
             excerpt.rows.members.insert(*range, f.field()?);
+        }
+        for range in &request.bans {
+            excerpt.rows.bans.insert(*range, f.field()?);
         }
         excerpt.outbox_targets = f.field()?;
         for (first, last) in f.field::<Vec<(Bucket, Bucket)>>()? {
@@ -159,6 +170,7 @@ impl StateView<'_> {
         match key {
             Key::Conversation(id) => self.any_conversation(*id).cloned().map(Row::Conversation),
             Key::Member(conversation, user) => self.member(*conversation, *user).cloned().map(Row::Member),
+            Key::Ban(group, user) => self.ban_row(*group, *user).cloned().map(Row::Ban),
             Key::User(id) => self.user(*id).cloned().map(Row::User),
             Key::Name(name) => self.name(name).cloned().map(Row::Name),
             Key::Relation(user, peer) => self.relation(*user, *peer).cloned().map(Row::Relation),
@@ -220,19 +232,35 @@ impl StateSource for RowsOnAnotherNode {
 
 layout!(StoredMembersPage { users, upto });
 
+/// The ranges of bans come last and are left out if there are none, so that nodes from before format level 8 can read
+/// every other request.
 impl Field for ExcerptRequest {
     fn write_to(&self, out: &mut impl Sink) {
         out.list(&self.rows, |out, key| out.sized_bytes(&key.encode()));
         out.field(&self.places);
-        out.list(&self.members, |out, range| out.field(&(range.group, range.after, range.rows_max as u64)));
+        write_ranges(out, &self.members);
+        if !self.bans.is_empty() {
+            write_ranges(out, &self.bans);
+        }
     }
 
     fn read_from(f: &mut Fields<'_>) -> Result<ExcerptRequest, Malformed> {
         let rows = f.list(size_of::<u32>(), |f| Key::decode(f.sized_bytes()?))?;
-        let places = f.field()?;
-        let members = f.list(<(ConversationId, UserId, u64)>::LEN_MIN, |f| {
-            Ok(MemberRangeRequest { group: f.field()?, after: f.field()?, rows_max: f.u64()? as usize })
-        })?;
-        Ok(ExcerptRequest { rows, places, members })
+        let (places, members) = (f.field()?, read_ranges(f)?);
+        if f.is_at_end() {
+            return Ok(ExcerptRequest { rows, places, members, bans: Vec::new() });
+        }
+        let bans = read_ranges(f)?;
+        if bans.is_empty() { f.expected("a range of bans") } else { Ok(ExcerptRequest { rows, places, members, bans }) }
     }
+}
+
+fn write_ranges(out: &mut impl Sink, ranges: &[MemberRangeRequest]) {
+    out.list(ranges, |out, range| out.field(&(range.group, range.after, range.rows_max as u64)));
+}
+
+fn read_ranges(f: &mut Fields<'_>) -> Result<Vec<MemberRangeRequest>, Malformed> {
+    f.list(<(ConversationId, UserId, u64)>::LEN_MIN, |f| {
+        Ok(MemberRangeRequest { group: f.field()?, after: f.field()?, rows_max: f.u64()? as usize })
+    })
 }

@@ -14,8 +14,8 @@ use logstore::id::{ConversationId, LogIndex, MediaId, SeqId, ShardId, TimeMs, Us
 use super::member_index::Layer;
 use crate::row::codec::StateRow;
 use crate::row::{
-    ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key, MediaRow,
-    MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow, ShardRow,
+    BanRow, ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key,
+    MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow, ShardRow,
     UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::engine::row::Row;
@@ -51,6 +51,7 @@ pub struct FrozenGeneration {
     at: Arc<NonTableStateSnapshot>,
     conversations: Arc<Sharded<ConversationId, ConversationRow>>,
     members: Arc<Sharded<(ConversationId, UserId), MemberRow>>,
+    bans: Arc<Sharded<(ConversationId, UserId), BanRow>>,
     users: Arc<Sharded<UserId, UserRow>>,
     names: Arc<Sharded<String, NameRow>>,
     relations: Arc<Sharded<(UserId, UserId), RelationRow>>,
@@ -91,6 +92,7 @@ impl FrozenGeneration {
         let members = lazy_iterator(|| {
             sorted_encoded_rows(&self.members, |(conversation, user)| Key::Member(conversation, user))
         });
+        let bans = lazy_iterator(|| sorted_encoded_rows(&self.bans, |(group, user)| Key::Ban(group, user)));
         let users = lazy_iterator(|| sorted_encoded_rows(&self.users, Key::User));
         let names = lazy_iterator(|| sorted_encoded_rows(&self.names, Key::Name));
         let relations =
@@ -134,6 +136,7 @@ impl FrozenGeneration {
             .chain(files)
             .chain(notes)
             .chain(user_shards)
+            .chain(bans)
             .chain(reports)
     }
 
@@ -235,6 +238,7 @@ impl ShardState {
             at,
             conversations: self.conversations.frozen(age)?,
             members: self.members.frozen(age)?,
+            bans: self.bans.frozen(age)?,
             users: self.users.frozen(age)?,
             names: self.names.frozen(age)?,
             relations: self.relations.frozen(age)?,

@@ -9,7 +9,7 @@ use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use super::member_index::direct_conversation_users;
 use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue};
 use crate::state::claimed;
-use crate::{BackendStep, Command, Effect, Follow, Import, MediaStep, ModerationStep, People, Redaction};
+use crate::{BackendStep, Command, Effect, Follow, GroupEdited, Import, MediaStep, ModerationStep, People, Redaction};
 
 /// Calls `touch` with the key of every state row that applying `command` may read or change.
 pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
@@ -35,10 +35,21 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             let heir = (change.heir != UserId(0)).then_some(&change.heir);
             let users = change.add.iter().chain(&change.remove).chain([&change.actor]).chain(heir);
             keys_of_members(change.group, users, touch);
+            keys_of_bans(change.group, &change.add, touch);
         }
         Command::GroupEdit(edit) => {
             touch(Key::Conversation(edit.group));
             keys_of_members(edit.group, edit.what.users().iter().chain([&edit.actor]).chain(&edit.admins), touch);
+            match &edit.what {
+                GroupEdited::Invited(users) => keys_of_bans(edit.group, users, touch),
+                GroupEdited::Asked => keys_of_bans(edit.group, &[edit.actor], touch),
+                _ => {}
+            }
+        }
+        Command::GroupBan(ban) => {
+            touch(Key::Conversation(ban.group));
+            keys_of_members(ban.group, ban.users.iter().chain([&ban.actor]), touch);
+            keys_of_bans(ban.group, &ban.users, touch);
         }
         Command::MoveCursors(moves) => {
             for step in moves {
@@ -224,6 +235,10 @@ fn keys_of_import(step: &Import, touch: &mut impl FnMut(Key)) {
             let part = |(seq, reactor): &(SeqId, Reactor)| (*seq, ReactorsRow::part_of(reactor.user));
             reactors.iter().map(part).for_each(|(seq, part)| touch(Key::Reactors(*conversation, seq, part)));
         }
+        Import::Ban { conversation, user, .. } => {
+            touch(Key::Conversation(*conversation));
+            touch(Key::Ban(*conversation, *user));
+        }
         Import::Record(record) => touch(Key::Conversation(record.conversation)),
         Import::Report(report) => [ReportKey::Queue, report.latest_key()].map(Key::Reports).into_iter().for_each(touch),
     }
@@ -233,6 +248,10 @@ fn keys_of_members<'a>(group: ConversationId, users: impl Iterator<Item = &'a Us
     for user in users {
         touch(Key::Member(group, *user));
     }
+}
+
+fn keys_of_bans(group: ConversationId, users: &[UserId], touch: &mut impl FnMut(Key)) {
+    users.iter().for_each(|user| touch(Key::Ban(group, *user)));
 }
 
 fn keys_of_effect(effect: &Effect, touch: &mut impl FnMut(Key)) {

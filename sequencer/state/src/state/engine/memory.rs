@@ -39,6 +39,7 @@ impl ShardState {
         let tables = [
             self.conversations.memory_bytes(),
             self.members.memory_bytes(),
+            self.bans.memory_bytes(),
             self.users.memory_bytes(),
             self.names.memory_bytes(),
             self.relations.memory_bytes(),
@@ -94,6 +95,7 @@ impl ShardState {
         self.conversations.keep_at_most(bytes / 16 * 5);
         self.index.keep_at_most(bytes / 16);
         self.members.keep_at_most(bytes / 16 * 5);
+        self.bans.keep_at_most(bytes / 128);
         self.users.keep_at_most(bytes / 8);
         self.names.keep_at_most(bytes / 32);
         self.relations.keep_at_most(bytes / 32);
@@ -136,6 +138,7 @@ impl ShardState {
     pub(in crate::state) fn take_index_base_if_evicted(&mut self) -> Option<member_index::Layer> {
         let evicted = self.conversations.has_evicted()
             || self.members.has_evicted()
+            || self.bans.has_evicted()
             || self.users.has_evicted()
             || self.names.has_evicted()
             || self.relations.has_evicted()
@@ -158,6 +161,7 @@ impl ShardState {
         let is_held = match key {
             Key::Conversation(id) => self.conversations.get_in_memory(id).is_some(),
             Key::Member(conversation, user) => self.members.get_in_memory(&(*conversation, *user)).is_some(),
+            Key::Ban(group, user) => self.bans.get_in_memory(&(*group, *user)).is_some(),
             Key::User(id) => self.users.get_in_memory(id).is_some(),
             Key::Name(name) => self.names.get_in_memory(name.as_str()).is_some(),
             Key::Relation(user, peer) => self.relations.get_in_memory(&(*user, *peer)).is_some(),
@@ -187,6 +191,8 @@ impl ShardState {
             (Key::Member(conversation, user), Some(Row::Member(row))) => {
                 self.members.load((conversation, user), Some(row));
             }
+            (Key::Ban(group, user), None) => self.bans.load((group, user), None),
+            (Key::Ban(group, user), Some(Row::Ban(row))) => self.bans.load((group, user), Some(row)),
             (Key::User(id), None) => self.users.load(id, None),
             (Key::User(id), Some(Row::User(row))) => self.users.load(id, Some(row)),
             (Key::Name(name), None) => self.names.load(name, None),
@@ -226,6 +232,7 @@ impl ShardState {
         match key {
             Key::Conversation(id) => self.conversations.unload(id),
             Key::Member(conversation, user) => self.members.unload(&(*conversation, *user)),
+            Key::Ban(group, user) => self.bans.unload(&(*group, *user)),
             Key::User(id) => self.users.unload(id),
             Key::Name(name) => self.names.unload(name),
             Key::Relation(user, peer) => self.relations.unload(&(*user, *peer)),

@@ -142,6 +142,7 @@ impl Rebuild {
         let is_held = match key {
             Key::Conversation(id) => self.state.conversations.get_in_memory(id).is_some(),
             Key::Member(conversation, user) => self.state.members.get_in_memory(&(*conversation, *user)).is_some(),
+            Key::Ban(group, user) => self.state.bans.get_in_memory(&(*group, *user)).is_some(),
             Key::User(id) => self.state.users.get_in_memory(id).is_some(),
             Key::Name(name) => self.state.names.get_in_memory(name.as_str()).is_some(),
             Key::Relation(user, peer) => self.state.relations.get_in_memory(&(*user, *peer)).is_some(),
@@ -176,6 +177,9 @@ impl Rebuild {
             }
             (Key::Member(conversation, user), Row::Member(row)) => {
                 state.members.insert_into_base((conversation, user), row);
+            }
+            (Key::Ban(group, user), Row::Ban(row)) => {
+                state.bans.insert_into_base((group, user), row);
             }
             (Key::User(id), Row::User(row)) => {
                 state.users.insert_into_base(id, row);

@@ -15,12 +15,12 @@ use std::ops::Deref;
 use std::sync::LazyLock;
 
 use hashbrown::HashMap;
-use logstore::id::{BodyHash, ConversationId, LogIndex, MediaId, Ordinal, SeqId, ShardId, UserId};
+use logstore::id::{BodyHash, ConversationId, LogIndex, MediaId, Ordinal, SeqId, ShardId, TimeMs, UserId};
 use smallvec::SmallVec;
 
 use super::member_index::direct_conversation_users;
 use crate::row::{
-    ChangesRow, ClusterMetadata, ConversationRow, DirectRow, InboxRow, Key, MediaRow, MemberRow, NameRow,
+    Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, InboxRow, Key, MediaRow, MemberRow, NameRow,
     PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow, Role, SYSTEM_USER,
     UploadsRow, UserRow, UserShardsRow,
 };
@@ -28,7 +28,7 @@ use crate::state::ShardState;
 use crate::state::engine::row::Row;
 use crate::state::group::membership::retried_change_outcome;
 use crate::state::message::send::authorise_write;
-use crate::{GroupChange, Outcome, Refusal};
+use crate::{GroupChange, Level, Outcome, Refusal};
 
 /// The rows loaded from disk for one read of the state.
 #[derive(Debug, Default)]
@@ -43,6 +43,8 @@ pub struct Brought {
     pub places: HashMap<UserId, Vec<ConversationId>>,
     #[doc(hidden)]
     pub members: HashMap<MemberRangeRequest, StoredMembersPage>,
+    #[doc(hidden)]
+    pub bans: HashMap<MemberRangeRequest, StoredMembersPage>,
 }
 
 impl Brought {
@@ -54,7 +56,7 @@ impl Brought {
     }
 }
 
-/// A request to read a range of a group's members from disk, in user id order.
+/// A request to read a range of a group's members or bans from disk, in user id order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[doc(hidden)]
 pub struct MemberRangeRequest {
@@ -63,6 +65,32 @@ pub struct MemberRangeRequest {
     pub(crate) after: UserId,
     /// The scan continues until it has at least this many members, or there are no more.
     pub(crate) rows_max: usize,
+}
+
+impl MemberRangeRequest {
+    /// Builds the requested page from the users whose rows are in memory, and those that were found on disk.
+    fn page_of(self, mut users: Vec<UserId>, stored: Option<&StoredMembersPage>) -> MembersAfter {
+        let mut upto = None;
+        if let Some(stored) = stored {
+            users.extend(&stored.users);
+            upto = stored.upto;
+            users.retain(|user| upto.is_none_or(|upto| *user <= upto));
+            // A user whose row was recently written to a segment file is listed both in memory and on disk.
+            // Deduplicate, so that a page has the same length as when all rows are in memory.
+            users.sort_unstable();
+            users.dedup();
+        }
+        users.retain(|user| *user > self.after);
+        if users.len() > self.rows_max {
+            // A large group is scanned page by page. To avoid sorting all users for every page, select the lowest ids
+            // first and sort only those.
+            users.select_nth_unstable(self.rows_max);
+            users.truncate(self.rows_max);
+            upto = users.iter().max().copied();
+        }
+        users.sort_unstable();
+        MembersAfter { users, next_after: upto }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -82,12 +110,14 @@ pub struct Missing {
     pub places: Vec<UserId>,
     #[doc(hidden)]
     pub members: Vec<MemberRangeRequest>,
+    #[doc(hidden)]
+    pub bans: Vec<MemberRangeRequest>,
 }
 
 impl Missing {
     /// Whether no rows are missing, which means that the read found every state row that it needed in memory.
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty() && self.places.is_empty() && self.members.is_empty()
+        self.rows.is_empty() && self.places.is_empty() && self.members.is_empty() && self.bans.is_empty()
     }
 }
 
@@ -375,36 +405,64 @@ impl<'a> StateView<'a> {
     /// Lists a conversation's current and former members whose user ids are above `after`. Returns about `rows_max` of
     /// them, starting with the lowest id.
     pub fn members_after(&self, group: ConversationId, after: UserId, rows_max: usize) -> MembersAfter {
-        let mut users: Vec<UserId> = match direct_conversation_users(group) {
-            Some(both) => both.collect(),
-            None => self.state.index.users_with_id_above(group, after),
+        let range = MemberRangeRequest { group, after, rows_max };
+        if let Some(both) = direct_conversation_users(group) {
+            return range.page_of(both.collect(), None);
+        }
+        let stored = self.loaded_range(range, &self.brought.members, |missing| &mut missing.members);
+        range.page_of(self.state.index.users_with_id_above(group, after), stored)
+    }
+
+    /// A user's ban from a group, if it is in force at `now`.
+    #[doc(hidden)]
+    pub fn ban(&self, group: ConversationId, user: UserId, now: TimeMs) -> Option<&'a Ban> {
+        // Below level 8 there are no bans, and a replica on another node may not know their key.
+        if self.level() < Level::EIGHTH {
+            return None;
+        }
+        self.ban_row(group, user)?.in_force(now)
+    }
+
+    pub(super) fn ban_row(&self, group: ConversationId, user: UserId) -> Option<&'a BanRow> {
+        match self.state.bans.get_in_memory(&(group, user)) {
+            Some(row) => row,
+            None => match self.loaded_row(Key::Ban(group, user))? {
+                Row::Ban(row) => Some(row),
+                _ => None,
+            },
+        }
+    }
+
+    /// Like [`StateView::members_after`], for the users who are or ever were banned from the group. Only for a shard at
+    /// format level 8 or above.
+    #[doc(hidden)]
+    pub fn ban_rows_after(&self, group: ConversationId, after: UserId, rows_max: usize) -> MembersAfter {
+        let range = MemberRangeRequest { group, after, rows_max };
+        let stored = self.loaded_range(range, &self.brought.bans, |missing| &mut missing.bans);
+        let user_of = |((of, user), _): (&(ConversationId, UserId), &BanRow)| (*of == group).then_some(*user);
+        let in_memory = match self.state.is_whole() {
+            true => self.state.bans.iter().filter_map(user_of).collect(),
+            false => self.state.bans.unsealed().filter_map(user_of).collect(),
         };
-        let run = MemberRangeRequest { group, after, rows_max };
-        let mut upto = None;
-        if !self.state.is_whole() && direct_conversation_users(group).is_none() {
-            match self.brought.members.get(&run) {
-                Some(sealed) => {
-                    users.extend(&sealed.users);
-                    upto = sealed.upto;
-                    users.retain(|user| upto.is_none_or(|upto| *user <= upto));
-                }
-                None => self.missing.borrow_mut().members.push(run),
-            }
-            // A member whose row was recently written to a segment file is listed both in memory and on disk.
-            // Deduplicate, so that a page has the same length as when all rows are in memory.
-            users.sort_unstable();
-            users.dedup();
+        range.page_of(in_memory, stored)
+    }
+
+    /// Looks up a range among those that were loaded from disk for this read. If it has not been loaded yet, adds it to
+    /// the given list of missing ranges.
+    fn loaded_range(
+        &self,
+        range: MemberRangeRequest,
+        loaded: &'a HashMap<MemberRangeRequest, StoredMembersPage>,
+        list: impl FnOnce(&mut Missing) -> &mut Vec<MemberRangeRequest>,
+    ) -> Option<&'a StoredMembersPage> {
+        if self.state.is_whole() {
+            return None;
         }
-        users.retain(|user| *user > after);
-        if users.len() > rows_max {
-            // A large group is scanned page by page. To avoid sorting all users for every page, select the lowest ids
-            // first and sort only those.
-            users.select_nth_unstable(rows_max);
-            users.truncate(rows_max);
-            upto = users.iter().max().copied();
+        let page = loaded.get(&range);
+        if page.is_none() {
+            list(&mut self.missing.borrow_mut()).push(range);
         }
-        users.sort_unstable();
-        MembersAfter { users, next_after: upto }
+        page
     }
 
     /// Returns the result for a retry of a group membership change that was already accepted as the record `seq`.

@@ -17,13 +17,19 @@ impl Brought {
         // Read the number of the newest generation on disk (a generation is the entries between two `Seal` commands)
         // before loading any row. Every row loaded afterwards is then at least as new as that generation.
         let as_of = below.generation();
-        let is_empty = self.rows.is_empty() && self.places.is_empty() && self.members.is_empty();
+        let is_empty =
+            self.rows.is_empty() && self.places.is_empty() && self.members.is_empty() && self.bans.is_empty();
         self.as_of = if is_empty { as_of } else { self.as_of.min(as_of) };
         for user in missing.places {
             self.load_memberships(user, below)?;
         }
         for run in missing.members {
-            self.load_members(run, below)?;
+            let page = self.load_range(run, Key::Member, below)?;
+            self.members.insert(run, page);
+        }
+        for run in missing.bans {
+            let page = self.load_range(run, Key::Ban, below)?;
+            self.bans.insert(run, page);
         }
         for key in missing.rows {
             if !self.rows.contains_key(&key) {
@@ -53,23 +59,28 @@ impl Brought {
         Ok(())
     }
 
-    fn load_members(&mut self, run: MemberRangeRequest, below: &dyn StateSource) -> io::Result<()> {
+    /// Loads a range of a table whose keys, made by `key_of`, are a group and a user.
+    fn load_range(
+        &mut self,
+        run: MemberRangeRequest,
+        key_of: fn(ConversationId, UserId) -> Key,
+        below: &dyn StateSource,
+    ) -> io::Result<StoredMembersPage> {
         let MemberRangeRequest { group, after, rows_max } = run;
-        let from = Key::Member(group, after).encode();
+        let from = key_of(group, after).encode();
         let prefix = &from[..from.len() - size_of::<UserId>()];
         let read = below.scan(prefix, Some(&from), rows_max)?;
         let upto = read.next_after.as_deref().map(|last| match Key::decode(last) {
-            Ok(Key::Member(_, user)) => user,
+            Ok(Key::Member(_, user) | Key::Ban(_, user)) => user,
             _ => after,
         });
         let mut users = Vec::with_capacity(read.rows.len());
         for (key, row) in read.rows {
-            if let (&Key::Member(_, user), Row::Member(_)) = (&key, &row) {
+            if let (&Key::Member(_, user), Row::Member(_)) | (&Key::Ban(_, user), Row::Ban(_)) = (&key, &row) {
                 users.push(user);
                 self.rows.insert(key, Some(row));
             }
         }
-        self.members.insert(run, StoredMembersPage { users, upto });
-        Ok(())
+        Ok(StoredMembersPage { users, upto })
     }
 }

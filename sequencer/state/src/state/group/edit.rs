@@ -3,6 +3,8 @@
 //! Invariants: an edit that changes something appends one record with the change and the acting user, and an edit that
 //! changes nothing appends no record. No member can do more than their role allows. A group has exactly one owner.
 
+use std::collections::BTreeSet;
+
 use logstore::RecordKind;
 use logstore::id::{BodyHash, TimeMs, UserId};
 
@@ -12,7 +14,7 @@ use crate::row::{
 };
 use crate::state::message::generated::duplicate_or_conflict;
 use crate::state::{MEMBERS_MAX, ShardState};
-use crate::{Applied, GroupEdit, GroupEdited, GroupSet, Joining, Outcome, Refusal, Send};
+use crate::{Applied, GroupEdit, GroupEdited, GroupSet, Joining, Level, Outcome, Refusal, Send};
 
 /// The parts of a group's state that an edit can change.
 #[derive(Clone, PartialEq, Eq)]
@@ -49,11 +51,15 @@ impl ShardState {
         if row.direct.is_some() {
             return self.edit_direct(&key, edit, offset, out);
         }
-        let before = EditableGroupState::from_row(row).ok_or(Refusal::NoSuchConversation)?;
+        let mut before = EditableGroupState::from_row(row).ok_or(Refusal::NoSuchConversation)?;
         self.authorise_edit(edit, &before.settings)?;
         let mut after = self.state_after_edit(edit, before.clone())?;
         if after == before {
             return Ok(Outcome::Done);
+        }
+        if matches!(edit.what, GroupEdited::Invited(_) | GroupEdited::Asked) {
+            // The entries that lapsed to make room were not declined, so nobody is notified of them.
+            before.settings.pending.retain(|pending| after.settings.pending(pending.user).is_some());
         }
         let deciders = self.join_approvers(edit, after.owner);
         let told = signals_for_edit(&before.settings, &after.settings, edit.actor, &deciders);
@@ -213,10 +219,21 @@ impl ShardState {
             return Err(Refusal::NoSuchUser);
         }
         let is_in = |user: UserId| self.member(edit.group, user).is_some_and(MemberRow::is_active);
-        let invited = users.iter().copied().filter(|user| !is_in(*user));
-        invited
-            .map(|user| Pending { user, by: edit.actor, since: self.own.time })
-            .try_for_each(|p| settings.add_invitation_or_join_request(p))
+        self.check_not_banned(edit.group, users)?;
+        self.add_pending_joins(edit.actor, users.iter().copied().filter(|user| !is_in(*user)).collect(), settings)
+    }
+
+    fn add_pending_joins(
+        &self,
+        by: UserId,
+        users: BTreeSet<UserId>,
+        settings: &mut GroupSettings,
+    ) -> Result<(), Refusal> {
+        let since = self.own.time;
+        if self.own.level >= Level::EIGHTH {
+            settings.make_room_for_pending(&users, since);
+        }
+        users.into_iter().try_for_each(|user| settings.add_invitation_or_join_request(Pending { user, by, since }))
     }
 
     fn request_to_join(&self, edit: &GroupEdit, settings: &mut GroupSettings) -> Result<(), Refusal> {
@@ -227,10 +244,11 @@ impl ShardState {
         if is_in || settings.pending(edit.actor).is_some() {
             return Ok(());
         }
+        self.check_not_banned(edit.group, &[edit.actor])?;
         if settings.joining == Joining::Invited {
             return Err(Refusal::NotAllowed);
         }
-        settings.add_invitation_or_join_request(Pending { user: edit.actor, by: edit.actor, since: self.own.time })
+        self.add_pending_joins(edit.actor, BTreeSet::from([edit.actor]), settings)
     }
 
     fn store_edited_group(&mut self, edit: &GroupEdit, edited: EditableGroupState, out: &Applied) {

@@ -19,7 +19,7 @@ use crate::row::{
     is_valid_user_id,
 };
 use crate::state::{MEMBERS_MAX, ShardState};
-use crate::{Applied, GroupChange, Outcome, Refusal};
+use crate::{Applied, GroupChange, Level, Outcome, Refusal, Stored};
 
 impl ShardState {
     #[allow(clippy::too_many_arguments)]
@@ -87,6 +87,7 @@ impl ShardState {
         // An empty group cannot be joined, because it would have no owner.
         self.authorise_change(change, settings.filter(|_| member_count > 0))?;
         let (added, removed) = self.effective_changes(change)?;
+        self.check_not_banned(change.group, &added)?;
         // Check the size limit only if members are added, so that members can still be removed from a group that is too
         // large because the limit was lowered.
         if !added.is_empty() && member_count + added.len() - removed.len() > members_max(change, settings) {
@@ -106,7 +107,8 @@ impl ShardState {
         self.check_room_for_places(&added)?;
         let asked = hash_of_membership_change(&change.add, &change.remove);
         let owner = heir.unwrap_or_default();
-        let body = MembershipBody { actor: change.actor, joined: added, left: removed, owner };
+        self.clear_bans(change.group, &added);
+        let body = MembershipBody { actor: change.actor, joined: added, left: removed, owner, bans: None };
         let outcome = self.change_members(&key, asked, body, offset, out);
         self.send_group_notifications(told, change.group, &name, out);
         if let Some(link) = change.link
@@ -177,10 +179,10 @@ impl ShardState {
         let added: Vec<_> = sorted(&change.add).filter(|user| !is_active(*user)).collect();
         let removed = sorted(&change.remove).filter(|user| is_active(*user)).collect();
         let is_full = |user: &UserId| row(*user).is_some_and(|row| row.intervals.len() >= MemberRow::INTERVALS_MAX);
-        if added.iter().any(is_full) { Err(Refusal::LimitReached) } else { Ok((added, removed)) }
+        let is_refused = self.own.level < Level::EIGHTH && added.iter().any(is_full);
+        if is_refused { Err(Refusal::LimitReached) } else { Ok((added, removed)) }
     }
 
-    /// Appends the record of a group membership change, and updates the state rows that the change affects.
     fn change_members(
         &mut self,
         key: &MessageKey,
@@ -189,6 +191,19 @@ impl ShardState {
         offset: u32,
         out: &mut Applied,
     ) -> Outcome {
+        let stored = self.append_membership_record(key, asked, &body, offset, out);
+        Outcome::Group { seq: stored.seq, added: body.joined, removed: body.left }
+    }
+
+    /// Appends the record of a group membership change, and updates the state rows that the change affects.
+    pub(super) fn append_membership_record(
+        &mut self,
+        key: &MessageKey,
+        asked: BodyHash,
+        body: &MembershipBody,
+        offset: u32,
+        out: &mut Applied,
+    ) -> Stored {
         let stored = self.append_generated_record(key, RecordKind::MEMBERSHIP, asked, body.encode(), offset, out);
         let row = self
             .conversations
@@ -208,13 +223,16 @@ impl ShardState {
             if shows_history {
                 self.reveal_earlier_history(key.conversation, user, stored.seq);
             }
+            if let Some(row) = self.members.get_mut(&(key.conversation, user)) {
+                row.limit_intervals();
+            }
         }
         for &user in &body.left {
             self.record_member_leave(key.conversation, user, stored.seq, ordinal, out);
         }
         self.clear_announcement_confirmations(key.conversation, &body.left);
-        self.update_former_members(key.conversation, &body);
-        Outcome::Group { seq: stored.seq, added: body.joined, removed: body.left }
+        self.update_former_members(key.conversation, body);
+        stored
     }
 
     fn record_member_join(&mut self, group: ConversationId, user: UserId, seq: SeqId, ordinal: Ordinal, out: &Applied) {

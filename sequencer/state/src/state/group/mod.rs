@@ -3,9 +3,10 @@
 //!
 //! `membership` creates groups and changes their members, and `succession` finds the next owner. `edit` applies all
 //! other changes, with the rules of `pins`, `slow_mode` and `announcement`. `signals` notifies non-members who are
-//! affected by a change. `former_members` hides later changes from users who have left.
+//! affected by a change. `former_members` hides later changes from users who have left. `ban` keeps users out.
 
 mod announcement;
+mod ban;
 mod edit;
 mod former_members;
 pub(super) mod membership;

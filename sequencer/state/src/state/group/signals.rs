@@ -109,3 +109,14 @@ pub(in crate::state) fn signals_for_change(
     };
     joined.iter().filter_map(|user| settings.pending(*user)).filter_map(told).collect()
 }
+
+/// The notifications that a ban causes. They go to the banned users who had asked to join.
+pub(super) fn signals_for_ban(
+    settings: Option<&GroupSettings>,
+    banned: &[UserId],
+    actor: UserId,
+) -> Vec<GroupNotification> {
+    let Some(settings) = settings else { return Vec::new() };
+    let requests = banned.iter().filter_map(|user| settings.pending(*user)).filter(|pending| !pending.is_invited());
+    requests.map(|request| GroupNotification { news: News::NotLetIn, user: request.user, by: actor }).collect()
+}

@@ -40,6 +40,7 @@ pub fn head_fields_of(command: &Command) -> Option<RecordHeaderFields> {
         Command::GroupChange(change) => {
             Some(membership(change.actor, change.request, hash_of_membership_change(&change.add, &change.remove)))
         }
+        Command::GroupBan(ban) => Some(membership(ban.actor, ban.request, ban.hash())),
         Command::Recall(recall) => Some(RecordHeaderFields {
             kind: RecordKind::RECALL,
             sender: recall.actor,

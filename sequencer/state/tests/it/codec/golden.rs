@@ -138,6 +138,7 @@ fn every_command_requires_its_expected_format_level() {
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
             152 | 153 | 161 | 167 | 168 => Level::SIXTH,
+            170..=172 => Level::EIGHTH,
             200..=205 => Level::EIGHTH,
             10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::Placed { .. })) => {
                 Level::SIXTH
@@ -164,6 +165,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         profile_and_contact_cases,
         bot_cases,
         group_cases,
+        ban_cases,
         backend_cases,
         cluster_map_cases,
         metadata_copy_cases,
@@ -444,6 +446,25 @@ fn group_cases() -> Vec<GoldenCase> {
         (change(5, Some(LinkId(6))), 80, le![plain, 5u32, 6u128]),
         (Command::GroupEdit(Box::new(ask)), 52, le![101u128, 102u64, 104u128, 1u64, 1u32, 103u64, 7u8]),
         (Command::Confirm { group, user: ANN, seq: SeqId(1) }, 81, le![101u128, 102u64, 1u64]),
+    ]
+}
+
+fn ban_cases() -> Vec<GoldenCase> {
+    use skein_state::state::Ban;
+    use skein_state::{BanTerms, GroupBan};
+
+    let command = |terms| {
+        let ban = GroupBan { group: CHAT, actor: ANN, request: REQUEST, checked_upto: 1, users: vec![BEN], terms };
+        Command::GroupBan(Box::new(ban))
+    };
+    let import = |ban| Command::Import(Box::new(Import::Ban { conversation: CHAT, import: IMPORT, user: BEN, ban }));
+    let ban = Ban { by: ANN, since: TimeMs(2), until: TimeMs(3), reason: "spam".into() };
+    let head = le![101u128, 102u64, 104u128, 1u64, 1u32, 103u64];
+    vec![
+        (command(Some(BanTerms { until: TimeMs(2), reason: "spam".into() })), 170, le![head, 2u64, "spam"]),
+        (command(None), 171, head.clone()),
+        (import(Some(ban)), 172, le![101u128, 105u128, 103u64, true, 102u64, 2u64, 3u64, "spam"]),
+        (import(None), 172, le![101u128, 105u128, 103u64, false]),
     ]
 }
 

@@ -4,6 +4,7 @@
 mod aborted_imports;
 mod accounts;
 mod backend;
+mod bans;
 mod bots;
 mod changes;
 mod clocks;

@@ -66,6 +66,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         any_id().prop_map(|media| Key::Media(MediaId(media))),
         any_user_id().prop_map(Key::Uploads),
         any_user_id().prop_map(Key::UserShards),
+        (any_conversation_id(), any_user_id()).prop_map(|(group, user)| Key::Ban(group, user)),
         any_report_key().prop_map(Key::Reports),
         any_conversation_id().prop_map(Key::Lifetimes),
         any_redacted().prop_map(|note| Key::Redacted(Box::new(note))),

@@ -13,6 +13,7 @@ use crate::common::output::{GlobalOptions, Printer, Row};
 use edit::GroupUsersArgs;
 pub(super) use edit::joining_name;
 
+mod ban;
 mod confirm;
 mod edit;
 mod link;
@@ -47,6 +48,21 @@ pub enum Command {
     /// Remove members
     #[command(after_help = "Examples:\n  skein group remove friends dave")]
     Remove(GroupUsersArgs),
+    /// Remove users and keep them out; they need not be members
+    #[command(
+        after_help = "Examples:\n  skein group ban friends dave\n  skein group ban friends dave --for 7d --reason spam --remove-messages 1h"
+    )]
+    Ban(ban::BanArgs),
+    /// Lift bans
+    #[command(after_help = "Examples:\n  skein group unban friends dave")]
+    Unban(GroupUsersArgs),
+    /// List a group's bans (owner and admins only)
+    #[command(after_help = "Examples:\n  skein group bans friends")]
+    Bans {
+        /// The group's id or name
+        #[arg(value_name = "ID")]
+        group: String,
+    },
     /// Leave a group
     #[command(after_help = "Examples:\n  skein group leave friends")]
     Leave {
@@ -131,8 +147,14 @@ pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printe
         Command::Create { name, members, extra } => {
             create_group(connection, clock, &name, &extra.unwrap_or_default(), &members).await?
         }
-        Command::Add(whom) => change_members(&whom, connection, clock, true).await?,
-        Command::Remove(whom) => change_members(&whom, connection, clock, false).await?,
+        Command::Add(whom) => change_members(&whom, connection, clock, MemberChange::Add).await?,
+        Command::Remove(whom) => change_members(&whom, connection, clock, MemberChange::Remove).await?,
+        Command::Ban(args) => return ban::ban(args, &signed, printer).await,
+        Command::Unban(whom) => change_members(&whom, connection, clock, MemberChange::Unban).await?,
+        Command::Bans { group } => {
+            let group = find_group(connection, &group).await?;
+            return ban::list(&signed, group, printer).await;
+        }
         Command::Leave { group } => {
             let group = find_group(connection, &group).await?;
             connection.leave_group(group, clock.id()).await?
@@ -179,20 +201,28 @@ async fn create_group(
     Ok(group)
 }
 
-/// Adds members, or removes them.
+#[derive(Clone, Copy)]
+enum MemberChange {
+    Add,
+    Remove,
+    Unban,
+}
+
+/// Makes a change for any number of users.
 async fn change_members(
     whom: &GroupUsersArgs,
     connection: &Connection,
     clock: MessageClock,
-    add: bool,
+    change: MemberChange,
 ) -> Result<Group, Failure> {
     let group = find_group(connection, &whom.group).await?;
     let users = resolve_user_ids(connection, &whom.names).await?;
     let mut answer = Group { conversation: group, seq_id: Default::default(), changed: Vec::new() };
     for some in users.chunks(USERS_PER_MEMBERSHIP_CHANGE) {
-        let changed = match add {
-            true => connection.add_members(group, some, clock.id()).await?,
-            false => connection.remove_members(group, some, clock.id()).await?,
+        let changed = match change {
+            MemberChange::Add => connection.add_members(group, some, clock.id()).await?,
+            MemberChange::Remove => connection.remove_members(group, some, clock.id()).await?,
+            MemberChange::Unban => connection.unban_users(group, some, clock.id()).await?,
         };
         answer.seq_id = changed.seq_id.max(answer.seq_id);
         answer.changed.extend(changed.changed);

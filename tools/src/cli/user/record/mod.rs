@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use gateway::client::{Connection, GroupEdited, GroupSet, MessageChange, ReactionCount, Record};
+use gateway::client::{BanChange, Connection, GroupEdited, GroupSet, MessageChange, ReactionCount, Record};
 use gateway::wire::proto;
 use hashbrown::HashMap;
 use logstore::RecordKind;
@@ -51,6 +51,9 @@ pub struct RecordRow {
     /// The group's new owner, if the previous owner left.
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<String>,
+    /// The bans that a membership record imposes or lifts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bans: Option<BansRow>,
     /// The content was permanently removed.
     #[serde(skip_serializing_if = "is_false")]
     removed: bool,
@@ -110,6 +113,29 @@ pub struct RecordRow {
     /// When the message expires.
     #[serde(skip_serializing_if = "String::is_empty")]
     expires_at: String,
+}
+
+#[derive(Serialize)]
+struct BansRow {
+    users: Vec<String>,
+    lifted: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    until: String,
+}
+
+impl BansRow {
+    fn new(bans: &BanChange, names: &UserNameCache) -> BansRow {
+        BansRow { users: names.of_all(&bans.users), lifted: bans.is_lifted, until: log_time(bans.until) }
+    }
+
+    fn describe(&self) -> String {
+        let users = self.users.join(", ");
+        match self.until.as_str() {
+            _ if self.lifted => format!("{users} no longer banned"),
+            "" => format!("{users} banned"),
+            until => format!("{users} banned until {until}"),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -212,6 +238,7 @@ impl RecordRow {
             left: change.map(|change| names.of_all(&change.left)),
             actor: change.map(|change| names.of(change.actor)),
             owner: change.filter(|change| change.owner != UserId(0)).map(|change| names.of(change.owner)),
+            bans: change.and_then(|change| change.bans.as_deref()).map(|bans| BansRow::new(bans, names)),
             removed: record.removed,
             recalls: recalled.map(|recalled| recalled.seq_id.0),
             group,
@@ -248,6 +275,9 @@ impl RecordRow {
         }
         if !self.forwarded.is_empty() {
             return format!("{}{}", forward::describe(&self.forwarded), self.changes_suffix());
+        }
+        if let Some(bans) = &self.bans {
+            return bans.describe();
         }
         match (&self.text, &self.joined, &self.left) {
             (Some(text), _, _) => match self.changes {
@@ -339,6 +369,7 @@ impl UserNameCache {
         if let Some(change) = &record.membership {
             ids.extend([change.actor, change.owner]);
             ids.extend(change.joined.iter().chain(&change.left));
+            ids.extend(change.bans.iter().flat_map(|bans| &bans.users));
         }
         ids.extend(record.group.iter().flat_map(GroupEdited::users));
         ids.extend(decode_signal(record).map(|signal| UserId(signal.about)));
@@ -505,7 +536,16 @@ mod tests {
 
     #[test]
     fn a_membership_change_is_printed_with_the_members_names() {
-        let change = Membership { actor: UserId(7), joined: vec![UserId(8)], left: vec![UserId(9)], owner: UserId(0) };
+        let change = Membership {
+            actor: UserId(7),
+            joined: vec![UserId(8)],
+            left: vec![UserId(9)],
+            owner: UserId(0),
+            bans: None,
+        };
+        let bans = Some(Box::new(BanChange::imposed(vec![UserId(8)], logstore::id::TimeMs(0))));
+        let banned = record(RecordKind::MEMBERSHIP, b"", Some(Membership { bans, ..change.clone() }));
+        assert_eq!(RecordRow::new(&banned, &sample_user_names()).display_text(), "bob banned");
         let passed_on = Membership { owner: UserId(8), ..change.clone() };
         let row = RecordRow::new(&record(RecordKind::MEMBERSHIP, b"", Some(passed_on)), &sample_user_names());
         assert_eq!(row.display_text(), "bob joined; user-9 left; the group's owner is now bob");

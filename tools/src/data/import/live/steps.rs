@@ -77,6 +77,10 @@ impl<'a> InitialSteps<'a> {
                 let row = line.row(CONTENT_INDEX, members);
                 self.conversation.map(|conversation| Import::Begin { conversation, import: self.import, row })
             }
+            Line::Ban(line) => {
+                let (import, (user, ban)) = (self.import, line.into_ban());
+                self.conversation.map(|conversation| Import::Ban { conversation, import, user, ban: Some(ban) })
+            }
             Line::Changed(line) => self.edits_and_reactions_command(vec![line.changed()], Vec::new()),
             Line::Reactor(line) => self.edits_and_reactions_command(Vec::new(), vec![line.reactor()]),
             _ => None,
@@ -166,6 +170,15 @@ impl<'a> AbortSteps<'a> {
                 let before = if full { self.flush_buffered_members() } else { None };
                 self.members.push((UserId(member.user.0), MemberRow::blank()));
                 before.into_iter().collect()
+            }
+            Line::Ban(line) => {
+                let (import, user) = (self.import, UserId(line.user.0));
+                Vec::from_iter(self.conversation.map(|conversation| Import::Ban {
+                    conversation,
+                    import,
+                    user,
+                    ban: None,
+                }))
             }
             _ => Vec::new(),
         }

@@ -222,7 +222,8 @@ fn a_new_conversation_is_delivered_from_its_first_visible_record() {
     let mut inbox = caught_up_inbox();
     let mut out = Vec::new();
     inbox.deliver(vec![record(2, 1)], Some(cursor_position(11)), 0, &mut out);
-    let joins = Membership { actor: UserId(2), joined: vec![LOCAL_USER], left: Vec::new(), owner: UserId(0) };
+    let joins =
+        Membership { actor: UserId(2), joined: vec![LOCAL_USER], left: Vec::new(), owner: UserId(0), bans: None };
     inbox.deliver(vec![Record { membership: Some(joins), ..record(3, 40) }], Some(cursor_position(12)), 0, &mut out);
     assert_eq!(delivered_seq_ids(&out), [(2, 1), (3, 40)]);
     // The first record that arrives for a new conversation is not its first record, so the inbox fetches the earlier

@@ -39,6 +39,7 @@ pub(super) fn encode_record(record: &Record) -> Vec<u8> {
         joined: user_ids_to_wire(&change.joined),
         left: user_ids_to_wire(&change.left),
         owner: change.owner.0,
+        bans: change.bans.clone().map(|bans| Box::new(group::bans_to_wire(*bans))),
     });
     let wire = proto::Record {
         conversation: conversation_id_to_wire(record.conversation),

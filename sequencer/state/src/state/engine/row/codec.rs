@@ -54,6 +54,7 @@ impl Row {
         match self {
             Row::Conversation(row) => row.encode(),
             Row::Member(row) => row.encode(),
+            Row::Ban(row) => row.encode(),
             Row::User(row) => row.encode(),
             Row::Name(row) => row.encode(),
             Row::Relation(row) => row.encode(),
@@ -98,6 +99,7 @@ impl Row {
         let row = match key {
             Key::Conversation(_) => Row::Conversation(StateRow::decode(version, &mut f)?),
             Key::Member(..) => Row::Member(StateRow::decode(version, &mut f)?),
+            Key::Ban(..) => Row::Ban(StateRow::decode(version, &mut f)?),
             Key::User(_) => Row::User(StateRow::decode(version, &mut f)?),
             Key::Name(_) => Row::Name(StateRow::decode(version, &mut f)?),
             Key::Relation(..) => Row::Relation(StateRow::decode(version, &mut f)?),

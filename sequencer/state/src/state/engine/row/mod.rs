@@ -9,9 +9,9 @@ use logstore::id::{LogIndex, SeqId};
 
 use crate::Effect;
 use crate::row::{
-    ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, MediaRow,
-    MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportRow, ShardRow, UploadsRow, UserRow,
-    UserShardsRow,
+    BanRow, ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow,
+    MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportRow, ShardRow, UploadsRow,
+    UserRow, UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -23,6 +23,8 @@ pub enum Row {
     Conversation(ConversationRow),
     /// The value of `Key::Member`.
     Member(MemberRow),
+    /// The value of `Key::Ban`.
+    Ban(BanRow),
     /// A user's account row, stored under `Key::User`.
     User(UserRow),
     /// The row stored under `Key::Name`, which maps an account name to its user.
@@ -82,6 +84,7 @@ impl Row {
         let heap = match self {
             Row::Conversation(row) => row.heap_bytes(),
             Row::Member(row) => row.heap_bytes(),
+            Row::Ban(row) => row.heap_bytes(),
             Row::User(row) => row.heap_bytes(),
             Row::OutboxPage(effects) => size_of_val(&effects[..]),
             Row::Shard(row) => size_of_val(&**row) + size_of_val(&row.own.table[..]) + size_of_val(&row.window[..]),
