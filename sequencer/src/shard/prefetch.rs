@@ -207,6 +207,7 @@ mod tests {
             }
             let row = UserRow {
                 person: None,
+                access: None,
                 name: "below".to_string(),
                 password_phc: String::new(),
                 created: TimeMs(1),

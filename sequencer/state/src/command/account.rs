@@ -15,7 +15,7 @@ use skein_model::FriendStep;
 
 use super::ContactChange;
 use crate::codec::{AlwaysSome, ImpliedValue, RemainingBytes, layout, layouts};
-use crate::row::{AccountStatus, PhcMark, Profile, WhoMayWrite, WhoSees};
+use crate::row::{AccountStatus, Credential, PhcMark, Profile, SessionDevice, WhoMayWrite, WhoSees};
 
 /// An account or contact command, applied on the shard that stores the user's account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,13 +27,26 @@ pub enum People {
         /// The sessions to end.
         sessions: Sessions,
     },
+    /// Records that a session is in use, and by which device. Gives a minted token a session if it has none. Refused if
+    /// the credential has been signed out.
+    #[doc(hidden)]
+    UseSession {
+        /// The account.
+        user: UserId,
+        /// The token that was presented.
+        credential: Credential,
+        /// The minted token that this one replaces on its connection, or 0.
+        follows: u64,
+        /// The device. An empty description keeps the previous one.
+        device: SessionDevice,
+    },
     /// Changes the password and ends sessions that were opened with the old password.
     SetPassword {
         /// The account.
         user: UserId,
         /// argon2id PHC string.
         password_phc: String,
-        /// The id of the one login session that stays valid, or 0 if none does.
+        /// The id of the one session or minted token that stays valid, or 0 if none does.
         keep: u64,
         /// Identifies the old password that was checked. The command is refused if the password has changed since.
         /// `None` when an administrator sets the password.
@@ -134,9 +147,12 @@ layouts! {
         53 => People::Granted { user, upto };
         54 => People::SetSeenBy { user, by };
     }
+    since EIGHTH {
+        220 => People::UseSession { user, credential, follows, device };
+    }
 }
 
-/// A selection of a user's sessions.
+/// A selection of a user's sessions. From format level 8, an id may also be that of a minted token that has a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sessions {
     /// Only the session with this id.

@@ -237,7 +237,8 @@ macro_rules! row_fields {
     )* };
 }
 
-row_fields!(ConversationRow => ConversationRow::level, MemberRow => MemberRow::level, NameRow, RelationRow, UserRow);
+row_fields!(ConversationRow => ConversationRow::level, MemberRow => MemberRow::level, NameRow, RelationRow);
+row_fields!(UserRow => UserRow::level);
 
 impl ListItem for MemberRow {
     const LEN_MIN: usize = 4;

@@ -128,8 +128,8 @@ pub enum Command {
         /// if no password was required.
         password: Option<PhcMark>,
     },
-    /// Exchanges a session's refresh secret for a new one. The latest exchange may be retried for a short time.
-    /// Presenting any other secret ends the session.
+    /// Exchanges a session's refresh secret for a new one. The latest exchange may be retried: below format level 8, only
+    /// for a short time. Presenting any other secret ends the session.
     RotateSession {
         /// The account.
         user: UserId,

@@ -23,6 +23,8 @@ mod report;
 mod shard;
 mod weigh;
 
+#[doc(hidden)]
+pub use account::access::{Access, Credential, SessionDevice, SessionSummary, SessionUse};
 pub use account::person::{AccountStatus, Contact, Person, Profile};
 pub use account::{NameRow, PhcMark, SessionRow, UserRow};
 pub use audit::AuditLog;
@@ -66,6 +68,7 @@ pub use shard::trimmed::Trimmed;
 pub use shard::unfinished::{Begun, Unfinished};
 pub use shard::{EndedGeneration, Figures, ShardRow};
 
+pub(crate) use account::access::is_token_expired;
 pub(crate) use account::is_valid_user_id;
 #[doc(hidden)]
 pub use cluster::{NodeRemoval, Plan, Successor};

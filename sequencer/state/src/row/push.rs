@@ -4,7 +4,7 @@ use std::fmt;
 
 use logstore::id::{ConversationId, TimeMs, UserId};
 
-use crate::row::{AccountStatus, UserRow};
+use crate::row::{AccountStatus, SessionUse, UserRow};
 
 /// A device registered for push notifications.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -26,8 +26,8 @@ pub struct PushToken {
 pub struct PushTokensRow(pub Vec<PushToken>);
 
 impl PushTokensRow {
-    /// Maximum number of push tokens per row, which is more than any user has phones. Above the limit, the oldest token
-    /// is evicted. This row type is also used for the reverse lookup, from a token to its user. Such a row holds
+    /// Maximum number of push tokens per row, which is more than any user has phones. Above the limit, the least
+    /// recently used token is evicted. This row type is also used for the reverse lookup, from a token to its user. Such a row holds
     /// several tokens only after a rare hash collision.
     pub const MAX: usize = 32;
 
@@ -48,6 +48,29 @@ impl PushTokensRow {
         gone
     }
 
+    /// If the row is full, removes and returns the token of the device that was used least recently.
+    pub(crate) fn make_room(&mut self, user: &UserRow, now: TimeMs) -> Option<PushToken> {
+        let rank = |at: &usize| {
+            let token = &self.0[*at];
+            let used = user.last_use_of(token.session).unwrap_or_default().max(token.since);
+            (self.is_in_use(*at, user, now), used, token.since)
+        };
+        let unused = (self.0.len() >= Self::MAX).then(|| (0..self.0.len()).min_by_key(rank))??;
+        Some(self.0.remove(unused))
+    }
+
+    /// Whether a token's device may be connected now, although its last recorded use is older than other registrations.
+    /// Of a session's tokens, the device's is the one with its name, or else the newest.
+    fn is_in_use(&self, at: usize, user: &UserRow, now: TimeMs) -> bool {
+        let token = &self.0[at];
+        let Some(session) = user.session_use(token.session).filter(|known| known.device.is_named()) else {
+            return false;
+        };
+        let used = user.last_use_of(token.session).unwrap_or_default();
+        let is_newest = self.0[at + 1..].iter().all(|later| later.session != token.session);
+        now.0.saturating_sub(used.0) < 2 * SessionUse::INTERVAL_MS && (token.device == session.device.name || is_newest)
+    }
+
     /// Adds a token, and returns those evicted to make room.
     pub(crate) fn add(&mut self, token: PushToken) -> Vec<PushToken> {
         let over = (self.0.len() + 1).saturating_sub(Self::MAX);
@@ -61,7 +84,8 @@ impl PushToken {
     /// Whether the device with this push token is still signed in.
     pub fn is_awake(&self, user: &UserRow, now: TimeMs) -> bool {
         let is_open = || user.sessions.iter().any(|open| open.session == self.session && open.expires > now);
-        user.person().standing == AccountStatus::Good && (self.session == 0 || is_open())
+        user.person().standing == AccountStatus::Good
+            && (self.session == 0 || is_open() || user.notifies_minted(self.session, now))
     }
 }
 

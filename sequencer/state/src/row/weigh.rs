@@ -42,7 +42,8 @@ impl Weigh for BanRow {
 impl Weigh for UserRow {
     fn heap_bytes(&self) -> usize {
         let person = self.person.as_ref().map_or(0, |person| size_of_val(&**person) + person.heap_bytes());
-        self.name.len() + self.password_phc.len() + size_of_val(&self.sessions[..]) + person
+        let access = self.access.as_ref().map_or(0, |access| size_of_val(&**access) + access.heap_bytes());
+        self.name.len() + self.password_phc.len() + size_of_val(&self.sessions[..]) + person + access
     }
 }
 

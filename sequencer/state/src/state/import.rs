@@ -112,7 +112,13 @@ impl ShardState {
             Some(known) if known.name == row.name => {}
             Some(_) => return Err(Refusal::NameTaken),
             None => {
-                self.users.insert(user, UserRow { sessions: Vec::new(), sign_outs: 0, ..row });
+                // Sessions stay behind, but minted tokens that were signed out must not become valid again.
+                let sign_outs = if row.access.is_some() { row.sign_outs } else { 0 };
+                let mut row = UserRow { sessions: Vec::new(), sign_outs, ..row };
+                if row.access.is_some() {
+                    row.access_mut().uses.clear();
+                }
+                self.users.insert(user, row);
             }
         }
         Ok(())

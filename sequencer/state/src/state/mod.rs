@@ -63,6 +63,8 @@ pub use crate::row::ClusterMetadata as Facts;
 pub use crate::row::GroupExtra;
 pub(crate) use crate::row::MessageKey;
 pub use crate::row::SKEW_MS;
+#[doc(hidden)]
+pub use crate::row::{Access, Credential, SessionDevice, SessionSummary, SessionUse};
 pub use crate::row::{
     AccountStatus, AuditLog, AvatarRef, Begun, Bot, BotKey, Bots, Broadcast, BroadcastPosition, Changed, ChangesRow,
     ClusterMetadata, Contact, ConversationRow, DirectRow, EditBody, EndedGeneration, ErasedRow, Erasure, Erasures,

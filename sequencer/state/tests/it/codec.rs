@@ -243,7 +243,7 @@ fn arbitrary_import() -> impl Strategy<Value = Import> {
             .prop_map(|[record, user]| Import::Ids { last_record: ServerMsgId(record), last_user: UserId(user) }),
         account.prop_map(|(user, name, password_phc, created)| {
             let (created, sessions) = (TimeMs(created), Vec::new());
-            let row = UserRow { name, password_phc, created, sessions, sign_outs: 0, person: None };
+            let row = UserRow { name, password_phc, created, sessions, sign_outs: 0, person: None, access: None };
             Import::Account { user, row }
         }),
         name.prop_map(|(name, user, request, confirmed, claimed)| {

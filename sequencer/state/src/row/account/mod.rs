@@ -1,8 +1,10 @@
 //! An account's state rows: the user row on the shard that stores the account, and the row that reserves the account's
 //! name, on the shard that stores that name.
 
+pub(super) mod access;
 pub(super) mod person;
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use logstore::id::ConversationId;
@@ -10,7 +12,7 @@ use logstore::id::{ClientMsgId, TimeMs, UserId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Refusal;
-use crate::row::{AccountStatus, Person};
+use crate::row::{Access, AccountStatus, Person};
 
 /// The row that reserves an account name for one user.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -33,7 +35,7 @@ impl NameRow {
 }
 
 /// An account.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserRow {
     /// The account's name.
     pub name: String,
@@ -41,7 +43,8 @@ pub struct UserRow {
     pub password_phc: String,
     /// The log time at which the account was created.
     pub created: TimeMs,
-    /// Open sessions, oldest first. Above [`UserRow::SESSIONS_MAX`], the oldest is evicted.
+    /// Open sessions, oldest first. Above [`UserRow::SESSIONS_MAX`], the least recently used is evicted, or below format
+    /// level 8 the oldest.
     pub sessions: Vec<SessionRow>,
     /// The number of times the user has signed out of all devices. A token without a session stores the count at the
     /// time it was issued, and stops being valid when the count changes.
@@ -49,6 +52,20 @@ pub struct UserRow {
     /// The account's status, settings, profile and contacts. `None` until one of them differs from its default. It is
     /// in an `Arc` so that versions of the row can share it.
     pub person: Option<Arc<Person>>,
+    /// The devices of the sessions, and the revoked minted tokens. Always `None` below format level 8.
+    #[doc(hidden)]
+    pub access: Option<Arc<Access>>,
+}
+
+/// A row without `access` hashes as it does in releases that lack the field.
+impl Hash for UserRow {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let UserRow { name, password_phc, created, sessions, sign_outs, person, access } = self;
+        (name, password_phc, created, sessions, sign_outs, person).hash(hasher);
+        if let Some(access) = access {
+            access.hash(hasher);
+        }
+    }
 }
 
 impl UserRow {
@@ -104,8 +121,7 @@ pub struct SessionRow {
     pub session: u64,
     /// Hash of the current refresh secret.
     pub refresh_hash: [u8; 32],
-    /// Hash of the previous refresh secret. If a client presents that secret after the period allowed for retries, the
-    /// session is ended.
+    /// Hash of the previous refresh secret. A client that lost the response to its refresh presents that secret again.
     pub previous_hash: [u8; 32],
     /// The session's expiry time.
     pub expires: TimeMs,
@@ -114,9 +130,19 @@ pub struct SessionRow {
 }
 
 impl SessionRow {
-    /// After a token refresh, how long the client can still retry that refresh with the old secret. Phones lose
-    /// responses and retry.
+    /// After a token refresh, how long a retry with the old secret is certainly the same client's. Below format level 8,
+    /// a later retry ends the session.
     pub const REPEAT_MS: u64 = 30_000;
+    /// Lifetime of a session that is not refreshed. It is long enough that a user who is away for a month stays signed
+    /// in.
+    #[doc(hidden)]
+    pub const LIFETIME_MS: u64 = 30 * 24 * 3600 * 1000;
+
+    /// When the session was opened or last refreshed.
+    #[doc(hidden)]
+    pub fn refreshed(&self) -> TimeMs {
+        TimeMs(self.expires.0.saturating_sub(SessionRow::LIFETIME_MS))
+    }
 }
 
 /// Whether this is a valid user id: nonzero, and small enough that two fit in a conversation id.

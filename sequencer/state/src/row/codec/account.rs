@@ -7,8 +7,14 @@ use logstore::id::{ClientMsgId, TimeMs, UserId};
 
 use super::StateRow;
 use super::contact::{put_person, read_person};
-use crate::codec::{Fields, Malformed, Sink, newtypes};
-use crate::row::{NameRow, Peer, PhcMark, RelationRow, SessionRow, UserRow};
+use crate::codec::{Fields, Malformed, Sink, layout, layouts, newtypes};
+use crate::row::{
+    Access, Credential, NameRow, Peer, PhcMark, RelationRow, SessionDevice, SessionRow, SessionUse, UserRow,
+};
+
+/// The flags that say which optional parts follow in version 4 of a user's row.
+const HAS_PERSON: u8 = 1;
+const HAS_ACCESS: u8 = 2;
 
 impl StateRow for UserRow {
     fn put(&self, out: &mut BytesMut) {
@@ -31,6 +37,7 @@ impl StateRow for UserRow {
             sessions: f.list(80, read_session)?,
             sign_outs: 0,
             person: None,
+            access: None,
         })
     }
 
@@ -50,13 +57,17 @@ impl StateRow for UserRow {
     }
 
     fn has_parts(&self) -> bool {
-        self.sign_outs > 0 || self.sessions.iter().any(|session| session.rotated > TimeMs(0))
+        self.sign_outs > 0 || self.access.is_some() || self.sessions.iter().any(|session| session.rotated > TimeMs(0))
     }
 
     fn put_parts(&self, out: &mut BytesMut) {
         out.u64(self.sign_outs);
         self.sessions.iter().for_each(|session| out.u64(session.rotated.0));
-        out.option(self.person.as_deref(), put_person);
+        out.u8(self.person.as_ref().map_or(0, |_| HAS_PERSON) | self.access.as_ref().map_or(0, |_| HAS_ACCESS));
+        self.put_version_2_fields(out);
+        if let Some(access) = &self.access {
+            put_access(out, access);
+        }
     }
 
     fn read_parts(&mut self, f: &mut Fields<'_>) -> Result<(), Malformed> {
@@ -64,8 +75,50 @@ impl StateRow for UserRow {
         for session in &mut self.sessions {
             session.rotated = TimeMs(f.u64()?);
         }
-        self.person = f.option(read_person)?.map(Arc::new);
+        let parts = f.u8()?;
+        if parts & !(HAS_PERSON | HAS_ACCESS) != 0 {
+            return f.expected("known flags for the parts of a user's row");
+        }
+        if parts & HAS_PERSON != 0 {
+            self.read_version_2_fields(f)?;
+        }
+        if parts & HAS_ACCESS != 0 {
+            self.access = Some(Arc::new(read_access(f)?));
+        }
         Ok(())
+    }
+}
+
+fn put_access(out: &mut BytesMut, access: &Access) {
+    out.list(&access.uses, |out, one| {
+        out.u64(one.session);
+        out.u64(one.used.0);
+        out.field(&one.device);
+        out.list(&one.tokens, |out, token| out.u64(*token));
+    });
+    out.list(&access.revoked, |out, token| out.u64(*token));
+}
+
+fn read_access(f: &mut Fields<'_>) -> Result<Access, Malformed> {
+    let uses = f.list(29, |f| {
+        let (session, used, device) = (f.u64()?, TimeMs(f.u64()?), f.field()?);
+        Ok(SessionUse { session, used, device, tokens: f.list(8, Fields::u64)? })
+    })?;
+    let access = Access { uses, revoked: f.list(8, Fields::u64)? };
+    if access.is_well_formed() {
+        Ok(access)
+    } else {
+        f.expected("sessions and ascending revocations within the limits")
+    }
+}
+
+layout!(SessionDevice { name, class, client });
+
+layouts! {
+    Credential, unknown "a known kind of credential";
+    since EIGHTH {
+        0 => Credential::Session(session);
+        1 => Credential::Minted { token, sign_outs };
     }
 }
 

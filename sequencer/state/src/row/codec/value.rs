@@ -18,7 +18,8 @@ pub(crate) const VERSION_WITH_IMPORT_PROGRESS: u8 = 3;
 ///
 /// - a conversation row with data that version 3 cannot hold (each extra part begins with a tag);
 /// - a member row that has a draft, or that records how far the member has been sent push notifications;
-/// - a user row that stores when its sessions were refreshed, or how often the user was signed out of all devices;
+/// - a user row that stores when its sessions were refreshed or used, or how often the user was signed out of all
+///   devices;
 /// - a shard's metadata row that lists unfinished operations.
 pub(crate) const ROW_VERSION_WITH_OPTIONAL_PARTS: u8 = 4;
 /// The encoding version of a shard's metadata row once the shard is upgraded beyond format level 1. This encoding is

@@ -1,4 +1,4 @@
-//! Names, accounts and sessions.
+//! Names and accounts. The `session` module has their sessions.
 //!
 //! ```text
 //!  the name's shard                    the account's home
@@ -11,16 +11,16 @@
 //! carries the skeleton, so the state machine needs no Unicode tables. Other look-alike forms of the name are reserved
 //! with the `HoldName` command.
 //!
-//! Invariants: a name belongs to one account at a time. Reusing an old refresh secret ends its session permanently. The
-//! exception is a prompt retry of the latest token refresh.
+//! Invariant: a name belongs to one account at a time.
 
 pub(super) mod redaction;
+mod session;
 mod update;
 
-use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
+use logstore::id::{ClientMsgId, ConversationId, UserId};
 
 use super::{ShardState, claimed};
-use crate::row::{AccountStatus, NameRow, PhcMark, SessionRow, UserRow, is_valid_user_id, name_home};
+use crate::row::{NameRow, UserRow, is_valid_user_id, name_home};
 use crate::{AccountSeed, Applied, Effect, Outcome, Refusal};
 
 impl ShardState {
@@ -75,6 +75,7 @@ impl ShardState {
             sessions: Vec::new(),
             sign_outs: 0,
             person: None,
+            access: None,
         };
         self.users.insert(user, row);
         self.emit(name_home(&claimed), Effect::ConfirmName { name: claimed, user }, out);
@@ -101,72 +102,6 @@ impl ShardState {
         if self.names.get(name.as_str()).is_none_or(|row| row.is_expired(now)) {
             self.names.insert(name, NameRow { user, request, confirmed: true, claimed: now });
         }
-    }
-
-    pub(super) fn open_session(
-        &mut self,
-        user: UserId,
-        session: u64,
-        refresh_hash: [u8; 32],
-        expires: TimeMs,
-        password: Option<PhcMark>,
-    ) -> Result<Outcome, Refusal> {
-        self.check_shard_owns_conversation(ConversationId::system(user))?;
-        if self.user(user).is_some_and(|row| row.person().standing == AccountStatus::Disabled) {
-            return Err(Refusal::NotAllowed);
-        }
-        let row = self.users.get_mut(&user).filter(|row| row.is_there()).ok_or(Refusal::NoSuchUser)?;
-        row.check_password(password)?;
-        let now = self.own.pruning_time(row.sessions.len() >= UserRow::SESSIONS_MAX);
-        row.sessions.retain(|old| old.session != session && old.expires > now);
-        if row.sessions.len() >= UserRow::SESSIONS_MAX {
-            row.sessions.remove(0);
-        }
-        row.sessions.push(SessionRow { session, refresh_hash, previous_hash: [0; 32], expires, rotated: TimeMs(0) });
-        Ok(Outcome::Session)
-    }
-
-    pub(super) fn rotate_session(
-        &mut self,
-        user: UserId,
-        session: u64,
-        presented: [u8; 32],
-        next: [u8; 32],
-        expires: TimeMs,
-        out: &mut Applied,
-    ) -> Result<Outcome, Refusal> {
-        self.check_shard_owns_conversation(ConversationId::system(user))?;
-        let now = self.own.time;
-        let row = self.users.get_mut(&user).ok_or(Refusal::NoSuchUser)?;
-        let found = row.sessions.iter().position(|row| row.session == session).ok_or(Refusal::SessionOver)?;
-        let open = &mut row.sessions[found];
-        let is_over = open.expires <= now;
-        if is_over && open.expires > self.own.confirmed_time() {
-            // Keep the session, because it is valid again if the clock turns out to be wrong.
-            return Err(Refusal::SessionOver);
-        }
-        if !is_over && open.refresh_hash == presented {
-            *open = SessionRow { session, refresh_hash: next, previous_hash: presented, expires, rotated: now };
-            return Ok(Outcome::Session);
-        }
-        if !is_over && open.is_rotation_retry(presented, next, now) {
-            return Ok(Outcome::Session);
-        }
-        row.sessions.remove(found);
-        if !is_over {
-            // An old refresh secret was reused, so two parties hold this session and one of them has stolen it. Notify
-            // all of the user's devices, so that both parties are told.
-            self.notify_own_devices(user, UserId(0), out);
-        }
-        Err(Refusal::SessionOver)
-    }
-}
-
-impl SessionRow {
-    /// Whether this request is a retry of the latest refresh token rotation, whose response was lost.
-    fn is_rotation_retry(&self, presented: [u8; 32], next: [u8; 32], now: TimeMs) -> bool {
-        let is_same = self.previous_hash == presented && self.refresh_hash == next;
-        is_same && now.0 <= self.rotated.0.saturating_add(SessionRow::REPEAT_MS)
     }
 }
 

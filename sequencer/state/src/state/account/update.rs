@@ -6,7 +6,7 @@
 
 use logstore::id::{ConversationId, LogIndex, UserId};
 
-use crate::command::{ContactChange, People, Sessions};
+use crate::command::{ContactChange, People};
 use crate::row::{AccountStatus, Contact, News, Person, PhcMark, Profile, UserRow, WhoMayWrite, is_valid_user_id};
 use crate::state::ShardState;
 use crate::{Applied, Outcome, Refusal};
@@ -15,6 +15,9 @@ impl ShardState {
     pub(crate) fn apply_account_command(&mut self, command: People, out: &mut Applied) -> Result<Outcome, Refusal> {
         match command {
             People::SignOut { user, sessions } => self.sign_out(user, sessions, out),
+            People::UseSession { user, credential, follows, device } => {
+                self.use_session(user, credential, follows, device)
+            }
             People::SetPassword { user, password_phc, keep, old } => {
                 self.set_password(user, password_phc, keep, old, out)
             }
@@ -44,24 +47,6 @@ impl ShardState {
     pub(in crate::state) fn account_mut(&mut self, user: UserId) -> Result<&mut UserRow, Refusal> {
         self.account(user)?;
         Ok(self.users.get_mut(&user).expect("the user row exists, because it was just read"))
-    }
-
-    fn sign_out(&mut self, user: UserId, sessions: Sessions, out: &mut Applied) -> Result<Outcome, Refusal> {
-        match sessions {
-            Sessions::One(one) if self.account(user)?.sessions.iter().all(|open| open.session != one) => {
-                return Ok(Outcome::Done);
-            }
-            Sessions::One(one) => self.account_mut(user)?.sessions.retain(|open| open.session != one),
-            Sessions::AllBut(one) => self.sign_out_all_but(user, one, out)?,
-        }
-        Ok(self.notify_own_devices(user, UserId(0), out))
-    }
-
-    /// Ends all other sessions, and drops push tokens that were registered without a session.
-    fn sign_out_all_but(&mut self, user: UserId, session: u64, out: &mut Applied) -> Result<(), Refusal> {
-        self.account_mut(user)?.sign_out_all_but(session);
-        self.drop_tokens(user, |token| token.session == 0, out);
-        Ok(())
     }
 
     fn set_password(

@@ -132,7 +132,7 @@ impl ShardState {
             }
             Command::ClaimName { name, looks, seed, request } => self.claim_name(name, looks, seed, request, out),
             Command::OpenSession { user, session, refresh_hash, expires, password } => {
-                self.open_session(user, session, refresh_hash, expires, password)
+                self.open_session(user, session, refresh_hash, expires, password, out)
             }
             Command::RotateSession { user, session, presented, next, expires } => {
                 self.rotate_session(user, session, presented, next, expires, out)

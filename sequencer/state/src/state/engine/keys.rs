@@ -19,8 +19,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             keys_of_send(send.conversation, send.sender, touch);
         }
         Command::ClaimName { name, looks, .. } => touch(Key::Name(claimed(name, looks).to_owned())),
-        Command::OpenSession { user, .. } => touch(Key::User(*user)),
-        Command::RotateSession { user, .. } => keys_of_user(*user, &[], touch),
+        Command::OpenSession { user, .. } | Command::RotateSession { user, .. } => keys_of_user(*user, &[], touch),
         Command::OpenDirect { initiator, peer } => {
             touch(Key::User(*initiator));
             touch(Key::Relation(*initiator, *peer));
@@ -189,6 +188,10 @@ fn keys_of_account_command(people: &People, touch: &mut impl FnMut(Key)) {
         | People::Signal { to: user, .. } => keys_of_user(*user, &[], touch),
         People::SignOut { user, .. } | People::SetPassword { user, .. } | People::SetStanding { user, .. } => {
             keys_of_user(*user, &[], touch);
+            touch(Key::PushTokens(ConversationId::system(*user)));
+        }
+        People::UseSession { user, .. } => {
+            touch(Key::User(*user));
             touch(Key::PushTokens(ConversationId::system(*user)));
         }
         People::Grant { user, peers } => keys_of_user(*user, peers, touch),

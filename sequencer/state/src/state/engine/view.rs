@@ -269,6 +269,13 @@ impl<'a> StateView<'a> {
         row.0.iter().filter(|one| one.is_awake(account, self.state.time())).collect()
     }
 
+    /// The user's open sessions, if this shard stores the user's account.
+    #[doc(hidden)]
+    pub fn open_sessions(&self, user: UserId, now: TimeMs) -> Vec<crate::row::SessionSummary> {
+        let (account, row) = (self.user(user), self.push_tokens_row(ConversationId::system(user)));
+        account.map(|account| account.open_sessions(row.map_or(&[], |row| &row.0), now)).unwrap_or_default()
+    }
+
     pub(super) fn push_tokens_row(&self, place: ConversationId) -> Option<&'a PushTokensRow> {
         match self.state.tokens.get_in_memory(&place) {
             Some(row) => row,

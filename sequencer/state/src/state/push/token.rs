@@ -28,14 +28,19 @@ impl ShardState {
         }
     }
 
-    fn register_token(&mut self, new: PushToken, out: &mut Applied) -> Result<Outcome, Refusal> {
+    fn register_token(&mut self, mut new: PushToken, out: &mut Applied) -> Result<Outcome, Refusal> {
         let (home, now) = (ConversationId::system(new.user), self.own.confirmed_time());
         let user = self.account(new.user)?;
+        // A minted token registers for its session, which outlasts the token.
+        new.session = user.session_use(new.session).map_or(new.session, |known| known.session);
         let mut row = self.tokens.get(&home).cloned().unwrap_or_default();
         let mut gone = row.take(|old| old.device == new.device || old.token == new.token || !old.is_awake(user, now));
         self.check_room(self.target(PushTokensRow::place(&new.token))?)?;
         let held = TokenHeld { user: new.user, token: new.token.clone(), since: new.since };
         gone.retain(|old| old.token != new.token);
+        if self.tracks_session_use() {
+            gone.extend(row.make_room(user, self.own.time));
+        }
         gone.extend(row.add(new));
         self.tokens.insert(home, row);
         self.release_push_tokens(gone, out);

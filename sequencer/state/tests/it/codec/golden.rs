@@ -17,6 +17,7 @@ use skein_state::state::{
     AccountStatus, BotKey, Changed, ConversationRow, Interval, Key, MemberRow, NameRow, News, Peer, PhcMark,
     PlaceIndexStage, Profile, Reaction, Reactor, RelationRow, Role, UserRow, WhoMayWrite, WhoSees,
 };
+use skein_state::state::{Credential, SessionDevice};
 use skein_state::{
     AccountSeed, BackendStep, Batch, Befriended, BotStep, Command, ContactChange, CountReactions, CursorMove, Edit,
     Effect, Follow, FriendStep, GroupChange, GroupEdit, GroupEdited, GroupSet, Import, ImportId, ImportedRecord,
@@ -134,6 +135,7 @@ fn every_command_requires_its_expected_format_level() {
     for (command, kind, _) in all_golden_cases() {
         let level = match kind {
             26 => Level::SECOND,
+            220 => Level::EIGHTH,
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
@@ -267,8 +269,12 @@ fn profile_and_contact_cases() -> Vec<GoldenCase> {
     let password = |old| People::SetPassword { user, password_phc: "phc".into(), keep: 1, old };
     let profile = Profile { nickname: "a".into(), avatar: "b".into(), bio: "c".into(), extra: "d".into() };
     let signal = People::Signal { to: user, from: peer, request: REQUEST, name: "ring".into(), content: "hi".into() };
+    let device = SessionDevice { name: "a".into(), class: 4, client: "b".into() };
+    let used = |credential| People::UseSession { user, credential, follows: 3, device: device.clone() };
     // The encoded fields that follow the user id.
     let steps = [
+        (used(Credential::Session(1)), 220, le![0u8, 1u64, 3u64, "a", 4u8, "b"]),
+        (used(Credential::Minted { token: 1, sign_outs: 2 }), 220, le![1u8, 1u64, 2u64, 3u64, "a", 4u8, "b"]),
         (People::SignOut { user, sessions: Sessions::One(1) }, 40, le![false, 1u64]),
         (People::SignOut { user, sessions: Sessions::AllBut(1) }, 40, le![true, 1u64]),
         (password(None), 41, le!["phc", 1u64]),
@@ -630,7 +636,8 @@ fn import_cases() -> Vec<GoldenCase> {
     // A row is stored with its length and its version.
     let row = |fields: Vec<u8>| le![fields.len() as u32 + 1, 1u8, fields];
     let (name, password_phc, sessions) = ("ann".to_owned(), "phc".to_owned(), Vec::new());
-    let account = UserRow { name, password_phc, created: TimeMs(2), sessions, sign_outs: 0, person: None };
+    let account =
+        UserRow { name, password_phc, created: TimeMs(2), sessions, sign_outs: 0, person: None, access: None };
     let claim = NameRow { user, request: REQUEST, confirmed: true, claimed: TimeMs(2) };
     let relation = Import::Relation { user, peer: BEN, row: RelationRow { peer: Peer::Known } };
     let (last_seq, last_ordinal, last_time) = (SeqId(2), Ordinal(3), TimeMs(5));

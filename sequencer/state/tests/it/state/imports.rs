@@ -270,6 +270,7 @@ fn a_different_account_with_the_same_id_or_name_is_refused() {
             sessions: vec![],
             sign_outs: 0,
             person: None,
+            access: None,
         };
         step(Import::Account { user: UserId(user), row })
     };

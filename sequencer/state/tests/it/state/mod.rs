@@ -36,3 +36,4 @@ mod refusals;
 mod removals;
 mod rows;
 mod sends;
+mod sessions;

@@ -13,6 +13,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use skein_state::state::engine::row::Row;
+use skein_state::state::{Access, SessionDevice, SessionUse};
 use skein_state::state::{
     AccountStatus, AvatarRef, Begun, Changed, ChangesRow, ClusterMetadata, Contact, ConversationRow, DirectRow,
     EndedGeneration, ErasedRow, Erasure, Erasures, Figures, Floor, Follower, Followers, Friendship, GroupExtra,
@@ -250,16 +251,29 @@ fn user_row() -> impl Strategy<Value = UserRow> {
         },
     );
     let texts = ("\\PC{0,9}", "\\PC{0,9}");
-    (texts, any::<u64>(), vec(session, 0..4), number(), option::of(any_person())).prop_map(
-        |((name, password_phc), created, sessions, sign_outs, person)| UserRow {
+    (texts, any::<u64>(), vec(session, 0..4), number(), option::of(any_person()), option::weighted(0.3, any_access()))
+        .prop_map(|((name, password_phc), created, sessions, sign_outs, person, access)| UserRow {
             name,
             password_phc,
             created: TimeMs(created),
             sessions,
             sign_outs,
             person: person.map(Arc::new),
+            access: access.map(Arc::new),
+        })
+}
+
+fn any_access() -> impl Strategy<Value = Access> {
+    let one = (any::<[u64; 2]>(), ("\\PC{0,9}", any::<u8>(), "\\PC{0,9}"), vec(any::<u64>(), 0..3)).prop_map(
+        |([session, used], (name, class, client), tokens)| SessionUse {
+            session,
+            used: TimeMs(used),
+            device: SessionDevice { name, class, client },
+            tokens,
         },
-    )
+    );
+    (vec(one, 0..3), proptest::collection::btree_set(any::<u64>(), 0..3))
+        .prop_map(|(uses, revoked)| Access { uses, revoked: revoked.into_iter().collect() })
 }
 
 fn any_person() -> impl Strategy<Value = Person> {
