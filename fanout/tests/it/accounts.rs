@@ -1,6 +1,7 @@
 use std::task::Poll;
 use std::time::Duration;
 
+use fanout::service::{RefreshToken, SessionGrant};
 use fanout::{Code, Limits};
 use logstore::id::{ConversationId, UserId};
 use sequencer::state::name_home;
@@ -72,7 +73,27 @@ async fn a_refresh_secret_rotates_once_and_reusing_it_ends_the_session() {
     let late = accounts.login("ann", "correct horse").await.unwrap();
     accounts.refresh(late.user, late.session, late.secret).await.unwrap();
     world.later(Duration::from_secs(31)).await;
-    assert_eq!(accounts.refresh(late.user, late.session, late.secret).await.unwrap_err().code, Code::SessionOver);
+    if world.sequencer.level() < sequencer::Level::EIGHTH {
+        assert_eq!(accounts.refresh(late.user, late.session, late.secret).await.unwrap_err().code, Code::SessionOver);
+        world.sequencer.upgrade_shard_formats(sequencer::Level::NEWEST).await.unwrap();
+    }
+    let late = accounts.login("ann", "correct horse").await.unwrap();
+    let lost = accounts.refresh(late.user, late.session, late.secret).await.unwrap();
+    world.later(Duration::from_secs(31)).await;
+    let retried = accounts.refresh(late.user, late.session, late.secret).await.unwrap();
+    let token = |grant: &SessionGrant| RefreshToken {
+        branch: grant.branch,
+        ..RefreshToken::new(grant.user, grant.session, grant.secret)
+    };
+    for (grant, lifetime_ms, is_in_time) in [(&late, 3_600_000, true), (&late, 0, false), (&lost, 3_600_000, false)] {
+        world.later(Duration::from_secs(1)).await;
+        let expired = RefreshToken { expired_after_ms: Some(lifetime_ms), ..token(grant) };
+        assert_eq!(accounts.is_in_time(&expired).await.unwrap(), is_in_time);
+    }
+    let next = accounts.exchange(&token(&retried)).await.unwrap();
+    for (grant, why) in [(&lost, "two parties hold the session"), (&next, "it has ended for both")] {
+        assert_eq!(accounts.exchange(&token(grant)).await.unwrap_err().code, Code::SessionOver, "{why}");
+    }
     for user in [UserId(0), UserId(77), UserId(u64::MAX), UserId(ConversationId::ID_LIMIT)] {
         assert_eq!(accounts.refresh(user, 1, [0; 32]).await.unwrap_err().code, Code::SessionOver);
     }

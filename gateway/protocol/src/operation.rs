@@ -186,9 +186,10 @@ operations! {
             refuses TooMany,
             limits find_users[FindUsers.names FindUsers.ids],
             handler account::find;
-        /// Signs out the current session, one other session, all other sessions, or all sessions.
+        /// Signs out the current session, one other session, all other sessions, or all sessions. Their tokens,
+        /// connections and push notifications end with them.
         SignOut = 14, "account.signout", SignOut => AccountReply, User, Repeats,
-            refuses NoSuchUser,
+            refuses NoSuchUser NotAllowed,
             handler account::sign_out;
         /// Changes a password, and ends all other sessions. It requires the old password, but an administrator can set
         /// any user's password without it.
@@ -209,6 +210,7 @@ operations! {
             refuses NoSuchUser LimitReached,
             limits shard_effects shard_unfinished,
             handler account::disable;
+        /// Lists the caller's sessions, with the device and the last use of each.
         ListSessions = 18, "account.sessions", ListSessions => SessionList, User, Reads,
             handler account::sessions;
         /// Signs in with a token from a configured issuer (single sign-on).
@@ -554,6 +556,7 @@ operations! {
         ListDevices = 110, "device.list", ListDevices => DeviceList, User, Reads,
             refuses Forbidden,
             handler account::device::list;
+        /// Disconnects devices, and signs them out.
         CloseDevices = 111, "device.close", CloseDevices => ClosedDevices, User, Repeats,
             refuses Forbidden,
             frame_bounds CloseDevices.name,

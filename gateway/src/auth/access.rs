@@ -1,7 +1,7 @@
 //! The interfaces through which the gateway uses authentication tokens. The `auth/` module implements them.
 
 use bytes::Bytes;
-use fanout::service::{KeyGrant, Named, SessionGrant};
+use fanout::service::{KeyGrant, Named, RefreshToken, SessionGrant};
 use fanout::{Code, RequestError};
 use logstore::id::{TimeMs, UserId};
 use skein_protocol::operation::{Operation, Who};
@@ -63,6 +63,9 @@ pub struct Claims {
     /// For a token without a session: how many times the account had been signed out of all devices when the token was
     /// issued.
     pub sign_outs: u64,
+    /// The id of a minted token, by which it can be signed out alone. 0 for other tokens.
+    #[doc(hidden)]
+    pub minted: u64,
     /// Expiry time. A connection is closed when its token expires.
     pub expires: TimeMs,
 }
@@ -104,6 +107,12 @@ pub trait Tokens: Verifier {
     /// proof for it.
     fn verify_proof(&self, proof: &[u8], now: TimeMs) -> Result<(Claims, Option<Bytes>), RequestError>;
 
+    /// Like [`Tokens::verify_proof`], but returns only proofs that nodes below format level 8 accept.
+    #[doc(hidden)]
+    fn verify_proof_below_level_8(&self, proof: &[u8], now: TimeMs) -> Result<(Claims, Option<Bytes>), RequestError> {
+        self.verify_proof(proof, now)
+    }
+
     /// Issues the tokens for a new or renewed session.
     fn issue(&self, grant: &SessionGrant, now: TimeMs) -> Issued;
 
@@ -114,6 +123,12 @@ pub trait Tokens: Verifier {
     /// Verifies a refresh token and returns its user, session and secret. The account service, not this method, decides
     /// whether the token can still renew the session.
     fn verify_refresh(&self, token: &str, now: TimeMs) -> Result<(UserId, u64, [u8; 32]), RequestError>;
+
+    /// Like [`Tokens::verify_refresh`], but may also return an expired token, marked as such.
+    #[doc(hidden)]
+    fn read_refresh(&self, token: &str, now: TimeMs) -> Result<RefreshToken, RequestError> {
+        self.verify_refresh(token, now).map(|(user, session, secret)| RefreshToken::new(user, session, secret))
+    }
 
     /// Issues an access token without a session, at an administrator's request.
     fn mint(&self, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued;

@@ -68,4 +68,7 @@ pub struct TokenClaims {
     /// Refresh tokens only: the secret, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
+    /// Only in a refresh token that answered a late retry: a random number, on which the next secret depends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub branch: Option<u64>,
 }

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ed25519_dalek::pkcs8::EncodePrivateKey;
-use fanout::service::{KeyGrant, Named};
+use fanout::service::{KeyGrant, Named, RefreshToken};
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use logstore::id::{TimeMs, UserId};
 use skein_protocol::scope::Scopes;
@@ -53,18 +53,33 @@ impl KeyRing {
     /// proof that a token was verified earlier. For a token, also returns such a proof, which can later be presented
     /// instead of the token.
     pub fn verify_proof(&self, proof: &[u8], now: TimeMs) -> Result<(Claims, Option<Bytes>), TokenError> {
+        self.verify_and_prove(proof, now, true)
+    }
+
+    /// Like `verify_proof`. Without `with_minted_id`, a new proof omits the id of a minted token.
+    pub(super) fn verify_and_prove(
+        &self,
+        proof: &[u8],
+        now: TimeMs,
+        with_minted_id: bool,
+    ) -> Result<(Claims, Option<Bytes>), TokenError> {
         if proof.len() == TOKEN_PROOF_BYTES {
             return Ok((self.passes.read(proof, now)?, None));
         }
         let claims = self.verify_access(std::str::from_utf8(proof).map_err(|_| TokenError)?, now)?;
         let signed_by = jsonwebtoken::decode_header(proof).ok().and_then(|header| header.kid);
-        let pass = signed_by.and_then(|key| self.passes.issue(&key, &claims));
+        let pass = signed_by.and_then(|key| self.passes.issue(&key, &claims, with_minted_id));
         Ok((claims, pass))
     }
 
     /// Verifies a refresh token and returns its contents.
     pub fn verify_refresh(&self, token: &str, now: TimeMs) -> Result<RefreshBearer, TokenError> {
         self.verifying.verify_refresh(token, now)
+    }
+
+    /// Verifies a refresh token's signature and returns its contents, even if it has expired.
+    pub(super) fn read_refresh(&self, token: &str, now: TimeMs) -> Result<RefreshToken, TokenError> {
+        self.verifying.read_refresh(token, now)
     }
 
     /// Issues an access token for a user, optionally bound to a session.
@@ -131,7 +146,19 @@ impl KeyRing {
 
     /// Issues a refresh token for a session.
     pub fn issue_refresh(&self, bearer: &RefreshBearer, now: TimeMs, expires: TimeMs) -> String {
+        self.issue_refresh_on_branch(bearer, 0, now, expires)
+    }
+
+    /// Like `issue_refresh`, with a value for [`RefreshToken::branch`].
+    pub(super) fn issue_refresh_on_branch(
+        &self,
+        bearer: &RefreshBearer,
+        branch: u64,
+        now: TimeMs,
+        expires: TimeMs,
+    ) -> String {
         let subject = TokenSubject {
+            branch: Some(branch).filter(|branch| *branch != 0),
             sub: bearer.user.to_string(),
             session: Some(bearer.session.to_string()),
             secret: Some(URL_SAFE_NO_PAD.encode(bearer.secret)),
@@ -151,6 +178,7 @@ pub(super) struct TokenSubject {
     pub scope: Option<String>,
     pub acting_key: Option<String>,
     pub secret: Option<String>,
+    pub branch: Option<u64>,
 }
 
 /// The private half of a key, which signs tokens.
@@ -182,6 +210,7 @@ impl Signer {
             scope: subject.scope,
             acting_key: subject.acting_key,
             secret: subject.secret,
+            branch: subject.branch,
         };
         jsonwebtoken::encode(&header, &claims, &self.key).expect("Ed25519 signing cannot fail")
     }

@@ -6,7 +6,8 @@
 //! ```text
 //!  | role u8 | user u64 | session u64 | sign_outs u64 | expires u64 | tag 16 bytes |      big-endian
 //!
-//!  role: 0 a user, 1 an administrator, 64 to 127 a backend and 128 and more a bot, with the scopes of its key
+//!  role: 0 a user, 1 an administrator, 64 to 127 a backend and 128 and more a bot, with the scopes of its key;
+//!        from format level 8, 2 a user with a minted token, whose id is in place of the session
 //! ```
 //!
 //! Invariants: a proof carries the token's claims, except the account name, and expires with the token. The proof's
@@ -29,6 +30,8 @@ const CLAIMS_BYTES: usize = 1 + 4 * size_of::<u64>();
 /// mistaken for a token, whose signature alone has 86 characters.
 pub(crate) const TOKEN_PROOF_BYTES: usize = CLAIMS_BYTES + size_of::<u128>();
 
+/// The role byte of a user with a minted token.
+const MINTED_ROLE: u8 = 2;
 /// The bit in a token proof's role byte that marks the token's holder as a bot.
 const BOT_ROLE_BIT: u8 = 128;
 /// The bit in a token proof's role byte that marks the caller as a backend (a holder of a service key). The lower bits
@@ -54,11 +57,13 @@ impl ProofKeys {
     }
 
     /// Issues a proof that a token has been verified. `claims` are the token's claims, and `signed_by` is the id of the
-    /// key that signed the token.
-    pub(super) fn issue(&self, signed_by: &str, claims: &Claims) -> Option<Bytes> {
+    /// key that signed the token. Nodes below format level 8 accept no proof that is issued `with_minted_id`.
+    pub(super) fn issue(&self, signed_by: &str, claims: &Claims, with_minted_id: bool) -> Option<Bytes> {
+        let is_minted = with_minted_id && claims.minted != 0;
         let key = self.0.iter().find(|key| key.is_for_role(claims.role) && key.id == signed_by)?;
         let mut pass = BytesMut::with_capacity(TOKEN_PROOF_BYTES);
         pass.put_u8(match claims.role {
+            Role::User if is_minted => MINTED_ROLE,
             Role::User => 0,
             Role::Admin => 1,
             // A service key's scopes that do not fit in the proof's role byte get no proof of verification. None is
@@ -69,7 +74,8 @@ impl ProofKeys {
             Role::Service(scopes) => SERVICE_ROLE_BIT | scopes.bits(),
             Role::Bot(scopes) => BOT_ROLE_BIT | scopes.bits(),
         });
-        for said in [claims.user.0, claims.session, claims.sign_outs, claims.expires.0] {
+        let session = if is_minted { claims.minted } else { claims.session };
+        for said in [claims.user.0, session, claims.sign_outs, claims.expires.0] {
             pass.put_u64(said);
         }
         let tag = key.hmac_tag(&pass);
@@ -84,8 +90,9 @@ impl ProofKeys {
         }
         let (mut said, mut tag) = pass.split_at(CLAIMS_BYTES);
         let (whole, tag) = (said, tag.get_u128());
-        let role = match said.get_u8() {
-            0 => Role::User,
+        let role_byte = said.get_u8();
+        let role = match role_byte {
+            0 | MINTED_ROLE => Role::User,
             1 => Role::Admin,
             bot if bot & BOT_ROLE_BIT != 0 => Role::Bot(Scopes::from_bits(u32::from(bot & !BOT_ROLE_BIT))),
             service @ SERVICE_ROLE_BIT.. => {
@@ -100,7 +107,16 @@ impl ProofKeys {
         if !is_ours || is_over {
             return Err(TokenError);
         }
-        Ok(Claims { user: UserId(user), name: String::new(), role, session, sign_outs, expires: TimeMs(expires) })
+        let (session, minted) = if role_byte == MINTED_ROLE { (0, session) } else { (session, 0) };
+        Ok(Claims {
+            user: UserId(user),
+            name: String::new(),
+            role,
+            session,
+            sign_outs,
+            minted,
+            expires: TimeMs(expires),
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use fanout::service::{KeyGrant, Named, SessionGrant};
+use fanout::service::{KeyGrant, Named, RefreshToken, SessionGrant};
 use fanout::{Code, RequestError};
 use logstore::id::{TimeMs, UserId};
 use skein_protocol::service_scope::ServiceScopes;
@@ -69,6 +69,10 @@ impl Tokens for NodeTokens {
         self.ring.load().verify_proof(proof, now).map_err(to_request_error)
     }
 
+    fn verify_proof_below_level_8(&self, proof: &[u8], now: TimeMs) -> Result<(Claims, Option<Bytes>), RequestError> {
+        self.ring.load().verify_and_prove(proof, now, false).map_err(to_request_error)
+    }
+
     fn issue(&self, grant: &SessionGrant, now: TimeMs) -> Issued {
         let bearer = RefreshBearer { user: grant.user, session: grant.session, secret: grant.secret };
         let expires = grant.expires.min(TimeMs(now.0 + self.lifetime_max.as_millis() as u64));
@@ -83,7 +87,7 @@ impl Tokens for NodeTokens {
                 now,
                 access_expires,
             ),
-            refresh_token: self.ring.load().issue_refresh(&bearer, now, expires),
+            refresh_token: self.ring.load().issue_refresh_on_branch(&bearer, grant.branch, now, expires),
             access_expires,
         }
     }
@@ -120,6 +124,10 @@ impl Tokens for NodeTokens {
         Ok((bearer.user, bearer.session, bearer.secret))
     }
 
+    fn read_refresh(&self, token: &str, now: TimeMs) -> Result<RefreshToken, RequestError> {
+        self.ring.load().read_refresh(token, now).map_err(to_request_error)
+    }
+
     fn mint(&self, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued {
         self.issue_without_session(account, None, lifetime_ms, now)
     }
@@ -152,7 +160,8 @@ mod tests {
     fn a_session_gets_an_access_and_a_refresh_token_with_the_right_claims() {
         let tokens = tokens();
         let expires = TimeMs(NOW.0 + 1_000_000);
-        let grant = SessionGrant { user: UserId(7), name: "alice".into(), session: 3, secret: [4; 32], expires };
+        let grant =
+            SessionGrant { user: UserId(7), name: "alice".into(), session: 3, secret: [4; 32], expires, branch: 0 };
         let issued = tokens.issue(&grant, NOW);
         let claims = tokens.verify(&issued.access_token, NOW).unwrap();
         assert_eq!((claims.user, claims.role, claims.session), (UserId(7), Role::User, 3));
@@ -163,11 +172,20 @@ mod tests {
     #[test]
     fn a_refresh_token_expires_at_the_configured_limit_even_if_its_session_lasts_longer() {
         let tokens = tokens();
-        let grant =
-            SessionGrant { user: UserId(7), name: "a".into(), session: 3, secret: [4; 32], expires: TimeMs(u64::MAX) };
+        let grant = SessionGrant {
+            user: UserId(7),
+            name: "a".into(),
+            session: 3,
+            secret: [4; 32],
+            expires: TimeMs(u64::MAX),
+            branch: 9,
+        };
         let token = tokens.issue(&grant, NOW).refresh_token;
         assert!(tokens.verify_refresh(&token, TimeMs(NOW.0 + 86_399_000)).is_ok());
         assert!(tokens.verify_refresh(&token, TimeMs(NOW.0 + 86_406_000)).is_err());
+        let read = |after_ms| tokens.read_refresh(&token, TimeMs(NOW.0 + after_ms)).unwrap();
+        assert_eq!(read(86_399_000), RefreshToken { branch: 9, ..RefreshToken::new(UserId(7), 3, [4; 32]) });
+        assert_eq!(read(86_406_000).expired_after_ms, Some(86_400_000));
     }
 
     fn alice(sign_outs: u64) -> Named {
@@ -181,6 +199,18 @@ mod tests {
             let claims = tokens.verify(&tokens.mint(&alice(sign_outs), 0, NOW).access_token, NOW).unwrap();
             assert_eq!((claims.user, claims.session, claims.sign_outs), (UserId(7), 0, sign_outs));
         }
+    }
+
+    #[test]
+    fn each_minted_token_has_its_own_id_which_a_proof_carries_from_level_8() {
+        let tokens = tokens();
+        let [token, other] = [(); 2].map(|()| tokens.mint(&alice(0), 0, NOW).access_token);
+        let id = tokens.verify(&token, NOW).unwrap().minted;
+        assert!(id != 0 && id != tokens.verify(&other, NOW).unwrap().minted);
+        let proofs =
+            [tokens.verify_proof(token.as_bytes(), NOW), tokens.verify_proof_below_level_8(token.as_bytes(), NOW)];
+        let proved = proofs.map(|proved| tokens.verify_proof(&proved.unwrap().1.unwrap(), NOW).unwrap().0);
+        assert_eq!(proved.map(|claims| (claims.session, claims.minted)), [(0, id), (0, 0)]);
     }
 
     #[test]

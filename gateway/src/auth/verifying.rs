@@ -2,11 +2,14 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use fanout::service::RefreshToken;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use logstore::id::{TimeMs, UserId};
+use sequencer::state::Credential;
 use skein_protocol::limits::TOKEN_BYTES_MAX;
 use skein_protocol::scope::{Scope, Scopes};
 use skein_protocol::service_scope::ServiceScope;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::access::{Claims, Role};
 use super::claims::{AUDIENCE, ISSUER, Purpose, SERVICE_SUBJECT, TokenClaims};
@@ -78,12 +81,24 @@ impl VerifyingRing {
 
     /// Verifies a refresh token and returns its contents.
     pub fn verify_refresh(&self, token: &str, now: TimeMs) -> Result<RefreshBearer, TokenError> {
+        match self.read_refresh(token, now)? {
+            RefreshToken { user, session, secret, expired_after_ms: None, .. } => {
+                Ok(RefreshBearer { user, session, secret })
+            }
+            _ => Err(TokenError),
+        }
+    }
+
+    /// Verifies a refresh token as of the time it was issued, and notes whether it has expired since.
+    pub(super) fn read_refresh(&self, token: &str, now: TimeMs) -> Result<RefreshToken, TokenError> {
         let (_, claims) = self.verify(token, now, &[Purpose::Refresh])?;
         let secret = URL_SAFE_NO_PAD.decode(claims.secret.as_deref().unwrap_or_default()).map_err(|_| TokenError)?;
-        Ok(RefreshBearer {
+        Ok(RefreshToken {
             user: user_from_claims(&claims)?,
             session: session_from_claims(&claims).ok_or(TokenError)?,
             secret: secret.try_into().map_err(|_| TokenError)?,
+            branch: claims.branch.unwrap_or(0),
+            expired_after_ms: is_expired(&claims, now).then(|| claims.exp.saturating_sub(claims.iat) * 1000),
         })
     }
 
@@ -93,8 +108,7 @@ impl VerifyingRing {
         let (purpose, key) = self.find_verifying_key(token, purposes)?;
         let token = jsonwebtoken::decode::<TokenClaims>(token, &key.key, &self.validation).map_err(|_| TokenError)?;
         // A refresh token may have been issued while the clock was ahead. Its session decides whether it is still valid.
-        let now =
-            if purpose == Purpose::Refresh { now.max(TimeMs(token.claims.iat.saturating_mul(1000))) } else { now };
+        let now = if purpose == Purpose::Refresh { TimeMs(token.claims.iat.saturating_mul(1000)) } else { now };
         check_times(&token.claims, now)?;
         Ok((purpose, token.claims))
     }
@@ -126,17 +140,21 @@ fn caller_claims(purpose: Purpose, claims: TokenClaims) -> Result<Claims, TokenE
     };
     let session = session_from_claims(&claims).unwrap_or(0);
     let (sign_outs, expires) = (claims.sign_outs.unwrap_or(0), TimeMs(claims.exp * 1000));
-    Ok(Claims { user, role, session, sign_outs, expires, name: claims.name })
+    let is_minted = role == Role::User && session == 0;
+    let minted = if is_minted { Credential::minted_id(expires, xxh3_64(claims.jti.as_bytes())) } else { 0 };
+    Ok(Claims { user, role, session, sign_outs, minted, expires, name: claims.name })
+}
+
+fn is_expired(claims: &TokenClaims, now: TimeMs) -> bool {
+    now.0 / 1000 >= claims.exp.saturating_add(CLOCK_SKEW_SECONDS_MAX)
 }
 
 fn check_times(claims: &TokenClaims, now: TimeMs) -> Result<(), TokenError> {
-    let now = now.0 / 1000;
-    let begun = claims.iat.max(claims.nbf.unwrap_or(0)) <= now.saturating_add(CLOCK_SKEW_SECONDS_MAX);
-    let over = now >= claims.exp.saturating_add(CLOCK_SKEW_SECONDS_MAX);
+    let begun = claims.iat.max(claims.nbf.unwrap_or(0)) <= now.0 / 1000 + CLOCK_SKEW_SECONDS_MAX;
     // Reject a token whose `exp` would overflow when converted to milliseconds. Also reject one without an id, because
     // it could not be distinguished from other tokens.
     let sane = claims.exp <= u64::MAX / 1000 && !claims.jti.is_empty();
-    if begun && !over && sane { Ok(()) } else { Err(TokenError) }
+    if begun && !is_expired(claims, now) && sane { Ok(()) } else { Err(TokenError) }
 }
 
 /// Returns the role that a token's claims grant. Unknown permission scopes are ignored, because they come from a newer

@@ -1,13 +1,9 @@
 //! The identity of a request's caller. A handler knows nothing else about the connection.
 
 use logstore::id::{ConnectionId, UserId};
+use sequencer::state::Credential;
 
 use crate::auth::{Claims, Role};
-
-/// A gateway sends this body with `account.sessions` to ask only whether a caller is still signed in. Every connection
-/// repeats this check, so a core node answers it from its local replica. The body is a single protobuf field that is
-/// not in the schema, so older core nodes skip the field.
-pub(crate) const SESSION_CHECK_BODY: &[u8] = &[0x78, 0x01];
 
 /// The identity of the caller who made a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +17,8 @@ pub struct Caller {
     /// The account's count of "sign out of all devices" actions at the time the token was issued. Used only for tokens
     /// without a session.
     pub sign_outs: u64,
+    /// The id of the caller's token if it was minted, otherwise 0.
+    pub minted: u64,
     /// The connection the request arrived on, or 0 if there is none.
     pub connection: ConnectionId,
 }
@@ -28,11 +26,19 @@ pub struct Caller {
 impl Caller {
     /// An unauthenticated caller.
     pub const NOBODY: Caller =
-        Caller { user: UserId(0), role: Role::User, session: 0, sign_outs: 0, connection: ConnectionId(0) };
+        Caller { user: UserId(0), role: Role::User, session: 0, sign_outs: 0, minted: 0, connection: ConnectionId(0) };
 
     /// Creates a `Caller` for the identity in a token's claims. It is not tied to a connection.
     pub fn of(claims: &Claims) -> Caller {
-        let Claims { user, role, session, sign_outs, .. } = *claims;
-        Caller { user, role, session, sign_outs, ..Caller::NOBODY }
+        let Claims { user, role, session, sign_outs, minted, .. } = *claims;
+        Caller { user, role, session, sign_outs, minted, ..Caller::NOBODY }
+    }
+
+    /// The identity of the caller's token.
+    pub fn credential(self) -> Credential {
+        match self.session {
+            0 => Credential::Minted { token: self.minted, sign_outs: self.sign_outs },
+            session => Credential::Session(session),
+        }
     }
 }

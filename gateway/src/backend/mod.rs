@@ -33,15 +33,17 @@ pub(crate) mod local;
 mod missed;
 pub(crate) mod remote;
 mod request_id;
+mod session_check;
 mod source;
 mod trace_context;
 
 pub(crate) use self::core::{
     Answer, Core, Positions, SubscribeError, is_presence_request, merge_refusals, runs_where_device_is,
 };
-pub(crate) use caller::{Caller, SESSION_CHECK_BODY};
+pub(crate) use caller::Caller;
 pub(crate) use entry_encoder::{EncodedEntry, EntryEncoder, RecordSpan};
 pub(crate) use handlers::cursors_reply;
 pub(crate) use handles::{ConnectionHandle, GatewayHandle, Resuming};
 pub(crate) use missed::Missed;
 pub(crate) use request_id::RequestId;
+pub(crate) use session_check::SessionCheckBody;

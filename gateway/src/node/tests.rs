@@ -48,13 +48,7 @@ async fn caught_up_connections(gateway: &Arc<Gateway>) -> Vec<ConnectionGuard> {
 fn start_attaching_connections(gateway: &Arc<Gateway>, count: usize, cursor: LogIndex) -> Vec<ConnectionGuard> {
     let connections: Vec<ConnectionGuard> = (0..count).map(|_| gateway.enter().unwrap()).collect();
     for connection in connections.iter().map(ConnectionGuard::connection) {
-        connection.sign_in(ConnectionIdentity {
-            user: UserId(1),
-            session: 0,
-            sign_outs: 0,
-            attached: true,
-            bodies: true,
-        });
+        connection.sign_in(ConnectionIdentity { user: UserId(1), attached: true, bodies: true });
         let feed = Feed::new(connection.id(), gateway.shards(), &[cursor], Bounds::new(gateway.limits()));
         connection.update(|shared| shared.feed = Some(Box::new(feed)));
         gateway.catch_up(connection);

@@ -36,6 +36,7 @@ mod raw;
 mod refusals;
 mod remote_snapshot;
 mod rounds;
+mod sign_out;
 mod slow_reader;
 mod sources;
 mod standalone_gateway;

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use crate::raw::{Raw, hello, open, register, start_with};
 use crate::standalone_gateway::{any, gateway_of};
 
-const HOUR_MS: u64 = 3_600_000;
+pub const HOUR_MS: u64 = 3_600_000;
 
 async fn sign_in(server: SocketAddr, token: &str) -> Raw {
     let mut raw = Raw::over(TcpStream::connect(server).await.unwrap());
@@ -21,7 +21,7 @@ async fn sign_in(server: SocketAddr, token: &str) -> Raw {
     raw
 }
 
-async fn renew(raw: &mut Raw, token: &str) -> Result<u64, Code> {
+pub async fn renew(raw: &mut Raw, token: &str) -> Result<u64, Code> {
     let reply = raw.call(Operation::RenewToken, &proto::RenewToken { token: token.into() }).await;
     reply
         .map(|reply: proto::RenewTokenReply| reply.expires_at_ms)
@@ -32,7 +32,7 @@ pub fn admin_token(node: &Node) -> String {
     AdminKey::load(&node.admin_key_file()).unwrap().token(SystemClock.now())
 }
 
-async fn mint(node: &Node, name: &str, lifetime_ms: u64) -> proto::Tokens {
+pub async fn mint(node: &Node, name: &str, lifetime_ms: u64) -> proto::Tokens {
     let request = proto::MintTokens { names: vec![name.into()], lifetime_ms };
     let mut admin = Raw::signed_in(node, &admin_token(node)).await;
     admin.call::<proto::MintedTokens>(Operation::MintTokens, &request).await.unwrap().tokens.remove(0)
@@ -95,11 +95,12 @@ async fn a_revoked_token_renews_no_connection() {
     let ada = register(&node, "ada").await;
     let (first, second) = (mint(&node, "ada", HOUR_MS).await, mint(&node, "ada", 2 * HOUR_MS).await);
     let mut raw = Raw::signed_in(&node, &first.access_token).await;
-    let sign_out = proto::SignOut { others: true, ..Default::default() };
-    let mut owner = Raw::signed_in(&node, &ada.access_token).await;
-    owner.call::<proto::AccountReply>(Operation::SignOut, &sign_out).await.unwrap();
+    // The user's own sign-out on this node would close the connection before it could try.
+    let end = proto::EndSessions { user: ada.user, session: 0 };
+    let mut admin = Raw::signed_in(&node, &admin_token(&node)).await;
+    admin.call::<proto::AccountReply>(Operation::EndSessions, &end).await.unwrap();
     assert_eq!(renew(&mut raw, &second.access_token).await, Err(Code::SessionOver));
     assert_eq!(raw.closing().await.unwrap().code, Code::SessionOver.number());
-    drop((raw, owner));
+    drop((raw, admin));
     node.drain().await;
 }

@@ -1,12 +1,11 @@
-//! Accounts: names, passwords, sessions.
+//! Accounts: names, passwords and sign-in. The `refresh` and `sessions` modules handle a session once it is open.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::try_join_all;
 use logstore::id::{ClientMsgId, TimeMs, UserId};
-use sequencer::state::{PhcMark, StateView, claimed, name_home};
-use sequencer::{AccountSeed, Command, Level, Outcome, People, Refusal, Sessions, ShardHandle};
+use sequencer::state::{PhcMark, SessionRow, StateView, claimed, name_home};
+use sequencer::{AccountSeed, Command, Level, Outcome, People, Refusal, ShardHandle};
 
 use super::import::accounts;
 use super::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, is_user_id, name, timeout};
@@ -21,6 +20,8 @@ pub(super) mod deletion;
 mod external;
 pub(super) mod lookup;
 pub(super) mod password;
+pub(super) mod refresh;
+pub(super) mod sessions;
 pub(super) mod skeleton;
 
 /// A session that can be refreshed.
@@ -36,6 +37,9 @@ pub struct SessionGrant {
     pub secret: [u8; 32],
     /// When the session expires, unless it is refreshed.
     pub expires: TimeMs,
+    /// The value for `RefreshToken::branch` in the new refresh token.
+    #[doc(hidden)]
+    pub branch: u64,
 }
 
 /// An account, as stored on the user's home shard (the shard that holds their account data).
@@ -50,19 +54,17 @@ pub struct Named {
     pub sign_outs: u64,
 }
 
-/// Lifetime of a session that is not refreshed. It is long enough that a user who is away for a month stays signed in.
-const SESSION_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
-
 /// The account service.
 pub struct Accounts {
     core: Arc<ServiceContext>,
     passwords: PasswordHashPool,
+    pending_uses: sessions::PendingUses,
 }
 
 impl Accounts {
     pub(super) fn new(core: Arc<ServiceContext>, hashing_bytes: u64) -> Accounts {
         let passwords = PasswordHashPool::new(&core.limits, hashing_bytes);
-        Accounts { core, passwords }
+        Accounts { core, passwords, pending_uses: sessions::PendingUses::default() }
     }
 
     /// Creates an account and opens a session. `request` is the idempotency key.
@@ -152,29 +154,6 @@ impl Accounts {
         self.open_session(user, &name, Some(given)).await
     }
 
-    /// Lists a user's open sessions with their expiry times, oldest first.
-    ///
-    /// Fails with [`Code::SessionOver`] if the caller is no longer signed in. The parameter `own` is the caller's
-    /// session id. If it is 0, the check instead uses `sign_outs`, the account's sign-out count as recorded in the
-    /// caller's token.
-    pub async fn sessions(&self, user: UserId, own: u64, sign_outs: u64) -> Result<Vec<(u64, TimeMs)>, RequestError> {
-        let now = self.core.clock.now();
-        let open = |state: &StateView<'_>| {
-            let row = state.user(user).filter(|row| row.is_signed_in(own, sign_outs, now))?;
-            let open = row.sessions.iter().filter(|session| session.expires > now);
-            Some(open.map(|session| (session.session, session.expires)).collect::<Vec<_>>())
-        };
-        self.core
-            .find_with_retry_after_catch_up(self.core.home_shard_of(user), open)
-            .await?
-            .ok_or_else(session_ended_error)
-    }
-
-    /// Signs the user out of the given sessions.
-    pub async fn sign_out(&self, user: UserId, sessions: Sessions) -> Result<(), RequestError> {
-        self.core.propose_user_change(user, People::SignOut { user, sessions }).await
-    }
-
     /// Changes a password, given the old one, and ends all sessions except `keep`. It is idempotent.
     pub async fn change_password(&self, user: UserId, old: &str, new: &str, keep: u64) -> Result<(), RequestError> {
         check_length(new, &self.core.limits)?;
@@ -227,32 +206,6 @@ impl Accounts {
         let given = kept.as_deref().map(PhcMark::of);
         let is_it = self.passwords.verify(password, kept).await?;
         given.filter(|_| is_it).ok_or_else(bad_credentials)
-    }
-
-    /// Exchanges a refresh secret, taken from a token of this cluster, for the next one. A client that lost the
-    /// response can retry at any node within [`SessionRow::REPEAT_MS`](sequencer::state::SessionRow::REPEAT_MS) and
-    /// gets the same secret.
-    pub async fn refresh(&self, user: UserId, session: u64, secret: [u8; 32]) -> Result<SessionGrant, RequestError> {
-        if !is_user_id(user) {
-            return Err(session_ended_error());
-        }
-        let home = self.core.home_shard_of(user);
-        let name = self
-            .core
-            .find_with_retry_after_catch_up(home, |state| account_name(state, user))
-            .await?
-            .ok_or_else(session_ended_error)?;
-        let next = next_refresh_secret(&secret);
-        let expires = self.new_session_expiry(user);
-        let rotate = Command::RotateSession {
-            user,
-            session,
-            presented: secret_hash(&secret),
-            next: secret_hash(&next),
-            expires,
-        };
-        self.core.execute(home, rotate).await?;
-        Ok(SessionGrant { user, name, session, secret: next, expires })
     }
 
     /// Creates accounts without opening sessions (admin operation). For a name that already exists, returns the
@@ -385,12 +338,12 @@ impl Accounts {
             Code::SessionOver | Code::NoSuchUser => bad_credentials(),
             _ => fault,
         })?;
-        Ok(SessionGrant { user, name: name.to_owned(), session, secret, expires })
+        Ok(SessionGrant { user, name: name.to_owned(), session, secret, expires, branch: 0 })
     }
 
     fn new_session_expiry(&self, user: UserId) -> TimeMs {
         let now = self.core.clock.now().max(self.core.home_shard_of(user).now());
-        TimeMs(now.0 + SESSION_LIFETIME.as_millis() as u64)
+        TimeMs(now.0 + SessionRow::LIFETIME_MS)
     }
 
     fn shard_owning_name(&self, claim: &str) -> &Arc<ShardHandle> {
@@ -426,13 +379,6 @@ fn account_name(state: &StateView<'_>, user: UserId) -> Option<String> {
 /// The stored form of a refresh secret. A plain hash is enough, because the secret is 32 random bytes.
 pub(super) fn secret_hash(secret: &[u8; 32]) -> [u8; 32] {
     *blake3::hash(secret).as_bytes()
-}
-
-/// Derives the next refresh secret from the current one, so that every node and every retry returns the same secret.
-/// Being able to compute it does not help an attacker, because a secret is accepted only inside a token signed by this
-/// cluster.
-fn next_refresh_secret(secret: &[u8; 32]) -> [u8; 32] {
-    blake3::derive_key("skein refresh 1", secret)
 }
 
 fn session_ended_error() -> RequestError {

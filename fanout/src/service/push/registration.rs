@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use logstore::id::UserId;
-use sequencer::state::PushToken;
+use sequencer::state::{PushToken, StateView};
 use sequencer::{Command, Token, TokenChange, TokenOf};
 
 use crate::outbound::push::Providers;
 use crate::service::push::worker;
-use crate::service::{ServiceContext, is_user_id, no_such_user};
+use crate::service::{ServiceContext, catch_up, is_user_id, no_such_user};
 use crate::{Code, RequestError};
 
 /// The push token service.
@@ -55,8 +55,23 @@ impl Devices {
 
     /// Lists a user's registered devices, oldest first.
     pub async fn list(&self, user: UserId) -> Result<Vec<PushToken>, RequestError> {
-        let home = self.core.home_shard_of(user);
-        Ok(home.look(|state| state.push_tokens(user).into_iter().cloned().collect()).await?)
+        // Log time stands still on an idle shard, so the clock must tell whether a session has expired.
+        let now = self.core.clock.now();
+        let signed_in = |state: &StateView<'_>| {
+            let tokens = state.push_tokens(user);
+            let is_signed_in = |token: &&PushToken| {
+                state.user(user).is_some_and(|row| token.is_awake(row, now) && row.is_signed_in(0, row.sign_outs, now))
+            };
+            tokens.into_iter().filter(is_signed_in).cloned().collect()
+        };
+        Ok(self.core.home_shard_of(user).look(signed_in).await?)
+    }
+
+    /// Whether one of the devices in `listed` has been signed out since, or on a node that the list lagged behind.
+    pub(super) async fn has_lost_any(&self, user: UserId, listed: &[PushToken]) -> Result<bool, RequestError> {
+        catch_up::catch_up(vec![self.core.home_shard_of(user)]).await;
+        let current = self.list(user).await?;
+        Ok(listed.iter().any(|token| !current.contains(token)))
     }
 
     async fn propose_token_change(&self, change: TokenChange) -> Result<(), RequestError> {

@@ -372,9 +372,12 @@ impl PushContext {
             let at = backoff::next_retry_time(0, Duration::from_millis(until.0 - now.0), now, rand::random());
             return Ok(PushResult::Again(call.clone(), at));
         }
-        Ok(match self.decider.decide(shard, call, tokens).await? {
+        Ok(match self.decider.decide(shard, call, tokens.clone()).await? {
             PushDecision::Leave(why) => PushResult::Left(why.name()),
             PushDecision::Wait(ms) => PushResult::LookAgain(call.clone(), TimeMs(now.0 + ms)),
+            PushDecision::Wake(_) if self.decider.services.devices.has_lost_any(user, &tokens).await? => {
+                PushResult::LookAgain(call.clone(), now)
+            }
             PushDecision::Wake(notices) => self.notify_devices(call.clone(), notices).await,
         })
     }

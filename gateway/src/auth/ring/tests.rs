@@ -59,8 +59,11 @@ fn a_token_identifies_its_user() {
     let f = fixture();
     let token = f.ring.issue_access(UserId(7), "alice", None, NOW, TOKEN_EXPIRY);
     let bearer = f.ring.verify_access(&token, NOW).unwrap();
-    let (user, role) = (UserId(7), Role::User);
-    assert_eq!(bearer, Claims { user, name: "alice".into(), role, session: 0, sign_outs: 0, expires: TOKEN_EXPIRY });
+    let (user, role, minted) = (UserId(7), Role::User, bearer.minted);
+    assert_eq!(
+        bearer,
+        Claims { user, name: "alice".into(), role, session: 0, sign_outs: 0, minted, expires: TOKEN_EXPIRY }
+    );
 }
 
 #[test]

@@ -11,7 +11,8 @@ use crate::wire::proto;
 
 pub(super) async fn register(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::RegisterDevice { device, provider, token } = parse(body)?;
-    core.services().devices.register(caller.user, caller.session, device, Token { provider, token }).await?;
+    let session = core.services().accounts.session_of(caller.user, caller.credential()).await?;
+    core.services().devices.register(caller.user, session, device, Token { provider, token }).await?;
     Ok(BytesMut::new())
 }
 

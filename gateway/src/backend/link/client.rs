@@ -241,6 +241,7 @@ impl CoreLink {
             body,
             session: caller.session,
             sign_outs: caller.sign_outs,
+            minted: caller.minted,
             connection: caller.connection.0,
             proof: credential.clone(),
             request_id: RequestId::current_number(),

@@ -12,6 +12,7 @@ use fanout::{Code, RequestError};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use logstore::id::{ConnectionId, LogIndex, UserId};
+use sequencer::Level;
 use skein_protocol::limits::ANSWER_WITHIN;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -310,7 +311,11 @@ impl RequestHandler {
 /// Verifies that a credential belongs to `user`. The credential is either a token or a proof that a token was verified
 /// earlier. If it is a token, also returns a proof for later use.
 fn authenticate(core: &LocalCore, user: UserId, proof: &[u8]) -> Result<(Claims, Option<Bytes>), RequestError> {
-    let proved = core.tokens().verify_proof(proof, core.now())?;
+    let proved = if core.sequencer().level() >= Level::EIGHTH {
+        core.tokens().verify_proof(proof, core.now())?
+    } else {
+        core.tokens().verify_proof_below_level_8(proof, core.now())?
+    };
     if proved.0.user == user { Ok(proved) } else { Err(unauthenticated_error()) }
 }
 
@@ -337,7 +342,17 @@ fn caller_on_peer(operation: Operation, ask: &proto::Ask) -> Result<(Caller, Opt
         return Err(RequestError::new(Code::UnknownOperation, what));
     }
     let (user, connection) = (UserId(ask.user), ConnectionId(ask.connection));
-    Ok((Caller { user, connection, session: ask.session, sign_outs: ask.sign_outs, ..Caller::NOBODY }, None))
+    Ok((
+        Caller {
+            user,
+            connection,
+            session: ask.session,
+            sign_outs: ask.sign_outs,
+            minted: ask.minted,
+            ..Caller::NOBODY
+        },
+        None,
+    ))
 }
 
 /// Runs an operation for the caller. If the request carried a token, the response includes a proof that the token was

@@ -26,7 +26,7 @@ use skein_protocol::audit::{AuditDetails, AuditPolicy};
 use super::LocalCore;
 use super::act_as_quota::{Acting, SUMMARY_INTERVAL, Summary};
 use crate::auth::Role;
-use crate::backend::{Caller, SESSION_CHECK_BODY, is_presence_request};
+use crate::backend::{Caller, SessionCheckBody, is_presence_request};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
@@ -118,7 +118,7 @@ impl Drop for AuditedAction<'_> {
 /// and presence requests, which affect only the request's connection.
 pub(in crate::backend) fn acting_in(caller: Caller, operation: Operation, body: &[u8]) -> Option<Acting> {
     let Role::ActAs(key) = caller.role else { return None };
-    let is_session_check = operation == Operation::ListSessions && body == SESSION_CHECK_BODY;
+    let is_session_check = operation == Operation::ListSessions && SessionCheckBody::is_in(body);
     (!is_session_check && !is_presence_request(operation)).then_some(Acting { key, user: caller.user })
 }
 

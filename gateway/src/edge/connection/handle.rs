@@ -23,7 +23,7 @@ use super::feed::{Feed, FollowUp};
 use super::output_budget::OutputBudget;
 use super::presence::PresenceState;
 use crate::auth::TOKEN_PROOF_BYTES;
-use crate::backend::ConnectionHandle;
+use crate::backend::{Caller, ConnectionHandle};
 use crate::edge::abuse::Client;
 use crate::wire::convert;
 use crate::wire::frame::{self, FLAG_ERROR, FLAG_PUSH, FLAG_RESPONSE};
@@ -45,6 +45,8 @@ pub struct Connection {
     refuses_administrators: AtomicBool,
     was_pinged: AtomicBool,
     who: OnceLock<ConnectionIdentity>,
+    /// The identity in the connection's current token. Renewing a minted token changes it.
+    caller: Mutex<Caller>,
     client: OnceLock<Arc<Client>>,
     /// The client's token, or the proof that it was verified, which the gateway presents to a remote core node.
     credential: Mutex<Bytes>,
@@ -57,11 +59,6 @@ pub struct Connection {
 pub struct ConnectionIdentity {
     /// The signed-in user.
     pub user: UserId,
-    /// The id of the sign-in session that the connection was opened with, or 0 if there is none.
-    pub session: u64,
-    /// For a token without a session: the number of times that the user had been signed out of all devices when the
-    /// token was issued.
-    pub sign_outs: u64,
     /// Whether the connection receives live deliveries.
     pub attached: bool,
     /// Whether catch-up includes the missed records, or only a summary of each conversation.
@@ -140,6 +137,7 @@ impl Connection {
             refuses_administrators: AtomicBool::new(false),
             was_pinged: AtomicBool::new(false),
             who: OnceLock::new(),
+            caller: Mutex::new(Caller::NOBODY),
             client: OnceLock::new(),
             credential: Mutex::default(),
             device: OnceLock::new(),
@@ -160,6 +158,16 @@ impl Connection {
     /// The connection's identity, after `hello`.
     pub fn identity(&self) -> Option<ConnectionIdentity> {
         self.who.get().copied()
+    }
+
+    /// Sets the caller whose session the connection depends on.
+    pub(crate) fn set_caller(&self, caller: Caller) {
+        *self.caller.lock() = caller;
+    }
+
+    /// The caller whose session the connection depends on.
+    pub(crate) fn caller(&self) -> Caller {
+        *self.caller.lock()
     }
 
     /// Sets the connection's rate limiter state. Only the first call has an effect.

@@ -12,7 +12,7 @@ use skein_protocol::limits::{CLIENT_CHARS_MAX, CURSOR_STEPS_MAX, DEVICE_BYTES_MA
 
 use super::state_machine::Timeouts;
 use crate::auth::Claims;
-use crate::backend::RequestId;
+use crate::backend::{Caller, RequestId, SessionCheckBody};
 use crate::edge::connection::feed::{Bounds, ClientCursor, Feed, Interest};
 use crate::edge::connection::{Connection, ConnectionIdentity};
 use crate::edge::session::{Gateway, count_admin_refusal, is_admin_token};
@@ -62,7 +62,9 @@ pub(super) async fn greet(
 ) -> Result<Claims, RequestError> {
     let request: proto::Hello = parse(body)?;
     check(&request)?;
-    let authenticated = gateway.authenticate(connection, &request.token, SESSION_CHECK_TIMEOUT).await;
+    let class = convert::device_class(request.device_class) as u32;
+    let device = SessionCheckBody::of_device(&request.device, class, &request.client, request.attach);
+    let authenticated = gateway.authenticate(connection, &request.token, &device, SESSION_CHECK_TIMEOUT).await;
     let (claims, is_known) = authenticated.inspect_err(|fault| {
         if is_admin_token(&request.token) {
             count_admin_refusal(fault);
@@ -88,8 +90,9 @@ pub(super) async fn greet(
     } else {
         DevicePosition::Cursor(ClientCursor::default())
     };
-    let Claims { user, session, sign_outs, .. } = claims;
-    let who = ConnectionIdentity { user, session, sign_outs, attached: request.attach, bodies: request.bodies };
+    let user = claims.user;
+    connection.set_caller(Caller { connection: connection.id(), ..Caller::of(&claims) });
+    let who = ConnectionIdentity { user, attached: request.attach, bodies: request.bodies };
     gateway.join(connection, who);
     if let Some(client) = connection.client() {
         client.sign_in(&claims, Instant::now());

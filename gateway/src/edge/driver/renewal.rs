@@ -3,6 +3,7 @@
 //! Invariants:
 //!
 //! - A renewal changes only when the connection expires: never its user, role or session, and never to an earlier time.
+//!   A new minted token joins the session of the one that it replaces.
 //! - After a refused renewal, the connection keeps its current token.
 
 use std::sync::Arc;
@@ -55,7 +56,8 @@ impl TokenRenewalRequest {
         if claims.expires <= self.expires {
             return Ok(None);
         }
-        self.gateway.replace_token(&self.connection, self.caller, &token, SESSION_CHECK_TIMEOUT).await?;
+        let caller = Caller { connection: self.caller.connection, ..Caller::of(&claims) };
+        self.gateway.replace_token(&self.connection, caller, &token, SESSION_CHECK_TIMEOUT).await?;
         Ok(Some(claims))
     }
 }

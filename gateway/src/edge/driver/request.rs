@@ -59,6 +59,8 @@ pub(super) fn begin(
             connection.reply(header.operation, header.request_id, |_| {});
             Ok(())
         }
+        // The request has no fields, and a client must not pose as the gateway's session check.
+        Operation::ListSessions => forward_to_core(gateway, connection, caller, operation, header, Bytes::new()),
         _ => forward_to_core(gateway, connection, caller, operation, header, body),
     }
 }
@@ -133,7 +135,11 @@ fn spawn(
         if let Some(client) = client.filter(|_| result.is_ok() && operation.about().who == Who::Anybody) {
             client.restart_hello_timeout(Instant::now());
         }
+        let has_signed_out = operation == Operation::SignOut && result.is_ok();
         complete_request(&gateway, in_flight, header, result);
+        if has_signed_out {
+            gateway.close_ended_sessions_of(caller.user);
+        }
     });
     Ok(())
 }

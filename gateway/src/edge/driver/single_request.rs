@@ -20,7 +20,7 @@ use super::request::{self, timeout_error};
 use super::send_round::SendRound;
 use super::state_machine::{StateMachine, Timeouts, draining_error};
 use crate::auth::{Claims, Role};
-use crate::backend::{Answer, Caller};
+use crate::backend::{Answer, Caller, SessionCheckBody};
 use crate::edge::abuse::Client;
 use crate::edge::connection::{Connection, ConnectionIdentity};
 use crate::edge::session::{ConnectionGuard, Gateway};
@@ -56,7 +56,9 @@ impl SingleRequest {
         guard.connection().set_client(Arc::clone(&client));
         let claims = match operation.about().who {
             Who::Anybody => None,
-            _ => Some(gateway.authenticate(guard.connection(), token, ANSWER_WITHIN).await?.0),
+            _ => Some(
+                gateway.authenticate(guard.connection(), token, &SessionCheckBody::default(), ANSWER_WITHIN).await?.0,
+            ),
         };
         if let Some(claims) = &claims {
             client.sign_in(claims, Instant::now());
@@ -104,8 +106,7 @@ async fn begin(
     if let Some(claims) = claims {
         // Do not register the connection with `Gateway::join`. An HTTP request must not count as a device, or it could
         // displace one of the user's connections.
-        let Claims { user, session, sign_outs, .. } = *claims;
-        connection.sign_in(ConnectionIdentity { user, session, sign_outs, attached: false, bodies: false });
+        connection.sign_in(ConnectionIdentity { user: claims.user, attached: false, bodies: false });
         machine.greet(claims);
     }
     // Refuse the request during graceful shutdown, which waits only for connections that existed when it began.

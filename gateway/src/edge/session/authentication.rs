@@ -9,15 +9,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use fanout::service::{is_api_key, is_service_key};
 use fanout::{Code, RequestError};
 use logstore::id::UserId;
 
 use super::gateway::Gateway;
 use crate::auth::{Claims, Role};
-use crate::backend::SESSION_CHECK_BODY;
-use crate::backend::{Caller, ConnectionHandle};
+use crate::backend::{Caller, ConnectionHandle, SessionCheckBody};
 use crate::edge::connection::Connection;
 use crate::wire::body::{encode, parse};
 use crate::wire::operation::Operation;
@@ -42,6 +40,7 @@ impl Gateway {
         &self,
         connection: &Connection,
         shown: &str,
+        device: &SessionCheckBody,
         within: Duration,
     ) -> Result<(Claims, bool), RequestError> {
         if is_service_key(shown) {
@@ -61,7 +60,7 @@ impl Gateway {
         let session_checks = self.session_checks.acquire().await;
         let standing = self
             .admission_throttle
-            .throttle_remote_token_check(|| tokio::time::timeout(within, self.session_status(caller)))
+            .throttle_remote_token_check(|| tokio::time::timeout(within, self.session_status(caller, device)))
             .await
             .unwrap_or(SessionStatus::Unknown);
         drop(session_checks);
@@ -80,15 +79,15 @@ impl Gateway {
     /// is signed in with.
     pub(crate) async fn verify_for_caller(&self, token: &str, caller: Caller) -> Result<Claims, RequestError> {
         let claims = self.verify(token).await?;
-        if caller != (Caller { connection: caller.connection, ..Caller::of(&claims) }) {
+        if (caller.user, caller.role, caller.session) != (claims.user, claims.role, claims.session) {
             let message = "the token belongs to another user or session than this connection: reconnect to use it";
             return Err(RequestError::new(Code::Forbidden, message));
         }
         Ok(claims)
     }
 
-    /// Replaces a signed-in connection's credential with a verified token. Fails if a core node refuses the token
-    /// before the timeout `within` elapses.
+    /// Replaces a signed-in connection's credential with a verified token, whose identity is `caller`. Fails if a core
+    /// node refuses the token before the timeout `within` elapses.
     pub(crate) async fn replace_token(
         &self,
         connection: &Arc<Connection>,
@@ -98,7 +97,10 @@ impl Gateway {
     ) -> Result<(), RequestError> {
         let previous = connection.credential();
         self.core().register_token(&**connection, token);
-        let Ok(SessionStatus::Over(why)) = tokio::time::timeout(within, self.session_status(caller)).await else {
+        let device = describe_device(connection).following(connection.caller().minted);
+        let Ok(SessionStatus::Over(why)) = tokio::time::timeout(within, self.session_status(caller, &device)).await
+        else {
+            connection.set_caller(caller);
             return Ok(());
         };
         connection.set_credential(&previous);
@@ -136,16 +138,23 @@ impl Gateway {
         Ok(parse::<proto::Tokens>(answer)?.access_token)
     }
 
-    /// Asks a core node whether the caller is still signed in. The check is repeated while the caller stays connected.
-    pub(super) async fn session_status(&self, caller: Caller) -> SessionStatus {
+    /// Asks a core node whether the caller is still signed in. The check is repeated while the caller stays connected,
+    /// which also counts the session as used.
+    pub(super) async fn session_status(&self, caller: Caller, device: &SessionCheckBody) -> SessionStatus {
         if caller.user == UserId(0) {
             return SessionStatus::Unknown;
         }
-        match self.core().clone().answer(caller, Operation::ListSessions, Bytes::from_static(SESSION_CHECK_BODY)).await
-        {
+        match self.core().clone().answer(caller, Operation::ListSessions, device.to_bytes()).await {
             Ok(_) => SessionStatus::In,
             Err(fault) if matches!(fault.code, Code::SessionOver | Code::Unauthenticated) => SessionStatus::Over(fault),
             Err(_) => SessionStatus::Unknown,
         }
     }
+}
+
+/// Describes a connection's device, if it has subscribed to live delivery.
+pub(super) fn describe_device(connection: &Connection) -> SessionCheckBody {
+    connection.device().map_or_else(SessionCheckBody::default, |device| {
+        SessionCheckBody::of_device(&device.name, device.class as u32, &device.client, true)
+    })
 }

@@ -14,14 +14,14 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
-use super::authentication::SessionStatus;
+use super::authentication::{SessionStatus, describe_device};
 use super::catch_up;
 use super::deliver::ShardSchedulers;
 use super::metrics::GatewayMetrics;
 use super::registry::Registry;
 use super::wake::WakeQueue;
 use crate::auth::{Claims, Throttle, Verifier};
-use crate::backend::{Caller, Core, EntryEncoder};
+use crate::backend::{Core, EntryEncoder};
 use crate::config::{AbuseConfig, HttpLimits};
 use crate::edge::abuse::{JsonMemory, Limiter};
 use crate::edge::connection::feed::FollowUp;
@@ -291,17 +291,21 @@ impl Gateway {
     /// the connection if so. Requests in flight are answered first, so a user who signs out or deletes their account
     /// receives the confirmation.
     pub(crate) fn close_if_session_ended(&self, connection: &Arc<Connection>) {
-        let (Some(who), Some(gateway)) = (connection.identity(), self.me.upgrade()) else { return };
-        let ConnectionIdentity { user, session, sign_outs, .. } = who;
-        let caller = Caller { user, session, sign_outs, connection: connection.id(), ..Caller::NOBODY };
+        let (Some(_), Some(gateway)) = (connection.identity(), self.me.upgrade()) else { return };
         let connection = Arc::clone(connection);
         self.runtime.spawn(async move {
-            if let SessionStatus::Over(why) = gateway.session_status(caller).await {
+            let (caller, device) = (connection.caller(), describe_device(&connection));
+            if let SessionStatus::Over(why) = gateway.session_status(caller, &device).await {
                 connection.refuse_new_requests();
                 wait_until(tokio::time::Instant::now() + ANSWER_WITHIN, || connection.requests() == 0).await;
                 connection.close(Some(&why));
             }
         });
+    }
+
+    /// Checks all of a user's connections, including those without live delivery, which hear nothing of a sign-out.
+    pub(crate) fn close_ended_sessions_of(&self, user: UserId) {
+        self.registry.of_user(user).iter().for_each(|connection| self.close_if_session_ended(connection));
     }
 
     /// Starts the task that sends a connection what it missed and then switches it to live delivery.

@@ -78,6 +78,12 @@ impl Registry {
         (connections.len() as u64 > user_connections_max.max(1)).then(|| connections.remove(0))
     }
 
+    /// The connections on which a user is signed in.
+    pub fn of_user(&self, user: UserId) -> Vec<Arc<Connection>> {
+        let ids = self.users.lock().get(&user).cloned().unwrap_or_default();
+        ids.into_iter().filter_map(|id| self.get(id)).collect()
+    }
+
     /// Unregisters a closed connection.
     pub fn remove(&self, connection: ConnectionId, user: Option<UserId>) {
         if let Some(user) = user {

@@ -40,7 +40,7 @@ async fn websocket_pings_are_heartbeats_and_a_timeout_is_not_a_normal_closure() 
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path()).await;
     let (guard, idle) = (node.components.gateway.enter().unwrap(), node.config.limits.idle_seconds);
-    let who = ConnectionIdentity { user: UserId(0), session: 0, sign_outs: 0, attached: false, bodies: false };
+    let who = ConnectionIdentity { user: UserId(0), attached: false, bodies: false };
     guard.connection().sign_in(who);
     with_paused_clock(async {
         let (opened, (mut client, server)) = (Instant::now(), tokio::io::duplex(4096));

@@ -73,7 +73,25 @@ pub(crate) async fn close(core: &LocalCore, caller: Caller, body: Bytes) -> Answ
     if request.others && request.connection == 0 {
         request.connection = caller.connection.0;
     }
-    Ok(encode(&proto::ClosedDevices { closed: close_devices_in_cluster(core, &request).await? }))
+    let user = UserId(request.user);
+    let connected = cluster_devices(core, user).await.into_iter();
+    let (closing, staying): (Vec<Device>, Vec<Device>) = connected
+        .map(|device| convert::device_of(device, GatewayId(0)))
+        .partition(|device| matches_request(&request, device));
+    let closed = close_devices_in_cluster(core, &request).await?;
+    // A closed device is told that its session is over, so its tokens and notifications must end too.
+    let closes_caller = closing.iter().any(|device| device.connection == caller.connection);
+    let spared = if closes_caller { 0 } else { caller.credential().id() };
+    let names = names_to_sign_out(&request, &closing, &staying);
+    core.services().accounts.sign_out_devices(user, &names, spared).await?;
+    Ok(encode(&proto::ClosedDevices { closed }))
+}
+
+/// The devices that a request leaves without a connection. A device that the request names need not be connected.
+fn names_to_sign_out(request: &proto::CloseDevices, closing: &[Device], staying: &[Device]) -> Vec<String> {
+    let named = (!request.others && request.connection == 0).then_some(&request.name);
+    let names = closing.iter().map(|device| &device.name).chain(named);
+    names.filter(|name| !name.is_empty() && staying.iter().all(|device| device.name != **name)).cloned().collect()
 }
 
 /// Closes the matching devices' connections wherever they are registered, and returns how many were closed. Fails if no
@@ -172,6 +190,15 @@ mod tests {
         assert!(means(proto::CloseDevices { connection: 1, ..Default::default() }));
         assert!(!means(proto::CloseDevices { connection: 1, others: true, ..Default::default() }));
         assert!(means(proto::CloseDevices { connection: 2, others: true, ..Default::default() }));
+    }
+
+    #[test]
+    fn only_a_named_device_that_keeps_no_connection_is_signed_out() {
+        let others = proto::CloseDevices { others: true, ..Default::default() };
+        let closing = [device(1, "phone"), device(2, "desk"), device(3, "")];
+        assert_eq!(names_to_sign_out(&others, &closing, &[device(4, "desk")]), ["phone"]);
+        let offline = proto::CloseDevices { name: "tablet".into(), ..Default::default() };
+        assert_eq!(names_to_sign_out(&offline, &[], &closing), ["tablet"]);
     }
 
     #[test]

@@ -8,14 +8,14 @@ pub(crate) mod profile;
 use bytes::{Bytes, BytesMut};
 use fanout::service::SessionGrant;
 use fanout::{Code, RequestError};
-use logstore::id::{ConversationId, TimeMs, UserId};
+use logstore::id::{ConversationId, UserId};
 use sequencer::Sessions;
-use sequencer::state::{AccountStatus, SKEW_MS};
+use sequencer::state::{AccountStatus, SKEW_MS, SessionSummary};
 
 use super::{Answer, wait_for_account_read_barrier};
-use crate::auth::Role;
+use crate::auth::{Role, TokenError};
 use crate::backend::local::LocalCore;
-use crate::backend::{Caller, SESSION_CHECK_BODY};
+use crate::backend::{Caller, SessionCheckBody};
 use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 
@@ -42,9 +42,12 @@ pub(super) async fn external(core: &LocalCore, _: Caller, body: Bytes) -> Answer
 
 pub(super) async fn refresh(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let request: proto::Refresh = parse(body)?;
-    let (user, session, secret) = core.tokens().verify_refresh(&request.refresh_token, core.now())?;
-    let grant = core.services().accounts.refresh(user, session, secret).await?;
-    Ok(issue_tokens(core, &grant))
+    let (token, accounts) =
+        (core.tokens().read_refresh(&request.refresh_token, core.now())?, &core.services().accounts);
+    if !accounts.is_in_time(&token).await? {
+        return Err(RequestError::new(Code::Unauthenticated, TokenError.to_string()));
+    }
+    Ok(issue_tokens(core, &accounts.exchange(&token).await?))
 }
 
 fn issue_tokens(core: &LocalCore, grant: &SessionGrant) -> BytesMut {
@@ -59,28 +62,46 @@ fn issue_tokens(core: &LocalCore, grant: &SessionGrant) -> BytesMut {
 }
 
 pub(super) async fn sign_out(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let request: proto::SignOut = parse(body)?;
-    let sessions = match request {
-        proto::SignOut { all: true, .. } => Sessions::AllBut(0),
-        proto::SignOut { others: true, .. } => Sessions::AllBut(caller.session),
-        proto::SignOut { session: 0, .. } => Sessions::One(caller.session),
-        proto::SignOut { session, .. } => Sessions::One(session),
-    };
-    core.services().accounts.sign_out(caller.user, sessions).await?;
+    let (accounts, user) = (&core.services().accounts, caller.user);
+    match parse(body)? {
+        proto::SignOut { all: true, .. } => accounts.sign_out(user, Sessions::AllBut(0)).await?,
+        proto::SignOut { others: true, .. } => {
+            let own = accounts.session_of(user, caller.credential()).await?;
+            accounts.sign_out(user, Sessions::AllBut(own)).await?;
+        }
+        proto::SignOut { session: 0, .. } if caller.role == Role::User => {
+            accounts.sign_out_self(user, caller.credential()).await?;
+        }
+        proto::SignOut { session, .. } => accounts.sign_out(user, Sessions::One(session)).await?,
+    }
+    // The gateway checks the user's connections next, which reads this node's replica.
+    core.services().catch_up_on(&[user]).await;
     Ok(BytesMut::new())
 }
 
 pub(super) async fn sessions(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    if body != SESSION_CHECK_BODY {
-        wait_for_account_read_barrier(core, caller.user).await?;
+    let accounts = &core.services().accounts;
+    if SessionCheckBody::is_in(&body) {
+        accounts.check_session(parse::<SessionCheckBody>(body)?.about(caller)).await?;
+        return Ok(BytesMut::new());
     }
-    let open = core.services().accounts.sessions(caller.user, caller.session, caller.sign_outs).await?;
-    let session = |(session, expires): (u64, TimeMs)| proto::Session {
-        session,
-        expires_ms: expires.0,
-        this: session == caller.session,
+    wait_for_account_read_barrier(core, caller.user).await?;
+    let open = accounts.own_sessions(caller.user, caller.credential()).await?;
+    Ok(encode(&session_list(open, caller.credential().id())))
+}
+
+/// Converts sessions to their protobuf message. `own` is the id of the caller's session or minted token.
+pub(super) fn session_list(open: Vec<SessionSummary>, own: u64) -> proto::SessionList {
+    let convert = |open: SessionSummary| {
+        let (this, minted) = (open.has(own), !open.tokens.is_empty());
+        let SessionSummary { session, expires, used, device, .. } = open;
+        (
+            proto::Session { session, expires_ms: expires.0, this, used_ms: used.0, minted },
+            proto::SessionDevice { session, name: device.name, class: device.class.into(), client: device.client },
+        )
     };
-    Ok(encode(&proto::SessionList { sessions: open.into_iter().map(session).collect() }))
+    let (sessions, devices) = open.into_iter().map(convert).unzip();
+    proto::SessionList { sessions, devices }
 }
 
 /// Changes a password. A user must give the old password, and keeps their current session. An administrator needs no
@@ -90,7 +111,10 @@ pub(super) async fn change_password(core: &LocalCore, caller: Caller, body: Byte
     let accounts = &core.services().accounts;
     match caller.role {
         Role::Admin => accounts.reset_password(UserId(user), &new, 0).await?,
-        _ => accounts.change_password(caller.user, &old, &new, caller.session).await?,
+        _ => {
+            let own = accounts.session_of(caller.user, caller.credential()).await?;
+            accounts.change_password(caller.user, &old, &new, own).await?;
+        }
     }
     Ok(BytesMut::new())
 }

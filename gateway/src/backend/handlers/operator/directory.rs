@@ -3,13 +3,14 @@
 use bytes::{Bytes, BytesMut};
 use fanout::service::GroupSummary;
 use fanout::{Code, RequestError};
-use logstore::id::{ConversationId, TimeMs, UserId};
+use logstore::id::{ConversationId, UserId};
 use sequencer::Sessions;
 
 use super::page_limit;
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
 use crate::backend::handlers::account::device::{cluster_devices, to_push_device};
+use crate::backend::handlers::account::session_list;
 use crate::backend::handlers::conversation::no_such_user;
 use crate::backend::handlers::service::user::summary_to_proto;
 use crate::backend::local::LocalCore;
@@ -23,13 +24,14 @@ pub(crate) async fn inspect_user(core: &LocalCore, _: Caller, body: Bytes) -> An
         (0, name) => core.services().accounts.named(name).await?.ok_or_else(|| no_such_user(name))?.user,
         (user, _) => UserId(user),
     };
-    let (account, sessions) = core.services().backend.inspect_user(user).await?;
-    let session = |(session, expires): (u64, TimeMs)| proto::Session { session, expires_ms: expires.0, this: false };
+    let (account, _) = core.services().backend.inspect_user(user).await?;
+    let sessions = session_list(core.services().accounts.open_sessions(user).await?, 0);
     let woken = core.services().devices.list(user).await?.into_iter().map(to_push_device).collect();
     let devices = cluster_devices(core, user).await;
     Ok(encode(&proto::UserDetails {
         account: Some(summary_to_proto(account)),
-        sessions: sessions.into_iter().map(session).collect(),
+        sessions: sessions.sessions,
+        session_devices: sessions.devices,
         devices: Some(proto::DeviceList { devices, woken }),
     }))
 }

@@ -1,0 +1,188 @@
+//! Checks, lists and ends sessions, and records their use.
+//!
+//! Invariants:
+//!
+//! - A check writes to the log only if the user's row says that a write is due, usually once an hour for each session.
+//! - A check never fails because of that write, and waits for it only briefly. A later check repeats a skipped write.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use logstore::id::{TimeMs, UserId};
+use parking_lot::Mutex;
+use sequencer::state::{Credential, SessionDevice, SessionSummary, StateView};
+use sequencer::{Level, People, Sessions};
+
+use super::{Accounts, session_ended_error};
+use crate::{Code, RequestError};
+
+/// Maximum number of uses that a node writes at once, so that a wave of new connections does not delay messages.
+const PENDING_USES_MAX: usize = 256;
+/// How long a check waits for its write. After a normal commit, a device that has just connected is listed at once.
+const USE_WAIT: Duration = Duration::from_millis(250);
+/// After this long, the write of a use gives up its place.
+const USE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The writes in progress, by user and credential.
+pub(super) type PendingUses = Arc<Mutex<HashMap<(UserId, u64), PendingUse>>>;
+type PendingUse = Shared<BoxFuture<'static, ()>>;
+
+/// A gateway's question whether a client is still signed in.
+#[derive(Clone, Debug)]
+pub struct SessionCheck {
+    /// The account.
+    pub user: UserId,
+    /// The client's token.
+    pub credential: Credential,
+    /// The client's device, if it has described itself.
+    pub device: SessionDevice,
+    /// Whether the client receives live delivery. Only then does a minted token get a session.
+    pub is_attached: bool,
+    /// The minted token that the client is replacing, or 0.
+    pub follows: u64,
+}
+
+enum Verdict {
+    SignedIn { is_use_due: bool },
+    SignedOut,
+}
+
+impl Accounts {
+    /// Fails with [`Code::SessionOver`] if a client is no longer signed in. Otherwise counts its session as used.
+    #[doc(hidden)]
+    pub async fn check_session(&self, check: SessionCheck) -> Result<(), RequestError> {
+        let home = self.core.home_shard_of(check.user);
+        match self.judge(&check).await? {
+            Verdict::SignedOut => return Err(session_ended_error()),
+            Verdict::SignedIn { is_use_due: true } if self.tracks_use() && home.is_current() => {
+                if let Some(write) = self.begin_use(check) {
+                    let _ = tokio::time::timeout(USE_WAIT, write).await;
+                }
+            }
+            Verdict::SignedIn { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Lists a user's open sessions with their expiry times.
+    ///
+    /// Fails with [`Code::SessionOver`] if the caller is no longer signed in. The parameter `own` is the caller's
+    /// session id. If it is 0, the check instead uses `sign_outs`, the account's sign-out count as recorded in the
+    /// caller's token.
+    pub async fn sessions(&self, user: UserId, own: u64, sign_outs: u64) -> Result<Vec<(u64, TimeMs)>, RequestError> {
+        let credential = if own == 0 { Credential::Minted { token: 0, sign_outs } } else { Credential::Session(own) };
+        Ok(self.own_sessions(user, credential).await?.iter().map(|open| (open.session, open.expires)).collect())
+    }
+
+    /// Lists a user's open sessions, if `credential` is still signed in.
+    #[doc(hidden)]
+    pub async fn own_sessions(
+        &self,
+        user: UserId,
+        credential: Credential,
+    ) -> Result<Vec<SessionSummary>, RequestError> {
+        let check = SessionCheck { user, credential, device: SessionDevice::default(), is_attached: false, follows: 0 };
+        match self.judge(&check).await? {
+            Verdict::SignedIn { .. } => self.open_sessions(user).await,
+            Verdict::SignedOut => Err(session_ended_error()),
+        }
+    }
+
+    /// Lists a user's open sessions from a replica that may be stale.
+    #[doc(hidden)]
+    pub async fn open_sessions(&self, user: UserId) -> Result<Vec<SessionSummary>, RequestError> {
+        let now = self.core.clock.now();
+        Ok(self.core.home_shard_of(user).look(|state| state.open_sessions(user, now)).await?)
+    }
+
+    /// Returns the id by which a command names the session of `credential`, after giving a minted token a session.
+    /// Returns 0 if the token cannot have one, as below format level 8.
+    #[doc(hidden)]
+    pub async fn session_of(&self, user: UserId, credential: Credential) -> Result<u64, RequestError> {
+        match credential {
+            Credential::Session(session) => Ok(session),
+            Credential::Minted { token, .. } if token == 0 || !self.tracks_use() => Ok(0),
+            Credential::Minted { token, .. } => {
+                let used = People::UseSession { user, credential, follows: 0, device: SessionDevice::default() };
+                self.core.propose_user_change(user, used).await.map(|()| token)
+            }
+        }
+    }
+
+    /// Signs the user out of the given sessions.
+    pub async fn sign_out(&self, user: UserId, sessions: Sessions) -> Result<(), RequestError> {
+        self.core.propose_user_change(user, People::SignOut { user, sessions }).await
+    }
+
+    /// Ends the session of `credential`. It is idempotent.
+    #[doc(hidden)]
+    pub async fn sign_out_self(&self, user: UserId, credential: Credential) -> Result<(), RequestError> {
+        match self.session_of(user, credential).await {
+            Ok(0) => Err(RequestError::new(
+                Code::NotAllowed,
+                "a minted token can sign out alone only on a connection opened at format level 8 \
+                 (skein cluster upgrade): reconnect, or sign out all sessions",
+            )),
+            Ok(session) => self.sign_out(user, Sessions::One(session)).await,
+            Err(error) if error.code == Code::SessionOver => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Ends the sessions of the devices with these names, except that of the session or token `spared`.
+    #[doc(hidden)]
+    pub async fn sign_out_devices(&self, user: UserId, names: &[String], spared: u64) -> Result<(), RequestError> {
+        if names.is_empty() || !self.tracks_use() {
+            return Ok(());
+        }
+        let now = self.core.clock.now();
+        let sessions = self.core.home_shard_of(user).read_linearizable(|state| state.open_sessions(user, now)).await?;
+        for open in sessions.iter().filter(|open| names.contains(&open.device.name) && !open.has(spared)) {
+            self.sign_out(user, Sessions::One(open.session)).await?;
+        }
+        Ok(())
+    }
+
+    async fn judge(&self, check: &SessionCheck) -> Result<Verdict, RequestError> {
+        let SessionCheck { user, credential, is_attached, follows, .. } = *check;
+        let now = self.core.clock.now();
+        let verdict = |state: &StateView<'_>| {
+            let row = state.user(user)?;
+            if !row.accepts(credential, now) {
+                // An unknown session may be one that this replica has not learned of yet.
+                return row.has_signed_out(credential).then_some(Verdict::SignedOut);
+            }
+            Some(Verdict::SignedIn {
+                is_use_due: row.is_use_due(credential, &check.device, (is_attached, follows), now),
+            })
+        };
+        let found = self.core.find_with_retry_after_catch_up(self.core.home_shard_of(user), verdict).await?;
+        Ok(found.unwrap_or(Verdict::SignedOut))
+    }
+
+    /// Starts the write of a use, or joins the one in progress. Returns `None` if too many are in progress.
+    fn begin_use(&self, check: SessionCheck) -> Option<PendingUse> {
+        let SessionCheck { user, credential, device, follows, .. } = check;
+        let (key, mut pending) = ((user, credential.id()), self.pending_uses.lock());
+        if pending.contains_key(&key) || pending.len() >= PENDING_USES_MAX {
+            return pending.get(&key).cloned();
+        }
+        let (core, all) = (self.core.clone(), self.pending_uses.clone());
+        let task = tokio::spawn(async move {
+            let write = core.propose_user_change(user, People::UseSession { user, credential, follows, device });
+            let result = tokio::time::timeout(USE_TIMEOUT, write).await;
+            if !matches!(result, Ok(Ok(()))) {
+                tracing::debug!(?result, %user, "cannot record the use of a session");
+            }
+            all.lock().remove(&key);
+        });
+        Some(pending.entry(key).or_insert(task.map(drop).boxed().shared()).clone())
+    }
+
+    fn tracks_use(&self) -> bool {
+        self.core.sequencer.level() >= Level::EIGHTH && !self.core.sequencer.is_read_only()
+    }
+}

@@ -1,0 +1,90 @@
+//! However a device is signed out, its tokens, connections and push registration end, and other devices keep theirs.
+
+use std::net::SocketAddr;
+
+use fanout::Code;
+use gateway::wire::operation::Operation;
+use gateway::wire::proto;
+use tokio::net::TcpStream;
+
+use crate::raw::{Raw, hello, register, start_with};
+use crate::standalone_gateway::{any, gateway_of};
+use crate::token_renewal::{HOUR_MS, admin_token, mint, renew};
+
+async fn connect(server: SocketAddr) -> Raw {
+    Raw::over(TcpStream::connect(server).await.unwrap())
+}
+
+/// Connects a phone with live delivery, and registers it for notifications.
+async fn add_device(server: SocketAddr, token: &str, name: &str) -> Raw {
+    let client = "app 1.0".into();
+    let hello = proto::Hello { device: name.into(), device_class: 1, client, attach: true, ..hello(token) };
+    let (mut raw, _) = connect(server).await.attach_as(hello).await;
+    let request = proto::RegisterDevice { device: name.into(), provider: "log".into(), token: name.into() };
+    raw.call::<proto::DeviceReply>(Operation::RegisterDevice, &request).await.unwrap();
+    raw
+}
+
+async fn sessions(raw: &mut Raw) -> proto::SessionList {
+    raw.call(Operation::ListSessions, &proto::ListSessions {}).await.unwrap()
+}
+
+async fn sign_out(raw: &mut Raw, request: proto::SignOut) {
+    raw.call::<proto::AccountReply>(Operation::SignOut, &request).await.unwrap();
+}
+
+async fn assert_refused(server: SocketAddr, token: &str, case: &str) {
+    let refused = connect(server).await.call::<proto::HelloReply>(Operation::Hello, &hello(token)).await;
+    assert_eq!(refused.map(drop).map_err(|error| error.code), Err(Code::SessionOver.number()), "{case}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_minted_token_ends_alone_however_its_device_is_signed_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_with(dir.path(), |config| config.core.listen = Some(any())).await;
+    let gateway = gateway_of(vec![node.gateways_addr().unwrap()]).await;
+    let mut admin = Raw::signed_in(&node, &admin_token(&node)).await;
+    for (server, name) in [(node.client_addr(), "ada"), (gateway.client_addr(), "ben")] {
+        let user = register(&node, name).await.user;
+        let mut tablet = add_device(server, &mint(&node, name, HOUR_MS).await.access_token, "tablet").await;
+        for way in ["others", "itself", "by id", "admin", "close"] {
+            let case = format!("{name}, {way}");
+            let [first, second] = [mint(&node, name, HOUR_MS).await, mint(&node, name, 2 * HOUR_MS).await];
+            let mut phone = add_device(server, &first.access_token, "phone").await;
+            renew(&mut phone, &second.access_token).await.unwrap();
+            let listed = sessions(&mut phone).await;
+            let (own, device) = (listed.sessions.last().unwrap(), listed.devices.last().unwrap());
+            assert!(own.this && own.minted && own.used_ms > 0, "{case}: {listed:?}");
+            assert_eq!((device.name.as_str(), device.class, device.client.as_str()), ("phone", 1, "app 1.0"), "{case}");
+            let session = own.session;
+            match way {
+                "others" => sign_out(&mut tablet, proto::SignOut { others: true, ..Default::default() }).await,
+                "itself" => sign_out(&mut phone, proto::SignOut::default()).await,
+                "by id" => sign_out(&mut tablet, proto::SignOut { session, ..Default::default() }).await,
+                "admin" => {
+                    let request = proto::EndSessions { user, session };
+                    admin.call::<proto::AccountReply>(Operation::EndSessions, &request).await.unwrap();
+                }
+                _ => {
+                    let request = proto::CloseDevices { name: "phone".into(), ..Default::default() };
+                    tablet.call::<proto::ClosedDevices>(Operation::CloseDevices, &request).await.unwrap();
+                }
+            }
+            assert_eq!(phone.closing().await.unwrap().code, Code::SessionOver.number(), "{case}");
+            let left: Vec<_> = sessions(&mut tablet).await.devices.into_iter().map(|device| device.name).collect();
+            assert_eq!(left, ["tablet"], "{case}");
+            let devices: proto::DeviceList =
+                tablet.call(Operation::ListDevices, &proto::ListDevices::default()).await.unwrap();
+            assert_eq!(devices.woken.iter().map(|device| &device.name).collect::<Vec<_>>(), ["tablet"], "{case}");
+            assert_refused(server, &first.access_token, &case).await;
+            assert_refused(server, &second.access_token, &case).await;
+        }
+        let mut unattached = connect(server).await;
+        unattached.hello(hello(&mint(&node, name, HOUR_MS).await.access_token)).await;
+        sign_out(&mut unattached, proto::SignOut::default()).await;
+        assert_eq!(unattached.closing().await.unwrap().code, Code::SessionOver.number());
+    }
+    drop(admin);
+    gateway.drain().await;
+    node.drain().await;
+}
