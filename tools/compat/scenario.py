@@ -51,6 +51,7 @@ class Round:
         self.avatars()
         self.extras_and_direct_pins()
         self.reports()
+        self.minted_sessions()
         for who in ["ann", "ben", "cat"]:
             self.check(who, "conversation.list", {}, ignore=["as_of"])
             self.check(who, "signal.list", {"all": True}, lapses=True)
@@ -238,6 +239,17 @@ class Round:
         self.check("ann", "bot.list", {})
         self.check(None, "bot.login", {"api_key": key["api_key"]}, ignore=["access_token", "access_expires_ms"])
         self.check("ben", "device.list", {}, lapses=True, ignore=["devices"])
+
+    def minted_sessions(self) -> None:
+        """Level 8. One minted token keeps its session and its push token, and another is signed out."""
+        self.register("minted")
+        for device in ["kept", "ended"]:
+            request = {"names": [self.name("minted")], "lifetime_ms": 30 * DAY_MS}
+            self.tokens[device] = self.skein.call("admin.mint_tokens", request)["tokens"][0]["access_token"]
+            self.call(device, "device.register", device=device, provider="log", token=self.name(device))
+        self.call("ended", "account.signout")
+        self.check("minted", "account.sessions", {}, lapses=True, ignore=["this"])
+        self.check("minted", "device.list", {}, lapses=True, ignore=["devices"])
 
     def backend_api(self) -> None:
         """Level 4. The administrator acts as the system user, exactly as a service key does."""

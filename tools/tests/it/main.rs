@@ -64,6 +64,7 @@ mod repair;
 mod replay_survives_kill;
 mod reports;
 mod server;
+mod sessions;
 mod shard_access;
 mod standalone_gateways;
 mod support;

@@ -97,6 +97,7 @@ pub use request::{
 pub use request::{ContentPlace, Report, ReportDetails, ReportList, ReportQuery, ReportedItem};
 #[cfg(feature = "admin")]
 pub use request::{ExportFile, ExportShard, Exported, IMPORT_BYTES_MAX, ImportLook, ImportPlace, LogFormat};
+pub use request::{SessionInfo, SignOut};
 pub use session::{
     Backlog, Batch, BatchLimits, Event, Fill, Inbox, Outbox, Progress, PushObserver, Session, SessionOptions,
     SessionSender, Settled, StillBehind, Ticket, TokenSource,

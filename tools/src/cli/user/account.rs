@@ -5,9 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
-use gateway::client::{Connection, Error, MessageClock, Tokens};
-use gateway::wire::operation::Operation;
-use gateway::wire::proto;
+use gateway::client::{Connection, Error, MessageClock, SignOut, Tokens};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use serde::Serialize;
 use skein_input::{Lines, Text};
@@ -132,8 +130,7 @@ pub async fn logout(globals: &GlobalOptions) -> Result<(), Failure> {
 
 async fn end_session(globals: &GlobalOptions, profile: &str) -> Result<(), Failure> {
     let signed = Identity::from_profile(globals, Some(profile.to_owned()))?.connect().await?;
-    let _: proto::AccountReply = signed.connection.call(Operation::SignOut, &proto::SignOut::default()).await?;
-    Ok(())
+    Ok(signed.connection.sign_out(SignOut::Current).await?)
 }
 
 /// Asks the server who is signed in.

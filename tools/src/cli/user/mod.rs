@@ -28,6 +28,7 @@ mod message;
 mod record;
 mod report;
 mod send;
+mod session;
 mod stop;
 mod tail;
 mod target;
@@ -55,6 +56,11 @@ pub enum Command {
     /// Show who is signed in
     #[command(after_help = "Examples:\n  skein whoami\n  skein whoami --profile bob -o json")]
     Whoami,
+    /// List the devices that are signed in, and sign them out
+    Session {
+        #[command(subcommand)]
+        command: session::Command,
+    },
     /// List saved profiles, or choose the default
     #[command(after_help = "Examples:\n  skein profiles\n  skein profiles --default bob")]
     Profiles {
@@ -133,6 +139,7 @@ pub fn run(command: Command, globals: &GlobalOptions) -> Outcome {
             Command::Login(args) => account::login(args, globals, &mut printer).await,
             Command::Logout => account::logout(globals).await,
             Command::Whoami => account::whoami(globals, &mut printer).await,
+            Command::Session { command } => session::run(command, globals, &mut printer).await,
             Command::Profiles { default } => account::list_profiles(default, &mut printer),
             Command::Send(args) => send::run(args, globals, &mut printer).await,
             Command::Tail(args) => tail::run(args, globals, &mut printer).await,

@@ -1,13 +1,14 @@
 //! Converts accounts, names and relations between JSON lines and state rows.
 //!
-//! Invariant: cluster-specific state (open sessions, pending responses) is not exported.
+//! Invariant: cluster-specific state (open sessions, pending responses) is not exported. Sign-outs of minted tokens
+//! are, because a cluster with the same signing key would accept those tokens again.
 
 use std::sync::Arc;
 
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 use sequencer::Malformed;
 use sequencer::founding::CONTENT_INDEX;
-use sequencer::state::{NameRow, Peer, Person, RelationRow, UserRow};
+use sequencer::state::{Access, NameRow, Peer, Person, RelationRow, UserRow};
 use serde::{Deserialize, Serialize};
 
 use super::value::{Base64, HexId, Number};
@@ -28,6 +29,35 @@ pub struct Account {
     /// row. Omitted if there are none.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub person: Option<Base64>,
+    /// The minted tokens that have been signed out. Omitted if there are none.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub signed_out: Option<SignedOut>,
+}
+
+/// The minted tokens of an account that are no longer valid.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SignedOut {
+    /// How many times all of them were signed out at once.
+    pub all: u64,
+    /// The ids of those that were signed out one by one since, in ascending order.
+    pub tokens: Vec<Number>,
+}
+
+impl SignedOut {
+    fn of(row: &UserRow) -> Option<SignedOut> {
+        let tokens: Vec<Number> = row.access.as_ref()?.revoked.iter().copied().map(Number).collect();
+        (row.sign_outs > 0 || !tokens.is_empty()).then_some(SignedOut { all: row.sign_outs, tokens })
+    }
+
+    /// Whether a user's row can hold these values.
+    pub fn is_valid(&self) -> bool {
+        self.all <= u64::from(u32::MAX) && self.access().is_well_formed()
+    }
+
+    fn access(&self) -> Access {
+        Access { uses: Vec::new(), revoked: self.tokens.iter().map(|token| token.0).collect() }
+    }
 }
 
 /// A claimed account name and its owner.
@@ -59,22 +89,25 @@ pub struct Relation {
 impl Account {
     /// Builds the export line from a user row, leaving out the user's sessions.
     pub fn of(user: UserId, row: &UserRow) -> Account {
-        let UserRow { name, password_phc, created, sessions: _, sign_outs: _, person } = row;
+        let UserRow { name, password_phc, created, sessions: _, sign_outs: _, person, access: _ } = row;
         Account {
             user: Number(user.0),
             name: name.clone(),
             password_phc: password_phc.clone(),
             created_ms: created.0,
             person: person.as_ref().map(|person| Base64(person.encode())),
+            signed_out: SignedOut::of(row),
         }
     }
 
     /// Converts this line to a user row. The conversion is lossless if the line has passed verification.
     pub fn row(self) -> UserRow {
         let person = self.person().ok().flatten().map(Arc::new);
-        let Account { user: _, name, password_phc, created_ms, person: _ } = self;
+        let Account { user: _, name, password_phc, created_ms, person: _, signed_out } = self;
         let (created, sessions) = (TimeMs(created_ms), Vec::new());
-        UserRow { name, password_phc, created, sessions, sign_outs: 0, person }
+        let sign_outs = signed_out.as_ref().map_or(0, |signed_out| signed_out.all);
+        let access = signed_out.map(|signed_out| Arc::new(signed_out.access()));
+        UserRow { name, password_phc, created, sessions, sign_outs, person, access }
     }
 
     /// Decodes the user's profile, friends and blocked users. They are marked as last changed by the import's first log

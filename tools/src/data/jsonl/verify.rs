@@ -195,6 +195,9 @@ impl Verifier {
             "password_phc is not an argon2id hash".into()
         })?;
         check_condition(account.person().is_ok(), || "the person field is not valid account data".into())?;
+        check_condition(account.signed_out.as_ref().is_none_or(|signed_out| signed_out.is_valid()), || {
+            "the signed_out field has too large a count, too many tokens, or tokens out of order".into()
+        })?;
         self.update_latest_time(account.created_ms);
         self.last_account = user;
         self.accounts.insert(user);

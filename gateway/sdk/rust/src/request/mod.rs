@@ -24,6 +24,7 @@ mod placement;
 mod presence;
 mod profile;
 mod push;
+mod session;
 mod shard;
 mod webhook;
 
@@ -46,6 +47,7 @@ pub use moderation::{ContentPlace, Report, ReportDetails, ReportList, ReportQuer
 pub use placement::{NodeShare, PlacementAction, ShardPlacement};
 pub use profile::{Profile, avatar_media};
 pub use push::WokenDevice;
+pub use session::{SessionInfo, SignOut};
 pub use shard::{CompactPlan, Probe, SealedShard, Shard};
 pub use webhook::Webhook;
 

@@ -29,7 +29,9 @@ fn add_decoded_value(fact: ItemRow, key: &Key, value: Option<&[u8]>) -> ItemRow 
             .with("name", user.name)
             .with("created", crate::common::time::log_time(user.created))
             .with("has_password", !user.password_phc.is_empty())
-            .with("sessions", user.sessions.len()),
+            .with("sessions", user.sessions.len())
+            .with_optional_attribute("recorded_sessions", user.access.as_ref().map(|access| access.uses.len()))
+            .with_optional_attribute("revoked_tokens", user.access.as_ref().map(|access| access.revoked.len())),
         Some(Ok(Row::OutboxPage(effects))) => fact.with("effects", effects.len()),
         Some(Ok(row)) => fact.with("row", format!("{row:?}")),
     }

@@ -1,0 +1,71 @@
+//! A user's sessions: listing them and signing out.
+
+use skein_ids::TimeMs;
+use skein_protocol::operation::Operation;
+use skein_protocol::proto;
+
+use crate::{Connection, Error};
+
+/// One of the user's open sessions, with its device.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SessionInfo {
+    /// The id, for [`SignOut::Session`].
+    pub id: u64,
+    /// The device's name. Empty if the device has not given one.
+    pub device: String,
+    /// The device's class: 0 other, 1 phone, 2 tablet, 3 desktop, 4 web.
+    pub device_class: u32,
+    /// The client's name and version.
+    pub client: String,
+    /// When the session was last used. It may be up to an hour behind, and is 0 if the server is too old to say.
+    pub used: TimeMs,
+    /// When the session ends unless it is renewed.
+    pub expires: TimeMs,
+    /// Whether this is the session of the connection that asked.
+    pub is_current: bool,
+    /// Whether the session has minted tokens, and did not begin with a sign-in.
+    pub is_minted: bool,
+}
+
+/// The sessions that [`Connection::sign_out`] ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SignOut {
+    /// The session of this connection.
+    Current,
+    /// The session with this [`SessionInfo::id`].
+    Session(u64),
+    /// All sessions except that of this connection.
+    Others,
+    /// All sessions.
+    All,
+}
+
+impl Connection {
+    /// Lists the user's open sessions.
+    pub async fn sessions(&self) -> Result<Vec<SessionInfo>, Error> {
+        let list: proto::SessionList = self.call(Operation::ListSessions, &proto::ListSessions {}).await?;
+        // An older server lists no devices.
+        let devices = list.devices.into_iter().chain(std::iter::repeat_with(proto::SessionDevice::default));
+        let info = |(session, device): (proto::Session, proto::SessionDevice)| SessionInfo {
+            id: session.session,
+            device: device.name,
+            device_class: device.class,
+            client: device.client,
+            used: TimeMs(session.used_ms),
+            expires: TimeMs(session.expires_ms),
+            is_current: session.this,
+            is_minted: session.minted,
+        };
+        Ok(list.sessions.into_iter().zip(devices).map(info).collect())
+    }
+
+    /// Ends sessions, with their tokens, connections and push notifications. If the current one is among them, the server
+    /// closes this connection after its reply.
+    pub async fn sign_out(&self, which: SignOut) -> Result<(), Error> {
+        let session = if let SignOut::Session(id) = which { id } else { 0 };
+        let body = proto::SignOut { session, others: which == SignOut::Others, all: which == SignOut::All };
+        self.call::<proto::AccountReply>(Operation::SignOut, &body).await.map(drop)
+    }
+}
