@@ -157,8 +157,28 @@ fn due_merge_command(state: &ShardState, manifest: &Manifest, policy: &MergePoli
     }
     let window = state.window_parts().first().map_or(state.generation(), |part| part.generation);
     let old = manifest.segments().partition_point(|info| info.span.last < SegmentOrdinal(window));
-    let (places, level) = policy.choose(&manifest.segments()[..old])?;
+    let (places, level) =
+        policy_for_layout(policy, state.layout().spans().len()).choose(&manifest.segments()[..old])?;
     let inputs = &manifest.segments()[places];
     let (first, last) = (inputs.first()?.span.first, inputs.last()?.span.last);
     Some(Command::Merge { first, last, level, drops: SegmentOrdinal(state.generation() - 1) })
+}
+
+/// The policy for a shard whose layout has `spans` ranges. A full layout would refuse every merge and rewrite, so once
+/// it is half full, large segments are merged at every compaction level.
+fn policy_for_layout(policy: &MergePolicy, spans: usize) -> MergePolicy {
+    let level_max = if spans < Layout::SPANS_MAX / 2 { policy.level_max } else { Level(u8::MAX) };
+    MergePolicy { level_max, ..policy.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_half_full_layout_lifts_the_highest_compaction_level() {
+        let (policy, half) = (MergePolicy::default(), Layout::SPANS_MAX / 2);
+        assert_eq!(policy_for_layout(&policy, half - 1), policy);
+        assert_eq!(policy_for_layout(&policy, half), MergePolicy { level_max: Level(u8::MAX), ..policy });
+    }
 }

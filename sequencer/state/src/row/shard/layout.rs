@@ -47,9 +47,9 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Maximum number of merged segment ranges in a layout. At 16 segments of 64 MiB per range, a shard reaches this
-    /// limit at 4 TiB; beyond that, merged segments must be merged again. At the limit, the ranges occupy 100 KiB of
-    /// the shard's metadata row.
+    /// Maximum number of merged segment ranges in a layout. From half of it on, the leader also merges large
+    /// segments again, so a shard holds tens of terabytes before it reaches the limit. At the limit, the ranges occupy
+    /// 100 KiB of the shard's metadata row.
     pub const SPANS_MAX: usize = 4096;
     /// Maximum number of input segments of one merge.
     pub const INPUTS_MAX: u64 = 64;
