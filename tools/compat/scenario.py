@@ -52,6 +52,7 @@ class Round:
         self.extras_and_direct_pins()
         self.reports()
         self.minted_sessions()
+        self.paged_recalls()
         for who in ["ann", "ben", "cat"]:
             self.check(who, "conversation.list", {}, ignore=["as_of"])
             self.check(who, "signal.list", {"all": True}, lapses=True)
@@ -342,6 +343,16 @@ class Round:
         self.check("ben", "group.get", at)
         self.check("ben", "group.members", at)
         self.check("ann", "message.pins", {"conversation": direct})
+        self.check_history("ben", group)
+
+    def paged_recalls(self) -> None:
+        """Level 8. A conversation's row lists 64 recalls, and further ones are stored in a page."""
+        group = self.group("Flooded", "ben")
+        sent = self.call("ben", "message.send", messages=[{"conversation": group, "content": "advert"}] * 67)["seq_ids"]
+        quote = {"seq_id": sent[65], "sender": self.ids["ben"], "preview": "advert"}
+        self.send("ann", group, "no adverts", extras={"reply_to": quote})
+        for seq_id in sent[:66]:
+            self.call("ann", "message.recall", conversation=group, seq_id=seq_id)
         self.check_history("ben", group)
 
     def avatars(self) -> None:

@@ -85,11 +85,11 @@ impl ChangeSet {
                     changes.insert(record.head.seq, said);
                 }
             }
-            strip_stale_quotes([&mut *record], self.upkeep.as_deref(), || source.now());
             bytes += record.body.len();
             fitting += 1;
         }
         records.truncate(fitting);
+        strip_stale_quotes(source, records, self.upkeep.as_deref()).await?;
         Ok(changes)
     }
 

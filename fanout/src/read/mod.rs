@@ -13,6 +13,7 @@ pub(crate) mod blocks;
 pub(crate) mod changes;
 pub(crate) mod directory;
 pub(crate) mod expiry;
+pub(crate) mod hidden;
 pub(crate) mod newest;
 pub(crate) mod pages;
 pub(crate) mod quotes;

@@ -6,6 +6,7 @@
 use std::future::Future;
 
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
+use sequencer::state::StateView;
 use sequencer::{Record, Result, Shard, ShardHandle};
 
 use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
@@ -41,6 +42,16 @@ pub(crate) trait RecordSource: Sync {
         error: sequencer::Error,
     ) -> impl Future<Output = Result<Option<SeqId>>> + Send {
         std::future::ready(Err(error))
+    }
+
+    /// Returns those of `seqs` that were recalled or trimmed. It is called only for recalls that are stored in pages,
+    /// which a source without a shard's state does not have.
+    fn removed_among(
+        &self,
+        _conversation: ConversationId,
+        _seqs: &[SeqId],
+    ) -> impl Future<Output = Result<Vec<SeqId>>> + Send {
+        std::future::ready(Ok(Vec::new()))
     }
 
     /// The current time, used to decide whether a message has expired.
@@ -90,6 +101,10 @@ impl RecordSource for Shard {
         Shard::own_or_removed(self, conversation, (span.first, span.last), reader).await
     }
 
+    async fn removed_among(&self, conversation: ConversationId, seqs: &[SeqId]) -> Result<Vec<SeqId>> {
+        self.look(|state, _| removed_among(state, conversation, seqs)).await
+    }
+
     fn now(&self) -> TimeMs {
         Shard::now(self)
     }
@@ -127,9 +142,17 @@ impl RecordSource for ShardHandle {
         self.own_or_removed(conversation, (span.first, span.last), reader).await
     }
 
+    async fn removed_among(&self, conversation: ConversationId, seqs: &[SeqId]) -> Result<Vec<SeqId>> {
+        self.look(|state| removed_among(state, conversation, seqs)).await
+    }
+
     fn now(&self) -> TimeMs {
         ShardHandle::now(self)
     }
+}
+
+fn removed_among(state: &StateView<'_>, conversation: ConversationId, seqs: &[SeqId]) -> Vec<SeqId> {
+    seqs.iter().copied().filter(|seq| state.has_removed(conversation, *seq)).collect()
 }
 
 /// The number of records and bytes that may still be read for a page.

@@ -14,6 +14,7 @@ use sequencer::state::{EditBody, StateView, Upkeep};
 use sequencer::{Record, Shard};
 
 use crate::extras::{Quote, join, split};
+use crate::read::pages::RecordSource;
 
 /// The field number of [`Extras::reply_to`](crate::Extras::reply_to).
 const REPLY_TO_FIELD_NUMBER: u32 = 4;
@@ -26,21 +27,41 @@ struct QuoteOnlyExtras {
     reply_to: Option<Quote>,
 }
 
-/// Removes the quoted text from replies to messages that no longer exist. `now` is called only if the conversation has
-/// disappearing messages.
-pub(crate) fn strip_stale_quotes<'a>(
-    answers: impl IntoIterator<Item = &'a mut Record>,
+/// Removes the quoted text from replies to messages that no longer exist. `upkeep` is that of the records' conversation.
+pub(crate) async fn strip_stale_quotes(
+    source: &impl RecordSource,
+    answers: &mut [Record],
     upkeep: Option<&Upkeep>,
+) -> sequencer::Result<()> {
+    let Some(upkeep) = upkeep else { return Ok(()) };
+    let mut paged = Vec::new();
+    if let Some(set) = upkeep.paged_recalls {
+        paged.extend(answers.iter().filter_map(quoted_seq).filter(|seq| set.may_hold(*seq)));
+    }
+    if !paged.is_empty() {
+        paged = Box::pin(source.removed_among(answers[0].head.conversation, &paged)).await?;
+    }
+    strip_quotes_of_gone_messages(answers, upkeep, &paged, || source.now());
+    Ok(())
+}
+
+/// `paged` lists the quoted messages whose recall is stored in a page. `now` is called only if the conversation has
+/// disappearing messages.
+fn strip_quotes_of_gone_messages<'a>(
+    answers: impl IntoIterator<Item = &'a mut Record>,
+    upkeep: &Upkeep,
+    paged: &[SeqId],
     now: impl FnOnce() -> TimeMs,
 ) {
-    let Some(upkeep) = upkeep else { return };
     let now = if upkeep.lifetimes.is_empty() { TimeMs(0) } else { now() };
     for answer in answers {
         // Use the reply's timestamp to check whether the quoted message has expired. The quoted message is older than
         // the reply, so this can only overestimate its expiry time. If it has expired by this estimate, it has
         // certainly expired.
         let time = answer.head.time;
-        let is_gone = |seq| upkeep.has_removed(seq) || Lifetime::is_over(&upkeep.lifetimes, seq, time, now);
+        let is_gone = |seq| {
+            upkeep.has_removed(seq) || paged.contains(&seq) || Lifetime::is_over(&upkeep.lifetimes, seq, time, now)
+        };
         if let Some(body) = without_quoted_text(answer.head.kind, &answer.body, &is_gone) {
             answer.body = body;
         }
@@ -51,11 +72,20 @@ pub(crate) fn strip_stale_quotes<'a>(
 pub(crate) async fn strip_stale_quotes_in_shard(shard: &Shard, records: &mut [Record]) -> sequencer::Result<()> {
     let upkeep = |state: &StateView<'_>, record: &Record| state.conversation(record.head.conversation)?.upkeep.clone();
     let all = shard.look(|state, _| records.iter().map(|record| upkeep(state, record)).collect::<Vec<_>>()).await?;
-    records
-        .iter_mut()
-        .zip(all)
-        .for_each(|(record, upkeep)| strip_stale_quotes([record], upkeep.as_deref(), || shard.now()));
+    for (record, upkeep) in records.iter_mut().zip(all) {
+        strip_stale_quotes(shard, std::slice::from_mut(record), upkeep.as_deref()).await?;
+    }
     Ok(())
+}
+
+/// The message whose text a message or an edit quotes.
+fn quoted_seq(record: &Record) -> Option<SeqId> {
+    let (kind, body) = match record.head.kind {
+        RecordKind::EDIT => EditBody::decode(&record.body).map(|edit| (edit.kind, edit.content))?,
+        kind => (kind, &record.body[..]),
+    };
+    let quote = QuoteOnlyExtras::decode(split(kind, body).0).ok()?.reply_to?;
+    (!quote.preview.is_empty()).then_some(SeqId(quote.seq_id))
 }
 
 /// If the body quotes a message that was removed, returns the body without the quoted text. Returns `None` if the body
@@ -136,7 +166,7 @@ mod tests {
         let lifetimes = [(5, 100), (9, 0)].map(|(from, ms)| Lifetime { from: SeqId(from), ms }).to_vec();
         let upkeep = Upkeep { lifetimes, ..Upkeep::default() };
         let left = [108, 109].map(|now| {
-            strip_stale_quotes([&mut told], Some(&upkeep), || TimeMs(now));
+            strip_quotes_of_gone_messages([&mut told], &upkeep, &[], || TimeMs(now));
             Extras::of(told.head.kind, &told.body)
         });
         assert_eq!(left, [reply_extras("a secret"), reply_extras("")]);

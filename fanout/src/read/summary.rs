@@ -10,6 +10,7 @@ use logstore::id::{ConversationId, ConversationName, LogIndex, Ordinal, SeqId, S
 use sequencer::state::{ConversationRow, MemberRow, StateView};
 use sequencer::{Marks, Record};
 
+use crate::read::hidden::HiddenRecords;
 use crate::read::unread::UnreadSpan;
 use crate::read::visibility::VisibleRecords;
 
@@ -91,8 +92,12 @@ pub(crate) fn build_summary(
     let head = newest_visible_record(conversation, member);
     let floor = conversation.floor();
     let visible = seen.from(floor.before);
-    let unread =
-        UnreadSpan::of(member, &visible, head.ordinal).without_removed_messages(user, conversation.upkeep.as_deref());
+    let HiddenRecords { listed, paged } = HiddenRecords::of(state, id, user, member);
+    let unread = UnreadSpan::of(member, &visible, head.ordinal)
+        .without_removed_messages(user, conversation.upkeep.as_deref())
+        .with_state(state, id, &listed);
+    let visible = visible.without(member.hidden());
+    let visible = if paged.is_empty() { visible } else { visible.without(&paged) };
     let summary = ConversationSummary {
         conversation: id,
         head_seq: head.seq,
@@ -113,12 +118,12 @@ pub(crate) fn build_summary(
         shard,
         last: None,
         marks: member.marks(),
-        hidden: member.hidden().to_vec(),
+        hidden: listed,
         lifetime_ms: visible_lifetime_ms(conversation, member, head.seq),
         draft: conversation.draft(user, member).cloned(),
     };
     let lifetimes = conversation.lifetimes().to_vec();
-    Some(SummaryWithoutUnreadCounts { summary, visible: visible.without(member.hidden()), unread, lifetimes })
+    Some(SummaryWithoutUnreadCounts { summary, visible, unread, lifetimes })
 }
 
 /// The timestamp of the newest record that a member may see. It is an upper bound on the conversation's sort time in

@@ -6,14 +6,14 @@
 //! two ends gives the number of messages in the range. The member's own messages and others' removed messages are then
 //! subtracted. To find those, and the mentions, the newest [`READ_RECORDS_MAX`] records are read. For older records the
 //! shard keeps precomputed counts. Beyond [`EXACT_UNREAD_COUNT_RECORDS_MAX`] records, the count may include the member's own and
-//! removed messages.
+//! erased messages. Recalled ones are counted in the shard's state there.
 //!
 //! A message from a user whom the member has blocked is unread like any other, but its mentions do not count.
 
 use hashbrown::HashSet;
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
 use logstore::{BodyPlace, Lifetime, RecordHead, RecordKind};
-use sequencer::state::{EditBody, MemberRow, Upkeep};
+use sequencer::state::{EditBody, MemberRow, StateView, Upkeep};
 use sequencer::{Record, Sequencer, Shard};
 
 use crate::Extras;
@@ -50,6 +50,10 @@ pub(crate) struct UnreadSpan {
     ordinals: (Ordinal, Ordinal),
     /// The number of messages in the range that other users sent and that are known to have been recalled.
     recalled: u64,
+    /// Whether the range may have recalled messages that `recalled` does not count, because they are stored in pages.
+    has_paged_recalls: bool,
+    /// The number of recalled messages before the newest [`EXACT_UNREAD_COUNT_RECORDS_MAX`] records of the range.
+    recalled_long_ago: u64,
     /// The records in the range that the member has hidden, in ascending order.
     hidden: Vec<SeqId>,
     /// The lifetimes of disappearing messages in the range, each with the first record that it applies to. Empty if no
@@ -73,6 +77,8 @@ impl UnreadSpan {
             countable: head_ordinal.0.saturating_sub(below.0),
             ordinals: (below, head_ordinal),
             recalled: 0,
+            has_paged_recalls: false,
+            recalled_long_ago: 0,
             lifetimes: Vec::new(),
             blocks: BlockedUsers::default(),
         }
@@ -115,6 +121,20 @@ impl UnreadSpan {
         }
     }
 
+    /// Takes into account what only the shard's state knows: recalls in pages or too far back to be found by reading
+    /// records, and `hidden`, the member's hidden records including those in pages.
+    pub fn with_state(mut self, state: &StateView<'_>, id: ConversationId, hidden: &[SeqId]) -> UnreadSpan {
+        let Some((first, last)) = self.range.ends() else { return self };
+        self.hidden = hidden.iter().copied().filter(|seq| self.range.holds(*seq)).collect();
+        let paged = state.conversation(id).and_then(|row| row.paged_recalls()?.within(first, last));
+        self.has_paged_recalls = paged.is_some();
+        let long_ago = SeqId(last.0.saturating_sub(EXACT_UNREAD_COUNT_RECORDS_MAX));
+        if first <= long_ago {
+            self.recalled_long_ago = state.count_recalled(id, first, long_ago);
+        }
+        self
+    }
+
     /// Returns an empty range of records, which means that there are no unread messages.
     pub fn nothing_unread() -> UnreadSpan {
         UnreadSpan {
@@ -122,6 +142,8 @@ impl UnreadSpan {
             countable: 0,
             ordinals: (Ordinal(0), Ordinal(0)),
             recalled: 0,
+            has_paged_recalls: false,
+            recalled_long_ago: 0,
             hidden: Vec::new(),
             lifetimes: Vec::new(),
             blocks: BlockedUsers::default(),
@@ -166,6 +188,7 @@ impl UnreadSpan {
             // Do not subtract any recalled messages from the unread count. They may be among the expired messages,
             // which were just excluded from the range.
             recalled: 0,
+            recalled_long_ago: 0,
             ..self.clone()
         })
     }
@@ -208,7 +231,7 @@ impl UnreadSpan {
         }
         if let Some(last) = newest.ends().and_then(|(first, _)| exact.before(first)) {
             let older = self.count_excluded_messages(user, conversation, &exact.within(SeqId(0), last), source).await?;
-            unread.messages = unread.messages.saturating_sub(older);
+            unread.messages = unread.messages.saturating_sub(older + self.recalled_long_ago);
         }
         Ok(unread)
     }
@@ -242,7 +265,8 @@ impl UnreadSpan {
         source: &impl RecordSource,
     ) -> bool {
         let are_plain = |span: &VisibleSeqRange| source.is_all_unread_without_mentions(conversation, *span, user);
-        let are_kept = self.recalled == 0 && self.hidden.is_empty() && self.lifetimes.is_empty();
+        let are_kept =
+            self.recalled == 0 && !self.has_paged_recalls && self.hidden.is_empty() && self.lifetimes.is_empty();
         are_kept && newest.spans().iter().all(are_plain)
     }
 

@@ -74,28 +74,30 @@ impl VisibleRecords {
 
     /// Returns this set of visible records without those in `hidden`, which must be in ascending order.
     pub fn without(&self, hidden: &[SeqId]) -> VisibleRecords {
+        self.without_ranges(hidden.iter().map(|seq| (*seq, SeqId(seq.0.saturating_add(1)))))
+    }
+
+    /// Returns this set of visible records minus some ranges, each from its first seq_id (inclusive) to its end
+    /// (exclusive). The ranges must be in ascending order and must not overlap.
+    pub fn without_ranges(&self, ranges: impl IntoIterator<Item = (SeqId, SeqId)>) -> VisibleRecords {
+        let mut ranges = ranges.into_iter().filter(|(first, end)| first < end).peekable();
         let mut spans = SmallVec::new();
         for span in &self.spans {
             let mut first = span.first;
-            for &seq in hidden.iter().filter(|seq| (span.first..=span.last).contains(seq)) {
-                spans.extend(non_empty_ranges([(first, SeqId(seq.0 - 1))].into_iter()));
-                first = seq.next();
+            while let Some(&(from, end)) = ranges.peek().filter(|(from, _)| *from <= span.last) {
+                if first < from {
+                    spans.push(VisibleSeqRange { first, last: SeqId(from.0 - 1) });
+                }
+                first = first.max(end);
+                if end > span.last {
+                    // The range may reach into the next span.
+                    break;
+                }
+                ranges.next();
             }
             spans.extend(non_empty_ranges([(first, span.last)].into_iter()));
         }
         VisibleRecords { spans }
-    }
-
-    /// Returns this set of visible records minus those from `first` (inclusive) to `end` (exclusive).
-    pub fn without_range(&self, first: SeqId, end: SeqId) -> VisibleRecords {
-        if first >= end {
-            return self.clone();
-        }
-        let left = |span: &VisibleSeqRange| {
-            let below = SeqId(first.0.saturating_sub(1));
-            [(span.first, span.last.min(below)), (span.first.max(end), span.last)]
-        };
-        VisibleRecords { spans: non_empty_ranges(self.spans.iter().flat_map(left)) }
     }
 
     /// Returns the seq_ids of the first and last visible records.
@@ -233,7 +235,7 @@ pub(crate) mod tests {
             let left: Vec<u64> = all.iter().copied().filter(|s| !hidden.contains(&SeqId(*s))).collect();
             prop_assert_eq!(visible_seq_ids(&visible.without(&hidden)), left);
             let run: Vec<u64> = all.iter().copied().filter(|s| !(from..to).contains(s)).collect();
-            prop_assert_eq!(visible_seq_ids(&visible.without_range(SeqId(from), SeqId(to))), run);
+            prop_assert_eq!(visible_seq_ids(&visible.without_ranges([(SeqId(from), SeqId(to))])), run);
             prop_assert_eq!(visible.ends().map(|(first, last)| (first.0, last.0)), all.first().copied().zip(all.last().copied()));
             let newest = all[all.len().saturating_sub(count as usize)..].to_vec();
             prop_assert_eq!(visible_seq_ids(&visible.newest(count)), newest);

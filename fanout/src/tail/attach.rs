@@ -312,6 +312,6 @@ async fn read_missed_records(
     let mut records = read_newest_records(source, of.0, &backlog, budget).await?;
     records.reverse();
     strip_changes_to_hidden_messages(&mut records, of.1);
-    strip_stale_quotes(&mut records, missed.upkeep.as_deref(), || source.now());
+    strip_stale_quotes(source, &mut records, missed.upkeep.as_deref()).await?;
     Ok(records)
 }

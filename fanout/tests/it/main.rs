@@ -21,6 +21,7 @@ mod lists;
 mod media;
 mod messages;
 mod node;
+mod paged;
 mod pending;
 mod people;
 mod place_index;

@@ -298,8 +298,32 @@ async fn a_message_with_unavailable_media_is_refused_without_blocking_other_mess
         outcomes.iter().map(|outcome| outcome.as_ref().map_or_else(|f| Err(f.code), |s| Ok(s.seq.0))).collect();
     assert_eq!(said, [Err(Code::NotUploaded), Ok(1), Err(Code::NoSuchMedia), Ok(2)]);
     story.send(ann, direct, &[there]).await.unwrap();
-    assert_eq!(story.send(ann, direct, &[there]).await.unwrap_err().code, Code::LimitReached);
+    if story.world.sequencer.level() < sequencer::Level::EIGHTH {
+        assert_eq!(story.send(ann, direct, &[there]).await.unwrap_err().code, Code::LimitReached);
+    }
     assert_eq!(story.world.services.media.get(ann, announced, None).await.unwrap_err().code, Code::NotUploaded);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sticker_is_sent_any_number_of_times_and_stays_until_its_last_message_is_gone() {
+    let story = Scenario::with_limits(Limits { media_messages: 2, ..Limits::default() }).await;
+    let world = &story.world;
+    world.sequencer.upgrade_shard_formats(sequencer::Level::NEWEST).await.unwrap();
+    let [ann, ben, eve] = world.users(["ann", "ben", "eve"]).await;
+    let (first, later) = (world.group(ann, &[ben]).await, world.group(ann, &[]).await);
+    let sticker = story.upload(ann, first).await;
+    for group in [first, later, later, later, later, later] {
+        story.send(ann, group, &[sticker]).await.unwrap();
+        let settled = |state: &sequencer::state::StateView<'_>| state.media(sticker)?.sending.is_empty().then_some(());
+        world.replica_of_media(sticker).wait_for(TIMEOUT, settled).await.expect("the reference is confirmed");
+    }
+    assert!(story.can_download(ben, sticker).await && !story.can_download(eve, sticker).await);
+    world.services.removals.trim(later, SeqId(7)).await.unwrap();
+    story.collect_garbage().await;
+    assert!(story.is_stored(sticker) && story.can_download(ben, sticker).await);
+    world.services.removals.trim(first, SeqId(3)).await.unwrap();
+    story.collect_garbage().await;
+    assert!(!story.is_stored(sticker));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

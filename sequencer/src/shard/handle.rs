@@ -14,7 +14,7 @@ use crate::raft::group::Group;
 use crate::shard::core::ShardCore;
 use crate::shard::forward::Forwarder;
 use crate::shard::proposer::Proposer;
-use crate::shard::read::removed::RemovalFilter;
+use crate::shard::read::removed::as_visible;
 use crate::shard::read::{expired, history};
 use crate::shard::sealing::CompactionPolicy;
 use crate::shard::{Record, ShardStatus};
@@ -199,10 +199,7 @@ impl Shard {
     /// trimmed or have expired.
     pub async fn without_removed(&self, records: &[Record]) -> Result<Vec<Record>> {
         let now = self.now();
-        let hide = |state: &StateView<'_>, record: &Record| {
-            RemovalFilter::for_conversation(state, record.head.conversation, now).hide_body_if_removed(record.clone())
-        };
-        let shown = self.look(|state, _| records.iter().map(|record| hide(state, record)).collect()).await?;
+        let shown = self.look(|state, _| records.iter().map(|record| as_visible(state, record, now)).collect()).await?;
         let shown = self.read_again_if_erased(shown).await?;
         expired::hide_changes_to_expired_messages(&self.core, &self.journal, shown, now).await
     }

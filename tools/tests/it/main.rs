@@ -51,6 +51,7 @@ mod minority;
 mod module_cycles;
 mod open_files;
 mod overload;
+mod paged;
 mod permissions;
 mod placed_admin;
 mod plan;

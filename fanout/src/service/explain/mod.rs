@@ -88,6 +88,8 @@ impl Explanation {
 struct ConversationView {
     row: ConversationRow,
     seq: SeqId,
+    /// Whether the record was recalled or trimmed.
+    is_removed: bool,
     pushed_upto: Option<LogIndex>,
     members: Vec<(UserId, Option<MemberRow>)>,
     /// Those of `members` who are banned now, in ascending order.
@@ -172,9 +174,10 @@ fn view_conversation(
     Ok(ConversationView {
         row: row.clone(),
         seq,
+        is_removed: state.has_removed(conversation, seq),
         pushed_upto: state.follower(PUSH_FOLLOWER_NAME).map(|follower| follower.upto),
         banned: users.iter().copied().filter(is_banned).collect(),
-        members: users.into_iter().map(|user| (user, state.member(conversation, user).cloned())).collect(),
+        members: users.into_iter().map(|user| (user, state.member_for_record(conversation, user, seq))).collect(),
         next_after,
     })
 }
@@ -193,7 +196,7 @@ async fn message_facts(
     let state = match head {
         None => MessageState::Trimmed,
         Some(head) if head.body != BodyPlace::Removed => MessageState::Stored,
-        Some(_) if row.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_removed(*seq)) => MessageState::Recalled,
+        Some(_) if view.is_removed => MessageState::Recalled,
         Some(head) if head.has_expired(now) => MessageState::Expired,
         Some(_) => MessageState::Erased,
     };

@@ -18,6 +18,7 @@
 
 pub(super) mod avatar;
 mod metadata;
+mod pages;
 mod reported;
 mod send;
 mod sweep;
@@ -207,8 +208,8 @@ impl Media {
             || (user != SYSTEM_USER && self.can_read_any_message_with_media(user, media, row, None).await?))
     }
 
-    /// Whether the user can read any message that refers to the media.
-    async fn can_read_any_message_with_media(
+    /// Whether the user can read any of the messages that `row` lists.
+    async fn can_read_listed_message(
         &self,
         user: UserId,
         media: MediaId,

@@ -132,8 +132,12 @@ impl Media {
         }
         self.check_uploaded(media, &row).await?;
         let messages_max = u32::try_from(self.core.limits.media_messages).unwrap_or(u32::MAX);
-        let noted =
-            self.execute_media_command(MediaStep::Refer { media, owner: row.owner, message, messages_max }).await;
+        let refer = MediaStep::Refer { media, owner: row.owner, message, messages_max };
+        let mut noted = self.execute_media_command(refer.clone()).await;
+        if noted.as_ref().is_err_and(|fault| fault.code == Code::LimitReached) {
+            Box::pin(self.make_room_for_reference(media)).await?;
+            noted = self.execute_media_command(refer).await;
+        }
         noted.map_err(|fault| match fault.code {
             Code::LimitReached => RequestError::new(
                 Code::LimitReached,

@@ -166,6 +166,7 @@ impl Media {
                 return Ok(false);
             }
             self.resolve_stale_sends(media, &row, now).await?;
+            let row = self.release_stale_pages(media, row, now).await?;
             let gone = self.find_stale_references(media, &row, now).await?;
             let final_before = TimeMs(now.0.saturating_sub(SEND_OUTCOME_SETTLED_AFTER_MS));
             let was_used =
@@ -197,7 +198,7 @@ impl Media {
     }
 
     /// Returns the messages that are recorded as referring to the media file, but no longer do.
-    async fn find_stale_references(
+    pub(super) async fn find_stale_references(
         &self,
         media: MediaId,
         row: &MediaRow,

@@ -20,6 +20,7 @@ use super::{ServiceContext, is_uuid_v7, no_such_conversation, not_member_error, 
 pub(super) use crate::outgoing::Outgoing;
 use crate::read::changes::{ChangeSet, strip_changes_to_hidden_messages};
 use crate::read::expiry::exclude_expired;
+use crate::read::hidden::HiddenNearby;
 use crate::read::pages::{ReadBudget, read_newest_records, read_oldest_first};
 use crate::read::visibility::VisibleRecords;
 use crate::{Changes, Code, Limits, RequestError, extras};
@@ -130,22 +131,61 @@ pub(super) async fn unedited_history(
             VisibleRecords::newest_known_seq(row, conversation.last_seq),
             seen,
             conversation.lifetimes().to_vec(),
+            row.paged_hidden().is_some(),
         ))
     });
-    let (head, visible, lifetimes) = seen.await??;
+    let (head, visible, lifetimes, has_paged_hidden) = seen.await??;
     #[cfg(feature = "plants")]
     let (head, visible) = stale_read::stale_snapshot(reader, query.conversation, (head, visible));
     let wanted = visible_query_range(&query, &visible, core.limits.history_span)?;
     let wanted = exclude_expired(&**shard, query.conversation, &lifetimes, wanted).await?;
+    let (records, next_from) = if has_paged_hidden {
+        Box::pin(read_page_without_paged_hidden(core, reader, &query, &wanted, &visible)).await?
+    } else {
+        let records = read_page(core, &query, &wanted, &visible).await?;
+        let next_from = next_page_start(&records, &wanted, query.newest_first);
+        (records, next_from)
+    };
+    Ok(HistoryPage { records, head, next_from, changes: BTreeMap::new() })
+}
+
+/// Reads a page of the records `wanted`, for a reader who can see the records `visible`.
+async fn read_page(
+    core: &ServiceContext,
+    query: &HistoryQuery,
+    wanted: &VisibleRecords,
+    visible: &VisibleRecords,
+) -> Result<Vec<Record>, RequestError> {
+    let shard = core.shard_of(query.conversation);
     let mut budget = ReadBudget { records: page_record_limit(&core.limits, query.limit), bytes: PAGE_BYTES };
     let mut records = if query.newest_first {
-        read_newest_records(&**shard, query.conversation, &wanted, &mut budget).await?
+        read_newest_records(&**shard, query.conversation, wanted, &mut budget).await?
     } else {
-        read_oldest_first(&**shard, query.conversation, &wanted, &mut budget).await?
+        read_oldest_first(&**shard, query.conversation, wanted, &mut budget).await?
     };
-    strip_changes_to_hidden_messages(&mut records, &visible);
-    let next_from = next_page_start(&records, &wanted, query.newest_first);
-    Ok(HistoryPage { records, head, next_from, changes: BTreeMap::new() })
+    strip_changes_to_hidden_messages(&mut records, visible);
+    Ok(records)
+}
+
+/// Like `read_page`, for a reader who has hidden more records than their row holds. Also returns the start of the next
+/// page.
+async fn read_page_without_paged_hidden(
+    core: &ServiceContext,
+    reader: UserId,
+    query: &HistoryQuery,
+    wanted: &VisibleRecords,
+    visible: &VisibleRecords,
+) -> Result<(Vec<Record>, Option<SeqId>), RequestError> {
+    let HistoryQuery { conversation, newest_first, .. } = *query;
+    let hidden = HiddenNearby::read(core.shard_of(conversation), (conversation, reader), wanted, newest_first).await?;
+    let (wanted, (first, last)) = (wanted.without(&hidden.seqs), hidden.reach);
+    let records = read_page(core, query, &wanted.within(first, last), &visible.without(&hidden.seqs)).await?;
+    let next_from = if records.is_empty() {
+        hidden.next_beyond_reach(&wanted, newest_first)
+    } else {
+        next_page_start(&records, &wanted, newest_first)
+    };
+    Ok((records, next_from))
 }
 
 fn page_record_limit(limits: &Limits, asked: usize) -> usize {

@@ -117,8 +117,8 @@ limits! {
     media_uploads: 32, "uploads", "limit_reached";
     /// Maximum number of bytes that one user may upload in a day.
     media_day_bytes: 2147483648, "bytes", "limit_reached";
-    /// Maximum number of messages that may refer to one uploaded file. It is also the maximum number of avatars that
-    /// may use the file.
+    /// Maximum number of messages being sent at once that may refer to one uploaded file. Below format level 8, sent
+    /// messages count too. It is also the maximum number of avatars that may use the file.
     media_messages: 1000, "messages", "limit_reached";
     /// Maximum messages per second in one conversation. Counted on each node, or for the whole cluster if it has a
     /// replica count. The default is too high to reach, and disables the rate limiter.

@@ -87,7 +87,18 @@ pub(in crate::shard) async fn read_with_expired_edits_and_reactions(
 
 async fn try_read_history(core: &Arc<ShardCore>, journal: &Journal, wanted: &HistoryRequest) -> Result<Vec<Record>> {
     let look = core.look(|state, held| locate_records(state, held, wanted)).await?;
-    let (mut records, complete_upto) = read_sealed_records(core, &look, wanted).await?;
+    let mut records = read_located_records(core, journal, &look, wanted).await?;
+    look.removed.hide_paged_recalls(core, &mut records).await?;
+    Ok(records)
+}
+
+async fn read_located_records(
+    core: &ShardCore,
+    journal: &Journal,
+    look: &RequestedLocations,
+    wanted: &HistoryRequest,
+) -> Result<Vec<Record>> {
+    let (mut records, complete_upto) = read_sealed_records(core, look, wanted).await?;
     let mut bytes: usize = records.iter().map(|record| record.body.len()).sum();
     let is_cut = complete_upto < look.sealed_upto.min(wanted.to);
     let room = if is_cut { 0 } else { wanted.records_max.saturating_sub(records.len()) };

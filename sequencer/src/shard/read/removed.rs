@@ -1,15 +1,17 @@
 //! Hides the bodies of recalled, erased, trimmed and expired messages that are still in files.
 //!
-//! Invariants: the filter reflects one snapshot of the shard's state. A record whose body is hidden keeps its seq_id,
+//! Invariants: the filter reflects one snapshot of the shard's state. Which pages of recalls a read needs is known only
+//! once it has its records, so those are checked afterwards. A record whose body is hidden keeps its seq_id,
 //! its ordinal (its position for unread counts) and the rest of its header.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use logstore::id::{ConversationId, TimeMs};
+use logstore::id::{ConversationId, SeqId, TimeMs};
 use logstore::{BodyPlace, Lifetime, RecordHead};
 
 use crate::redaction::strip_erased_users_text;
+use crate::shard::core::ShardCore;
 use crate::shard::{Record, Shard};
 use crate::state::{Erasures, StateView, Upkeep, changed_by};
 use crate::{Level, Result};
@@ -41,12 +43,30 @@ impl RemovalFilter {
         // When a message is removed, its edit and reaction records are hidden too.
         let changes_removed = || changed_by(head.kind, &body).is_some_and(is_gone);
         if erased || is_gone(head.seq) || head.has_expired(self.now) || changes_removed() {
-            head.body = BodyPlace::Removed;
-            return Record { head, body: Bytes::new() };
+            return without_body(head);
         }
         let is_erased = |user| self.erasures.has_removed(user, head.index);
         let left = self.hides_copies.then(|| strip_erased_users_text(head.kind, head.sender, &body, is_erased));
         Record { head, body: left.flatten().unwrap_or(body) }
+    }
+
+    /// Hides the bodies of those `records` whose recall is stored in a page. It reads the state only if the
+    /// conversation has such recalls in their range.
+    pub(in crate::shard) async fn hide_paged_recalls(
+        &self,
+        core: &Arc<ShardCore>,
+        records: &mut [Record],
+    ) -> Result<()> {
+        let Some(set) = self.upkeep.as_ref().and_then(|upkeep| upkeep.paged_recalls) else { return Ok(()) };
+        if !records.iter().flat_map(record_and_its_target).any(|seq| set.may_hold(seq)) {
+            return Ok(());
+        }
+        let find = |state: &StateView<'_>| records.iter().map(|record| is_removed(state, record)).collect::<Vec<_>>();
+        let removed = Box::pin(core.look(|state, _| find(state))).await?;
+        for (record, _) in records.iter_mut().zip(removed).filter(|(_, is_removed)| *is_removed) {
+            *record = without_body(record.head);
+        }
+        Ok(())
     }
 
     /// When a record expires, or 0 for never. An edit or reaction has the lifetime of the message that it changes.
@@ -55,6 +75,27 @@ impl RemovalFilter {
         let Some(upkeep) = self.upkeep.as_deref().filter(ends) else { return TimeMs(0) };
         Lifetime::end_at(&upkeep.lifetimes, changed_by(head.kind, body).unwrap_or(head.seq), head.time)
     }
+}
+
+/// Returns a record that was read earlier as a reader may see it in `state` at the time `now`.
+pub(in crate::shard) fn as_visible(state: &StateView<'_>, record: &Record, now: TimeMs) -> Record {
+    let shown =
+        RemovalFilter::for_conversation(state, record.head.conversation, now).hide_body_if_removed(record.clone());
+    if is_removed(state, &shown) { without_body(shown.head) } else { shown }
+}
+
+/// Whether a record, or the message that it changes, was recalled or trimmed.
+fn is_removed(state: &StateView<'_>, record: &Record) -> bool {
+    record_and_its_target(record).any(|seq| state.has_removed(record.head.conversation, seq))
+}
+
+/// The seq_id of a record and, for an edit or reaction, that of its message.
+fn record_and_its_target(record: &Record) -> impl Iterator<Item = SeqId> + use<> {
+    std::iter::once(record.head.seq).chain(changed_by(record.head.kind, &record.body))
+}
+
+fn without_body(head: RecordHead) -> Record {
+    Record { head: RecordHead { body: BodyPlace::Removed, ..head }, body: Bytes::new() }
 }
 
 impl Shard {
@@ -66,7 +107,7 @@ impl Shard {
         for record in records.iter_mut().filter(|record| record.head.index <= clean_upto && !record.body.is_empty()) {
             let RecordHead { conversation, seq, .. } = record.head;
             let now = self.history(conversation, seq, seq, 1, usize::MAX).await?.pop();
-            let gone = Record { head: RecordHead { body: BodyPlace::Removed, ..record.head }, body: Bytes::new() };
+            let gone = without_body(record.head);
             *record = now.filter(|now| now.head.seq == seq).unwrap_or(gone);
         }
         Ok(records)

@@ -14,7 +14,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
 use crate::shard::Shard;
-use crate::state::Upkeep;
+use crate::state::StateView;
 use crate::{Result, ShardScale};
 
 /// Message counts are cached in pages of this many records. When a range of records is counted, only the partial pages
@@ -34,13 +34,15 @@ pub(crate) struct SenderCountCache {
     erased_at: AtomicU64,
 }
 
-/// The cache key of one page (range) of a conversation's records. It includes the index of the last log entry that
-/// removed a message from the page, so a removal changes the key.
+/// The cache key of one page (range) of a conversation's records. A recall within the page, and any erasure, changes
+/// the key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct PageKey {
     conversation: ConversationId,
     first: SeqId,
-    removed_at: LogIndex,
+    erased_at: LogIndex,
+    /// The number of recalled messages in the page.
+    recalled: u64,
 }
 
 /// Per-sender counts of the countable records (those that count as unread) in a range.
@@ -59,20 +61,15 @@ impl Shard {
     pub async fn own_or_removed(
         &self,
         conversation: ConversationId,
-        (mut first, last): (SeqId, SeqId),
+        (first, last): (SeqId, SeqId),
         reader: UserId,
     ) -> Result<u64> {
         let tallies = self.core.sender_count_cache();
-        let (upkeep, erased_at) = self
-            .look(|state, _| (state.conversation(conversation).and_then(|row| row.upkeep.clone()), tallies.erased_at()))
-            .await?;
+        let pages = self.look(|state, _| pages_of(state, conversation, (first, last), tallies.erased_at())).await?;
         let (mut count, now) = (0, self.now());
-        while first <= last {
-            let upto = last.min(SeqId(first.0.next_multiple_of(PAGE_RECORDS)));
-            let removed_at = erased_at.max(last_recall_index(upkeep.as_deref(), first, upto));
-            let tally = self.page_sender_counts(PageKey { conversation, first, removed_at }, upto, now).await?;
+        for (page, upto) in pages {
+            let tally = self.page_sender_counts(page, upto, now).await?;
             count += tally.removed + tally.count_sent_by_user(reader);
-            first = upto.next();
         }
         Ok(count)
     }
@@ -151,11 +148,21 @@ impl SenderCounts {
     }
 }
 
-/// The index of the last log entry that recalled a record between `first` and `last`.
-fn last_recall_index(upkeep: Option<&Upkeep>, first: SeqId, last: SeqId) -> LogIndex {
-    let recalled = upkeep.map_or(&[][..], |upkeep| &upkeep.recalled);
-    let from = &recalled[recalled.partition_point(|each| each.seq < first)..];
-    from.iter().take_while(|each| each.seq <= last).map(|each| each.recalled_at).max().unwrap_or_default()
+/// Splits a range of records into pages. Returns the key and the last seq_id of each.
+fn pages_of(
+    state: &StateView<'_>,
+    conversation: ConversationId,
+    (mut first, last): (SeqId, SeqId),
+    erased_at: LogIndex,
+) -> Vec<(PageKey, SeqId)> {
+    let mut pages = Vec::new();
+    while first <= last {
+        let upto = last.min(SeqId(first.0.next_multiple_of(PAGE_RECORDS)));
+        let recalled = state.count_recalled(conversation, first, upto);
+        pages.push((PageKey { conversation, first, erased_at, recalled }, upto));
+        first = upto.next();
+    }
+    pages
 }
 
 #[derive(Clone)]

@@ -87,6 +87,19 @@ pub enum Import {
         /// The users who reacted, by message.
         reactors: Vec<(SeqId, Reactor)>,
     },
+    /// Imports recalled messages or hidden records that are stored in pages. The row of the conversation or member,
+    /// which is imported first, gives their range.
+    #[doc(hidden)]
+    Paged {
+        /// The conversation.
+        conversation: ConversationId,
+        /// The import that this step belongs to.
+        import: ImportId,
+        /// The member who has hidden the records, or 0 for recalled messages.
+        user: UserId,
+        /// The seq_ids.
+        seqs: Vec<SeqId>,
+    },
     /// Imports the conversation's next record.
     Record(ImportedRecord),
     /// Stores a user's ban from a group that is being imported.
@@ -143,6 +156,7 @@ layouts! {
     }
     since EIGHTH {
         172 => Import::Ban { conversation, import, user, ban };
+        192 => Import::Paged { conversation, import, user, seqs };
         205 => Import::Report(report);
     }
     nested Record(ImportedRecord);
@@ -204,6 +218,7 @@ impl Import {
             | Import::Members { conversation, .. }
             | Import::Ban { conversation, .. }
             | Import::Changes { conversation, .. }
+            | Import::Paged { conversation, .. }
             | Import::End { conversation, .. }
             | Import::GiveUp { conversation, .. } => *conversation,
             Import::Record(record) => record.conversation,

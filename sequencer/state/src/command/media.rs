@@ -103,6 +103,22 @@ pub enum MediaStep {
         /// The id of the attempt to use the file as an avatar, as given in the earlier `ReferAvatar` command.
         attempt: u64,
     },
+    /// Makes room in a file's row by moving its sent messages to a new page.
+    #[doc(hidden)]
+    PageOut {
+        /// The uploaded file.
+        media: MediaId,
+        /// The number of the new page. The command does nothing unless the file has exactly this many pages.
+        page: u32,
+    },
+    /// Moves a file's last page back to its row, if the row lists no sent message.
+    #[doc(hidden)]
+    PageIn {
+        /// The uploaded file.
+        media: MediaId,
+        /// The number of the page. The command does nothing unless it is the last one.
+        page: u32,
+    },
 }
 
 layouts! {
@@ -119,6 +135,10 @@ layouts! {
         131 => MediaStep::SettleAvatar { media, owner, attempt };
         132 => MediaStep::ReleaseAvatar { media, attempt };
     }
+    since EIGHTH {
+        190 => MediaStep::PageOut { media, page };
+        191 => MediaStep::PageIn { media, page };
+    }
 }
 
 impl MediaStep {
@@ -132,6 +152,8 @@ impl MediaStep {
             | MediaStep::Bytes { media, .. }
             | MediaStep::ReferAvatar { media, .. }
             | MediaStep::SettleAvatar { media, .. }
+            | MediaStep::PageOut { media, .. }
+            | MediaStep::PageIn { media, .. }
             | MediaStep::ReleaseAvatar { media, .. } => *media,
         }
     }

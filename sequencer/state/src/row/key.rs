@@ -3,7 +3,7 @@
 use logstore::id::LogIndex;
 use logstore::id::{Bucket, ConversationId, MediaId, SeqId, ShardId, UserId};
 
-use crate::row::{ChangesRow, ReportKey};
+use crate::row::{ChangesRow, ReportKey, SeqPage};
 
 /// The key of one state row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -74,6 +74,12 @@ pub enum Key {
     UserShards(UserId),
     /// A user's ban from a group.
     Ban(ConversationId, UserId),
+    /// A page of a conversation's recalled messages (with user 0), or of the records that a member has hidden.
+    #[doc(hidden)]
+    SeqPage(ConversationId, UserId, u32),
+    /// A page of the older messages that refer to a file.
+    #[doc(hidden)]
+    MediaPage(MediaId, u32),
     /// A row of the queue of reports.
     #[doc(hidden)]
     Reports(ReportKey),
@@ -93,6 +99,13 @@ impl Key {
     /// The key of the row with a message's edit and reaction state.
     pub fn changes(conversation: ConversationId, seq: SeqId) -> Key {
         Key::Changes(conversation, ChangesRow::page_of(seq))
+    }
+
+    /// The key of the page that would hold `seq`, among the records that `user` has hidden or, for
+    /// [`SeqPage::RECALLS`], among the recalled messages.
+    #[doc(hidden)]
+    pub fn seq_page(conversation: ConversationId, user: UserId, seq: SeqId) -> Key {
+        Key::SeqPage(conversation, user, SeqPage::number_of(seq))
     }
 
     /// Whether this is the key of a note: a row that exists only in segments for compaction to read, and is not part of

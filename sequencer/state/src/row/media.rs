@@ -33,6 +33,18 @@ pub struct MediaRow {
     pub messages: Vec<(ConversationId, SeqId)>,
     /// The avatars that refer to the file. Stored only at format level 3 and above.
     pub avatars: Vec<AvatarRef>,
+    /// The number of pages to which older entries of `messages` were moved. Above 0 only at format level 8 and above.
+    #[doc(hidden)]
+    pub pages: u32,
+}
+
+/// Older messages that refer to a file, moved out of its row to make room. A file's pages form a stack, and those from
+/// [`MediaRow::pages`] on are outdated.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[doc(hidden)]
+pub struct MediaPage {
+    /// As [`MediaRow::messages`].
+    pub messages: Vec<(ConversationId, SeqId)>,
 }
 
 /// A reference to a file from the avatar of a user or a group.
@@ -63,7 +75,7 @@ pub struct UploadsRow {
 }
 
 /// The length of a day in milliseconds, as measured by the timestamps in the shard's log.
-const DAY_MS: u64 = 24 * 3600 * 1000;
+pub(super) const DAY_MS: u64 = 24 * 3600 * 1000;
 
 impl MediaRow {
     /// Whether the file exists and is not being deleted.
@@ -73,7 +85,7 @@ impl MediaRow {
 
     /// Whether no message or avatar refers to the file.
     pub fn is_idle(&self) -> bool {
-        self.sending.is_empty() && self.messages.is_empty() && self.avatars.is_empty()
+        self.sending.is_empty() && self.messages.is_empty() && self.avatars.is_empty() && self.pages == 0
     }
 
     /// The number of reports that keep the file from being deleted.
@@ -87,7 +99,8 @@ impl MediaRow {
     /// Whether the file would have been deleted, had it not been reported.
     #[doc(hidden)]
     pub fn is_kept_only_by_reports(&self) -> bool {
-        !self.is_idle() && self.report_count() == self.sending.len() + self.messages.len() + self.avatars.len()
+        let listed = self.sending.len() + self.messages.len() + self.avatars.len();
+        self.pages == 0 && listed > 0 && self.report_count() == listed
     }
 
     pub(crate) fn add_message_reference(
@@ -154,15 +167,29 @@ impl MediaRow {
     }
 }
 
-/// An empty list of avatars is left out of the hash. Below storage format level 3 the list is always empty, so old and
-/// new releases compute the same state digest.
+/// The avatars and pages are left out of the hash if there are none. That is always so below their format levels, so
+/// old and new releases compute the same state digest.
 impl Hash for MediaRow {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let MediaRow { owner, about, place, is_uploaded, until, is_leaving, idle_since, sending, messages, avatars } =
-            self;
+        let MediaRow {
+            owner,
+            about,
+            place,
+            is_uploaded,
+            until,
+            is_leaving,
+            idle_since,
+            sending,
+            messages,
+            avatars,
+            pages,
+        } = self;
         (owner, about, place, is_uploaded, until, is_leaving, idle_since, sending, messages).hash(hasher);
         if !avatars.is_empty() {
             avatars.hash(hasher);
+        }
+        if *pages > 0 {
+            pages.hash(hasher);
         }
     }
 }

@@ -32,6 +32,8 @@ pub use backend::{Broadcast, BroadcastPosition, SYSTEM_SIGNAL_NAME, SYSTEM_USER,
 pub use bot::{Bot, BotKey, Bots};
 pub use cluster::{ClusterMap, MediaDisposition, NodeRecord, NodeState, RemovedNode};
 pub use contact::{Peer, RelationRow};
+#[doc(hidden)]
+pub use conversation::daily_count::DailyCount;
 pub use conversation::upkeep::{Floor, Importing, Recalled, Upkeep};
 pub use conversation::{ConversationRow, DirectRow, GroupRow};
 pub use group::ban::{Ban, BanRow};
@@ -40,12 +42,16 @@ pub use group::links::JoinLink;
 pub use group::pins::Pin;
 pub use group::{GroupSettings, MEMBERS_MAX, Pending, Silenced};
 pub use key::{Key, RedactionTarget, name_home};
+#[doc(hidden)]
+pub use media::MediaPage;
 pub use media::{AvatarRef, MediaRow, MessageName, UploadTerms, UploadsRow};
 pub use member::in_group::InGroup;
 pub use member::settings::PersonalRow;
 pub use member::{Interval, MemberRow, Role};
 pub use message::body::{EditBody, MembershipBody, Reacted, ReactedBody, RecallBody};
 pub use message::changes::{Changed, ChangesRow, Reaction, Reactor, ReactorsRow};
+#[doc(hidden)]
+pub use message::seq_page::{PagedSeqs, SeqPage};
 pub use message::signal::{News, SignalBody};
 pub use place_index::{PlaceIndexStage, UserShardsRow};
 pub use placement::{MapUpdate, PlanUpdate, ReplicaRole};

@@ -1,8 +1,8 @@
 //! Estimates the heap memory that each kind of row owns.
 
 use crate::row::{
-    BanRow, Changed, ChangesRow, ConversationRow, InboxRow, MediaRow, MemberRow, NameRow, PushTokensRow, ReactorsRow,
-    RelationRow, ReportRow, ReportedContent, UploadsRow, UserRow, UserShardsRow,
+    BanRow, Changed, ChangesRow, ConversationRow, InboxRow, MediaPage, MediaRow, MemberRow, NameRow, PushTokensRow,
+    ReactorsRow, RelationRow, ReportRow, ReportedContent, SeqPage, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -100,6 +100,18 @@ impl Weigh for ReportRow {
             ReportRow::Queue(queue) => queue.newest.len(),
             ReportRow::Latest(_) | ReportRow::Reporter(_) => 0,
         }
+    }
+}
+
+impl Weigh for SeqPage {
+    fn heap_bytes(&self) -> usize {
+        size_of_val(&self.offsets[..])
+    }
+}
+
+impl Weigh for MediaPage {
+    fn heap_bytes(&self) -> usize {
+        size_of_val(&self.messages[..])
     }
 }
 

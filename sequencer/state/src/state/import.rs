@@ -77,6 +77,11 @@ impl ShardState {
                 }
             }
             Import::Ban { conversation, import, user, ban } => self.import_ban(conversation, import, user, ban)?,
+            Import::Paged { conversation, import, user, seqs } => {
+                if self.is_import_in_progress(conversation, import)? {
+                    self.import_paged_seqs(conversation, user, &seqs)?;
+                }
+            }
             Import::Record(record) => self.import_record(record, offset, out)?,
             Import::End { conversation, import, last_seq, last_ordinal, last_time, members } => {
                 let end = ExpectedStateAfterImport { last: (last_seq, last_ordinal, last_time), members };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use logstore::id::{MediaId, SeqId, UserId};
 
 use super::ShardState;
-use crate::row::{AvatarRef, MediaRow, UploadsRow};
+use crate::row::{AvatarRef, MediaPage, MediaRow, UploadsRow};
 use crate::{MediaStep, Outcome, Refusal, UploadTerms};
 
 impl ShardState {
@@ -79,6 +79,8 @@ impl ShardState {
                 row.release_avatar(attempt, now);
                 self.media.insert(media, row);
             }
+            MediaStep::PageOut { media, page } => self.page_out_references(media, page)?,
+            MediaStep::PageIn { media, page } => self.page_in_references(media, page)?,
         }
         // Make sure that this change is written to a segment, because the scan for unreferenced files reads only rows
         // on disk.
@@ -112,6 +114,26 @@ impl ShardState {
         self.media.insert(media, MediaRow { idle_since: now, ..row });
         self.force_next_segment_write();
         Ok(Outcome::Done)
+    }
+
+    fn page_out_references(&mut self, media: MediaId, page: u32) -> Result<(), Refusal> {
+        let mut row = self.existing_media(media)?;
+        if row.pages == page && !row.messages.is_empty() {
+            row.pages = page.checked_add(1).ok_or(Refusal::LimitReached)?;
+            self.media_pages.insert((media, page), MediaPage { messages: std::mem::take(&mut row.messages) });
+            self.media.insert(media, row);
+        }
+        Ok(())
+    }
+
+    /// The page is left as it is, for a reader who has just read the file's row.
+    fn page_in_references(&mut self, media: MediaId, page: u32) -> Result<(), Refusal> {
+        let row = self.existing_media(media)?;
+        if row.pages.checked_sub(1) == Some(page) && row.messages.is_empty() {
+            let MediaPage { messages } = self.media_pages.get(&(media, page)).cloned().unwrap_or_default();
+            self.media.insert(media, MediaRow { messages, pages: page, ..row });
+        }
+        Ok(())
     }
 
     fn existing_media(&self, media: MediaId) -> Result<MediaRow, Refusal> {

@@ -80,6 +80,8 @@ pub use crate::row::{
     Ban, BanRow, LatestReport, Report, ReportKey, ReportLog, ReportQueue, ReportQueueBuilder, ReportRate, ReportRow,
     ReportSubject, ReportedContent,
 };
+#[doc(hidden)]
+pub use crate::row::{DailyCount, MediaPage, PagedSeqs, SeqPage};
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]
 pub use account::redaction::{greeting_author, redacted_rows, text_hash};
@@ -132,6 +134,8 @@ pub struct ShardState {
     media: Table<MediaId, MediaRow>,
     uploads: Table<UserId, UploadsRow>,
     user_shards: Table<UserId, UserShardsRow>,
+    seq_pages: Table<(ConversationId, UserId, u32), SeqPage>,
+    media_pages: Table<(MediaId, u32), MediaPage>,
     reports: Table<ReportKey, ReportRow>,
     outboxes: Table<ShardId, OutboxRow>,
     inboxes: Table<ShardId, InboxRow>,
@@ -148,6 +152,9 @@ pub struct ShardState {
     /// The redactions (removals of copies of an erased user's text) that have been recorded since the last `Seal`
     /// command.
     redactions: UnsealedRedactions,
+    /// The recalls that were stored in pages since the last `Seal` command. They are not part of the state, and are
+    /// read only to write the next segment's notes for compaction.
+    unsealed_recalls: Vec<(ConversationId, SeqId)>,
     unsealed_bytes: u64,
     /// Snapshots of the state that is not stored in tables, taken at `Seal` commands, oldest first. A snapshot is kept
     /// as long as the rows that its `Seal` made read-only are kept intact.
@@ -191,6 +198,8 @@ impl ShardState {
             media: Table::new(256),
             uploads: Table::new(256),
             user_shards: Table::new(256),
+            seq_pages: Table::new(64),
+            media_pages: Table::new(64),
             reports: Table::new(64),
             outboxes: Table::new(1),
             inboxes: Table::new(1),
@@ -201,6 +210,7 @@ impl ShardState {
             followers: None,
             cluster_map: None,
             redactions: UnsealedRedactions::new(),
+            unsealed_recalls: Vec::new(),
             unsealed_bytes: 0,
             at_seals: VecDeque::new(),
             kept_from: u64::MAX,

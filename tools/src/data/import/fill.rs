@@ -13,7 +13,9 @@ use anyhow::{Context, bail};
 use logstore::id::{ConversationId, TimeMs, UserId};
 use logstore::segment::{Item, SealedBody, SealedRecord};
 use sequencer::founding::{CONTENT_INDEX, Content};
-use sequencer::state::{BanRow, ChangesRow, Key, ReactorsRow, Report, ReportLog, ReportQueueBuilder, name_home};
+use sequencer::state::{
+    BanRow, ChangesRow, Key, ReactorsRow, Report, ReportLog, ReportQueueBuilder, SeqPage, name_home,
+};
 use sequencer::store::Row;
 
 use crate::data::jsonl::line::Line;
@@ -79,7 +81,7 @@ pub fn rows(
     // One pass over the import's input, called for each line. The input is read once per state table, in the key order
     // of the tables.
     type TablePass = fn(&mut StateRowBuilder<'_, '_>, Line) -> anyhow::Result<()>;
-    let passes: [TablePass; 11] = [
+    let passes: [TablePass; 12] = [
         |rows, line| rows.add_conversation_row(line),
         |rows, line| rows.add_member_row(line),
         |rows, line| rows.add_account_row(line),
@@ -90,6 +92,7 @@ pub fn rows(
         |rows, line| rows.add_reacting_user(line),
         |rows, line| rows.add_lifetimes_row(line),
         |rows, line| rows.add_ban_row(line),
+        |rows, line| rows.add_paged_seqs(line),
         |rows, line| rows.add_report(line),
     ];
     for pass in passes {
@@ -219,6 +222,22 @@ impl StateRowBuilder<'_, '_> {
         Ok(())
     }
 
+    fn add_paged_seqs(&mut self, line: Line) -> anyhow::Result<()> {
+        match line {
+            Line::Conversation(conversation) => self.conversation = ConversationId(conversation.conversation.0),
+            Line::Paged(line) => {
+                for seq in line.seq_ids() {
+                    let key = Key::seq_page(self.conversation, line.user(), seq);
+                    if let Row::SeqPage(page) = self.pending_row(key, || Row::SeqPage(SeqPage::new(CONTENT_INDEX)))? {
+                        page.insert(seq);
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     /// Returns the pending state row for `key`, creating it with `new` if needed. A pending row with a different key is
     /// written out first.
     fn pending_row(&mut self, key: Key, new: impl FnOnce() -> Row) -> anyhow::Result<&mut Row> {
@@ -230,7 +249,7 @@ impl StateRowBuilder<'_, '_> {
 
     fn flush_pending_row(&mut self) -> anyhow::Result<()> {
         let Some((key, row)) = self.waiting.take() else { return Ok(()) };
-        let (Key::Changes(place, _) | Key::Reactors(place, ..)) = key else { return Ok(()) };
+        let (Key::Changes(place, _) | Key::Reactors(place, ..) | Key::SeqPage(place, ..)) = key else { return Ok(()) };
         Ok(self.content.row(place, &key, &row)?)
     }
 

@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use logstore::Lifetime;
 use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, TimeMs, UserId};
-use sequencer::state::{ConversationRow, DirectRow, Floor, GroupRow, Recalled, Upkeep};
+use sequencer::state::{ConversationRow, DailyCount, DirectRow, Floor, GroupRow, Recalled, Upkeep};
 use serde::{Deserialize, Serialize};
 
+use super::paged::{range_of_row, range_to_row};
 use super::settings::Settings;
 use super::value::{HexId, Number};
 
@@ -73,6 +74,9 @@ pub struct Keep {
     /// Former members who issued invitations that are still pending.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub former_inviters: Vec<Number>,
+    /// The first and last seq_id between which `paged` lines list further recalled messages.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub paged_recalls: Option<(u64, u64)>,
 }
 
 /// How long records are kept. If both fields are 0, they are kept forever.
@@ -160,8 +164,19 @@ impl Keep {
         if own.is_empty() && row.import.is_some() {
             return None;
         }
-        let Upkeep { floor, recalled, retention, import: _, changed, lifetimes, drafts, first_name, former_inviters } =
-            row;
+        let Upkeep {
+            floor,
+            recalled,
+            retention,
+            import: _,
+            changed,
+            lifetimes,
+            drafts,
+            first_name,
+            former_inviters,
+            paged_recalls,
+            beyond_limit: _,
+        } = row;
         let Floor { before, ordinal, time, trimmed_at: _ } = floor;
         Some(Keep {
             before: before.0,
@@ -174,6 +189,7 @@ impl Keep {
             drafts: drafts.iter().map(|(user, text)| (Number(user.0), text.to_string())).collect(),
             first_name: first_name.clone(),
             former_inviters: former_inviters.iter().map(|user| Number(user.0)).collect(),
+            paged_recalls: paged_recalls.map(range_of_row),
         })
     }
 
@@ -195,6 +211,8 @@ impl Keep {
             drafts: self.drafts.into_iter().map(|(user, text)| (UserId(user.0), text.into())).collect(),
             first_name: self.first_name,
             former_inviters,
+            paged_recalls: self.paged_recalls.map(|range| range_to_row(range, changed_at)),
+            beyond_limit: DailyCount::default(),
         }
     }
 

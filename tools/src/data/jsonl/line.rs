@@ -11,6 +11,7 @@ use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
 use super::member::Member;
+use super::paged::PagedLine;
 use super::record::{Record, Trimmed};
 use super::report::ReportLine;
 use super::service_key::ExportedServiceKey;
@@ -43,6 +44,8 @@ pub enum Line {
     Reactor(ReactorLine),
     /// A ban from the preceding conversation. These lines follow the `Reactor` lines.
     Ban(BanLine),
+    /// Further recalled messages or hidden records of the preceding conversation. These lines follow its other lines.
+    Paged(PagedLine),
     /// A record.
     Record(Record),
     /// An export line for a range of records that were trimmed (removed from the start of their conversation).
@@ -109,7 +112,7 @@ impl End {
             Line::Member(_) => self.members += 1,
             Line::Record(_) => self.records += 1,
             Line::Export(_) | Line::Name(_) | Line::Relation(_) | Line::Trimmed(_) | Line::End(_) => {}
-            Line::Changed(_) | Line::Reactor(_) | Line::Ban(_) | Line::Report(_) => {}
+            Line::Changed(_) | Line::Reactor(_) | Line::Ban(_) | Line::Paged(_) | Line::Report(_) => {}
         }
     }
 }
@@ -183,6 +186,7 @@ mod tests {
             later in (proptest::option::of(1..u64::MAX), proptest::option::of(any::<String>())),
         ) {
             let personal = personal.map(|([pinned, archived, unread], muted_until_ms, hidden)| Personal {
+                paged_hidden: None,
                 pinned, muted_until_ms, archived, unread, hidden, hidden_below: later.0, draft: later.1,
             });
             let role = [RoleName::Owner, RoleName::Admin, RoleName::Member][usize::from(role)];

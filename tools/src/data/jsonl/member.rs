@@ -9,6 +9,7 @@ use sequencer::Marks;
 use sequencer::state::{InGroup, Interval, MemberRow, PersonalRow, Role};
 use serde::{Deserialize, Serialize};
 
+use super::paged::{range_of_row, range_to_row};
 use super::value::{Number, is_default};
 
 /// Export line for a current or former member. It belongs to the most recent conversation line.
@@ -79,6 +80,9 @@ pub struct Personal {
     /// The member's draft in a group.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub draft: Option<String>,
+    /// The first and last seq_id between which `paged` lines list further hidden records.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub paged_hidden: Option<(u64, u64)>,
 }
 
 /// A member's role.
@@ -141,7 +145,7 @@ impl Member {
             left_at: (Ordinal(self.left_ordinal), TimeMs(self.left_ms)),
             changed_at,
             woken: SeqId(0),
-            personal: self.personal.as_ref().map(|personal| Arc::new(personal.to_row())),
+            personal: self.personal.as_ref().map(|personal| Arc::new(personal.to_row(changed_at))),
             in_group: Some(in_group).filter(|kept| *kept != InGroup::default()).map(Arc::new),
             opened: self.opened,
         }
@@ -158,7 +162,10 @@ impl Personal {
     pub fn is_possible(&self) -> bool {
         let ascends = self.hidden.is_sorted_by(|one, next| one < next);
         let is_draft = self.draft.as_deref().is_none_or(is_draft);
-        ascends && self.hidden.len() <= PersonalRow::HIDDEN_MAX && is_draft && self.to_row() != PersonalRow::default()
+        ascends
+            && self.hidden.len() <= PersonalRow::HIDDEN_MAX
+            && is_draft
+            && self.to_row(LogIndex(0)) != PersonalRow::default()
     }
 
     fn from_row(row: &PersonalRow) -> Personal {
@@ -166,15 +173,17 @@ impl Personal {
         let hidden_below = Some(hidden_below.0).filter(|ordinal| *ordinal > 0);
         let hidden = row.hidden.iter().map(|seq| seq.0).collect();
         let draft = row.draft.as_deref().map(str::to_owned);
-        Personal { pinned, muted_until_ms: muted_until.0, archived, unread, hidden, hidden_below, draft }
+        let paged_hidden = row.paged_hidden.map(range_of_row);
+        Personal { pinned, muted_until_ms: muted_until.0, archived, unread, hidden, hidden_below, draft, paged_hidden }
     }
 
-    fn to_row(&self) -> PersonalRow {
+    fn to_row(&self, changed_at: LogIndex) -> PersonalRow {
         let Personal { pinned, muted_until_ms, archived, unread, .. } = *self;
         let hidden_below = Ordinal(self.hidden_below.unwrap_or(0));
         let marks = Marks { pinned, muted_until: TimeMs(muted_until_ms), archived, unread, hidden_below };
         let draft = self.draft.as_deref().map(Arc::from);
-        PersonalRow { marks, hidden: self.hidden.iter().copied().map(SeqId).collect(), draft }
+        let paged_hidden = self.paged_hidden.map(|range| range_to_row(range, changed_at));
+        PersonalRow { marks, hidden: self.hidden.iter().copied().map(SeqId).collect(), draft, paged_hidden }
     }
 }
 

@@ -16,6 +16,7 @@ mod expired;
 mod left_out;
 pub mod line;
 mod member;
+pub mod paged;
 pub mod read;
 pub mod record;
 pub mod removed;

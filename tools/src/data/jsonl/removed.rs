@@ -11,7 +11,7 @@ use logstore::id::{ConversationId, SeqId, UserId};
 use logstore::segment::{Item, SealedBody, SealedRecord, TrimmedRange};
 use sequencer::Level;
 use sequencer::redaction::strip_erased_users_text;
-use sequencer::state::{OwnRow, Report, Upkeep, changed_by};
+use sequencer::state::{OwnRow, Report, SeqPage, Upkeep, changed_by};
 
 use super::expired::ExpiryTracker;
 
@@ -21,6 +21,8 @@ pub struct SnapshotRemovals {
     /// The shard-level state row of each shard that has a pending erasure.
     erasing: Vec<OwnRow>,
     upkeep: HashMap<ConversationId, Arc<Upkeep>>,
+    /// The pages of recalled messages, by conversation and page number. A recall takes two bytes.
+    recalls: HashMap<(ConversationId, u32), SeqPage>,
     expired: ExpiryTracker,
 }
 
@@ -40,9 +42,17 @@ impl SnapshotRemovals {
         }
     }
 
+    /// Remembers a page of a conversation's recalled messages.
+    pub fn note_recalls(&mut self, conversation: ConversationId, number: u32, page: SeqPage) {
+        self.recalls.insert((conversation, number), page);
+    }
+
     /// Whether the message `seq` of a conversation was removed.
     pub fn has_removed(&self, conversation: ConversationId, seq: SeqId) -> bool {
-        self.upkeep.get(&conversation).is_some_and(|upkeep| upkeep.has_removed(seq))
+        let Some(upkeep) = self.upkeep.get(&conversation) else { return false };
+        let page = || self.recalls.get(&(conversation, SeqPage::number_of(seq)));
+        upkeep.has_removed(seq)
+            || upkeep.paged_recalls.is_some_and(|set| page().is_some_and(|page| page.holds(set, seq)))
     }
 
     /// Returns a report without the words that pending erasures cover.
@@ -62,7 +72,7 @@ impl SnapshotRemovals {
         let bucket = record.conversation.bucket();
         let (shard, index) = (self.erasing.iter().find(|own| own.owns(bucket)), record.index);
         let is_erased = |user| shard.is_some_and(|own| own.erasures.has_removed(user, index));
-        let is_gone = |seq| upkeep.is_some_and(|upkeep| upkeep.has_removed(seq));
+        let is_gone = |seq| self.has_removed(record.conversation, seq);
         // An edit record's body is removed if the message that it edits was removed.
         let changes_removed =
             || changed_by(record.kind, record.body.kept().map_or(&[], |body| body)).is_some_and(is_gone);

@@ -10,7 +10,7 @@ use hashbrown::{HashMap, HashSet};
 use logstore::id::{Bucket, ConversationId, ConversationName, ServerMsgId, TimeMs, UserId};
 use logstore::segment::BODY_BYTES_MAX;
 use logstore::{Lifetime, RecordKind};
-use sequencer::state::{Ban, InGroup, MEMBERS_MAX, MemberRow, Upkeep};
+use sequencer::state::{Ban, InGroup, MEMBERS_MAX, MemberRow, SeqPage, Upkeep};
 
 use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
@@ -18,6 +18,7 @@ use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::{Conversation, Keep};
 use super::line::{End, FORMAT, Line};
 use super::member::{Member, Personal, is_draft};
+use super::paged::PagedVerifier;
 use super::read::{BadLine, Lines};
 use super::record::{Record, Trimmed};
 use super::service_key::to_cluster_metadata;
@@ -117,6 +118,7 @@ struct Verifier {
     /// For each reaction, how many of the users who added it have not appeared in the export yet. The key identifies a
     /// message of the current conversation, and the value has one count per reaction to that message.
     reacted: HashMap<u64, Vec<u32>>,
+    paged: PagedVerifier,
     current: Option<CurrentConversation>,
     time_ms: u64,
     last_record: u64,
@@ -147,9 +149,12 @@ impl Verifier {
             Line::Name(_) => ExportSection::Names,
             Line::Relation(_) => ExportSection::Relations,
             Line::Report(_) => ExportSection::Reports,
-            Line::Conversation(_) | Line::Member(_) | Line::Changed(_) | Line::Reactor(_) | Line::Ban(_) => {
-                ExportSection::Conversations
-            }
+            Line::Conversation(_)
+            | Line::Member(_)
+            | Line::Changed(_)
+            | Line::Reactor(_)
+            | Line::Ban(_)
+            | Line::Paged(_) => ExportSection::Conversations,
             Line::Record(_) | Line::Trimmed(_) => ExportSection::Records,
             Line::End(_) => return Ok(()),
         };
@@ -177,6 +182,7 @@ impl Verifier {
             Line::Ban(ban) => self.verify_ban(ban),
             Line::Changed(changed) => self.verify_edits_and_reactions(changed),
             Line::Reactor(reactor) => self.verify_reacting_user(reactor),
+            Line::Paged(paged) => self.paged.verify(paged),
             Line::Record(record) => self.verify_record(record),
             Line::Trimmed(range) => self.verify_trimmed_range(range),
             Line::End(_) => Ok(()),
@@ -254,6 +260,7 @@ impl Verifier {
             "the conversation has a message count above its record count (last_ordinal exceeds last_seq)".into()
         })?;
         check_condition(line.last_seq < u64::MAX, || "last_seq is too large".into())?;
+        self.paged = PagedVerifier::default();
         if let Some(keep) = &line.upkeep {
             let ascends = keep.recalled.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1);
             let above = keep.recalled.first().is_none_or(|first| first.0 >= keep.before);
@@ -269,6 +276,10 @@ impl Verifier {
             check_condition(Upkeep::are_former_inviters(&keep.former_inviters()), || {
                 "former_inviters is too long or not in ascending order".into()
             })?;
+            if let Some(range) = keep.paged_recalls {
+                let listed = keep.recalled.iter().map(|(seq, ..)| *seq).collect();
+                self.paged.declare(SeqPage::RECALLS, range, listed, line.last_seq)?;
+            }
             self.update_latest_time(keep.time_ms);
         }
         if let Some(settings) = &line.settings {
@@ -317,6 +328,9 @@ impl Verifier {
         check_condition(possible, || {
             "the member's personal settings are empty, or its hidden records are not in ascending order".into()
         })?;
+        if let Some(Personal { paged_hidden: Some(range), hidden, .. }) = &member.personal {
+            self.paged.declare(UserId(user), *range, hidden.clone(), head.last_seq)?;
+        }
         head.members += u32::from(member.is_active());
         check_condition(head.members as usize <= MEMBERS_MAX, || format!("more than {MEMBERS_MAX} members"))?;
         self.update_latest_time(member.left_ms);

@@ -11,10 +11,10 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use hashbrown::HashSet;
+use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, LogIndex, SegmentOrdinal, SeqId, UserId};
 use logstore::{SegmentSet, items_of, rows_of};
-use sequencer::state::{BanRow, Key, ReportKey, ReportRow};
+use sequencer::state::{BanRow, Key, PagedSeqs, ReportKey, ReportRow, SeqPage};
 use sequencer::store::Row;
 
 use super::account::{Account, Name, Relation};
@@ -23,6 +23,7 @@ use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
 use super::line::{End, FORMAT, Header, Line};
 use super::member::Member;
+use super::paged::{LINE_SEQS_MAX, PagedLine};
 use super::removed::{MergedTrimmedRanges, SnapshotRemovals};
 use super::report::ReportLine;
 use super::service_key::ExportedServiceKey;
@@ -52,7 +53,8 @@ pub fn write(
     step: &mut dyn FnMut(),
 ) -> anyhow::Result<ExportTotals> {
     let users = selected_users(sets, selection)?;
-    let removed = collect_pending_erasures(sets)?;
+    let mut removed = collect_pending_erasures(sets)?;
+    collect_paged_recalls(sets, &mut removed)?;
     let mut writer = ExportWriter {
         sets,
         selection,
@@ -114,6 +116,15 @@ fn collect_pending_erasures(sets: &[Arc<SegmentSet>]) -> anyhow::Result<Snapshot
         }
     }
     Ok(removed)
+}
+
+fn collect_paged_recalls(sets: &[Arc<SegmentSet>], removed: &mut SnapshotRemovals) -> anyhow::Result<()> {
+    for row in scan_state_table(sets, &Key::SeqPage(ConversationId(0), UserId(0), 0))? {
+        if let (Key::SeqPage(conversation, SeqPage::RECALLS, number), Row::SeqPage(page)) = row? {
+            removed.note_recalls(conversation, number, page);
+        }
+    }
+    Ok(())
 }
 
 struct ExportWriter<'a, W> {
@@ -194,6 +205,7 @@ impl<W: Write> ExportWriter<'_, W> {
         let mut changes = scan_state_table(self.sets, &Key::Changes(ConversationId(0), 0))?.peekable();
         let mut reactors = scan_state_table(self.sets, &Key::Reactors(ConversationId(0), SeqId(0), 0))?.peekable();
         let mut bans = scan_state_table(self.sets, &Key::Ban(ConversationId(0), UserId(0)))?.peekable();
+        let mut pages = scan_state_table(self.sets, &Key::SeqPage(ConversationId(0), UserId(0), 0))?.peekable();
         for row in scan_state_table(self.sets, &Key::Conversation(ConversationId(0)))? {
             let (Key::Conversation(id), Row::Conversation(row)) = row? else { break };
             let conversation = Conversation::of(id, &row);
@@ -203,10 +215,13 @@ impl<W: Write> ExportWriter<'_, W> {
             let Some(conversation) = conversation.filter(|_| self.is_conversation_selected(id)) else { continue };
             self.removed.note(id, row.upkeep.as_ref());
             self.write_line(&Line::Conversation(conversation))?;
+            let mut paged = HashMap::new();
+            paged.extend(row.paged_recalls().map(|set| (SeqPage::RECALLS, set)));
             while let Some(row) = members.next_if(|row| is_at_or_before_conversation(row, id)) {
                 if let (Key::Member(of, user), Row::Member(row)) = row?
                     && of == id
                 {
+                    paged.extend(row.paged_hidden().map(|set| (user, set)));
                     self.write_line(&Line::Member(Member::of(user, &row)))?;
                 }
             }
@@ -223,8 +238,24 @@ impl<W: Write> ExportWriter<'_, W> {
                     self.write_line(&Line::Ban(BanLine::of(user, ban)))?;
                 }
             }
+            while let Some(row) = pages.next_if(|row| is_at_or_before_conversation(row, id)) {
+                self.write_page(id, &paged, row?)?;
+            }
         }
         Ok(())
+    }
+
+    /// Writes a page of recalled messages or hidden records. `paged` has the ranges of the conversation's sets.
+    fn write_page(
+        &mut self,
+        id: ConversationId,
+        paged: &HashMap<UserId, PagedSeqs>,
+        row: (Key, Row),
+    ) -> anyhow::Result<()> {
+        let (Key::SeqPage(of, user, number), Row::SeqPage(page)) = row else { return Ok(()) };
+        let Some(set) = paged.get(&user).filter(|_| of == id) else { return Ok(()) };
+        let seqs: Vec<SeqId> = page.seqs(number, *set).collect();
+        seqs.chunks(LINE_SEQS_MAX).try_for_each(|seqs| self.write_line(&Line::Paged(PagedLine::of(user, seqs))))
     }
 
     /// Writes the edits and reactions of messages that were not removed.
@@ -275,7 +306,10 @@ impl<W: Write> ExportWriter<'_, W> {
 /// the caller reports it at once.
 fn is_at_or_before_conversation(row: &anyhow::Result<(Key, Row)>, id: ConversationId) -> bool {
     match row {
-        Ok((Key::Member(of, _) | Key::Ban(of, _) | Key::Changes(of, _) | Key::Reactors(of, ..), _)) => *of <= id,
+        Ok((
+            Key::Member(of, _) | Key::Ban(of, _) | Key::Changes(of, _) | Key::Reactors(of, ..) | Key::SeqPage(of, ..),
+            _,
+        )) => *of <= id,
         Ok(_) => false,
         Err(_) => true,
     }

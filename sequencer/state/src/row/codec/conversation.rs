@@ -16,9 +16,10 @@ use super::group::{
     read_group_extra, read_optional_settings, read_settings,
 };
 use super::member::read_draft;
+use super::seq_page::{put_paged_seqs, read_paged_seqs};
 use crate::Level;
 use crate::codec::{Fields, Malformed, Sink, layout, newtypes};
-use crate::row::{ConversationRow, DirectRow, Floor, GroupRow, Importing, Recalled, Upkeep};
+use crate::row::{ConversationRow, DailyCount, DirectRow, Floor, GroupRow, Importing, Recalled, Upkeep};
 
 /// The tags that identify the optional parts of a conversation row in encoding version 4. The parts are stored in
 /// ascending order of tag, and a tag of 0 ends the list.
@@ -31,6 +32,9 @@ const PART_DRAFTS: u8 = 10;
 /// Tags of the optional row parts that were added in format level 3.
 const PART_ORIGINAL_NAME: u8 = 11;
 const PART_FORMER_INVITERS: u8 = 12;
+/// Tags of the parts with which a row exceeds the limits of the format levels below 8.
+const PART_PAGED_RECALLS: u8 = 18;
+const PART_BEYOND_LIMIT: u8 = 19;
 
 impl StateRow for ConversationRow {
     fn put(&self, out: &mut BytesMut) {
@@ -132,6 +136,9 @@ impl StateRow for ConversationRow {
         if let Some(settings) = &self.settings {
             put_group_extra(out, &settings.extra);
         }
+        if let Some(upkeep) = &self.upkeep {
+            put_fields_beyond_limits(out, upkeep);
+        }
         out.u8(0);
     }
 
@@ -169,6 +176,12 @@ impl StateRow for ConversationRow {
                 }
                 PART_EXTRA if self.settings.is_some() => {
                     Arc::make_mut(self.settings.get_or_insert_default()).extra = read_group_extra(f)?;
+                }
+                PART_PAGED_RECALLS if self.has_version_2_fields() => {
+                    self.optional_state_mut().paged_recalls = Some(read_paged_seqs(f)?)
+                }
+                PART_BEYOND_LIMIT if self.has_version_2_fields() => {
+                    self.optional_state_mut().beyond_limit = read_daily_count(f)?
                 }
                 _ => return f.expected("a known tag for an optional part of a conversation row"),
             }
@@ -208,6 +221,23 @@ fn read_former_inviters(f: &mut Fields<'_>) -> Result<Vec<UserId>, Malformed> {
     let users = f.list(8, |f| f.u64().map(UserId))?;
     let is_valid = !users.is_empty() && Upkeep::are_former_inviters(&users);
     if is_valid { Ok(users) } else { f.expected("a bounded list of former inviters in ascending order") }
+}
+
+fn put_fields_beyond_limits(out: &mut BytesMut, upkeep: &Upkeep) {
+    if let Some(set) = upkeep.paged_recalls {
+        out.u8(PART_PAGED_RECALLS);
+        put_paged_seqs(out, set);
+    }
+    if upkeep.beyond_limit.count > 0 {
+        out.u8(PART_BEYOND_LIMIT);
+        out.u64(upkeep.beyond_limit.day);
+        out.u64(upkeep.beyond_limit.count);
+    }
+}
+
+fn read_daily_count(f: &mut Fields<'_>) -> Result<DailyCount, Malformed> {
+    let daily = DailyCount { day: f.u64()?, count: f.counter()? };
+    if daily.count > 0 { Ok(daily) } else { f.expected("a count above 0") }
 }
 
 fn put_retention_and_removal_state(out: &mut BytesMut, upkeep: &Upkeep) {
@@ -298,7 +328,7 @@ pub(crate) fn read_lifetimes(f: &mut Fields<'_>) -> Result<Vec<Lifetime>, Malfor
     if Upkeep::are_lifetimes(&lifetimes) {
         Ok(lifetimes)
     } else {
-        f.expected("message lifetimes in ascending order and within the count limit")
+        f.expected("at least one message lifetime, in ascending order")
     }
 }
 

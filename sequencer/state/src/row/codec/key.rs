@@ -31,6 +31,8 @@
 //!        35 cluster map    none
 //!        37 user shards    user u64
 //!        40 ban            conversation u128, user u64
+//!        44 seq page       conversation u128, user u64, page u32
+//!        45 media page     media u64, page u32
 //!        48 reports        see `report.rs`
 //! ```
 //!
@@ -70,10 +72,12 @@ pub(super) const TABLE_REDACTED: u8 = 34;
 const TABLE_CLUSTER_MAP: u8 = 35;
 const TABLE_USER_SHARDS: u8 = 37;
 const TABLE_BANS: u8 = 40;
+const TABLE_SEQ_PAGES: u8 = 44;
+const TABLE_MEDIA_PAGES: u8 = 45;
 const TABLE_REPORTS: u8 = 48;
 
 /// Maximum encoded length of any state row key, except keys that contain an account name.
-const KEY_LEN_MAX: usize = 1 + 2 + 16 + 8;
+const KEY_LEN_MAX: usize = 1 + 16 + 8 + 4;
 
 impl Key {
     /// The key prefixes of the state rows that are always kept in memory.
@@ -189,6 +193,17 @@ impl Key {
                 out.put_u8(TABLE_USER_SHARDS);
                 out.put_u64(user.0);
             }
+            Key::SeqPage(conversation, user, page) => {
+                out.put_u8(TABLE_SEQ_PAGES);
+                out.put_u128(conversation.0);
+                out.put_u64(user.0);
+                out.put_u32(*page);
+            }
+            Key::MediaPage(media, page) => {
+                out.put_u8(TABLE_MEDIA_PAGES);
+                out.put_u64(media.0);
+                out.put_u32(*page);
+            }
             Key::Reports(key) => {
                 out.put_u8(TABLE_REPORTS);
                 report::put_report_key(&mut out, *key);
@@ -263,7 +278,12 @@ impl Key {
                 let (conversation, seq) = (read_conversation_id(&mut f)?, f.array("a seq").map(u64::from_be_bytes)?);
                 Key::Reactors(conversation, SeqId(seq), f.u8()?)
             }
-            TABLE_MEDIA => Key::Media(f.array("a media id").map(|bytes| MediaId(u64::from_be_bytes(bytes)))?),
+            TABLE_MEDIA => Key::Media(read_media_id(&mut f)?),
+            TABLE_MEDIA_PAGES => Key::MediaPage(read_media_id(&mut f)?, f.array("a page").map(u32::from_be_bytes)?),
+            TABLE_SEQ_PAGES => {
+                let (conversation, user) = (read_conversation_id(&mut f)?, read_user_id(&mut f)?);
+                Key::SeqPage(conversation, user, f.array("a page").map(u32::from_be_bytes)?)
+            }
             TABLE_UPLOADS => Key::Uploads(read_user_id(&mut f)?),
             TABLE_USER_SHARDS => Key::UserShards(read_user_id(&mut f)?),
             TABLE_MESSAGE_LIFETIMES => Key::Lifetimes(read_conversation_id(&mut f)?),
@@ -293,6 +313,10 @@ fn read_bucket_and_conversation(f: &mut Fields<'_>) -> Result<ConversationId, Ma
 
 fn read_user_id(f: &mut Fields<'_>) -> Result<UserId, Malformed> {
     f.array("a user").map(|bytes| UserId(u64::from_be_bytes(bytes)))
+}
+
+fn read_media_id(f: &mut Fields<'_>) -> Result<MediaId, Malformed> {
+    f.array("a media id").map(|bytes| MediaId(u64::from_be_bytes(bytes)))
 }
 
 fn read_shard_id(f: &mut Fields<'_>) -> Result<ShardId, Malformed> {

@@ -8,7 +8,7 @@ use skein_model::MediaAbout;
 
 use super::StateRow;
 use crate::codec::{Fields, ListItem, Malformed, Sink, layout};
-use crate::row::{AvatarRef, MediaRow, MessageName, UploadsRow};
+use crate::row::{AvatarRef, MediaPage, MediaRow, MessageName, UploadsRow};
 
 /// States of a media row's file: deleted, present, or being deleted.
 const STATUS_DELETED: u8 = 0;
@@ -17,12 +17,16 @@ const STATUS_DELETING: u8 = 2;
 /// The status byte of a media row whose file is present, and which ends with a list of the avatars that use the file.
 /// Requires storage format level 3.
 const STATUS_WITH_AVATARS: u8 = 3;
+/// The status byte of a media row whose file is present, and which ends with a list of avatars, which may be empty, and
+/// its number of pages. Requires storage format level 8.
+const STATUS_WITH_PAGES: u8 = 4;
 
 impl StateRow for MediaRow {
     fn put(&self, out: &mut BytesMut) {
         let status = match self.owner {
             UserId(0) => STATUS_DELETED,
             _ if self.is_leaving => STATUS_DELETING,
+            _ if self.pages > 0 => STATUS_WITH_PAGES,
             _ if self.avatars.is_empty() => STATUS_PRESENT,
             _ => STATUS_WITH_AVATARS,
         };
@@ -38,15 +42,18 @@ impl StateRow for MediaRow {
         out.u64(self.idle_since.0);
         out.field(&self.sending);
         out.field(&self.messages);
-        if status == STATUS_WITH_AVATARS {
+        if matches!(status, STATUS_WITH_AVATARS | STATUS_WITH_PAGES) {
             out.field(&self.avatars);
+        }
+        if status == STATUS_WITH_PAGES {
+            out.u32(self.pages);
         }
     }
 
     fn read(f: &mut Fields<'_>) -> Result<MediaRow, Malformed> {
         let status = match f.u8()? {
             STATUS_DELETED => return Ok(MediaRow::default()),
-            status @ (STATUS_PRESENT | STATUS_DELETING | STATUS_WITH_AVATARS) => status,
+            status @ (STATUS_PRESENT | STATUS_DELETING | STATUS_WITH_AVATARS | STATUS_WITH_PAGES) => status,
             _ => return f.expected("a known media status"),
         };
         let owner = UserId(f.u64()?);
@@ -63,7 +70,12 @@ impl StateRow for MediaRow {
             idle_since: TimeMs(f.u64()?),
             sending: f.field()?,
             messages: f.field()?,
-            avatars: if status == STATUS_WITH_AVATARS { read_avatars(f)? } else { Vec::new() },
+            avatars: match status {
+                STATUS_WITH_AVATARS => read_avatars(f)?,
+                STATUS_WITH_PAGES => f.field()?,
+                _ => Vec::new(),
+            },
+            pages: if status == STATUS_WITH_PAGES { read_page_count(f)? } else { 0 },
         })
     }
 }
@@ -71,6 +83,21 @@ impl StateRow for MediaRow {
 fn read_avatars(f: &mut Fields<'_>) -> Result<Vec<AvatarRef>, Malformed> {
     let avatars: Vec<AvatarRef> = f.field()?;
     if avatars.is_empty() { f.expected("at least one avatar") } else { Ok(avatars) }
+}
+
+fn read_page_count(f: &mut Fields<'_>) -> Result<u32, Malformed> {
+    let pages = f.u32()?;
+    if pages == 0 { f.expected("at least one page") } else { Ok(pages) }
+}
+
+impl StateRow for MediaPage {
+    fn put(&self, out: &mut BytesMut) {
+        out.field(&self.messages);
+    }
+
+    fn read(f: &mut Fields<'_>) -> Result<MediaPage, Malformed> {
+        Ok(MediaPage { messages: f.field()? })
+    }
 }
 
 impl StateRow for UploadsRow {

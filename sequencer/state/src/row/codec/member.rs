@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use logstore::id::{LogIndex, Ordinal, SeqId, TimeMs};
 use skein_model::Marks;
 
+use super::seq_page::{put_paged_seqs, read_paged_seqs};
 use super::{StateRow, group};
 use crate::codec::{Fields, Malformed, Sink};
 use crate::row::{Interval, MemberRow, PersonalRow, Role};
@@ -18,6 +19,8 @@ const PART_GROUP_DATA: u8 = 10;
 /// Tags of the optional member row parts that were added in format level 3.
 const PART_GROUP_NAME_WHEN_LEFT: u8 = 11;
 const PART_DIRECT_CONVERSATION_OPENED: u8 = 12;
+/// Tag of the range of hidden records that are stored in pages, added in format level 8.
+const PART_PAGED_HIDDEN: u8 = 18;
 
 impl StateRow for MemberRow {
     fn put(&self, out: &mut BytesMut) {
@@ -138,6 +141,10 @@ impl MemberRow {
             out.u8(group::PART_EXTRA);
             out.text(self.extra());
         }
+        if let Some(set) = self.paged_hidden() {
+            out.u8(PART_PAGED_HIDDEN);
+            put_paged_seqs(out, set);
+        }
         out.u8(0);
     }
 
@@ -173,7 +180,7 @@ fn read_interval(f: &mut Fields<'_>) -> Result<Interval, Malformed> {
 
 /// Encodes a member's conversation settings. Writes only those that exist in version 2 of the member row.
 fn put_settings(out: &mut impl Sink, row: &PersonalRow) {
-    let PersonalRow { marks, hidden, draft: _ } = row;
+    let PersonalRow { marks, hidden, draft: _, paged_hidden: _ } = row;
     out.bool(marks.pinned);
     out.u64(marks.muted_until.0);
     out.bool(marks.archived);
@@ -194,7 +201,7 @@ fn read_settings(f: &mut Fields<'_>) -> Result<PersonalRow, Malformed> {
     if hidden.len() > PersonalRow::HIDDEN_MAX || !hidden.is_sorted_by(|one, next| one < next) {
         return f.expected("hidden records in ascending order");
     }
-    Ok(PersonalRow { marks, hidden, draft: None })
+    Ok(PersonalRow { marks, hidden, draft: None, paged_hidden: None })
 }
 
 /// Writes the member's settings that do not fit the fields of version 2 of the row encoding. Each is written as a tag
@@ -216,6 +223,7 @@ fn read_settings_part(part: u8, f: &mut Fields<'_>, row: &mut PersonalRow) -> Re
     match part {
         PART_DRAFT => row.draft = Some(read_draft(f)?),
         PART_HIDDEN_BEFORE_SEQ => row.marks.hidden_below = read_hidden_below(f)?,
+        PART_PAGED_HIDDEN => row.paged_hidden = Some(read_paged_seqs(f)?),
         _ => return f.expected("a known tag for an optional part of a member's settings"),
     }
     Ok(())

@@ -16,6 +16,7 @@ mod place_index;
 mod push;
 mod redaction;
 mod report;
+mod seq_page;
 mod shard;
 pub(crate) mod value;
 

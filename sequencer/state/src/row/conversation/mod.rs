@@ -1,5 +1,6 @@
 //! A conversation's row.
 
+pub(super) mod daily_count;
 pub(super) mod upkeep;
 
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use logstore::id::{BodyHash, ClientMsgId, LogIndex, Ordinal, SeqId, TimeMs, UserId};
 
 use crate::Level;
-use crate::row::{GroupSettings, Upkeep};
+use crate::row::{GroupSettings, PagedSeqs, Upkeep};
 
 /// A conversation's state in its shard.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -42,7 +43,22 @@ impl ConversationRow {
         if self.settings.as_ref().is_some_and(needs_level_8) {
             return Level::EIGHTH;
         }
-        if self.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_level_3_fields()) { Level::THIRD } else { Level::FIRST }
+        match &self.upkeep {
+            Some(upkeep) if upkeep.has_outgrown_level_7() => Level::EIGHTH,
+            Some(upkeep) if upkeep.has_level_3_fields() => Level::THIRD,
+            _ => Level::FIRST,
+        }
+    }
+
+    /// The range of the recalled messages that are stored in pages instead of this row.
+    #[doc(hidden)]
+    pub fn paged_recalls(&self) -> Option<PagedSeqs> {
+        self.upkeep.as_ref()?.paged_recalls
+    }
+
+    /// See [`Upkeep::beyond_limit`].
+    pub(crate) fn beyond_limit_today(&self, now: TimeMs) -> u64 {
+        self.upkeep.as_ref().map_or(0, |upkeep| upkeep.beyond_limit.today(now))
     }
 }
 

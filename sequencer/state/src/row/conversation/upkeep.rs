@@ -2,8 +2,9 @@
 //! progress, drafts in 1:1 conversations, and data that a group stores for its former members.
 //!
 //! Invariants: a removal never changes seq_ids or ordinals (the running message counts used for unread totals).
-//! Recalled messages are listed in ascending order, and all lie above the trim point (the "floor"). A reader that
-//! checks this state sees a removal at once, even before compaction has removed the data from files.
+//! Recalled messages are listed in ascending order, and all lie above the trim point (the "floor"). From format level 8,
+//! further recalls are stored in pages (`seq_page.rs`). A reader that checks both sees a removal at once, even before
+//! compaction has removed the data from files.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -12,14 +13,15 @@ use logstore::Lifetime;
 use logstore::id::{LogIndex, Ordinal, SeqId, TimeMs, UserId};
 use skein_model::{ImportId, Retention};
 
-use crate::row::{DirectRow, GroupSettings};
+use crate::row::{DailyCount, DirectRow, GroupSettings, PagedSeqs};
 
 /// The optional parts of a conversation's state, such as its trim point, recalled messages and retention policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upkeep {
     /// The conversation's trim point, below which its records have been removed.
     pub floor: Floor,
-    /// The recalled messages that have not been trimmed from the conversation, in ascending order.
+    /// The recalled messages that have not been trimmed from the conversation, in ascending order. From format
+    /// level 8, the list stops growing at 64 messages, and further ones are stored in separate rows.
     pub recalled: Vec<Recalled>,
     /// The conversation's retention policy. `None` selects the cluster's default.
     pub retention: Option<Retention>,
@@ -38,17 +40,38 @@ pub struct Upkeep {
     /// The former members who left while an invitation that they had sent was pending, in ascending order. They are not
     /// notified of its outcome. Stored only at format level 3 and above.
     pub former_inviters: Vec<UserId>,
+    /// The range of the recalled messages that are stored in pages. Only at format level 8 and above.
+    #[doc(hidden)]
+    pub paged_recalls: Option<PagedSeqs>,
+    /// How often a limit was exceeded on one day: that on unread signals in a system log, and that on lifetimes in
+    /// other conversations. Only at format level 8 and above.
+    #[doc(hidden)]
+    pub beyond_limit: DailyCount,
 }
 
-/// Fields added in format level 3 are left out of the hash while they are unset. Rows written at format levels 1 and 2
+/// Fields added in later format levels are left out of the hash while they are unset. Rows written at earlier levels
 /// thus hash to the same state digest in every release.
 impl Hash for Upkeep {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let Upkeep { floor, recalled, retention, import, changed, lifetimes, drafts, first_name, former_inviters } =
-            self;
+        let Upkeep {
+            floor,
+            recalled,
+            retention,
+            import,
+            changed,
+            lifetimes,
+            drafts,
+            first_name,
+            former_inviters,
+            paged_recalls,
+            beyond_limit,
+        } = self;
         (floor, recalled, retention, import, changed, lifetimes, drafts).hash(hasher);
         if self.has_level_3_fields() {
             (first_name, former_inviters).hash(hasher);
+        }
+        if self.has_outgrown_level_7() {
+            (paged_recalls, beyond_limit).hash(hasher);
         }
     }
 }
@@ -94,8 +117,8 @@ pub struct Recalled {
 }
 
 impl Upkeep {
-    /// The maximum number of recalled messages that a conversation's row can list. A full list takes 128 KiB. At the
-    /// limit, further recalls are refused until old records are trimmed, which removes them from the list.
+    /// The maximum number of recalled messages that a conversation's row can list. A full list takes 128 KiB. Below
+    /// format level 8, further recalls are refused until old records are trimmed, which removes them from the list.
     pub const RECALLED_MAX: usize = 4096;
     /// The share of [`Self::RECALLED_MAX`] available to members who recall their own messages. The rest is reserved for
     /// group admins and operators.
@@ -103,9 +126,14 @@ impl Upkeep {
     /// Maximum number of one member's messages in a conversation's list of recalled messages, so that one user cannot
     /// fill the whole list.
     pub const RECALLED_OF_ONE_MAX: usize = Self::RECALLED_MAX / 4;
+    /// From format level 8, a recall is stored in a page if the list has this many. The list then takes 2 KiB, and most
+    /// conversations never need a page.
+    #[doc(hidden)]
+    pub const RECALLED_BEFORE_PAGING: usize = 64;
 
     /// Whether the record's body is gone, because the message was recalled or the conversation's oldest records were
-    /// trimmed.
+    /// trimmed. Only the recalls in [`Upkeep::recalled`] count; [`StateView::has_removed`](crate::state::StateView::has_removed)
+    /// knows all of them.
     pub fn has_removed(&self, seq: SeqId) -> bool {
         seq < self.floor.before || self.is_recalled(seq)
     }
@@ -133,6 +161,11 @@ impl Upkeep {
         self.first_name.is_some() || !self.former_inviters.is_empty()
     }
 
+    /// Whether the state needs format level 8, because it exceeds a limit of the earlier levels.
+    pub(crate) fn has_outgrown_level_7(&self) -> bool {
+        self.paged_recalls.is_some() || self.beyond_limit.count > 0 || self.lifetimes.len() > Self::LIFETIMES_MAX
+    }
+
     pub(crate) fn is_recalled(&self, seq: SeqId) -> bool {
         self.recalled.binary_search_by_key(&seq, |each| each.seq).is_ok()
     }
@@ -158,6 +191,7 @@ impl Upkeep {
         let Floor { ordinal, time, .. } = self.floor;
         self.floor = Floor { ordinal: floor.ordinal.max(ordinal), time: floor.time.max(time), ..floor };
         self.recalled.retain(|each| each.seq >= floor.before);
+        self.paged_recalls = self.paged_recalls.and_then(|set| set.within(floor.before, set.last));
         let over = self.lifetimes.partition_point(|lifetime| lifetime.from <= floor.before);
         self.lifetimes.drain(..over.saturating_sub(1));
     }

@@ -149,7 +149,7 @@ impl MemberRow {
 
     /// The lowest format level that can store this row.
     pub(crate) fn level(&self) -> Level {
-        if !self.extra().is_empty() {
+        if !self.extra().is_empty() || self.paged_hidden().is_some() {
             return Level::EIGHTH;
         }
         if self.opened || self.name_at_leave().is_some() { Level::THIRD } else { Level::FIRST }

@@ -4,4 +4,5 @@
 pub(super) mod body;
 pub(super) mod changes;
 pub(super) mod key;
+pub(super) mod seq_page;
 pub(super) mod signal;

@@ -27,8 +27,9 @@ impl ShardState {
                 if row.lifetime_ms() == ms {
                     return Ok(Outcome::Done);
                 }
-                row.check_lifetime_change_limit(ms)?;
-                Ok(self.store_direct_edit(key, edit, offset, out, |row| row.set_lifetime(ms)))
+                row.check_lifetime_change_limit(ms, &self.own)?;
+                let now = self.own.time;
+                Ok(self.store_direct_edit(key, edit, offset, out, |row| row.set_lifetime(ms, now)))
             }
             GroupEdited::Pinned { seq, is_pinned } => {
                 may_write?;

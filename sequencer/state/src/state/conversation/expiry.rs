@@ -11,21 +11,23 @@
 use logstore::id::{SeqId, TimeMs};
 use logstore::{Lifetime, RecordKind};
 
-use crate::Refusal;
-use crate::row::{ConversationRow, Upkeep};
+use crate::row::{ConversationRow, OwnRow, Upkeep};
+use crate::{Level, Refusal};
 
 impl Upkeep {
-    /// Maximum length of a conversation's history of message lifetime settings. It is limited because reading a page of
-    /// messages checks every setting. An earlier setting stays in the history only if messages were sent under it. At
-    /// the limit, the lifetime cannot change until the conversation's old records are trimmed. The last entry is
-    /// reserved for turning expiry off, so that no conversation is stuck with disappearing messages.
+    /// The length up to which a conversation's history of message lifetime settings grows freely. An earlier setting
+    /// stays in the history only if messages were sent under it, and until they are trimmed. The last entry is reserved
+    /// for turning expiry off, so that no conversation is stuck with disappearing messages. Below format level 8, a
+    /// full history refuses further changes. From level 8, it limits their rate.
     pub const LIFETIMES_MAX: usize = 128;
+    /// How often per day a lifetime can be set once the history is full. Each change, and turning expiry off again,
+    /// adds 16 bytes to the conversation's row.
+    #[doc(hidden)]
+    pub const LIFETIMES_PER_DAY: u64 = 8;
 
-    /// Whether a list of message lifetimes is valid: it has 1 to `LIFETIMES_MAX` items, in strictly ascending order of
-    /// `from`.
+    /// Whether a list of message lifetimes is valid: it is not empty, and in strictly ascending order of `from`.
     pub fn are_lifetimes(lifetimes: &[Lifetime]) -> bool {
-        let ascends = lifetimes.windows(2).all(|pair| pair[0].from < pair[1].from);
-        ascends && (1..=Self::LIFETIMES_MAX).contains(&lifetimes.len())
+        !lifetimes.is_empty() && lifetimes.windows(2).all(|pair| pair[0].from < pair[1].from)
     }
 }
 
@@ -51,14 +53,22 @@ impl ConversationRow {
         Lifetime::ms_at(self.lifetimes(), seq) == self.lifetime_ms()
     }
 
-    pub(in crate::state) fn check_lifetime_change_limit(&self, ms: u64) -> Result<(), Refusal> {
-        let most = Upkeep::LIFETIMES_MAX - usize::from(ms > 0);
-        if self.lifetimes().len() < most { Ok(()) } else { Err(Refusal::LimitReached) }
+    pub(in crate::state) fn check_lifetime_change_limit(&self, ms: u64, own: &OwnRow) -> Result<(), Refusal> {
+        let is_within_rate = ms == 0 || self.beyond_limit_today(own.time) < Upkeep::LIFETIMES_PER_DAY;
+        let is_allowed = self.has_room_for_lifetime(ms) || (own.level >= Level::EIGHTH && is_within_rate);
+        if is_allowed { Ok(()) } else { Err(Refusal::LimitReached) }
+    }
+
+    fn has_room_for_lifetime(&self, ms: u64) -> bool {
+        self.lifetimes().len() < Upkeep::LIFETIMES_MAX - usize::from(ms > 0)
     }
 
     /// Sets the lifetime of all future messages. The conversation's newest record must be the one that announces this
     /// change; the lifetime applies to the records after it.
-    pub(in crate::state) fn set_lifetime(&mut self, ms: u64) {
+    pub(in crate::state) fn set_lifetime(&mut self, ms: u64, now: TimeMs) {
+        if ms > 0 && !self.has_room_for_lifetime(ms) {
+            self.optional_state_mut().beyond_limit.increment(now);
+        }
         let said_at = self.last_seq;
         let lifetimes = &mut self.optional_state_mut().lifetimes;
         // Forget an earlier lifetime setting if no message was sent while it applied. Also forget any imported setting
@@ -100,7 +110,7 @@ mod tests {
             upkeep: Some(Arc::new(Upkeep { lifetimes, ..Upkeep::default() })),
             settings: None,
         };
-        row.set_lifetime(0);
+        row.set_lifetime(0, TimeMs(0));
         let left = [(3, 5), (8, 0)].map(|(from, ms)| Lifetime { from: SeqId(from), ms });
         assert_eq!(row.lifetimes(), left);
         assert!(Upkeep::are_lifetimes(row.lifetimes()));

@@ -234,6 +234,8 @@ impl ShardState {
         self.media.freeze();
         self.uploads.freeze();
         self.user_shards.freeze();
+        self.seq_pages.freeze();
+        self.media_pages.freeze();
         self.reports.freeze();
         self.outboxes.freeze();
         self.inboxes.freeze();
@@ -254,6 +256,8 @@ impl ShardState {
         self.media.fold_step(kept);
         self.uploads.fold_step(kept);
         self.user_shards.fold_step(kept);
+        self.seq_pages.fold_step(kept);
+        self.media_pages.fold_step(kept);
         self.reports.fold_step(kept);
         self.outboxes.fold_step(kept);
         self.inboxes.fold_step(kept);
@@ -355,6 +359,8 @@ mod tests {
             state.reactors.frozen_count(),
             state.media.frozen_count(),
             state.uploads.frozen_count(),
+            state.seq_pages.frozen_count(),
+            state.media_pages.frozen_count(),
             state.reports.frozen_count(),
         ];
         let people = [

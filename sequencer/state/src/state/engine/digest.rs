@@ -35,6 +35,8 @@ impl ShardState {
             .wrapping_add(digest_rows(11, self.uploads.iter()))
             .wrapping_add(digest_rows(48, self.reports.iter()))
             .wrapping_add(digest_rows(12, self.user_shards.iter()))
+            .wrapping_add(digest_rows(44, self.seq_pages.iter()))
+            .wrapping_add(digest_rows(45, self.media_pages.iter()))
     }
 
     /// Computes the digest of the whole state. This may read every state row that is on disk, and no log entry can be
@@ -56,6 +58,8 @@ impl ShardState {
             .wrapping_add(digest_rows(9, self.reactors.unsealed()))
             .wrapping_add(digest_rows(10, self.media.unsealed()))
             .wrapping_add(digest_rows(11, self.uploads.unsealed()))
+            .wrapping_add(digest_rows(44, self.seq_pages.unsealed()))
+            .wrapping_add(digest_rows(45, self.media_pages.unsealed()))
             .wrapping_add(digest_rows(48, self.reports.unsealed()))
             .wrapping_add(digest_rows(12, self.user_shards.unsealed()));
         let (mut sum, mut after) = (unsealed, None);
@@ -111,6 +115,12 @@ impl ShardState {
             (Key::Media(media), Row::Media(row)) => digest_unless_in_memory(10, &self.media, media, row),
             (Key::Uploads(user), Row::Uploads(row)) => digest_unless_in_memory(11, &self.uploads, user, row),
             (Key::UserShards(user), Row::UserShards(row)) => digest_unless_in_memory(12, &self.user_shards, user, row),
+            (Key::SeqPage(conversation, user, page), Row::SeqPage(row)) => {
+                digest_unless_in_memory(44, &self.seq_pages, &(*conversation, *user, *page), row)
+            }
+            (Key::MediaPage(media, page), Row::MediaPage(row)) => {
+                digest_unless_in_memory(45, &self.media_pages, &(*media, *page), row)
+            }
             (Key::Reports(key), Row::Reports(row)) => digest_unless_in_memory(48, &self.reports, key, row),
             _ => 0,
         }

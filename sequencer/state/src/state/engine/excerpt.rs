@@ -182,6 +182,10 @@ impl StateView<'_> {
             Key::Media(id) => self.media(*id).cloned().map(Row::Media),
             Key::Uploads(user) => self.uploads(*user).cloned().map(Row::Uploads),
             Key::UserShards(user) => self.user_shards(*user).cloned().map(Row::UserShards),
+            Key::SeqPage(conversation, user, page) => {
+                self.seq_page(*conversation, *user, *page).cloned().map(Row::SeqPage)
+            }
+            Key::MediaPage(media, page) => self.media_page(*media, *page).cloned().map(Row::MediaPage),
             Key::Reports(key) => self.report_row(*key).cloned().map(Row::Reports),
             Key::Outbox(to) => state.outboxes.get(to).map(|outbox| Row::Outbox(outbox.head())),
             Key::Inbox(from) => state.inbox(*from).map(Row::Inbox),

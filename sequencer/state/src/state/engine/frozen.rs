@@ -15,8 +15,8 @@ use super::member_index::Layer;
 use crate::row::codec::StateRow;
 use crate::row::{
     BanRow, ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key,
-    MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow, ShardRow,
-    UploadsRow, UserRow, UserShardsRow,
+    MediaPage, MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow,
+    SeqPage, ShardRow, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::engine::row::Row;
 use crate::state::engine::row::codec::{
@@ -42,6 +42,7 @@ pub(in crate::state) struct NonTableStateSnapshot {
     followers: Option<Followers>,
     cluster_map: Option<Arc<ClusterMap>>,
     redactions: UnsealedRedactions,
+    paged_recalls: Vec<(ConversationId, SeqId)>,
 }
 
 /// The state rows that changed between two `Seal` commands (which move log entries to a segment file). The rows stay in
@@ -61,6 +62,8 @@ pub struct FrozenGeneration {
     media: Arc<Sharded<MediaId, MediaRow>>,
     uploads: Arc<Sharded<UserId, UploadsRow>>,
     user_shards: Arc<Sharded<UserId, UserShardsRow>>,
+    seq_pages: Arc<Sharded<(ConversationId, UserId, u32), SeqPage>>,
+    media_pages: Arc<Sharded<(MediaId, u32), MediaPage>>,
     reports: Arc<Sharded<ReportKey, ReportRow>>,
     outboxes: Arc<Sharded<ShardId, OutboxRow>>,
     inboxes: Arc<Sharded<ShardId, InboxRow>>,
@@ -118,6 +121,11 @@ impl FrozenGeneration {
         let media = lazy_iterator(|| sorted_encoded_rows(&self.media, Key::Media));
         let uploads = lazy_iterator(|| sorted_encoded_rows(&self.uploads, Key::Uploads));
         let user_shards = lazy_iterator(|| sorted_encoded_rows(&self.user_shards, Key::UserShards));
+        let seq_pages = lazy_iterator(|| {
+            sorted_encoded_rows(&self.seq_pages, |(conversation, user, page)| Key::SeqPage(conversation, user, page))
+        });
+        let media_pages =
+            lazy_iterator(|| sorted_encoded_rows(&self.media_pages, |(media, page)| Key::MediaPage(media, page)));
         let reports = lazy_iterator(|| sorted_encoded_rows(&self.reports, Key::Reports));
         let woken = tokens.chain(followers);
         let lifetimes = lazy_iterator(|| self.message_lifetime_rows());
@@ -137,6 +145,8 @@ impl FrozenGeneration {
             .chain(notes)
             .chain(user_shards)
             .chain(bans)
+            .chain(seq_pages)
+            .chain(media_pages)
             .chain(reports)
     }
 
@@ -160,6 +170,8 @@ impl FrozenGeneration {
             let recalled = upkeep.recalled.iter().filter(|each| each.recalled_at > after);
             notes.extend(recalled.map(|each| (Key::recalled(*conversation, each.seq), encode_recall_marker())));
         }
+        let paged = self.at.paged_recalls.iter();
+        notes.extend(paged.map(|(conversation, seq)| (Key::recalled(*conversation, *seq), encode_recall_marker())));
         for ((conversation, _), row) in self.changes.iter() {
             let recalled = row.messages.iter().filter(|changed| changed.recalled_at > after);
             let edits = recalled.flat_map(|changed| &changed.edits);
@@ -248,6 +260,8 @@ impl ShardState {
             media: self.media.frozen(age)?,
             uploads: self.uploads.frozen(age)?,
             user_shards: self.user_shards.frozen(age)?,
+            seq_pages: self.seq_pages.frozen(age)?,
+            media_pages: self.media_pages.frozen(age)?,
             reports: self.reports.frozen(age)?,
             outboxes: self.outboxes.frozen(age)?,
             inboxes: self.inboxes.frozen(age)?,
@@ -282,6 +296,7 @@ impl ShardState {
             followers,
             cluster_map,
             redactions,
+            paged_recalls: std::mem::take(&mut self.unsealed_recalls),
         };
         self.at_seals.push_back(Arc::new(at));
         while self.at_seals.len() > self.frozen_layers_to_keep() {

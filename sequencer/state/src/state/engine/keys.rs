@@ -7,9 +7,12 @@
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 
 use super::member_index::direct_conversation_users;
-use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue};
+use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue, SeqPage};
 use crate::state::claimed;
-use crate::{BackendStep, Command, Effect, Follow, GroupEdited, Import, MediaStep, ModerationStep, People, Redaction};
+use crate::{
+    BackendStep, Command, Effect, Follow, GroupEdited, Import, MediaStep, ModerationStep, People, PersonalChange,
+    Redaction,
+};
 
 /// Calls `touch` with the key of every state row that applying `command` may read or change.
 pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
@@ -42,6 +45,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             match &edit.what {
                 GroupEdited::Invited(users) => keys_of_bans(edit.group, users, touch),
                 GroupEdited::Asked => keys_of_bans(edit.group, &[edit.actor], touch),
+                GroupEdited::Pinned { seq, .. } => touch(Key::seq_page(edit.group, SeqPage::RECALLS, *seq)),
                 _ => {}
             }
         }
@@ -68,6 +72,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             touch(Key::Conversation(recall.conversation));
             touch(Key::Member(recall.conversation, recall.actor));
             touch(Key::changes(recall.conversation, recall.seq));
+            touch(Key::seq_page(recall.conversation, SeqPage::RECALLS, recall.seq));
             (0..ReactorsRow::PARTS).for_each(|part| touch(Key::Reactors(recall.conversation, recall.seq, part)));
         }
         Command::Edit(edit) => keys_of_edit_or_reaction(edit.conversation, edit.actor, edit.seq, touch),
@@ -81,6 +86,9 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         Command::Personal(change) => {
             touch(Key::Conversation(change.conversation));
             touch(Key::Member(change.conversation, change.user));
+            if let PersonalChange::Hide(seq) = change.what {
+                touch(Key::seq_page(change.conversation, change.user, seq));
+            }
         }
         Command::Confirm { group, user, .. } => {
             touch(Key::Conversation(*group));
@@ -99,6 +107,9 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
                 }
                 MediaStep::Settle { message, .. } => touch(Key::Uploads(message.sender)),
                 MediaStep::SettleAvatar { owner, .. } => touch(Key::Uploads(*owner)),
+                MediaStep::PageOut { media, page } | MediaStep::PageIn { media, page } => {
+                    touch(Key::MediaPage(*media, *page))
+                }
                 _ => {}
             }
         }
@@ -142,7 +153,8 @@ pub(in crate::state) fn keys_of_send(conversation: ConversationId, sender: UserI
 
 /// Calls `touch` with the state keys that a message edit or reaction uses.
 fn keys_of_edit_or_reaction(conversation: ConversationId, actor: UserId, seq: SeqId, touch: &mut impl FnMut(Key)) {
-    [Key::Conversation(conversation), Key::Member(conversation, actor), Key::changes(conversation, seq)]
+    let recalls = Key::seq_page(conversation, SeqPage::RECALLS, seq);
+    [Key::Conversation(conversation), Key::Member(conversation, actor), Key::changes(conversation, seq), recalls]
         .into_iter()
         .for_each(touch);
 }
@@ -241,6 +253,12 @@ fn keys_of_import(step: &Import, touch: &mut impl FnMut(Key)) {
         Import::Ban { conversation, user, .. } => {
             touch(Key::Conversation(*conversation));
             touch(Key::Ban(*conversation, *user));
+        }
+        Import::Paged { conversation, user, seqs, .. } => {
+            touch(Key::Conversation(*conversation));
+            touch(Key::Member(*conversation, *user));
+            let pages = seqs.chunk_by(|one, next| SeqPage::number_of(*one) == SeqPage::number_of(*next));
+            pages.for_each(|page| touch(Key::seq_page(*conversation, *user, page[0])));
         }
         Import::Record(record) => touch(Key::Conversation(record.conversation)),
         Import::Report(report) => [ReportKey::Queue, report.latest_key()].map(Key::Reports).into_iter().for_each(touch),

@@ -49,6 +49,8 @@ impl ShardState {
             self.media.memory_bytes(),
             self.uploads.memory_bytes(),
             self.user_shards.memory_bytes(),
+            self.seq_pages.memory_bytes(),
+            self.media_pages.memory_bytes(),
             self.reports.memory_bytes(),
         ];
         let written: usize = tables.iter().map(|(written, _)| written).sum();
@@ -105,6 +107,8 @@ impl ShardState {
         self.media.keep_at_most(bytes / 64);
         self.uploads.keep_at_most(bytes / 128);
         self.reports.keep_at_most(bytes / 128);
+        self.seq_pages.keep_at_most(bytes / 64);
+        self.media_pages.keep_at_most(bytes / 256);
         self.user_shards.keep_at_most(bytes / 32);
     }
 
@@ -146,6 +150,8 @@ impl ShardState {
             || self.changes.has_evicted()
             || self.reactors.has_evicted()
             || self.media.has_evicted()
+            || self.seq_pages.has_evicted()
+            || self.media_pages.has_evicted()
             || self.user_shards.has_evicted()
             || self.reports.has_evicted()
             || self.uploads.has_evicted();
@@ -169,6 +175,10 @@ impl ShardState {
             Key::Media(media) => self.media.get_in_memory(media).is_some(),
             Key::Uploads(user) => self.uploads.get_in_memory(user).is_some(),
             Key::UserShards(user) => self.user_shards.get_in_memory(user).is_some(),
+            Key::SeqPage(conversation, user, page) => {
+                self.seq_pages.get_in_memory(&(*conversation, *user, *page)).is_some()
+            }
+            Key::MediaPage(media, page) => self.media_pages.get_in_memory(&(*media, *page)).is_some(),
             Key::Reports(key) => self.reports.get_in_memory(key).is_some(),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => true,
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => true,
@@ -215,6 +225,12 @@ impl ShardState {
             (Key::Uploads(user), Some(Row::Uploads(row))) => self.uploads.load(user, Some(row)),
             (Key::UserShards(user), None) => self.user_shards.load(user, None),
             (Key::UserShards(user), Some(Row::UserShards(row))) => self.user_shards.load(user, Some(row)),
+            (Key::SeqPage(conversation, user, page), None) => self.seq_pages.load((conversation, user, page), None),
+            (Key::SeqPage(conversation, user, page), Some(Row::SeqPage(row))) => {
+                self.seq_pages.load((conversation, user, page), Some(row))
+            }
+            (Key::MediaPage(media, page), None) => self.media_pages.load((media, page), None),
+            (Key::MediaPage(media, page), Some(Row::MediaPage(row))) => self.media_pages.load((media, page), Some(row)),
             (Key::Reports(key), None) => self.reports.load(key, None),
             (Key::Reports(key), Some(Row::Reports(row))) => self.reports.load(key, Some(row)),
             (
@@ -242,6 +258,8 @@ impl ShardState {
             Key::Media(media) => self.media.unload(media),
             Key::Uploads(user) => self.uploads.unload(user),
             Key::UserShards(user) => self.user_shards.unload(user),
+            Key::SeqPage(conversation, user, page) => self.seq_pages.unload(&(*conversation, *user, *page)),
+            Key::MediaPage(media, page) => self.media_pages.unload(&(*media, *page)),
             Key::Reports(key) => self.reports.unload(key),
             Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) | Key::Shard | Key::Place(..) | Key::Figures => {}
             Key::Trimmed(..) | Key::Recalled(..) | Key::Erased(_) | Key::Facts | Key::Followers => {}
@@ -266,6 +284,9 @@ impl ShardState {
                 }
                 (Key::User(id), Some(Row::User(row))) => self.users.cache_if_room(id, row),
                 (Key::UserShards(user), Some(Row::UserShards(row))) => self.user_shards.cache_if_room(user, row),
+                (Key::SeqPage(conversation, user, page), Some(Row::SeqPage(row))) => {
+                    self.seq_pages.cache_if_room((conversation, user, page), row)
+                }
                 _ => {}
             }
         }

@@ -164,6 +164,10 @@ impl Rebuild {
             Key::Media(media) => self.state.media.get_in_memory(media).is_some(),
             Key::Uploads(user) => self.state.uploads.get_in_memory(user).is_some(),
             Key::UserShards(user) => self.state.user_shards.get_in_memory(user).is_some(),
+            Key::SeqPage(conversation, user, page) => {
+                self.state.seq_pages.get_in_memory(&(*conversation, *user, *page)).is_some()
+            }
+            Key::MediaPage(media, page) => self.state.media_pages.get_in_memory(&(*media, *page)).is_some(),
             Key::Reports(key) => self.state.reports.get_in_memory(key).is_some(),
         };
         is_held || self.gone.contains(key)
@@ -221,6 +225,12 @@ impl Rebuild {
             }
             (Key::UserShards(user), Row::UserShards(row)) => {
                 state.user_shards.insert_into_base(user, row);
+            }
+            (Key::SeqPage(conversation, user, page), Row::SeqPage(row)) => {
+                state.seq_pages.insert_into_base((conversation, user, page), row);
+            }
+            (Key::MediaPage(media, page), Row::MediaPage(row)) => {
+                state.media_pages.insert_into_base((media, page), row);
             }
             (Key::Reports(key), Row::Reports(row)) => {
                 state.reports.insert_into_base(key, row);

@@ -20,9 +20,9 @@ use smallvec::SmallVec;
 
 use super::member_index::direct_conversation_users;
 use crate::row::{
-    Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, InboxRow, Key, MediaRow, MemberRow, NameRow,
-    PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow, Role, SYSTEM_USER,
-    UploadsRow, UserRow, UserShardsRow,
+    Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, InboxRow, Key, MediaPage, MediaRow,
+    MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow,
+    Role, SYSTEM_USER, SeqPage, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -304,6 +304,34 @@ impl<'a> StateView<'a> {
             Some(row) => row,
             None => match self.loaded_row(Key::Media(id))? {
                 Row::Media(row) => Some(row),
+                _ => None,
+            },
+        }
+    }
+
+    /// A page of the older messages that refer to a file.
+    #[doc(hidden)]
+    pub fn media_page(&self, media: MediaId, page: u32) -> Option<&'a MediaPage> {
+        match self.state.media_pages.get_in_memory(&(media, page)) {
+            Some(row) => row,
+            None => match self.loaded_row(Key::MediaPage(media, page))? {
+                Row::MediaPage(row) => Some(row),
+                _ => None,
+            },
+        }
+    }
+
+    /// A page of a conversation's recalled messages, or of the records that a member has hidden.
+    pub(in crate::state) fn seq_page(
+        &self,
+        conversation: ConversationId,
+        user: UserId,
+        page: u32,
+    ) -> Option<&'a SeqPage> {
+        match self.state.seq_pages.get_in_memory(&(conversation, user, page)) {
+            Some(row) => row,
+            None => match self.loaded_row(Key::SeqPage(conversation, user, page))? {
+                Row::SeqPage(row) => Some(row),
                 _ => None,
             },
         }

@@ -170,7 +170,7 @@ impl ShardState {
             }
             GroupEdited::Lifetime(ms) if *ms == edited.lifetime_ms => {}
             GroupEdited::Lifetime(ms) => {
-                self.conversation(edit.group).map_or(Ok(()), |row| row.check_lifetime_change_limit(*ms))?;
+                self.conversation(edit.group).map_or(Ok(()), |row| row.check_lifetime_change_limit(*ms, &self.own))?;
                 edited.lifetime_ms = *ms;
             }
         }
@@ -274,7 +274,7 @@ impl ShardState {
             .expect("the group's conversation row exists, because it was just read");
         row.set_settings(edited.settings);
         if row.lifetime_ms() != edited.lifetime_ms {
-            row.set_lifetime(edited.lifetime_ms);
+            row.set_lifetime(edited.lifetime_ms, self.own.time);
         }
         if let Some(group) = &mut row.group {
             (group.name, group.owner) = (edited.name, edited.owner);

@@ -41,7 +41,7 @@ impl ShardState {
     /// Returns the conversation's row if the record exists and the actor can see it.
     fn check_record_visible(&self, edit: &GroupEdit, seq: SeqId) -> Result<&ConversationRow, Refusal> {
         let row = self.conversation(edit.group).ok_or(Refusal::NoSuchConversation)?;
-        let is_gone = row.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_removed(seq));
+        let is_gone = self.is_removed(edit.group, row, seq);
         let is_seen = self.member(edit.group, edit.actor).is_some_and(|member| member.sees(seq));
         if seq <= row.last_seq && is_seen && !is_gone { Ok(row) } else { Err(Refusal::NoSuchRecord) }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
 
-use crate::row::{ConversationRow, MemberRow, PersonalRow};
+use crate::row::{ConversationRow, MemberRow, PagedSeqs, PersonalRow};
 use crate::state::ShardState;
 use crate::{Applied, CursorMoved, Kept, Marks, Outcome, Personal, PersonalChange, Refusal};
 
@@ -17,21 +17,31 @@ impl ShardState {
     pub(crate) fn change_member_settings(&mut self, change: &Personal, out: &mut Applied) -> Result<Outcome, Refusal> {
         let Personal { conversation, user, ref what } = *change;
         let (row, before) = self.conversation_and_member_rows(conversation, user)?;
-        let (mut member, mut hidden) = (before.clone(), SeqId(0));
+        let (mut member, mut hidden, mut paged) = (before.clone(), SeqId(0), None);
         match what {
             PersonalChange::Mark(new) => {
                 member.set_conversation_settings(new.over(member.marks(), member.latest_known_ordinal(row)))
             }
             PersonalChange::Clear { upto, ordinal } => member.clear_history(*upto, *ordinal, row)?,
-            PersonalChange::Hide(seq) => hidden = member.hide_record(*seq, row)?,
+            PersonalChange::Hide(seq) if *seq > row.last_seq || !before.sees(*seq) => {
+                return Err(Refusal::NoSuchRecord);
+            }
+            PersonalChange::Hide(seq) if self.is_in_page(conversation, user, before.paged_hidden(), *seq) => {}
+            PersonalChange::Hide(seq) => {
+                let paging_at = self.may_page(*seq).then_some(out.index);
+                (hidden, paged) = (*seq, member.update_settings(|personal| personal.hide(*seq, paging_at))?);
+            }
             PersonalChange::Draft(text) => return self.set_draft(conversation, user, text, out),
             PersonalChange::Open => return Ok(self.mark_opened(conversation, user, out.index)),
         }
-        if member != *before {
+        if member != *before || paged.is_some() {
             member.changed_at = out.index;
             let kept = Kept { hidden, ..member.conversation_settings(row, user) };
             out.cursors.push(CursorMoved { kept: Some(kept), ..member.cursor(conversation, user) });
             self.members.insert((conversation, user), member);
+        }
+        if let Some(set) = paged {
+            self.add_to_page(conversation, user, set, hidden);
         }
         Ok(Outcome::Done)
     }
@@ -56,9 +66,16 @@ impl MemberRow {
         self.personal.as_ref().map_or(Marks::default(), |personal| personal.marks)
     }
 
-    /// The seq_ids of the records that the member has hidden from their own view, in ascending order.
+    /// The seq_ids of the records that the member has hidden from their own view, in ascending order. From format
+    /// level 8, those beyond [`PersonalRow::HIDDEN_MAX`] are stored in separate rows, and are not listed here.
     pub fn hidden(&self) -> &[SeqId] {
         self.personal.as_ref().map_or(&[], |personal| &personal.hidden)
+    }
+
+    /// The range of the hidden records that are stored in pages instead of this row.
+    #[doc(hidden)]
+    pub fn paged_hidden(&self) -> Option<PagedSeqs> {
+        self.personal.as_ref()?.paged_hidden
     }
 
     pub(in crate::state) fn conversation_settings(&self, conversation: &ConversationRow, user: UserId) -> Kept {
@@ -76,14 +93,6 @@ impl MemberRow {
         self.update_settings(|personal| personal.marks = marks);
     }
 
-    /// Hides a record from this member, and returns its seq_id.
-    fn hide_record(&mut self, seq: SeqId, conversation: &ConversationRow) -> Result<SeqId, Refusal> {
-        if seq > conversation.last_seq || !self.sees(seq) {
-            return Err(Refusal::NoSuchRecord);
-        }
-        self.update_settings(|personal| personal.hide(seq)).map(|()| seq)
-    }
-
     /// Clears the member's history up to record `upto`. The read cursor does not move, because other users can see it,
     /// but only later messages count as unread.
     fn clear_history(&mut self, upto: SeqId, ordinal: Ordinal, conversation: &ConversationRow) -> Result<(), Refusal> {
@@ -97,7 +106,10 @@ impl MemberRow {
         let ordinal = if at_head { conversation.last_ordinal } else { ordinal.min(conversation.last_ordinal) };
         self.visible_from = upto.next();
         self.join_ordinal = self.join_ordinal.max(ordinal.min(Ordinal(upto.0)));
-        self.update_settings(|personal| personal.hidden.retain(|seq| *seq > upto));
+        self.update_settings(|personal| {
+            personal.hidden.retain(|seq| *seq > upto);
+            personal.paged_hidden = personal.paged_hidden.and_then(|set| set.within(upto.next(), set.last));
+        });
         Ok(())
     }
 

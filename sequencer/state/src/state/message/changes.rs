@@ -149,7 +149,8 @@ impl ShardState {
         }
         let is_untold =
             self.edit_and_reaction_state(key.conversation, count.seq).is_some_and(|changed| changed.is_untold);
-        let is_gone = self.conversation(key.conversation).is_none_or(|row| is_message_removed(row, count.seq));
+        let is_gone =
+            self.conversation(key.conversation).is_none_or(|row| self.is_removed(key.conversation, row, count.seq));
         if is_gone || !is_untold {
             return Ok(Outcome::Done);
         }
@@ -189,7 +190,7 @@ impl ShardState {
         self.check_id_is_newer_than_trimmed(row, key.id)?;
         let member = || self.member(key.conversation, key.sender);
         authorise_write(key.conversation, key.sender, row, member, self.own.time)?;
-        let is_there = seq <= row.last_seq && !is_message_removed(row, seq);
+        let is_there = seq <= row.last_seq && !self.is_removed(key.conversation, row, seq);
         let sees = |member: &MemberRow| member.sees(seq);
         let is_seen = member().is_some_and(sees);
         if is_there && is_seen { Ok(()) } else { Err(Refusal::NoSuchRecord) }
@@ -289,10 +290,6 @@ impl Upkeep {
 /// The indexes of the set bits in `slots`, ascending.
 fn set_bit_indexes(slots: u32) -> impl Iterator<Item = usize> {
     (0..Changed::REACTIONS_MAX).filter(move |place| slots & 1 << place != 0)
-}
-
-fn is_message_removed(row: &ConversationRow, seq: SeqId) -> bool {
-    row.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_removed(seq))
 }
 
 fn is_large_group(row: &ConversationRow) -> bool {

@@ -6,6 +6,7 @@
 pub(super) mod body;
 mod changes;
 pub(super) mod generated;
+mod paged;
 pub(super) mod removal;
 pub(super) mod send;
 pub(super) mod signal;

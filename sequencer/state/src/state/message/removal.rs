@@ -16,7 +16,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::generated::duplicate_or_conflict;
 use super::send::UNSEALED_RECORD_OVERHEAD_BYTES;
-use crate::row::{ConversationRow, Erasure, Floor, MessageKey, RecallBody, Recalled, Role, Upkeep, is_valid_user_id};
+use crate::row::{
+    ConversationRow, Erasure, Floor, MessageKey, PagedSeqs, RecallBody, Recalled, Role, SeqPage, Upkeep,
+    is_valid_user_id,
+};
 use crate::state::ShardState;
 use crate::{Applied, Level, Outcome, Recall, Refusal, Retention};
 
@@ -54,11 +57,13 @@ impl ShardState {
         let row = self.conversation(recall.conversation).ok_or(Refusal::NoSuchConversation)?;
         self.check_id_is_newer_than_trimmed(row, key.id)?;
         let role = self.authorise_recall(recall)?;
-        if is_removed(recall, row)? {
+        check_message_exists(recall, row)?;
+        if self.is_removed(recall.conversation, row, recall.seq) {
             return Ok(Outcome::Done);
         }
         let member = (role == Some(Role::Member)).then_some(recall.actor);
-        if row.upkeep.as_ref().is_some_and(|upkeep| !upkeep.recall_list_has_room(member)) {
+        let is_full = || row.upkeep.as_ref().is_some_and(|upkeep| !upkeep.recall_list_has_room(member));
+        if !self.may_page(recall.seq) && is_full() {
             return Err(Refusal::LimitReached);
         }
         Ok(self.append_recall(&key, recall, asked, offset, out))
@@ -75,14 +80,26 @@ impl ShardState {
         let Recall { seq, ordinal, sender, by_operator, .. } = *recall;
         let body = RecallBody { seq, ordinal, sender, by_operator }.encode();
         let stored = self.append_generated_record(key, RecordKind::RECALL, asked, body, offset, out);
-        let row = self
-            .conversations
-            .get_mut(&recall.conversation)
-            .expect("the conversation exists, because a record was just appended to it");
-        row.optional_state_mut().recall(Recalled { seq, ordinal, sender, recalled_at: out.index });
-        row.unpin_removed_messages(|pinned| pinned == seq);
+        self.mark_recalled(recall.conversation, Recalled { seq, ordinal, sender, recalled_at: out.index });
         self.clear_recalled_edits_and_reactions(recall.conversation, seq, out.index);
         Outcome::Sent(stored)
+    }
+
+    /// Unpins a recalled message, and lists it in the conversation's row or, if that lists enough, in a page.
+    fn mark_recalled(&mut self, conversation: ConversationId, recalled: Recalled) {
+        let (seq, may_page) = (recalled.seq, self.may_page(recalled.seq));
+        let row = self
+            .conversations
+            .get_mut(&conversation)
+            .expect("the conversation exists, because a record was just appended to it");
+        row.unpin_removed_messages(|pinned| pinned == seq);
+        let upkeep = row.optional_state_mut();
+        if !may_page || upkeep.recalled.len() < Upkeep::RECALLED_BEFORE_PAGING {
+            return upkeep.recall(recalled);
+        }
+        let set = PagedSeqs::including(upkeep.paged_recalls, seq, recalled.recalled_at);
+        upkeep.paged_recalls = Some(set);
+        self.add_to_page(conversation, SeqPage::RECALLS, set, seq);
     }
 
     /// Checks that the actor may recall the message. A sender may recall their own message while still a member, and a
@@ -165,14 +182,14 @@ impl ConversationRow {
     }
 }
 
-/// Whether the message to recall has already been removed. Fails if the message never existed.
-fn is_removed(recall: &Recall, row: &ConversationRow) -> Result<bool, Refusal> {
+/// Fails if the message to recall never existed.
+fn check_message_exists(recall: &Recall, row: &ConversationRow) -> Result<(), Refusal> {
     let (seq, ordinal) = (recall.seq, recall.ordinal);
     let is_there = seq.0 > 0 && seq <= row.last_seq && ordinal.0 > 0 && ordinal <= row.last_ordinal;
     if !is_there || ordinal.0 > seq.0 {
         return Err(Refusal::NoSuchRecord);
     }
-    Ok(row.upkeep.as_ref().is_some_and(|upkeep| upkeep.has_removed(seq)))
+    Ok(())
 }
 
 /// The hash of a recall request, which distinguishes a retry from a different request with the same id.

@@ -16,15 +16,18 @@ use crate::row::{
 };
 use crate::state::ShardState;
 use crate::state::conversation::direct::empty_direct_conversation_row;
-use crate::{Applied, Outcome, Refusal, Stored};
+use crate::{Applied, Level, Outcome, Refusal, Stored};
 
 /// Limit on the unread notifications ("signals") in a user's system log. At the limit, application signals and requests
-/// from strangers are no longer appended.
+/// from strangers are no longer appended. From format level 8, a tenth as many are still appended on each day.
 pub const UNREAD_SIGNALS_MAX: u64 = 10_000;
 /// The limit on unread notifications when the new one is an application signal from a friend or from the user
 /// themselves. It is higher than the general limit, so that strangers' signals, requests and invitations cannot block
 /// these signals.
 pub const UNREAD_SIGNALS_FOR_FRIENDS_MAX: u64 = 20_000;
+/// Beyond a limit on unread notifications, the limit divided by this number is the rate per day. A user whose app never
+/// marks its notifications as read thus stays reachable.
+const DAYS_PER_UNREAD_SIGNALS_LIMIT: u64 = 10;
 
 impl ShardState {
     /// Appends an application-defined notification (a signal) to a user's system log. Anyone who may write to the user
@@ -58,11 +61,10 @@ impl ShardState {
             Refusal::Retry => Refusal::Expired,
             other => other,
         })?;
-        match () {
-            () if !may => Err(Refusal::NotAllowed),
-            () if self.unread_signals(to) >= unread_max => Err(Refusal::LimitReached),
-            () => Ok(Outcome::Sent(self.append_signal(to, &body, out))),
+        if !may {
+            return Err(Refusal::NotAllowed);
         }
+        self.append_signal_within(unread_max, to, &body, out).map(Outcome::Sent).ok_or(Refusal::LimitReached)
     }
 
     /// Appends a broadcast's message to a user's system log (their feed of notifications). The number of unread
@@ -125,9 +127,27 @@ impl ShardState {
     /// the limit on unread notifications. The friend request, invitation or other request that caused it still remains
     /// pending, and is listed in the user's contacts or in the group.
     fn append_signal_unless_full(&mut self, user: UserId, signal: &SignalBody, out: &mut Applied) {
-        if !signal.news.can_be_retriggered_by_any_user() || self.unread_signals(user) < UNREAD_SIGNALS_MAX {
-            self.append_signal(user, signal, out);
+        let unread_max = if signal.news.can_be_retriggered_by_any_user() { UNREAD_SIGNALS_MAX } else { u64::MAX };
+        self.append_signal_within(unread_max, user, signal, out);
+    }
+
+    /// Appends a notification if the user has fewer than `unread_max` unread ones, or if the day's rate allows it.
+    fn append_signal_within(
+        &mut self,
+        unread_max: u64,
+        user: UserId,
+        signal: &SignalBody,
+        out: &mut Applied,
+    ) -> Option<Stored> {
+        if self.unread_signals(user) >= unread_max {
+            let (log, now) = (ConversationId::system(user), self.own.time);
+            let today = self.conversation(log)?.beyond_limit_today(now);
+            if self.level() < Level::EIGHTH || today >= unread_max / DAYS_PER_UNREAD_SIGNALS_LIMIT {
+                return None;
+            }
+            self.conversations.get_mut(&log)?.optional_state_mut().beyond_limit.increment(now);
         }
+        Some(self.append_signal(user, signal, out))
     }
 
     /// Generates the id of the next notification record. It is a version 8 UUID, so it cannot equal a client's id.

@@ -141,6 +141,7 @@ fn every_command_requires_its_expected_format_level() {
             150 | 151 | 160 => Level::FIFTH,
             152 | 153 | 161 | 167 | 168 => Level::SIXTH,
             170..=172 => Level::EIGHTH,
+            190..=192 => Level::EIGHTH,
             200..=205 => Level::EIGHTH,
             10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::Placed { .. })) => {
                 Level::SIXTH
@@ -605,6 +606,8 @@ fn media_cases() -> Vec<GoldenCase> {
         (MediaStep::ReferAvatar { media, of: CHAT, attempt: 1, avatars_max: 2 }, 130, le![101u128, 1u64, 2u32]),
         (MediaStep::SettleAvatar { media, owner, attempt: 1 }, 131, le![102u64, 1u64]),
         (MediaStep::ReleaseAvatar { media, attempt: 1 }, 132, le![1u64]),
+        (MediaStep::PageOut { media, page: 1 }, 190, le![1u32]),
+        (MediaStep::PageIn { media, page: 1 }, 191, le![1u32]),
     ];
     steps.map(|(step, kind, fields)| (Command::Media(Box::new(step)), kind, le![106u64, fields])).into()
 }
@@ -675,6 +678,7 @@ fn import_cases() -> Vec<GoldenCase> {
             le![head, 1u32, 102u64, member],
         ),
         (Import::Changes { conversation, import, messages, reactors }, 64, le![head, changes]),
+        (Import::Paged { conversation, import, user, seqs: vec![SeqId(2)] }, 192, le![head, 102u64, 1u32, 2u64]),
         (imported_record(None), 36, le![record, false]),
         (imported_record(Some("hi".into())), 36, le![record, true, b"hi"]),
         (end, 37, le![head, 2u64, 3u64, 5u64, 6u32]),

@@ -63,6 +63,11 @@ impl Log {
         assert_eq!(self.one(Command::Seal), Outcome::Done);
     }
 
+    /// Raises the format level.
+    pub fn upgrade(&mut self, level: skein_state::Level) {
+        assert_eq!(self.one(Command::Level(level)), Outcome::Done);
+    }
+
     /// Creates a group of these members, owned by the first member.
     pub fn group(&mut self, number: u64, members: &[u64]) -> ConversationId {
         let group = ConversationId::group(number);

@@ -264,3 +264,34 @@ fn releasing_one_avatar_reference_leaves_a_concurrent_one() {
     assert_eq!(story.apply_media_step(refer(3)), refused(Refusal::NoSuchRecord));
     story.assert_replicas_agree();
 }
+
+#[test]
+fn a_full_row_moves_its_references_to_pages_which_keep_the_file() {
+    let mut uploads = UploadFixture::new();
+    let media = uploads.media_id(1);
+    uploads.create_upload(1, 10);
+    uploads.report_bytes_stored(1, true);
+    assert_eq!(uploads.apply_media_step(MediaStep::PageOut { media, page: 0 }), refused(Refusal::NeedsUpgrade));
+    uploads.log().upgrade(Level::EIGHTH);
+    for n in 1..=5 {
+        if uploads.add_reference(1, n) == refused(Refusal::LimitReached) {
+            let page = uploads.media_row(1).pages;
+            uploads.apply_media_step(MediaStep::PageOut { media, page });
+            assert_eq!(uploads.add_reference(1, n), Outcome::Done);
+        }
+        uploads.report_send_outcome(1, n, n);
+    }
+    let before = uploads.media_row(1);
+    for outdated in [MediaStep::PageOut { media, page: 1 }, MediaStep::PageIn { media, page: 1 }] {
+        assert_eq!((uploads.apply_media_step(outdated), uploads.media_row(1)), (Outcome::Done, before.clone()));
+    }
+    for (released, page, listed) in [(&[5][..], 1, [3, 4]), (&[3, 4], 0, [1, 2])] {
+        uploads.release_references(1, released, u64::MAX);
+        assert!(uploads.media_row(1).is_there());
+        uploads.apply_media_step(MediaStep::PageIn { media, page });
+        assert_eq!(uploads.media_row(1).messages, listed.map(|seq| (GROUP, SeqId(seq))));
+    }
+    uploads.release_references(1, &[1, 2], u64::MAX);
+    assert!(uploads.media_row(1).is_leaving);
+    uploads.assert_replicas_agree();
+}

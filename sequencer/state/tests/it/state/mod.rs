@@ -25,6 +25,7 @@ mod media;
 mod merges;
 mod metadata;
 mod moderation;
+mod paged;
 mod people;
 mod personal;
 mod place_index;

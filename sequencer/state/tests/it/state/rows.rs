@@ -68,6 +68,8 @@ fn any_key() -> impl Strategy<Value = Key> {
         any_user_id().prop_map(Key::Uploads),
         any_user_id().prop_map(Key::UserShards),
         (any_conversation_id(), any_user_id()).prop_map(|(group, user)| Key::Ban(group, user)),
+        (any_conversation_id(), any_user_id(), any::<u32>()).prop_map(|(id, user, page)| Key::SeqPage(id, user, page)),
+        (any_id(), any::<u32>()).prop_map(|(media, page)| Key::MediaPage(MediaId(media), page)),
         any_report_key().prop_map(Key::Reports),
         any_conversation_id().prop_map(Key::Lifetimes),
         any_redacted().prop_map(|note| Key::Redacted(Box::new(note))),
@@ -132,6 +134,8 @@ fn any_optional_conversation_state() -> impl Strategy<Value = Upkeep> {
                 changed: changed.map(|[first, last]| (SeqId(first), SeqId(last))),
                 lifetimes,
                 first_name: former.0,
+                paged_recalls: None,
+                beyond_limit: Default::default(),
                 former_inviters: former.1.into_iter().map(UserId).collect(),
                 drafts: drafts.into_iter().map(|(user, text)| (UserId(user), text.into())).collect(),
                 retention: retention.map(|[age_ms, records]| Retention { age_ms, records }),
@@ -213,7 +217,7 @@ fn any_member_row() -> impl Strategy<Value = MemberRow> {
         let hidden_below = Ordinal(hidden_below);
         let marks = Marks { pinned, muted_until: TimeMs(muted_until), archived, unread: true, hidden_below };
         let draft = draft.map(|text| text.into());
-        Arc::new(PersonalRow { marks, hidden: hidden.into_iter().map(SeqId).collect(), draft })
+        Arc::new(PersonalRow { marks, hidden: hidden.into_iter().map(SeqId).collect(), draft, paged_hidden: None })
     });
     let in_group = (1..u64::MAX, "\\PC{0,9}", any::<u64>(), option::of("\\PC{0,9}"), "\\PC{0,3}");
     let in_group = in_group.prop_map(|(wrote_at, nickname, confirmed, name_at_leave, extra)| {
@@ -485,6 +489,7 @@ fn any_media_row() -> impl Strategy<Value = MediaRow> {
                     idle_since: TimeMs(idle_since),
                     sending,
                     messages,
+                    pages: if is_leaving { 0 } else { (until % 3) as u32 },
                 }
             },
         );

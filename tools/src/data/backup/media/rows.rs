@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use logstore::SegmentSet;
-use logstore::id::{ConversationId, MediaId, NodeId, SeqId, TimeMs, UserId};
+use logstore::id::{ConversationId, MediaId, NodeId, SegmentOrdinal, SeqId, TimeMs, UserId};
 use logstore::segment::{PageEnd, PageRequest, SealedBody, SealedRecord};
 use sequencer::state::{Key, MediaRow};
 use sequencer::store::Row;
@@ -38,18 +38,34 @@ pub(super) fn visit_files<E: From<anyhow::Error>>(
 
 fn survives_erasure(sets: &[Arc<SegmentSet>], media: MediaId, row: &MediaRow, asked: TimeMs) -> anyhow::Result<bool> {
     let is_spared = |sender: UserId, time: TimeMs| sender != row.owner || time > asked;
-    for &(conversation, seq) in &row.messages {
-        if let Some(record) = find_record(sets, conversation, seq)?
-            && let SealedBody::Kept(body) = &record.body
-            && is_spared(record.sender, record.time)
-            && fanout::extras::media_of(record.kind, body).contains(&media)
-        {
-            return Ok(true);
+    let older = (0..row.pages).rev().map(|page| paged_messages(sets, media, page));
+    for messages in std::iter::once(Ok(row.messages.clone())).chain(older) {
+        for (conversation, seq) in messages? {
+            if let Some(record) = find_record(sets, conversation, seq)?
+                && let SealedBody::Kept(body) = &record.body
+                && is_spared(record.sender, record.time)
+                && fanout::extras::media_of(record.kind, body).contains(&media)
+            {
+                return Ok(true);
+            }
         }
     }
     Ok(row.idle_since > asked
         || row.avatars.iter().any(|avatar| avatar.since > asked)
         || row.sending.iter().any(|(message, since)| is_spared(message.sender, *since)))
+}
+
+/// Reads a page of the older messages that refer to a file.
+fn paged_messages(sets: &[Arc<SegmentSet>], media: MediaId, page: u32) -> anyhow::Result<Vec<(ConversationId, SeqId)>> {
+    let key = Key::MediaPage(media, page);
+    for set in sets {
+        if let Some(value) = set.delta_get(&key.encode(), SegmentOrdinal(0))?.flatten()
+            && let Ok(Row::MediaPage(page)) = Row::decode(&key, &value)
+        {
+            return Ok(page.messages);
+        }
+    }
+    anyhow::bail!("cannot read page {page} of the messages that refer to media file {media}")
 }
 
 fn find_record(

@@ -68,6 +68,7 @@ fn describe_step(step: &Import) -> String {
         Import::Members { conversation, .. } => format!("members of conversation {conversation}"),
         Import::Changes { conversation, .. } => format!("edits and reactions of conversation {conversation}"),
         Import::Ban { conversation, user, .. } => format!("the ban of {user} from conversation {conversation}"),
+        Import::Paged { conversation, .. } => format!("recalled or hidden records of conversation {conversation}"),
         Import::Record(record) => format!("record {} of conversation {}", record.seq, record.conversation),
         Import::End { conversation, .. } => format!("the end of conversation {conversation}"),
         Import::Report(report) => format!("a report by account {}", report.reporter),

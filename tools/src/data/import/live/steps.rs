@@ -83,6 +83,10 @@ impl<'a> InitialSteps<'a> {
             }
             Line::Changed(line) => self.edits_and_reactions_command(vec![line.changed()], Vec::new()),
             Line::Reactor(line) => self.edits_and_reactions_command(Vec::new(), vec![line.reactor()]),
+            Line::Paged(line) => {
+                let (import, user, seqs) = (self.import, line.user(), line.seq_ids().collect());
+                self.conversation.map(|conversation| Import::Paged { conversation, import, user, seqs })
+            }
             _ => None,
         }
     }

@@ -76,6 +76,8 @@ impl Row {
             Row::Media(row) => row.encode(),
             Row::Uploads(row) => row.encode(),
             Row::UserShards(row) => row.encode(),
+            Row::SeqPage(row) => row.encode(),
+            Row::MediaPage(row) => row.encode(),
             Row::Reports(row) => row.encode(),
             Row::Lifetimes(lifetimes) => encode_lifetimes_row(lifetimes),
             Row::Redacted(index) => value(VERSION, |out| out.u64(index.0)),
@@ -137,6 +139,8 @@ impl Row {
             Key::Media(_) => Row::Media(StateRow::decode(version, &mut f)?),
             Key::Uploads(_) => Row::Uploads(StateRow::decode(version, &mut f)?),
             Key::UserShards(_) => Row::UserShards(StateRow::decode(version, &mut f)?),
+            Key::SeqPage(..) => Row::SeqPage(StateRow::decode(version, &mut f)?),
+            Key::MediaPage(..) => Row::MediaPage(StateRow::decode(version, &mut f)?),
             Key::Reports(_) => Row::Reports(StateRow::decode(version, &mut f)?),
         };
         f.finish()?;

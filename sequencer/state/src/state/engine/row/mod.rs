@@ -10,8 +10,8 @@ use logstore::id::{LogIndex, SeqId};
 use crate::Effect;
 use crate::row::{
     BanRow, ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow,
-    MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportRow, ShardRow, UploadsRow,
-    UserRow, UserShardsRow,
+    MediaPage, MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportRow, SeqPage,
+    ShardRow, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -66,6 +66,12 @@ pub enum Row {
     Uploads(UploadsRow),
     /// The value of `Key::UserShards`: the other shards on which a user has a conversation.
     UserShards(UserShardsRow),
+    /// The value of `Key::SeqPage`.
+    #[doc(hidden)]
+    SeqPage(SeqPage),
+    /// The value of `Key::MediaPage`.
+    #[doc(hidden)]
+    MediaPage(MediaPage),
     /// The value of `Key::Reports`.
     #[doc(hidden)]
     Reports(ReportRow),
@@ -99,6 +105,8 @@ impl Row {
             Row::Media(row) => row.heap_bytes(),
             Row::Uploads(row) => row.heap_bytes(),
             Row::UserShards(row) => row.heap_bytes(),
+            Row::SeqPage(row) => row.heap_bytes(),
+            Row::MediaPage(row) => row.heap_bytes(),
             Row::Reports(row) => row.heap_bytes(),
             Row::Lifetimes(lifetimes) => size_of_val(&lifetimes[..]),
         };
