@@ -13,6 +13,17 @@ const CONFIGURABLE_LIMITS_INTRODUCTION: &str = "\
 
 The column \"At the limit\" gives the [error code](errors.md) that a request gets, or what happens instead.
 
+No limit runs out for ever. Each bounds one request or message, a rate, a recent period, or things that exist now and can
+be removed, such as friends, pins and keys. That holds from [format level](../operations/upgrade.md) 8, which changes
+these limits:
+
+| Limit | From level 8 |
+|---|---|
+| `recalled_messages`, `recalled_by_members`, `recalled_by_one`, `hidden_messages` | do not apply |
+| `media_messages` | bounds only the messages that are being sent at the same time, and the avatars |
+| `lifetimes` | beyond it, a lifetime can be set 8 times a day |
+| `unread_signals`, `unread_signals_for_friends` | beyond them, a user gets a tenth as many signals a day |
+
 ## Configurable limits
 
 Each is a key of `[limits]` in the [configuration](../operations/configuration.md), for example
