@@ -1,9 +1,9 @@
 //! Checks at compile time that the published table [`Limits::FIXED`] lists exactly the constants that are enforced.
 
 use sequencer::state::{
-    Ban, Bot, Broadcast, Changed, Contact, Erasures, GroupSettings, InGroup, MEMBERS_MAX, MemberRow, OutboxRow, Person,
-    PersonalRow, PushTokensRow, Report, ServiceKey, UNREAD_SIGNALS_FOR_FRIENDS_MAX, UNREAD_SIGNALS_MAX, Unfinished,
-    Upkeep, UserRow,
+    Ban, Bot, Broadcast, Changed, Contact, Erasures, ExternalIdRow, GroupSettings, InGroup, MEMBERS_MAX, MemberRow,
+    OutboxRow, Person, PersonalRow, PushTokensRow, Report, ServiceKey, UNREAD_SIGNALS_FOR_FRIENDS_MAX,
+    UNREAD_SIGNALS_MAX, Unfinished, Upkeep, UserRow,
 };
 
 use super::conversation::banned_messages;
@@ -55,6 +55,7 @@ const _: () = assert_match_published_limits(&[
     ("woken_devices", PushTokensRow::MAX),
     ("bot_keys", Bot::KEYS_MAX),
     ("bot_key_name_bytes", bot::API_KEY_NAME_BYTES_MAX),
+    ("external_id_bytes", ExternalIdRow::BYTES_MAX),
     ("service_keys", ServiceKey::MAX),
     ("service_key_name_bytes", settings::NAME_BYTES_MAX),
     ("user_query_bytes", backend::QUERY_BYTES_MAX),

@@ -244,6 +244,7 @@ fn row_text_authors(key: &Key, row: &Row) -> Vec<UserId> {
             let requests = row.person().contacts.iter().filter(|(_, peer)| peer.friendship == Friendship::Invited);
             requests.filter(|(_, peer)| !peer.greeting.is_empty()).map(|(peer, _)| *peer).chain([*user]).collect()
         }
+        (Key::ExternalId(user), Row::ExternalId(row)) if !row.id.is_empty() => vec![*user],
         (_, Row::Reactors(row)) => row.reactors.iter().filter(|one| one.reactions != 0).map(|one| one.user).collect(),
         (_, Row::PushTokens(row)) => row.0.iter().map(|token| token.user).collect(),
         (_, Row::Media(row)) if !row.about.name.is_empty() => vec![row.owner],

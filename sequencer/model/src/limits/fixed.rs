@@ -50,6 +50,7 @@ impl Limits {
         Limit::fixed("woken_devices", 32, "devices", "the least recently used device is no longer notified"),
         Limit::fixed("bot_keys", 16, "keys", "limit_reached"),
         Limit::fixed("bot_key_name_bytes", 64, "bytes", "too_long"),
+        Limit::fixed("external_id_bytes", 255, "bytes", "bad_field"),
         Limit::fixed("service_keys", 64, "keys", "limit_reached"),
         Limit::fixed("service_key_name_bytes", 32, "bytes", "bad_field"),
         Limit::fixed("user_query_bytes", 256, "bytes", "too_long"),

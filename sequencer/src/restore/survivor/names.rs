@@ -4,7 +4,8 @@
 //! Invariants:
 //!
 //! - No registration is left on its way between shards, so an account that is missing will never be created.
-//! - A name whose account is lost is free again, and an account whose name is lost gets it back.
+//! - A name whose account is lost is free again, and an account whose name is lost gets it back. So does one
+//!   whose external id has lost its key.
 //! - Memory use does not grow with the number of accounts, and an interrupted call can be repeated.
 
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use logstore::io::Disk;
 
 use crate::restore::new_history::{NewHistory, open_segments, shard_metadata, visit_table};
 use crate::shard::ReplayedShard;
-use crate::state::{Key, NameRow, OwnRow, StateSource, name_home};
+use crate::state::{ExternalIdRow, Key, NameRow, OwnRow, StateSource, name_home};
 use crate::store::{Row, SealedRows};
 use crate::{Command, Effect, Error, Result};
 
@@ -37,9 +38,13 @@ pub fn reconcile_names(
     let mut names = Names { disk, recovered, layout, rows, keys_of, corrections: BTreeMap::new() };
     shards.iter().try_for_each(|shard| names.finish_registrations(*shard))?;
     // Free the names first, because an account may need one of them.
-    let (name, user) = (Key::Name(String::new()), Key::User(UserId(0)));
-    for (table, check) in [(&name, Names::check_name as Check<'_>), (&user, Names::check_account)] {
-        shards.iter().try_for_each(|shard| names.check_table(*shard, table, check))?;
+    let checks: [(Key, Check<'_>); 3] = [
+        (Key::Name(String::new()), Names::check_name),
+        (Key::User(UserId(0)), Names::check_account),
+        (Key::ExternalId(UserId(0)), Names::check_external_id),
+    ];
+    for (table, check) in checks {
+        shards.iter().try_for_each(|shard| names.check_table(*shard, &table, check))?;
         names.store_corrections()?;
     }
     Ok(())
@@ -109,6 +114,25 @@ impl<'a> Names<'a> {
             self.corrections.insert(key, NameRow { user, request, confirmed: true, claimed: account.created });
         }
         Ok(())
+    }
+
+    fn check_external_id(&mut self, row: (Key, Row)) -> Result<()> {
+        let (Key::ExternalId(user), Row::ExternalId(ExternalIdRow { id })) = row else { return Ok(()) };
+        let key = ExternalIdRow::name_key(&id);
+        if !id.is_empty() && !self.names_account_with_id(&key, &id)? {
+            let row = NameRow { user, request: ClientMsgId(0), confirmed: true, claimed: self.layout.time };
+            self.corrections.insert(key, row);
+        }
+        Ok(())
+    }
+
+    /// Whether the `key` of the external id `id` leads to an account that has this id.
+    fn names_account_with_id(&self, key: &str, id: &str) -> Result<bool> {
+        let Some(Row::Name(NameRow { user, .. })) = self.load(name_home(key), &Key::Name(key.to_owned()))? else {
+            return Ok(false);
+        };
+        let held = self.load(ConversationId::system(user), &Key::ExternalId(user))?;
+        Ok(matches!(held, Some(Row::ExternalId(row)) if row.id == id))
     }
 
     /// Reads a row from the shard that owns `home`.

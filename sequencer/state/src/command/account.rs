@@ -52,6 +52,15 @@ pub enum People {
         /// `None` when an administrator sets the password.
         old: Option<PhcMark>,
     },
+    /// Replaces a password's hash with another hash of the same password. Ends no session.
+    RehashPassword {
+        /// The account.
+        user: UserId,
+        /// argon2id PHC string.
+        password_phc: String,
+        /// Identifies the hash to replace. The command is refused if the account has another one by now.
+        old: PhcMark,
+    },
     /// Sets an account's status.
     SetStanding {
         /// The account.
@@ -148,6 +157,7 @@ layouts! {
         54 => People::SetSeenBy { user, by };
     }
     since EIGHTH {
+        212 => People::RehashPassword { user, password_phc, old };
         220 => People::UseSession { user, credential, follows, device };
     }
 }
@@ -172,8 +182,8 @@ layouts! {
 /// An account's initial data.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct AccountSeed {
-    /// The password hash, as an argon2id PHC string. Empty for an imported account without a password, which can only
-    /// use tokens.
+    /// The password hash, as in [`UserRow`](crate::state::UserRow). Empty for an account without a password, which can
+    /// only use tokens.
     pub password_phc: String,
 }
 

@@ -1,4 +1,5 @@
-//! Commands of the backend API: service keys, broadcasts (system messages to every user) and the audit log.
+//! Commands of the backend API: service keys, broadcasts (system messages to every user), external ids and the audit
+//! log.
 //!
 //! ```text
 //!  the first shard                          every shard, at its own pace
@@ -55,6 +56,24 @@ pub enum BackendStep {
         /// The encoded audit log entry, which this crate does not interpret.
         entry: Bytes,
     },
+    /// Reserves an external id for an account, on the shard that stores the id's key in the table of names.
+    ClaimExternalId {
+        /// The id's key in the table of names.
+        key: String,
+        /// The account.
+        user: UserId,
+        /// An account that the key still names although it no longer has the id, or 0.
+        stale: UserId,
+    },
+    /// Gives an account an external id that it has reserved. Applied on the shard that stores the account.
+    SetExternalId {
+        /// The account.
+        user: UserId,
+        /// The id.
+        id: String,
+        /// Whether to replace another id of the account. Otherwise the command is refused if there is one.
+        replaces: bool,
+    },
 }
 
 layouts! {
@@ -66,5 +85,9 @@ layouts! {
     }
     since FIFTH {
         160 => BackendStep::Audit { request, entry: RemainingBytes };
+    }
+    since EIGHTH {
+        210 => BackendStep::ClaimExternalId { key, user, stale };
+        211 => BackendStep::SetExternalId { user, id, replaces };
     }
 }

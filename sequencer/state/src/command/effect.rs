@@ -128,6 +128,15 @@ pub enum Effect {
         /// The shard on which the user has a member row.
         shard: ShardId,
     },
+    /// Reports that an account has got or lost an external id. Sent to the shard that stores the id's key.
+    ExternalIdChanged {
+        /// The id's key in the table of names.
+        key: String,
+        /// The account.
+        user: UserId,
+        /// Whether the account has the id now.
+        is_held: bool,
+    },
 }
 
 layouts! {
@@ -153,6 +162,9 @@ layouts! {
     }
     since SIXTH {
         166 => Effect::Placed { user, shard };
+    }
+    since EIGHTH {
+        214 => Effect::ExternalIdChanged { user, is_held, key };
     }
 }
 

@@ -39,6 +39,14 @@ pub enum Import {
         /// The state row of the imported account. Any sign-in sessions in the row are ignored.
         row: UserRow,
     },
+    /// Imports an account's external id, on the shard that stores the account. An [`Import::Name`] must have reserved
+    /// the id's key.
+    ExternalId {
+        /// The account.
+        user: UserId,
+        /// The id.
+        id: String,
+    },
     /// Imports the ownership of an account name, on the shard that stores that name.
     Name {
         /// The name.
@@ -158,6 +166,7 @@ layouts! {
         172 => Import::Ban { conversation, import, user, ban };
         192 => Import::Paged { conversation, import, user, seqs };
         205 => Import::Report(report);
+        213 => Import::ExternalId { user, id };
     }
     nested Record(ImportedRecord);
 }
@@ -213,6 +222,7 @@ impl Import {
         Some(match self {
             Import::Ids { .. } => return None,
             Import::Account { user, .. } | Import::Relation { user, .. } => ConversationId::system(*user),
+            Import::ExternalId { user, .. } => ConversationId::system(*user),
             Import::Name { name, .. } => crate::row::name_home(name),
             Import::Begin { conversation, .. }
             | Import::Members { conversation, .. }

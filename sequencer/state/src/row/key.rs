@@ -83,6 +83,9 @@ pub enum Key {
     /// A row of the queue of reports.
     #[doc(hidden)]
     Reports(ReportKey),
+    /// An account's external id. It is stored on the shard that holds the account.
+    #[doc(hidden)]
+    ExternalId(UserId),
 }
 
 impl Key {
@@ -136,6 +139,7 @@ impl Key {
         let is_report = matches!(self, Key::Reports(ReportKey::Report(_)));
         of_people
             || is_report
+            || matches!(self, Key::ExternalId(_))
             || matches!(
                 self,
                 Key::Conversation(_) | Key::Member(..) | Key::Ban(..) | Key::Changes(..) | Key::Reactors(..)

@@ -25,6 +25,8 @@ mod weigh;
 
 #[doc(hidden)]
 pub use account::access::{Access, Credential, SessionDevice, SessionSummary, SessionUse};
+#[doc(hidden)]
+pub use account::external_id::ExternalIdRow;
 pub use account::person::{AccountStatus, Contact, Person, Profile};
 pub use account::{NameRow, PhcMark, SessionRow, UserRow};
 pub use audit::AuditLog;

@@ -1,8 +1,8 @@
 //! Estimates the heap memory that each kind of row owns.
 
 use crate::row::{
-    BanRow, Changed, ChangesRow, ConversationRow, InboxRow, MediaPage, MediaRow, MemberRow, NameRow, PushTokensRow,
-    ReactorsRow, RelationRow, ReportRow, ReportedContent, SeqPage, UploadsRow, UserRow, UserShardsRow,
+    BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, InboxRow, MediaPage, MediaRow, MemberRow, NameRow,
+    PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent, SeqPage, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -51,6 +51,12 @@ impl Weigh for UserRow {
 impl Weigh for NameRow {
     fn heap_bytes(&self) -> usize {
         32
+    }
+}
+
+impl Weigh for ExternalIdRow {
+    fn heap_bytes(&self) -> usize {
+        self.id.len()
     }
 }
 

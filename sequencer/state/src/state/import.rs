@@ -65,6 +65,9 @@ impl ShardState {
                 self.own.reserve_ids_upto(last_record, last_user);
             }
             Import::Account { user, row } => self.import_account(user, row)?,
+            // The import is being repeated, and the account was deleted in between.
+            Import::ExternalId { user, .. } if self.user(user).is_some_and(|row| !row.is_there()) => {}
+            Import::ExternalId { user, id } => self.set_external_id(user, id, false, out)?,
             Import::Name { name, row } => self.import_name(name, row)?,
             Import::Relation { user, peer, row } => self.import_relation(user, peer, row)?,
             Import::Begin { conversation, import, row } => self.begin_import(conversation, import, row, out.index)?,

@@ -60,6 +60,8 @@ pub use crate::row::AccountStatus as Standing;
 #[doc(hidden)]
 pub use crate::row::ClusterMetadata as Facts;
 #[doc(hidden)]
+pub use crate::row::ExternalIdRow;
+#[doc(hidden)]
 pub use crate::row::GroupExtra;
 pub(crate) use crate::row::MessageKey;
 pub use crate::row::SKEW_MS;
@@ -127,6 +129,7 @@ pub struct ShardState {
     bans: Table<(ConversationId, UserId), BanRow>,
     users: Table<UserId, UserRow>,
     names: Table<String, NameRow>,
+    external_ids: Table<UserId, ExternalIdRow>,
     relations: Table<(UserId, UserId), RelationRow>,
     tokens: Table<ConversationId, PushTokensRow>,
     changes: Table<(ConversationId, u64), ChangesRow>,
@@ -191,6 +194,7 @@ impl ShardState {
             bans: Table::new(256),
             users: Table::new(256),
             names: Table::new(256),
+            external_ids: Table::new(256),
             relations: Table::new(1024),
             tokens: Table::new(256),
             changes: Table::new(256),

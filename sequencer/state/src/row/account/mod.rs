@@ -2,6 +2,7 @@
 //! name, on the shard that stores that name.
 
 pub(super) mod access;
+pub(super) mod external_id;
 pub(super) mod person;
 
 use std::hash::{Hash, Hasher};
@@ -39,7 +40,8 @@ impl NameRow {
 pub struct UserRow {
     /// The account's name.
     pub name: String,
-    /// The password hash, as an argon2id PHC string. Empty if the account has no password.
+    /// The password hash: an argon2id PHC string or, until the first login, an imported hash of another kind. Empty if
+    /// the account has no password.
     pub password_phc: String,
     /// The log time at which the account was created.
     pub created: TimeMs,

@@ -9,7 +9,8 @@ use super::StateRow;
 use super::contact::{put_person, read_person};
 use crate::codec::{Fields, Malformed, Sink, layout, layouts, newtypes};
 use crate::row::{
-    Access, Credential, NameRow, Peer, PhcMark, RelationRow, SessionDevice, SessionRow, SessionUse, UserRow,
+    Access, Credential, ExternalIdRow, NameRow, Peer, PhcMark, RelationRow, SessionDevice, SessionRow, SessionUse,
+    UserRow,
 };
 
 /// The flags that say which optional parts follow in version 4 of a user's row.
@@ -147,6 +148,16 @@ impl StateRow for NameRow {
             confirmed: f.bool()?,
             claimed: TimeMs(f.u64()?),
         })
+    }
+}
+
+impl StateRow for ExternalIdRow {
+    fn put(&self, out: &mut BytesMut) {
+        out.text(&self.id);
+    }
+
+    fn read(f: &mut Fields<'_>) -> Result<ExternalIdRow, Malformed> {
+        Ok(ExternalIdRow { id: f.text()? })
     }
 }
 

@@ -34,6 +34,7 @@
 //!        44 seq page       conversation u128, user u64, page u32
 //!        45 media page     media u64, page u32
 //!        48 reports        see `report.rs`
+//!        51 external id    user u64
 //! ```
 //!
 //! Invariants: keys sort as bytes exactly as they sort as [`Key`]s, so a conversation's members are adjacent. Decoding
@@ -75,6 +76,7 @@ const TABLE_BANS: u8 = 40;
 const TABLE_SEQ_PAGES: u8 = 44;
 const TABLE_MEDIA_PAGES: u8 = 45;
 const TABLE_REPORTS: u8 = 48;
+const TABLE_EXTERNAL_ID: u8 = 51;
 
 /// Maximum encoded length of any state row key, except keys that contain an account name.
 const KEY_LEN_MAX: usize = 1 + 16 + 8 + 4;
@@ -189,6 +191,10 @@ impl Key {
                 out.put_u8(TABLE_UPLOADS);
                 out.put_u64(user.0);
             }
+            Key::ExternalId(user) => {
+                out.put_u8(TABLE_EXTERNAL_ID);
+                out.put_u64(user.0);
+            }
             Key::UserShards(user) => {
                 out.put_u8(TABLE_USER_SHARDS);
                 out.put_u64(user.0);
@@ -253,6 +259,7 @@ impl Key {
             TABLE_MEMBER => Key::Member(read_conversation_id(&mut f)?, read_user_id(&mut f)?),
             TABLE_BANS => Key::Ban(read_conversation_id(&mut f)?, read_user_id(&mut f)?),
             TABLE_USER => Key::User(read_user_id(&mut f)?),
+            TABLE_EXTERNAL_ID => Key::ExternalId(read_user_id(&mut f)?),
             TABLE_USER_NAMES => return decode_name_key(&bytes[1..]),
             TABLE_RELATION => Key::Relation(read_user_id(&mut f)?, read_user_id(&mut f)?),
             TABLE_OUTBOX => Key::Outbox(read_shard_id(&mut f)?),

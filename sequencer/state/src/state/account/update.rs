@@ -21,6 +21,11 @@ impl ShardState {
             People::SetPassword { user, password_phc, keep, old } => {
                 self.set_password(user, password_phc, keep, old, out)
             }
+            People::RehashPassword { user, password_phc, old } => {
+                self.account(user)?.check_password(Some(old))?;
+                self.account_mut(user)?.password_phc = password_phc;
+                Ok(Outcome::Done)
+            }
             People::SetStanding { user, standing } => self.set_status(user, standing, out),
             People::SetProfile { user, profile } => self.set_profile(user, profile, out),
             People::SetPolicy { user, policy } => self.set_policy(user, policy, out),
@@ -67,8 +72,8 @@ impl ShardState {
         Ok(self.notify_own_devices(user, UserId(0), out))
     }
 
-    /// Sets an account's status. A deleted account keeps only its name: its friendships end and its push tokens are
-    /// dropped.
+    /// Sets an account's status. A deleted account keeps only its name: its friendships end, its external id is freed
+    /// and its push tokens are dropped.
     fn set_status(&mut self, user: UserId, standing: AccountStatus, out: &mut Applied) -> Result<Outcome, Refusal> {
         self.check_shard_owns_conversation(ConversationId::system(user))?;
         if !self.user(user).ok_or(Refusal::NoSuchUser)?.is_there() {
@@ -78,6 +83,7 @@ impl ShardState {
         let of_bots = self.bot_status_effects(user, standing)?;
         if !standing.is_there() {
             self.end_all_friendships(user, out)?;
+            self.free_external_id(user, out);
             self.drop_tokens(user, |_| true, out);
         }
         if standing != AccountStatus::Good {

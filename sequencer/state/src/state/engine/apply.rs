@@ -227,6 +227,7 @@ impl ShardState {
         self.bans.freeze();
         self.users.freeze();
         self.names.freeze();
+        self.external_ids.freeze();
         self.relations.freeze();
         self.tokens.freeze();
         self.changes.freeze();
@@ -249,6 +250,7 @@ impl ShardState {
         self.bans.fold_step(kept);
         self.users.fold_step(kept);
         self.names.fold_step(kept);
+        self.external_ids.fold_step(kept);
         self.relations.fold_step(kept);
         self.tokens.fold_step(kept);
         self.changes.fold_step(kept);
@@ -366,6 +368,7 @@ mod tests {
         let people = [
             state.users.frozen_count(),
             state.names.frozen_count(),
+            state.external_ids.frozen_count(),
             state.relations.frozen_count(),
             state.bans.frozen_count(),
             state.tokens.frozen_count(),

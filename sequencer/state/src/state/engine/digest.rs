@@ -27,6 +27,7 @@ impl ShardState {
             .wrapping_add(digest_rows(40, self.bans.iter()))
             .wrapping_add(digest_rows(2, self.users.iter()))
             .wrapping_add(digest_rows(3, self.names.iter()))
+            .wrapping_add(digest_rows(51, self.external_ids.iter()))
             .wrapping_add(digest_rows(4, self.relations.iter()))
             .wrapping_add(digest_rows(7, self.tokens.iter()))
             .wrapping_add(digest_rows(8, self.changes.iter()))
@@ -52,6 +53,7 @@ impl ShardState {
             .wrapping_add(digest_rows(40, self.bans.unsealed()))
             .wrapping_add(digest_rows(2, self.users.unsealed()))
             .wrapping_add(digest_rows(3, self.names.unsealed()))
+            .wrapping_add(digest_rows(51, self.external_ids.unsealed()))
             .wrapping_add(digest_rows(4, self.relations.unsealed()))
             .wrapping_add(digest_rows(7, self.tokens.unsealed()))
             .wrapping_add(digest_rows(8, self.changes.unsealed()))
@@ -102,6 +104,7 @@ impl ShardState {
             (Key::Ban(group, user), Row::Ban(row)) => digest_unless_in_memory(40, &self.bans, &(*group, *user), row),
             (Key::User(id), Row::User(row)) => digest_unless_in_memory(2, &self.users, id, row),
             (Key::Name(name), Row::Name(row)) => digest_unless_in_memory(3, &self.names, name, row),
+            (Key::ExternalId(user), Row::ExternalId(row)) => digest_unless_in_memory(51, &self.external_ids, user, row),
             (Key::Relation(user, peer), Row::Relation(row)) => {
                 digest_unless_in_memory(4, &self.relations, &(*user, *peer), row)
             }

@@ -177,6 +177,7 @@ impl ShardState {
             Effect::CreateAccount { user, name, look, seed } => self.create_account(user, name, look, seed, out),
             Effect::ConfirmName { name, user } => self.confirm_name(&name, user),
             Effect::HoldName { name, user, request } => self.reserve_confusable_name(name, user, request),
+            Effect::ExternalIdChanged { key, user, is_held } => self.record_external_id_change(key, user, is_held),
             Effect::OpenPeer { initiator, peer } => self.open_direct_for_peer(initiator, peer, out),
             Effect::GrantDirect { conversation, home_of, low_may_send, high_may_send, exists } => {
                 self.record_direct_permissions(conversation, home_of, [low_may_send, high_may_send], exists, out);

@@ -173,6 +173,7 @@ impl StateView<'_> {
             Key::Ban(group, user) => self.ban_row(*group, *user).cloned().map(Row::Ban),
             Key::User(id) => self.user(*id).cloned().map(Row::User),
             Key::Name(name) => self.name(name).cloned().map(Row::Name),
+            Key::ExternalId(user) => self.external_id_row(*user).cloned().map(Row::ExternalId),
             Key::Relation(user, peer) => self.relation(*user, *peer).cloned().map(Row::Relation),
             Key::PushTokens(place) => self.push_tokens_row(*place).cloned().map(Row::PushTokens),
             Key::Changes(conversation, page) => self.changes(*conversation, *page).cloned().map(Row::Changes),

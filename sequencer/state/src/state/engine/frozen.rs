@@ -14,9 +14,9 @@ use logstore::id::{ConversationId, LogIndex, MediaId, SeqId, ShardId, TimeMs, Us
 use super::member_index::Layer;
 use crate::row::codec::StateRow;
 use crate::row::{
-    BanRow, ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key,
-    MediaPage, MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow,
-    SeqPage, ShardRow, UploadsRow, UserRow, UserShardsRow,
+    BanRow, ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, ExternalIdRow, Figures, Followers,
+    InboxRow, Key, MediaPage, MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow,
+    ReportKey, ReportRow, SeqPage, ShardRow, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::engine::row::Row;
 use crate::state::engine::row::codec::{
@@ -55,6 +55,7 @@ pub struct FrozenGeneration {
     bans: Arc<Sharded<(ConversationId, UserId), BanRow>>,
     users: Arc<Sharded<UserId, UserRow>>,
     names: Arc<Sharded<String, NameRow>>,
+    external_ids: Arc<Sharded<UserId, ExternalIdRow>>,
     relations: Arc<Sharded<(UserId, UserId), RelationRow>>,
     tokens: Arc<Sharded<ConversationId, PushTokensRow>>,
     changes: Arc<Sharded<(ConversationId, u64), ChangesRow>>,
@@ -98,6 +99,7 @@ impl FrozenGeneration {
         let bans = lazy_iterator(|| sorted_encoded_rows(&self.bans, |(group, user)| Key::Ban(group, user)));
         let users = lazy_iterator(|| sorted_encoded_rows(&self.users, Key::User));
         let names = lazy_iterator(|| sorted_encoded_rows(&self.names, Key::Name));
+        let external_ids = lazy_iterator(|| sorted_encoded_rows(&self.external_ids, Key::ExternalId));
         let relations =
             lazy_iterator(|| sorted_encoded_rows(&self.relations, |(user, peer)| Key::Relation(user, peer)));
         let heads = lazy_iterator(|| sorted_rows_encoded_with(&self.outboxes, Key::Outbox, |row| row.head().encode()));
@@ -148,6 +150,7 @@ impl FrozenGeneration {
             .chain(seq_pages)
             .chain(media_pages)
             .chain(reports)
+            .chain(external_ids)
     }
 
     fn membership_index_rows(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
@@ -253,6 +256,7 @@ impl ShardState {
             bans: self.bans.frozen(age)?,
             users: self.users.frozen(age)?,
             names: self.names.frozen(age)?,
+            external_ids: self.external_ids.frozen(age)?,
             relations: self.relations.frozen(age)?,
             tokens: self.tokens.frozen(age)?,
             changes: self.changes.frozen(age)?,

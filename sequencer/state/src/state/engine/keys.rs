@@ -120,6 +120,8 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
                 users.iter().for_each(|user| keys_of_user(*user, &[], touch));
             }
             BackendStep::Audit { .. } => touch(Key::Conversation(AuditLog::conversation())),
+            BackendStep::ClaimExternalId { key, .. } => touch(Key::Name(key.clone())),
+            BackendStep::SetExternalId { user, .. } => keys_of_external_id(*user, touch),
             BackendStep::AddServiceKey { .. } | BackendStep::BeginBroadcast { .. } => {}
         },
         Command::Moderation(step) => keys_of_moderation(step, touch),
@@ -193,6 +195,9 @@ fn keys_of_redaction(step: &Redaction, touch: &mut impl FnMut(Key)) {
 }
 
 fn keys_of_account_command(people: &People, touch: &mut impl FnMut(Key)) {
+    if let People::SetStanding { user, .. } = people {
+        touch(Key::ExternalId(*user));
+    }
     match people {
         People::SetProfile { user, .. }
         | People::SetPolicy { user, .. }
@@ -207,6 +212,7 @@ fn keys_of_account_command(people: &People, touch: &mut impl FnMut(Key)) {
             touch(Key::PushTokens(ConversationId::system(*user)));
         }
         People::Grant { user, peers } => keys_of_user(*user, peers, touch),
+        People::RehashPassword { user, .. } => touch(Key::User(*user)),
         People::Granted { .. } => {}
         People::SetContact { user, peer, .. } => keys_of_user(*user, &[*peer], touch),
         People::Befriend { user, peer, .. } => keys_of_user(*user.min(peer), &[*user.max(peer)], touch),
@@ -221,10 +227,16 @@ fn keys_of_user(user: UserId, peers: &[UserId], touch: &mut impl FnMut(Key)) {
     peers.iter().for_each(|peer| touch(Key::Relation(user, *peer)));
 }
 
+fn keys_of_external_id(user: UserId, touch: &mut impl FnMut(Key)) {
+    touch(Key::User(user));
+    touch(Key::ExternalId(user));
+}
+
 fn keys_of_import(step: &Import, touch: &mut impl FnMut(Key)) {
     match step {
         Import::Ids { .. } => {}
         Import::Account { user, .. } => touch(Key::User(*user)),
+        Import::ExternalId { user, .. } => keys_of_external_id(*user, touch),
         Import::Name { name, .. } => touch(Key::Name(name.clone())),
         Import::Relation { user, peer, .. } => {
             touch(Key::User(*user));
@@ -279,6 +291,7 @@ fn keys_of_effect(effect: &Effect, touch: &mut impl FnMut(Key)) {
     match effect {
         Effect::CreateAccount { user, .. } => touch(Key::User(*user)),
         Effect::ConfirmName { name, .. } | Effect::HoldName { name, .. } => touch(Key::Name(name.clone())),
+        Effect::ExternalIdChanged { key, .. } => touch(Key::Name(key.clone())),
         Effect::OpenPeer { initiator, peer } => {
             touch(Key::User(*peer));
             touch(Key::Relation(*peer, *initiator));

@@ -42,6 +42,7 @@ impl ShardState {
             self.bans.memory_bytes(),
             self.users.memory_bytes(),
             self.names.memory_bytes(),
+            self.external_ids.memory_bytes(),
             self.relations.memory_bytes(),
             self.tokens.memory_bytes(),
             self.changes.memory_bytes(),
@@ -100,6 +101,7 @@ impl ShardState {
         self.bans.keep_at_most(bytes / 128);
         self.users.keep_at_most(bytes / 8);
         self.names.keep_at_most(bytes / 32);
+        self.external_ids.keep_at_most(bytes / 64);
         self.relations.keep_at_most(bytes / 32);
         self.tokens.keep_at_most(bytes / 64);
         self.changes.keep_at_most(bytes / 32);
@@ -145,6 +147,7 @@ impl ShardState {
             || self.bans.has_evicted()
             || self.users.has_evicted()
             || self.names.has_evicted()
+            || self.external_ids.has_evicted()
             || self.relations.has_evicted()
             || self.tokens.has_evicted()
             || self.changes.has_evicted()
@@ -170,6 +173,7 @@ impl ShardState {
             Key::Ban(group, user) => self.bans.get_in_memory(&(*group, *user)).is_some(),
             Key::User(id) => self.users.get_in_memory(id).is_some(),
             Key::Name(name) => self.names.get_in_memory(name.as_str()).is_some(),
+            Key::ExternalId(user) => self.external_ids.get_in_memory(user).is_some(),
             Key::Relation(user, peer) => self.relations.get_in_memory(&(*user, *peer)).is_some(),
             Key::PushTokens(place) => self.tokens.get_in_memory(place).is_some(),
             Key::Media(media) => self.media.get_in_memory(media).is_some(),
@@ -207,6 +211,8 @@ impl ShardState {
             (Key::User(id), Some(Row::User(row))) => self.users.load(id, Some(row)),
             (Key::Name(name), None) => self.names.load(name, None),
             (Key::Name(name), Some(Row::Name(row))) => self.names.load(name, Some(row)),
+            (Key::ExternalId(user), None) => self.external_ids.load(user, None),
+            (Key::ExternalId(user), Some(Row::ExternalId(row))) => self.external_ids.load(user, Some(row)),
             (Key::Relation(user, peer), None) => self.relations.load((user, peer), None),
             (Key::Relation(user, peer), Some(Row::Relation(row))) => self.relations.load((user, peer), Some(row)),
             (Key::PushTokens(place), None) => self.tokens.load(place, None),
@@ -251,6 +257,7 @@ impl ShardState {
             Key::Ban(group, user) => self.bans.unload(&(*group, *user)),
             Key::User(id) => self.users.unload(id),
             Key::Name(name) => self.names.unload(name),
+            Key::ExternalId(user) => self.external_ids.unload(user),
             Key::Relation(user, peer) => self.relations.unload(&(*user, *peer)),
             Key::PushTokens(place) => self.tokens.unload(place),
             Key::Changes(conversation, page) => self.changes.unload(&(*conversation, *page)),

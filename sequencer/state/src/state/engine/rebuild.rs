@@ -145,6 +145,7 @@ impl Rebuild {
             Key::Ban(group, user) => self.state.bans.get_in_memory(&(*group, *user)).is_some(),
             Key::User(id) => self.state.users.get_in_memory(id).is_some(),
             Key::Name(name) => self.state.names.get_in_memory(name.as_str()).is_some(),
+            Key::ExternalId(user) => self.state.external_ids.get_in_memory(user).is_some(),
             Key::Relation(user, peer) => self.state.relations.get_in_memory(&(*user, *peer)).is_some(),
             Key::Changes(conversation, page) => self.state.changes.get_in_memory(&(*conversation, *page)).is_some(),
             Key::Reactors(conversation, seq, part) => {
@@ -190,6 +191,9 @@ impl Rebuild {
             }
             (Key::Name(name), Row::Name(row)) => {
                 state.names.insert_into_base(name, row);
+            }
+            (Key::ExternalId(user), Row::ExternalId(row)) => {
+                state.external_ids.insert_into_base(user, row);
             }
             (Key::Relation(user, peer), Row::Relation(row)) => {
                 state.relations.insert_into_base((user, peer), row);

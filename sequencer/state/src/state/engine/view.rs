@@ -20,9 +20,9 @@ use smallvec::SmallVec;
 
 use super::member_index::direct_conversation_users;
 use crate::row::{
-    Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, InboxRow, Key, MediaPage, MediaRow,
-    MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow,
-    Role, SYSTEM_USER, SeqPage, UploadsRow, UserRow, UserShardsRow,
+    Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, ExternalIdRow, InboxRow, Key, MediaPage,
+    MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey,
+    ReportRow, Role, SYSTEM_USER, SeqPage, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -245,6 +245,22 @@ impl<'a> StateView<'a> {
             Some(row) => row,
             None => match self.loaded_row(Key::Name(name.to_owned()))? {
                 Row::Name(row) => Some(row),
+                _ => None,
+            },
+        }
+    }
+
+    /// A user's external id, if they have one and this shard stores their account.
+    #[doc(hidden)]
+    pub fn external_id(&self, user: UserId) -> Option<&'a str> {
+        self.external_id_row(user).map(|row| row.id.as_str()).filter(|id| !id.is_empty())
+    }
+
+    pub(super) fn external_id_row(&self, user: UserId) -> Option<&'a ExternalIdRow> {
+        match self.state.external_ids.get_in_memory(&user) {
+            Some(row) => row,
+            None => match self.loaded_row(Key::ExternalId(user))? {
+                Row::ExternalId(row) => Some(row),
                 _ => None,
             },
         }

@@ -139,6 +139,10 @@ fn every_command_requires_its_expected_format_level() {
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
+            210..=213 => Level::EIGHTH,
+            10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::ExternalIdChanged { .. })) => {
+                Level::EIGHTH
+            }
             152 | 153 | 161 | 167 | 168 => Level::SIXTH,
             170..=172 => Level::EIGHTH,
             190..=192 => Level::EIGHTH,
@@ -225,6 +229,7 @@ fn effect_cases() -> Vec<GoldenCase> {
         (create(Some("arm".into())), le![6u8, 102u64, "ann", "phc", "arm"]),
         (Effect::ConfirmName { name: "ann".into(), user: ANN }, le![2u8, 102u64, "ann"]),
         (Effect::HoldName { name: "ann".into(), user: ANN, request: REQUEST }, le![7u8, 102u64, 104u128, "ann"]),
+        (Effect::ExternalIdChanged { key: "k".into(), user: ANN, is_held: true }, le![214u8, 102u64, true, "k"]),
         (Effect::OpenPeer { initiator: ANN, peer: BEN }, le![3u8, 102u64, 103u64]),
         (grant(true, false, false), le![4u8, 101u128, 102u64, true, false, false]),
         (grant(false, true, false), le![4u8, 101u128, 102u64, false, true, false]),
@@ -280,6 +285,7 @@ fn profile_and_contact_cases() -> Vec<GoldenCase> {
         (People::SignOut { user, sessions: Sessions::AllBut(1) }, 40, le![true, 1u64]),
         (password(None), 41, le!["phc", 1u64]),
         (password(Some(PhcMark(2))), 49, le!["phc", 1u64, 2u64]),
+        (People::RehashPassword { user, password_phc: "phc".into(), old: PhcMark(2) }, 212, le!["phc", 2u64]),
         (People::SetStanding { user, standing: AccountStatus::Good }, 42, le![0u8]),
         (People::SetStanding { user, standing: AccountStatus::Disabled }, 42, le![1u8]),
         (People::SetStanding { user, standing: AccountStatus::Deleted }, 42, le![2u8]),
@@ -331,6 +337,8 @@ fn backend_cases() -> Vec<GoldenCase> {
         (begin, 141, le![104u128, 1u64, "news"]),
         (resume, 142, le![2u64, "news", 1u32, 102u64, true]),
         (BackendStep::Audit { request: REQUEST, entry: "entry".into() }, 160, le![104u128, b"entry"]),
+        (BackendStep::ClaimExternalId { key: "k".into(), user: ANN, stale: BEN }, 210, le!["k", 102u64, 103u64]),
+        (BackendStep::SetExternalId { user: ANN, id: "Ab3X".into(), replaces: true }, 211, le![102u64, "Ab3X", true]),
     ];
     steps.map(|(step, kind, fields)| (Command::Backend(Box::new(step)), kind, fields)).into()
 }
@@ -666,6 +674,7 @@ fn import_cases() -> Vec<GoldenCase> {
         (Import::Ids { last_record: ServerMsgId(1), last_user: user }, 30, le![1u64, 102u64]),
         (Import::Account { user, row: account }, 31, le![102u64, row(le![2u64, "ann", "phc", 0u32])]),
         (Import::Name { name: "ann".into(), row: claim }, 32, le!["ann", row(le![102u64, 104u128, true, 2u64])]),
+        (Import::ExternalId { user, id: "Ab3X".into() }, 213, le![102u64, "Ab3X"]),
         (relation, 33, le![102u64, 103u64, row(le![2u8])]),
         (
             Import::Begin { conversation, import, row: begin },

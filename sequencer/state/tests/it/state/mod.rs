@@ -11,6 +11,7 @@ mod clocks;
 mod dedup;
 mod direct;
 mod effects;
+mod external_ids;
 mod extra_and_pins;
 mod followers;
 mod former_members;

@@ -49,6 +49,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         (any_conversation_id(), any_user_id()).prop_map(|(conversation, user)| Key::Member(conversation, user)),
         any_user_id().prop_map(Key::User),
         "[ab\\PC]{0,4}".prop_map(Key::Name),
+        any_user_id().prop_map(Key::ExternalId),
         (any_user_id(), any_user_id()).prop_map(|(user, peer)| Key::Relation(user, peer)),
         any_shard_id().prop_map(Key::Outbox),
         (any_shard_id(), any_id()).prop_map(|(to, page)| Key::OutboxPage(to, page)),
@@ -505,6 +506,8 @@ fn any_key_and_row() -> impl Strategy<Value = (Key, Row)> {
         conversation_row().prop_map(move |row| (of.clone(), Row::Conversation(row))),
         any_member_row().prop_map(move |row| (member_of.clone(), Row::Member(row))),
         user_row().prop_map(|row| (Key::User(UserId(1)), Row::User(row))),
+        "\\PC{0,9}"
+            .prop_map(|id| (Key::ExternalId(UserId(1)), Row::ExternalId(skein_state::state::ExternalIdRow { id }))),
         name_row().prop_map(|row| (Key::Name("n".into()), Row::Name(row))),
         peer.prop_map(|peer| (Key::Relation(UserId(1), UserId(2)), Row::Relation(RelationRow { peer }))),
         head.prop_map(|head| (Key::Outbox(ShardId(1)), Row::Outbox(head))),

@@ -9,9 +9,9 @@ use logstore::id::{LogIndex, SeqId};
 
 use crate::Effect;
 use crate::row::{
-    BanRow, ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow,
-    MediaPage, MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportRow, SeqPage,
-    ShardRow, UploadsRow, UserRow, UserShardsRow,
+    BanRow, ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, ExternalIdRow, Figures, Followers,
+    InboxRow, MediaPage, MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow, ReportRow,
+    SeqPage, ShardRow, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -29,6 +29,8 @@ pub enum Row {
     User(UserRow),
     /// The row stored under `Key::Name`, which maps an account name to its user.
     Name(NameRow),
+    /// The value of `Key::ExternalId`.
+    ExternalId(ExternalIdRow),
     /// The state row for one user's side of a 1:1 conversation, stored under `Key::Relation`.
     Relation(RelationRow),
     /// The value of `Key::Outbox`.
@@ -92,6 +94,7 @@ impl Row {
             Row::Member(row) => row.heap_bytes(),
             Row::Ban(row) => row.heap_bytes(),
             Row::User(row) => row.heap_bytes(),
+            Row::ExternalId(row) => row.heap_bytes(),
             Row::OutboxPage(effects) => size_of_val(&effects[..]),
             Row::Shard(row) => size_of_val(&**row) + size_of_val(&row.own.table[..]) + size_of_val(&row.window[..]),
             Row::Name(_) | Row::Relation(_) | Row::Outbox(_) | Row::Inbox(_) | Row::Place | Row::Figures(_) => 0,
