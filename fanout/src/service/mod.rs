@@ -47,6 +47,10 @@ mod text_check;
 
 pub use crate::outgoing::Outgoing;
 pub use crate::read::summary::ConversationSummary;
+#[doc(hidden)]
+pub use account::external_id::{check_external_id, unknown_external_id};
+#[doc(hidden)]
+pub use account::foreign_hash::{check_foreign_hash, is_foreign_hash};
 /// The former name of [`confusable_skeletons`].
 #[doc(hidden)]
 pub use account::skeleton::confusable_skeletons as looks_of;
@@ -317,6 +321,19 @@ impl ServiceContext {
         let mut results: Vec<(usize, T)> = try_concurrently(reads).await?.into_iter().flatten().collect();
         results.sort_unstable_by_key(|(position, _)| *position);
         Ok(results.into_iter().map(|(_, result)| result).collect())
+    }
+
+    /// Like `map_on_shards`, but sees every write that was acknowledged before the call.
+    async fn map_linearizably<I, T>(
+        &self,
+        items: &[I],
+        home: impl Fn(&I) -> ConversationId,
+        map: impl Fn(&StateView<'_>, &I) -> T,
+    ) -> Result<Vec<T>, RequestError> {
+        let shards = self.group_by_shard(0..items.len(), |position| home(&items[*position]));
+        let barriers: Vec<_> = shards.iter().map(|(shard, _)| shard.read_barrier()).collect();
+        try_concurrently(barriers).await?;
+        self.map_on_shards(items, home, map).await
     }
 
     /// Calls `map` for each user on the shard that holds their account, with one read per shard. Returns the results in

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use logstore::id::{ConversationId, ConversationName, TimeMs, UserId};
 use logstore::segment::DirectoryRow;
 use sequencer::state::{AccountStatus, StateView, WhoMayWrite};
-use sequencer::{People, Shard};
+use sequencer::{Level, People, Shard};
 
 use crate::service::contact::refresh_write_permissions;
 use crate::service::conversation::erasure;
@@ -39,6 +39,21 @@ impl Services {
             self.delete_single_account(bot, erase).await?;
         }
         self.delete_single_account(user, erase).await
+    }
+
+    /// Whether the user's own token is enough to delete their account: they are a person, and have no password to give.
+    #[doc(hidden)]
+    pub async fn deletes_without_password(&self, user: UserId) -> Result<bool, RequestError> {
+        let core = self.removals.core();
+        // An older release gives a service key that acts as a user a token that looks like the user's own.
+        if core.sequencer.level() < Level::EIGHTH {
+            return Ok(false);
+        }
+        let has_no_password = |state: &StateView<'_>, user| {
+            let person = state.user(user).filter(|row| row.is_there() && row.person().bots.bot().is_none());
+            person.is_some_and(|row| row.password_phc.is_empty())
+        };
+        Ok(!core.filter_users_by_account_state(&[user], has_no_password).await?.is_empty())
     }
 
     async fn delete_single_account(&self, user: UserId, erase: bool) -> Result<(), RequestError> {

@@ -12,12 +12,15 @@ use super::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, is_user_id, name, timeo
 use crate::scheduling::concurrent::try_concurrently;
 use crate::text::normalize_password;
 use crate::{Code, RequestError};
+use foreign_hash::is_foreign_hash;
 use lookup::{find_accounts_by_name_keys, find_by_name, name_lookup_keys};
 use password::{PasswordHashPool, check_length, is_far_too_long};
 use skeleton::lookalike_keys_to_claim;
 
 pub(super) mod deletion;
 mod external;
+pub(super) mod external_id;
+pub(super) mod foreign_hash;
 pub(super) mod lookup;
 pub(super) mod password;
 pub(super) mod refresh;
@@ -197,15 +200,38 @@ impl Accounts {
     }
 
     /// Like `check_password`, but also returns a fingerprint of the stored hash, used to detect a later password
-    /// change.
+    /// change. Replaces an imported bcrypt or PBKDF2 hash.
     async fn verify(&self, user: UserId, password: &str) -> Result<PhcMark, RequestError> {
+        let kept = self.matching_hash(user, password).await?;
+        if !is_foreign_hash(&kept) {
+            return Ok(PhcMark::of(&kept));
+        }
+        match self.rehash(user, password, PhcMark::of(&kept)).await {
+            // A full queue does not refuse a password that was right. The next login replaces the hash.
+            Err(fault) if fault.code == Code::Busy => Ok(PhcMark::of(&kept)),
+            // Another login has replaced the hash, or the password has changed, or the account is gone.
+            Err(fault) if matches!(fault.code, Code::SessionOver | Code::NoSuchUser) => {
+                Ok(PhcMark::of(&self.matching_hash(user, password).await?))
+            }
+            rehashed => rehashed,
+        }
+    }
+
+    /// Stores an argon2id hash in place of the hash `old` of the same password, and returns its fingerprint.
+    async fn rehash(&self, user: UserId, password: &str, old: PhcMark) -> Result<PhcMark, RequestError> {
+        let password_phc = self.hash_password(password).await?;
+        let new = PhcMark::of(&password_phc);
+        self.core.propose_user_change(user, People::RehashPassword { user, password_phc, old }).await.map(|()| new)
+    }
+
+    /// Returns the user's stored hash if the password matches it.
+    async fn matching_hash(&self, user: UserId, password: &str) -> Result<String, RequestError> {
         if is_far_too_long(password, &self.core.limits) {
             return Err(bad_credentials());
         }
         let kept = self.read_password_hash(user).await?;
-        let given = kept.as_deref().map(PhcMark::of);
-        let is_it = self.passwords.verify(password, kept).await?;
-        given.filter(|_| is_it).ok_or_else(bad_credentials)
+        let is_it = self.passwords.verify(password, kept.clone()).await?;
+        kept.filter(|_| is_it).ok_or_else(bad_credentials)
     }
 
     /// Creates accounts without opening sessions (admin operation). For a name that already exists, returns the

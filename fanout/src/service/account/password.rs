@@ -5,7 +5,8 @@
 //! - Hashes run on dedicated idle-priority threads, one fewer than there are CPU cores if their memory allows it. No
 //!   message waits for a hash unless the cores are saturated.
 //! - At most `limits.password_queue` requests wait, and a cancelled one costs nothing.
-//! - Verifying a password takes as long for an unknown user name as for a known one.
+//! - Verifying a password takes as long for an unknown user name as for a known one, unless the account still has an
+//!   imported hash of another cost.
 //! - A password is verified in each Unicode normalization form in which it may have been hashed: at most three forms,
 //!   and only one if it is ASCII.
 
@@ -16,11 +17,13 @@ use std::time::Duration;
 use argon2::password_hash::phc::{Output, PasswordHash};
 use argon2::{Algorithm, Argon2, Block, Params, PasswordHasher, Version};
 use parking_lot::Mutex;
+use sequencer::{Level, Refusal};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
 use unicode_normalization::UnicodeNormalization;
 
+use super::foreign_hash::{ForeignHash, check_foreign_hash, is_foreign_hash};
 use crate::scheduling::idle_pool::IdlePriorityThread;
 use crate::text::normalize_password;
 use crate::{Code, Limits, RequestError};
@@ -124,9 +127,12 @@ impl PasswordHashPool {
         })
     }
 
-    /// Whether a password matches a hash in PHC string format. If `phc` is `None`, the check takes just as long and
+    /// Whether a password matches a stored hash. If `phc` is `None`, the check takes just as long and
     /// returns `false`.
     pub async fn verify(&self, password: &str, phc: Option<String>) -> Result<bool, RequestError> {
+        if let Some(hash) = phc.as_deref().filter(|phc| is_foreign_hash(phc)) {
+            return self.verify_foreign(password, hash).await;
+        }
         let (forms, memory) = (password_normalization_variants(password), Arc::clone(&self.memory));
         self.run_on_pool(move || {
             let known = phc.as_deref().filter(|phc| !phc.is_empty());
@@ -137,14 +143,31 @@ impl PasswordHashPool {
         .await
     }
 
+    async fn verify_foreign(&self, password: &str, hash: &str) -> Result<bool, RequestError> {
+        let Ok(hash) = ForeignHash::parse(hash) else { return Ok(false) };
+        let mut forms = password_normalization_variants(password);
+        // The other server most likely hashed the password as it was typed.
+        forms.sort_by_key(|form| form != password);
+        // These hashes often take longer than the pool waits for an idle thread, and would then be computed twice.
+        self.enqueue(move |_| catch_unwind(AssertUnwindSafe(|| forms.iter().any(|form| hash.matches(form))))).await
+    }
+
     async fn run_on_pool<T: Send + 'static>(
         &self,
         work: impl Fn() -> T + Clone + Send + 'static,
     ) -> Result<T, RequestError> {
+        self.enqueue(move |idle_thread| idle_thread.run(move || catch_unwind(AssertUnwindSafe(&work)))).await
+    }
+
+    /// Queues a job for a pool thread. The job returns an error if it has panicked.
+    async fn enqueue<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&IdlePriorityThread) -> std::thread::Result<T> + Send + 'static,
+    ) -> Result<T, RequestError> {
         let (tell, told) = oneshot::channel();
         let work = move |idle_thread: &IdlePriorityThread| {
             if !tell.is_closed() {
-                match idle_thread.run(move || catch_unwind(AssertUnwindSafe(&work))) {
+                match work(idle_thread) {
                     Ok(done) => drop(tell.send(done)),
                     Err(_) => tracing::error!("password hashing panicked"),
                 }
@@ -213,8 +236,22 @@ fn run_hashing_worker(queue: &Mutex<Receiver<HashJob>>, idle_thread: &IdlePriori
 const IMPORTED_MEMORY_KIB_MAX: u32 = 64 << 10;
 const IMPORTED_PASSES_MAX: u32 = 8;
 
-/// Whether a string is acceptable as an account's password hash.
-pub(in crate::service) fn is_acceptable_phc_hash(phc: &str) -> bool {
+/// Checks the password hash of an imported account. It is empty if the account has no password.
+pub(in crate::service) fn check_imported_hash(phc: &str, level: Level) -> Result<(), RequestError> {
+    if is_foreign_hash(phc) {
+        check_foreign_hash(phc).map_err(|why| RequestError::new(Code::BadField, why))?;
+        // A node of an older release could not verify it.
+        return if level < Level::EIGHTH { Err(Refusal::NeedsUpgrade.into()) } else { Ok(()) };
+    }
+    if phc.is_empty() || is_acceptable_phc_hash(phc) {
+        return Ok(());
+    }
+    let why = "password_phc is neither an argon2id PHC string within the cost limits, nor a bcrypt or PBKDF2 hash";
+    Err(RequestError::new(Code::BadField, why))
+}
+
+/// Whether a string is an argon2id hash within the cost limits.
+fn is_acceptable_phc_hash(phc: &str) -> bool {
     let Ok(hash) = PasswordHash::new(phc) else { return false };
     let affordable = Params::try_from(&hash)
         .is_ok_and(|p| p.m_cost() <= IMPORTED_MEMORY_KIB_MAX && p.t_cost() <= IMPORTED_PASSES_MAX);
@@ -257,6 +294,17 @@ mod tests {
         assert!(pool.verify("correct horse", Some(phc.clone())).await.unwrap());
         assert!(!pool.verify("wrong horse", Some(phc)).await.unwrap());
         assert!(!pool.verify("", Some(String::new())).await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_foreign_hash_needs_level_8_and_matches_the_password_as_it_was_typed() {
+        let (typed, hash) = ("cafe\u{301}\u{a0}noir", "$2b$04$abcdefghijklmnopqrstuuT4KBR6oR2SYaNAcEFujDpEfipo3CnU6");
+        assert_eq!(check_imported_hash(hash, Level::SEVENTH).unwrap_err().code, Code::NotAllowed);
+        assert_eq!(check_imported_hash(hash, Level::EIGHTH), Ok(()));
+        let pool = PasswordHashPool::with_threads(1, &Limits::default());
+        assert_eq!(pool.verify(typed, Some(hash.into())).await, Ok(true));
+        assert_eq!(pool.verify("cafe noir", Some(hash.into())).await, Ok(false));
+        assert_eq!(pool.verify(typed, Some(hash.replace("$04$", "$31$"))).await, Ok(false));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use sequencer::state::{AccountStatus, StateView};
 
 use super::Backend;
 use crate::scheduling::concurrent::try_concurrently;
-use crate::service::{Named, Services, catch_up, is_user_id};
+use crate::service::{Named, Services, catch_up, is_user_id, no_such_user};
 use crate::text::fold_name;
 use crate::{Code, RequestError};
 
@@ -40,6 +40,8 @@ pub struct UserSummary {
     pub is_disabled: bool,
     /// The account's owner, if the account is a bot.
     pub bot_of: Option<UserId>,
+    /// The id by which a backend knows the user. Empty if there is none.
+    pub external_id: String,
 }
 
 /// A page of accounts.
@@ -76,6 +78,13 @@ impl Backend {
         Ok(UserPage { users, next_after: candidates.next_after })
     }
 
+    /// Checks that this id is, or was, an account's.
+    #[doc(hidden)]
+    pub async fn check_account_existed(&self, user: UserId) -> Result<(), RequestError> {
+        let existed = |state: &StateView<'_>, user| state.user(user).is_some();
+        self.core.filter_users_by_account_state(&[user], existed).await?.pop().map(drop).ok_or_else(no_such_user)
+    }
+
     /// Returns the lowest account ids in the whole cluster that are greater than `after`. Reads at most `per_shard` ids
     /// from each shard.
     async fn account_ids_after(&self, after: UserId, per_shard: usize) -> Result<AccountIds, RequestError> {
@@ -94,6 +103,8 @@ impl UserSummary {
 }
 
 pub(super) fn summarize_account(state: &StateView<'_>, user: UserId) -> Option<UserSummary> {
+    // Read this row first, so that one round trip to a remote shard loads both.
+    let external_id = state.external_id(user).unwrap_or_default().to_owned();
     let row = state.user(user).filter(|row| row.is_there())?;
     let person = row.person();
     Some(UserSummary {
@@ -103,12 +114,14 @@ pub(super) fn summarize_account(state: &StateView<'_>, user: UserId) -> Option<U
         created: row.created,
         is_disabled: person.standing == AccountStatus::Disabled,
         bot_of: person.bots.bot().map(|bot| bot.owner),
+        external_id,
     })
 }
 
 impl Services {
     /// Finds the account that a backend wants to act as, and checks that the account can sign in. `reference` is a
-    /// name, an id, `name/NAME` or `id/ID`. The last two forms are unambiguous, because no name contains a slash.
+    /// name, an id, `name/NAME`, `id/ID` or `external/EXTERNAL_ID`. The last three forms are unambiguous, because no
+    /// name contains a slash.
     pub async fn find_account_to_act_as(&self, reference: &str) -> Result<Named, RequestError> {
         let unknown = || RequestError::new(Code::NoSuchUser, format!("cannot act as {reference:?}: no such user"));
         let user = self.resolve_user_reference(reference).await?.ok_or_else(unknown)?;
@@ -127,15 +140,18 @@ impl Services {
         Ok(account)
     }
 
-    /// Finds the user that `reference` refers to, by name or by id. Anyone can register a name made of the digits of
+    /// Finds the user that `reference` refers to, by name, id or external id. Anyone can register a name made of the digits of
     /// another user's id, so a reference that matches two accounts is refused.
     async fn resolve_user_reference(&self, reference: &str) -> Result<Option<UserId>, RequestError> {
         let parse_id = |text: &str| text.parse().ok().map(UserId).filter(|user| is_user_id(*user));
         if let Some(id) = reference.strip_prefix("id/") {
             return Ok(parse_id(id));
         }
+        if let Some(id) = reference.strip_prefix("external/") {
+            return Ok(Some(self.accounts.with_external_id(id).await?.user));
+        }
         let name = reference.strip_prefix("name/").unwrap_or(reference);
-        let by_name = self.accounts.named(name).await?.map(|account| account.user);
+        let by_name = self.accounts.named_for_access(name, false).await?.map(|account| account.user);
         match (by_name, parse_id(reference)) {
             (Some(named), Some(id)) if named != id && self.backend.core.account_exists(id).await? => {
                 let why = format!("{id} is one user's id and another user's name: write id/{id} or name/{reference}");

@@ -58,6 +58,12 @@ impl Removals {
             return Err(no_such_user());
         }
         erase_on_all_shards(self.core(), user).await?;
+        self.pending_erasures_of(user).await
+    }
+
+    /// Returns a user's erasures that are still in progress, including all that were acknowledged before the call.
+    #[doc(hidden)]
+    pub async fn pending_erasures_of(&self, user: UserId) -> Result<Vec<PendingErasure>, RequestError> {
         // A follower that has not applied the erase command yet would list no pending erasures, and the caller would
         // conclude that the erasure is complete.
         let barriers: Vec<_> = self.core().sequencer.handles().iter().map(|shard| shard.read_barrier()).collect();

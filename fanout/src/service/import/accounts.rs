@@ -13,13 +13,13 @@ use sequencer::{AccountSeed, Command, Outcome, Proposal, ProposalError, Proposal
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::RequestError;
 use crate::scheduling::concurrent::run_concurrently;
 use crate::service::account::lookup::{find_accounts_by_name_keys, find_by_name, name_lookup_keys};
 use crate::service::account::password;
 use crate::service::account::skeleton::{is_same_name, lookalike_keys_to_claim};
 use crate::service::account::unexpected_outcome_error;
 use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, name, timeout};
-use crate::{Code, RequestError};
 
 /// Number of name reservations per Raft proposal: about 50 KiB, which is below the size limit of a log entry.
 const CLAIMS_PER_PROPOSAL: usize = 256;
@@ -77,10 +77,7 @@ pub(in crate::service) async fn import_accounts(
 /// Validates the name and password hash (`phc`) of an account to be imported, and returns the normalized name.
 pub(super) fn validate_account(core: &ServiceContext, name: &str, phc: &str) -> Result<String, RequestError> {
     let name = name::normalize_account_name(name, &core.limits)?;
-    if phc.is_empty() || password::is_acceptable_phc_hash(phc) {
-        return Ok(name);
-    }
-    Err(RequestError::new(Code::BadField, "password_phc is not an argon2id PHC string within the cost limits"))
+    password::check_imported_hash(phc, core.sequencer.level()).map(|()| name)
 }
 
 /// Imports the accounts whose names are stored on one shard: reserves the names, and waits until the accounts exist.

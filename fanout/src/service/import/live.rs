@@ -15,6 +15,8 @@ use tokio::time::Instant;
 
 use crate::RequestError;
 use crate::service::ServiceContext;
+use crate::service::account::foreign_hash::is_foreign_hash;
+use crate::service::account::password::check_imported_hash;
 
 /// How long to keep retrying while a queue is full. Well below the request timeout.
 const QUEUE_WAIT: Duration = Duration::from_secs(10);
@@ -57,6 +59,10 @@ impl Imports {
     pub async fn take(&self, steps: Vec<Import>) -> Vec<Result<(), RequestError>> {
         // For each import step: whether any shard accepted it, or the error that a shard returned for it.
         let mut answers: Vec<Result<bool, RequestError>> = vec![Ok(false); steps.len()];
+        if let Err(fault) = steps.iter().try_for_each(|step| self.check_password_hash(step)) {
+            // Later steps refer to the account, so none is applied.
+            return vec![Err(fault); steps.len()];
+        }
         let shards = self.core.sequencer.handles();
         let mut of_shards: Vec<Vec<(usize, Import)>> = shards.iter().map(|_| Vec::new()).collect();
         for (position, step) in steps.into_iter().enumerate() {
@@ -86,6 +92,17 @@ impl Imports {
         answers.into_iter().map(|answer| answer?.then_some(()).ok_or_else(unknown)).collect()
     }
 
+    /// Checks a bcrypt or PBKDF2 hash. Other hashes come from a Skein cluster, and are imported as it stored them.
+    fn check_password_hash(&self, step: &Import) -> Result<(), RequestError> {
+        match step {
+            Import::Account { user, row } if is_foreign_hash(&row.password_phc) => {
+                check_imported_hash(&row.password_phc, self.core.sequencer.level())
+                    .map_err(|fault| RequestError::new(fault.code, format!("account {user}: {}", fault.message)))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Checks which of these accounts, names and conversations exist.
     pub async fn look(
         &self,
@@ -102,7 +119,8 @@ impl Imports {
             core.map_on_shards(conversations, |id| *id, |state, id| find_conversation(state, *id)).await?;
         Ok(Found {
             users: users.into_iter().flatten().collect(),
-            names: names.into_iter().flatten().collect(),
+            // The key of an external id that was freed names user 0.
+            names: names.into_iter().flatten().filter(|(user, _)| *user != UserId(0)).collect(),
             conversations: conversations.into_iter().flatten().collect(),
         })
     }
