@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn users_who_are_given_by_name_are_recorded_by_id_and_long_lists_are_cut() {
-        let request = proto::MintTokens { names: vec!["ann".into(), "ben".into()], lifetime_ms: 5 };
+        let request =
+            proto::MintTokens { names: vec!["ann".into(), "ben".into()], lifetime_ms: 5, ..Default::default() };
         let tokens = (1..=20).map(|user| proto::Tokens { user, access_token: "token".into(), ..Default::default() });
         let mut details = details_of(Operation::MintTokens, &request).unwrap();
         details.add_response(Operation::MintTokens, &proto::MintedTokens { tokens: tokens.collect() }.encode_to_vec());

@@ -183,8 +183,8 @@ operations! {
             refuses BadState Forbidden,
             limits token_bytes[RenewToken.token];
         FindUsers = 13, "user.find", FindUsers => FoundUsers, User, Reads,
-            refuses TooMany,
-            limits find_users[FindUsers.names FindUsers.ids],
+            refuses Forbidden TooMany,
+            limits find_users[FindUsers.names FindUsers.ids FindUsers.external_ids] external_id_bytes,
             handler account::find;
         /// Signs out the current session, one other session, all other sessions, or all sessions. Their tokens,
         /// connections and push notifications end with them.
@@ -198,10 +198,10 @@ operations! {
             limits password_bytes_min password_bytes[ChangePassword.new] password_queue,
             frame_bounds ChangePassword.old,
             handler account::change_password;
-        /// Deletes an account permanently; its messages are kept or erased. It requires the password, but an
-        /// administrator can delete any account without it.
+        /// Deletes an account permanently; its messages are kept or erased. It requires the password if the account has
+        /// one, but an administrator can delete any account without it.
         DeleteAccount = 16, "account.delete", DeleteAccount => AccountReply, User, Once,
-            refuses BadCredentials NoSuchUser LimitReached RateLimited,
+            refuses BadCredentials NoSuchUser NotAllowed LimitReached RateLimited,
             limits password_queue erasures shard_effects shard_unfinished,
             frame_bounds DeleteAccount.password,
             handler account::delete;
@@ -629,9 +629,9 @@ operations! {
             handler group::settings::set_lifetime;
         /// Creates an account for a backend, whatever the registration policy.
         CreateUser = 241, "user.create", CreateUser => UserRef, Admin, Repeats,
-            refuses NameTaken BadName BadPassword LimitReached ScopeMissing,
+            refuses NotAllowed NameTaken BadName BadPassword LimitReached ScopeMissing,
             limits name_bytes[CreateUser.name] password_bytes_min password_bytes[CreateUser.password] password_queue
-                shard_effects,
+                external_id_bytes[CreateUser.external_id] shard_effects,
             handler service::user::create;
         /// Lists all accounts, or those whose name or nickname contains a query.
         ListUsers = 242, "user.list", ListUsers => UserList, Admin, Reads,
@@ -641,8 +641,44 @@ operations! {
         /// Issues access tokens for users, at the request of an application's backend.
         MintUserTokens = 243, "user.mint_tokens", MintTokens => MintedTokens, Admin, Reads,
             refuses NoSuchUser TooMany ScopeMissing,
-            limits mint_names,
+            limits mint_names external_id_bytes,
             handler admin::mint_tokens;
+        /// Ends a user's access, and prevents sign-in until `user.reinstate`.
+        SuspendUser = 350, "user.suspend", OfAccount => ChangedUser, Admin, Repeats,
+            refuses NoSuchUser LimitReached ScopeMissing,
+            limits external_id_bytes[OfAccount.external_id] shard_effects shard_unfinished,
+            handler service::account::suspend;
+        /// Lets a suspended user sign in again. Their earlier tokens stay invalid.
+        ReinstateUser = 351, "user.reinstate", OfAccount => ChangedUser, Admin, Repeats,
+            refuses NoSuchUser LimitReached ScopeMissing,
+            limits external_id_bytes shard_effects shard_unfinished,
+            handler service::account::reinstate;
+        /// Deletes an account and its bots permanently, and frees its external id.
+        DeleteUser = 352, "user.delete", DeleteUser => DeletedUser, Admin, Once,
+            refuses NoSuchUser LimitReached ScopeMissing,
+            limits external_id_bytes[DeleteUser.external_id] erasures shard_effects shard_unfinished,
+            handler service::account::delete;
+        /// Erases what a user has written, also after their account was deleted. Responds once no reader can see it.
+        EraseAccount = 353, "user.erase", OfAccount => UserErasure, Admin, Once,
+            refuses NoSuchUser LimitReached ScopeMissing,
+            limits external_id_bytes erasures,
+            handler service::account::erase;
+        /// Reports whether a user's erasure is still pending on any node.
+        GetUserErasure = 354, "user.erasure", OfAccount => UserErasure, Admin, Reads,
+            refuses NoSuchUser ScopeMissing,
+            limits external_id_bytes,
+            handler service::account::erasure;
+        /// Sets a user's password without the old one, and signs them out everywhere.
+        SetUserPassword = 355, "user.set_password", SetUserPassword => ChangedUser, Admin, Repeats,
+            refuses NoSuchUser NotAllowed BadPassword ScopeMissing,
+            limits external_id_bytes[SetUserPassword.external_id] password_bytes_min
+                password_bytes[SetUserPassword.password] password_queue,
+            handler service::account::set_password;
+        /// Gives an existing account an external id, and frees the one that it had.
+        SetExternalId = 356, "user.set_external_id", SetExternalId => ChangedUser, Admin, Repeats,
+            refuses NoSuchUser NotAllowed NameTaken LimitReached ScopeMissing,
+            limits external_id_bytes[SetExternalId.external_id] shard_effects,
+            handler service::account::set_external_id;
         /// Sends a system message to a user or a group.
         SendSystemMessage = 244, "system.send", SendSystemMessage => SystemMessageReply, Admin, Repeats,
             refuses NoSuchUser NoSuchConversation NotAllowed TooLong IdempotencyConflict ClockSkew Expired
@@ -715,13 +751,13 @@ operations! {
             frame_bounds RemoveContent.field RemoveContent.reaction,
             handler moderation::remove;
         ImportUsers = 900, "admin.import_users", ImportUsers => ImportedUsers, Admin, Once,
-            refuses NameTaken BadName LimitReached,
-            limits name_bytes[ImportUser.name] shard_effects,
+            refuses NotAllowed NameTaken BadName LimitReached,
+            limits name_bytes[ImportUser.name] external_id_bytes[ImportUser.external_id] shard_effects,
             frame_bounds ImportUsers.users ImportUser.password_phc ImportUser.issuer ImportUser.subject,
             handler admin::import_users;
         MintTokens = 901, "admin.mint_tokens", MintTokens => MintedTokens, Admin, Reads,
             refuses NoSuchUser TooMany,
-            limits mint_names[MintTokens.names],
+            limits mint_names[MintTokens.names MintTokens.external_ids] external_id_bytes,
             handler admin::mint_tokens;
         /// Lists every shard. One that the node does not store is described by another node's replica.
         ListShards = 902, "admin.list_shards", ListShards => ShardList, Admin, Reads,
@@ -778,10 +814,10 @@ operations! {
         Sweep = 925, "admin.sweep", Sweep => SweptShards, Admin, Once,
             handler admin::storage::sweep;
         /// Runs a batch of import commands in order, and responds once those that are not refused are in the log. Every
-        /// command is idempotent. They are commands 30 to 38 and 64 of `docs/format.md`.
+        /// command is idempotent. They are commands 30 to 38, 64 and 213 of `docs/format.md`.
         ImportSteps = 930, "admin.import_steps", ImportSteps => ImportedSteps, Admin, Once,
-            refuses NoSuchUser NoSuchConversation NotMember NameTaken IdempotencyConflict ClockSkew LimitReached
-                Importing NotEmpty,
+            refuses NoSuchUser NoSuchConversation NotMember NotAllowed NameTaken IdempotencyConflict ClockSkew
+                LimitReached Importing NotEmpty,
             limits imported_members,
             frame_bounds ImportSteps.batch,
             handler import::apply;
@@ -792,8 +828,8 @@ operations! {
             handler import::lookup;
         /// Reports what `admin.import_users` would do with each account, and changes nothing.
         CheckUsers = 932, "admin.check_users", ImportUsers => CheckedUsers, Admin, Reads,
-            refuses NameTaken BadName TooMany,
-            limits name_bytes import_look,
+            refuses NotAllowed NameTaken BadName TooMany,
+            limits name_bytes external_id_bytes import_look,
             handler import::check_users;
         /// Returns each node's report on itself and its replicas. An unreachable node is listed with the reason. With a
         /// replica count, also lists the nodes of every shard.
@@ -865,7 +901,7 @@ operations! {
         /// Searches for users like `user.find`, but on behalf of an operator.
         AdminFindUsers = 963, "admin.find_users", FindUsers => FoundUsers, Admin, Reads,
             refuses TooMany,
-            limits find_users,
+            limits find_users external_id_bytes,
             handler account::find;
         /// Reports a user's account, sessions and devices.
         InspectUser = 964, "admin.inspect_user", InspectUser => UserDetails, Admin, Reads,

@@ -27,6 +27,8 @@ pub enum ServiceScope {
     System = 32,
     /// Use the admin page: inspect the cluster, its users and its audit log, handle reports, and withdraw access.
     Operator = 64,
+    /// Suspend, delete and erase users, and set their passwords and external ids.
+    Accounts = 128,
     /// Read and resolve users' reports, and remove anything that a user has shown to others.
     Reports = 256,
 }
@@ -41,6 +43,7 @@ impl ServiceScope {
         ServiceScope::Moderation,
         ServiceScope::System,
         ServiceScope::Operator,
+        ServiceScope::Accounts,
         ServiceScope::Reports,
     ];
 
@@ -54,6 +57,7 @@ impl ServiceScope {
             ServiceScope::Moderation => "moderation",
             ServiceScope::System => "system",
             ServiceScope::Operator => "operator",
+            ServiceScope::Accounts => "accounts",
             ServiceScope::Reports => "reports",
         }
     }
@@ -144,6 +148,13 @@ impl Operation {
         Some(match self {
             Op::CreateUser | Op::ListUsers | Op::FindUsers | Op::GetProfiles => ServiceScope::Users,
             Op::MintUserTokens => ServiceScope::Tokens,
+            Op::SuspendUser
+            | Op::ReinstateUser
+            | Op::DeleteUser
+            | Op::EraseAccount
+            | Op::GetUserErasure
+            | Op::SetUserPassword
+            | Op::SetExternalId => ServiceScope::Accounts,
             Op::GetGroup
             | Op::ListMembers
             | Op::AddMembers
@@ -222,6 +233,13 @@ mod tests {
                 "user.create",
                 "user.list",
                 "user.mint_tokens",
+                "user.suspend",
+                "user.reinstate",
+                "user.delete",
+                "user.erase",
+                "user.erasure",
+                "user.set_password",
+                "user.set_external_id",
                 "system.send",
                 "system.broadcast",
                 "system.broadcasts",
@@ -256,7 +274,7 @@ mod tests {
 
     #[test]
     fn scopes_round_trip_through_names_and_bits() {
-        for bits in (1..128).chain(256..384) {
+        for bits in 1..512 {
             let names: Vec<String> = ServiceScopes::from_bits(bits).names().map(str::to_owned).collect();
             assert_eq!(ServiceScopes::parse(&names).unwrap().mask(), bits);
         }

@@ -39,7 +39,12 @@ pub fn tokens(issued: Issued) -> proto::Tokens {
 
 /// Converts a user's id and name to a protobuf `UserRef`.
 pub fn user_ref((user, name): (UserId, String)) -> proto::UserRef {
-    proto::UserRef { user: user.0, name }
+    proto::UserRef { user: user.0, name, external_id: None }
+}
+
+/// Like [`user_ref`], with the user's external id, which may be empty. Other users must not see it.
+pub(crate) fn user_ref_for_backend(user: (UserId, String), external_id: String) -> proto::UserRef {
+    proto::UserRef { external_id: Some(external_id).filter(|id| !id.is_empty()), ..user_ref(user) }
 }
 
 /// The user who receives what `sender` writes in a 1:1 conversation. 0 unless it is a 1:1 of the sender.

@@ -12,7 +12,7 @@ use crate::raw::{Raw, register, start, start_with, text_message};
 use crate::standalone_gateway::{any, gateway_of, node};
 
 /// Lists all matching entries, two to a page, oldest first, as "ACTOR OPERATION OUTCOME NAME=VALUE...".
-async fn entries(api: &Api, mut request: Value) -> Vec<String> {
+pub async fn entries(api: &Api, mut request: Value) -> Vec<String> {
     let detail = |detail: &Value| format!(" {}={}", text(&detail["name"]), text(&detail["value"]));
     let mut lines = Vec::new();
     request["limit"] = json!(2);

@@ -111,7 +111,7 @@ pub fn text(value: &Value) -> String {
 }
 
 #[track_caller]
-fn assert_begins(refusal: String, expected: &str) {
+pub fn assert_begins(refusal: String, expected: &str) {
     assert!(refusal.starts_with(expected), "{refusal}");
 }
 

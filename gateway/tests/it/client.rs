@@ -515,7 +515,7 @@ async fn responses_match_their_requests_in_any_order() {
         match request.names[0].as_str() {
             "b" => peer.refuse(Operation::FindUsers, id, 402).await,
             name => {
-                let users = vec![proto::UserRef { user: 1, name: name.into() }];
+                let users = vec![proto::UserRef { user: 1, name: name.into(), external_id: None }];
                 peer.answer(Operation::FindUsers, id, &proto::FoundUsers { users }).await;
             }
         }

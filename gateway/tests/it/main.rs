@@ -9,6 +9,7 @@
 mod abuse;
 mod audit;
 mod backend_api;
+mod backend_users;
 mod bad_input;
 mod before_send;
 mod bot;

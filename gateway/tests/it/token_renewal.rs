@@ -33,7 +33,7 @@ pub fn admin_token(node: &Node) -> String {
 }
 
 pub async fn mint(node: &Node, name: &str, lifetime_ms: u64) -> proto::Tokens {
-    let request = proto::MintTokens { names: vec![name.into()], lifetime_ms };
+    let request = proto::MintTokens { names: vec![name.into()], lifetime_ms, ..Default::default() };
     let mut admin = Raw::signed_in(node, &admin_token(node)).await;
     admin.call::<proto::MintedTokens>(Operation::MintTokens, &request).await.unwrap().tokens.remove(0)
 }

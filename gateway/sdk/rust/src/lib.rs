@@ -87,6 +87,7 @@ pub use backoff::Backoff;
 pub use clock::MessageClock;
 pub use connection::{Connection, Greeting, Options, Push, Pushes, Reply, Welcome, ipconf};
 pub use error::{Error, Refusal, TlsProblem};
+pub use request::{AccountRef, DeletedUser, UserErasure};
 pub use request::{
     Ban, BanOptions, BanPage, Banned, BegunErasure, Bot, BotKey, BotWebhook, ClusterOverview, CompactPlan,
     ConversationPage, Erasure, GatewayReport, Group, GroupInfo, GroupLink, GroupPending, GroupPin, Member, MemberPage,

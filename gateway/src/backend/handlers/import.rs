@@ -73,9 +73,18 @@ async fn check_user(
 ) -> Result<proto::CheckedUser, RequestError> {
     let accounts = &core.services().accounts;
     let checked = accounts.check_import(&asked.name, &asked.password_phc).await?;
+    check_external_id(core, asked).await?;
     if !(asked.issuer.is_empty() && asked.subject.is_empty()) {
         accounts.check_bind(checked.existing, &asked.issuer, &asked.subject).await?;
     }
     let user = checked.existing.map_or(0, |user| user.0);
     Ok(proto::CheckedUser { position, user, claims: checked.claims, blocked_by: checked.blocked_by })
+}
+
+/// Checks that an imported account could get its external id, if it has one.
+pub(super) async fn check_external_id(core: &LocalCore, asked: &proto::ImportUser) -> Result<(), RequestError> {
+    match asked.external_id.as_str() {
+        "" => Ok(()),
+        id => core.services().accounts.check_external_id_import(&asked.name, id).await,
+    }
 }

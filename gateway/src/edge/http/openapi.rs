@@ -115,7 +115,7 @@ fn act_as_parameter() -> Json {
     json!({
         "name": "Skein-Act-As",
         "in": "header",
-        "description": "The name or id of the user that a service key with the scope act-as acts as",
+        "description": "The user that a service key with the scope act-as acts as: a name, an id or external/ID",
         "schema": {"type": "string", "minLength": 1},
     })
 }

@@ -90,7 +90,7 @@ async fn a_standalone_gateway_slows_a_sender_above_its_rate() {
 /// Mints a token like those that the benchmarks use. Such a token is not rate-limited when used from 127.0.0.1.
 async fn minted_token(server: &Server, name: &str) -> String {
     let admin = AdminKey::load(&server.node.admin_key_file()).unwrap().token(SystemClock.now());
-    let request = proto::MintTokens { names: vec![name.into()], lifetime_ms: 0 };
+    let request = proto::MintTokens { names: vec![name.into()], ..Default::default() };
     let mut raw = signed_in(server, 1, &admin).await;
     raw.call::<proto::MintedTokens>(Operation::MintTokens, &request).await.unwrap().tokens.remove(0).access_token
 }

@@ -202,6 +202,7 @@ const SETUP_REQUESTS: &[(&str, &str, &str, By, &str)] = &[
     ("$service_key", "/key", "service_key.create", "boss", r#"{"name": "shop", "scopes": ["act-as"]}"#),
     ("", "", "system.send", "boss", r#"{"user": "$gus", "text": "hello", "request_id": "$rang"}"#),
     ("", "", "system.broadcast", "boss", r#"{"text": "hello", "request_id": "$rang"}"#),
+    ("", "", "user.set_external_id", "boss", r#"{"user": "$gus", "external_id": "Ab3X"}"#),
     ("", "", "account.disable", "boss", r#"{"user": "$hal"}"#),
     ("", "", "account.delete", "boss", r#"{"user": "$ida"}"#),
 ];

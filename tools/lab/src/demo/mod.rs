@@ -134,7 +134,7 @@ impl Demo {
     fn has_account(&self, name: &str) -> Result<bool, Failure> {
         block_on(async {
             let (connection, _) = connect(&self.admin, &self.globals).await?;
-            let request = proto::FindUsers { names: vec![name.to_owned()], ids: Vec::new() };
+            let request = proto::FindUsers { names: vec![name.to_owned()], ..Default::default() };
             Ok(!connection.call::<proto::FoundUsers>(Operation::AdminFindUsers, &request).await?.users.is_empty())
         })
     }

@@ -102,12 +102,12 @@ impl Connection {
 
     /// Looks up accounts by name and by id. Unknown ones are omitted.
     pub async fn find_users(&self, names: &[String], ids: &[UserId]) -> Result<Vec<User>, Error> {
-        let body = proto::FindUsers { names: names.to_vec(), ids: user_ids_to_wire(ids) };
+        let body = proto::FindUsers { names: names.to_vec(), ids: user_ids_to_wire(ids), external_ids: Vec::new() };
         let found: proto::FoundUsers = self.call(Operation::FindUsers, &body).await?;
         Ok(found.users.into_iter().map(User::from).collect())
     }
 
-    /// Creates accounts from (name, password hash) pairs, where the hash is an argon2id PHC string or empty. Existing
+    /// Creates accounts from (name, password hash) pairs, where the hash is argon2id, bcrypt, PBKDF2 or empty. Existing
     /// accounts are returned unchanged. Returns the accounts that now exist, and (position, reason) for each refusal.
     pub async fn import_users(&self, users: &[(String, String)]) -> Result<(Vec<User>, Vec<(usize, Refusal)>), Error> {
         let import = |(name, phc): &(String, String)| proto::ImportUser {
@@ -130,14 +130,15 @@ impl Connection {
 
     /// Issues access tokens without a password, one per name, in order.
     pub async fn mint_tokens(&self, names: &[String], lifetime: Duration) -> Result<Vec<Tokens>, Error> {
-        let body = proto::MintTokens { names: names.to_vec(), lifetime_ms: lifetime.as_millis() as u64 };
-        let minted: proto::MintedTokens = self.call(Operation::MintTokens, &body).await?;
-        if minted.tokens.len() != names.len() {
-            return Err(Error::Protocol(format!(
-                "the server returned {} tokens for {} names",
-                minted.tokens.len(),
-                names.len()
-            )));
+        let lifetime_ms = lifetime.as_millis() as u64;
+        self.mint(&proto::MintTokens { names: names.to_vec(), lifetime_ms, ..proto::MintTokens::default() }).await
+    }
+
+    pub(super) async fn mint(&self, body: &proto::MintTokens) -> Result<Vec<Tokens>, Error> {
+        let minted: proto::MintedTokens = self.call(Operation::MintTokens, body).await?;
+        let (asked, given) = (body.names.len() + body.external_ids.len(), minted.tokens.len());
+        if given != asked {
+            return Err(Error::Protocol(format!("the server returned {given} tokens for {asked} names")));
         }
         Ok(minted.tokens.into_iter().map(Tokens::from).collect())
     }

@@ -2,6 +2,7 @@
 //! message, calls the operation and converts the response.
 
 mod account;
+mod backend;
 mod ban;
 mod bot;
 mod cluster;
@@ -29,6 +30,7 @@ mod shard;
 mod webhook;
 
 pub use account::{BegunErasure, Erasure, PendingNode};
+pub use backend::{AccountRef, DeletedUser, UserErasure};
 pub use ban::{Ban, BanOptions, BanPage, Banned};
 pub use bot::{Bot, BotKey, BotWebhook};
 pub use cluster::{ClusterOverview, GatewayReport, NodeLevels, NodeReport, ShardNodes, TransferredLead, Upgrade};

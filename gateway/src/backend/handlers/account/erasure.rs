@@ -36,7 +36,7 @@ pub(crate) async fn list_erasures(core: &LocalCore, _: Caller, _: Bytes) -> Answ
     Ok(encode(&erasures_to_proto(core, &pending)))
 }
 
-fn erasures_to_proto(core: &LocalCore, pending: &[PendingErasure]) -> proto::Erasures {
+pub(in crate::backend::handlers) fn erasures_to_proto(core: &LocalCore, pending: &[PendingErasure]) -> proto::Erasures {
     let node = |(node, reason): &(NodeId, String)| proto::PendingNode { node: node.0, reason: reason.clone() };
     let erasure = |pending: &PendingErasure| proto::Erasure {
         pending_nodes: pending.nodes.iter().map(node).collect(),

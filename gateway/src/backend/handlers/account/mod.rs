@@ -122,11 +122,22 @@ pub(super) async fn change_password(core: &LocalCore, caller: Caller, body: Byte
 pub(super) async fn delete(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::DeleteAccount { password, erase, user } = parse(body)?;
     let user = if caller.role == Role::Admin { UserId(user) } else { caller.user };
-    if caller.role != Role::Admin {
+    if caller.role != Role::Admin && !(password.is_empty() && token_suffices_to_delete(core, caller).await?) {
         check_credentials(core, user, &password).await?;
     }
     core.services().delete_account(user, core.deletion().erases_messages(erase)).await?;
     Ok(BytesMut::new())
+}
+
+/// Whether the caller may delete their account without a password. A key that acts as the user may not.
+async fn token_suffices_to_delete(core: &LocalCore, caller: Caller) -> Result<bool, RequestError> {
+    if caller.role != Role::User || !core.services().deletes_without_password(caller.user).await? {
+        return Ok(false);
+    }
+    if caller.session == 0 {
+        super::service::key::check_minted_tokens_may_delete(core).await?;
+    }
+    Ok(true)
 }
 
 /// Checks that `given` is the user's password or, for users without one, a token from their external issuer.
@@ -150,9 +161,15 @@ pub(super) async fn disable(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
     Ok(BytesMut::new())
 }
 
-pub(super) async fn find(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+pub(super) async fn find(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::FindUsers = parse(body)?;
-    let (asked, most) = (request.names.len() + request.ids.len(), core.limits().find_users as usize);
+    let sees_external_ids = matches!(caller.role, Role::Admin | Role::Service(_));
+    if !sees_external_ids && !request.external_ids.is_empty() {
+        let why = "external_ids needs an administrator's token, or a service key without Skein-Act-As";
+        return Err(RequestError::new(Code::Forbidden, why));
+    }
+    let asked = request.names.len() + request.ids.len() + request.external_ids.len();
+    let most = core.limits().find_users as usize;
     if asked > most {
         return Err(RequestError::new(
             Code::TooMany,
@@ -161,8 +178,15 @@ pub(super) async fn find(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     }
     let accounts = &core.services().accounts;
     let named = accounts.find_names(&request.names).await?;
-    let users: Vec<UserId> = named.into_iter().map(|(user, _)| user).chain(convert::users(request.ids)).collect();
+    let mut users: Vec<UserId> = named.into_iter().map(|(user, _)| user).chain(convert::users(request.ids)).collect();
+    let external = accounts.find_by_external_ids(&request.external_ids).await?;
+    users.extend(external.into_iter().flatten().map(|account| account.user));
     core.services().catch_up_on(&users).await;
     let users = accounts.find_ids(&users).await?;
-    Ok(encode(&proto::FoundUsers { users: users.into_iter().map(convert::user_ref).collect() }))
+    if !sees_external_ids {
+        return Ok(encode(&proto::FoundUsers { users: users.into_iter().map(convert::user_ref).collect() }));
+    }
+    let ids: Vec<UserId> = users.iter().map(|(user, _)| *user).collect();
+    let users = users.into_iter().zip(accounts.external_ids_of(&ids).await?);
+    Ok(encode(&proto::FoundUsers { users: users.map(|(user, id)| convert::user_ref_for_backend(user, id)).collect() }))
 }

@@ -18,6 +18,7 @@ pub(crate) mod webhook;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fanout::service::{Named, unknown_external_id};
 use fanout::{Code, RequestError};
 use futures::future::join_all;
 use logstore::id::UserId;
@@ -25,6 +26,7 @@ use sequencer::ShardHandle;
 use skein_protocol::limits::MINT_NAMES_MAX;
 
 use super::conversation::no_such_user;
+use super::import::check_external_id;
 use super::{Answer, refusals};
 use crate::backend::Caller;
 use crate::backend::local::LocalCore;
@@ -37,26 +39,39 @@ const DEFAULT_MINTED_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) async fn import_users(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let request: proto::ImportUsers = parse(body)?;
-    let accounts = request.users.iter().map(|user| (user.name.clone(), user.password_phc.clone())).collect();
-    let results = core.services().accounts.import(accounts).await;
+    let results = create_accounts(core, &request.users).await;
     let results =
         join_all(results.into_iter().zip(&request.users).map(|(made, user)| bind_external_identity(core, made, user)))
             .await;
     let refused = (0..).zip(&results).filter_map(|(position, result)| Some((position, result.as_ref().err()?)));
     let refusals = refusals(Operation::ImportUsers, refused);
-    let names = request.users.into_iter().map(|user| user.name);
-    let users = names.zip(&results).filter_map(|(name, user)| Some((*user.as_ref().ok()?, name)));
-    Ok(encode(&proto::ImportedUsers { users: users.map(convert::user_ref).collect(), refusals }))
+    let users = request.users.into_iter().zip(&results).filter_map(|(asked, user)| {
+        Some(convert::user_ref_for_backend((*user.as_ref().ok()?, asked.name), asked.external_id))
+    });
+    Ok(encode(&proto::ImportedUsers { users: users.collect(), refusals }))
 }
 
-/// Binds a newly imported account to an external identity (issuer and subject), if the request gives one. `made` is the
-/// result of creating the account.
+/// Creates or finds each account, except those that could not get their external id.
+async fn create_accounts(core: &LocalCore, asked: &[proto::ImportUser]) -> Vec<Result<UserId, RequestError>> {
+    let checks = join_all(asked.iter().map(|user| check_external_id(core, user))).await;
+    let passed = asked.iter().zip(&checks).filter(|(_, check)| check.is_ok());
+    let passed = passed.map(|(user, _)| (user.name.clone(), user.password_phc.clone())).collect();
+    let mut made = core.services().accounts.import(passed).await.into_iter();
+    let mut next = || made.next().expect("an import has one result for each account");
+    checks.into_iter().map(|check| check.and_then(|()| next())).collect()
+}
+
+/// Binds a newly imported account to an external identity (issuer and subject) and gives it an external id, if the
+/// request has them. `made` is the result of creating the account.
 async fn bind_external_identity(
     core: &LocalCore,
     made: Result<UserId, RequestError>,
     asked: &proto::ImportUser,
 ) -> Result<UserId, RequestError> {
     let user = made?;
+    if !asked.external_id.is_empty() {
+        core.services().accounts.import_external_id(user, &asked.name, &asked.external_id).await?;
+    }
     if !(asked.issuer.is_empty() && asked.subject.is_empty()) {
         core.services().accounts.bind(user, &asked.issuer, &asked.subject).await?;
     }
@@ -65,7 +80,7 @@ async fn bind_external_identity(
 
 pub(super) async fn mint_tokens(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let request: proto::MintTokens = parse(body)?;
-    if request.names.len() > MINT_NAMES_MAX {
+    if request.names.len() + request.external_ids.len() > MINT_NAMES_MAX {
         return Err(RequestError::new(Code::TooMany, format!("too many tokens: at most {MINT_NAMES_MAX} per request")));
     }
     let lifetime_ms = match request.lifetime_ms {
@@ -75,12 +90,25 @@ pub(super) async fn mint_tokens(core: &LocalCore, _: Caller, body: Bytes) -> Ans
     // Wait for this replica to catch up first. Each token contains the number of times that its user has signed out of
     // all sessions, and a token with an outdated number is invalid.
     core.services().catch_up().await;
-    let mut tokens = Vec::with_capacity(request.names.len());
-    for name in &request.names {
-        let account = core.services().accounts.named(name).await?.ok_or_else(|| no_such_user(name))?;
+    let mut tokens = Vec::with_capacity(request.names.len() + request.external_ids.len());
+    for account in accounts_to_mint_for(core, &request).await? {
         tokens.push(convert::tokens(core.tokens().mint(&account, lifetime_ms, core.now())));
     }
     Ok(encode(&proto::MintedTokens { tokens }))
+}
+
+/// Finds the account of each name, and then of each external id. Fails if any is unknown.
+async fn accounts_to_mint_for(core: &LocalCore, request: &proto::MintTokens) -> Result<Vec<Named>, RequestError> {
+    let (accounts, mut found) = (&core.services().accounts, Vec::new());
+    for name in &request.names {
+        found.push(accounts.named_for_access(name, request.exact_names).await?.ok_or_else(|| no_such_user(name))?);
+    }
+    for (account, id) in
+        accounts.find_by_external_ids(&request.external_ids).await?.into_iter().zip(&request.external_ids)
+    {
+        found.push(account.ok_or_else(|| unknown_external_id(id))?);
+    }
+    Ok(found)
 }
 
 /// Lists every shard. One that this node lacks is described by another node's replica.

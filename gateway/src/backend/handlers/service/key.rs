@@ -21,6 +21,9 @@ use crate::wire::{convert, proto};
 /// Lifetime of the token that a service key is exchanged for, to serve one request. It is long enough to stay valid
 /// while rate limits delay the request.
 const REQUEST_TOKEN_LIFETIME_MS: u64 = 5 * 60 * 1000;
+/// A bit in the stored scopes of a key with the scope `tokens` that was created from format level 8 on. Whoever created
+/// an older key did not agree that the tokens which it mints can delete accounts.
+const MINTED_TOKENS_MAY_DELETE: u32 = 1 << 31;
 
 pub(crate) async fn create(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::CreateServiceKey { name, scopes } = parse(body)?;
@@ -28,10 +31,13 @@ pub(crate) async fn create(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     if scopes.contains(ServiceScope::Operator) && core.sequencer().level() < Level::FIFTH {
         return Err(Refusal::NeedsUpgrade.into());
     }
-    if scopes.contains(ServiceScope::Reports) && core.sequencer().level() < Level::EIGHTH {
+    let needs_level_8 = scopes.contains(ServiceScope::Accounts) || scopes.contains(ServiceScope::Reports);
+    if needs_level_8 && core.sequencer().level() < Level::EIGHTH {
         return Err(Refusal::NeedsUpgrade.into());
     }
-    let key = core.services().backend.create_key(&name, scopes.mask()).await?;
+    let may_delete = scopes.contains(ServiceScope::Tokens) && core.sequencer().level() >= Level::EIGHTH;
+    let mark = if may_delete { MINTED_TOKENS_MAY_DELETE } else { 0 };
+    let key = core.services().backend.create_key(&name, scopes.mask() | mark).await?;
     Ok(encode(&proto::NewServiceKey { key }))
 }
 
@@ -49,6 +55,21 @@ pub(crate) async fn revoke(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::RevokeServiceKey { name } = parse(body)?;
     core.services().backend.revoke_key(&name).await?;
     Ok(BytesMut::new())
+}
+
+/// Checks that a minted token may delete an account. A token does not say who minted it, so none may while an older key
+/// could have.
+pub(in crate::backend::handlers) async fn check_minted_tokens_may_delete(core: &LocalCore) -> Result<(), RequestError> {
+    let is_older = |key: &ServiceKey| {
+        ServiceScopes::from_bits(key.scopes).contains(ServiceScope::Tokens)
+            && key.scopes & MINTED_TOKENS_MAY_DELETE == 0
+    };
+    if core.services().backend.list_keys().await?.iter().any(is_older) {
+        let why = "a minted token cannot delete an account until an administrator has replaced the service keys with \
+                   the scope tokens that were created below format level 8";
+        return Err(RequestError::new(Code::NotAllowed, why));
+    }
+    Ok(())
 }
 
 /// Exchanges a service key for an access token. The token has the key's scopes or, if the request names a user in

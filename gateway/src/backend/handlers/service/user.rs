@@ -11,11 +11,15 @@ use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 
 pub(crate) async fn create(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let proto::CreateUser { name, password, request_id } = parse(body)?;
+    let proto::CreateUser { name, password, request_id, external_id } = parse(body)?;
     let request = convert::request_id(&request_id)?;
     let password = Some(password.as_str()).filter(|password| !password.is_empty());
-    let created = core.services().accounts.create_for_backend(&name, password, request).await?;
-    Ok(encode(&convert::user_ref(created)))
+    let accounts = &core.services().accounts;
+    let created = match external_id.as_str() {
+        "" => accounts.create_for_backend(&name, password, request).await?,
+        id => accounts.create_with_external_id(&name, password, id, request).await?,
+    };
+    Ok(encode(&convert::user_ref_for_backend(created, external_id)))
 }
 
 pub(crate) async fn list(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
@@ -33,5 +37,6 @@ pub(in crate::backend::handlers) fn summary_to_proto(account: UserSummary) -> pr
         created_ms: account.created.0,
         disabled: account.is_disabled,
         bot_of: account.bot_of.map_or(0, |owner| owner.0),
+        external_id: account.external_id,
     }
 }

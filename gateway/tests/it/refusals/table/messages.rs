@@ -47,7 +47,13 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     ("token.renew", &[("ben", r#"{"token": "$bens_token"}"#, Code::BadState)]),
-    ("user.find", &[("eve", r#"{"names": ["ada", "ben", "cam"], "ids": [1, 2, 3]}"#, Code::TooMany)]),
+    (
+        "user.find",
+        &[
+            ("eve", r#"{"names": ["ada", "ben", "cam"], "ids": [1, 2, 3]}"#, Code::TooMany),
+            ("eve", r#"{"external_ids": ["Ab3X"]}"#, Code::Forbidden),
+        ],
+    ),
     ("account.signout", &[("boss", r#"{}"#, Code::NoSuchUser)]),
     (
         "account.password",

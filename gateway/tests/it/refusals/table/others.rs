@@ -129,6 +129,29 @@ pub const TABLE: &[Refusals] = &[
             ("shop", r#"{"names": ["ben"]}"#, Code::ScopeMissing),
         ],
     ),
+    ("user.suspend", ACCOUNT_REFUSALS),
+    ("user.reinstate", ACCOUNT_REFUSALS),
+    ("user.delete", ACCOUNT_REFUSALS),
+    ("user.erase", ACCOUNT_REFUSALS),
+    ("user.erasure", ACCOUNT_REFUSALS),
+    (
+        "user.set_password",
+        &[
+            ("boss", r#"{"external_id": "nobody", "password": "long enough"}"#, Code::NoSuchUser),
+            ("boss", r#"{"user": "$bot", "password": "long enough"}"#, Code::NotAllowed),
+            ("boss", r#"{"user": "$ben", "password": "short"}"#, Code::BadPassword),
+            ("shop", r#"{"user": "$ben", "password": "long enough"}"#, Code::ScopeMissing),
+        ],
+    ),
+    (
+        "user.set_external_id",
+        &[
+            ("boss", r#"{"user": "$ben", "external_id": "$long"}"#, Code::BadField),
+            ("boss", r#"{"user": "$ida", "external_id": "free"}"#, Code::NoSuchUser),
+            ("boss", r#"{"user": "$ben", "external_id": "Ab3X"}"#, Code::NameTaken),
+            ("shop", r#"{"user": "$ben", "external_id": "free"}"#, Code::ScopeMissing),
+        ],
+    ),
     (
         "system.send",
         &[
@@ -311,4 +334,13 @@ pub const TABLE: &[Refusals] = &[
     ("admin.rebalance", &[("boss", "{}", Code::NotAllowed)]),
     ("admin.move_replica", &[("boss", r#"{"from": 1, "to": 2}"#, Code::NotAllowed)]),
     ("admin.get_placement", &[("boss", "{}", Code::NotAllowed)]),
+];
+
+/// The refusals of every operation with which a backend names one account.
+const ACCOUNT_REFUSALS: &[(super::By, &str, Code)] = &[
+    ("boss", r#"{"user": "$ben", "external_id": "Ab3X"}"#, Code::BadField),
+    ("boss", r#"{}"#, Code::BadField),
+    ("boss", r#"{"user": "77"}"#, Code::NoSuchUser),
+    ("boss", r#"{"external_id": "nobody"}"#, Code::NoSuchUser),
+    ("shop", r#"{"user": "$ben"}"#, Code::ScopeMissing),
 ];

@@ -30,6 +30,13 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "every_operation_that_checks_a_password_limits_failures",
     ),
     (
+        &[Code::NotAllowed],
+        "account.delete user.create user.set_external_id admin.import_users admin.check_users admin.import_steps",
+        "a cluster below format level 8",
+        "tools/tests/it/backend_users.rs",
+        "external_ids_and_foreign_hashes_need_format_level_8",
+    ),
+    (
         &[Code::BadState],
         "hello",
         "two requests of one connection",
@@ -75,7 +82,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::LimitReached],
         "account.register user.create account.disable account.external conversation.open friend.reject \
          friend.withdraw friend.delete \
-         friend.policy device.register admin.import_users",
+         friend.policy device.register admin.import_users user.suspend user.reinstate user.set_external_id",
         "100,000 effects for a shard that is away",
         "sequencer/state/tests/it/state/effects.rs",
         "a_full_outbox_refuses_client_commands_but_never_effects",
@@ -89,7 +96,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::LimitReached],
-        "account.delete admin.erase_user bot.remove",
+        "account.delete admin.erase_user bot.remove user.delete user.erase",
         "1,024 users who are being erased",
         "sequencer/state/tests/it/state/removals.rs",
         "concurrent_erasures_are_bounded",
