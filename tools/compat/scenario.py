@@ -46,6 +46,7 @@ class Round:
         self.bots_and_devices()
         self.removals()
         self.backend_api()
+        self.backend_users()
         self.text_in_other_encodings()
         self.former_members_and_empty_chats()
         self.avatars()
@@ -294,6 +295,30 @@ class Round:
             self.check(None, "report.get", {"report": report["report"]}, ignore=["files"])
         self.check("ann", "profile.get", {"ids": [rude]})
         self.check_history("ann", group)
+
+    def backend_users(self) -> None:
+        """Level 8: external ids, and imported hashes of "a-password". Only the account "rehashed" has signed in."""
+        hashes = {
+            "bcrypt": "$2b$04$abcdefghijklmnopqrstuurp8gIuTR7jNLYUS2oWqlo53RjDCp7f6",
+            "pbkdf2": "pbkdf2_sha256$10$seasalt$6t3sKS4PXF79eyfKuqD8H3Ba3lj99tFDDTT3uwFgfOg=",
+        }
+        hashes["rehashed"] = hashes["bcrypt"]
+        ids = [self.name(f"Id-{who}") for who in [*hashes, "freed", "replaced", "replacement"]]
+        users = [
+            {"name": self.name(who), "password_phc": hashed, "external_id": self.name(f"Id-{who}")}
+            for who, hashed in hashes.items()
+        ]
+        self.skein.call("admin.import_users", {"users": users})
+        self.skein.call("account.login", {"name": self.name("rehashed"), "password": "a-password"})
+        self.skein.call("user.create", {"name": self.name("freed"), "external_id": self.name("Id-freed")})
+        self.skein.call("user.delete", {"external_id": self.name("Id-freed")})
+        for external_id in ids[-2:]:
+            self.skein.call("user.set_external_id", {"user": self.ids["eve"], "external_id": external_id})
+        self.skein.call("service_key.create", {"name": self.name("owner"), "scopes": ["accounts"]})
+        self.check(None, "user.find", {"external_ids": ids})
+        for who in hashes:
+            login: Json = {"name": self.name(who), "password": "a-password"}
+            self.check(None, "account.login", login, ignore=["access_token", "refresh_token", "access_expires_ms"])
 
     def removals(self) -> None:
         trimmed = self.open("cat", "dan")

@@ -48,7 +48,7 @@ fn calls_work_without_a_sign_in_where_allowed_and_refusals_are_json() {
         env.run(&[&["call"], wrong].concat()).ended_with(2);
     }
     let fields = env.run(&["call", "user.find", "--help-body", "-o", "json"]).done().json();
-    assert_eq!(fields.iter().map(|field| &field["field"]).collect::<Vec<_>>(), ["names", "ids"]);
+    assert_eq!(fields.iter().map(|field| &field["field"]).collect::<Vec<_>>(), ["names", "ids", "external_ids"]);
     assert!(env.run(&["call", "-o", "json"]).done().json().iter().any(|row| row["operation"] == "group.create"));
 }
 

@@ -9,6 +9,7 @@ mod attach_cost;
 mod audit;
 mod avatars;
 mod backend_api;
+mod backend_users;
 mod backup;
 mod backup_manual;
 mod backup_media;

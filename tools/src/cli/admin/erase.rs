@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use gateway::client::{BegunErasure, Connection, Erasure};
+use gateway::client::{Connection, Erasure};
 use serde::Serialize;
 
+use super::account::{AccountArgs, parse_exact_reference};
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
 use crate::common::output::{GlobalOptions, Printer, Row, escape_controls};
@@ -25,7 +26,7 @@ const COPIES_REMAIN_WARNING: &str = "only the user's own messages are erased at 
 /// Arguments of `erase`.
 #[derive(Args)]
 pub struct EraseArgs {
-    /// The user's name
+    /// The user's name, id/ID or external/EXTERNAL_ID
     #[arg(value_name = "NAME", required_unless_present = "status", conflicts_with = "status")]
     name: Option<String>,
     /// List pending erasures and what each is waiting for
@@ -100,6 +101,36 @@ impl Row for ErasureResultRow {
     }
 }
 
+/// The progress of one user's erasure.
+#[derive(Serialize)]
+struct ProgressRow {
+    user: String,
+    done: bool,
+    shards_pending: usize,
+    nodes_pending: Vec<PendingNodeRow>,
+}
+
+impl Row for ProgressRow {
+    const COLUMNS: &'static [&'static str] = &["user", "done", "shards pending", "nodes pending"];
+
+    fn cells(&self) -> Vec<String> {
+        let done = if self.done { "yes" } else { "no" };
+        vec![self.user.clone(), done.into(), self.shards_pending.to_string(), format_nodes(&self.nodes_pending)]
+    }
+}
+
+/// Runs `skein user erasure`.
+pub async fn show_progress(args: AccountArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
+    let (connection, account) = args.connect(globals).await?;
+    let erasure = connection.erasure_of(&account).await?;
+    printer.list(&[ProgressRow {
+        user: erasure.user.to_string(),
+        done: erasure.pending.is_empty(),
+        shards_pending: erasure.pending.len(),
+        nodes_pending: distinct_pending_nodes(&erasure.pending),
+    }])
+}
+
 /// Erases a user's messages, or lists pending erasures.
 pub async fn run(args: EraseArgs, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
@@ -108,7 +139,10 @@ pub async fn run(args: EraseArgs, globals: &GlobalOptions, printer: &mut Printer
         return printer.list(&pending.iter().map(erasure_row).collect::<Vec<_>>());
     };
     let began = Instant::now();
-    let BegunErasure { mut pending, erases_copies, .. } = connection.begin_erasure(&name).await?;
+    let (mut pending, erases_copies) = match parse_exact_reference(&name)? {
+        Some(account) => connection.erase_account(&account).await.map(|begun| (begun.pending, begun.erases_copies))?,
+        None => connection.begin_erasure(&name).await.map(|begun| (begun.pending, begun.erases_copies))?,
+    };
     if !erases_copies {
         eprintln!("skein: {COPIES_REMAIN_WARNING}");
     }

@@ -8,6 +8,7 @@ use crate::common::exit::Outcome;
 use crate::common::output::{GlobalOptions, Printer};
 use crate::common::runtime::block_on;
 
+mod account;
 mod audit;
 mod conversation;
 mod erase;
@@ -43,8 +44,10 @@ Examples:
   echo '{\"name\": \"erin\"}' | skein user import - --admin-key admin.pem --server 10.0.0.5:7400 -o json
 
 Each line is {\"name\": \"...\", \"password_phc\": \"$argon2id$...\"}. An account without password_phc has no password
-and signs in with minted tokens. With \"issuer\" and \"subject\", the account, new or existing, can also sign in
-with that issuer's tokens. The file may also be a JSON array, or CSV with these names in its header row.
+and signs in with minted tokens. The hash may also be bcrypt or PBKDF2, and is then replaced at the first login.
+With \"issuer\" and \"subject\", the account, new or existing, can also sign in with that issuer's tokens.
+\"external_id\" is the id by which a backend knows the user. The file may also be a JSON array, or CSV with these
+names in its header row.
 
 The whole file is checked first. If a line is invalid, refused or a duplicate, nothing is changed.")]
     Import(import::Args),
@@ -56,6 +59,11 @@ The whole file is checked first. If a line is invalid, refused or a duplicate, n
         skein user erase alice --no-wait --admin-key admin.pem --server 10.0.0.5:7400\n  \
         skein user erase --status --data-dir ./skein-data -o json")]
     Erase(erase::EraseArgs),
+    /// Show whether a user's erasure is done
+    #[command(after_help = "Examples:\n  skein user erasure id/7310582961274880 --data-dir ./skein-data")]
+    Erasure(account::AccountArgs),
+    #[command(flatten)]
+    Account(account::Command),
 }
 
 /// Arguments of `skein conversation`.
@@ -156,6 +164,8 @@ pub fn run_user(args: UserArgs, globals: &GlobalOptions) -> Outcome {
     match args.command {
         UserCommand::Import(args) => block_on(import::run(args, globals, &mut printer)),
         UserCommand::Erase(args) => block_on(erase::run(args, globals, &mut printer)),
+        UserCommand::Erasure(args) => block_on(erase::show_progress(args, globals, &mut printer)),
+        UserCommand::Account(command) => block_on(account::run(command, globals, &mut printer)),
     }
 }
 

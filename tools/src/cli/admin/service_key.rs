@@ -33,6 +33,7 @@ Scopes:
   act-as      run any user operation as the user named in the Skein-Act-As header
   users       create, list and search users
   tokens      mint users' access tokens
+  accounts    suspend, delete and erase users, and set their passwords and external ids
   groups      manage any group
   moderation  read any conversation, with files and edits, and recall its messages
   system      send system messages to a user, a group or everyone

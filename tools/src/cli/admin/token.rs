@@ -14,7 +14,7 @@ use crate::common::time::now_ms;
 /// Arguments of `skein token mint`.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// The user's name
+    /// The user's name, or external/EXTERNAL_ID
     #[arg(value_name = "NAME")]
     name: String,
     /// Token lifetime: at least 1s, at most the node's auth.refresh_token_lifetime [default: 24h]
@@ -37,7 +37,10 @@ fn parse_lifetime(text: &str) -> Result<Duration, String> {
 pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let (connection, _) = connect(&args.admin, globals).await?;
     let asked = args.lifetime.unwrap_or(TOKEN_LIFETIME);
-    let minted = connection.mint_tokens(&[args.name], asked).await?;
+    let minted = match args.name.strip_prefix("external/") {
+        Some(id) => connection.mint_tokens_by_external_id(&[id.to_owned()], asked).await?,
+        None => connection.mint_tokens(std::slice::from_ref(&args.name), asked).await?,
+    };
     let tokens = minted.first().ok_or_else(|| anyhow!("the server returned no token"))?;
     let given_ms = tokens.access_expires.0.saturating_sub(now_ms());
     if given_ms + CLOCK_SKEW_ALLOWANCE_MS < asked.as_millis() as u64 {

@@ -259,6 +259,11 @@ struct Credential {
     had_bom: bool,
 }
 
+/// Reads the password to set for the account `name`, as `skein register` does.
+pub(in crate::cli) async fn read_new_password(name: &str, password_stdin: bool) -> Result<String, Failure> {
+    Ok(read_password(&SignIn { name: name.to_owned(), password_stdin }, true).await?.text)
+}
+
 async fn read_password(args: &SignIn, is_new: bool) -> Result<Credential, Failure> {
     if args.password_stdin {
         return Ok(read_credential_line(io::stdin().lock())?);

@@ -33,6 +33,8 @@ mod stop;
 mod tail;
 mod target;
 
+pub(super) use account::read_new_password;
+
 /// The `skein` subcommands for end users.
 #[derive(Subcommand)]
 pub enum Command {

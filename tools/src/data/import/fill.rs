@@ -5,7 +5,7 @@
 //!
 //! Invariant: each pass is checked against the verified hash, so an input that has changed is refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek};
 
@@ -14,7 +14,8 @@ use logstore::id::{ConversationId, TimeMs, UserId};
 use logstore::segment::{Item, SealedBody, SealedRecord};
 use sequencer::founding::{CONTENT_INDEX, Content};
 use sequencer::state::{
-    BanRow, ChangesRow, Key, ReactorsRow, Report, ReportLog, ReportQueueBuilder, SeqPage, name_home,
+    BanRow, ChangesRow, ExternalIdRow, Key, NameRow, ReactorsRow, Report, ReportLog, ReportQueueBuilder, SeqPage,
+    name_home,
 };
 use sequencer::store::Row;
 
@@ -81,7 +82,7 @@ pub fn rows(
     // One pass over the import's input, called for each line. The input is read once per state table, in the key order
     // of the tables.
     type TablePass = fn(&mut StateRowBuilder<'_, '_>, Line) -> anyhow::Result<()>;
-    let passes: [TablePass; 12] = [
+    let passes: [TablePass; 13] = [
         |rows, line| rows.add_conversation_row(line),
         |rows, line| rows.add_member_row(line),
         |rows, line| rows.add_account_row(line),
@@ -94,7 +95,9 @@ pub fn rows(
         |rows, line| rows.add_ban_row(line),
         |rows, line| rows.add_paged_seqs(line),
         |rows, line| rows.add_report(line),
+        |rows, line| rows.add_external_id_row(line),
     ];
+    let mut external_id_keys = verified.external_id_keys.iter();
     for pass in passes {
         input.rewind()?;
         let mut lines = Lines::new(BufReader::with_capacity(1 << 20, input.by_ref().take(verified.records_at)));
@@ -105,12 +108,14 @@ pub fn rows(
             conversation: ConversationId(0),
             waiting: None,
             reports: ReportQueueBuilder::default(),
+            external_id_keys,
         };
         while let Some(line) = lines.next_line()? {
             pass(&mut rows, line)?;
         }
         rows.flush_pending_row()?;
         rows.add_index_of_reports()?;
+        external_id_keys = rows.external_id_keys;
         // Check that the lines before the first record have not changed since the input was verified. If the input has
         // no records, these are all the lines before the end line.
         if lines.hash_of_previous_lines() != verified.head_hash {
@@ -129,6 +134,8 @@ struct StateRowBuilder<'c, 'a> {
     /// A state row that has not been written yet, because later input lines may add data to it.
     waiting: Option<(Key, Row)>,
     reports: ReportQueueBuilder,
+    /// The rows of the table of names that have no line in the input, and have not been written yet.
+    external_id_keys: btree_map::Iter<'c, String, NameRow>,
 }
 
 impl StateRowBuilder<'_, '_> {
@@ -271,11 +278,30 @@ impl StateRowBuilder<'_, '_> {
 
     fn add_name_row(&mut self, line: Line) -> anyhow::Result<()> {
         let Line::Name(name) = line else { return Ok(()) };
+        if name.name.as_str() > ExternalIdRow::NAME_KEY_PREFIX {
+            self.add_external_id_keys()?;
+        }
         let key = Key::Name(name.name.clone());
         Ok(self.content.row(name_home(&name.name), &key, &Row::Name(name.row()))?)
     }
 
+    fn add_external_id_keys(&mut self) -> anyhow::Result<()> {
+        for (key, row) in self.external_id_keys.by_ref() {
+            self.content.row(name_home(key), &Key::Name(key.clone()), &Row::Name(row.clone()))?;
+        }
+        Ok(())
+    }
+
+    fn add_external_id_row(&mut self, line: Line) -> anyhow::Result<()> {
+        let Line::Account(account) = line else { return Ok(()) };
+        let (user, Some(id)) = (UserId(account.user.0), account.external_id) else { return Ok(()) };
+        let row = Row::ExternalId(ExternalIdRow { id });
+        Ok(self.content.row(ConversationId::system(user), &Key::ExternalId(user), &row)?)
+    }
+
     fn add_relation_row(&mut self, line: Line) -> anyhow::Result<()> {
+        // If no name sorts after these keys, they end the table of names, which precedes this one.
+        self.add_external_id_keys()?;
         let Line::Relation(relation) = line else { return Ok(()) };
         let (user, peer) = (UserId(relation.user.0), UserId(relation.peer.0));
         Ok(self.content.row(

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 use sequencer::Malformed;
 use sequencer::founding::CONTENT_INDEX;
-use sequencer::state::{Access, NameRow, Peer, Person, RelationRow, UserRow};
+use sequencer::state::{Access, ExternalIdRow, NameRow, Peer, Person, RelationRow, UserRow};
 use serde::{Deserialize, Serialize};
 
 use super::value::{Base64, HexId, Number};
@@ -21,7 +21,7 @@ pub struct Account {
     pub user: Number,
     /// The account name.
     pub name: String,
-    /// Password hash as an argon2id PHC string, or empty if the account has no password.
+    /// Password hash (argon2id, bcrypt or PBKDF2), or empty if the account has no password.
     pub password_phc: String,
     /// Creation time of the account.
     pub created_ms: u64,
@@ -32,6 +32,9 @@ pub struct Account {
     /// The minted tokens that have been signed out. Omitted if there are none.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub signed_out: Option<SignedOut>,
+    /// The id by which a backend knows the user. Its key in the table of names has no line, and is derived on import.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub external_id: Option<String>,
 }
 
 /// The minted tokens of an account that are no longer valid.
@@ -88,7 +91,7 @@ pub struct Relation {
 
 impl Account {
     /// Builds the export line from a user row, leaving out the user's sessions.
-    pub fn of(user: UserId, row: &UserRow) -> Account {
+    pub fn of(user: UserId, row: &UserRow, external_id: Option<String>) -> Account {
         let UserRow { name, password_phc, created, sessions: _, sign_outs: _, person, access: _ } = row;
         Account {
             user: Number(user.0),
@@ -97,17 +100,24 @@ impl Account {
             created_ms: created.0,
             person: person.as_ref().map(|person| Base64(person.encode())),
             signed_out: SignedOut::of(row),
+            external_id,
         }
     }
 
     /// Converts this line to a user row. The conversion is lossless if the line has passed verification.
     pub fn row(self) -> UserRow {
         let person = self.person().ok().flatten().map(Arc::new);
-        let Account { user: _, name, password_phc, created_ms, person: _, signed_out } = self;
+        let Account { user: _, name, password_phc, created_ms, person: _, signed_out, external_id: _ } = self;
         let (created, sessions) = (TimeMs(created_ms), Vec::new());
         let sign_outs = signed_out.as_ref().map_or(0, |signed_out| signed_out.all);
         let access = signed_out.map(|signed_out| Arc::new(signed_out.access()));
         UserRow { name, password_phc, created, sessions, sign_outs, person, access }
+    }
+
+    /// The entry of the table of names that leads from the account's external id to the account.
+    pub fn external_id_key(&self) -> Option<Name> {
+        let name = ExternalIdRow::name_key(self.external_id.as_ref()?);
+        Some(Name { name, user: Number(self.user.0), request: HexId(0), claimed_ms: self.created_ms })
     }
 
     /// Decodes the user's profile, friends and blocked users. They are marked as last changed by the import's first log

@@ -1,16 +1,18 @@
 //! Checks an export for consistency: order, contiguity, references, counts and checksum.
 //!
 //! Invariants: an input that passes the check can be imported. For any other input, the first bad line is reported. The
-//! check uses about 60 bytes of memory per account and per conversation, far less than a node needs to serve them. It
-//! also holds the messages with reactions of one conversation at a time.
+//! check uses about 60 bytes of memory per account and per conversation, far less than a node needs to serve them, and
+//! 200 per external id. It also holds the messages with reactions of one conversation at a time.
 
+use std::collections::BTreeMap;
 use std::io::BufRead;
 
+use fanout::service::{check_external_id, check_foreign_hash, is_foreign_hash};
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{Bucket, ConversationId, ConversationName, ServerMsgId, TimeMs, UserId};
 use logstore::segment::BODY_BYTES_MAX;
 use logstore::{Lifetime, RecordKind};
-use sequencer::state::{Ban, InGroup, MEMBERS_MAX, MemberRow, SeqPage, Upkeep};
+use sequencer::state::{Ban, ExternalIdRow, InGroup, MEMBERS_MAX, MemberRow, NameRow, SeqPage, Upkeep};
 
 use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
@@ -43,6 +45,10 @@ pub struct VerifiedExportSummary {
     pub last_user: UserId,
     /// Number of current members of each group.
     pub members: HashMap<ConversationId, u32>,
+    /// The rows that the accounts' external ids need in the table of names.
+    pub external_id_keys: BTreeMap<String, NameRow>,
+    /// Whether an account has a bcrypt or PBKDF2 hash.
+    pub has_foreign_hashes: bool,
 }
 
 /// Verifies every line of an export. Calls the progress callback `step` once per line.
@@ -102,6 +108,8 @@ struct Verifier {
     head_hash: Option<blake3::Hash>,
     accounts: HashSet<u64>,
     last_account: u64,
+    external_id_keys: BTreeMap<String, NameRow>,
+    has_foreign_hashes: bool,
     last_name: Option<String>,
     last_relation: Option<(u64, u64)>,
     heads: HashMap<ConversationId, ConversationSummary>,
@@ -196,10 +204,8 @@ impl Verifier {
             format!("account {user} is out of order after {}", self.last_account)
         })?;
         check_name_length(&account.name)?;
-        let phc = &account.password_phc;
-        check_condition(phc.is_empty() || phc.starts_with("$argon2id$"), || {
-            "password_phc is not an argon2id hash".into()
-        })?;
+        self.verify_password_hash(&account.password_phc)?;
+        self.verify_external_id(account)?;
         check_condition(account.person().is_ok(), || "the person field is not valid account data".into())?;
         check_condition(account.signed_out.as_ref().is_none_or(|signed_out| signed_out.is_valid()), || {
             "the signed_out field has too large a count, too many tokens, or tokens out of order".into()
@@ -210,8 +216,31 @@ impl Verifier {
         Ok(())
     }
 
+    fn verify_password_hash(&mut self, phc: &str) -> CheckResult {
+        if is_foreign_hash(phc) {
+            self.has_foreign_hashes = true;
+            return check_foreign_hash(phc);
+        }
+        check_condition(phc.is_empty() || phc.starts_with("$argon2id$"), || {
+            "password_phc is not an argon2id, bcrypt or PBKDF2 hash".into()
+        })
+    }
+
+    fn verify_external_id(&mut self, account: &Account) -> CheckResult {
+        let Some((id, key)) = account.external_id.as_ref().zip(account.external_id_key()) else { return Ok(()) };
+        check_external_id(id).map_err(|fault| fault.message)?;
+        check_condition(account.clone().row().is_there(), || "a deleted account cannot have an external_id".into())?;
+        match self.external_id_keys.insert(key.name.clone(), key.row()) {
+            Some(other) => Err(format!("account {} has the same external_id", other.user)),
+            None => Ok(()),
+        }
+    }
+
     fn verify_name(&mut self, name: &Name) -> CheckResult {
         check_name_length(&name.name)?;
+        check_condition(!name.name.starts_with(ExternalIdRow::NAME_KEY_PREFIX), || {
+            "the key of an external id has no line: set the account's external_id".into()
+        })?;
         let follows = self.last_name.as_ref().is_none_or(|last| *last < name.name);
         check_condition(follows, || format!("name {:?} is out of order", name.name))?;
         self.update_latest_time(name.claimed_ms);
@@ -510,6 +539,8 @@ impl Verifier {
             last_record: ServerMsgId(self.last_record),
             last_user: UserId(self.last_account),
             members: groups.map(|(id, head)| (id, head.members)).collect(),
+            external_id_keys: self.external_id_keys,
+            has_foreign_hashes: self.has_foreign_hashes,
         })
     }
 

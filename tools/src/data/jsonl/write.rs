@@ -14,7 +14,7 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, LogIndex, SegmentOrdinal, SeqId, UserId};
 use logstore::{SegmentSet, items_of, rows_of};
-use sequencer::state::{BanRow, Key, PagedSeqs, ReportKey, ReportRow, SeqPage};
+use sequencer::state::{BanRow, ExternalIdRow, Key, PagedSeqs, ReportKey, ReportRow, SeqPage};
 use sequencer::store::Row;
 
 use super::account::{Account, Name, Relation};
@@ -145,20 +145,44 @@ impl<W: Write> ExportWriter<'_, W> {
     }
 
     fn write_accounts(&mut self) -> anyhow::Result<()> {
+        // Most clusters have no external ids, and their exports need no lookups for them.
+        let has_external_ids = scan_state_table(self.sets, &Key::ExternalId(UserId(0)))?.next().is_some();
         for row in scan_state_table(self.sets, &Key::User(UserId(0)))? {
             if let (Key::User(user), Row::User(row)) = row?
                 && self.is_user_selected(user)
             {
-                self.write_line(&Line::Account(Account::of(user, &row)))?;
+                let external_id = if has_external_ids { self.external_id_of(user)? } else { None };
+                self.write_line(&Line::Account(Account::of(user, &row, external_id)))?;
             }
         }
         Ok(())
+    }
+
+    /// Returns the external id that leads to this user, if there is one.
+    fn external_id_of(&self, user: UserId) -> anyhow::Result<Option<String>> {
+        let Some(Row::ExternalId(ExternalIdRow { id })) = self.find_row(&Key::ExternalId(user))? else {
+            return Ok(None);
+        };
+        let claim = self.find_row(&Key::Name(ExternalIdRow::name_key(&id)))?;
+        Ok(matches!(claim, Some(Row::Name(claim)) if claim.user == user).then_some(id))
+    }
+
+    /// Reads a row from the shard that has it.
+    fn find_row(&self, key: &Key) -> anyhow::Result<Option<Row>> {
+        let encoded = key.encode();
+        for set in self.sets {
+            if let Some(value) = set.delta_get(&encoded, SegmentOrdinal(0))?.flatten() {
+                return Ok(Some(Row::decode(key, &value).map_err(malformed_row_error)?));
+            }
+        }
+        Ok(None)
     }
 
     fn write_names(&mut self) -> anyhow::Result<()> {
         for row in scan_state_table(self.sets, &Key::Name(String::new()))? {
             if let (Key::Name(name), Row::Name(row)) = row?
                 && self.is_user_selected(row.user)
+                && !name.starts_with(ExternalIdRow::NAME_KEY_PREFIX)
                 && (row.confirmed || self.account_exists(row.user)?)
             {
                 self.write_line(&Line::Name(Name::of(name, &row)))?;
@@ -170,13 +194,7 @@ impl<W: Write> ExportWriter<'_, W> {
     /// Checks whether an account exists. An account can exist even if the reservation of its name is still unconfirmed
     /// in the snapshot.
     fn account_exists(&self, user: UserId) -> anyhow::Result<bool> {
-        let key = Key::User(user).encode();
-        for set in self.sets {
-            if set.delta_get(&key, SegmentOrdinal(0))?.flatten().is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Ok(self.find_row(&Key::User(user))?.is_some())
     }
 
     fn write_relations(&mut self) -> anyhow::Result<()> {
@@ -326,14 +344,15 @@ pub fn scan_state_table(
     let of_table = rows.take_while(move |row| row.as_ref().map_or(true, |row| row.key[0] == table));
     Ok(of_table.map(|row| {
         let row = row?;
-        let malformed = |bad: sequencer::Malformed| {
-            anyhow::anyhow!("cannot decode a state row in a segment: at byte {}, expected {}", bad.offset, bad.what)
-        };
-        let key = Key::decode(&row.key).map_err(malformed)?;
+        let key = Key::decode(&row.key).map_err(malformed_row_error)?;
         let value = row.value.unwrap_or_default();
-        let row = Row::decode(&key, &value).map_err(malformed)?;
+        let row = Row::decode(&key, &value).map_err(malformed_row_error)?;
         Ok((key, row))
     }))
+}
+
+fn malformed_row_error(bad: sequencer::Malformed) -> anyhow::Error {
+    anyhow::anyhow!("cannot decode a state row in a segment: at byte {}, expected {}", bad.offset, bad.what)
 }
 
 /// Writes the lines of an export, and keeps their count and a running hash.

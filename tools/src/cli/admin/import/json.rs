@@ -16,6 +16,7 @@ struct JsonAccount {
     /// Together with `subject`, lets the user also sign in with this issuer's tokens.
     issuer: Option<String>,
     subject: Option<String>,
+    external_id: Option<String>,
 }
 
 /// Reads JSON lines. An object may also span several lines.
@@ -64,6 +65,7 @@ impl<'a> Cursor<'a> {
             password_phc: object.password_phc.unwrap_or_default(),
             issuer: object.issuer.unwrap_or_default(),
             subject: object.subject.unwrap_or_default(),
+            external_id: object.external_id.unwrap_or_default(),
         })
     }
 

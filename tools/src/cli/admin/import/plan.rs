@@ -29,6 +29,7 @@ pub(super) struct ImportPlan<'a> {
     by_claim: HashMap<String, &'a AccountEntry>,
     by_user: HashMap<UserId, &'a AccountEntry>,
     by_identity: HashMap<(&'a str, &'a str), &'a AccountEntry>,
+    by_external_id: HashMap<&'a str, &'a AccountEntry>,
 }
 
 type AccountCheckResult = Result<CheckedUser, String>;
@@ -71,6 +72,13 @@ impl<'a> ImportPlan<'a> {
         if let Some(other) = self.by_identity.get(&identity) {
             return Err(format!("the account's issuer and subject are a duplicate of line {}", other.line));
         }
+        // A line that repeats an account may repeat its external id.
+        if earlier.is_none() && !entry.account.external_id.is_empty() {
+            if let Some(other) = self.by_external_id.get(entry.account.external_id.as_str()) {
+                return Err(format!("the account's external_id is a duplicate of line {}", other.line));
+            }
+            self.by_external_id.insert(&entry.account.external_id, entry);
+        }
         if !entry.account.subject.is_empty() {
             self.by_identity.insert(identity, entry);
         }
@@ -102,7 +110,8 @@ fn check_duplicate_account_entry(
         ));
     }
     let adds_password = !account.password_phc.is_empty() && account.password_phc != first.password_phc;
-    if account.subject.is_empty() || adds_password {
+    let adds_external_id = !account.external_id.is_empty() && account.external_id != first.external_id;
+    if account.subject.is_empty() || adds_password || adds_external_id {
         return Err(format!("the name is a duplicate of {:?} on line {}", first.name, earlier.line));
     }
     Ok(())

@@ -19,6 +19,7 @@ enum Column {
     PasswordPhc,
     Issuer,
     Subject,
+    ExternalId,
 }
 
 impl Column {
@@ -28,6 +29,7 @@ impl Column {
             "passwordphc" => Some(Column::PasswordPhc),
             "issuer" => Some(Column::Issuer),
             "subject" => Some(Column::Subject),
+            "externalid" => Some(Column::ExternalId),
             _ => None,
         }
     }
@@ -85,7 +87,8 @@ impl Header {
             let column = Column::from_title(title);
             ensure!(
                 column.is_some() || title.is_empty(),
-                "unknown column {title:?}; remove it, or rename it to one of name, password_phc, issuer and subject"
+                "unknown column {title:?}; remove it, or rename it to one of name, password_phc, external_id, issuer and \
+                 subject"
             );
             ensure!(column.is_none() || !columns.contains(&column), "column {title:?} is given twice");
             columns.push(column);
@@ -103,11 +106,14 @@ fn account_from_cells(columns: &[Option<Column>], cells: Vec<String>) -> anyhow:
             Some(Column::PasswordPhc) => account.password_phc = cell,
             Some(Column::Issuer) => account.issuer = cell,
             Some(Column::Subject) => account.subject = cell,
+            Some(Column::ExternalId) => account.external_id = cell,
             None if cell.is_empty() => {}
             None => bail!("cell {} has no column; put a value that contains the delimiter in double quotes", at + 1),
         }
     }
-    for (column, cell) in [("name", &account.name), ("subject", &account.subject)] {
+    for (column, cell) in
+        [("name", &account.name), ("subject", &account.subject), ("external_id", &account.external_id)]
+    {
         ensure!(
             !is_scientific_notation(cell),
             "the {column} {cell:?} was rounded by a spreadsheet; format that column as text"

@@ -11,8 +11,8 @@ use gateway::client::{Connection, IMPORT_BYTES_MAX, ImportPlace};
 use hashbrown::HashMap;
 use logstore::RecordKind;
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
-use sequencer::state::SKEW_MS;
-use sequencer::{Import, ImportId};
+use sequencer::state::{ExternalIdRow, SKEW_MS};
+use sequencer::{Import, ImportId, Level};
 
 use super::sender::encoded_import_len;
 use super::steps;
@@ -101,6 +101,7 @@ pub async fn compare(
             anyhow::anyhow!("the input has timestamps in the future: the latest is {} ms", verified.time.0).into()
         );
     }
+    check_format_level(verified, connection).await?;
     input.rewind()?;
     let progress = Progress::begin("compared", verified.end.lines);
     let mut lines = Lines::new(BufReader::with_capacity(crate::data::import::BUFFER_BYTES, &*input));
@@ -111,6 +112,19 @@ pub async fn compare(
     }
     asker.run_pending_lookups().await?;
     asker.finish()
+}
+
+/// Refuses accounts that the cluster cannot serve yet. An older release would store their hashes without a check.
+async fn check_format_level(verified: &VerifiedExportSummary, connection: &Connection) -> Result<(), Failure> {
+    if !verified.has_foreign_hashes && verified.external_id_keys.is_empty() {
+        return Ok(());
+    }
+    if connection.upgrade_cluster(&[], true).await?.from >= Level::EIGHTH {
+        return Ok(());
+    }
+    Err(Failure::Refused(anyhow::anyhow!(
+        "nothing was changed: external ids, and bcrypt and PBKDF2 hashes, need format level 8; run `skein cluster upgrade`"
+    )))
 }
 
 /// Queries the import progress of each conversation, ignoring conflicts.
@@ -171,6 +185,10 @@ impl<'a> ClusterComparer<'a> {
         match line {
             Line::Account(account) => {
                 self.asked.bytes += 9;
+                if let Some(key) = account.external_id_key() {
+                    self.asked.bytes += key.name.len() + 4;
+                    self.asked.names.push(key);
+                }
                 self.asked.accounts.push(account);
             }
             Line::Name(name) => {
@@ -259,10 +277,9 @@ impl<'a> ClusterComparer<'a> {
         let there: HashMap<&str, UserId> = look.names.iter().map(|user| (user.name.as_str(), user.id)).collect();
         for name in &names {
             if let Some(user) = there.get(name.name.as_str()).filter(|user| user.0 != name.user.0) {
-                self.wrong.push(format!(
-                    "the name {} of account {} belongs to account {user} on the server",
-                    name.name, name.user
-                ));
+                let is_external_id = name.name.starts_with(ExternalIdRow::NAME_KEY_PREFIX);
+                let what = if is_external_id { "external id".to_owned() } else { format!("name {}", name.name) };
+                self.wrong.push(format!("the {what} of account {} belongs to account {user} on the server", name.user));
             }
         }
         look.conversations.iter().for_each(|place| self.check_import_state(place));

@@ -62,6 +62,7 @@ fn describe_step(step: &Import) -> String {
     match step {
         Import::Ids { .. } => "the highest ids used in the input".to_owned(),
         Import::Account { user, row } => format!("account {user} ({})", row.name),
+        Import::ExternalId { user, .. } => format!("the external id of account {user}"),
         Import::Name { name, row } => format!("name {name} of account {}", row.user),
         Import::Relation { user, peer, .. } => format!("relation of {user} to {peer}"),
         Import::Begin { conversation, .. } => format!("conversation {conversation}"),

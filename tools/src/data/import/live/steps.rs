@@ -10,6 +10,7 @@ use sequencer::{Import, ImportId, ImportedRecord};
 
 use super::compare::RemainingImport;
 use crate::data::import::fill::{Erased, report_without_erased, without_erased};
+use crate::data::jsonl::account::Account;
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::record::Record;
 use crate::data::jsonl::verify::VerifiedExportSummary;
@@ -52,6 +53,7 @@ impl<'a> InitialSteps<'a> {
                 }
                 before.into_iter().collect()
             }
+            Line::Account(account) => account_commands(account),
             line => {
                 let before = self.flush_buffered_members();
                 before.into_iter().chain(self.import_command_for_line(line)).collect()
@@ -66,9 +68,6 @@ impl<'a> InitialSteps<'a> {
 
     fn import_command_for_line(&mut self, line: Line) -> Option<Import> {
         match line {
-            Line::Account(account) => {
-                Some(Import::Account { user: UserId(account.user.0), row: without_contacts(account.row()) })
-            }
             Line::Name(name) => Some(Import::Name { row: name.row(), name: name.name }),
             Line::Conversation(line) => {
                 let conversation = ConversationId(line.conversation.0);
@@ -103,6 +102,14 @@ impl<'a> InitialSteps<'a> {
         self.members_bytes = 0;
         (!members.is_empty()).then_some(Import::Members { conversation, import: self.import, members })
     }
+}
+
+/// Returns the commands that import an account and its external id.
+fn account_commands(account: Account) -> Vec<Import> {
+    let user = UserId(account.user.0);
+    let key = account.external_id_key().map(|key| Import::Name { row: key.row(), name: key.name });
+    let id = account.external_id.clone().map(|id| Import::ExternalId { user, id });
+    [Import::Account { user, row: without_contacts(account.row()) }].into_iter().chain(key).chain(id).collect()
 }
 
 /// Removes the contacts from a user row, for two reasons. They might be too large for one request, and a running
