@@ -18,7 +18,7 @@ pub(super) mod redaction;
 mod session;
 mod update;
 
-use logstore::id::{ClientMsgId, ConversationId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
 
 use super::{ShardState, claimed};
 use crate::row::{NameRow, UserRow, is_valid_user_id, name_home};

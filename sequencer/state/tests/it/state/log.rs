@@ -63,9 +63,11 @@ impl Log {
         assert_eq!(self.one(Command::Seal), Outcome::Done);
     }
 
-    /// Raises the format level.
+    /// Raises the format level to `level`, one step at a time.
     pub fn upgrade(&mut self, level: skein_state::Level) {
-        assert_eq!(self.one(Command::Level(level)), Outcome::Done);
+        for step in self.state.level().steps_to(level) {
+            assert_eq!(self.one(Command::Level(step)), Outcome::Done);
+        }
     }
 
     /// Creates a group of these members, owned by the first member.

@@ -170,7 +170,7 @@ fn a_group_that_is_full_of_recalls_works_again_after_the_upgrade() {
     let most = Upkeep::RECALLED_MAX as u64;
     let (mut log, group) = group_with_messages(Level::SEVENTH, most + 3);
     apply_all(&mut log, 1..=most, |n| recall(group, OWNER, n));
-    let pin = |n: u64, request| {
+    let pin = |n: u64, request: u64| {
         edit(
             group,
             OWNER,
