@@ -1,15 +1,19 @@
 // One WebSocket, with pipelined requests.
 //
-// Invariants: every request settles exactly once. A request without a reply in time closes the connection. No push is
-// handled after the connection has closed.
+// Invariants: every request settles exactly once. No push is handled after the connection has closed.
+//
+// A late reply alone does not close the connection, because on a slow link it waits behind other data. The connection
+// closes if nothing at all arrives while a request waits, or if the server answers a request that was sent more than a
+// timeout after one that still waits. Heartbeats are such requests.
 
-import { closeSocket, openSocket } from "#websocket";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { SkeinError, fromRefusal, toSkeinError } from "./error.js";
 import { Flags, type Frame, FrameReader, encodeFrame } from "./frame.js";
 import { ErrorSchema } from "./generated/client_pb.js";
 import { operations } from "./generated/tables.js";
 import { type Operation, type Push, type Reply, type Request, decodePush } from "./operations.js";
+import type { OpenSocket, Socket } from "./platform/platform.js";
+import { Alarm, monotonicMs } from "./timing.js";
 
 export const DEFAULT_TIMEOUT_MS = 10_000;
 const REQUESTS_MAX = 4096;
@@ -17,7 +21,7 @@ const REQUESTS_MAX = 4096;
 interface Waiter {
   resolve(body: Uint8Array): void;
   reject(error: SkeinError): void;
-  timer: ReturnType<typeof setTimeout>;
+  sentAtMs: number;
 }
 
 export class Connection {
@@ -26,32 +30,41 @@ export class Connection {
   /** The server's frame limit. A larger request is refused here, because the server would close the connection. */
   frameBytesMax = 16 << 10;
   onPush: (push: Push) => void = () => undefined;
+  /** How long nothing may arrive on the open socket while a request waits. */
+  silenceMsMax: number;
+  /** Whether the connection closed in a silence that may have been one large message on a slow link. */
+  mayHaveBeenSlow = false;
 
-  readonly #socket: WebSocket;
+  readonly #socket: Socket | undefined;
+  readonly #watchdog = new Alarm(() => this.#checkSilence());
   readonly #reader = new FrameReader();
   readonly #waiters = new Map<number, Waiter>();
   /** The frames that wait for the socket to open; undefined once it has opened. */
   #unsent: Uint8Array<ArrayBuffer>[] | undefined = [];
+  /** When bytes last arrived or, if later, when a request began to wait with no other waiting. */
+  #silentSinceMs = 0;
+  #reportsProgress = false;
   #lastRequestId = 0;
   #closeReason: SkeinError | undefined;
   #resolveClosed!: (reason: SkeinError) => void;
 
   /** Starts to connect. Requests can be made at once. */
   constructor(
-    readonly url: URL,
+    readonly url: string,
+    openSocket: OpenSocket,
     readonly timeoutMs: number,
   ) {
     this.closed = new Promise((resolve) => (this.#resolveClosed = resolve));
-    this.#socket = openSocket(url);
-    this.#socket.binaryType = "arraybuffer";
-    this.#socket.onopen = () => {
-      for (const frame of this.#unsent ?? []) this.#socket.send(frame);
-      this.#unsent = undefined;
-    };
-    this.#socket.onmessage = (event: MessageEvent<ArrayBuffer>) => this.#receive(new Uint8Array(event.data));
-    // Browsers do not reveal why a WebSocket failed; Node does.
-    this.#socket.onerror = (event) => this.#lose("message" in event ? String(event.message) : undefined);
-    this.#socket.onclose = () => this.#lose();
+    this.silenceMsMax = timeoutMs;
+    this.#socket = openSocket(url, {
+      opened: () => this.#sendUnsent(),
+      received: (bytes) => this.#receive(new Uint8Array(bytes)),
+      progressed: () => {
+        this.#reportsProgress = true;
+        this.#silentSinceMs = monotonicMs();
+      },
+      closed: (reason) => this.#lose(reason),
+    });
   }
 
   get isClosed(): boolean {
@@ -68,13 +81,15 @@ export class Connection {
   close(reason: SkeinError = new SkeinError("closed", "the client closed the connection")): void {
     if (this.#closeReason) return;
     this.#closeReason = reason;
-    closeSocket(this.#socket);
-    for (const waiter of this.#waiters.values()) {
-      clearTimeout(waiter.timer);
-      waiter.reject(unknownOutcome(reason));
-    }
+    this.#watchdog.set();
+    for (const waiter of this.#waiters.values()) waiter.reject(unknownOutcome(reason));
     this.#waiters.clear();
     this.#resolveClosed(reason);
+    try {
+      this.#socket?.close();
+    } catch {
+      // Some runtimes refuse to close a socket that has failed.
+    }
   }
 
   #exchange(operation: number, body: Uint8Array): Promise<Uint8Array> {
@@ -87,15 +102,43 @@ export class Connection {
     if (frame.length > this.frameBytesMax) {
       throw new SkeinError("too_long", `the request is ${frame.length} bytes, and the limit is ${this.frameBytesMax}`);
     }
-    if (this.#unsent) this.#unsent.push(frame);
-    else this.#socket.send(frame);
     return new Promise((resolve, reject) => {
-      const timer = setTimeout(() => this.#lose(`no reply within ${this.timeoutMs} ms`), this.timeoutMs);
-      this.#waiters.set(requestId, { resolve, reject, timer });
+      const sentAtMs = monotonicMs();
+      if (this.#waiters.size === 0) {
+        this.#silentSinceMs = sentAtMs;
+        this.#watchdog.set(this.timeoutMs);
+      }
+      this.#waiters.set(requestId, { resolve, reject, sentAtMs });
+      if (this.#unsent) this.#unsent.push(frame);
+      else this.#send(frame);
     });
   }
 
+  #sendUnsent(): void {
+    const frames = this.#unsent ?? [];
+    this.#unsent = undefined;
+    this.#silentSinceMs = monotonicMs();
+    for (const frame of frames) this.#send(frame);
+  }
+
+  #send(frame: Uint8Array<ArrayBuffer>): void {
+    try {
+      if (!this.#closeReason) this.#socket?.send(frame.buffer);
+    } catch (error) {
+      this.#lose(toSkeinError(error, "disconnected").message);
+    }
+  }
+
+  #checkSilence(): void {
+    const limitMs = this.#unsent ? this.timeoutMs : this.silenceMsMax;
+    const leftMs = this.#silentSinceMs + limitMs - monotonicMs();
+    if (leftMs > 0) return this.#watchdog.set(leftMs);
+    this.mayHaveBeenSlow = !this.#unsent && !this.#reportsProgress;
+    this.#lose(`no reply within ${limitMs} ms`);
+  }
+
   #receive(chunk: Uint8Array): void {
+    this.#silentSinceMs = monotonicMs();
     try {
       for (const frame of this.#reader.read(chunk)) {
         if (this.#closeReason) return;
@@ -118,24 +161,16 @@ export class Connection {
     if (!waiter) return;
     if (flags & Flags.Error) waiter.reject(fromRefusal(fromBinary(ErrorSchema, body)));
     else waiter.resolve(body);
-    clearTimeout(waiter.timer);
     this.#waiters.delete(requestId);
+    const [oldest] = this.#waiters.values();
+    if (!oldest) this.#watchdog.set();
+    else if (waiter.sentAtMs - oldest.sentAtMs > this.timeoutMs) this.#lose(`no reply within ${this.timeoutMs} ms`);
   }
 
   #lose(cause?: string): void {
-    const event = this.#unsent ? `cannot connect to ${this.url.href}` : `the connection to ${this.url.href} ended`;
+    const event = this.#unsent ? `cannot connect to ${this.url}` : `the connection to ${this.url} ended`;
     this.close(new SkeinError("disconnected", cause ? `${event}: ${cause}` : event));
   }
-}
-
-/** The WebSocket address of an HTTP listener. */
-export function socketUrl(server: string): URL {
-  const url = /^(http|ws)s?:\/\//i.test(server) ? new URL(server) : undefined;
-  if (!url) throw new TypeError(`the server's URL must begin with http:// or https://, unlike "${server}"`);
-  url.protocol = url.protocol.replace("http", "ws");
-  url.pathname = url.pathname.replace(/(\/v1\/ws)?\/?$/, "/v1/ws");
-  url.hash = "";
-  return url;
 }
 
 /** The error for a request that a closing connection cut off. The server may have carried out the request. */

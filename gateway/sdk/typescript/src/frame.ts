@@ -3,6 +3,7 @@
 //     0            4         5       6           8            12
 //     | length u32 | version | flags | operation | request id | body ...
 
+import { concatBytes } from "./bytes.js";
 import { SkeinError } from "./error.js";
 
 export const VERSION = 1;
@@ -38,7 +39,7 @@ export class FrameReader {
 
   /** Returns the frames that `chunk` completes. Throws if the stream is not made of frames. */
   read(chunk: Uint8Array): Frame[] {
-    this.#unread = this.#unread.length === 0 ? chunk : concat(this.#unread, chunk);
+    this.#unread = this.#unread.length === 0 ? chunk : concatBytes([this.#unread, chunk]);
     const frames = [];
     for (let frame; (frame = this.#takeFrame());) frames.push(frame);
     return frames;
@@ -62,11 +63,4 @@ export class FrameReader {
       body: bytes.subarray(HEADER_BYTES, size),
     };
   }
-}
-
-function concat(first: Uint8Array, second: Uint8Array): Uint8Array {
-  const bytes = new Uint8Array(first.length + second.length);
-  bytes.set(first);
-  bytes.set(second, first.length);
-  return bytes;
 }

@@ -1,23 +1,28 @@
 // The client for Skein. Start with `login` and `Session.open`.
 
+import "./platform/utf8.js";
+
 export { callAnonymously, login, register } from "./account.js";
 export { type ErrorCode, SkeinError } from "./error.js";
+export { foldText } from "./fold.js";
 export * as proto from "./generated/client_pb.js";
 export { fromHex, toHex, uuid7 } from "./ids.js";
 export { type ListOptions, type ListedGateway, listGateways } from "./ipconf.js";
 export type { Operation, Reply, Request } from "./operations.js";
+export type { CancelSignal } from "./platform/cancel.js";
+export type { HttpRequest, HttpResponse, PlatformOptions, Socket, SocketListener } from "./platform/platform.js";
 export { Kind, isMessage, targetOf, textOf } from "./records.js";
-export type { PendingMessage } from "./replica/pending.js";
+export type { PendingFile, PendingMessage } from "./replica/pending.js";
 export type { HistoryPage, HistoryQuery, SearchQuery } from "./replica/queries.js";
 export type { RecordRange } from "./replica/conversation.js";
 export { applyChange } from "./replica/rules.js";
 export { storedTokens } from "./session/credentials.js";
 export type { SessionEvents, Status } from "./session/events.js";
 export type { SessionOptions } from "./session/options.js";
-export type { NewMessage } from "./session/sender.js";
+export type { NewFile, NewMessage } from "./session/outgoing.js";
 export { Session } from "./session/session.js";
 export { IndexedDbStore } from "./store/indexeddb.js";
 export { MemoryStore } from "./store/memory.js";
 export type { KeyRange, ScanOptions, Store, Transaction } from "./store/store.js";
 export type { DownloadOptions, TransferProgress, UploadOptions } from "./transfer.js";
-export { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+export { create, fromBinary, fromJson, toBinary, toJson } from "@bufbuild/protobuf";

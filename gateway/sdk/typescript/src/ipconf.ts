@@ -1,7 +1,13 @@
 // IPConf: asks a server which gateways to connect to, and races attempts with a head start for the earlier ones.
 
-import { DEFAULT_TIMEOUT_MS, socketUrl } from "./connection.js";
+import { checkOptional, checkType } from "./arguments.js";
+import { DEFAULT_TIMEOUT_MS } from "./connection.js";
 import { SkeinError } from "./error.js";
+import { type CancelSignal, Canceller, onAbort } from "./platform/cancel.js";
+import { isSuccess, request } from "./platform/http.js";
+import { type PlatformOptions, resolveHttp } from "./platform/platform.js";
+import { decodeUtf8 } from "./platform/utf8.js";
+import { ipconfUrl } from "./url.js";
 
 /** How long an attempt runs before the next one starts beside it, as in Happy Eyeballs (RFC 8305). */
 const HEAD_START_MS = 250;
@@ -26,39 +32,40 @@ export interface ListOptions {
   /** Default: 10,000. */
   timeoutMs?: number | undefined;
   signal?: AbortSignal | undefined;
+  http?: PlatformOptions["http"];
 }
 
 /** Asks the HTTP listener at `server` for the gateways to connect to, best first. */
 export async function listGateways(server: string, options: ListOptions = {}): Promise<ListedGateway[]> {
-  const url = socketUrl(server);
-  url.protocol = url.protocol.replace("ws", "http");
-  url.pathname = url.pathname.replace(/ws$/, "ipconf");
-  if (options.zone) url.searchParams.set("zone", options.zone);
-  const request = new AbortController();
-  const abort = () => request.abort();
-  const timer = setTimeout(abort, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
-  options.signal?.addEventListener("abort", abort);
-  try {
-    return parseList(await readBody(await fetch(url, { signal: request.signal, redirect: "error" })));
-  } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause);
-    throw new SkeinError("disconnected", `cannot get the list of gateways from ${url.href}: ${reason}`, { cause });
-  } finally {
-    clearTimeout(timer);
-    options.signal?.removeEventListener("abort", abort);
-    abort();
-  }
+  checkType(options, "object", "`options`");
+  checkOptional(options, { zone: "string", timeoutMs: "number", signal: "object" });
+  return fetchGateways(server, options, options.signal);
 }
 
-async function readBody(response: Response): Promise<string> {
-  if (!response.ok || !response.body) throw new Error(`the status is ${response.status}`);
-  const [reader, decoder] = [response.body.getReader(), new TextDecoder()];
-  for (let text = "", bytes = 0; ;) {
-    const { done, value } = await reader.read();
-    if (done) return text + decoder.decode();
-    bytes += value.length;
-    if (bytes > RESPONSE_BYTES_MAX) throw new Error(`the response is larger than ${RESPONSE_BYTES_MAX} bytes`);
-    text += decoder.decode(value, { stream: true });
+export async function fetchGateways(
+  server: string,
+  options: Omit<ListOptions, "signal">,
+  stop: CancelSignal | undefined,
+): Promise<ListedGateway[]> {
+  const [url, http, signal] = [ipconfUrl(server, options.zone), resolveHttp(options), new Canceller()];
+  const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
+  const timer = setTimeout(() => signal.abort(new Error(`no response within ${timeoutMs} ms`)), timeoutMs);
+  const stopListening = onAbort(stop, () => signal.abort());
+  const tooLarge = new Error(`the response is larger than ${RESPONSE_BYTES_MAX} bytes`);
+  const onReceived = (bytes: number) => {
+    if (bytes > RESPONSE_BYTES_MAX) signal.abort(tooLarge);
+  };
+  try {
+    const response = await request(http, { method: "GET", url, refusesRedirects: true, signal, onReceived });
+    if (!isSuccess(response)) throw new Error(`the status is ${response.status}`);
+    if (response.body.length > RESPONSE_BYTES_MAX) throw tooLarge;
+    return parseList(decodeUtf8(response.body));
+  } catch (cause) {
+    const reason = cause instanceof Error ? cause.message : String(cause);
+    throw new SkeinError("disconnected", `cannot get the list of gateways from ${url}: ${reason}`, { cause });
+  } finally {
+    clearTimeout(timer);
+    stopListening();
   }
 }
 
@@ -80,20 +87,20 @@ function parseList(json: string): ListedGateway[] {
  */
 export async function firstSuccess<Target, Result>(
   targets: Target[],
-  attempt: (target: Target, signal: AbortSignal) => Promise<Result>,
-  stop: AbortSignal,
+  attempt: (target: Target, signal: CancelSignal) => Promise<Result>,
+  stop: CancelSignal,
 ): Promise<Result> {
-  const running = new Map<AbortController, Promise<{ result: Result; winner: AbortController } | undefined>>();
+  const running = new Map<Canceller, Promise<{ result: Result; winner: Canceller } | undefined>>();
   const errors: unknown[] = [];
   const start = (target: Target, position: number) => {
-    const controller = new AbortController();
+    const controller = new Canceller();
     const fail = (error: unknown) => {
       errors[position] = error;
       running.delete(controller);
       return undefined;
     };
     const succeed = (result: Result) => ({ result, winner: controller });
-    running.set(controller, attempt(target, controller.signal).then(succeed, fail));
+    running.set(controller, attempt(target, controller).then(succeed, fail));
   };
   const abortRunning = () => running.forEach((_, controller) => controller.abort());
   stop.addEventListener("abort", abortRunning);

@@ -1,8 +1,8 @@
 // The request and reply types of every operation, derived from the generated tables.
 
 import { type MessageInitShape, type MessageShape, create, fromBinary } from "@bufbuild/protobuf";
+import { checkType, toMessage } from "./arguments.js";
 import { operations, pushes } from "./generated/tables.js";
-import { uuid7 } from "./ids.js";
 
 /** The name of an operation, such as `group.create`. */
 export type Operation = keyof typeof operations;
@@ -24,12 +24,25 @@ export function decodePush(operation: number, body: Uint8Array): Push | undefine
   return name && ({ name, body: fromBinary(pushes[name].body, body) } as Push);
 }
 
+/** Checks an operation and a request from the app, and returns a copy of the request. */
+export function toRequest<O extends Operation>(operation: O, request: Request<O> | undefined): Request<O> {
+  checkType(operation, "string", "the operation");
+  if (!Object.prototype.hasOwnProperty.call(operations, operation)) {
+    throw new TypeError(`there is no operation "${operation}"`);
+  }
+  return toMessage(operations[operation].request, request ?? {}, `${operation}: request`) as Request<O>;
+}
+
 /** Returns a copy of a request in which the id that makes retries idempotent is set, if the request has one. */
-export function withRequestId<O extends Operation>(operation: O, request: Request<O>, nowMs: number): Request<O> {
+export function withRequestId<O extends Operation>(
+  operation: O,
+  request: Request<O>,
+  newId: () => Uint8Array,
+): Request<O> {
   const message: Record<string, unknown> = { ...create(operations[operation].request, request as never) };
   for (const field of ["requestId", "clientMsgId"]) {
     const id = message[field];
-    if (id instanceof Uint8Array && id.length === 0) message[field] = uuid7(nowMs);
+    if (id instanceof Uint8Array && id.length === 0) message[field] = newId();
   }
   return message as Request<O>;
 }

@@ -1,6 +1,7 @@
 // The kinds of records, and what each means to a client.
 
 import type * as proto from "./generated/client_pb.js";
+import { decodeUtf8 } from "./platform/utf8.js";
 
 /** The values of `Record.kind`. */
 export const Kind = {
@@ -38,10 +39,8 @@ export function targetOf(record: proto.Record): bigint | undefined {
   return (record.edited ?? record.recalled ?? record.reacted)?.seqId;
 }
 
-const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
-
 /** The content of a text or of an edit of one, and otherwise the preview. */
 export function textOf(message: proto.Record | proto.Outgoing): string {
   const kind = ("edited" in message ? message.edited?.kind : undefined) ?? message.kind;
-  return kind === Kind.Text ? decoder.decode(message.content) : (message.extras?.preview ?? "");
+  return kind === Kind.Text ? decodeUtf8(message.content) : (message.extras?.preview ?? "");
 }

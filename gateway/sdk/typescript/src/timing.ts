@@ -1,10 +1,25 @@
 // Delays and timers.
 
+import { uuid7 } from "./ids.js";
+import type { CancelSignal } from "./platform/cancel.js";
+import type { RandomBytes } from "./platform/platform.js";
+
 /** `setTimeout` fires at once for longer delays. */
 const DELAY_MS_MAX = 2 ** 31 - 1;
 
 const BACKOFF_BASE_MS = 200;
 const BACKOFF_MS_MAX = 10_000;
+
+const wallClock = { lastMs: Date.now(), elapsedMs: 0 };
+
+/** A time that never goes back. Without `performance`, it adds up the forward steps of the wall clock. */
+export function monotonicMs(): number {
+  if (typeof performance !== "undefined") return performance.now();
+  const nowMs = Date.now();
+  wallClock.elapsedMs += Math.max(nowMs - wallClock.lastMs, 0);
+  wallClock.lastMs = nowMs;
+  return wallClock.elapsedMs;
+}
 
 /** The delay after consecutive failures. `chance` is a random number in [0, 1). */
 export function backoffMs(failures: number, chance: number): number {
@@ -14,7 +29,7 @@ export function backoffMs(failures: number, chance: number): number {
 }
 
 /** Resolves after a delay, or as soon as `signal` aborts. */
-export function sleep(delayMs: number, signal?: AbortSignal): Promise<void> {
+export function sleep(delayMs: number, signal?: CancelSignal): Promise<void> {
   return new Promise((resolve) => {
     const wake = () => {
       clearTimeout(timer);
@@ -43,6 +58,13 @@ export class Alarm {
 /** The server's clock, as estimated from its last reply that had a time. */
 export class ServerClock {
   #offsetMs = 0;
+
+  constructor(private readonly randomBytes: RandomBytes) {}
+
+  /** Creates the id of a request or message, which contains the server's time. */
+  newId(): Uint8Array {
+    return uuid7(this.now(), this.randomBytes);
+  }
 
   now(): number {
     return Date.now() + this.#offsetMs;

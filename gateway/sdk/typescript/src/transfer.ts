@@ -1,10 +1,14 @@
 // Uploads and downloads of files over HTTP, with the requests that the server signs.
 
 import { sha256 } from "@noble/hashes/sha2.js";
+import { checkBytes, checkOptional, checkType, isSet, toUint64, wrongArgument } from "./arguments.js";
 import { SkeinError, fromRefusal, toSkeinError } from "./error.js";
 import type * as proto from "./generated/client_pb.js";
-import { uuid7 } from "./ids.js";
 import type { Operation, Reply, Request } from "./operations.js";
+import { type CancelSignal, Canceller, onAbort, throwIfAborted } from "./platform/cancel.js";
+import { isSuccess, request } from "./platform/http.js";
+import type { Http, HttpResponse } from "./platform/platform.js";
+import { decodeUtf8 } from "./platform/utf8.js";
 import { backoffMs, sleep } from "./timing.js";
 
 export interface TransferProgress {
@@ -19,156 +23,170 @@ export interface DownloadOptions {
   onProgress?: ((progress: TransferProgress) => void) | undefined;
   /** Cancels the transfer, which then fails with the signal's reason. */
   signal?: AbortSignal | undefined;
-  /** Changes the URL that the server signed, for a client that reaches the media store under another host name. */
+  /** Replaces the session's `rewriteUrl` for this transfer. */
   rewriteUrl?: ((url: string) => string) | undefined;
 }
 
 export interface UploadOptions extends DownloadOptions {
   /** Default: the name of a `File`, except for an avatar, whose name every user could read. */
   name?: string | undefined;
+  /** The MIME type. Default: that of a `Blob`. */
+  type?: string | undefined;
+}
+
+export type Content = Blob | Uint8Array<ArrayBuffer>;
+
+type Options = Omit<UploadOptions, "signal"> & { signal?: CancelSignal | undefined };
+
+/** Identifies an upload, so that a later run of the app can continue it. */
+export interface UploadId {
+  requestId: Uint8Array;
+  hasBegun: boolean;
 }
 
 interface Caller {
-  now(): number;
+  newId(): Uint8Array;
   call<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>>;
 }
 
-interface Put {
+/** A signed request, as this client can make it. */
+interface Target {
   url: string;
-  headers: [string, string][];
-  body: Blob;
-  signal: AbortSignal | undefined;
-  onSent(bytes: number): void;
+  headers: Record<string, string>;
 }
 
 const TRANSFER_ATTEMPTS_MAX = 6;
 const OFFSET_TIMEOUT_MS = 10_000;
 const ERROR_TEXT_CHARS_MAX = 200;
+/** Other tasks get a turn after this many bytes have been hashed. */
+const HASH_STEP_BYTES = 4 << 20;
 
-/** Uploads a file. An interrupted upload resumes where the media store can tell its offset, and restarts otherwise. */
-export async function upload(caller: Caller, file: Blob, options: UploadOptions): Promise<bigint> {
-  const { conversation, signal } = options;
-  const name = options.name ?? (conversation && "name" in file ? String(file.name) : "");
-  const hash = sha256.create();
-  await readChunks(file.stream(), signal, (chunk) => hash.update(chunk));
-  const declared = { conversation, name, type: file.type, size: BigInt(file.size), sha256: hash.digest() };
-  const requestId = uuid7(caller.now());
-  return retrying(signal, async (attempt) => {
-    const { media, request } = await caller.call("media.create", { ...declared, requestId });
-    const signed = toReachable(request, options);
-    await putFrom(signed, file, attempt === 0 ? 0 : await queryOffset(signed), options);
-    return media;
-  });
+export class Transfers {
+  constructor(
+    private readonly caller: Caller,
+    private readonly http: Http,
+    private readonly rewriteUrl: DownloadOptions["rewriteUrl"],
+  ) {}
+
+  /** Uploads a file. An interrupted upload resumes where the media store can tell its offset, and restarts otherwise. */
+  async upload(file: Content, options: Options, id?: UploadId): Promise<bigint> {
+    checkOptions(options);
+    const { conversation, signal } = options;
+    const name = options.name ?? (conversation ? nameOf(file) : "");
+    const declared = { conversation, name, type: options.type ?? typeOf(file), size: BigInt(sizeOf(file)) };
+    const digest = await hash(file, signal);
+    const requestId = id?.requestId ?? this.caller.newId();
+    return retrying(signal, async (attempt) => {
+      const { media, request } = await this.caller.call("media.create", { ...declared, sha256: digest, requestId });
+      const target = this.#toTarget(request, options);
+      const offset = attempt > 0 || id?.hasBegun ? await this.#queryOffset(target, signal) : 0;
+      await this.#putFrom(target, file, offset, options);
+      return media;
+    });
+  }
+
+  /** Downloads a file. It starts again after a temporary failure, as when a balancer picks a node that is restarting. */
+  async download(id: bigint, options: Options): Promise<{ bytes: Uint8Array<ArrayBuffer>; type: string }> {
+    const media = toUint64(id, "`media`");
+    checkOptions(options);
+    const { conversation, signal, onProgress } = options;
+    const { request: signed, type, size } = await this.caller.call("media.get", { media, conversation });
+    const target = this.#toTarget(signed, options);
+    const total = Number(size);
+    const onReceived = (bytes: number) => onProgress?.({ loaded: Math.min(bytes, total), total });
+    return retrying(signal, async () => {
+      const response = await request(this.http, { method: "GET", ...target, signal, onReceived });
+      if (!isSuccess(response)) throw toTransferError(response);
+      if (response.body.length !== total) {
+        throw new SkeinError("disconnected", `the download has ${response.body.length} of ${total} bytes`);
+      }
+      onReceived(total);
+      return { bytes: response.body, type };
+    });
+  }
+
+  async #putFrom({ url, headers }: Target, file: Content, offset: number, options: Options): Promise<void> {
+    const total = sizeOf(file);
+    const onSent = (bytes: number) => options.onProgress?.({ loaded: offset + bytes, total });
+    if (offset === 0 || offset < total) {
+      if (offset > 0) headers = { ...headers, "content-range": `bytes ${offset}-${total - 1}/${total}` };
+      // A copy fills its buffer, so an HTTP client that takes only an `ArrayBuffer` can send that.
+      const body = file instanceof Uint8Array ? new Uint8Array(file.subarray(offset)) : file.slice(offset);
+      const response = await request(this.http, { method: "PUT", url, headers, body, signal: options.signal, onSent });
+      if (!isSuccess(response)) throw toTransferError(response);
+    }
+    onSent(total - offset);
+  }
+
+  /** How many bytes of an upload the media store has; 0 if it does not say. */
+  async #queryOffset({ url }: Target, stop: CancelSignal | undefined): Promise<number> {
+    const signal = new Canceller();
+    const timer = setTimeout(() => signal.abort(), OFFSET_TIMEOUT_MS);
+    const stopListening = onAbort(stop, () => signal.abort());
+    const response = await request(this.http, { method: "HEAD", url, signal }).catch(() => undefined);
+    clearTimeout(timer);
+    stopListening();
+    const header = Object.entries(response?.headers ?? {}).find(([name]) => name.toLowerCase() === "upload-offset");
+    return Number(header?.[1]) || 0;
+  }
+
+  /** Leaves out `content-length`, which depends on the body and which browsers set. */
+  #toTarget(signed: proto.SignedRequest | undefined, options: Options): Target {
+    if (!signed) throw new SkeinError("transfer_failed", "the server's reply has no signed request");
+    const headers = signed.headers.filter(({ name }) => name !== "content-length");
+    return {
+      url: (options.rewriteUrl ?? this.rewriteUrl)?.(signed.url) ?? signed.url,
+      headers: Object.fromEntries(headers.map(({ name, value }) => [name, value])),
+    };
+  }
 }
 
-async function retrying<T>(signal: AbortSignal | undefined, transfer: (attempt: number) => Promise<T>): Promise<T> {
+/** React Native's `Blob` does not count, because it cannot be read. */
+export function isBlob(value: unknown): value is Blob {
+  return typeof (value as Partial<Blob> | undefined)?.arrayBuffer === "function" && "size" in (value as Blob);
+}
+
+export const sizeOf = (file: Content): number => (file instanceof Uint8Array ? file.length : file.size);
+export const nameOf = (file: Content): string => ("name" in file ? String(file.name) : "");
+export const typeOf = (file: Content): string => (file instanceof Uint8Array ? "" : file.type);
+
+function checkOptions(options: Options): void {
+  checkType(options, "object", "`options`");
+  checkOptional(options, { onProgress: "function", rewriteUrl: "function", name: "string", type: "string" });
+  if (isSet(options.conversation)) checkBytes(options.conversation, "`conversation`");
+  if (isSet(options.signal) && typeof options.signal.addEventListener !== "function") {
+    throw wrongArgument("`signal`", "an AbortSignal", options.signal);
+  }
+}
+
+async function hash(file: Content, signal: CancelSignal | undefined): Promise<Uint8Array> {
+  const state = sha256.create();
+  for (let offset = 0; offset < sizeOf(file); offset += HASH_STEP_BYTES) {
+    if (offset > 0 && file instanceof Uint8Array) await sleep(0);
+    throwIfAborted(signal);
+    const piece = file.slice(offset, offset + HASH_STEP_BYTES);
+    state.update(piece instanceof Uint8Array ? piece : new Uint8Array(await piece.arrayBuffer()));
+  }
+  return state.digest();
+}
+
+async function retrying<T>(signal: CancelSignal | undefined, transfer: (attempt: number) => Promise<T>): Promise<T> {
   for (let attempt = 0; ; attempt++) {
+    throwIfAborted(signal);
     try {
       return await transfer(attempt);
     } catch (cause) {
-      signal?.throwIfAborted();
+      throwIfAborted(signal);
       const error = toSkeinError(cause, "disconnected");
       if (!error.temporary || attempt + 1 === TRANSFER_ATTEMPTS_MAX) throw error;
       await sleep(Math.max(error.retryAfterMs, backoffMs(attempt + 1, Math.random())), signal);
-      signal?.throwIfAborted();
     }
   }
 }
 
-/** Downloads a file. It starts again after a temporary failure, as when a balancer picks a node that is restarting. */
-export async function download(caller: Caller, media: bigint, options: DownloadOptions): Promise<Blob> {
-  const { conversation, signal, onProgress } = options;
-  const { request, type, size } = await caller.call("media.get", { media, conversation });
-  const signed = toReachable(request, options);
-  return retrying(signal, async () => {
-    const response = await fetch(signed.url, { headers: headersOf(signed), signal });
-    if (!response.ok) throw toTransferError(response.status, await response.text());
-    const chunks: Uint8Array<ArrayBuffer>[] = [];
-    let loaded = 0;
-    await readChunks(response.body ?? new Blob().stream(), signal, (chunk) => {
-      chunks.push(chunk);
-      loaded += chunk.length;
-      onProgress?.({ loaded, total: Number(size) });
-    });
-    return new Blob(chunks, { type });
-  });
-}
-
-async function putFrom(signed: proto.SignedRequest, file: Blob, offset: number, options: UploadOptions): Promise<void> {
-  const total = file.size;
-  const onSent = (bytes: number) => options.onProgress?.({ loaded: offset + bytes, total });
-  if (offset === 0 || offset < total) {
-    const headers = headersOf(signed);
-    if (offset > 0) headers.push(["content-range", `bytes ${offset}-${total - 1}/${total}`]);
-    const put = { url: signed.url, headers, body: file.slice(offset), signal: options.signal, onSent };
-    const { status, text } = await ("XMLHttpRequest" in globalThis ? putWithXhr(put) : putWithFetch(put));
-    if (status < 200 || status > 299) throw toTransferError(status, text);
-  }
-  onSent(total - offset);
-}
-
-/** In browsers, only `XMLHttpRequest` reports the progress of an upload. */
-function putWithXhr(put: Put): Promise<{ status: number; text: string }> {
-  return new Promise((resolve, reject) => {
-    put.signal?.throwIfAborted();
-    const request = new XMLHttpRequest();
-    const abort = () => request.abort();
-    put.signal?.addEventListener("abort", abort);
-    request.open("PUT", put.url);
-    for (const [name, value] of put.headers) request.setRequestHeader(name, value);
-    request.upload.onprogress = (event) => put.onSent(event.loaded);
-    request.onloadend = () => {
-      put.signal?.removeEventListener("abort", abort);
-      if (request.status === 0) reject(new SkeinError("disconnected", `cannot upload to ${new URL(put.url).origin}`));
-      else resolve({ status: request.status, text: request.responseText });
-    };
-    request.send(put.body);
-  });
-}
-
-async function putWithFetch(put: Put): Promise<{ status: number; text: string }> {
-  let sent = 0;
-  const counter = new TransformStream<Uint8Array, Uint8Array>({
-    transform(chunk, controller) {
-      controller.enqueue(chunk);
-      put.onSent((sent += chunk.length));
-    },
-  });
-  const headers: Put["headers"] = [...put.headers, ["content-length", String(put.body.size)]];
-  const body = put.body.stream().pipeThrough(counter);
-  const init = { method: "PUT", headers, body, signal: put.signal, duplex: "half" };
-  const response = await fetch(put.url, init);
-  return { status: response.status, text: await response.text() };
-}
-
-/** How many bytes of an upload the media store has; 0 if it does not say. */
-async function queryOffset({ url }: proto.SignedRequest): Promise<number> {
-  const response = await fetch(url, { method: "HEAD", signal: AbortSignal.timeout(OFFSET_TIMEOUT_MS) }).catch(() => {
-    return undefined;
-  });
-  return Number(response?.headers.get("upload-offset")) || 0;
-}
-
-/** The headers of a signed request, without `content-length`, which depends on the body and which browsers set. */
-function headersOf({ headers }: proto.SignedRequest): [string, string][] {
-  return headers.filter(({ name }) => name !== "content-length").map(({ name, value }) => [name, value]);
-}
-
-function toReachable(request: proto.SignedRequest | undefined, options: DownloadOptions): proto.SignedRequest {
-  if (!request) throw new SkeinError("transfer_failed", "the server's reply has no signed request");
-  return { ...request, url: options.rewriteUrl?.(request.url) ?? request.url };
-}
-
-async function readChunks<T>(stream: ReadableStream<T>, signal: AbortSignal | undefined, use: (chunk: T) => void) {
-  const reader = stream.getReader();
-  for (let next = await reader.read(); !next.done; next = await reader.read()) {
-    signal?.throwIfAborted();
-    use(next.value);
-  }
-}
-
 /** Converts an error response: a refusal in JSON from a node, or any text from another media store. */
-function toTransferError(status: number, text: string): SkeinError {
+function toTransferError({ status, body }: HttpResponse): SkeinError {
+  const text = decodeUtf8(body);
   try {
     const { error } = JSON.parse(text) as { error: { code: number; message: string; retry_after_ms: number } };
     return fromRefusal({ code: error.code, message: error.message, retryAfterMs: BigInt(error.retry_after_ms) });

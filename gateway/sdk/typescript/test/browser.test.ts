@@ -9,6 +9,7 @@ import { type BrowserContext, type Page, chromium } from "playwright-core";
 import * as skein from "skein-client";
 import { TestNode, listen, next } from "./support/node.js";
 import { Proxy } from "./support/proxy.js";
+import { readExample } from "./support/readme.js";
 import { expectedProbe, probeStore } from "./support/store-contract.js";
 
 /** The globals of a page. */
@@ -17,10 +18,14 @@ declare const tab: { session: skein.Session; seen: string[] };
 
 const stdin = { contents: 'export * from "skein-client"', resolveDir: process.cwd() };
 const bundle = await build({ stdin, bundle: true, globalName: "sdk", write: false });
+/** The files of the README's page, by path. */
+const example = new Map<string, string>();
 const site = createServer((request, response) => {
-  const isScript = request.url === "/sdk.js";
+  const isScript = request.url?.endsWith(".js");
   response.setHeader("content-type", `text/${isScript ? "javascript" : "html"}; charset=utf-8`);
-  response.end(isScript ? bundle.outputFiles[0]?.text : '<script src="/sdk.js"></script>');
+  response.end(
+    example.get(request.url ?? "") ?? (isScript ? bundle.outputFiles[0]?.text : '<script src="/sdk.js"></script>'),
+  );
 });
 const siteUrl = `http://127.0.0.1:${await listen(site)}`;
 const browser = await chromium.launch({ executablePath: execFileSync("which", ["chromium"]).toString().trim() });
@@ -142,6 +147,73 @@ test("tabs share the rotating refresh token, and signing out in one closes the o
     return store.transaction("readonly", (reader) => reader.scan({ from: "", to: "\uffff" }));
   });
   assert.deepEqual(entries, []);
+});
+
+test("a file that was queued offline survives its tab, and two tabs send it once and in order", async (context) => {
+  const { profile, proxy, peer, conversation, id, tabs } = await openTwoTabs(context);
+  proxy.cut();
+  await tabs[0].evaluate(async (id) => {
+    const messages = [{ files: [{ data: new File(["signed"], "form.txt") }] }, "the form is above"];
+    await Promise.all(messages.map((message) => tab.session.enqueue(sdk.fromHex(id), message)));
+  }, id);
+  await tabs[0].close();
+  const reopened = await openTab(profile, proxy.url);
+  proxy.restore();
+  for (const page of [tabs[1], reopened]) {
+    assert.deepEqual(await awaitSeen(page, 2), ["", "the form is above"]);
+    await page.waitForFunction(() => tab.session.pending().length === 0);
+  }
+  const { records } = await peer.call("message.history", { conversation });
+  assert.equal(records.length, 2);
+  assert.equal(await (await peer.download(records[0]?.extras?.media[0] ?? 0n)).text(), "signed");
+});
+
+test("the IndexedDB store opens its database again after the browser has closed it", async () => {
+  const page = await browser.newPage();
+  await page.goto(siteUrl);
+  const result = await page.evaluate(async () => {
+    const store = await sdk.IndexedDbStore.open("lost");
+    const append = (digit: number) =>
+      store.transaction("readwrite", async (writer) => {
+        writer.put("digits", Uint8Array.of(...((await writer.get("digits")) ?? []), digit));
+      });
+    // A browser closes the connection and aborts the running transaction.
+    const { prototype } = IDBObjectStore;
+    const original = Object.getOwnPropertyDescriptors(prototype).put;
+    prototype.put = function (this: IDBObjectStore, ...values) {
+      Object.defineProperty(prototype, "put", original);
+      const request = this.put(...values);
+      this.transaction.db.close();
+      this.transaction.abort();
+      return request;
+    };
+    await Promise.all([1, 2, 3].map(append));
+    const digits = await store.transaction("readonly", (reader) => reader.get("digits"));
+    store.close();
+    return [digits?.join(""), await append(4).catch((error: unknown) => (error as Error).name)];
+  });
+  assert.deepEqual(result, ["123", "InvalidStateError"]);
+});
+
+test("the README's page sends and shows messages, and keeps them across a reload", async (context) => {
+  const stdin = { contents: readExample("page.js", node.url), resolveDir: process.cwd() };
+  const script = await build({ stdin, bundle: true, format: "esm", write: false });
+  example
+    .set("/example/", readExample("index.html", node.url))
+    .set("/example/app.js", script.outputFiles[0]?.text ?? "");
+  const page = await browser.newPage();
+  context.after(() => page.close());
+  await page.goto(`${siteUrl}/example/`);
+  const bob = await node.connect({ tokens: await skein.login(node.url, { name: "bob", password: "bob-demo" }) });
+  const { conversation } = await bob.call("conversation.open", { name: "alice" });
+  await bob.send(conversation, "<b>hello</b>");
+  await page.getByText("bob: <b>hello</b>").waitFor();
+  await page.getByRole("textbox").fill("hi");
+  await page.keyboard.press("Enter");
+  await page.getByText("alice: hi").waitFor();
+  await page.reload();
+  await page.getByText("alice: hi").waitFor();
+  assert.deepEqual(await page.getByRole("listitem").allTextContents(), ["bob: <b>hello</b>", "alice: hi"]);
 });
 
 test("a page uploads a file with progress, and downloads it again", async (context) => {

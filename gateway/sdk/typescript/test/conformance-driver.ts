@@ -1,9 +1,16 @@
 // This SDK's driver for the conformance suite. gateway/sdk/conformance/README.md specifies the lines that it speaks.
+//
+// It runs the SDK without the globals that React Native or a WeChat mini program lacks.
 
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { Kind, Session, fromHex, proto, textOf, toHex } from "skein-client";
-import { openFileStore } from "./support/file-store.js";
+import type { Session, proto } from "skein-client";
+import { barePlatform, removeGlobals } from "./support/bare.js";
+
+removeGlobals();
+const sdk = await import("skein-client");
+const { SqliteStore } = await import("skein-client/sqlite");
+const { Kind, fromHex, textOf, toHex } = sdk;
 
 interface Open {
   command: "open";
@@ -30,8 +37,8 @@ async function open(command: Open): Promise<Session> {
     refreshToken: command.refresh_token,
     accessExpiresMs: BigInt(command.access_expires_ms),
   };
-  const store = await openFileStore(join(command.store, "store"));
-  const session = await Session.open({ url: command.http, store, tokens, backlog: "all" });
+  const store = await SqliteStore.open(join(command.store, "store.sqlite"));
+  const session = await sdk.Session.open({ ...barePlatform, url: command.http, store, tokens, backlog: "all" });
   session.on("message", (record) => {
     const position = { conversation: toHex(record.conversation), seq_id: Number(record.seqId) };
     if (isText(record)) write({ event: "message", ...position, text: textOf(record) });

@@ -3,11 +3,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { FrameReader, encodeFrame } from "#internal/frame.js";
+import { decodeWithoutDecoder, encodeWithoutEncoder } from "#internal/platform/utf8.js";
 import { Batch, type Change } from "#internal/replica/batch.js";
 import { readPage } from "#internal/replica/queries.js";
 import { FILL_RETRIES_MAX, GAP_GRACE_MS, HELD_RECORDS_MAX, Inbox } from "#internal/session/inbox.js";
 import { backoffMs } from "#internal/timing.js";
-import { MemoryStore, create, proto, toHex } from "skein-client";
+import { ipconfUrl, socketUrl } from "#internal/url.js";
+import { MemoryStore, create, foldText, proto, toHex } from "skein-client";
 import { expectedProbe, probeStore } from "./support/store-contract.js";
 
 const conversation = new Uint8Array(16).fill(7);
@@ -100,6 +102,36 @@ test("a reset drops lost records and the messages they changed, and a stale tab 
   await apply(before, history);
   const page = await store.transaction("readonly", (reader) => readPage(reader, toHex(conversation), 9n, 9));
   assert.deepEqual([page.records.map(({ seqId }) => seqId), page.more], [[2n, 3n], true]);
+});
+
+test("UTF-8 without the runtime's classes agrees with them", () => {
+  for (const text of ["", "100% a\n\u0000", "\ufeffé 中 😀", "lone \ud83d and \ude00"]) {
+    assert.deepEqual(encodeWithoutEncoder(text), new TextEncoder().encode(text));
+  }
+  for (const hex of ["efbbbf25c3a9f09f9880", "61ff62", "e4b861", "c3a980", "f09f98"]) {
+    const bytes = Buffer.from(hex, "hex");
+    assert.equal(decodeWithoutDecoder(bytes), new TextDecoder("utf-8", { ignoreBOM: true }).decode(bytes));
+  }
+});
+
+test("a server's URL keeps its prefix and query", () => {
+  assert.equal(socketUrl("HTTPS://chat.example.org/im/?a=1#b"), "wss://chat.example.org/im/v1/ws?a=1");
+  assert.equal(socketUrl("ws://[::1]:7401/v1/ws"), "ws://[::1]:7401/v1/ws");
+  assert.equal(ipconfUrl("wss://host/im/v1/ws?a=1", "eu west"), "https://host/im/v1/ipconf?a=1&zone=eu%20west");
+  for (const url of ["host:7401", "http://", "http://host:port", "ftp://host"])
+    assert.throws(() => socketUrl(url), TypeError);
+});
+
+test("a search ignores case and accents in every script, but not the marks that make another word", () => {
+  const finds = ([text = "", query = ""]: string[]) => foldText(text).includes(foldText(query));
+  const pairs = (list: string) => list.split(", ").map((pair) => pair.split(" "));
+  const same = "café CAFE, καλημέρα ΚΑΛΗΜΕΡΑ, κόσμος ΚΟΣ, ёлка ЕЛКА, МОЙ мой, مَرْحَبًا مرحبا, أحمد احمد, שָׁלוֹם שלום";
+  const alsoSame = "Straße STRASSE, İstanbul istanbul, ışık ISIK, Łódź lodz, Việt viet, ｶﾞｲﾄﾞ ガイド, कीमा कीमा";
+  assert.deepEqual(
+    pairs(`${same}, ${alsoSame}`).filter((pair) => !finds(pair)),
+    [],
+  );
+  assert.deepEqual(pairs("tea milk, कीमा काम, कीमा कम, мой мои, がき かき, 한국 하, ข้าว ขาว").filter(finds), []);
 });
 
 test("the memory store keeps the contract of a store", async () => {

@@ -1,28 +1,55 @@
 // The package as a user installs it.
 
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { test } from "node:test";
+import { after, test } from "node:test";
 import { promisify } from "node:util";
-import { TestNode } from "./support/node.js";
+import { login, textOf } from "skein-client";
+import { TestNode, next } from "./support/node.js";
+import { readExample } from "./support/readme.js";
 
 const run = promisify(execFile);
+const cwd = await mkdtemp(join(tmpdir(), "skein-quickstart-"));
+const node = await TestNode.create();
+after(() => Promise.all([node.close(), rm(cwd, { recursive: true })]));
 
-test("the README's quickstart has at most 20 lines, and runs from the packed package", async (context) => {
-  const quickstart = /```js\n(.*?)\n```/s.exec(await readFile("README.md", "utf8"))?.[1] ?? "";
-  assert.ok(quickstart.split("\n").length <= 20);
+const install = (name: string) => run("npm", ["install", "--prefer-offline", "--no-audit", name], { cwd });
+const saveExample = (file: string) => writeFile(join(cwd, file), readExample(file, node.url));
 
-  const cwd = await mkdtemp(join(tmpdir(), "skein-quickstart-"));
-  const node = await TestNode.create();
-  context.after(() => Promise.all([node.close(), rm(cwd, { recursive: true })]));
-  const packed = await run("npm", ["pack", "--ignore-scripts", "--silent", "--pack-destination", cwd]);
-  await writeFile(join(cwd, "package.json"), "{}");
-  await run("npm", ["install", "--prefer-offline", "--no-audit", `./${packed.stdout.trim()}`], { cwd });
-  await writeFile(join(cwd, "quickstart.mjs"), quickstart);
+const packed = await run("npm", ["pack", "--ignore-scripts", "--silent", "--pack-destination", cwd]);
+await writeFile(join(cwd, "package.json"), "{}");
+await install(`./${packed.stdout.trim()}`);
 
+test("the README's quickstart has at most 20 lines, and runs from the packed package", async () => {
+  assert.ok(readExample("quickstart.mjs", node.url).split("\n").length <= 20);
+  await saveExample("quickstart.mjs");
   const { stdout } = await run("node", ["quickstart.mjs", node.url], { cwd });
   assert.equal(stdout, "bob received: hello\n");
+});
+
+test("the README's bot needs the SQLite driver, and answers each message once across a restart", async (context) => {
+  await Promise.all(["create-bot.mjs", "bot.mjs"].map(saveExample));
+  const env = { ...process.env, BOT_KEY: (await run("node", ["create-bot.mjs"], { cwd })).stdout.trim() };
+  await assert.rejects(run("node", ["bot.mjs"], { cwd, env }), /run `npm install libsql`/);
+  const { devDependencies } = JSON.parse(await readFile("package.json", "utf8")) as {
+    devDependencies: { libsql: string };
+  };
+  await install(`libsql@${devDependencies.libsql}`);
+
+  const carol = await node.connect({ tokens: await login(node.url, { name: "carol", password: "carol-demo" }) });
+  const { conversation } = await carol.call("conversation.open", { name: "shop" });
+  for (const order of ["tea", "milk"]) {
+    await carol.send(conversation, order);
+    const bot = spawn("node", ["bot.mjs"], { cwd, env, stdio: "inherit" });
+    context.after(() => bot.kill("SIGKILL"));
+    await next(carol, "message", (message) => textOf(message) === `carol ordered ${order}`);
+    bot.kill("SIGKILL");
+    await once(bot, "exit");
+  }
+  const { records } = await carol.call("message.history", { conversation });
+  assert.deepEqual(records.map(textOf), ["tea", "carol ordered tea", "milk", "carol ordered milk"]);
 });

@@ -10,9 +10,10 @@ import { describeApi } from "./support/api.js";
 
 const LIST = new URL("../test/public-api.txt", import.meta.url);
 const ENTRY = new URL("../dist/index.d.ts", import.meta.url);
+const SQLITE_ENTRY = new URL("../dist/store/sqlite.d.ts", import.meta.url);
 
 test("the public API only grows", () => {
-  const current = describeApi(fileURLToPath(ENTRY));
+  const current = describeApi({ "": fileURLToPath(ENTRY), "sqlite/": fileURLToPath(SQLITE_ENTRY) });
   // `Request` and `Reply` are computed from this table.
   for (const [name, { request, reply }] of Object.entries(operations)) {
     current.add(`operation ${name}: ${request.name} => ${reply.name}`);

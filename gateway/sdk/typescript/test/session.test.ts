@@ -4,16 +4,19 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { after, test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
+import { runInNewContext } from "node:vm";
+import { build } from "esbuild";
+import type * as skein from "skein-client";
 import { Kind, MemoryStore, type Session, type Store, login, storedTokens, textOf, toHex } from "skein-client";
 import type { proto } from "skein-client";
-import { TestNode, eventually, next } from "./support/node.js";
+import { barePlatform } from "./support/bare.js";
+import { TestNode, eventually, hasState, next } from "./support/node.js";
 import { Proxy } from "./support/proxy.js";
 
 const node = await TestNode.create("limits.attach_records=5");
 after(() => node.close());
 
 const numbered = (count: number) => Array.from({ length: count }, (_, index) => `m${index + 1}`);
-const hasState = (wanted: string) => (status: { state: string }) => status.state === wanted;
 
 function summarize(row: proto.Conversation) {
   const { headSeq, headOrdinal, readSeq, unread, mentions, title, peer, memberCount, active, draft, last } = row;
@@ -109,7 +112,9 @@ test("history continues on the server where the store ends, and is then availabl
 
 test("search finds parts of words in any script, newest first", async () => {
   const { alice, conversation } = await node.connectPair();
-  for (const text of ["明天开会吗", "Ｍeeting tomorrow", "no meetings"]) await alice.send(conversation, text);
+  for (const text of ["明天开会吗", "Ｍeeting tomorrow", "no meetings", "καλημέρα"])
+    await alice.send(conversation, text);
+  assert.deepEqual((await alice.search("ΗΜΕΡ")).map(textOf), ["καλημέρα"]);
   assert.deepEqual((await alice.search("开会")).map(textOf), ["明天开会吗"]);
   assert.deepEqual((await alice.search("MEET", { conversation })).map(textOf), ["no meetings", "Ｍeeting tomorrow"]);
 });
@@ -258,4 +263,100 @@ test("bad input gets an error that names the cause", async () => {
   const session = await node.connect();
   await assert.rejects(session.send(new Uint8Array(3), "hello"), /16 bytes/);
   assert.deepEqual(session.pending(), []);
+});
+
+test("a wrong argument from plain JavaScript fails only its own call, and says what is wrong", async () => {
+  const { alice, conversation } = await node.connectPair();
+  const store = new MemoryStore();
+  const hex = toHex(conversation);
+  const mistakes: [keyof Session, unknown[], RegExp][] = [
+    ["send", [conversation, { text: "hello" }], /but has `text`/],
+    ["send", [conversation, 5], /a message must be a string or .*, but is 5/],
+    ["send", [conversation, { content: {} }], /message.content must be a string or a Uint8Array/],
+    ["send", [conversation, { content: "a", extras: { mentions: 1n } }], /extras.mentions must be an array/],
+    ["send", [conversation, { files: [{ data: "text" }] }], /files\[0\].data must be a Uint8Array/],
+    ["enqueue", [hex, "hello"], /`fromHex`.*but is a string/],
+    ["markRead", [hex], /conversation id/],
+    ["markRead", [conversation, 1.5], /`seqId` must be a bigint/],
+    ["markRead", [conversation, -1], /`seqId` must be from 0/],
+    ["history", [conversation, { before: "newest" }], /`before`/],
+    ["history", [conversation, 20], /`query` must be an object/],
+    ["history", [], /conversation id/],
+    ["conversation", [hex], /conversation id/],
+    ["receipts", [null], /conversation id/],
+    ["search", [7], /the text must be a string/],
+    ["discard", ["first"], /`id`/],
+    ["retry", [{ id: 1 }], /`id`/],
+    ["call", ["mesage.send", {}], /there is no operation "mesage.send"/],
+    ["call", ["toString", {}], /there is no operation/],
+    ["call", ["message.history", { conversation: hex }], /request.conversation must be a Uint8Array/],
+    ["call", ["message.history", { conversation, from_seq: 1 }], /from_seq must be written as `fromSeq`/],
+    ["call", ["message.history", { conversation, limit: -1 }], /request is invalid/],
+    ["call", ["conversation.open", { user: 2 ** 60 }], /request.user must be a bigint/],
+    ["call", ["profile.get", { users: [1n] }], /no field `users`, only names, ids/],
+    ["upload", [Buffer.from("a")], /`uploadBytes`/],
+    ["uploadBytes", [new Uint8Array(), { onProgress: true }], /`onProgress` must be a function/],
+    ["download", [undefined], /`media`/],
+    ["on", ["mesage", () => undefined], /there is no event "mesage"/],
+    ["on", ["message"], /the listener must be a function/],
+  ];
+  for (const [method, values, message] of mistakes) {
+    const call = async () =>
+      (await Reflect.apply(Reflect.get(alice, method) as () => unknown, alice, values)) as unknown;
+    await assert.rejects(call, { name: "TypeError", message });
+  }
+  const options: [object, RegExp][] = [
+    [{ store: Promise.resolve(store) }, /`store` must be a Store.*`await`/],
+    [{ url: undefined }, /URL must be a string/],
+    [{ tokens: { user: "1", access_token: "a" } }, /access_token must be written as `accessToken`/],
+    [{ requestTimeoutMs: "5s" }, /`requestTimeoutMs`/],
+    [{ backlog: "none" }, /`backlog`/],
+    [{ randomBytes: () => [1] }, /`randomBytes\(length\)`/],
+  ];
+  for (const [wrong, message] of options) await assert.rejects(node.open(wrong), { name: "TypeError", message });
+
+  // The HTTP API has these as numbers and strings.
+  for (const text of numbered(3)) await alice.send(conversation, text);
+  await alice.markRead(conversation, 2 as never);
+  assert.equal((await alice.conversation(conversation))?.readSeq, 2n);
+  assert.deepEqual((await alice.history(conversation, { before: "2" as never })).records.map(textOf), ["m1"]);
+  const tokens = await node.register();
+  const session = await node.connect({ tokens: { ...tokens, user: String(tokens.user) as never } });
+  assert.deepEqual([session.user.id, alice.status.state], [tokens.user, "online"]);
+});
+
+test("a bundle signs in, finds a gateway and exchanges a file with only the language and timers", async () => {
+  async function app(sdk: typeof skein, url: string, { openSocket, http }: skein.PlatformOptions) {
+    const platform = {
+      openSocket,
+      http,
+      randomBytes: (length: number) => new Uint8Array(length).map(() => Math.random() * 256),
+    };
+    const refusals = await Promise.all([{}, { openSocket }].map((given) => sdk.login(url, {}, given).catch(String)));
+    const tokens = await sdk.login(url, { name: "carol", password: "carol-demo" }, platform);
+    const session = await sdk.Session.open({ ...platform, url, tokens, ipconf: true, store: new sdk.MemoryStore() });
+    const { conversation } = await session.call("group.create", { name: "小组" });
+    const files = [{ data: Uint8Array.of(1, 2, 3), name: "报告" }];
+    const { extras } = await session.send(conversation, { files, extras: { preview: "Ünïcode 😀" } });
+    const bytes = await session.downloadBytes(extras?.media[0] ?? 0n);
+    const gateways = await sdk.listGateways(url, platform);
+    while ((await session.search("unicode")).length === 0) await new Promise((resolve) => setTimeout(resolve, 25));
+    const found = (await session.search("unicode")).map(sdk.textOf).join();
+    await session.close();
+    return JSON.stringify([refusals, found, [...bytes], gateways.length]);
+  }
+  const stdin = { contents: 'export * from "skein-client"', resolveDir: process.cwd() };
+  const { outputFiles } = await build({ stdin, bundle: true, globalName: "sdk", target: "es2020", write: false });
+  const code = `${outputFiles[0]?.text ?? ""}; (${app.toString()})(sdk, url, platform)`;
+  const result = (await runInNewContext(code, {
+    setTimeout,
+    clearTimeout,
+    url: node.url,
+    platform: barePlatform,
+  })) as string;
+  const refusals = [
+    "TypeError: this runtime has no WebSocket: pass the option `openSocket`",
+    "TypeError: this runtime has no `crypto`: pass the option `randomBytes`",
+  ];
+  assert.deepEqual(JSON.parse(result), [refusals, "Ünïcode 😀", [1, 2, 3], 1]);
 });

@@ -9,15 +9,19 @@ import * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
 import { isMessage, targetOf } from "../records.js";
 import type { Transaction } from "../store/store.js";
-import { type RecordRange, StoredConversation } from "./conversation.js";
+import { type RecordRange, StoredConversation, type VerifiedPage } from "./conversation.js";
 import { deletePending } from "./pending.js";
-import { SEQ_MAX, cursors, expiries, reads, receipts, records, rows, spans } from "./tables.js";
+import { SEQ_MAX, cursors, expiries, reads, receipts, records, rows, spans, unverified } from "./tables.js";
 
 export type Change =
   /** The next record of its conversation. `isEcho` means that it was built from the ack of an own message. */
   | { type: "record"; record: proto.Record; isFirst: boolean; isEcho: boolean }
   /** A page of history that ends where the span began, read while the span ended at `spanLast`. */
   | { type: "older"; key: string; records: proto.Record[]; first: bigint; spanFirst: bigint; spanLast: bigint }
+  /** The server returns none of these records, which follow the last one. */
+  | { type: "skip"; key: string; fromSeq: bigint; toSeq: bigint }
+  /** The newest page of the messages that were unverified up to `upTo`. Without a page, there is none to compare. */
+  | { type: "verified"; conversation: Uint8Array; upTo: bigint; page: VerifiedPage | undefined }
   | { type: "row"; row: proto.Conversation }
   | { type: "receipt"; receipt: proto.Receipt }
   /** The user has read up to `seqId`, or everything. */
@@ -43,6 +47,8 @@ export class Batch {
   readonly effects: Effect[] = [];
   /** The conversations whose row must be read from the server, because records cannot tell all of it. */
   readonly staleRows = new Set<string>();
+  /** Whether stored messages must be compared with the server's. */
+  hasUnverified = false;
   readonly #conversations = new Map<string, StoredConversation>();
   #cursor = create(proto.CursorSchema);
 
@@ -78,6 +84,10 @@ export class Batch {
         return this.#appendRecord(change);
       case "older":
         return this.#prependRecords(change);
+      case "skip":
+        return (await this.#load(change.key)).skip(change.fromSeq, change.toSeq);
+      case "verified":
+        return (await this.#load(change.conversation)).verify(change.upTo, change.page);
       case "row":
         return (await this.#load(change.row.conversation)).replaceRow(change.row, this.nowMs);
       case "receipt":
@@ -107,7 +117,7 @@ export class Batch {
     // A record that arrived in the meantime may have changed a message of the page.
     const isCurrent = stored.span?.first === page.spanFirst && stored.span.last === page.spanLast;
     if (!isCurrent || this.#conversations.has(page.key)) return;
-    stored.prepend(page.records, page.first, this.nowMs);
+    await stored.prepend(page.records, page.first, this.nowMs);
     await stored.save();
   }
 
@@ -149,6 +159,7 @@ export class Batch {
     for (const { conversation: key } of await spans.scan(this.transaction)) {
       const fork = shared.get(key);
       if (fork === undefined) {
+        unverified.delete(this.transaction, [key]);
         this.transaction.delete(records.under([key]));
         spans.delete(this.transaction, [key]);
       } else {
@@ -161,10 +172,7 @@ export class Batch {
     const due = expiries.between([], 0n, BigInt(Math.floor(this.nowMs)));
     for (const [key, { conversation, seqId }] of await expiries.entries(this.transaction, due, EXPIRIES_MAX)) {
       this.transaction.delete(key);
-      const stored = await this.#load(conversation);
-      // After a restore, the position may belong to another message.
-      const record = await stored.getRecord(seqId);
-      if (record && !stored.isVisible(record, this.nowMs)) await stored.remove(seqId, seqId);
+      await (await this.#load(conversation)).expire(seqId, this.nowMs);
     }
   }
 
@@ -178,6 +186,8 @@ export class Batch {
   async #saveConversations(): Promise<void> {
     for (const stored of this.#conversations.values()) {
       await stored.save();
+      this.hasUnverified ||= stored.isUnverified;
+      for (const record of stored.updated) this.effects.push(["update", record]);
       for (const range of stored.removed) this.effects.push(["remove", range]);
       if (stored.row) this.effects.push(["conversation", stored.row]);
     }

@@ -4,16 +4,18 @@
 //
 // - Applying a record twice changes nothing, so tabs that share a store can each apply every record.
 // - An edit's content is stored only with its message and in the row's preview, so a recall removes every version.
+// - When a message is recalled or expires, the stored replies to it lose their quote of its text.
+// - If the span passes over records that may have changed a message, the conversation is marked as unverified.
 // - A row's counts cover the records up to its `headSeq`.
 
-import { create } from "@bufbuild/protobuf";
+import { create, equals } from "@bufbuild/protobuf";
 import { max, min } from "../bigint.js";
 import * as proto from "../generated/client_pb.js";
 import { fromHex } from "../ids.js";
-import { isCountable, targetOf } from "../records.js";
+import { isCountable, isMessage, targetOf } from "../records.js";
 import type { Transaction } from "../store/store.js";
 import { advanceRow, applyChange, isUnread, mentionsUser } from "./rules.js";
-import { SEQ_MAX, type Span, expiries, reads, receipts, records, rows, spans } from "./tables.js";
+import { SEQ_MAX, type Span, expiries, quotes, reads, receipts, records, rows, spans, unverified } from "./tables.js";
 
 /** The records of a conversation from `fromSeq` to `toSeq`, inclusive. */
 export interface RecordRange {
@@ -22,12 +24,19 @@ export interface RecordRange {
   toSeq: bigint;
 }
 
+/** A page of history that was read newest first, from `fromSeq` down. */
+export type VerifiedPage = proto.HistoryReply & { fromSeq: bigint };
+
 /** Above this many records after the read cursor, unread counts are estimated instead of counted. */
 const RECOUNT_RECORDS_MAX = 10_000n;
 
 export class StoredConversation {
   /** The ranges that this transaction removed. */
   readonly removed: RecordRange[] = [];
+  /** The messages that this transaction changed, other than the targets of its records. */
+  readonly updated: proto.Record[] = [];
+  /** Whether this transaction marked the conversation as unverified. */
+  isUnverified = false;
   #needsRecount = false;
 
   private constructor(
@@ -61,16 +70,51 @@ export class StoredConversation {
       this.transaction.delete(records.under([this.key]));
       this.span = { conversation: this.key, first: record.seqId, last: record.seqId };
     }
-    this.span.last = record.seqId;
-    this.#insert(record, nowMs);
+    // The ordinal of an own message is 0 if the session could not work it out.
+    const ordinal = record.ordinal === 0n && isCountable(record) ? undefined : record.ordinal;
+    this.#passOver(this.span, record.seqId - 1n, ordinal && ordinal - (isCountable(record) ? 1n : 0n));
+    Object.assign(this.span, { last: record.seqId, ordinal });
+    await this.#insert(record, nowMs);
     await this.#changeTarget(record);
     if (this.row) this.#advanceRow(this.row, record, nowMs);
   }
 
+  /** Extends the span over records that the server does not return. */
+  skip(fromSeq: bigint, toSeq: bigint): void {
+    if (!this.span || this.span.last + 1n < fromSeq) return;
+    this.#passOver(this.span, toSeq, this.row?.headSeq === toSeq ? this.row.headOrdinal : undefined);
+  }
+
+  /** Makes the stored messages agree with a page that was read while they were unverified to `upTo`. */
+  async verify(upTo: bigint, page: VerifiedPage | undefined): Promise<void> {
+    const mark = await unverified.get(this.transaction, [this.key]);
+    // An older page would undo the changes that have arrived since.
+    if (mark?.seqId !== upTo || (page && page.headSeq < (this.span?.last ?? 0n))) return;
+    if (page?.nextFromSeq) unverified.put(this.transaction, [this.key], { ...mark, seqId: page.nextFromSeq });
+    else unverified.delete(this.transaction, [this.key]);
+    if (!page) return;
+    const current = new Map(page.records.map((record) => [record.seqId, record]));
+    // Newest first, so that no reply is written back with a quote that was erased in between.
+    for (const stored of (await this.#scan(page.nextFromSeq + 1n, page.fromSeq)).filter(isMessage).reverse()) {
+      const message = current.get(stored.seqId);
+      if (!message) await this.remove(stored.seqId, stored.seqId);
+      else if (!hasSameState(stored, message)) await this.#update(message);
+      if (!message || message.removed) await this.#eraseQuotesOf(stored.seqId);
+    }
+  }
+
+  /** Removes a message if it has expired. After a restore, its position may belong to another message. */
+  async expire(seqId: bigint, nowMs: number): Promise<void> {
+    const record = (await this.getRecord(seqId)) ?? (this.row?.last?.seqId === seqId ? this.row.last : undefined);
+    if (!record || this.isVisible(record, nowMs)) return;
+    await this.remove(seqId, seqId);
+    await this.#eraseQuotesOf(seqId);
+  }
+
   /** Extends the span downwards to `first`, with the records in between. */
-  prepend(older: proto.Record[], first: bigint, nowMs: number): void {
+  async prepend(older: proto.Record[], first: bigint, nowMs: number): Promise<void> {
     if (!this.span) return;
-    for (const record of older) this.#insert(record, nowMs);
+    for (const record of older) await this.#insert(record, nowMs);
     this.span.first = first;
   }
 
@@ -79,6 +123,8 @@ export class StoredConversation {
     const old = this.row;
     if (old && row.asOf < old.asOf) return;
     this.row = row;
+    // A preview expires even if its message is not stored.
+    if (row.last) this.#scheduleExpiry(row.last);
     // Attached rows have no preview.
     if (old?.last && (!row.last || old.headSeq > row.headSeq)) row.last = old.last;
     for (const record of await this.#scan(row.headSeq + 1n, SEQ_MAX)) this.#advanceRow(row, record, nowMs);
@@ -142,25 +188,72 @@ export class StoredConversation {
     return !this.row || (record.seqId >= this.row.visibleFrom && !this.row.hidden.includes(record.seqId));
   }
 
-  #insert(record: proto.Record, nowMs: number): void {
+  /** Moves the end of the span to `last`. `ordinal` is the number of countable records up to there, if it is known. */
+  #passOver(span: Span, last: bigint, ordinal: bigint | undefined): void {
+    if (last <= span.last) return;
+    const wereCountable = ordinal !== undefined && span.ordinal && ordinal - span.ordinal === last - span.last;
+    if (!wereCountable) {
+      const mark = create(proto.CursorMoveSchema, { conversation: fromHex(this.key), seqId: span.last });
+      unverified.put(this.transaction, [this.key], mark);
+      this.isUnverified = true;
+    }
+    Object.assign(span, { last, ordinal });
+  }
+
+  async #insert(record: proto.Record, nowMs: number): Promise<void> {
     if (!this.isVisible(record, nowMs)) return;
-    const { conversation, seqId, expiresAtMs } = record;
-    const stored = record.edited ? { ...record, content: new Uint8Array(), extras: undefined } : record;
-    records.put(this.transaction, [this.key, seqId], stored);
+    await this.#put(record.edited ? { ...record, content: new Uint8Array(), extras: undefined } : record);
+    this.#scheduleExpiry(record);
+  }
+
+  #scheduleExpiry({ seqId, expiresAtMs }: proto.Record): void {
     if (expiresAtMs === 0n) return;
-    const position = create(proto.CursorMoveSchema, { conversation, seqId });
+    const position = create(proto.CursorMoveSchema, { conversation: fromHex(this.key), seqId });
     expiries.put(this.transaction, [expiresAtMs, this.key, seqId], position);
+  }
+
+  /** Stores a record. A reply loses its quote if the quoted message was recalled before the reply arrived. */
+  async #put(record: proto.Record): Promise<void> {
+    const { conversation, seqId, extras } = record;
+    const quote = extras?.replyTo;
+    if (quote?.preview && (await this.getRecord(quote.seqId))?.removed) quote.preview = "";
+    if (quote?.preview) {
+      const position = create(proto.CursorMoveSchema, { conversation, seqId });
+      quotes.put(this.transaction, [this.key, quote.seqId, seqId], position);
+    }
+    records.put(this.transaction, [this.key, seqId], record);
+  }
+
+  async #update(message: proto.Record): Promise<void> {
+    await this.#put(message);
+    if (this.row?.last?.seqId === message.seqId) this.row.last = message;
+    this.updated.push(message);
+    this.#needsRecount = true;
+  }
+
+  async #eraseQuotesOf(quoted: bigint): Promise<void> {
+    const inPreview = this.row?.last?.extras?.replyTo;
+    if (inPreview?.seqId === quoted) inPreview.preview = "";
+    for (const { seqId } of await quotes.scan(this.transaction, quotes.under([this.key, quoted]))) {
+      quotes.delete(this.transaction, [this.key, quoted, seqId]);
+      const reply = await this.getRecord(seqId);
+      const quote = reply?.extras?.replyTo;
+      if (!reply || quote?.seqId !== quoted) continue;
+      quote.preview = "";
+      await this.#update(reply);
+    }
   }
 
   async #changeTarget(change: proto.Record): Promise<void> {
     const seqId = targetOf(change);
     if (seqId === undefined) return;
+    if (change.recalled) await this.#eraseQuotesOf(seqId);
     const isPreview = this.row?.last?.seqId === seqId;
     const stored = await this.getRecord(seqId);
     const target = stored ?? (isPreview ? this.row?.last : undefined);
     if (!target) return;
     const changed = applyChange(target, change, this.user);
-    if (stored) records.put(this.transaction, [this.key, seqId], changed);
+    if (stored) await this.#put(changed);
     if (this.row && isPreview) this.row.last = changed;
   }
 
@@ -201,4 +294,9 @@ export class StoredConversation {
   #scan(fromSeq: bigint, toSeq: bigint): Promise<proto.Record[]> {
     return records.scan(this.transaction, records.between([this.key], fromSeq, toSeq));
   }
+}
+
+/** Whether two copies of a message agree in everything that can change. */
+function hasSameState(stored: proto.Record, { removed, content, extras, changes }: proto.Record): boolean {
+  return equals(proto.RecordSchema, stored, { ...stored, removed, content, extras, changes });
 }

@@ -1,6 +1,8 @@
 // Reads of a store.
 
+import { checkAtLeast, checkBytes, checkType, isSet } from "../arguments.js";
 import { max, min } from "../bigint.js";
+import { foldText } from "../fold.js";
 import type * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
 import { isMessage, textOf } from "../records.js";
@@ -55,24 +57,24 @@ export async function readPage(
   return { records: found.slice(0, limit).reverse(), more, span };
 }
 
-/** Finds stored messages by substring, ignoring case and character width. That also works for text without spaces. */
+/** Finds stored messages by substring, as `foldText` compares them. That also works for text without spaces. */
 export async function search(store: Store, text: string, query: SearchQuery): Promise<proto.Record[]> {
-  const wanted = fold(text.trim());
+  checkType(text, "string", "the text");
+  checkType(query, "object", "`query`");
+  if (isSet(query.conversation)) checkBytes(query.conversation, "`conversation`");
+  if (isSet(query.limit)) checkAtLeast(query.limit, 0, "`limit`");
+  const wanted = foldText(text).trim();
   if (wanted === "") return [];
   const { from, to } = records.under(query.conversation ? [toHex(query.conversation)] : []);
   let found: proto.Record[] = [];
   for (let range = { from, to }; ;) {
     const options = { limit: SEARCH_STEP_RECORDS };
     const step = await store.transaction("readonly", (transaction) => records.scan(transaction, range, options));
-    found.push(...step.filter((record) => isMessage(record) && fold(textOf(record)).includes(wanted)));
+    found.push(...step.filter((record) => isMessage(record) && foldText(textOf(record)).includes(wanted)));
     found.sort((a, b) => Number(b.sentAtMs - a.sentAtMs) || Number(b.seqId - a.seqId));
     found = found.slice(0, query.limit ?? PAGE_RECORDS);
     const last = step[SEARCH_STEP_RECORDS - 1];
     if (!last) return found;
     range = { from: records.between([toHex(last.conversation)], last.seqId + 1n, SEQ_MAX).from, to };
   }
-}
-
-function fold(text: string): string {
-  return text.normalize("NFKC").toLowerCase();
 }

@@ -13,6 +13,7 @@ export interface Commit {
   changes: Change[];
   effects: Effect[];
   staleRows: Set<string>;
+  hasUnverified: boolean;
   nextExpiryMs: number | undefined;
 }
 
@@ -56,6 +57,11 @@ export class Replica {
     return this.#transact("readwrite", body);
   }
 
+  /** Like `write`, but a failure does not end the session. */
+  tryWrite<T>(body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
+    return this.#transactAsOwner("readwrite", body);
+  }
+
   async #commit(): Promise<void> {
     const changes = this.#queued;
     this.#queued = [];
@@ -69,10 +75,24 @@ export class Replica {
     if (!result) return;
     const { batch, nextExpiryMs } = result;
     this.history = batch.history;
-    this.listener.committed({ changes, effects: batch.effects, staleRows: batch.staleRows, nextExpiryMs });
+    const { effects, staleRows, hasUnverified } = batch;
+    this.listener.committed({ changes, effects, staleRows, hasUnverified, nextExpiryMs });
   }
 
   async #transact<T>(mode: "readonly" | "readwrite", body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
+    try {
+      return await this.#transactAsOwner(mode, body);
+    } catch (error) {
+      this.#hasFailed = true;
+      this.listener.failed(error as SkeinError);
+      throw error;
+    }
+  }
+
+  async #transactAsOwner<T>(
+    mode: "readonly" | "readwrite",
+    body: (transaction: Transaction) => T | Promise<T>,
+  ): Promise<T> {
     try {
       return await this.store.transaction(mode, async (transaction) => {
         const owner = await owners.get(transaction, ["owner"]);
@@ -80,10 +100,7 @@ export class Replica {
         return body(transaction);
       });
     } catch (cause) {
-      const error = toSkeinError(cause, "store_failed");
-      this.#hasFailed = true;
-      this.listener.failed(error);
-      throw error;
+      throw toSkeinError(cause, "store_failed");
     }
   }
 }

@@ -10,13 +10,18 @@
 //     receipt/CONVERSATION/USER       proto.Receipt of another member
 //     read/CONVERSATION               proto.CursorMove that the server has not confirmed
 //     expiry/TIME/CONVERSATION/SEQ    proto.CursorMove that names a disappearing message
+//     quote/CONVERSATION/QUOTED/SEQ   proto.CursorMove that names a reply which has text of the message QUOTED
+//     unverified/CONVERSATION         proto.CursorMove up to which messages may have missed a change
 //     pending/ID                      a message in the offline queue
+//     file/ID/content/INDEX           the bytes of one of its files
+//     file/ID/request/INDEX           the request id of that file's upload
 //     counter/pending                 the last ID of the offline queue
 //
 // A change to this layout must still read what earlier releases stored.
 
 import { type DescMessage, type MessageShape, fromBinary, toBinary } from "@bufbuild/protobuf";
 import * as proto from "../generated/client_pb.js";
+import { decodeUtf8, encodeUtf8 } from "../platform/utf8.js";
 import type { KeyRange, ScanOptions, Transaction } from "../store/store.js";
 
 type Key = (string | bigint)[];
@@ -76,11 +81,13 @@ function protobuf<D extends DescMessage>(schema: D): Codec<MessageShape<D>> {
   return { encode: (value) => toBinary(schema, value), decode: (bytes) => fromBinary(schema, bytes) };
 }
 
+export const raw: Codec<Uint8Array> = { encode: (bytes) => bytes, decode: (bytes) => bytes };
+
 /** Stores values as JSON, in the form `J`. */
 export function json<T, J>(toJson: (value: T) => J, fromJson: (stored: J) => T): Codec<T> {
   return {
-    encode: (value) => new TextEncoder().encode(JSON.stringify(toJson(value))),
-    decode: (bytes) => fromJson(JSON.parse(new TextDecoder().decode(bytes)) as J),
+    encode: (value) => encodeUtf8(JSON.stringify(toJson(value))),
+    decode: (bytes) => fromJson(JSON.parse(decodeUtf8(bytes)) as J),
   };
 }
 
@@ -94,6 +101,8 @@ export interface Span {
   conversation: string;
   first: bigint;
   last: bigint;
+  /** The number of countable records up to `last`, if it is known. */
+  ordinal?: bigint | undefined;
 }
 
 /** The WebSocket URLs that a server listed. */
@@ -112,11 +121,21 @@ export const owners = new Table(
     ({ user, device }) => ({ user: BigInt(user), device }),
   ),
 );
-export const spans = new Table(
+export const spans = new Table<Span>(
   "span",
   json(
-    ({ conversation, first, last }: Span) => ({ conversation, first: String(first), last: String(last) }),
-    ({ conversation, first, last }) => ({ conversation, first: BigInt(first), last: BigInt(last) }),
+    ({ conversation, first, last, ordinal }: Span) => ({
+      conversation,
+      first: String(first),
+      last: String(last),
+      ordinal: ordinal?.toString(),
+    }),
+    ({ conversation, first, last, ordinal }) => ({
+      conversation,
+      first: BigInt(first),
+      last: BigInt(last),
+      ordinal: ordinal === undefined ? undefined : BigInt(ordinal),
+    }),
   ),
 );
 export const tokens = new Table("account", protobuf(proto.TokensSchema));
@@ -133,3 +152,5 @@ export const records = new Table("record", protobuf(proto.RecordSchema));
 export const receipts = new Table("receipt", protobuf(proto.ReceiptSchema));
 export const reads = new Table("read", protobuf(proto.CursorMoveSchema));
 export const expiries = new Table("expiry", protobuf(proto.CursorMoveSchema));
+export const quotes = new Table("quote", protobuf(proto.CursorMoveSchema));
+export const unverified = new Table("unverified", protobuf(proto.CursorMoveSchema));

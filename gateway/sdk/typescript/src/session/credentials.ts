@@ -3,20 +3,21 @@
 // Invariant: the store has the newest refresh token, and every refresh starts from it, because presenting an older one
 // ends the session. Tabs need no lock: the server gives concurrent refreshes of one token equally valid results.
 
-import { create } from "@bufbuild/protobuf";
+import { toMessage } from "../arguments.js";
 import type { Connection } from "../connection.js";
 import { SkeinError } from "../error.js";
 import * as proto from "../generated/client_pb.js";
-import { toHex, uuid7 } from "../ids.js";
+import { toHex } from "../ids.js";
 import type { Replica } from "../replica/replica.js";
 import { EVERY_KEY, type Owner, owners, tokens as tokenTable } from "../replica/tables.js";
 import type { Store, Transaction } from "../store/store.js";
-import type { SessionOptions } from "./options.js";
+import { type SessionOptions, checkStore } from "./options.js";
 
 const KEY = ["tokens"];
 
 /** The tokens of the user who is signed in to a store, if there is one. */
-export function storedTokens(store: Store): Promise<proto.Tokens | undefined> {
+export async function storedTokens(store: Store): Promise<proto.Tokens | undefined> {
+  checkStore(store);
   return store.transaction("readonly", (transaction) => tokenTable.get(transaction, KEY));
 }
 
@@ -24,17 +25,22 @@ export function storedTokens(store: Store): Promise<proto.Tokens | undefined> {
 export async function initialTokens(options: SessionOptions): Promise<proto.Tokens> {
   const found = options.tokens ?? (await storedTokens(options.store)) ?? (await options.fetchTokens?.());
   if (!found) throw new SkeinError("unauthenticated", "no user is signed in to this store: pass `tokens`");
-  const tokens = create(proto.TokensSchema, found);
+  const tokens = toMessage(proto.TokensSchema, found, "tokens");
   if (tokens.user === 0n || tokens.accessToken === "") throw new TypeError("tokens need `user` and `accessToken`");
   return tokens;
 }
 
 /** Makes a store belong to the user of `tokens`. Removes the data of any other user. */
-export async function claimStore(transaction: Transaction, tokens: proto.Tokens, areNew: boolean): Promise<Owner> {
+export async function claimStore(
+  transaction: Transaction,
+  tokens: proto.Tokens,
+  areNew: boolean,
+  deviceId: Uint8Array,
+): Promise<Owner> {
   let owner = await owners.get(transaction, ["owner"]);
   if (owner?.user !== tokens.user) {
     if (owner) transaction.delete(EVERY_KEY);
-    owner = { user: tokens.user, device: toHex(uuid7(Date.now())) };
+    owner = { user: tokens.user, device: toHex(deviceId) };
     owners.put(transaction, ["owner"], owner);
   }
   const stored = await tokenTable.get(transaction, KEY);
@@ -69,16 +75,21 @@ export class Credentials {
     return tokens;
   }
 
-  /** Removes the tokens that the server no longer accepts, unless the user has signed in again in another tab. */
-  forget(): Promise<void> {
+  /**
+   * Removes the tokens that the server no longer accepts, or everything. Does nothing if the user has signed in again
+   * in another tab.
+   */
+  forget(what: "tokens" | "everything"): Promise<void> {
     return this.replica.write(async (transaction) => {
-      if ((await tokenTable.get(transaction, KEY))?.accessToken === this.#inUse) tokenTable.delete(transaction, KEY);
+      if ((await tokenTable.get(transaction, KEY))?.accessToken !== this.#inUse) return;
+      if (what === "tokens") tokenTable.delete(transaction, KEY);
+      else transaction.delete(EVERY_KEY);
     });
   }
 
   async #refresh(connection: Connection, old: proto.Tokens): Promise<proto.Tokens> {
     const fresh = this.fetchTokens
-      ? create(proto.TokensSchema, await this.fetchTokens())
+      ? toMessage(proto.TokensSchema, await this.fetchTokens(), "tokens")
       : await connection.call("account.refresh", { refreshToken: old.refreshToken });
     if (fresh.user !== old.user) throw new SkeinError("forbidden", "the new tokens belong to another user");
     return this.replica.write(async (transaction) => {

@@ -1,9 +1,11 @@
 // What a session tells the app.
 
+import { checkType } from "../arguments.js";
 import type { SkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import type { RecordRange } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
+import type { TransferProgress } from "../transfer.js";
 
 /** The state of a session's connection. */
 export type Status =
@@ -29,6 +31,8 @@ export interface SessionEvents {
   conversation: proto.Conversation;
   /** The whole offline queue, after a change. */
   pending: PendingMessage[];
+  /** The progress of the files of the pending message `id`, in the tab that uploads them. */
+  upload: TransferProgress & { id: number };
   receipt: proto.Receipt;
   typing: proto.Typing;
   presence: proto.Presence;
@@ -38,21 +42,37 @@ export interface SessionEvents {
 }
 
 export class Emitter {
-  readonly #listeners = new Map<keyof SessionEvents, Set<(value: never) => void>>();
+  readonly #listeners: Record<keyof SessionEvents, Set<(value: never) => void>> = {
+    message: new Set(),
+    record: new Set(),
+    update: new Set(),
+    remove: new Set(),
+    conversation: new Set(),
+    pending: new Set(),
+    upload: new Set(),
+    receipt: new Set(),
+    typing: new Set(),
+    presence: new Set(),
+    status: new Set(),
+    reset: new Set(),
+  };
 
   on<E extends keyof SessionEvents>(event: E, listener: (value: SessionEvents[E]) => void): () => void {
-    const listeners = this.#listeners.get(event) ?? new Set();
-    this.#listeners.set(event, listeners.add(listener));
+    const names = Object.keys(this.#listeners);
+    checkType(event, "string", "the event");
+    if (!names.includes(event)) throw new TypeError(`there is no event "${event}", only ${names.join(", ")}`);
+    checkType(listener, "function", "the listener");
+    const listeners = this.#listeners[event].add(listener);
     return () => void listeners.delete(listener);
   }
 
   emit<E extends keyof SessionEvents>(event: E, value: SessionEvents[E]): void {
-    for (const listener of [...(this.#listeners.get(event) ?? [])]) {
+    for (const listener of [...this.#listeners[event]]) {
       try {
         listener(value as never);
       } catch (error) {
         // As with `EventTarget`, the error is reported as uncaught and affects neither the session nor other listeners.
-        queueMicrotask(() => {
+        setTimeout(() => {
           throw error;
         });
       }

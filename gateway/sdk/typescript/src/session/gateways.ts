@@ -3,26 +3,30 @@
 // Invariants: the store has the last list that a server gave. If a configured URL has TLS, a gateway without it is
 // never used.
 
-import { Connection, socketUrl } from "../connection.js";
+import { Connection } from "../connection.js";
 import { SkeinError } from "../error.js";
-import { firstSuccess, listGateways } from "../ipconf.js";
+import { firstSuccess, fetchGateways } from "../ipconf.js";
+import type { CancelSignal } from "../platform/cancel.js";
+import type { Platform } from "../platform/platform.js";
 import type { Replica } from "../replica/replica.js";
 import { gatewayLists } from "../replica/tables.js";
+import { socketUrl } from "../url.js";
 
 const KEY = ["gateways"];
 
 export class GatewayChooser {
   constructor(
     /** The configured WebSocket URLs. */
-    private readonly configured: URL[],
+    private readonly configured: string[],
     private readonly zone: string | undefined,
     private readonly timeoutMs: number,
+    private readonly platform: Platform,
     private readonly replica: Replica,
   ) {}
 
   /** Connects to the first gateway that answers. The configured URLs come last, because they may be load balancers. */
-  async connect(stop: AbortSignal): Promise<Connection> {
-    const configured = this.configured.map((url) => url.href);
+  async connect(stop: CancelSignal): Promise<Connection> {
+    const { configured } = this;
     const stored = await this.replica.read((transaction) => gatewayLists.get(transaction, KEY));
     // An app may be pointed at another server, which must not be bypassed for the gateways of the earlier one.
     const remembered = stored?.server === configured.join() ? stored.urls : [];
@@ -36,18 +40,22 @@ export class GatewayChooser {
     return firstSuccess(urls, (url, signal) => this.#connectAndPing(url, signal), stop);
   }
 
-  async #ask(server: string, signal: AbortSignal): Promise<string[]> {
-    const gateways = await listGateways(server, { zone: this.zone, timeoutMs: this.timeoutMs, signal });
-    const scheme = this.configured.some((url) => url.protocol === "wss:") ? /^wss:\/\// : /^wss?:\/\//;
+  async #ask(server: string, signal: CancelSignal): Promise<string[]> {
+    const gateways = await fetchGateways(
+      server,
+      { zone: this.zone, timeoutMs: this.timeoutMs, http: this.platform.http },
+      signal,
+    );
+    const scheme = this.configured.some((url) => url.startsWith("wss:")) ? /^wss:\/\// : /^wss?:\/\//;
     const urls = gateways
       .filter(({ websocket }) => scheme.test(websocket))
       .map(({ websocket }) => socketUrl(websocket));
     if (urls.length === 0) throw new SkeinError("disconnected", `${server} lists no usable gateway`);
-    return urls.map((url) => url.href);
+    return urls;
   }
 
-  async #connectAndPing(url: string, signal: AbortSignal): Promise<Connection> {
-    const connection = new Connection(new URL(url), this.timeoutMs);
+  async #connectAndPing(url: string, signal: CancelSignal): Promise<Connection> {
+    const connection = new Connection(url, this.platform.openSocket, this.timeoutMs);
     signal.addEventListener("abort", () => connection.close());
     try {
       await connection.call("ping", {});

@@ -1,5 +1,6 @@
 // Pages of history: from the store and, where the store ends, from the server.
 
+import { checkType, toUint64 } from "../arguments.js";
 import { min } from "../bigint.js";
 import type { Connection } from "../connection.js";
 import { SkeinError } from "../error.js";
@@ -8,13 +9,16 @@ import { type HistoryPage, type HistoryQuery, PAGE_RECORDS, readPage } from "../
 import type { Replica } from "../replica/replica.js";
 import { SEQ_MAX } from "../replica/tables.js";
 
+/** A larger limit would not fit a request or a read of IndexedDB. */
+const LIMIT_MAX = 2 ** 31;
+
 export async function readHistory(
   replica: Replica,
   connection: Connection | undefined,
   conversation: Uint8Array,
-  { before = SEQ_MAX, limit = PAGE_RECORDS, storedOnly = false }: HistoryQuery,
+  query: HistoryQuery,
 ): Promise<HistoryPage> {
-  if (!Number.isInteger(limit) || limit < 1) throw new RangeError(`limit must be a positive integer, not ${limit}`);
+  const { before, limit, storedOnly } = checkQuery(query);
   const key = toHex(conversation);
   const { span, ...stored } = await replica.read((transaction) => readPage(transaction, key, before, limit));
   if (!connection || storedOnly || !stored.more || stored.records.length === limit) return stored;
@@ -34,4 +38,13 @@ export async function readHistory(
     await replica.submit([{ type: "older", key, records, first, spanFirst: span.first, spanLast: span.last }]);
   }
   return { records: [...records, ...stored.records], more: page.nextFromSeq !== 0n };
+}
+
+function checkQuery(query: HistoryQuery) {
+  checkType(query, "object", "`query`");
+  const limit = query.limit ?? PAGE_RECORDS;
+  checkType(limit, "number", "`limit`");
+  if (!Number.isInteger(limit) || limit < 1) throw new RangeError(`limit must be a positive integer, not ${limit}`);
+  const before = toUint64(query.before ?? SEQ_MAX, "`before`");
+  return { before, limit: Math.min(limit, LIMIT_MAX), storedOnly: query.storedOnly };
 }

@@ -1,4 +1,4 @@
-// The requests that follow from commits: delivery and read receipts, and reads of rows that the server does not push.
+// The requests that follow from commits: delivery and read receipts, and reads of what the server does not push.
 //
 // Invariant: work is forgotten only after the server has answered it for good, so it survives a lost connection.
 
@@ -9,6 +9,7 @@ import { fromHex, toHex } from "../ids.js";
 import type { Commit, Replica } from "../replica/replica.js";
 import { reads } from "../replica/tables.js";
 import { Alarm } from "../timing.js";
+import { verifyNextPage } from "./verify.js";
 
 const MOVES_PER_REQUEST = 100;
 const ROWS_PER_PAGE = 50;
@@ -20,6 +21,7 @@ export class Housekeeper {
   readonly #alarm = new Alarm(() => void this.#work());
   #connection: Connection | undefined;
   #mayHaveReads = true;
+  #mayHaveUnverified = true;
   #isWorking = false;
 
   constructor(
@@ -30,7 +32,7 @@ export class Housekeeper {
 
   connected(connection: Connection): void {
     this.#connection = connection;
-    this.#mayHaveReads = true;
+    this.#mayHaveReads = this.#mayHaveUnverified = true;
     void this.#work();
   }
 
@@ -39,7 +41,8 @@ export class Housekeeper {
     this.#alarm.set();
   }
 
-  committed({ changes, effects, staleRows }: Commit): void {
+  committed({ changes, effects, staleRows, hasUnverified }: Commit): void {
+    this.#mayHaveUnverified ||= hasUnverified;
     for (const key of staleRows) this.staleRows.add(key);
     this.#mayHaveReads ||= changes.some(({ type }) => type === "read");
     for (const [event, record] of effects) {
@@ -55,12 +58,13 @@ export class Housekeeper {
     if (this.#isWorking) return;
     this.#isWorking = true;
     try {
-      while (this.#connection && (this.staleRows.size > 0 || this.#mayHaveReads || this.#delivered.size > 0)) {
+      while (this.#connection && this.#hasWork()) {
         const connection = this.#connection;
         const results = await Promise.allSettled([
           this.#fetchRows(connection),
           this.#sendReads(connection),
           this.#sendDelivered(connection),
+          this.#verify(connection),
         ]);
         if (results.some(({ status }) => status === "rejected")) return this.#retryLater();
       }
@@ -69,8 +73,18 @@ export class Housekeeper {
     }
   }
 
+  #hasWork(): boolean {
+    return this.staleRows.size > 0 || this.#delivered.size > 0 || this.#mayHaveReads || this.#mayHaveUnverified;
+  }
+
+  async #verify(connection: Connection): Promise<void> {
+    if (!this.#mayHaveUnverified) return;
+    this.#mayHaveUnverified = false;
+    if (await verifyNextPage(this.replica, connection)) this.#mayHaveUnverified = true;
+  }
+
   #retryLater(): void {
-    this.#mayHaveReads = true;
+    this.#mayHaveReads = this.#mayHaveUnverified = true;
     this.#alarm.set(this.#connection && RETRY_MS);
   }
 

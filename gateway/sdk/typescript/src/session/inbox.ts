@@ -23,7 +23,7 @@ export const FILL_RETRY_MS = 200;
 export const FILL_RETRIES_MAX = 25;
 export const HELD_RECORDS_MAX = 10_000;
 const FILL_RECORDS_MAX = 10_000n;
-/** How many of a new conversation's records to read, if the server attached only its row. */
+/** How many of a new conversation's records to read, unless the server names another number. */
 const NEWEST_RECORDS = 200n;
 
 /** A range of history to read in order to fill a gap. */
@@ -69,6 +69,9 @@ export class Inbox {
   readonly #attachedRows = new Map<number, proto.Conversation[]>();
   /** Own messages in conversations that the catch-up has not reported yet. */
   #earlyEchoes: proto.Record[] = [];
+  /** The conversation whose gap is read first. */
+  #preferred = "";
+  #newestRecords = NEWEST_RECORDS;
   #heldRecords = 0;
   #allSlotsReceived = false;
   #changes: Change[] = [];
@@ -116,7 +119,8 @@ export class Inbox {
   }
 
   /** Handles a new connection. Held records are dropped, because everything above the cursor is sent again. */
-  connected(history: Uint8Array): void {
+  connected(history: Uint8Array, attachRecords: number): void {
+    this.#newestRecords = BigInt(attachRecords) || NEWEST_RECORDS;
     this.#dropHeld();
     if (this.#history.length === 0) this.reset(history, []);
   }
@@ -169,17 +173,20 @@ export class Inbox {
     else this.#earlyEchoes.push(record);
   }
 
+  /** Reads a conversation's gap before the others, because the user is looking at it. */
+  prefer(conversation: Uint8Array): void {
+    this.#preferred = toHex(conversation);
+  }
+
   /** Returns a range to read now, if a gap is due. */
   takeFill(nowMs: number): Fill | undefined {
-    for (const gap of this.#gaps.values()) {
-      if (gap.dueMs > nowMs) continue;
-      gap.dueMs = Infinity;
-      const { key, next, head } = gap.position;
-      let toSeq = min(head, next + FILL_RECORDS_MAX - 1n);
-      for (const seqId of gap.held.keys()) toSeq = min(toSeq, seqId - 1n);
-      return { conversation: fromHex(key), fromSeq: next, toSeq, gap };
-    }
-    return undefined;
+    const gap = this.#findDueGap(nowMs);
+    if (!gap) return undefined;
+    gap.dueMs = Infinity;
+    const { key, next, head } = gap.position;
+    let toSeq = min(head, next + FILL_RECORDS_MAX - 1n);
+    for (const seqId of gap.held.keys()) toSeq = min(toSeq, seqId - 1n);
+    return { conversation: fromHex(key), fromSeq: next, toSeq, gap };
   }
 
   /**
@@ -193,13 +200,26 @@ export class Inbox {
     for (const record of page.records) {
       if (record.seqId >= position.next && record.seqId <= toSeq) this.#release(position, { record, isEcho: false });
     }
-    if (page.nextFromSeq !== 0n) skipTo(position, min(page.nextFromSeq, toSeq + 1n));
-    else if (page.headSeq >= toSeq) skipTo(position, toSeq + 1n);
+    if (page.nextFromSeq !== 0n) this.#skipTo(position, min(page.nextFromSeq, toSeq + 1n));
+    else if (page.headSeq >= toSeq) this.#skipTo(position, toSeq + 1n);
     const isStuck = position.next === before && before <= toSeq;
     gap.retries = isStuck ? gap.retries + 1 : 0;
     gap.dueMs = isStuck ? nowMs + FILL_RETRY_MS : nowMs;
     this.#releaseHeld(gap);
     return gap.retries <= FILL_RETRIES_MAX;
+  }
+
+  #findDueGap(nowMs: number): Gap | undefined {
+    const preferred = this.#gaps.get(this.#preferred);
+    if (preferred && preferred.dueMs <= nowMs) return preferred;
+    for (const gap of this.#gaps.values()) if (gap.dueMs <= nowMs) return gap;
+    return undefined;
+  }
+
+  #skipTo(position: Position, next: bigint): void {
+    if (next <= position.next) return;
+    this.#changes.push({ type: "skip", key: position.key, fromSeq: position.next, toSeq: next - 1n });
+    Object.assign(position, { next, ordinal: 0n });
   }
 
   #accept(arrival: Arrival, nowMs: number): void {
@@ -253,7 +273,7 @@ export class Inbox {
   /** Opens a gap if a record up to a row's head has not arrived, even if no later record follows. */
   #expectHead(row: proto.Conversation, nowMs: number): void {
     const position = this.#locate(row.conversation, 0n);
-    if (position.next === 0n) position.next = max(max(row.visibleFrom, 1n), position.head - NEWEST_RECORDS + 1n);
+    if (position.next === 0n) position.next = max(max(row.visibleFrom, 1n), position.head - this.#newestRecords + 1n);
     if (position.next <= position.head) this.#openGap(position, nowMs);
   }
 
@@ -276,10 +296,6 @@ export class Inbox {
     this.#heldRecords = 0;
     this.#allSlotsReceived = false;
   }
-}
-
-function skipTo(position: Position, next: bigint): void {
-  if (next > position.next) Object.assign(position, { next, ordinal: 0n });
 }
 
 function toSteps(values: Map<number, bigint>): proto.CursorStep[] {

@@ -9,7 +9,10 @@ import { VERSION } from "../frame.js";
 import type * as proto from "../generated/client_pb.js";
 import { operations } from "../generated/tables.js";
 import { type Operation, type Push, type Reply, type Request, withRequestId } from "../operations.js";
-import { type ServerClock, backoffMs, sleep } from "../timing.js";
+import { type CancelSignal, Canceller } from "../platform/cancel.js";
+import { isPage } from "../platform/page.js";
+import type { OpenSocket } from "../platform/platform.js";
+import { type ServerClock, backoffMs, monotonicMs, sleep } from "../timing.js";
 import type { Credentials } from "./credentials.js";
 import type { Status } from "./events.js";
 import type { GatewayChooser } from "./gateways.js";
@@ -19,6 +22,8 @@ const WEB_DEVICE_CLASS = 4;
 const RENEWAL_POINT = 2 / 3;
 /** The backoff starts over only after a connection that lasted this long, so that a failing node is not hammered. */
 const STABLE_CONNECTION_MS = 5000;
+/** At the default timeout, this lets the largest frame arrive at 64 kbit/s. */
+const PATIENCE_MAX = 16;
 /** After these errors, another attempt would fail too, or would displace another of the user's devices. */
 const FATAL_CODES: ErrorCode[] = [
   "session_over",
@@ -42,7 +47,8 @@ export interface LinkListener {
 }
 
 export interface LinkOptions {
-  urls: URL[];
+  urls: string[];
+  openSocket: OpenSocket;
   /** Chooses each connection's gateway. Without it, `urls` are tried in turn. */
   chooser: GatewayChooser | undefined;
   device: string;
@@ -55,14 +61,19 @@ export class Link {
   #established: Connection | undefined;
   #stopReason: SkeinError | undefined;
   /** Ends the search for a gateway. */
-  readonly #stopped = new AbortController();
+  readonly #stopped = new Canceller();
   /** Ends the delay before the next attempt. */
-  #wake = new AbortController();
+  #wake = new Canceller();
   /** Wakes the requests that wait for a connection. */
-  readonly #waiting = new Set<AbortController>();
+  readonly #waiting = new Set<Canceller>();
   /** The access token that the server refused last. */
   #refusedToken: string | undefined;
   #drainDelayMs = 0;
+  /**
+   * How many timeouts of silence a connection is allowed. A browser shows only whole messages, so a large one on a slow
+   * link looks like silence. This doubles when a connection was given up for that, and halves with each heartbeat.
+   */
+  #patience = 1;
 
   constructor(
     private readonly options: LinkOptions,
@@ -85,9 +96,9 @@ export class Link {
       if (lastedMs >= STABLE_CONNECTION_MS) failures = 0;
       const retryInMs = Math.max(backoffMs(failures, Math.random()), error.retryAfterMs, this.#drainDelayMs);
       this.#drainDelayMs = 0;
-      this.#wake = new AbortController();
+      this.#wake = new Canceller();
       this.listener.statusChanged({ state: "offline", error, retryInMs });
-      await sleep(retryInMs, this.#wake.signal);
+      await sleep(retryInMs, this.#wake);
       if (!this.#isStopped()) this.listener.statusChanged({ state: "connecting" });
     }
   }
@@ -111,17 +122,17 @@ export class Link {
 
   /** Runs an operation on whichever connection is open, and repeats it while that is safe and there is time. */
   async call<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>> {
-    const deadlineMs = performance.now() + this.options.timeoutMs;
+    const deadlineMs = monotonicMs() + this.options.timeoutMs;
     let identified: Request<O> | undefined;
     for (let failures = 0; ; failures++) {
       const connection = await this.#awaitConnection(deadlineMs);
-      identified ??= withRequestId(operation, request, this.clock.now());
+      identified ??= withRequestId(operation, request, () => this.clock.newId());
       try {
         return await connection.call(operation, identified);
       } catch (error) {
         if (!(error instanceof SkeinError && error.temporary && operations[operation].idempotent)) throw error;
         const delayMs = Math.max(error.retryAfterMs, backoffMs(failures, Math.random()));
-        if (performance.now() + delayMs >= deadlineMs) throw error;
+        if (monotonicMs() + delayMs >= deadlineMs) throw error;
         await this.#pause(delayMs);
       }
     }
@@ -135,7 +146,7 @@ export class Link {
     for (;;) {
       if (this.#stopReason) throw this.#stopReason;
       if (this.connection) return this.connection;
-      const leftMs = deadlineMs - performance.now();
+      const leftMs = deadlineMs - monotonicMs();
       if (leftMs <= 0) throw new SkeinError("disconnected", `no connection within ${this.options.timeoutMs} ms`);
       await this.#pause(leftMs);
     }
@@ -144,20 +155,21 @@ export class Link {
   /** Waits for a delay, a new connection or the end of the session, whichever comes first. */
   async #pause(delayMs: number): Promise<void> {
     if (this.#stopReason) return;
-    const wake = new AbortController();
+    const wake = new Canceller();
     this.#waiting.add(wake);
-    await sleep(delayMs, wake.signal);
+    await sleep(delayMs, wake);
     this.#waiting.delete(wake);
   }
 
   /** Makes one connection, and returns how it ended. */
   async #serve(attempt: number): Promise<{ error: SkeinError; isFatal: boolean; lastedMs: number }> {
-    const { urls, chooser, timeoutMs } = this.options;
+    const { urls, chooser, openSocket, timeoutMs } = this.options;
     let connection: Connection | undefined;
     try {
       connection = this.#attempt = chooser
-        ? await chooser.connect(this.#stopped.signal)
-        : new Connection(urls[attempt % urls.length] as URL, timeoutMs);
+        ? await chooser.connect(this.#stopped)
+        : new Connection(urls[attempt % urls.length] as string, openSocket, timeoutMs);
+      this.#bePatientWith(connection);
       if (this.#stopReason) throw this.#stopReason;
       await this.#signIn(connection);
     } catch (cause) {
@@ -165,10 +177,17 @@ export class Link {
       const error = closeReasonOf(toSkeinError(cause, "disconnected"));
       return { error, isFatal: FATAL_CODES.includes(error.code) || error.code === "unauthenticated", lastedMs: 0 };
     }
-    const startMs = performance.now();
+    const startMs = monotonicMs();
     const error = await connection.closed;
     this.listener.disconnected();
-    return { error, isFatal: FATAL_CODES.includes(error.code), lastedMs: performance.now() - startMs };
+    return { error, isFatal: FATAL_CODES.includes(error.code), lastedMs: monotonicMs() - startMs };
+  }
+
+  #bePatientWith(connection: Connection): void {
+    connection.silenceMsMax = this.#patience * this.options.timeoutMs;
+    void connection.closed.then(() => {
+      if (connection.mayHaveBeenSlow) this.#patience = Math.min(this.#patience * 2, PATIENCE_MAX);
+    });
   }
 
   async #signIn(connection: Connection): Promise<void> {
@@ -186,11 +205,10 @@ export class Link {
     early.forEach(connection.onPush);
     for (const request of this.#waiting) request.abort();
 
-    const closed = new AbortController();
+    const closed = new Canceller();
     void connection.closed.then(() => closed.abort());
-    const fail = (error: unknown) => connection.close(toSkeinError(error, "disconnected"));
-    this.#sendHeartbeats(connection, Number(hello.heartbeatMs), closed.signal).catch(fail);
-    this.#renewTokens(connection, tokens, closed.signal).catch(fail);
+    void this.#sendHeartbeats(connection, Number(hello.heartbeatMs), closed);
+    this.#renewTokens(connection, tokens, closed).catch((error: unknown) => closeFor(connection, error));
   }
 
   async #sayHello(connection: Connection, tokens: proto.Tokens): Promise<proto.HelloReply> {
@@ -200,11 +218,12 @@ export class Link {
         capabilities: ["sparse_cursor"],
         token: tokens.accessToken,
         device: this.options.device,
-        deviceClass: "document" in globalThis ? WEB_DEVICE_CLASS : 0,
+        deviceClass: isPage() ? WEB_DEVICE_CLASS : 0,
         client: "skein-client (TypeScript)",
         cursor: await this.listener.cursor(),
         attach: true,
-        bodies: true,
+        // The receiver reads the missed records itself, at the pace of the link.
+        bodies: false,
       });
       this.#refusedToken = undefined;
       return hello;
@@ -223,15 +242,21 @@ export class Link {
     else this.listener.pushed(push);
   }
 
-  async #sendHeartbeats(connection: Connection, intervalMs: number, closed: AbortSignal): Promise<void> {
+  /** Does not wait for the replies, because the server closes a connection on which it hears nothing. */
+  async #sendHeartbeats(connection: Connection, intervalMs: number, closed: CancelSignal): Promise<void> {
+    const answered = ({ serverTimeMs }: Reply<"ping">) => {
+      this.clock.adjust(serverTimeMs);
+      this.#patience = Math.max(this.#patience / 2, 1);
+      connection.silenceMsMax = this.#patience * this.options.timeoutMs;
+    };
     for (;;) {
       await sleep(intervalMs, closed);
       if (closed.aborted) return;
-      this.clock.adjust((await connection.call("ping", {})).serverTimeMs);
+      connection.call("ping", {}).then(answered, (error: unknown) => closeFor(connection, error));
     }
   }
 
-  async #renewTokens(connection: Connection, first: proto.Tokens, closed: AbortSignal): Promise<void> {
+  async #renewTokens(connection: Connection, first: proto.Tokens, closed: CancelSignal): Promise<void> {
     // A connection accepts only tokens of its own sign-in. After a new sign-in in another tab, `hello` decides.
     const reconnect = (cause: unknown): never => {
       const error = toSkeinError(cause, "disconnected");
@@ -253,6 +278,10 @@ export class Link {
       }
     }
   }
+}
+
+function closeFor(connection: Connection, error: unknown): void {
+  connection.close(toSkeinError(error, "disconnected"));
 }
 
 /** The server's reason for closing a connection, if that is what cut off a request. */

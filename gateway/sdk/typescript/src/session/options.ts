@@ -1,12 +1,14 @@
 // The options of a session.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
+import { checkAtLeast, checkOptional, checkType, isSet, wrongArgument } from "../arguments.js";
 import type * as proto from "../generated/client_pb.js";
+import type { PlatformOptions } from "../platform/platform.js";
 import type { Store } from "../store/store.js";
 
 export type TokensInit = MessageInitShape<typeof proto.TokensSchema>;
 
-export interface SessionOptions {
+export interface SessionOptions extends PlatformOptions {
   /** The server's HTTP listener, such as `https://chat.example.org`, or several nodes to try in turn. */
   url: string | string[];
   /** Whether to ask `url` which gateway to connect to (`GET /v1/ipconf`). Default: false. */
@@ -22,8 +24,30 @@ export interface SessionOptions {
   backlog?: "newest" | "all" | undefined;
   /** Whether to send `receipt.delivered` for received messages. Default: true. */
   deliveryReceipts?: boolean | undefined;
-  /** How long to wait for a reply before giving up on a connection. Default: 10,000. */
+  /** How long nothing may arrive while a request waits, before the connection is given up. Default: 10,000. */
   requestTimeoutMs?: number | undefined;
   /** The size of the offline queue. Default: 4,096. */
   pendingMax?: number | undefined;
+  /** How many bytes of files the offline queue holds. Default: 256 MiB. */
+  pendingBytesMax?: number | undefined;
+  /** Changes the URLs that the server signs for files, for a client that reaches the media store under another name. */
+  rewriteUrl?: ((url: string) => string) | undefined;
+}
+
+export function checkOptions(options: SessionOptions): void {
+  checkType(options, "object", "`options`");
+  checkStore(options.store);
+  checkOptional(options, { ipconf: "boolean", zone: "string", deliveryReceipts: "boolean" });
+  checkOptional(options, { fetchTokens: "function", rewriteUrl: "function" });
+  if (isSet(options.backlog) && !["newest", "all"].includes(options.backlog)) {
+    throw new TypeError('`backlog` must be "newest" or "all"');
+  }
+  if (isSet(options.requestTimeoutMs)) checkAtLeast(options.requestTimeoutMs, 1, "`requestTimeoutMs`");
+  if (isSet(options.pendingMax)) checkAtLeast(options.pendingMax, 0, "`pendingMax`");
+  if (isSet(options.pendingBytesMax)) checkAtLeast(options.pendingBytesMax, 0, "`pendingBytesMax`");
+}
+
+export function checkStore(store: unknown): void {
+  if (typeof (store as Partial<Store> | undefined)?.transaction === "function") return;
+  throw wrongArgument("`store`", "a Store, such as `new MemoryStore()`", store);
 }

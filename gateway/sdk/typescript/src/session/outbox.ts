@@ -2,11 +2,13 @@
 //
 // Invariant: after a refusal that ends the epoch, nothing is sent until every batch in flight is answered. Sending then
 // resumes in a new epoch from the oldest message that is not stored, so a conversation's messages keep their order.
+// For the same reason, a message whose files are not uploaded yet holds back the later ones of its conversation.
 
 import { toBinary } from "@bufbuild/protobuf";
 import { HEADER_BYTES } from "../frame.js";
 import * as proto from "../generated/client_pb.js";
-import type { PendingMessage } from "../replica/pending.js";
+import { toHex } from "../ids.js";
+import { type PendingMessage, awaitsUpload, withMedia } from "../replica/pending.js";
 
 const BATCHES_IN_FLIGHT_MAX = 8;
 /** Upper bounds of what a `Send` frame needs besides its messages, and of each message's tag and length. */
@@ -73,9 +75,12 @@ export class Outbox {
     const batch: SendBatch = { epoch: this.#epoch, messages: [] };
     const messagesMax = Math.min(limits.messagesMax, this.#batchMessagesMax);
     let bytes = SEND_OVERHEAD_BYTES;
+    const heldBack = new Set<string>();
     for (const pending of this.#messages.values()) {
       if (pending.error || this.#taken.has(pending.id)) continue;
-      bytes += MESSAGE_OVERHEAD_BYTES + toBinary(proto.OutgoingSchema, pending.message).length;
+      if (awaitsUpload(pending)) heldBack.add(toHex(pending.message.conversation));
+      if (heldBack.size > 0 && heldBack.has(toHex(pending.message.conversation))) continue;
+      bytes += MESSAGE_OVERHEAD_BYTES + toBinary(proto.OutgoingSchema, withMedia(pending)).length;
       // An oversized message forms a batch of its own, so that it is refused instead of stuck.
       const isFull = bytes > limits.frameBytesMax || batch.messages.length >= messagesMax;
       if (isFull && batch.messages.length > 0) break;

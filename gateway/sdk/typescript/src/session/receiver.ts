@@ -1,28 +1,39 @@
 // Feeds the inbox from a connection, reads its gaps from the server, and submits what it releases to the store.
+//
+// Catch-up brings only the rows, and the missed records are read as gaps. So the list of conversations comes first,
+// other replies do not wait behind megabytes, and a new connection continues after the last page that arrived.
 
 import type { Connection } from "../connection.js";
 import { SkeinError, toSkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import type { Push } from "../operations.js";
 import type { Replica } from "../replica/replica.js";
-import { Alarm } from "../timing.js";
+import { Alarm, monotonicMs } from "../timing.js";
 import type { Fill, Inbox } from "./inbox.js";
+import { Pacer } from "./pacer.js";
 
-const FILLS_IN_FLIGHT_MAX = 4;
-const FILL_PAGE_RECORDS = 200;
+/** A new device reads the previews of this many conversations before any records. */
+const PREVIEWS = 20;
 /** A WebSocket cannot pause reading, so a session whose store is this far behind disconnects for a while. */
 const UNCOMMITTED_CHANGES_MAX = 50_000;
+
+export interface ReceiverListener {
+  /** These records came from the server, in any order and perhaps not for the first time. */
+  received(records: proto.Record[]): void;
+  caughtUp(): void;
+}
 
 export class Receiver {
   readonly #alarm = new Alarm(() => this.#advance());
   #connection: Connection | undefined;
-  #fillsInFlight = 0;
+  #pacer = new Pacer();
+  #hasPreviews = false;
   #hasReportedCaughtUp = false;
 
   constructor(
     private readonly inbox: Inbox,
     private readonly replica: Replica,
-    private readonly onCaughtUp: () => void,
+    private readonly listener: ReceiverListener,
   ) {}
 
   /** The cursor for a new connection, once the store has caught up with the previous one. */
@@ -31,10 +42,12 @@ export class Receiver {
     return this.inbox.cursor;
   }
 
-  connected(connection: Connection, history: Uint8Array): void {
+  connected(connection: Connection, hello: proto.HelloReply): void {
     this.#connection = connection;
+    this.#pacer = new Pacer();
     this.#hasReportedCaughtUp = false;
-    this.inbox.connected(history);
+    this.inbox.connected(hello.history, hello.attachRecords);
+    if (!this.#hasPreviews && !this.inbox.cursor?.steps.length) void this.#readPreviews(connection);
     this.#advance();
   }
 
@@ -44,7 +57,7 @@ export class Receiver {
   }
 
   pushed(push: Push): void {
-    const nowMs = performance.now();
+    const nowMs = monotonicMs();
     if (push.name === "push.deliver") this.inbox.delivered(push.body, nowMs);
     else if (push.name === "push.attached") this.inbox.attached(push.body);
     else if (push.name === "push.caught_up") this.inbox.caughtUp(push.body, nowMs);
@@ -53,10 +66,15 @@ export class Receiver {
       void this.replica.submit(push.body.receipts.map((receipt) => ({ type: "receipt", receipt })));
     }
     this.#advance();
+    if (push.name === "push.deliver") this.listener.received(push.body.records);
+  }
+
+  prefer(conversation: Uint8Array): void {
+    this.inbox.prefer(conversation);
   }
 
   acked(record: proto.Record): void {
-    this.inbox.acked(record, performance.now());
+    this.inbox.acked(record, monotonicMs());
     this.#advance();
   }
 
@@ -70,30 +88,40 @@ export class Receiver {
     }
     if (this.inbox.isCaughtUp && !this.#hasReportedCaughtUp) {
       this.#hasReportedCaughtUp = true;
-      void committed.then(() => connection.isClosed || this.onCaughtUp());
+      void committed.then(() => connection.isClosed || this.listener.caughtUp());
     }
-    for (let fill; this.#fillsInFlight < FILLS_IN_FLIGHT_MAX && (fill = this.inbox.takeFill(performance.now()));) {
+    for (let fill; this.#pacer.hasRoom && (fill = this.inbox.takeFill(monotonicMs()));) {
       void this.#fill(connection, fill);
     }
-    const dueMs = this.#fillsInFlight < FILLS_IN_FLIGHT_MAX ? this.inbox.nextDueMs : Infinity;
-    this.#alarm.set(dueMs === Infinity ? undefined : dueMs - performance.now());
+    const dueMs = this.#pacer.hasRoom ? this.inbox.nextDueMs : Infinity;
+    this.#alarm.set(dueMs === Infinity ? undefined : dueMs - monotonicMs());
   }
 
   async #fill(connection: Connection, fill: Fill): Promise<void> {
     const { conversation, fromSeq, toSeq } = fill;
-    this.#fillsInFlight++;
+    const pacer = this.#pacer;
+    const read = pacer.begin(Number(toSeq - fromSeq) + 1, monotonicMs());
     const page = await connection
-      .call("message.history", { conversation, fromSeq, toSeq, limit: FILL_PAGE_RECORDS })
+      .call("message.history", { conversation, fromSeq, toSeq, limit: read.limit })
       .catch((cause: unknown) => {
         // An empty page skips the range if its head covers the range, and is read again otherwise.
         const { code } = toSkeinError(cause, "disconnected");
         const isInvisible = code === "not_member" || code === "no_such_conversation";
         return { records: [], headSeq: isInvisible ? toSeq : 0n, nextFromSeq: 0n };
       });
-    this.#fillsInFlight--;
-    if (!this.inbox.filled(fill, page, performance.now())) {
+    pacer.end(read, page.records.length, monotonicMs());
+    if (!this.inbox.filled(fill, page, monotonicMs())) {
       connection.close(new SkeinError("disconnected", `the server does not return records ${fromSeq} to ${toSeq}`));
     }
     this.#advance();
+    this.listener.received(page.records);
+  }
+
+  /** Attached rows have no preview. If this fails, the previews come with the records. */
+  async #readPreviews(connection: Connection): Promise<void> {
+    const page = await connection.call("conversation.list", { limit: PREVIEWS }).catch(() => undefined);
+    if (!page) return;
+    this.#hasPreviews = true;
+    await this.replica.submit(page.conversations.map((row) => ({ type: "row", row })));
   }
 }

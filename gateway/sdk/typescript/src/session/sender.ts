@@ -4,25 +4,22 @@
 // it did not store the message. It leaves the store only once the server has it, or the app discards it. Every tab
 // sends every queued message; the server stores each once.
 
-import { type MessageInitShape, create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { create } from "@bufbuild/protobuf";
+import { checkPendingId } from "../arguments.js";
 import type { Connection } from "../connection.js";
 import { SkeinError, fromRefusal, toSkeinError } from "../error.js";
 import * as proto from "../generated/client_pb.js";
-import { toHex, uuid7 } from "../ids.js";
-import { Kind } from "../records.js";
-import { type PendingMessage, appendPending, listPending, takePending, updatePending } from "../replica/pending.js";
+import { toHex } from "../ids.js";
+import { type PendingMessage, appendPending, deletePending, listPending, requeuePending } from "../replica/pending.js";
+import { totalSize, updatePending, withMedia } from "../replica/pending.js";
 import type { Replica } from "../replica/replica.js";
-import { Alarm, type ServerClock } from "../timing.js";
+import { Serial } from "../serial.js";
+import type { Transaction } from "../store/store.js";
+import { Alarm, type ServerClock, monotonicMs } from "../timing.js";
+import type { TransferProgress, Transfers } from "../transfer.js";
 import { Outbox, type SendBatch } from "./outbox.js";
-
-/** A text, or a message of any kind. A string as `content` is encoded as UTF-8, and the default kind is text. */
-export type NewMessage =
-  | string
-  | {
-      kind?: number | undefined;
-      content?: Uint8Array | string | undefined;
-      extras?: MessageInitShape<typeof proto.ExtrasSchema> | undefined;
-    };
+import { type Draft, type NewMessage, readContent, toDraft } from "./outgoing.js";
+import { Uploader } from "./uploader.js";
 
 /** The least delay before a resend, for refusals that name none. */
 const RESEND_DELAY_MS = 50;
@@ -32,6 +29,12 @@ export interface SenderListener {
   acked(id: number, record: proto.Record): void;
   /** The queue changed in this tab. */
   changed(discardedId?: number): void;
+  uploadProgressed(id: number, progress: TransferProgress): void;
+}
+
+export interface QueueLimits {
+  messages: number;
+  fileBytes: number;
 }
 
 interface Waiter {
@@ -46,17 +49,28 @@ export class Sender {
   /** The pending id for each `clientMsgId`. */
   readonly #ids = new Map<string, number>();
   readonly #alarm = new Alarm(() => this.#sendBatches());
+  /** Keeps the order of the calls while a file is being read. */
+  readonly #appends = new Serial();
+  readonly #uploader: Uploader;
   #link: { connection: Connection; messagesMax: number } | undefined;
-  /** The number of messages that are being written to the store. */
-  #appending = 0;
+  /** The messages that are being written to the store. */
+  readonly #appending = new Set<Draft>();
   #stopReason: SkeinError | undefined;
 
   constructor(
     private readonly replica: Replica,
     private readonly clock: ServerClock,
-    private readonly pendingMax: number,
+    transfers: Transfers,
+    private readonly limits: QueueLimits,
     private readonly listener: SenderListener,
-  ) {}
+  ) {
+    this.#uploader = new Uploader(replica, transfers, clock, {
+      list: () => this.list(),
+      progressed: (id, progress) => listener.uploadProgressed(id, progress),
+      changed: () => this.reload().then(() => listener.changed()),
+      refused: (pending, error) => this.#fail(pending, error).then(() => this.#sendBatches()),
+    });
+  }
 
   list(): PendingMessage[] {
     return this.#outbox.list();
@@ -68,41 +82,39 @@ export class Sender {
   }
 
   async enqueue(conversation: Uint8Array, message: NewMessage, waiter?: Waiter): Promise<PendingMessage> {
+    const draft = toDraft(conversation, message);
     if (this.#stopReason) throw this.#stopReason;
-    if (this.#outbox.size + this.#appending >= this.pendingMax) {
-      throw new SkeinError("queue_full", `the offline queue already has ${this.pendingMax} messages`);
-    }
-    const nowMs = this.clock.now();
-    const outgoing = toOutgoing(conversation, message, uuid7(nowMs));
-    this.#appending++;
-    const pending = await this.replica
-      .write((transaction) => appendPending(transaction, outgoing, nowMs))
-      .finally(() => this.#appending--);
-    if (waiter) this.#addWaiter(pending.id, waiter);
-    this.#put(pending);
-    this.listener.changed();
-    this.#sendBatches();
-    return pending;
+    this.#checkRoom(draft);
+    this.#appending.add(draft);
+    return this.#appends.run(async () => {
+      const pending = await this.#append(draft).finally(() => this.#appending.delete(draft));
+      if (waiter) this.#addWaiter(pending.id, waiter);
+      this.#put(pending);
+      this.listener.changed();
+      if (pending.files) this.#resume();
+      else this.#sendBatches();
+      return pending;
+    });
   }
 
   /** Moves a refused message to the end of the queue. It gets a new id, because the old one may be too old by now. */
   async retry(id: number): Promise<void> {
+    checkPendingId(id);
     if (!this.#outbox.get(id)?.error) return;
-    const nowMs = this.clock.now();
-    const pending = await this.replica.write(async (transaction) => {
-      const old = await takePending(transaction, id);
-      return old && appendPending(transaction, { ...old.message, clientMsgId: uuid7(nowMs) }, nowMs);
-    });
+    const [clientMsgId, nowMs] = [this.clock.newId(), this.clock.now()];
+    const pending = await this.replica.tryWrite((transaction) => requeuePending(transaction, id, clientMsgId, nowMs));
     this.#remove(id);
     if (pending) this.#put(pending);
     this.listener.changed(id);
-    this.#sendBatches();
+    this.#resume();
   }
 
   async discard(id: number): Promise<void> {
-    await this.replica.write((transaction) => takePending(transaction, id));
+    checkPendingId(id);
+    await this.replica.write((transaction) => deletePending(transaction, id));
     this.#abandon(id);
     this.listener.changed(id);
+    this.#resume();
   }
 
   /** Adopts the stored queue, which another tab may have changed. */
@@ -113,47 +125,87 @@ export class Sender {
     // A message with a waiter stays until this tab has learned its outcome too.
     for (const { id } of this.list()) if (!storedIds.has(id) && !this.#waiters.has(id)) this.#remove(id);
     for (const pending of stored) this.#put(pending);
-    this.#sendBatches();
+    this.#resume();
   }
 
   /** Ends a message's time in the queue, after its removal from the store was committed. */
   settle(id: number, record: proto.Record): void {
+    const hadFiles = this.#outbox.get(id)?.files !== undefined;
     this.#waiters.get(id)?.resolve(record);
     this.#remove(id);
+    // If another tab has uploaded and sent it, it has been holding back this tab's later messages.
+    if (hadFiles) this.#resume();
   }
 
   connected(connection: Connection, messagesMax: number): void {
     this.#link = { connection, messagesMax };
+    this.#uploader.connected();
     this.#sendBatches();
   }
 
   disconnected(): void {
     this.#link = undefined;
+    this.#uploader.disconnected();
     this.#alarm.set();
   }
 
+  /** Call it before the link stops, or an upload would take that for a refusal. */
+  stopUploads(): Promise<void> {
+    return this.#uploader.stop();
+  }
+
   /** Fails every waiting `send`. The messages stay in the store, for the next session. */
-  stop(reason: SkeinError): void {
+  async stop(reason: SkeinError): Promise<void> {
     this.#stopReason = reason;
     this.disconnected();
     for (const waiter of this.#waiters.values()) waiter.reject(reason);
     this.#waiters.clear();
+    await this.#appends.run(() => undefined);
+  }
+
+  #resume(): void {
+    this.#uploader.queueChanged();
+    this.#sendBatches();
+  }
+
+  #checkRoom({ files }: Draft): void {
+    const { messages, fileBytes } = this.limits;
+    if (this.#outbox.size + this.#appending.size >= messages) {
+      throw new SkeinError("queue_full", `the offline queue already has ${messages} messages`);
+    }
+    if (files.length === 0) return;
+    const queued = [...this.list(), ...this.#appending].flatMap((message) => message.files ?? []);
+    if (totalSize(queued) + totalSize(files) > fileBytes) {
+      throw new SkeinError("queue_full", `the offline queue holds at most ${fileBytes} bytes of files`);
+    }
+  }
+
+  async #append({ message, files, contents }: Draft): Promise<PendingMessage> {
+    const bytes = await Promise.all(contents.map(readContent));
+    const entry = {
+      message: { ...message, clientMsgId: this.clock.newId() },
+      queuedAtMs: this.clock.now(),
+      ...(files.length > 0 && { files }),
+    };
+    const append = (transaction: Transaction) => appendPending(transaction, entry, bytes);
+    // A store that has no room for a file may well have room for the session's other data.
+    return files.length > 0 ? this.replica.tryWrite(append) : this.replica.write(append);
   }
 
   #sendBatches(): void {
     if (!this.#link || this.#link.connection.isClosed) return;
     const { connection, messagesMax } = this.#link;
     const limits = { messagesMax, frameBytesMax: connection.frameBytesMax };
-    for (let batch; (batch = this.#outbox.takeBatch(limits, performance.now()));) {
+    for (let batch; (batch = this.#outbox.takeBatch(limits, monotonicMs()));) {
       // Only the store can fail here, and that ends the session.
       this.#sendBatch(connection, batch).catch(() => undefined);
     }
     const { resumeAtMs } = this.#outbox;
-    this.#alarm.set(resumeAtMs === undefined ? undefined : resumeAtMs - performance.now());
+    this.#alarm.set(resumeAtMs === undefined ? undefined : resumeAtMs - monotonicMs());
   }
 
   async #sendBatch(connection: Connection, batch: SendBatch): Promise<void> {
-    const request = { epoch: batch.epoch, messages: batch.messages.map(({ message }) => message) };
+    const request = { epoch: batch.epoch, messages: batch.messages.map(withMedia) };
     const refused: [PendingMessage, SkeinError][] = [];
     try {
       const reply = await connection.call("message.send", request);
@@ -161,7 +213,7 @@ export class Sender {
       batch.messages.forEach((pending, position) => {
         const refusal = refusals.get(position);
         if (refusal) refused.push([pending, fromRefusal(refusal)]);
-        else this.listener.acked(pending.id, toRecord(pending.message, this.replica.owner.user, reply, position));
+        else this.listener.acked(pending.id, toRecord(withMedia(pending), this.replica.owner.user, reply, position));
       });
     } catch (cause) {
       for (const pending of batch.messages) refused.push([pending, toSkeinError(cause, "disconnected")]);
@@ -174,7 +226,7 @@ export class Sender {
 
   async #handleRefusal(connection: Connection, pending: PendingMessage, error: SkeinError): Promise<void> {
     if (error.code !== "clock_skew" && !error.temporary) return this.#fail(pending, error);
-    this.#outbox.postpone(pending.id, performance.now() + Math.max(error.retryAfterMs, RESEND_DELAY_MS));
+    this.#outbox.postpone(pending.id, monotonicMs() + Math.max(error.retryAfterMs, RESEND_DELAY_MS));
     if (error.code === "clock_skew") await this.#replaceId(connection, pending, error);
     // This node will accept no more messages, but another one may.
     if (error.code === "draining" || error.code === "read_only") connection.close(error);
@@ -184,7 +236,7 @@ export class Sender {
   async #replaceId(connection: Connection, { id, message }: PendingMessage, error: SkeinError): Promise<void> {
     const pong = await connection.call("ping", {}).catch(() => undefined);
     if (pong) this.clock.adjust(pong.serverTimeMs);
-    const replacement = { ...message, clientMsgId: uuid7(this.clock.now()) };
+    const replacement = { ...message, clientMsgId: this.clock.newId() };
     const updated = await this.replica.write((transaction) =>
       updatePending(transaction, id, (stored) => {
         const isReplacedByOtherTab = toHex(stored.message.clientMsgId) !== toHex(message.clientMsgId);
@@ -230,17 +282,6 @@ export class Sender {
     this.#outbox.remove(id);
     this.#waiters.delete(id);
   }
-}
-
-function toOutgoing(conversation: Uint8Array, message: NewMessage, clientMsgId: Uint8Array): proto.Outgoing {
-  if (!(conversation instanceof Uint8Array) || conversation.length !== 16) {
-    throw new TypeError("a conversation id is a Uint8Array of 16 bytes");
-  }
-  const { kind = Kind.Text, content = "", extras } = typeof message === "string" ? { content: message } : message;
-  const bytes = typeof content === "string" ? new TextEncoder().encode(content) : content;
-  const outgoing = create(proto.OutgoingSchema, { conversation, clientMsgId, kind, content: bytes, extras });
-  // Encoding makes a copy, and rejects invalid fields before they reach the store.
-  return fromBinary(proto.OutgoingSchema, toBinary(proto.OutgoingSchema, outgoing));
 }
 
 /** The record that the server stored for the message at `position` of a batch. */

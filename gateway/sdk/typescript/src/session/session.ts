@@ -2,17 +2,22 @@
 //
 //     Link ──▶ Receiver ──▶ Inbox ──▶ Replica ──▶ events
 //       ▲         ▲                      │
-//       │         └─ acks ─ Sender ◀─────┤ the offline queue
-//       └────────────────── Housekeeper ◀┘ receipts and missing rows
+//       │         └─ acks ─ Sender ◀─────┤ the offline queue, and its Uploader
+//       └────────────────── Housekeeper ◀┘ receipts, missing rows and missed changes
 //
 // Invariants: an event is emitted only after the store has committed what it reports. No event follows the status
 // `closed`.
 
-import { DEFAULT_TIMEOUT_MS, socketUrl } from "../connection.js";
+import { clone } from "@bufbuild/protobuf";
+import { checkBytes, checkConversation, isSet, toUint64, wrongArgument } from "../arguments.js";
+import { DEFAULT_TIMEOUT_MS } from "../connection.js";
 import { SkeinError } from "../error.js";
-import type * as proto from "../generated/client_pb.js";
-import { toHex } from "../ids.js";
-import type { Operation, Push, Reply, Request } from "../operations.js";
+import * as proto from "../generated/client_pb.js";
+import { toHex, uuid7 } from "../ids.js";
+import { type Operation, type Push, type Reply, type Request, toRequest } from "../operations.js";
+import { Canceller } from "../platform/cancel.js";
+import { openChannel, watchNetwork } from "../platform/page.js";
+import { type Platform, resolvePlatform } from "../platform/platform.js";
 import type { Change } from "../replica/batch.js";
 import type { RecordRange } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
@@ -20,7 +25,8 @@ import { type HistoryPage, type HistoryQuery, type SearchQuery, listRows, search
 import { type Commit, Replica } from "../replica/replica.js";
 import { EVERY_KEY, type Owner, type Span, cursors, receipts, rows, spans } from "../replica/tables.js";
 import { Alarm, ServerClock } from "../timing.js";
-import { type DownloadOptions, type UploadOptions, download, upload } from "../transfer.js";
+import { type DownloadOptions, Transfers, type UploadOptions, isBlob } from "../transfer.js";
+import { socketUrl } from "../url.js";
 import { Credentials, claimStore, initialTokens } from "./credentials.js";
 import { Emitter, type SessionEvents, type Status } from "./events.js";
 import { GatewayChooser } from "./gateways.js";
@@ -28,11 +34,13 @@ import { readHistory } from "./history.js";
 import { Housekeeper } from "./housekeeper.js";
 import { Inbox } from "./inbox.js";
 import { Link } from "./link.js";
-import type { SessionOptions } from "./options.js";
+import { type SessionOptions, checkOptions } from "./options.js";
+import type { NewMessage } from "./outgoing.js";
 import { Receiver } from "./receiver.js";
-import { type NewMessage, Sender } from "./sender.js";
+import { Sender } from "./sender.js";
 
 const DEFAULT_PENDING_MAX = 4096;
+const DEFAULT_PENDING_BYTES_MAX = 256 << 20;
 
 /** What a session reads from its store when it opens. */
 interface SavedState {
@@ -50,14 +58,15 @@ type Notice =
 /** A device that is signed in. It stays connected, keeps its store in sync, and sends the offline queue. */
 export class Session {
   readonly #events = new Emitter();
-  readonly #clock = new ServerClock();
+  readonly #clock: ServerClock;
   readonly #expiry = new Alarm(() => void this.#replica.submit([{ type: "expire" }]));
   /** Removes the listeners for the browser's network events. */
-  readonly #closed = new AbortController();
+  readonly #closed = new Canceller();
   readonly #replica: Replica;
   readonly #credentials: Credentials;
   readonly #link: Link;
   readonly #receiver: Receiver;
+  readonly #transfers: Transfers;
   readonly #sender: Sender;
   readonly #housekeeper: Housekeeper;
   readonly #tabs: BroadcastChannel | undefined;
@@ -68,17 +77,20 @@ export class Session {
 
   /** Opens a session. It resolves without waiting for the server, so it also works offline. */
   static async open(options: SessionOptions): Promise<Session> {
+    checkOptions(options);
+    const platform = resolvePlatform(options);
     const urls = [options.url].flat().map(socketUrl);
     if (urls.length === 0) throw new TypeError("`url` must name at least one server");
     const tokens = await initialTokens(options);
+    const deviceId = uuid7(Date.now(), platform.randomBytes);
     const saved = await options.store.transaction("readwrite", async (transaction): Promise<SavedState> => {
-      const owner = await claimStore(transaction, tokens, options.tokens !== undefined);
+      const owner = await claimStore(transaction, tokens, isSet(options.tokens), deviceId);
       const stored = await spans.scan(transaction);
       const staleRows = new Set(stored.map((span) => span.conversation));
       for (const row of await rows.scan(transaction)) staleRows.delete(toHex(row.conversation));
       return { owner, cursor: await cursors.get(transaction, ["session"]), spans: stored, staleRows };
     });
-    const session = new Session({ id: tokens.user, name: tokens.name }, options, urls, saved);
+    const session = new Session({ id: tokens.user, name: tokens.name }, options, platform, urls, saved);
     await session.#replica.submit([{ type: "expire" }]);
     await session.#sender.reload();
     session.#start();
@@ -89,9 +101,11 @@ export class Session {
     /** The signed-in user. */
     readonly user: { readonly id: bigint; readonly name: string },
     options: SessionOptions,
-    urls: URL[],
+    platform: Platform,
+    urls: string[],
     saved: SavedState,
   ) {
+    this.#clock = new ServerClock(platform.randomBytes);
     const history = toHex(saved.cursor?.history ?? new Uint8Array());
     this.#replica = new Replica(options.store, saved.owner, history, this.#clock, {
       committed: (commit) => this.#handleCommit(commit),
@@ -100,16 +114,26 @@ export class Session {
     this.#credentials = new Credentials(this.#replica, options.fetchTokens);
     this.#housekeeper = new Housekeeper(this.#replica, options.deliveryReceipts ?? true, saved.staleRows);
     const inbox = new Inbox(user.id, options.backlog ?? "newest", saved.cursor, saved.spans);
-    this.#receiver = new Receiver(inbox, this.#replica, () => this.#setStatus({ state: "online" }));
-    this.#sender = new Sender(this.#replica, this.#clock, options.pendingMax ?? DEFAULT_PENDING_MAX, {
+    this.#receiver = new Receiver(inbox, this.#replica, {
+      received: (records) => this.#dequeueOwn(records),
+      caughtUp: () => this.#setStatus({ state: "online" }),
+    });
+    const caller = { newId: () => this.#clock.newId(), call: this.call.bind(this) };
+    this.#transfers = new Transfers(caller, platform.http, options.rewriteUrl);
+    const limits = {
+      messages: options.pendingMax ?? DEFAULT_PENDING_MAX,
+      fileBytes: options.pendingBytesMax ?? DEFAULT_PENDING_BYTES_MAX,
+    };
+    this.#sender = new Sender(this.#replica, this.#clock, this.#transfers, limits, {
       acked: (id, record) => {
         this.#receiver.acked(record);
         this.#dequeue(id, record);
       },
       changed: (discardedId) => this.#announceQueue(discardedId),
+      uploadProgressed: (id, progress) => this.#emit("upload", { id, ...progress }),
     });
-    this.#link = this.#createLink(urls, saved.owner.device, options);
-    this.#tabs = options.store.channel === undefined ? undefined : new BroadcastChannel(options.store.channel);
+    this.#link = this.#createLink(urls, saved.owner.device, options, platform);
+    this.#tabs = openChannel(options.store.channel);
   }
 
   get status(): Status {
@@ -131,10 +155,10 @@ export class Session {
    * a temporary failure, for up to `requestTimeoutMs`. To send messages, use `send` instead.
    */
   async call<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>> {
-    const reply = await this.#link.call(operation, request);
+    const reply = await this.#link.call(operation, toRequest(operation, request));
     // A new 1:1 has no record yet that would bring its row.
     if (operation === "conversation.open") {
-      await this.#replica.submit([{ type: "row", row: structuredClone(reply as proto.Conversation) }]);
+      await this.#replica.submit([{ type: "row", row: clone(proto.ConversationSchema, reply as proto.Conversation) }]);
     }
     return reply;
   }
@@ -171,37 +195,57 @@ export class Session {
     return this.#replica.read(listRows);
   }
 
-  conversation(id: Uint8Array): Promise<proto.Conversation | undefined> {
+  async conversation(id: Uint8Array): Promise<proto.Conversation | undefined> {
+    checkBytes(id, "a conversation id");
     return this.#replica.read((transaction) => rows.get(transaction, [toHex(id)]));
   }
 
   /** A page of records of all kinds: from the store and, while connected, from the server where the store ends. */
-  history(conversation: Uint8Array, query: HistoryQuery = {}): Promise<HistoryPage> {
+  async history(conversation: Uint8Array, query: HistoryQuery = {}): Promise<HistoryPage> {
+    checkBytes(conversation, "a conversation id");
+    this.#receiver.prefer(conversation);
     return readHistory(this.#replica, this.#link.connection, conversation, query);
   }
 
-  /** The stored messages whose text or preview contains `text`, newest first. Case and character width are ignored. */
+  /** The stored messages whose text or preview contains `text`, newest first. Case, accents and width are ignored. */
   search(text: string, query: SearchQuery = {}): Promise<proto.Record[]> {
     return search(this.#replica.store, text, query);
   }
 
   /** Marks a conversation as read up to `seqId`, or entirely. The server is told as soon as it can be reached. */
-  markRead(conversation: Uint8Array, seqId?: bigint): Promise<void> {
-    return this.#replica.submit([{ type: "read", conversation, seqId }]);
+  async markRead(conversation: Uint8Array, seqId?: bigint): Promise<void> {
+    checkConversation(conversation);
+    const upTo = isSet(seqId) ? toUint64(seqId, "`seqId`") : undefined;
+    return this.#replica.submit([{ type: "read", conversation, seqId: upTo }]);
   }
 
   /** The other members' cursors, as far as this device has seen them move. `receipt.who` asks the server. */
-  receipts(conversation: Uint8Array): Promise<proto.Receipt[]> {
+  async receipts(conversation: Uint8Array): Promise<proto.Receipt[]> {
+    checkBytes(conversation, "a conversation id");
     return this.#replica.read((transaction) => receipts.scan(transaction, receipts.under([toHex(conversation)])));
   }
 
   /** Uploads a file, and returns the media id for a message's `extras.media` or for an avatar. */
-  upload(file: Blob, options: UploadOptions = {}): Promise<bigint> {
-    return upload(this, file, options);
+  async upload(file: Blob, options: UploadOptions = {}): Promise<bigint> {
+    if (!isBlob(file)) throw wrongArgument("the file", "a readable Blob (`uploadBytes` takes bytes)", file);
+    return this.#transfers.upload(file, options);
   }
 
-  download(media: bigint, options: DownloadOptions = {}): Promise<Blob> {
-    return download(this, media, options);
+  /** Like `upload`, for runtimes without `Blob`. */
+  async uploadBytes(bytes: Uint8Array, options: UploadOptions = {}): Promise<bigint> {
+    if (!(bytes instanceof Uint8Array)) throw wrongArgument("the file", "a Uint8Array", bytes);
+    return this.#transfers.upload(new Uint8Array(bytes), options);
+  }
+
+  async download(media: bigint, options: DownloadOptions = {}): Promise<Blob> {
+    if (typeof Blob === "undefined") throw new TypeError("this runtime has no Blob: use `downloadBytes`");
+    const { bytes, type } = await this.#transfers.download(media, options);
+    return new Blob([bytes], { type });
+  }
+
+  /** Like `download`, for runtimes without `Blob`. */
+  async downloadBytes(media: bigint, options: DownloadOptions = {}): Promise<Uint8Array> {
+    return (await this.#transfers.download(media, options)).bytes;
   }
 
   /** Tries to connect now instead of after the current delay. */
@@ -219,21 +263,26 @@ export class Session {
     const signedOut = this.#link.connection?.call("account.signout", {});
     this.#closing ??= this.#shutDown(undefined, signedOut);
     await this.#closing;
-    const { store } = this.#replica;
-    await store.transaction("readwrite", (transaction) => transaction.delete(EVERY_KEY));
-    if (store.channel === undefined) return;
-    const tabs = new BroadcastChannel(store.channel);
-    tabs.postMessage({ type: "owner" } satisfies Notice);
-    tabs.close();
+    await this.#replica.store.transaction("readwrite", (transaction) => transaction.delete(EVERY_KEY));
+    this.#announceSignOut();
   }
 
-  #createLink(urls: URL[], device: string, options: SessionOptions): Link {
+  #announceSignOut(): void {
+    const tabs = openChannel(this.#replica.store.channel);
+    tabs?.postMessage({ type: "owner" } satisfies Notice);
+    tabs?.close();
+  }
+
+  #createLink(urls: string[], device: string, options: SessionOptions, platform: Platform): Link {
     const timeoutMs = options.requestTimeoutMs ?? DEFAULT_TIMEOUT_MS;
-    const chooser = options.ipconf ? new GatewayChooser(urls, options.zone, timeoutMs, this.#replica) : undefined;
-    return new Link({ urls, chooser, device, timeoutMs }, this.#credentials, this.#clock, {
+    const chooser = options.ipconf
+      ? new GatewayChooser(urls, options.zone, timeoutMs, platform, this.#replica)
+      : undefined;
+    const { openSocket } = platform;
+    return new Link({ urls, openSocket, chooser, device, timeoutMs }, this.#credentials, this.#clock, {
       cursor: () => this.#receiver.cursor(),
       connected: (connection, hello) => {
-        this.#receiver.connected(connection, hello.history);
+        this.#receiver.connected(connection, hello);
         this.#sender.connected(connection, hello.batchMessagesMax);
         this.#housekeeper.connected(connection);
         // The clock has just been corrected.
@@ -250,11 +299,8 @@ export class Session {
   #start(): void {
     if (this.#tabs) this.#tabs.onmessage = (event: MessageEvent<Notice>) => this.#handleNotice(event.data);
     this.#notifyTabs({ type: "owner" });
-    if ("addEventListener" in globalThis) {
-      const { signal } = this.#closed;
-      addEventListener("online", () => this.reconnect(), { signal });
-      addEventListener("offline", () => this.#link.drop("the network is down"), { signal });
-    }
+    watchNetwork("online", () => this.reconnect(), this.#closed);
+    watchNetwork("offline", () => this.#link.drop("the network is down"), this.#closed);
     void this.#link.run();
   }
 
@@ -262,8 +308,10 @@ export class Session {
     if (push.name === "push.typing") this.#emit("typing", push.body);
     else if (push.name === "push.presence") for (const user of push.body.presences) this.#emit("presence", user);
     else this.#receiver.pushed(push);
-    if (push.name !== "push.deliver") return;
-    for (const record of push.body.records) {
+  }
+
+  #dequeueOwn(records: proto.Record[]): void {
+    for (const record of records) {
       const id = this.#sender.find(record);
       if (id !== undefined) this.#dequeue(id, record);
     }
@@ -345,6 +393,7 @@ export class Session {
 
   /** Stops all parts, after waiting for `lastRequest` if there is one. */
   async #shutDown(error: SkeinError | undefined, lastRequest?: Promise<unknown>): Promise<void> {
+    const uploadsStopped = this.#sender.stopUploads();
     if (lastRequest) await lastRequest.catch(() => undefined);
     const reason = error ?? new SkeinError("closed", "the session is closed");
     this.#link.stop(reason);
@@ -353,11 +402,17 @@ export class Session {
     this.#closed.abort();
     this.#tabs?.close();
     await this.#replica.submit([]);
-    this.#sender.stop(reason);
-    if (error?.code === "session_over" || error?.code === "unauthenticated") {
-      await this.#credentials.forget().catch(() => undefined);
-    }
+    await Promise.all([this.#sender.stop(reason), uploadsStopped]);
+    if (error) await this.#forget(error).catch(() => undefined);
     this.#status = { state: "closed", error };
     this.#events.emit("status", this.#status);
+  }
+
+  /** A session that was ended leaves nothing behind. After a token has merely expired, the user may well return. */
+  async #forget({ code }: SkeinError): Promise<void> {
+    if (code === "unauthenticated") await this.#credentials.forget("tokens");
+    if (code !== "session_over" && code !== "no_such_user") return;
+    await this.#credentials.forget("everything");
+    this.#announceSignOut();
   }
 }

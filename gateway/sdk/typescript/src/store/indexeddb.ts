@@ -1,6 +1,11 @@
 // A store in the browser's IndexedDB, which serializes the transactions of all tabs.
+//
+// A browser may close the connection to a database at any time, as Safari does in the background. The store then opens
+// it again and repeats the transaction. It starts one transaction at a time, so that none can pass a repeated one.
 
 import { type DBSchema, type IDBPDatabase, type IDBPObjectStore, openDB } from "idb";
+import { checkType } from "../arguments.js";
+import { Serial } from "../serial.js";
 import type { KeyRange, ScanOptions, Store, Transaction } from "./store.js";
 
 interface Schema extends DBSchema {
@@ -10,7 +15,9 @@ interface Schema extends DBSchema {
 /** Keeps a user's data across page loads. Several tabs can open the same one. */
 export class IndexedDbStore implements Store {
   readonly channel: string;
-  readonly #database: IDBPDatabase<Schema>;
+  readonly #transactions = new Serial();
+  #database: IDBPDatabase<Schema>;
+  #isClosed = false;
 
   private constructor(database: IDBPDatabase<Schema>) {
     this.#database = database;
@@ -19,33 +26,69 @@ export class IndexedDbStore implements Store {
 
   /** Opens the database of this name, or creates it. */
   static async open(name: string): Promise<IndexedDbStore> {
-    const database: IDBPDatabase<Schema> = await openDB<Schema>(name, 1, {
-      upgrade: (created) => created.createObjectStore("entries"),
-      // Another tab wants to delete or upgrade the database.
-      blocking: () => database.close(),
-    });
-    return new IndexedDbStore(database);
+    checkType(name, "string", "`name`");
+    return new IndexedDbStore(await connect(name));
   }
 
-  async transaction<T>(mode: "readonly" | "readwrite", body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
-    const transaction = this.#database.transaction("entries", mode as "readwrite");
-    const run = async () => {
+  transaction<T>(mode: "readonly" | "readwrite", body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
+    return this.#transactions.run(async () => {
       try {
-        return await body(new IndexedDbTransaction(transaction.store));
+        return await transact(this.#database, mode, body);
       } catch (error) {
-        if (!transaction.error) transaction.abort();
-        throw error;
+        if (this.#isClosed || !isLost(this.#database, error)) throw error;
+        this.#database.close();
+        this.#database = await connect(this.#database.name);
+        return transact(this.#database, mode, body);
       }
-    };
-    const [result, commit] = await Promise.allSettled([run(), transaction.done]);
-    if (result.status === "rejected") throw result.reason;
-    if (commit.status === "rejected") throw commit.reason;
-    return result.value;
+    });
   }
 
-  /** Closes the database. Close its sessions first. */
+  /** Closes the database after the transactions that have been started. Close its sessions first. */
   close(): void {
-    this.#database.close();
+    void this.#transactions.run(() => {
+      this.#isClosed = true;
+      this.#database.close();
+    });
+  }
+}
+
+async function connect(name: string): Promise<IDBPDatabase<Schema>> {
+  const database: IDBPDatabase<Schema> = await openDB<Schema>(name, 1, {
+    upgrade: (created) => created.createObjectStore("entries"),
+    // Another tab wants to delete or upgrade the database.
+    blocking: () => database.close(),
+  });
+  return database;
+}
+
+async function transact<T>(
+  database: IDBPDatabase<Schema>,
+  mode: "readonly" | "readwrite",
+  body: (transaction: Transaction) => T | Promise<T>,
+): Promise<T> {
+  const transaction = database.transaction("entries", mode as "readwrite");
+  const run = async () => {
+    try {
+      return await body(new IndexedDbTransaction(transaction.store));
+    } catch (error) {
+      if (!transaction.error) transaction.abort();
+      throw error;
+    }
+  };
+  const [result, commit] = await Promise.allSettled([run(), transaction.done]);
+  if (result.status === "rejected") throw result.reason;
+  if (commit.status === "rejected") throw commit.reason;
+  return result.value;
+}
+
+/** Whether a transaction failed because its connection is gone. Safari says so only with an `UnknownError`. */
+function isLost(database: IDBPDatabase<Schema>, error: unknown): boolean {
+  if (error instanceof DOMException && error.name === "UnknownError") return true;
+  try {
+    database.transaction("entries").done.catch(reportedByTransaction);
+    return false;
+  } catch {
+    return true;
   }
 }
 

@@ -1,5 +1,6 @@
 // A store that lasts as long as the process.
 
+import { Serial } from "../serial.js";
 import type { KeyRange, ScanOptions, Store, Transaction } from "./store.js";
 
 type Entry = [key: string, value: Uint8Array];
@@ -8,10 +9,10 @@ type Entry = [key: string, value: Uint8Array];
 export class MemoryStore implements Store {
   /** Sorted by key. */
   readonly #entries: Entry[] = [];
-  #previous: Promise<unknown> = Promise.resolve();
+  readonly #transactions = new Serial();
 
   transaction<T>(_mode: "readonly" | "readwrite", body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
-    const result = this.#previous.then(async () => {
+    return this.#transactions.run(async () => {
       const transaction = new MemoryTransaction(this.#entries);
       try {
         return await body(transaction);
@@ -20,8 +21,6 @@ export class MemoryStore implements Store {
         throw error;
       }
     });
-    this.#previous = result.catch(() => undefined);
-    return result;
   }
 }
 

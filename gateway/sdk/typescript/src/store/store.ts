@@ -26,7 +26,7 @@ export interface Store {
   /**
    * Runs `body` atomically, and resolves once its writes are committed. If `body` throws, nothing is written.
    * Transactions take effect one after another, in the order of the calls, also among all tabs that share the data.
-   * `body` awaits nothing but the transaction's own reads.
+   * `body` awaits nothing but the transaction's own reads. It may be run again after an attempt that wrote nothing.
    */
   transaction<T>(mode: "readonly" | "readwrite", body: (transaction: Transaction) => T | Promise<T>): Promise<T>;
 

@@ -1,9 +1,8 @@
 // The WebSocket of browsers and of every other runtime that has the standard class.
 
-export function openSocket(url: URL): WebSocket {
-  return new WebSocket(url);
-}
+import type { OpenSocket } from "../platform/platform.js";
+import { adaptWebSocket } from "./standard.js";
 
-export function closeSocket(socket: WebSocket): void {
-  socket.close();
+export function findWebSocket(): OpenSocket | undefined {
+  return typeof WebSocket === "undefined" ? undefined : (url, listener) => adaptWebSocket(new WebSocket(url), listener);
 }

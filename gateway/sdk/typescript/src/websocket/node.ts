@@ -1,12 +1,18 @@
-// The WebSocket of Node, which has the standard class only from version 22.
+// The WebSocket of Node. Unlike the standard class, `ws` exists in Node 20 and reveals the parts of a message.
 
 import NodeWebSocket from "ws";
+import type { OpenSocket } from "../platform/platform.js";
+import { adaptWebSocket } from "./standard.js";
 
-export function openSocket(url: URL): WebSocket {
-  return new NodeWebSocket(url, { perMessageDeflate: false }) as unknown as WebSocket;
-}
-
-/** Skips the closing handshake, in which a silent server would keep the process alive for 30 s. */
-export function closeSocket(socket: WebSocket): void {
-  (socket as unknown as NodeWebSocket).terminate();
+export function findWebSocket(): OpenSocket | undefined {
+  return (url, listener) => {
+    const socket = new NodeWebSocket(url, { perMessageDeflate: false });
+    adaptWebSocket(socket as unknown as WebSocket, listener);
+    // A listener that is added before `open` would start the stream before `ws` reads it.
+    socket.once("upgrade", (response) => {
+      socket.once("open", () => response.socket.on("data", () => listener.progressed()));
+    });
+    // `terminate` skips the closing handshake, in which a silent server would keep the process alive for 30 s.
+    return { send: (bytes) => socket.send(bytes), close: () => socket.terminate() };
+  };
 }

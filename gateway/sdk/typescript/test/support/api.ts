@@ -7,16 +7,19 @@ import assert from "node:assert/strict";
 import ts from "typescript";
 
 /** Types whose values the application provides, so that a new required member would break it. */
-const PROVIDED = /(Options|Query|^NewMessage|^Store|^Transaction|^KeyRange)$/;
+const PROVIDED = /(Options|Query|^NewMessage|^Store|^Transaction|^KeyRange|^NewFile|^Socket|^HttpResponse)$/;
 
-export function describeApi(entry: string): Set<string> {
-  const program = ts.createProgram([entry], { module: ts.ModuleKind.NodeNext, types: [] });
+/** `entries` has a declaration file for each prefix of the exported names. */
+export function describeApi(entries: Record<string, string>): Set<string> {
+  const program = ts.createProgram(Object.values(entries), { module: ts.ModuleKind.NodeNext, types: [] });
   const checker = program.getTypeChecker();
-  const file = program.getSourceFile(entry);
-  const module = file && checker.getSymbolAtLocation(file);
-  assert(module, `${entry} is not a module`);
   const api = new Api(checker);
-  api.addExports("", module);
+  for (const [prefix, entry] of Object.entries(entries)) {
+    const file = program.getSourceFile(entry);
+    const module = file && checker.getSymbolAtLocation(file);
+    assert(module, `${entry} is not a module`);
+    api.addExports(prefix, module);
+  }
   return api.lines;
 }
 

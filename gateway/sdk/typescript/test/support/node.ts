@@ -7,7 +7,15 @@ import { type AddressInfo, type Server, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { MemoryStore, Session, type SessionEvents, type SessionOptions, type proto, register } from "skein-client";
+import {
+  MemoryStore,
+  Session,
+  type SessionEvents,
+  type SessionOptions,
+  type Store,
+  type proto,
+  register,
+} from "skein-client";
 
 export class TestNode {
   readonly url: string;
@@ -93,6 +101,14 @@ export function next<E extends keyof SessionEvents>(
       resolve(value);
     });
   });
+}
+
+export const hasState = (wanted: string) => (status: { state: string }) => status.state === wanted;
+
+/** All values of a store, joined. */
+export async function storedBytes(store: Store): Promise<Buffer> {
+  const entries = await store.transaction("readonly", (reader) => reader.scan({ from: "", to: "\uffff" }));
+  return Buffer.concat(entries.map(([, value]) => value));
 }
 
 /** Polls a condition that no event announces. */
