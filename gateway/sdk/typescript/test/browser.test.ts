@@ -159,6 +159,7 @@ test("a file that was queued offline survives its tab, and two tabs send it once
   await tabs[0].close();
   const reopened = await openTab(profile, proxy.url);
   proxy.restore();
+  await Promise.all([tabs[1], reopened].map((page) => page.evaluate(() => tab.session.reconnect())));
   for (const page of [tabs[1], reopened]) {
     assert.deepEqual(await awaitSeen(page, 2), ["", "the form is above"]);
     await page.waitForFunction(() => tab.session.pending().length === 0);
