@@ -165,6 +165,8 @@ pub struct ShardState {
     /// The number of the oldest `Seal` command whose changed rows must be kept as they are, because its segment file is
     /// built from them. `u64::MAX` if nothing builds segments.
     kept_from: u64,
+    /// The largest number of frozen layers in any table, so that an entry with nothing to merge visits no table.
+    frozen_layers: usize,
     below: Arc<dyn StateSource>,
     /// Whether every state row of the shard is in memory, so that none has to be read from disk.
     is_whole: bool,
@@ -218,6 +220,7 @@ impl ShardState {
             unsealed_bytes: 0,
             at_seals: VecDeque::new(),
             kept_from: u64::MAX,
+            frozen_layers: 0,
             is_whole: below.is_empty() || below.generation() == 0,
             released: below.generation(),
             to_drop: Vec::new(),

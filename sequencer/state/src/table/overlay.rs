@@ -86,7 +86,6 @@ impl<K: Hash + Eq + Clone, V: Clone + Weigh> Table<K, V> {
     }
 
     /// The number of frozen (read-only) layers of rows. A lookup may have to search each of them.
-    #[cfg(test)]
     pub(crate) fn frozen_count(&self) -> usize {
         self.frozen.len()
     }

@@ -241,10 +241,18 @@ impl ShardState {
         self.outboxes.freeze();
         self.inboxes.freeze();
         self.index.freeze();
+        self.frozen_layers += 1;
     }
 
     fn fold_step(&mut self) {
         let kept = self.frozen_layers_to_keep();
+        if self.frozen_layers > kept {
+            self.fold_tables(kept);
+        }
+        self.drop_member_index_if_evicted();
+    }
+
+    fn fold_tables(&mut self, kept: usize) {
         self.conversations.fold_step(kept);
         self.members.fold_step(kept);
         self.bans.fold_step(kept);
@@ -264,7 +272,28 @@ impl ShardState {
         self.outboxes.fold_step(kept);
         self.inboxes.fold_step(kept);
         self.index.fold_step(kept);
-        self.drop_member_index_if_evicted();
+        let counts = [
+            self.conversations.frozen_count(),
+            self.members.frozen_count(),
+            self.bans.frozen_count(),
+            self.users.frozen_count(),
+            self.names.frozen_count(),
+            self.external_ids.frozen_count(),
+            self.relations.frozen_count(),
+            self.tokens.frozen_count(),
+            self.changes.frozen_count(),
+            self.reactors.frozen_count(),
+            self.media.frozen_count(),
+            self.uploads.frozen_count(),
+            self.user_shards.frozen_count(),
+            self.seq_pages.frozen_count(),
+            self.media_pages.frozen_count(),
+            self.reports.frozen_count(),
+            self.outboxes.frozen_count(),
+            self.inboxes.frozen_count(),
+            self.index.frozen_count(),
+        ];
+        self.frozen_layers = counts.into_iter().max().unwrap_or_default();
     }
 
     /// Discards the in-memory index of all memberships once any state row has been evicted from memory. From then on,
@@ -390,6 +419,7 @@ mod tests {
             (0..10).for_each(|_| apply(&mut state, &Command::Probe));
             apply(&mut state, &Command::Seal);
             assert!(layers(&state) <= 8, "{} layers to look through", layers(&state));
+            assert!(layers(&state) <= state.frozen_layers, "no table is left out of the count");
         }
     }
 }

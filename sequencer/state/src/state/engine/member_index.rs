@@ -219,7 +219,6 @@ impl MemberIndex {
     }
 
     /// The number of read-only (frozen) layers in the in-memory index of each user's conversations.
-    #[cfg(test)]
     pub(in crate::state) fn frozen_count(&self) -> usize {
         self.frozen.len()
     }
