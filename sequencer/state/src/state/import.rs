@@ -208,9 +208,14 @@ impl ShardState {
         }
         check_members(conversation, &members)?;
         let count = self.member_count_after_import(conversation, &members)?;
-        for (user, row) in members {
+        let began = self.conversation(conversation).and_then(ConversationRow::import).map_or(index, |known| known.at);
+        for (user, mut row) in members {
             if row.is_blank() && self.member(conversation, user).is_none() {
                 continue;
+            }
+            if let Some(mut set) = row.paged_hidden() {
+                set.since = began;
+                row.update_settings(|personal| personal.paged_hidden = Some(set));
             }
             self.put_member(conversation, user, MemberRow { changed_at: index, ..row });
         }
@@ -459,6 +464,10 @@ fn initial_import_row(mut row: ConversationRow, importing: Importing) -> Convers
     upkeep.import = Some(importing);
     upkeep.floor.trimmed_at = LogIndex(0);
     upkeep.recalled.iter_mut().for_each(|recalled| recalled.recalled_at = importing.at);
+    // An aborted import may have left pages, which must not count for this one.
+    if let Some(set) = &mut upkeep.paged_recalls {
+        set.since = importing.at;
+    }
     row
 }
 

@@ -260,6 +260,25 @@ fn imported_pages_need_level_8_and_must_lie_within_the_range_of_their_row() {
 }
 
 #[test]
+fn the_pages_of_an_aborted_import_do_not_count_for_the_next() {
+    let (mut log, group) = (Log::new(), imports::group());
+    let Command::Import(mut begin) = imports::begin(group) else { unreachable!() };
+    let Import::Begin { row, .. } = &mut *begin else { unreachable!() };
+    let paged_recalls = Some(PagedSeqs { first: SeqId(2), last: SeqId(3), since: LogIndex(2) });
+    row.upkeep = Some(Arc::new(Upkeep { paged_recalls, ..Upkeep::default() }));
+    let (conversation, import) = (group, imports::IMPORT);
+    let paged = |seq| imports::step(Import::Paged { conversation, import, user: UserId(0), seqs: vec![SeqId(seq)] });
+    log.upgrade(Level::EIGHTH);
+    log.apply(&[imports::ids(), Command::Import(begin.clone())]);
+    assert_eq!(log.one(paged(2)), Outcome::Done);
+    assert_eq!(log.one(imports::step(Import::GiveUp { conversation, import })), Outcome::Done);
+    log.apply(&[Command::Import(begin), imports::members(group, &[OWNER]), paged(3)]);
+    apply_all(&mut log, 1..=3, |seq| imports::put(group, seq));
+    assert_eq!(log.one(imports::end(group, 1)), Outcome::Done);
+    assert_eq!([2, 3].map(|seq| view(&log, |state| state.has_removed(group, SeqId(seq)))), [false, true]);
+}
+
+#[test]
 fn a_page_counts_only_for_the_set_that_wrote_it() {
     let set = PagedSeqs { first: SeqId(1), last: SeqId(9), since: LogIndex(2) };
     let mut page = SeqPage::new(set.since);
