@@ -327,6 +327,26 @@ async fn a_sticker_is_sent_any_number_of_times_and_stays_until_its_last_message_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_search_for_access_to_a_sticker_is_spread_over_requests() {
+    let story = Scenario::with_limits(Limits { media_messages: 1, ..Limits::default() }).await;
+    let world = &story.world;
+    world.sequencer.upgrade_shard_formats(sequencer::Level::NEWEST).await.unwrap();
+    let [ann, ben, eve] = world.users(["ann", "ben", "eve"]).await;
+    let (first, later) = (world.group(ann, &[ben]).await, world.group(ann, &[]).await);
+    let sticker = story.upload(ann, first).await;
+    for group in [first].into_iter().chain([later; 35]) {
+        story.send(ann, group, &[sticker]).await.unwrap();
+        let settled = |state: &sequencer::state::StateView<'_>| state.media(sticker)?.sending.is_empty().then_some(());
+        world.replica_of_media(sticker).wait_for(TIMEOUT, settled).await.expect("the reference is confirmed");
+    }
+    for (user, has_access) in [(ben, true), (eve, false)] {
+        let unfinished = world.services.media.get(user, sticker, None).await.unwrap_err();
+        assert!(unfinished.code == Code::Busy && unfinished.is_of_the_moment(), "{unfinished}");
+        assert_eq!(story.can_download(user, sticker).await, has_access);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_message_with_several_files_leaves_no_pending_media_references() {
     let story = Scenario::new().await;
     let [ann, ben] = story.world.users(["ann", "ben"]).await;

@@ -65,11 +65,17 @@ pub struct Media {
     /// The media storage policy. Unset if media is disabled.
     policy: OnceLock<MediaPolicy>,
     sweeps: sweep::SweepPositions,
+    searches: pages::UnfinishedSearches,
 }
 
 impl Media {
     pub(super) fn new(core: Arc<ServiceContext>) -> Media {
-        Media { core, policy: OnceLock::new(), sweeps: sweep::SweepPositions::default() }
+        Media {
+            core,
+            policy: OnceLock::new(),
+            sweeps: sweep::SweepPositions::default(),
+            searches: pages::UnfinishedSearches::default(),
+        }
     }
 
     /// Enables media and starts the periodic sweep for unreferenced files. Only the first call has an effect. Must be
