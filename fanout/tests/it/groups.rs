@@ -145,6 +145,8 @@ async fn a_user_cannot_be_in_more_groups_than_the_limit() {
 
     groups.leave(ben, theirs, id_now()).await.unwrap();
     assert!(groups.join(ben, other, id_now()).await.unwrap().1, "a left group no longer counts");
+    groups.dissolve(cam, other, id_now()).await.unwrap();
+    assert!(groups.create(ben, "his", vec![], id_now()).await.is_ok(), "nor does a dissolved one");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
