@@ -12,13 +12,14 @@ from typing import Any
 
 Json = dict[str, Any]
 
-# Small files, early merges, and log entries kept for point-in-time restore.
+# Small files, early merges and pages, and log entries kept for point-in-time restore.
 SETTINGS = [
     "shards=2",
     "journal.file_bytes=1MiB",
     "journal.block_bytes_max=256KiB",
     "journal.keep_for_backups=true",
     "sequencer.merge_inputs=2",
+    "limits.media_messages=2",
 ]
 # Commands of these operations are sent without the admin key.
 ANONYMOUS = {"account.register", "account.login", "account.refresh", "bot.login"}

@@ -54,6 +54,9 @@ class Round:
         self.reports()
         self.minted_sessions()
         self.paged_recalls()
+        # It takes a thousand commands, so only the round that is both sealed and in the backups' log has it.
+        if self.number == 2:
+            self.paged_hidden_records()
         for who in ["ann", "ben", "cat"]:
             self.check(who, "conversation.list", {}, ignore=["as_of"])
             self.check(who, "signal.list", {"all": True}, lapses=True)
@@ -73,10 +76,14 @@ class Round:
         return str(self.call(who, "conversation.open", name=self.name(peer))["conversation"])
 
     def send(self, who: str, conversation: str, content: str, **more: object) -> int:
-        reply = self.call(who, "message.send", messages=[{"conversation": conversation, "content": content, **more}])
+        return self.send_many(who, conversation, content, 1, **more)[0]
+
+    def send_many(self, who: str, conversation: str, content: str, count: int, **more: object) -> list[int]:
+        message = {"conversation": conversation, "content": content, **more}
+        reply = self.call(who, "message.send", messages=[message] * count)
         if reply["refusals"]:
             raise RuntimeError(f"{content!r} was refused: {reply}")
-        return int(reply["seq_ids"][0])
+        return [int(seq_id) for seq_id in reply["seq_ids"]]
 
     def check_history(self, who: str, conversation: str) -> None:
         self.check(who, "message.history", {"conversation": conversation, "limit": 100})
@@ -163,9 +170,12 @@ class Round:
         file.write_text(f"the attachment of round {self.number}\n")
         self.skein.run("send", "--to", self.name("ben"), "--file", str(file), "a file", token=self.tokens["ann"])
         newest = self.call("ben", "message.history", conversation=direct, newest_first=True, limit=1)["records"][0]
-        self.check(
-            "ben", "media.get", {"conversation": direct, "media": newest["extras"]["media"][0]}, ignore=["request"]
-        )
+        media = newest["extras"]["media"]
+        self.check("ben", "media.get", {"conversation": direct, "media": media[0]}, ignore=["request"])
+        # Level 8. The file's row lists two messages, so the one that ben can read moves to a page.
+        stickers = self.group("Stickers")
+        for _ in range(2):
+            self.send("ann", stickers, "the same file", extras={"media": media})
 
     def group(self, name: str, *members: str) -> str:
         created = self.call("ann", "group.create", name=name, members=[self.ids[who] for who in members])
@@ -288,9 +298,10 @@ class Round:
         self.skein.call("moderation.remove", {"field": "message.reaction", **at, "seq_id": seq, "reaction": "removed"})
         rude = self.register("rude")["user"]
         self.call("rude", "profile.set", nickname="kept", bio="a removed bio")
-        self.call("rude", "friend.request", user=self.ids["ann"], greeting="a removed greeting")
+        # The request lapses, so it goes to a user whose list of friends is checked only until then.
+        self.call("rude", "friend.request", user=self.ids["dan"], greeting="a removed greeting")
         self.skein.call("moderation.remove", {"field": "profile.bio", "user": rude})
-        self.skein.call("moderation.remove", {"field": "friend.greeting", "user": rude, "recipient": self.ids["ann"]})
+        self.skein.call("moderation.remove", {"field": "friend.greeting", "user": rude, "recipient": self.ids["dan"]})
         for report in reports:
             self.check(None, "report.get", {"report": report["report"]}, ignore=["files"])
         self.check("ann", "profile.get", {"ids": [rude]})
@@ -373,12 +384,21 @@ class Round:
     def paged_recalls(self) -> None:
         """Level 8. A conversation's row lists 64 recalls, and further ones are stored in a page."""
         group = self.group("Flooded", "ben")
-        sent = self.call("ben", "message.send", messages=[{"conversation": group, "content": "advert"}] * 67)["seq_ids"]
+        sent = self.send_many("ben", group, "advert", 67)
         quote = {"seq_id": sent[65], "sender": self.ids["ben"], "preview": "advert"}
         self.send("ann", group, "no adverts", extras={"reply_to": quote})
         for seq_id in sent[:66]:
             self.call("ann", "message.recall", conversation=group, seq_id=seq_id)
         self.check_history("ben", group)
+
+    def paged_hidden_records(self) -> None:
+        """Level 8. A member's row lists 1,000 hidden records, and further ones are stored in a page."""
+        self.register("hider")
+        group = self.call("hider", "group.create", name="Hidden")["conversation"]
+        sent = [seq_id for _ in range(4) for seq_id in self.send_many("hider", group, "noise", 251)]
+        for seq_id in sent[:-2]:
+            self.call("hider", "message.hide", conversation=group, seq_id=seq_id)
+        self.check("hider", "message.history", {"conversation": group, "newest_first": True, "limit": 10})
 
     def avatars(self) -> None:
         group, picture = self.group("Pictured", "ben"), self.scratch / "avatar.png"

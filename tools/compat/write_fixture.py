@@ -82,7 +82,7 @@ def record(server: Server, out: Path, scratch: Path) -> None:
     rounds = [Round(skein, number, scratch) for number in [1, 2, 3]]
     rounds[0].erasure()
     rounds[0].play()
-    import_live(skein, scratch)
+    import_live(skein, scratch, 0)
     merge(skein)
 
     rounds[1].erasure()
@@ -97,6 +97,8 @@ def record(server: Server, out: Path, scratch: Path) -> None:
 
     rounds[2].erasure()
     rounds[2].play()
+    # The commands of the first import are no longer in the journal.
+    import_live(skein, scratch, 4)
     time.sleep(SETTLE_SECONDS)
     server.kill()
     shutil.copytree(skein.data_dir, out / "data", ignore=shutil.ignore_patterns("keys", "*.log", "skein.lock"))
@@ -107,16 +109,20 @@ def record(server: Server, out: Path, scratch: Path) -> None:
     (out / "answers.jsonl").write_text("".join(lines), encoding="utf-8")
 
 
-def import_live(skein: Skein, scratch: Path) -> None:
-    """Imports the accounts and one conversation of a node that has no demo accounts."""
-    home = scratch / "other"
+def import_live(skein: Skein, scratch: Path, number: int) -> None:
+    """Imports the accounts, reports and a few conversations of a node that has no demo accounts."""
+    home = scratch / f"other-{number}"
     home.mkdir()
     other = Server(Skein(Path(skein.binary), home, home / "data"), 1, dev=False)
     try:
         other.start()
-        users = Round(other.skein, 0, home)
+        users = Round(other.skein, number, home)
         users.accounts()
         users.send("ann", users.open("ann", "ben"), "imported")
+        users.bans()
+        users.paged_recalls()
+        users.reports()
+        other.skein.call("user.set_external_id", {"user": users.ids["ann"], "external_id": users.name("Id-ann")})
         other.skein.admin("export", "--format", "jsonl", "--out", str(home / "all.jsonl"))
     finally:
         other.kill()

@@ -238,7 +238,7 @@ pub fn assert_exports(env: &TestNode, expected: &Path) {
 }
 
 /// Repeats the fixture's recorded requests and compares the responses. Covers the first `rounds` rounds of writes, and
-/// leaves out the operations in `skipped`.
+/// leaves out the operations in `skipped`. A request without a user is a sign-in, or else the administrator's.
 fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skipped: &[&str]) {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     let mut checks = json_lines(&std::fs::read_to_string(fixture.join("answers.jsonl")).unwrap());
@@ -252,9 +252,13 @@ fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skippe
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mut connections = HashMap::new();
     for check in &checks {
-        let user = check["user"].as_str();
-        let connection = connections.entry(user).or_insert_with(|| runtime.block_on(connect(env, user)));
-        let answer = runtime.block_on(call(connection, check["operation"].as_str().unwrap(), &check["request"]));
+        let (user, operation) = (check["user"].as_str(), check["operation"].as_str().unwrap());
+        let answer = if user.is_none() && !operation.ends_with(".login") {
+            env.admin(&["call", operation, &check["request"].to_string()]).remove(0)
+        } else {
+            let connection = connections.entry(user).or_insert_with(|| runtime.block_on(connect(env, user)));
+            runtime.block_on(call(connection, operation, &check["request"]))
+        };
         assert!(contains(&answer, &check["answer"]), "released: {check}\nnow: {answer}");
     }
 }
