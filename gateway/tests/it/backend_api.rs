@@ -94,7 +94,7 @@ impl Api {
         format!("{status} {}: {}", text(&reply["error"]["name"]), text(&reply["error"]["message"]))
     }
 
-    async fn post(&self, operation: &str, body: Value) -> (u16, Value) {
+    pub async fn post(&self, operation: &str, body: Value) -> (u16, Value) {
         let (Api { address, bearer, extra_headers }, body) = (self, body.to_string());
         let headers = format!("Host: x\r\nConnection: close\r\nAuthorization: Bearer {bearer}\r\n{extra_headers}");
         let request = format!("POST /v1/{operation} HTTP/1.1\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());

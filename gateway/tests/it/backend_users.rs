@@ -67,6 +67,15 @@ async fn an_external_id_names_exactly_one_person() {
         let user = create(&key, name, id).await;
         assert_eq!(key.ok("user.mint_tokens", json!({"external_ids": [id]})).await["tokens"][0]["user"], user);
     }
+
+    // A refused request leaves the id free, and of several that race for it only the winner creates an account.
+    assert_begins(key.refusal("user.create", json!({"name": "cam", "external_id": "r"})).await, "409 name_taken");
+    let names = ["hal", "ida", "jon", "kit"];
+    let race = names.map(|name| key.post("user.create", json!({"name": name, "external_id": "r"})));
+    futures::future::join_all(race).await;
+    let found = key.ok("user.find", json!({"names": names})).await;
+    let ids: Vec<&Value> = found["users"].as_array().unwrap().iter().map(|user| &user["external_id"]).collect();
+    assert_eq!(ids, ["r"], "{found}");
     node.drain().await;
 }
 

@@ -12,8 +12,11 @@ use sequencer::state::{ExternalIdRow, StateView, name_home};
 use sequencer::{BackendStep, Command, Level, Refusal};
 
 use super::{Accounts, Named};
+use crate::service::import::accounts::derive_request_id;
 use crate::service::{is_user_id, name, no_such_user};
 use crate::{Code, RequestError};
+
+const CONTESTED: &str = "the external id is being given to another account";
 
 impl Accounts {
     /// Returns the account of each external id, in order. Fails if an id is malformed.
@@ -48,7 +51,8 @@ impl Accounts {
     }
 
     /// Like [`Accounts::create_for_backend`], and gives the account an external id. A retry with the same `request` id
-    /// completes an attempt that created only the account.
+    /// completes an attempt that created only the account. The id is set aside first, so that a request which loses it
+    /// to another creates no account.
     #[doc(hidden)]
     pub async fn create_with_external_id(
         &self,
@@ -59,19 +63,56 @@ impl Accounts {
     ) -> Result<(UserId, String), RequestError> {
         self.check_level_has_external_ids()?;
         let name = name::normalize_account_name(name, &self.core.limits)?;
-        if let (_, Some(holder)) = self.look_up_external_id(id).await?
-            && holder.name != name
-        {
-            return Err(taken_error(holder.user));
-        }
-        let (user, name) = self.create_for_backend(&name, password, request).await?;
+        self.hold_external_id(id, &name).await?;
+        let user = match self.create_unless_deleted(&name, password, request).await {
+            Ok(user) => user,
+            Err(fault) => {
+                // After a timeout the account may exist, and a retry needs the hold. One that is left over expires.
+                if fault.code != Code::Timeout {
+                    let _ = self.change_hold(id, &name, UserId(0), false).await;
+                }
+                return Err(fault);
+            }
+        };
         self.assign_external_id(user, id, false).await.map_err(|fault| match fault.code {
-            // The request is a retry, and its account has been deleted since.
             Code::NoSuchUser => Refusal::NameTaken.into(),
             Code::NameTaken => RequestError::new(fault.code, format!("user {user} exists, but {}", fault.message)),
             _ => fault,
         })?;
         Ok((user, name))
+    }
+
+    /// Sets an id aside for the account `name`, unless that account has claimed it already.
+    async fn hold_external_id(&self, id: &str, name: &str) -> Result<(), RequestError> {
+        let stale = match self.look_up_external_id(id).await? {
+            (_, Some(holder)) if holder.name == name => return Ok(()),
+            (_, Some(holder)) => return Err(taken_error(holder.user)),
+            (claimant, None) => claimant,
+        };
+        match self.change_hold(id, name, stale, true).await {
+            Err(fault) if fault.code == Code::NameTaken => {
+                let (claimant, _) = self.look_up_external_id(id).await?;
+                if self.name_of(claimant).await?.as_deref() == Some(name) { Ok(()) } else { Err(fault) }
+            }
+            held => held,
+        }
+    }
+
+    async fn change_hold(&self, id: &str, name: &str, stale: UserId, holds: bool) -> Result<(), RequestError> {
+        let (key, request) = (ExternalIdRow::name_key(id), derive_request_id("skein id hold 1", name.as_bytes()));
+        let home = name_home(&key);
+        self.execute_step(home, BackendStep::HoldExternalId { key, request, stale, holds }, CONTESTED).await
+    }
+
+    /// Refuses a retry whose account has been deleted since, which would otherwise block the id with its claim.
+    async fn create_unless_deleted(
+        &self,
+        name: &str,
+        password: Option<&str>,
+        request: ClientMsgId,
+    ) -> Result<UserId, RequestError> {
+        let (user, _) = self.create_for_backend(name, password, request).await?;
+        if self.name_of(user).await?.is_some() { Ok(user) } else { Err(Refusal::NameTaken.into()) }
     }
 
     /// Gives an account an external id, and frees the one that it had.
@@ -130,8 +171,7 @@ impl Accounts {
         };
         let key = ExternalIdRow::name_key(id);
         let claim = BackendStep::ClaimExternalId { key: key.clone(), user, stale };
-        let contested = "the external id is being given to another account";
-        self.execute_step(name_home(&key), claim, contested).await?;
+        self.execute_step(name_home(&key), claim, CONTESTED).await?;
         let set = BackendStep::SetExternalId { user, id: id.to_owned(), replaces };
         self.execute_step(ConversationId::system(user), set, "the account has another external id").await?;
         self.wait_until_name_confirmed(&key, user).await

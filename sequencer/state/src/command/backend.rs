@@ -56,6 +56,18 @@ pub enum BackendStep {
         /// The encoded audit log entry, which this crate does not interpret.
         entry: Bytes,
     },
+    /// Sets an external id aside for an account that is about to be created, or gives that up. Applied on the shard that
+    /// stores the id's key.
+    HoldExternalId {
+        /// The id's key in the table of names.
+        key: String,
+        /// Identifies the account, which has no user id yet.
+        request: ClientMsgId,
+        /// An account that the key still names although it no longer has the id, or 0.
+        stale: UserId,
+        /// Whether to begin the hold, or to end it.
+        holds: bool,
+    },
     /// Reserves an external id for an account, on the shard that stores the id's key in the table of names.
     ClaimExternalId {
         /// The id's key in the table of names.
@@ -89,5 +101,6 @@ layouts! {
     since EIGHTH {
         210 => BackendStep::ClaimExternalId { key, user, stale };
         211 => BackendStep::SetExternalId { user, id, replaces };
+        215 => BackendStep::HoldExternalId { key, request, stale, holds };
     }
 }

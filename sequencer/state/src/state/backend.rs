@@ -46,6 +46,9 @@ impl ShardState {
                 self.deliver_broadcast(&recipients, text.into(), out);
             }
             BackendStep::Audit { request, entry } => return self.append_audit_entry(request, entry, out),
+            BackendStep::HoldExternalId { key, request, stale, holds } => {
+                self.hold_external_id(key, request, stale, holds)?
+            }
             BackendStep::ClaimExternalId { key, user, stale } => self.claim_external_id(key, user, stale)?,
             BackendStep::SetExternalId { user, id, replaces } => self.set_external_id(user, id, replaces, out)?,
         }

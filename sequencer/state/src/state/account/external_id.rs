@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  the shard of the id's key                     the account's home
+//!  HoldExternalId: a NameRow of user 0           a new account is created
 //!  ClaimExternalId: an unconfirmed NameRow
 //!                                                SetExternalId: the ExternalIdRow
 //!  confirmed ◀──────────ExternalIdChanged──────────┘
@@ -12,6 +13,7 @@
 //!
 //! - An id names an account only while both rows agree, so a row that is left over or lost never leads to another person.
 //! - An id's text is only on the account's home shard, where an erasure finds it. Other shards see its hash.
+//! - A hold keeps out only other holds. Of two requests to create an account with one id, the loser creates nothing.
 
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 
@@ -23,6 +25,29 @@ use crate::{Applied, Effect, Refusal};
 const FREE: NameRow = NameRow { user: UserId(0), request: ClientMsgId(0), confirmed: false, claimed: TimeMs(0) };
 
 impl ShardState {
+    pub(in crate::state) fn hold_external_id(
+        &mut self,
+        key: String,
+        request: ClientMsgId,
+        stale: UserId,
+        holds: bool,
+    ) -> Result<(), Refusal> {
+        self.check_shard_owns_conversation(name_home(&key))?;
+        if !key.starts_with(ExternalIdRow::NAME_KEY_PREFIX) {
+            return Err(Refusal::Malformed);
+        }
+        let (row, now) = (self.name(&key), self.own.time);
+        let is_own = row.is_some_and(|row| row.user == UserId(0) && row.request == request);
+        let is_free = row.is_none_or(|row| row.is_expired(now) || (row.confirmed && row.user == stale));
+        if holds && !is_own && !is_free {
+            return Err(Refusal::NameTaken);
+        }
+        if holds || is_own {
+            self.names.insert(key, if holds { NameRow { request, claimed: now, ..FREE } } else { FREE });
+        }
+        Ok(())
+    }
+
     pub(in crate::state) fn claim_external_id(
         &mut self,
         key: String,
@@ -35,7 +60,8 @@ impl ShardState {
         }
         // An unconfirmed claim is not stale: its account may be about to get the id.
         let is_stale = self.name(&key).is_some_and(|row| row.confirmed && row.user == stale);
-        if !is_stale && !self.is_key_open_to(&key, user) {
+        let is_only_held = self.name(&key).is_some_and(|row| row.user == UserId(0));
+        if !is_stale && !is_only_held && !self.is_key_open_to(&key, user) {
             return Err(Refusal::NameTaken);
         }
         self.names.insert(key, NameRow { user, claimed: self.own.time, ..FREE });

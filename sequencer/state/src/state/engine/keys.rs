@@ -120,7 +120,9 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
                 users.iter().for_each(|user| keys_of_user(*user, &[], touch));
             }
             BackendStep::Audit { .. } => touch(Key::Conversation(AuditLog::conversation())),
-            BackendStep::ClaimExternalId { key, .. } => touch(Key::Name(key.clone())),
+            BackendStep::HoldExternalId { key, .. } | BackendStep::ClaimExternalId { key, .. } => {
+                touch(Key::Name(key.clone()))
+            }
             BackendStep::SetExternalId { user, .. } => keys_of_external_id(*user, touch),
             BackendStep::AddServiceKey { .. } | BackendStep::BeginBroadcast { .. } => {}
         },

@@ -139,7 +139,7 @@ fn every_command_requires_its_expected_format_level() {
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
-            210..=213 => Level::EIGHTH,
+            210..=213 | 215 => Level::EIGHTH,
             10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::ExternalIdChanged { .. })) => {
                 Level::EIGHTH
             }
@@ -337,6 +337,11 @@ fn backend_cases() -> Vec<GoldenCase> {
         (begin, 141, le![104u128, 1u64, "news"]),
         (resume, 142, le![2u64, "news", 1u32, 102u64, true]),
         (BackendStep::Audit { request: REQUEST, entry: "entry".into() }, 160, le![104u128, b"entry"]),
+        (
+            BackendStep::HoldExternalId { key: "k".into(), request: REQUEST, stale: BEN, holds: true },
+            215,
+            le!["k", 104u128, 103u64, true],
+        ),
         (BackendStep::ClaimExternalId { key: "k".into(), user: ANN, stale: BEN }, 210, le!["k", 102u64, 103u64]),
         (BackendStep::SetExternalId { user: ANN, id: "Ab3X".into(), replaces: true }, 211, le![102u64, "Ab3X", true]),
     ];

@@ -1,6 +1,6 @@
 //! External ids, and the replacement of an imported password hash.
 
-use logstore::id::{TimeMs, UserId};
+use logstore::id::{ClientMsgId, TimeMs, UserId};
 use skein_state::state::engine::row::Row;
 use skein_state::state::{AccountStatus, Brought, ExternalIdRow, Key, NameRow, PhcMark, StateView, name_home};
 use skein_state::{BackendStep, Command, Level, Outcome, People, Refusal};
@@ -78,6 +78,24 @@ fn an_unconfirmed_claim_holds_until_it_expires() {
         log.one(Command::Probe);
     }
     assert_eq!(claim(&mut cluster, "id", ben, UserId(0)), Outcome::Done);
+}
+
+#[test]
+fn a_hold_keeps_out_other_holds_until_its_own_request_ends_it() {
+    let (mut cluster, ann, _) = two_accounts();
+    let hold = |cluster: &mut Cluster, request: u128, holds: bool| {
+        let key = ExternalIdRow::name_key("id");
+        let log = cluster.at(name_home(&key));
+        let step = BackendStep::HoldExternalId { key, request: ClientMsgId(request), stale: UserId(0), holds };
+        log.one(Command::Backend(Box::new(step))) == Outcome::Done
+    };
+    let steps = [(1, true), (1, true), (2, false), (2, true), (1, false), (2, true)];
+    let done = steps.map(|(request, holds)| hold(&mut cluster, request, holds));
+    assert_eq!(done, [true, true, true, false, true, true]);
+    assign(&mut cluster, "id", ann);
+    assert!(hold(&mut cluster, 2, false) && !hold(&mut cluster, 3, true));
+    cluster.settle();
+    assert_eq!(holder(&mut cluster, "id"), Some(ann));
 }
 
 #[test]
