@@ -18,6 +18,21 @@ use crate::{Code, RequestError};
 
 const CONTESTED: &str = "the external id is being given to another account";
 
+/// What the key of an external id said when it was read. `user` is 0 if the key names nobody.
+#[derive(Clone, Copy, Default)]
+struct Claim {
+    user: UserId,
+    is_confirmed: bool,
+}
+
+impl Claim {
+    /// The user from whom the key may be taken, given that their account was then found without the id. An unconfirmed
+    /// claimant may get the id at any moment, and would lose it to a command that names them.
+    fn stale(self) -> UserId {
+        if self.is_confirmed { self.user } else { UserId(0) }
+    }
+}
+
 impl Accounts {
     /// Returns the account of each external id, in order. Fails if an id is malformed.
     #[doc(hidden)]
@@ -87,12 +102,12 @@ impl Accounts {
         let stale = match self.look_up_external_id(id).await? {
             (_, Some(holder)) if holder.name == name => return Ok(()),
             (_, Some(holder)) => return Err(taken_error(holder.user)),
-            (claimant, None) => claimant,
+            (claim, None) => claim.stale(),
         };
         match self.change_hold(id, name, stale, true).await {
             Err(fault) if fault.code == Code::NameTaken => {
-                let (claimant, _) = self.look_up_external_id(id).await?;
-                if self.name_of(claimant).await?.as_deref() == Some(name) { Ok(()) } else { Err(fault) }
+                let (claim, _) = self.look_up_external_id(id).await?;
+                if self.name_of(claim.user).await?.as_deref() == Some(name) { Ok(()) } else { Err(fault) }
             }
             held => held,
         }
@@ -167,7 +182,7 @@ impl Accounts {
         let stale = match self.look_up_external_id(id).await? {
             (_, Some(holder)) if holder.user == user => return Ok(()),
             (_, Some(holder)) => return Err(taken_error(holder.user)),
-            (claimant, None) => claimant,
+            (claim, None) => claim.stale(),
         };
         let key = ExternalIdRow::name_key(id);
         let claim = BackendStep::ClaimExternalId { key: key.clone(), user, stale };
@@ -190,20 +205,23 @@ impl Accounts {
         Ok(self.external_ids_of(&[user]).await?.concat())
     }
 
-    async fn look_up_external_id(&self, id: &str) -> Result<(UserId, Option<Named>), RequestError> {
+    async fn look_up_external_id(&self, id: &str) -> Result<(Claim, Option<Named>), RequestError> {
         Ok(self.look_up_external_ids(&[id.to_owned()]).await?.pop().unwrap_or_default())
     }
 
-    /// For each id, returns the user that its key names (0 if none), and that user's account if it has the id.
-    async fn look_up_external_ids(&self, ids: &[String]) -> Result<Vec<(UserId, Option<Named>)>, RequestError> {
+    /// For each id, returns the claim on its key, and the claimant's account if it has the id.
+    async fn look_up_external_ids(&self, ids: &[String]) -> Result<Vec<(Claim, Option<Named>)>, RequestError> {
         ids.iter().try_for_each(|id| check_external_id(id))?;
         let keys: Vec<String> = ids.iter().map(|id| ExternalIdRow::name_key(id)).collect();
-        let claimant = |state: &StateView<'_>, key: &String| state.name(key).map_or(UserId(0), |row| row.user);
-        let claimants = self.core.map_linearizably(&keys, |key| name_home(key), claimant).await?;
+        let claim = |state: &StateView<'_>, key: &String| {
+            state.name(key).map(|row| Claim { user: row.user, is_confirmed: row.confirmed }).unwrap_or_default()
+        };
+        let claims = self.core.map_linearizably(&keys, |key| name_home(key), claim).await?;
+        let claimants: Vec<UserId> = claims.iter().map(|claim| claim.user).collect();
         let claimed: Vec<usize> = (0..ids.len()).filter(|&at| is_user_id(claimants[at])).collect();
         let holder = |state: &StateView<'_>, at: &usize| account_with_id(state, claimants[*at], &ids[*at]);
         let holders = self.core.map_linearizably(&claimed, |at| ConversationId::system(claimants[*at]), holder).await?;
-        let mut found: Vec<_> = claimants.iter().map(|user| (*user, None)).collect();
+        let mut found: Vec<_> = claims.into_iter().map(|claim| (claim, None)).collect();
         claimed.into_iter().zip(holders).for_each(|(at, holder)| found[at].1 = holder);
         Ok(found)
     }
