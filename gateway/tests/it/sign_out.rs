@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use fanout::Code;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
+use skein_test_support::wait_for;
 use tokio::net::TcpStream;
 
+use crate::external_login::Issuer;
 use crate::raw::{Raw, hello, register, start_with};
 use crate::standalone_gateway::{any, gateway_of};
 use crate::token_renewal::{HOUR_MS, admin_token, mint, renew};
@@ -85,6 +87,45 @@ async fn a_minted_token_ends_alone_however_its_device_is_signed_out() {
         assert_eq!(unattached.closing().await.unwrap().code, Code::SessionOver.number());
     }
     drop(admin);
+    gateway.drain().await;
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sign_out_on_another_gateway_stops_every_connection_of_an_external_sign_in() {
+    let (dir, corp) = (tempfile::tempdir().unwrap(), Issuer::new("corp", 1));
+    let node = start_with(dir.path(), |config| {
+        config.core.listen = Some(any());
+        corp.add_to_config(config, true);
+    })
+    .await;
+    let gateway = gateway_of(vec![node.gateways_addr().unwrap()]).await;
+    let (server, login) = (gateway.client_addr(), proto::ExternalLogin { token: corp.token("1", "ann") });
+    let tokens: proto::Tokens = connect(server).await.call(Operation::ExternalLogin, &login).await.unwrap();
+    let other: proto::Tokens = connect(server).await.call(Operation::ExternalLogin, &login).await.unwrap();
+    let mut phone = add_device(server, &tokens.access_token, "phone").await;
+    let mut unattached = connect(server).await;
+    unattached.hello(hello(&tokens.access_token)).await;
+    let mut desk = Raw::signed_in(&node, &other.access_token).await;
+    sign_out(&mut desk, proto::SignOut { others: true, ..Default::default() }).await;
+
+    // The request is refused. The periodic check alone would close the connection without an answer.
+    let find = proto::FindUsers { names: vec!["ann".into()], ..Default::default() };
+    let refused = wait_for("a request to be refused", async || {
+        unattached.call::<proto::FoundUsers>(Operation::FindUsers, &find).await.err()
+    })
+    .await;
+    assert_eq!(refused.code, Code::SessionOver.number());
+    for raw in [&mut unattached, &mut phone] {
+        assert_eq!(raw.closing().await.unwrap().code, Code::SessionOver.number());
+    }
+    assert_refused(server, &tokens.access_token, "the access token").await;
+    let refresh = proto::Refresh { refresh_token: tokens.refresh_token };
+    let refreshed = desk.call::<proto::Tokens>(Operation::Refresh, &refresh).await;
+    assert_eq!(refreshed.map(drop).map_err(|error| error.code), Err(Code::SessionOver.number()));
+    let devices: proto::DeviceList = desk.call(Operation::ListDevices, &proto::ListDevices::default()).await.unwrap();
+    assert!(devices.woken.is_empty(), "{devices:?}");
+    drop((phone, unattached, desk));
     gateway.drain().await;
     node.drain().await;
 }

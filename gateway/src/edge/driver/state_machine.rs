@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use fanout::{Code, Limits, RequestError};
 use logstore::id::{ConnectionId, TimeMs};
+use sequencer::Refusal;
 
 use crate::wire::operation::{Operation, Who};
 
@@ -29,6 +30,8 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 enum ConnectionPhase {
     New,
     Ready,
+    /// The session has ended, and the connection is about to close.
+    SignedOut,
     Draining,
     Closed,
 }
@@ -119,7 +122,7 @@ impl StateMachine {
         match self.phase {
             ConnectionPhase::Closed => Err(RequestError::new(Code::BadState, "the connection is closing")),
             ConnectionPhase::Draining if operation != Ping => Err(draining_error()),
-            ConnectionPhase::Ready if operation == Hello => {
+            ConnectionPhase::Ready | ConnectionPhase::SignedOut if operation == Hello => {
                 Err(RequestError::new(Code::BadState, "hello was already sent on this connection"))
             }
             ConnectionPhase::New if who != Who::Anybody => Err(RequestError::new(
@@ -130,6 +133,10 @@ impl StateMachine {
                 Code::UnknownOperation,
                 "this operation is a push, which only the server can send",
             )),
+            ConnectionPhase::SignedOut if who != Who::Anybody => {
+                self.caller.role.check(operation)?;
+                Err(Refusal::SessionOver.into())
+            }
             _ => self.caller.role.check(operation),
         }
     }
@@ -142,6 +149,13 @@ impl StateMachine {
         }
         self.caller = Caller { connection: self.caller.connection, ..Caller::of(claims) };
         self.expires = Some(claims.expires);
+    }
+
+    /// Notes that the session has ended, so that no more requests start for the user.
+    pub fn sign_out(&mut self) {
+        if self.phase == ConnectionPhase::Ready {
+            self.phase = ConnectionPhase::SignedOut;
+        }
     }
 
     /// Starts draining: the node is stopping, so no new requests start.

@@ -9,6 +9,8 @@
 //!   `hello` or `token.renew` is unanswered.
 //! - A request that exceeds the client's rate limit is delayed, and nothing more is read from the socket until that
 //!   request has started.
+//! - A user's connection without live delivery hears nothing of a sign-out, so its frames wait for a session check unless
+//!   the last one was recent.
 //! - An idle connection keeps no large buffer.
 
 use std::future::Future;
@@ -20,6 +22,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use fanout::{Code, RequestError};
 use futures::future::BoxFuture;
+use logstore::id::UserId;
 use skein_protocol::limits::{ANSWER_WITHIN, UNANSWERED_BYTES_MAX};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant as TokioInstant, Sleep};
@@ -47,6 +50,10 @@ const LINGER_BYTES_MAX: usize = 1 << 20;
 const READ_AHEAD_BYTES_MAX: usize = 128 << 10;
 /// How long reading pauses after a refused password guess, so that a client that ignores the retry delay costs little.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
+/// How long a connection without live delivery may start requests after its session was checked.
+const SESSION_TRUSTED_FOR: Duration = Duration::from_secs(1);
+/// How long its requests wait for the next check. Without an answer they proceed, as a `hello` does.
+const SESSION_RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Serves a connection until it ends.
 pub(crate) async fn run_connection_until_closed<S: AsyncRead + AsyncWrite + Unpin>(
@@ -67,6 +74,7 @@ pub(crate) async fn run_connection_until_closed<S: AsyncRead + AsyncWrite + Unpi
         more: false,
         greeting: None,
         pause: None,
+        session_trusted_until: None,
         large_frame: None,
         large_frames,
         writing: BytesMut::new(),
@@ -115,6 +123,8 @@ enum ResumeAction {
     Held(Frame),
     /// Read the remainder of a large frame, now that there is a memory permit to buffer it.
     LargeFrame(Box<LargeFramePermit>),
+    /// Process the frames that waited for a session check.
+    SessionChecked { has_ended: bool },
 }
 
 struct Driver<S> {
@@ -128,8 +138,10 @@ struct Driver<S> {
     more: bool,
     /// The `hello` or `token.renew` request that is being processed, if any.
     greeting: Option<BoxFuture<'static, Option<Claims>>>,
-    /// Completes when the pause ends. Present only while reading is paused by a rate or memory limit.
+    /// Completes when the pause ends. Present only while reading is paused by a limit or a session check.
     pause: Option<BoxFuture<'static, ResumeAction>>,
+    /// When frames must next wait for a session check. Present only for a user's connection without live delivery.
+    session_trusted_until: Option<Instant>,
     /// The memory permit for a large frame that is arriving before the `hello` handshake, if any.
     large_frame: Option<Box<LargeFramePermit>>,
     large_frames: LargeFrameBuffering,
@@ -145,6 +157,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         self.reset_timer();
         loop {
             match std::future::poll_fn(|cx| self.poll_event(cx)).await {
+                ConnectionEvent::Received if self.is_session_check_due() => self.pause_for_session_check(),
                 ConnectionEvent::Received => self.process_frames(),
                 ConnectionEvent::Greeted(claims) => self.handle_hello_result(claims),
                 ConnectionEvent::Resumed(resume) => self.resume(resume),
@@ -397,12 +410,38 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         }));
     }
 
+    fn is_session_check_due(&self) -> bool {
+        self.session_trusted_until.is_some_and(|until| timer_now() >= until)
+    }
+
+    #[cold]
+    fn pause_for_session_check(&mut self) {
+        let (gateway, caller) = (self.gateway.clone(), self.machine.caller());
+        self.pause = Some(Box::pin(async move {
+            ResumeAction::SessionChecked { has_ended: gateway.has_session_ended(caller, SESSION_RECHECK_TIMEOUT).await }
+        }));
+    }
+
+    #[cold]
+    fn handle_session_check(&mut self, has_ended: bool) {
+        self.session_trusted_until = Some(timer_now() + SESSION_TRUSTED_FOR);
+        if has_ended {
+            self.machine.sign_out();
+            // Refuse the waiting requests before closing, so that the client knows that they had no effect.
+            if self.accepts_frames() {
+                self.process_frames();
+            }
+            self.gateway.close_if_session_ended(&self.connection);
+        }
+    }
+
     fn resume(&mut self, resume: ResumeAction) {
         self.pause = None;
         match resume {
             ResumeAction::Reading => {}
             ResumeAction::Held(frame) => self.start_or_delay_request(frame, timer_now()),
             ResumeAction::LargeFrame(permit) => self.large_frame = Some(permit),
+            ResumeAction::SessionChecked { has_ended } => self.handle_session_check(has_ended),
         }
     }
 
@@ -457,6 +496,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         self.greeting = None;
         if let Some(claims) = claims {
             self.machine.greet(&claims);
+            let needs_checks = self.connection.identity().is_some_and(|who| !who.attached && who.user != UserId(0));
+            self.session_trusted_until = needs_checks.then(|| timer_now() + SESSION_TRUSTED_FOR);
             self.reset_timer();
         }
     }

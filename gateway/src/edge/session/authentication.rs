@@ -138,6 +138,13 @@ impl Gateway {
         Ok(parse::<proto::Tokens>(answer)?.access_token)
     }
 
+    /// Whether a core node says, before the timeout `within`, that the caller has been signed out.
+    pub(crate) async fn has_session_ended(&self, caller: Caller, within: Duration) -> bool {
+        let device = SessionCheckBody::default();
+        let status = tokio::time::timeout(within, self.session_status(caller, &device)).await;
+        matches!(status, Ok(SessionStatus::Over(why)) if why.code == Code::SessionOver)
+    }
+
     /// Asks a core node whether the caller is still signed in. The check is repeated while the caller stays connected,
     /// which also counts the session as used.
     pub(super) async fn session_status(&self, caller: Caller, device: &SessionCheckBody) -> SessionStatus {
