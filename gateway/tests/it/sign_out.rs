@@ -52,6 +52,9 @@ async fn a_minted_token_ends_alone_however_its_device_is_signed_out() {
         for way in ["others", "itself", "by id", "admin", "close"] {
             let case = format!("{name}, {way}");
             let [first, second] = [mint(&node, name, HOUR_MS).await, mint(&node, name, 2 * HOUR_MS).await];
+            // The app has run before, with a token that it did not renew.
+            let earlier = mint(&node, name, HOUR_MS).await;
+            drop(add_device(server, &earlier.access_token, "phone").await);
             let mut phone = add_device(server, &first.access_token, "phone").await;
             renew(&mut phone, &second.access_token).await.unwrap();
             let listed = sessions(&mut phone).await;
@@ -78,6 +81,7 @@ async fn a_minted_token_ends_alone_however_its_device_is_signed_out() {
             let devices: proto::DeviceList =
                 tablet.call(Operation::ListDevices, &proto::ListDevices::default()).await.unwrap();
             assert_eq!(devices.woken.iter().map(|device| &device.name).collect::<Vec<_>>(), ["tablet"], "{case}");
+            assert_refused(server, &earlier.access_token, &case).await;
             assert_refused(server, &first.access_token, &case).await;
             assert_refused(server, &second.access_token, &case).await;
         }

@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, Shared};
+use futures::future::{BoxFuture, Shared, try_join_all};
 use logstore::id::{TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::state::{Credential, SessionDevice, SessionSummary, StateView};
 use sequencer::{Level, People, Sessions};
 
 use super::{Accounts, session_ended_error};
+use crate::service::is_user_id;
 use crate::{Code, RequestError};
 
 /// Maximum number of uses that a node writes at once, so that a wave of new connections does not delay messages.
@@ -117,6 +118,19 @@ impl Accounts {
         self.core.propose_user_change(user, People::SignOut { user, sessions }).await
     }
 
+    /// Ends the session or minted token `id`, and the earlier minted sessions of its device except that of `spared`.
+    #[doc(hidden)]
+    pub async fn sign_out_session(&self, user: UserId, id: u64, spared: u64) -> Result<(), RequestError> {
+        if self.tracks_use() && is_user_id(user) {
+            let (home, now) = (self.core.home_shard_of(user), self.core.clock.now());
+            let sessions = home.read_linearizable(|state| state.open_sessions(user, now)).await?;
+            // These end first, because a retry finds them only while `id` is open.
+            let earlier = earlier_sessions_of_device(&sessions, id, spared);
+            try_join_all(earlier.into_iter().map(|session| self.sign_out(user, Sessions::One(session)))).await?;
+        }
+        self.sign_out(user, Sessions::One(id)).await
+    }
+
     /// Ends the session of `credential`. It is idempotent.
     #[doc(hidden)]
     pub async fn sign_out_self(&self, user: UserId, credential: Credential) -> Result<(), RequestError> {
@@ -126,7 +140,7 @@ impl Accounts {
                 "a minted token can sign out alone only on a connection opened at format level 8 \
                  (skein cluster upgrade): reconnect, or sign out all sessions",
             )),
-            Ok(session) => self.sign_out(user, Sessions::One(session)).await,
+            Ok(session) => self.sign_out_session(user, session, 0).await,
             Err(error) if error.code == Code::SessionOver => Ok(()),
             Err(error) => Err(error),
         }
@@ -185,4 +199,15 @@ impl Accounts {
     fn tracks_use(&self) -> bool {
         self.core.sequencer.level() >= Level::EIGHTH && !self.core.sequencer.is_read_only()
     }
+}
+
+/// The minted sessions that the device of `id` began before that one. An app that starts with a newly minted token leaves
+/// such a session behind.
+fn earlier_sessions_of_device(oldest_first: &[SessionSummary], id: u64, spared: u64) -> Vec<u64> {
+    let Some(at) = oldest_first.iter().position(|open| open.has(id)) else { return Vec::new() };
+    let name = &oldest_first[at].device.name;
+    let goes = |open: &&SessionSummary| {
+        !name.is_empty() && open.device.name == *name && !open.tokens.is_empty() && !open.has(spared)
+    };
+    oldest_first[..at].iter().filter(goes).map(|open| open.session).collect()
 }

@@ -72,7 +72,7 @@ pub(super) async fn sign_out(core: &LocalCore, caller: Caller, body: Bytes) -> A
         proto::SignOut { session: 0, .. } if caller.role == Role::User => {
             accounts.sign_out_self(user, caller.credential()).await?;
         }
-        proto::SignOut { session, .. } => accounts.sign_out(user, Sessions::One(session)).await?,
+        proto::SignOut { session, .. } => accounts.sign_out_session(user, session, caller.credential().id()).await?,
     }
     // The gateway checks the user's connections next, which reads this node's replica.
     core.services().catch_up_on(&[user]).await;

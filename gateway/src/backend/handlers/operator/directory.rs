@@ -38,8 +38,11 @@ pub(crate) async fn inspect_user(core: &LocalCore, _: Caller, body: Bytes) -> An
 
 pub(crate) async fn end_sessions(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::EndSessions { user, session } = parse(body)?;
-    let sessions = if session == 0 { Sessions::AllBut(0) } else { Sessions::One(session) };
-    core.services().accounts.sign_out(UserId(user), sessions).await?;
+    let (accounts, user) = (&core.services().accounts, UserId(user));
+    match session {
+        0 => accounts.sign_out(user, Sessions::AllBut(0)).await?,
+        session => accounts.sign_out_session(user, session, 0).await?,
+    }
     Ok(BytesMut::new())
 }
 
