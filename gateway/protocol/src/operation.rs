@@ -189,7 +189,7 @@ operations! {
         /// Signs out the current session, one other session, all other sessions, or all sessions. Their tokens,
         /// connections and push notifications end with them.
         SignOut = 14, "account.signout", SignOut => AccountReply, User, Repeats,
-            refuses NoSuchUser NotAllowed,
+            refuses NoSuchUser,
             handler account::sign_out;
         /// Changes a password, and ends all other sessions. It requires the old password, but an administrator can set
         /// any user's password without it.

@@ -70,12 +70,17 @@ fn a_signed_out_minted_token_stays_signed_out_after_a_restart_a_restore_and_an_i
 }
 
 #[test]
-fn a_minted_token_cannot_sign_out_alone_before_the_upgrade() {
+fn before_the_upgrade_a_minted_tokens_sign_out_ends_only_its_notifications() {
     let mut node = TestNode::from_v1_fixture();
     node.start();
     let token = node.mint("alice");
-    let refused = run_with_token(&node, &token, &["call", "account.signout"]).ended_with(3);
-    assert!(refused.stderr_text().contains("format level 8"), "{refused}");
+    let is_notified = |command: &[&str]| {
+        let devices: Vec<Value> = run_with_token(&node, &token, command).done().json();
+        devices.iter().any(|row| row["device"] == "minted")
+    };
+    assert!(is_notified(&["device", "register", "minted", "--provider", "log", "--token", "minted"]));
+    run_with_token(&node, &token, &["call", "account.signout"]).done();
+    assert!(!is_notified(&["device", "list"]));
     node.admin(&["cluster", "upgrade"]);
     run_with_token(&node, &token, &["call", "account.signout"]).done();
     assert_signed_out(&node, &token);

@@ -131,17 +131,14 @@ impl Accounts {
         self.sign_out(user, Sessions::One(id)).await
     }
 
-    /// Ends the session of `credential`. It is idempotent.
+    /// Ends the session of `credential`. It is idempotent. Returns `false`, and changes nothing, for a minted token that
+    /// cannot have a session.
     #[doc(hidden)]
-    pub async fn sign_out_self(&self, user: UserId, credential: Credential) -> Result<(), RequestError> {
+    pub async fn sign_out_self(&self, user: UserId, credential: Credential) -> Result<bool, RequestError> {
         match self.session_of(user, credential).await {
-            Ok(0) => Err(RequestError::new(
-                Code::NotAllowed,
-                "a minted token can sign out alone only on a connection opened at format level 8 \
-                 (skein cluster upgrade): reconnect, or sign out all sessions",
-            )),
-            Ok(session) => self.sign_out_session(user, session, 0).await,
-            Err(error) if error.code == Code::SessionOver => Ok(()),
+            Ok(0) => Ok(false),
+            Ok(session) => self.sign_out_session(user, session, 0).await.map(|()| true),
+            Err(error) if error.code == Code::SessionOver => Ok(true),
             Err(error) => Err(error),
         }
     }

@@ -53,6 +53,18 @@ impl Devices {
         self.propose_token_change(TokenChange::Drop { user, which: TokenOf::Device(device) }).await
     }
 
+    /// Unregisters a device that registered without a session. If its name is unknown, unregisters all such devices.
+    #[doc(hidden)]
+    pub async fn remove_without_session(&self, user: UserId, device: Option<&str>) -> Result<(), RequestError> {
+        self.core.home_shard_of(user).read_barrier().await?;
+        for token in self.list(user).await? {
+            if token.session == 0 && device.is_none_or(|name| name == token.device) {
+                self.remove(user, token.device).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Lists a user's registered devices, oldest first.
     pub async fn list(&self, user: UserId) -> Result<Vec<PushToken>, RequestError> {
         // Log time stands still on an idle shard, so the clock must tell whether a session has expired.

@@ -9,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use fanout::service::SessionGrant;
 use fanout::{Code, RequestError};
 use logstore::id::{ConversationId, UserId};
-use sequencer::Sessions;
 use sequencer::state::{AccountStatus, SKEW_MS, SessionSummary};
+use sequencer::{Level, Sessions};
 
 use super::{Answer, wait_for_account_read_barrier};
 use crate::auth::{Role, TokenError};
@@ -70,13 +70,29 @@ pub(super) async fn sign_out(core: &LocalCore, caller: Caller, body: Bytes) -> A
             accounts.sign_out(user, Sessions::AllBut(own)).await?;
         }
         proto::SignOut { session: 0, .. } if caller.role == Role::User => {
-            accounts.sign_out_self(user, caller.credential()).await?;
+            if !accounts.sign_out_self(user, caller.credential()).await? {
+                stop_notifications(core, caller).await?;
+            }
         }
         proto::SignOut { session, .. } => accounts.sign_out_session(user, session, caller.credential().id()).await?,
     }
     // The gateway checks the user's connections next, which reads this node's replica.
     core.services().catch_up_on(&[user]).await;
     Ok(BytesMut::new())
+}
+
+/// Signs out a minted token that cannot be revoked alone, as far as that is possible: its device's notifications end.
+async fn stop_notifications(core: &LocalCore, caller: Caller) -> Result<(), RequestError> {
+    let connected = device::cluster_devices(core, caller.user).await;
+    let own = connected.iter().find(|device| device.connection == caller.connection.0 && !device.name.is_empty());
+    let name = own.map(|device| device.name.as_str());
+    core.services().devices.remove_without_session(caller.user, name).await?;
+    if core.sequencer().level() >= Level::EIGHTH {
+        // The gateway holds a token proof from before the upgrade, which does not identify the token.
+        let why = "this connection was opened before the cluster's upgrade: reconnect, and sign out again";
+        return Err(RequestError::new(Code::Unauthenticated, why));
+    }
+    Ok(())
 }
 
 pub(super) async fn sessions(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

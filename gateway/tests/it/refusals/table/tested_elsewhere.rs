@@ -16,13 +16,6 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "only_a_valid_token_of_the_same_session_renews_a_connection",
     ),
     (
-        &[Code::NotAllowed],
-        "account.signout",
-        "a cluster below format level 8",
-        "tools/tests/it/sessions.rs",
-        "a_minted_token_cannot_sign_out_alone_before_the_upgrade",
-    ),
-    (
         &[Code::RateLimited],
         "account.register account.login account.password account.delete",
         "many failures from one address",
