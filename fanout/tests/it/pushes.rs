@@ -15,8 +15,8 @@ use logstore::RecordKind;
 use logstore::id::*;
 use parking_lot::Mutex;
 use prost::Message;
-use sequencer::state::StateView;
-use sequencer::{GroupEdited, NewMarks, Token};
+use sequencer::state::{Credential, StateView};
+use sequencer::{Clock, GroupEdited, Level, NewMarks, SystemClock, Token};
 use skein_test_support::{TIMEOUT, within_timeout};
 use tokio::sync::mpsc;
 
@@ -678,4 +678,39 @@ async fn a_device_registration_needs_a_known_provider_and_a_valid_token() {
     assert_eq!(register("phone", token("a")).await, Ok(()));
     devices.remove(ann, "phone".into()).await.unwrap();
     assert!(devices.list(ann).await.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_signed_out_device_is_not_notified_and_the_others_are() {
+    let world = World::new().await;
+    world.sequencer.upgrade_shard_formats(Level::NEWEST).await.unwrap();
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let mut woken = world.start_mock_pushes(Limits::default(), NO_STARTUP_DELAY, Vec::new());
+    let (accounts, devices) = (&world.services.accounts, &world.services.devices);
+    let expires = TimeMs(SystemClock.now().0 + 3_600_000);
+    let [phone, tablet] =
+        [0, u64::MAX].map(|random| Credential::Minted { token: Credential::minted_id(expires, random), sign_outs: 0 });
+    for (credential, name) in [(phone, "phone"), (tablet, "tablet")] {
+        let session = accounts.session_of(ben, credential).await.unwrap();
+        devices.register(ben, session, name.into(), token(name)).await.unwrap();
+    }
+    for name in ["desk", "watch"] {
+        devices.register(ben, 0, name.into(), token(name)).await.unwrap();
+    }
+    let mut notified = async || {
+        let group = world.group(ann, &[ben]).await;
+        let seq = world.say(ann, group, "hello").await;
+        world.wait_for_notifications(group, seq).await;
+        let of_group = woken.take().into_iter().filter(|notice| notice.conversation == group);
+        let mut tokens: Vec<String> = of_group.map(|notice| notice.target.token).collect();
+        tokens.sort();
+        tokens.dedup();
+        tokens
+    };
+    assert_eq!(notified().await, ["desk", "phone", "tablet", "watch"]);
+    assert!(accounts.sign_out_self(ben, phone).await.unwrap());
+    devices.remove_without_session(ben, Some("watch")).await.unwrap();
+    assert_eq!(notified().await, ["desk", "tablet"]);
+    devices.remove_without_session(ben, None).await.unwrap();
+    assert_eq!(notified().await, ["tablet"]);
 }
