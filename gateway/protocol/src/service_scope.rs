@@ -25,7 +25,7 @@ pub enum ServiceScope {
     Moderation = 16,
     /// Send system messages.
     System = 32,
-    /// Use the admin page: inspect the cluster, its users and its audit log, handle reports, and withdraw access.
+    /// Use the admin page: inspect the cluster, its users and its audit log, and withdraw access.
     Operator = 64,
     /// Suspend, delete and erase users, and set their passwords and external ids.
     Accounts = 128,
@@ -117,7 +117,6 @@ impl ServiceScopes {
         let refuse = |code: Code, why: &str| Err(RequestError::new(code, format!("{} {why}", operation.name())));
         match (operation.service_scope(), operation.about().who) {
             (Some(scope), _) if self.contains(scope) => Ok(()),
-            (Some(_), _) if self.contains(ServiceScope::Operator) && operation.is_open_to_operators() => Ok(()),
             (Some(scope), _) => {
                 refuse(Code::ScopeMissing, &format!("needs a service key with the scope {}", scope.name()))
             }
@@ -181,7 +180,7 @@ impl Operation {
     }
 
     /// Whether a service key with the scope `operator` may request this admin operation. No such operation reveals a
-    /// message that nobody has reported, or gives anyone a credential.
+    /// message's content, deletes anything that a user wrote, or gives anyone a credential.
     pub fn is_open_to_operators(self) -> bool {
         use Operation as Op;
         let inspects_cluster = matches!(
@@ -194,8 +193,7 @@ impl Operation {
         );
         let investigates = matches!(self, Op::ListAuditEntries | Op::ExplainMessage);
         let controls_access = matches!(self, Op::DisableAccount | Op::EndSessions | Op::RevokeServiceKey);
-        let moderates = self.service_scope() == Some(ServiceScope::Reports);
-        inspects_cluster || inspects_users || investigates || controls_access || moderates
+        inspects_cluster || inspects_users || investigates || controls_access
     }
 }
 
@@ -209,17 +207,13 @@ mod tests {
         let is_allowed =
             |operation: &Operation| operation.about().who != Who::Anybody && operator.check(*operation).is_ok();
         let allowed: Vec<Operation> = Operation::requests().filter(is_allowed).collect();
-        for operation in &allowed {
-            let scope = operation.service_scope();
-            assert!(operation.about().who == Who::Admin && scope.is_none_or(|scope| scope == ServiceScope::Reports));
-        }
+        assert!(
+            allowed.iter().all(|operation| operation.about().who == Who::Admin && operation.service_scope().is_none())
+        );
         let writes =
             allowed.into_iter().filter(|operation| operation.about().effect != crate::operation::Effect::Reads);
         let writes: Vec<&str> = writes.map(Operation::name).collect();
-        assert_eq!(
-            writes,
-            ["account.disable", "service_key.revoke", "report.resolve", "moderation.remove", "admin.end_sessions"]
-        );
+        assert_eq!(writes, ["account.disable", "service_key.revoke", "admin.end_sessions"]);
     }
 
     #[test]
@@ -256,8 +250,7 @@ mod tests {
         for operation in Operation::requests() {
             let Some(scope) = operation.service_scope() else { continue };
             assert_eq!(ServiceScopes::from_iter([scope]).check(operation), Ok(()));
-            let implied_by = if scope == ServiceScope::Reports { ServiceScope::Operator as u32 } else { 0 };
-            let error = ServiceScopes::from_bits(!(scope as u32 | implied_by)).check(operation).unwrap_err();
+            let error = ServiceScopes::from_bits(!(scope as u32)).check(operation).unwrap_err();
             assert!(error.code == Code::ScopeMissing && error.message.ends_with(scope.name()), "{error}");
         }
     }

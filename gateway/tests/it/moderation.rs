@@ -44,7 +44,7 @@ async fn reports_reach_only_moderators_count_once_and_are_rate_limited() {
     admin.address = node.admin_addr().unwrap();
     admin.ok("webhook.set", json!({"name": "desk", "url": url, "secret": SECRET, "reports": true})).await;
     let (operator, mut desk) =
-        (admin.create_key("ops", &["operator"]).await, admin.create_key("desk", &["reports"]).await);
+        (admin.create_key("ops", &["operator", "reports"]).await, admin.create_key("desk", &["reports"]).await);
     desk.address = node.http_addr();
 
     let group = ben.ok("group.create", json!({"name": "tea", "members": [ann_id]})).await["conversation"].take();
@@ -93,9 +93,10 @@ async fn reports_reach_only_moderators_count_once_and_are_rate_limited() {
         assert!(ann.refusal(operation, request.clone()).await.starts_with("429 rate_limited"), "{operation}");
     }
 
-    let old_key = admin.create_key("old", &["moderation", "groups", "users"]).await;
-    assert!(old_key.refusal("moderation.remove", json!({})).await.starts_with("403 scope_missing"));
-    assert!(desk.with_bearer(&operator.bearer).refusal("report.list", json!({})).await.contains("admin_listen"));
+    let old_key = admin.create_key("old", &["moderation", "groups", "users", "operator"]).await;
+    for operation in ["report.list", "report.get", "report.resolve", "moderation.remove"] {
+        assert!(old_key.refusal(operation, json!({})).await.starts_with("403 scope_missing"), "{operation}");
+    }
     wait_for("the moderators' reads to be audited", async || {
         let audited = admin.ok("admin.list_audit", json!({"operations": ["report.get"]})).await;
         let actors = column(&audited["entries"], "actor");

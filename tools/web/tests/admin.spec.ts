@@ -120,7 +120,7 @@ test("a moderator reads a report, removes the message and resolves the report", 
   const seq_id = await bob.send(conversation, `insult ${MARKUP}`);
   await alice.call("message.report", { conversation, seq_id, reason: "harassment", text: `complaint ${MARKUP}` });
   await bob.call("message.edit", { conversation, seq_id, content: "kind words" });
-  const key = server.runAsAdmin(["service-key", "create", "ops", "--scope", "operator"]);
+  const key = server.runAsAdmin(["service-key", "create", "ops", "--scope", "operator,reports"]);
 
   const { page } = await visit();
   await page.goto(`${server.url}/admin`);

@@ -71,12 +71,6 @@ impl SingleRequest {
         self.guard.connection().refuse_administrators();
     }
 
-    /// Whether a service key may make this request only because it has the scope `operator`.
-    pub(crate) fn relies_on_operator_scope(&self) -> bool {
-        let Some(Claims { role: Role::Service(scopes), .. }) = self.claims else { return false };
-        scopes.check(self.operation).is_ok() && self.operation.service_scope().is_some_and(|own| !scopes.contains(own))
-    }
-
     /// Charges the request to its rate limits, or returns how long to wait before trying again.
     pub(crate) fn charge_or_delay(&self) -> Option<Duration> {
         self.client.charge_or_delay(Some(self.operation), &self.body, Instant::now())

@@ -134,10 +134,6 @@ async fn handle_api_call(calls: &ApiState, name: &str, request: Request) -> Resu
     };
     let request = SingleRequest::open(&gateway, address, &token, operation, body).await?;
     if refuses_administrators {
-        if request.relies_on_operator_scope() {
-            let message = "this server accepts the scope operator only at its admin_listen address";
-            return Err(RequestError::new(Code::Forbidden, message));
-        }
         request.refuse_administrators();
     }
     // A request that checks a password releases its concurrency permit here. Such requests wait in their own bounded

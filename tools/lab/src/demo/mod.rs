@@ -171,7 +171,8 @@ impl Demo {
             let request = proto::RevokeServiceKey { name: OPERATOR_KEY_NAME.into() };
             connection.call::<proto::RevokedServiceKey>(Operation::RevokeServiceKey, &request).await?;
         }
-        let request = proto::CreateServiceKey { name: OPERATOR_KEY_NAME.into(), scopes: vec!["operator".into()] };
+        let scopes = vec!["operator".into(), "reports".into()];
+        let request = proto::CreateServiceKey { name: OPERATOR_KEY_NAME.into(), scopes };
         Ok(connection.call::<proto::NewServiceKey>(Operation::CreateServiceKey, &request).await?.key)
     }
 }
