@@ -164,11 +164,30 @@ async fn a_moderator_sees_and_removes_everything_that_a_user_has_shown() {
         ("signal.list", json!({"all": true})),
         ("message.reactors", json!({"conversation": group, "seq_id": hers})),
         ("message.history", json!({"conversation": direct})),
+        ("message.history", json!({"conversation": group})),
     ] {
         let seen = ann.ok(operation, request).await;
         assert!(!seen.to_string().contains("BAD"), "{operation}: {seen}");
     }
     let again = ann.ok("user.report", json!({"user": ben_id, "reason": "spam"})).await;
     assert_eq!(again["duplicate"], true, "the first report is still open");
+
+    // A text that its author has replaced, and the nickname of a member who has left.
+    for announcement in ["BAD 13", "fine"] {
+        ben.ok("group.announce", json!({"conversation": group, "text": announcement})).await;
+    }
+    ann.ok("group.nickname", json!({"conversation": group, "nickname": "BAD 14"})).await;
+    ben.ok("group.kick", json!({"conversation": group, "users": [ann_id]})).await;
+    let history = async || ben.ok("message.history", json!({"conversation": group})).await;
+    let before = history().await;
+    let records = before["records"].as_array().unwrap();
+    let replaced = records.iter().find(|record| record.to_string().contains("BAD 13")).unwrap();
+    for _ in 0..2 {
+        let request = json!({"field": "message", "conversation": group, "seq_id": replaced["seq_id"]});
+        desk.ok("moderation.remove", request).await;
+        desk.ok("moderation.remove", json!({"field": "group.nickname", "conversation": group, "user": ann_id})).await;
+    }
+    let after = history().await.to_string();
+    assert!(!after.contains("BAD") && after.contains("fine") && after.contains("hello"), "{after}");
     node.drain().await;
 }

@@ -20,7 +20,7 @@ use sequencer::state::{
 use sequencer::{GroupEdited, GroupSet, Record};
 use skein_model::{ContentField, ReportKind};
 
-use super::Moderation;
+use super::{Moderation, SEARCH_RECORDS_MAX};
 use crate::service::group;
 use crate::service::media::avatar;
 use crate::service::message::forward::to_forwarded_message;
@@ -66,7 +66,7 @@ impl Moderation<'_> {
                 attribute(record, subject.user, &mut sought);
                 if sought.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             };
-            self.search_newest_records(subject.conversation, visit).await?;
+            self.search_newest_records(subject.conversation, SEARCH_RECORDS_MAX, visit).await?;
         }
         content.retain(|copy| !needs_author(copy) || !copy.authors.is_empty());
         Ok(within_limit(content))
@@ -175,20 +175,9 @@ fn needs_author(copy: &ReportedContent) -> bool {
 /// Makes the record's sender an author of the texts that it set, and removes those from `sought`. `member` is the user
 /// whose nickname and data are sought.
 fn attribute(record: &Record, member: UserId, sought: &mut Vec<&mut ReportedContent>) {
-    let edit = Some(record).filter(|record| record.head.kind == RecordKind::GROUP_EDITED);
-    let Some(edit) = edit.and_then(|record| GroupEdited::decode(&record.body)) else { return };
+    let Some(edit) = group_edit(record) else { return };
     sought.retain_mut(|copy| {
-        let text = match (&edit, copy.field) {
-            (GroupEdited::Set(GroupSet { description, .. }), ContentField::GroupDescription) => description.as_ref(),
-            (GroupEdited::Set(GroupSet { avatar, .. }), ContentField::GroupAvatar) => avatar.as_ref(),
-            (GroupEdited::Set(GroupSet { extra, .. }), ContentField::GroupExtra) => extra.as_ref(),
-            (GroupEdited::MemberExtra { user, extra }, ContentField::GroupMemberExtra) if *user == member => {
-                Some(extra)
-            }
-            (GroupEdited::Announced(text), ContentField::GroupAnnouncement) => Some(text),
-            (GroupEdited::Nicknamed { user, name }, ContentField::GroupNickname) if *user == member => Some(name),
-            _ => None,
-        };
+        let text = text_set_by(&edit, copy.field, member);
         let is_source = text.is_some_and(|text| *cut(text.as_bytes()) == *copy.body);
         if is_source {
             copy.authors.push(record.head.sender);
@@ -196,6 +185,25 @@ fn attribute(record: &Record, member: UserId, sought: &mut Vec<&mut ReportedCont
         }
         !is_source
     });
+}
+
+pub(super) fn group_edit(record: &Record) -> Option<GroupEdited> {
+    let edit = Some(record).filter(|record| record.head.kind == RecordKind::GROUP_EDITED);
+    edit.and_then(|record| GroupEdited::decode(&record.body))
+}
+
+/// The text that an edit gives to a field of the group, or of its member `member`.
+pub(super) fn text_set_by(edit: &GroupEdited, field: ContentField, member: UserId) -> Option<&String> {
+    match (edit, field) {
+        (GroupEdited::Set(GroupSet { name, .. }), ContentField::GroupName) => name.as_ref(),
+        (GroupEdited::Set(GroupSet { description, .. }), ContentField::GroupDescription) => description.as_ref(),
+        (GroupEdited::Set(GroupSet { avatar, .. }), ContentField::GroupAvatar) => avatar.as_ref(),
+        (GroupEdited::Set(GroupSet { extra, .. }), ContentField::GroupExtra) => extra.as_ref(),
+        (GroupEdited::MemberExtra { user, extra }, ContentField::GroupMemberExtra) if *user == member => Some(extra),
+        (GroupEdited::Announced(text), ContentField::GroupAnnouncement) => Some(text),
+        (GroupEdited::Nicknamed { user, name }, ContentField::GroupNickname) if *user == member => Some(name),
+        _ => None,
+    }
 }
 
 /// Keeps the copies that fit in a report, preferring the first.

@@ -27,8 +27,10 @@ use crate::{Code, RequestError};
 pub use queue::{ReportDetails, ReportPage, ReportQuery};
 pub use removal::ContentPlace;
 
-/// How many of a conversation's newest records a search examines, and how many it reads at a time.
+/// How many of a conversation's newest records are searched for a report, and how many for a removal.
 const SEARCH_RECORDS_MAX: u64 = 2048;
+const REMOVAL_SEARCH_RECORDS_MAX: u64 = 65_536;
+/// How many records a search reads at a time.
 const SEARCH_RECORDS_PER_READ: u64 = 128;
 
 /// The service for reports and moderators' removals. It works through the other services.
@@ -60,16 +62,18 @@ impl<'a> Moderation<'a> {
         self.core.execute(self.core.shard_of(step.place()), Command::Moderation(Box::new(step))).await
     }
 
-    /// Passes a conversation's newest records to `visit`, newest first, until it breaks.
+    /// Passes a conversation's newest `records_max` records to `visit`, newest first, until it breaks.
     async fn search_newest_records(
         self,
         conversation: ConversationId,
+        records_max: u64,
         mut visit: impl FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<(), RequestError> {
         let shard = self.core.shard_of(conversation);
-        let kept = shard.look(|state| state.conversation(conversation).map(|row| (row.floor().before, row.last_seq)));
+        let kept = shard
+            .read_linearizable(|state| state.conversation(conversation).map(|row| (row.floor().before, row.last_seq)));
         let Some((SeqId(floor), SeqId(mut last))) = kept.await? else { return Ok(()) };
-        let oldest = floor.max(last.saturating_sub(SEARCH_RECORDS_MAX) + 1);
+        let oldest = floor.max(last.saturating_sub(records_max) + 1);
         while last >= oldest {
             let first = oldest.max(last.saturating_sub(SEARCH_RECORDS_PER_READ) + 1);
             let count = SEARCH_RECORDS_PER_READ as usize;

@@ -1,23 +1,28 @@
 //! Removes, for a moderator, anything that a user has shown to others.
 //!
 //! Invariants: a removal only takes content away, so its caller cannot write in anyone's name. Removing something that
-//! is already gone succeeds. Clients learn of a removal as they do of the same change by its author.
+//! is already gone succeeds. Clients learn of a removal as they do of the same change by its author. The records
+//! that brought a removed text into a conversation are hidden with it.
 
 use std::ops::ControlFlow;
 
 use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId, UserId};
-use sequencer::state::{News, SYSTEM_USER, SignalBody};
+use sequencer::state::{ChangesRow, News, ReactedBody, SYSTEM_USER, SignalBody, StateView};
 use sequencer::{GroupEdited, GroupSet, ModerationStep, Record};
 use skein_model::ContentField;
 use unicode_normalization::UnicodeNormalization;
 
-use super::Moderation;
+use super::content::{group_edit, text_set_by};
+use super::file::is_or_was_member;
+use super::{Moderation, REMOVAL_SEARCH_RECORDS_MAX, SEARCH_RECORDS_MAX};
 use crate::service::{is_user_id, no_such_user};
 use crate::{Code, RequestError};
 
 /// The name that a group gets in place of a removed one, because a group must have a name.
 const NEUTRAL_GROUP_NAME: &str = "Group";
+/// How many records one command hides.
+const HIDDEN_PER_COMMAND_MAX: usize = 256;
 
 /// Says where content is. Each kind of content uses some of the fields.
 #[derive(Clone, Debug)]
@@ -38,9 +43,10 @@ impl Moderation<'_> {
     /// Removes the content of one field.
     pub async fn remove(self, field: ContentField, place: ContentPlace) -> Result<(), RequestError> {
         let (group, user, empty) = (place.conversation, place.user, Some(String::new()));
-        let set = |set: GroupSet| self.edit_group(group, GroupEdited::Set(set));
+        let clear = |edit: GroupEdited| self.clear_group_text(group, field, user, edit);
+        let set = |set: GroupSet| clear(GroupEdited::Set(set));
         match field {
-            ContentField::Message => self.recall(place.conversation, place.seq).await,
+            ContentField::Message => self.remove_record(place.conversation, place.seq).await,
             ContentField::Reaction => self.remove_reaction(place).await,
             ContentField::GroupName => {
                 set(GroupSet { name: Some(NEUTRAL_GROUP_NAME.into()), ..Default::default() }).await
@@ -48,14 +54,10 @@ impl Moderation<'_> {
             ContentField::GroupDescription => set(GroupSet { description: empty, ..Default::default() }).await,
             ContentField::GroupAvatar => set(GroupSet { avatar: empty, ..Default::default() }).await,
             ContentField::GroupExtra => set(GroupSet { extra: empty, ..Default::default() }).await,
-            ContentField::GroupAnnouncement => self.edit_group(group, GroupEdited::Announced(String::new())).await,
+            ContentField::GroupAnnouncement => clear(GroupEdited::Announced(String::new())).await,
             _ if !is_user_id(user) => Err(no_such_user()),
-            ContentField::GroupNickname => {
-                self.edit_group(group, GroupEdited::Nicknamed { user, name: String::new() }).await
-            }
-            ContentField::GroupMemberExtra => {
-                self.edit_group(group, GroupEdited::MemberExtra { user, extra: String::new() }).await
-            }
+            ContentField::GroupNickname => clear(GroupEdited::Nicknamed { user, name: String::new() }).await,
+            ContentField::GroupMemberExtra => clear(GroupEdited::MemberExtra { user, extra: String::new() }).await,
             ContentField::FriendGreeting => self.remove_greeting(user, place.recipient).await,
             _ => self.execute(ModerationStep::ClearProfile { user, field }).await.map(drop),
         }
@@ -65,8 +67,62 @@ impl Moderation<'_> {
         self.services.removals.recall_message_or_signal(conversation, seq, self.core.new_request_id()).await.map(drop)
     }
 
-    async fn edit_group(self, group: ConversationId, edit: GroupEdited) -> Result<(), RequestError> {
-        self.services.groups.edit(SYSTEM_USER, group, edit, self.core.new_request_id()).await.map(drop)
+    /// Recalls a message or a signal, or hides a record of another kind that holds a user's text.
+    async fn remove_record(self, conversation: ConversationId, seq: SeqId) -> Result<(), RequestError> {
+        let refused = match self.recall(conversation, seq).await {
+            Err(fault) if fault.code == Code::NotAllowed => fault,
+            recalled => return recalled,
+        };
+        let found = self.core.shard_of(conversation).history(conversation, seq, seq, 1, usize::MAX).await?;
+        if !found.iter().any(may_hold_text) {
+            return Err(refused);
+        }
+        self.execute(ModerationStep::HideRecords { conversation, seqs: vec![seq] }).await.map(drop)
+    }
+
+    /// Applies the edit that clears a field, and hides the records of the field's earlier texts.
+    async fn clear_group_text(
+        self,
+        group: ConversationId,
+        field: ContentField,
+        member: UserId,
+        edit: GroupEdited,
+    ) -> Result<(), RequestError> {
+        let cleared = text_set_by(&edit, field, member).cloned();
+        if let Err(fault) = self.services.groups.edit(SYSTEM_USER, group, edit, self.core.new_request_id()).await {
+            // The texts of a member who has left are still in the history.
+            let is_known = |state: &StateView<'_>| is_or_was_member(state, group, member);
+            if fault.code != Code::NotMember || !self.core.shard_of(group).read_linearizable(is_known).await? {
+                return Err(fault);
+            }
+        }
+        let sets_text = |record: &Record| {
+            let Some(edit) = group_edit(record) else { return false };
+            text_set_by(&edit, field, member).is_some_and(|text| Some(text) != cleared.as_ref())
+        };
+        self.hide_records(group, SeqId(0), sets_text).await
+    }
+
+    /// Hides those of a conversation's newest records that follow the record `after` and match `is_removed`.
+    async fn hide_records(
+        self,
+        conversation: ConversationId,
+        after: SeqId,
+        is_removed: impl Fn(&Record) -> bool,
+    ) -> Result<(), RequestError> {
+        let mut found = Vec::new();
+        let visit = |record: &Record| {
+            if record.head.seq <= after {
+                return ControlFlow::Break(());
+            }
+            found.extend(is_removed(record).then_some(record.head.seq));
+            ControlFlow::Continue(())
+        };
+        self.search_newest_records(conversation, REMOVAL_SEARCH_RECORDS_MAX, visit).await?;
+        for seqs in found.chunks(HIDDEN_PER_COMMAND_MAX) {
+            self.execute(ModerationStep::HideRecords { conversation, seqs: seqs.to_vec() }).await?;
+        }
+        Ok(())
     }
 
     async fn remove_reaction(self, place: ContentPlace) -> Result<(), RequestError> {
@@ -76,10 +132,18 @@ impl Moderation<'_> {
         }
         let messages = &self.services.messages;
         let message = messages.read_original_message(SYSTEM_USER, conversation, seq).await?;
-        self.execute(ModerationStep::RemoveReaction { conversation, seq, user, text: reaction.nfc().collect() })
-            .await?;
+        let text: String = reaction.nfc().collect();
+        self.execute(ModerationStep::RemoveReaction { conversation, seq, user, text: text.clone() }).await?;
         // The record of the new counts needs a sender who can be in the conversation, which in a 1:1 the system is not.
-        messages.reaction_batcher.publish((conversation, seq), message.head.sender).await
+        messages.reaction_batcher.publish((conversation, seq), message.head.sender).await?;
+        let is_still_used = |state: &StateView<'_>| {
+            let changed = state.changes(conversation, ChangesRow::page_of(seq)).and_then(|row| row.get(seq));
+            changed.is_some_and(|changed| changed.slots_of(&text) != 0)
+        };
+        if self.core.shard_of(conversation).read_linearizable(is_still_used).await? {
+            return Ok(());
+        }
+        self.hide_records(conversation, seq, |record: &Record| lists_reaction(record, seq, &text)).await
     }
 
     /// A greeting is in the recipient's contacts, and in the signal of each request that `from` has sent them.
@@ -93,12 +157,30 @@ impl Moderation<'_> {
             signals.extend(is_greeting_from(record, from).then_some(record.head.seq));
             ControlFlow::Continue(())
         };
-        self.search_newest_records(log, visit).await?;
+        self.search_newest_records(log, SEARCH_RECORDS_MAX, visit).await?;
         for seq in signals {
             self.recall(log, seq).await?;
         }
         Ok(())
     }
+}
+
+/// Whether a record that is not a message can show a user's text. A group edit without a body is hidden already.
+fn may_hold_text(record: &Record) -> bool {
+    use GroupEdited::{Announced, MemberExtra, Nicknamed, Set};
+    let sets_text = |edit: GroupEdited| matches!(edit, Set(_) | Announced(_) | Nicknamed { .. } | MemberExtra { .. });
+    record.head.kind == RecordKind::REACTED
+        || (record.head.kind == RecordKind::GROUP_EDITED && group_edit(record).is_none_or(sets_text))
+}
+
+/// Whether a record shows the reaction `text`, which is in Unicode NFC, to the message `seq`.
+fn lists_reaction(record: &Record, seq: SeqId, text: &str) -> bool {
+    let lists = |reacted: ReactedBody| {
+        let changed = reacted.change.into_iter().map(|change| change.text);
+        let mut texts = changed.chain(reacted.counts.into_iter().map(|count| count.text));
+        reacted.seq == seq && texts.any(|other| other.as_str().nfc().eq(text.chars()))
+    };
+    record.head.kind == RecordKind::REACTED && ReactedBody::decode(&record.body).is_some_and(lists)
 }
 
 fn is_greeting_from(record: &Record, from: UserId) -> bool {

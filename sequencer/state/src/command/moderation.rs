@@ -58,6 +58,13 @@ pub enum ModerationStep {
         /// The request's sender.
         from: UserId,
     },
+    /// Hides the bodies of records that are not messages, such as those that set a group's texts. It appends no record.
+    HideRecords {
+        /// The records' conversation.
+        conversation: ConversationId,
+        /// The records. The proposer has read them, because the state does not know a record's kind.
+        seqs: Vec<SeqId>,
+    },
 }
 
 layouts! {
@@ -68,6 +75,7 @@ layouts! {
         202 => ModerationStep::RemoveReaction { conversation, seq, user, text };
         203 => ModerationStep::ClearProfile { user, field };
         204 => ModerationStep::ClearGreeting { to, from };
+        206 => ModerationStep::HideRecords { conversation, seqs };
     }
 }
 
@@ -76,7 +84,9 @@ impl ModerationStep {
     pub fn place(&self) -> ConversationId {
         match *self {
             ModerationStep::File { .. } | ModerationStep::Resolve { .. } => ReportLog::conversation(),
-            ModerationStep::RemoveReaction { conversation, .. } => conversation,
+            ModerationStep::RemoveReaction { conversation, .. } | ModerationStep::HideRecords { conversation, .. } => {
+                conversation
+            }
             ModerationStep::ClearProfile { user, .. } | ModerationStep::ClearGreeting { to: user, .. } => {
                 ConversationId::system(user)
             }

@@ -179,6 +179,10 @@ fn keys_of_moderation(step: &ModerationStep, touch: &mut impl FnMut(Key)) {
             touch(Key::changes(conversation, seq));
             (0..ReactorsRow::PARTS).for_each(|part| touch(Key::Reactors(conversation, seq, part)));
         }
+        ModerationStep::HideRecords { conversation, ref seqs } => {
+            touch(Key::Conversation(conversation));
+            seqs.iter().for_each(|seq| touch(Key::seq_page(conversation, SeqPage::RECALLS, *seq)));
+        }
         ModerationStep::ClearProfile { user, .. } | ModerationStep::ClearGreeting { to: user, .. } => {
             keys_of_user(user, &[], touch);
         }

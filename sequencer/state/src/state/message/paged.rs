@@ -50,14 +50,25 @@ impl ShardState {
         set: PagedSeqs,
         seq: SeqId,
     ) {
+        self.list_in_page(conversation, user, set, seq);
+        if user == SeqPage::RECALLS {
+            self.unsealed_recalls.push((conversation, seq));
+        }
+    }
+
+    /// Like `add_to_page`, but does not tell compaction to drop the record's body.
+    pub(in crate::state) fn list_in_page(
+        &mut self,
+        conversation: ConversationId,
+        user: UserId,
+        set: PagedSeqs,
+        seq: SeqId,
+    ) {
         let key = (conversation, user, SeqPage::number_of(seq));
         if self.seq_pages.get(&key).is_none_or(|page| page.since != set.since) {
             self.seq_pages.insert(key, SeqPage::new(set.since));
         }
         self.seq_pages.get_mut(&key).expect("the page was just inserted if it was absent").insert(seq);
-        if user == SeqPage::RECALLS {
-            self.unsealed_recalls.push((conversation, seq));
-        }
     }
 
     pub(in crate::state) fn import_paged_seqs(

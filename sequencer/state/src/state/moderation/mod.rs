@@ -25,6 +25,7 @@ impl ShardState {
             }
             ModerationStep::ClearProfile { user, field } => self.clear_profile_field(user, field, out),
             ModerationStep::ClearGreeting { to, from } => self.clear_greeting(to, from, out),
+            ModerationStep::HideRecords { conversation, seqs } => self.hide_records(conversation, &seqs, out.index),
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Removes reactions, profile fields and greetings for a moderator. Messages and a group's texts are removed by the
-//! commands that users have.
+//! Removes reactions, profile fields, greetings and the records that set a text, for a moderator. Messages and a
+//! group's texts are removed by the commands that users have.
 //!
 //! Invariant: a removal depends neither on the author's permissions nor on their still being a member, and changes
 //! nothing if the content is already gone.
 
-use logstore::id::{ConversationId, SeqId, UserId};
+use logstore::id::{ConversationId, LogIndex, SeqId, UserId};
 use skein_model::ContentField;
 
-use crate::row::{ChangesRow, Reactor, ReactorsRow};
+use crate::row::{ChangesRow, PagedSeqs, Reactor, ReactorsRow, SeqPage};
 use crate::state::ShardState;
 use crate::state::account::redaction::clear_friend_request_from;
 use crate::{Applied, Outcome, Refusal};
@@ -48,6 +48,32 @@ impl ShardState {
         for (_, reaction) in changed.reactions.iter_mut().enumerate().filter(|(place, _)| removed.has(*place)) {
             reaction.count = reaction.count.saturating_sub(1);
         }
+    }
+
+    /// Lists the records among the recalled ones. They go to the pages, because the list in the conversation's row
+    /// counts messages by their ordinals. Their bodies stay in the files: an erasure learns from them who wrote the
+    /// texts in a group's rows.
+    pub(super) fn hide_records(
+        &mut self,
+        conversation: ConversationId,
+        seqs: &[SeqId],
+        index: LogIndex,
+    ) -> Result<Outcome, Refusal> {
+        self.check_not_hidden_by_import(conversation)?;
+        let row = self.conversation(conversation).ok_or(Refusal::NoSuchConversation)?;
+        if !seqs.iter().all(|seq| (SeqId(1)..=row.last_seq).contains(seq) && self.may_page(*seq)) {
+            return Err(Refusal::NoSuchRecord);
+        }
+        let shown: Vec<SeqId> = seqs.iter().copied().filter(|seq| !self.is_removed(conversation, row, *seq)).collect();
+        for seq in shown {
+            let row = self.conversations.get_mut(&conversation).expect("the conversation's row was just read");
+            let upkeep = row.optional_state_mut();
+            let set = PagedSeqs::including(upkeep.paged_recalls, seq, index);
+            upkeep.paged_recalls = Some(set);
+            self.list_in_page(conversation, SeqPage::RECALLS, set, seq);
+            self.force_next_segment_write();
+        }
+        Ok(Outcome::Done)
     }
 
     pub(super) fn clear_profile_field(

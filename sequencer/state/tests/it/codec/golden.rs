@@ -146,7 +146,7 @@ fn every_command_requires_its_expected_format_level() {
             152 | 153 | 161 | 167 | 168 => Level::SIXTH,
             170..=172 => Level::EIGHTH,
             190..=192 => Level::EIGHTH,
-            200..=205 => Level::EIGHTH,
+            200..=206 => Level::EIGHTH,
             10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::Placed { .. })) => {
                 Level::SIXTH
             }
@@ -377,6 +377,7 @@ fn moderation_cases() -> Vec<GoldenCase> {
         (reaction, 202, le![101u128, 1u64, 103u64, "x"]),
         (Step::ClearProfile { user: BEN, field }, 203, le![103u64, 5u8]),
         (Step::ClearGreeting { to: ANN, from: BEN }, 204, le![102u64, 103u64]),
+        (Step::HideRecords { conversation: CHAT, seqs: vec![SeqId(1)] }, 206, le![101u128, 1u32, 1u64]),
     ];
     let import = (Command::Import(Box::new(Import::Report(Box::new(report)))), 205, stored);
     let steps = steps.map(|(step, kind, fields)| (Command::Moderation(Box::new(step)), kind, fields));

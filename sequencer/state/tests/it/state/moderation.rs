@@ -180,6 +180,24 @@ fn a_moderator_removes_the_reactions_of_one_user_or_of_all_even_if_they_have_lef
 }
 
 #[test]
+fn a_moderator_hides_existing_records_and_no_message_is_counted_as_recalled() {
+    let mut log = upgraded_log();
+    let conversation = log.group(1, &[10, 11, 12]);
+    let left = log.one(change(conversation, 11, &[], &[11], id_at(START_MS, 9)));
+    let Outcome::Group { seq, .. } = left else { panic!("not stored: {left:?}") };
+    let hide = |seqs: &[SeqId]| moderation(ModerationStep::HideRecords { conversation, seqs: seqs.to_vec() });
+    for missing in [SeqId(0), seq.next()] {
+        assert_eq!(log.one(hide(&[SeqId(1), missing])), refused(Refusal::NoSuchRecord));
+    }
+    assert_eq!(log.apply(&[hide(&[seq]), hide(&[seq])]).outcomes, [Outcome::Done, Outcome::Done]);
+    assert_eq!(log.replayed().digest(), log.state.digest());
+    let mut brought = Brought::default();
+    let view = StateView::new(&log.state, &mut brought);
+    assert_eq!([SeqId(1), seq].map(|seq| view.has_removed(conversation, seq)), [false, true]);
+    assert!(view.conversation(conversation).unwrap().upkeep.as_ref().unwrap().recalled.is_empty());
+}
+
+#[test]
 fn only_an_operator_recalls_a_signal_and_only_from_level_8() {
     let mut cluster = Cluster::new(1);
     let [ann, ben] = ["ann", "ben"].map(|name| cluster.account(name));
