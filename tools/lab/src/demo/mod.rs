@@ -172,7 +172,12 @@ impl Demo {
             connection.call::<proto::RevokedServiceKey>(Operation::RevokeServiceKey, &request).await?;
         }
         let scopes = vec!["operator".into(), "reports".into()];
-        let request = proto::CreateServiceKey { name: OPERATOR_KEY_NAME.into(), scopes };
+        let mut request = proto::CreateServiceKey { name: OPERATOR_KEY_NAME.into(), scopes };
+        if let Ok(created) = connection.call::<proto::NewServiceKey>(Operation::CreateServiceKey, &request).await {
+            return Ok(created.key);
+        }
+        // Data below format level 8 has no scope `reports`.
+        request.scopes.truncate(1);
         Ok(connection.call::<proto::NewServiceKey>(Operation::CreateServiceKey, &request).await?.key)
     }
 }
