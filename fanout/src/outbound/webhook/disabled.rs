@@ -28,7 +28,7 @@ pub(super) struct DisabledFlag {
 impl DisabledFlag {
     pub fn of(sequencer: &Arc<Sequencer>, hook: &Hook) -> DisabledFlag {
         let key = format!("{DISABLED_KEY_PREFIX}{}", follower(&hook.name));
-        let settings = blake3::hash(hook.to_metadata_value().as_bytes()).to_hex().to_string();
+        let settings = blake3::hash(hook.to_metadata_value(false).as_bytes()).to_hex().to_string();
         DisabledFlag { sequencer: Arc::clone(sequencer), key, settings }
     }
 
