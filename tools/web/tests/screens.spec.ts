@@ -3,13 +3,11 @@
 // With `SCREENSHOTS=DIRECTORY`, it also saves a picture of each.
 
 import axe from "axe-core";
-import { expect, PHONE, test } from "./support/fixtures.ts";
+import { expect, SIZES, test } from "./support/fixtures.ts";
 import { checkScreen } from "./support/screen.ts";
 import type { Server } from "./support/server.ts";
 
-const SIZES = { desktop: {}, phone: PHONE };
-
-for (const [size, options] of Object.entries(SIZES)) {
+for (const [size, options] of SIZES) {
   test(`every screen is accessible at ${size} size`, async ({ server, visit }) => {
     const { aliceApi, group } = await prepareChats(server);
     const bob = await visit(options);

@@ -30,9 +30,7 @@ export class Conversations {
 
   /** The conversations to show: pinned ones first, then the newest first. */
   readonly list = computed(() => [...this.rows.value.values()].filter(isListed).sort(compareRows));
-  readonly unreadCount = computed(() =>
-    this.list.value.reduce((sum, row) => sum + Number(isMuted(row) ? row.mentions : row.unread), 0),
-  );
+  readonly unreadCount = computed(() => this.list.value.reduce((sum, row) => sum + countUnread(row), 0));
 
   constructor(
     private readonly session: Session,
@@ -116,6 +114,11 @@ export class Conversations {
 
 export function isMuted(row: proto.Conversation): boolean {
   return (row.marks?.mutedUntilMs ?? 0n) > Date.now();
+}
+
+/** Counts the unread messages that belong in a badge for all conversations. */
+export function countUnread(row: proto.Conversation): number {
+  return Number(isMuted(row) ? row.mentions : row.unread);
 }
 
 export function canManage(group: Group | undefined): boolean {

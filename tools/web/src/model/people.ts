@@ -49,6 +49,11 @@ export class People {
     return profile === null ? t().unknownUser : profile.nickname.trim() || profile.name;
   }
 
+  /** Tells whether `displayName` has the user's name yet, and loads it otherwise. */
+  knowsName(user: bigint): boolean {
+    return user === SYSTEM_USER || this.profiles.get(String(user)) !== undefined;
+  }
+
   refreshProfile(user: bigint): void {
     this.profiles.invalidate(String(user));
   }

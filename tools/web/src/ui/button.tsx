@@ -8,16 +8,19 @@ interface IconButtonProps {
   label: string;
   onClick: (event: TargetedMouseEvent<HTMLButtonElement>) => void;
   class?: string;
+  /** A number for a badge, which is shown unless it is 0. */
+  count?: number;
   disabled?: boolean;
   tabIndex?: number;
   "aria-expanded"?: boolean;
   "aria-haspopup"?: "menu";
 }
 
-export function IconButton({ icon: Icon, label, class: extraClass = "", ...attributes }: IconButtonProps) {
+export function IconButton({ icon: Icon, label, count = 0, class: extraClass = "", ...attributes }: IconButtonProps) {
   return (
     <button type="button" class={`icon-button ${extraClass}`} aria-label={label} title={label} {...attributes}>
       <Icon size={20} />
+      {count > 0 && <span class="badge">{count > 99 ? "99+" : count}</span>}
     </button>
   );
 }

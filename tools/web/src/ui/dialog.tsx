@@ -1,6 +1,6 @@
 // Modal dialogs. The browser's <dialog> traps the focus, closes on Escape and returns the focus afterwards.
 
-import { signal } from "@preact/signals";
+import { computed, signal } from "@preact/signals";
 import { X } from "lucide-preact";
 import { Fragment, type ComponentChildren } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
@@ -10,6 +10,8 @@ import { Form } from "./form.tsx";
 
 const current = signal<{ key: number; dialog: ComponentChildren }>();
 let dialogsOpened = 0;
+
+export const dialogIsOpen = computed(() => current.value !== undefined);
 
 /** Shows a `Dialog`, in place of any that is open. */
 export function openDialog(dialog: ComponentChildren): void {

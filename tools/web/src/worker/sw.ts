@@ -1,4 +1,4 @@
-// The service worker, which lets the app start while the server is unreachable.
+// The service worker, which lets the app start while the server is unreachable, and handles notifications on phones.
 //
 // It caches the app's own files and nothing else. The cache is named after their hash, so a new release installs a
 // complete new set and the app never runs a mixture of two.
@@ -21,6 +21,17 @@ self.addEventListener("fetch", (event) => {
     event.respondWith(loadFile(pathname));
   }
 });
+self.addEventListener("notificationclick", (event) => {
+  event.notification.close();
+  event.waitUntil(openConversation(event.notification.tag));
+});
+
+async function openConversation(id: string): Promise<void> {
+  const url = `${BASE_PATH}/#/${id}`;
+  const windows = await self.clients.matchAll({ type: "window" });
+  const app = windows.find((client) => new URL(client.url).pathname === `${BASE_PATH}/`);
+  await (app ? (await app.focus()).navigate(url) : self.clients.openWindow(url));
+}
 
 async function cacheFiles(): Promise<void> {
   const cache = await caches.open(CACHE);

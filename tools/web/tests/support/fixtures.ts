@@ -10,6 +10,7 @@ import { User } from "./user.ts";
 export { expect };
 
 export const PHONE = { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true };
+export const SIZES = Object.entries({ desktop: {}, phone: PHONE });
 
 interface Fixtures {
   /** Configuration keys for the node, and their values. */

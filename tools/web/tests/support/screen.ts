@@ -9,8 +9,7 @@ import { join } from "node:path";
 export async function checkScreen(page: Page, name: string): Promise<void> {
   for (const colorScheme of ["dark", "light"] as const) {
     await page.emulateMedia({ colorScheme });
-    if (process.env.SCREENSHOTS)
-      await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}-${colorScheme}.png`) });
+    await saveScreen(page, `${name}-${colorScheme}`);
     // The themes differ only in their colours.
     const options: axe.RunOptions = colorScheme === "dark" ? { runOnly: ["color-contrast"] } : {};
     const violations = await page.evaluate(async (options) => {
@@ -25,4 +24,9 @@ export async function checkScreen(page: Page, name: string): Promise<void> {
     expect.soft(violations, `${name}, ${colorScheme}`).toEqual([]);
   }
   expect.soft(await page.evaluate(() => document.documentElement.scrollWidth), name).toBe(page.viewportSize()!.width);
+}
+
+/** With `SCREENSHOTS=DIRECTORY`, saves a picture of the current screen. */
+export async function saveScreen(page: Page, name: string): Promise<void> {
+  if (process.env.SCREENSHOTS) await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}.png`) });
 }

@@ -5,6 +5,7 @@ import { ArrowLeft, ArrowUpToLine, Info, Search } from "lucide-preact";
 import { useEffect, useMemo } from "preact/hooks";
 import type { proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
+import { countUnread } from "../../model/conversations.ts";
 import { isSystemLog } from "../../model/records.ts";
 import { navigate, requestedMessage, route, type Panel } from "../../route.ts";
 import { IconButton } from "../../ui/button.tsx";
@@ -67,7 +68,13 @@ function Header({ chat, row }: Props) {
   });
   return (
     <div class="pane-header">
-      <IconButton icon={ArrowLeft} label={t().back} class="back-button" onClick={() => navigate({})} />
+      <IconButton
+        icon={ArrowLeft}
+        label={t().back}
+        class="back-button"
+        count={account.conversations.unreadCount.value - countUnread(row)}
+        onClick={() => navigate({})}
+      />
       <ConversationAvatar row={row} size="small" />
       <div class="chat-title">
         <h1 id="chat-title" class="truncate">

@@ -17,8 +17,8 @@ export class ChatState {
   readonly timeline: Timeline;
   readonly receipts: Receipts;
   readonly scroller = new Scroller();
-  /** The read cursor when the conversation was opened, if there were unread messages. */
-  readonly unreadAfter?: bigint;
+  /** The read cursor when the user opened or came back to the conversation, if there were unread messages. */
+  readonly unreadAfter = signal<bigint>();
   /** The message that the user jumped to. */
   readonly highlighted = signal<bigint>();
   /** The message that the composer replies to or edits. */
@@ -32,7 +32,7 @@ export class ChatState {
     this.isGroup = isGroup(row.conversation);
     this.timeline = new Timeline(session, row.conversation);
     this.receipts = new Receipts(session, row.conversation);
-    this.unreadAfter = row.unread > 0n ? row.readSeq : undefined;
+    this.unreadAfter.value = row.unread > 0n ? row.readSeq : undefined;
     // A reply would otherwise quote the recalled text.
     this.stopWatchingRecalls = session.on("record", ({ conversation, recalled }) => {
       const isSubject = toHex(conversation) === this.id && recalled?.seqId === this.subject.value?.message.seqId;
@@ -48,8 +48,15 @@ export class ChatState {
 
   /** Shows the first unread message, or else the newest. */
   showFirstUnread(): void {
-    if (this.unreadAfter === undefined) return this.showNewest();
-    this.show(this.unreadAfter + 1n, { highlight: false });
+    const unreadAfter = this.unreadAfter.peek();
+    if (unreadAfter === undefined) return this.showNewest();
+    this.show(unreadAfter + 1n, { highlight: false });
+  }
+
+  /** Goes back to the messages after `readSeq`, which may have scrolled past while the user was away. */
+  showMissed(readSeq: bigint): void {
+    this.unreadAfter.value = readSeq;
+    this.scroller.scrollTo(readSeq + 1n);
   }
 
   showNewest(): void {

@@ -3,20 +3,21 @@
 import { useSignal, useSignalEffect } from "@preact/signals";
 import { ArrowDown } from "lucide-preact";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
-import { isMessage, toHex } from "skein-client";
+import { isMessage, toHex, type proto } from "skein-client";
 import { describeError, isUnreachable } from "../../errors.ts";
 import { t } from "../../i18n/index.ts";
-import { pageVisible } from "../../model/account.ts";
 import type { Slice } from "../../model/timeline.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { Spinner } from "../../ui/layout.tsx";
+import { attentive, followedConversation } from "../attention.ts";
 import { useAccount } from "../context.ts";
 import { PendingRow, TimelineRow } from "./message.tsx";
 import type { ChatState } from "./state.ts";
 
 export function TimelineView({ chat }: { chat: ChatState }) {
-  const { pending, me } = useAccount();
-  const { timeline, scroller, unreadAfter } = chat;
+  const { pending, conversations, me } = useAccount();
+  const { timeline, scroller } = chat;
+  const unreadAfter = chat.unreadAfter.value;
   const slice = timeline.slice.value;
   const content = useRef<HTMLDivElement>(null);
   const { following, onScroll } = useViewport(chat, slice, content);
@@ -74,7 +75,13 @@ export function TimelineView({ chat }: { chat: ChatState }) {
         {t().timelineHelp}
       </p>
       {!following && (
-        <IconButton icon={ArrowDown} label={t().jumpToLatest} class="jump-button" onClick={() => chat.showNewest()} />
+        <IconButton
+          icon={ArrowDown}
+          label={t().jumpToLatest}
+          class="jump-button"
+          count={Number(conversations.row(chat.id)?.unread ?? 0n)}
+          onClick={() => chat.showNewest()}
+        />
       )}
     </div>
   );
@@ -98,18 +105,27 @@ function PageStatus({ chat: { timeline } }: { chat: ChatState }) {
 
 /** Holds the reading position through every render and resize, and acts on what is visible. */
 function useViewport(chat: ChatState, slice: Slice | undefined, content: { current: HTMLElement | null }) {
-  const { session, conversations, connection } = useAccount();
+  const { session, conversations, connection, me } = useAccount();
   const { timeline, scroller } = chat;
   const following = useSignal(true);
   /** The slice that the document shows, which lags behind `slice` during a render. */
   const shown = useRef(slice);
   const markedSeq = useRef(0n);
+  const wasAway = useRef(false);
 
   function actOnViewport() {
     const [viewport, slice] = [scroller.measure(), shown.current];
-    if (!viewport || !slice) return;
+    if (!viewport || !slice) {
+      followedConversation.value = undefined;
+      wasAway.current = slice !== undefined;
+      return;
+    }
+    const cameBack = wasAway.current && attentive.peek();
+    wasAway.current = !attentive.peek();
+    if (cameBack && timeline.following && slice.rows.some(isUnread)) return chat.showMissed(findReadSeq());
     if (viewport.touchesBottom && !slice.hasNewer) scroller.followBottom();
     following.value = timeline.following = scroller.atBottom && !slice.hasNewer;
+    followedConversation.value = timeline.following ? chat.id : undefined;
     if (timeline.error.peek() === undefined) {
       if (viewport.nearTop && slice.hasOlder) timeline.loadOlder();
       else if (viewport.nearBottom && slice.hasNewer) timeline.loadNewer();
@@ -117,9 +133,17 @@ function useViewport(chat: ChatState, slice: Slice | undefined, content: { curre
     markRead(timeline.following ? slice.lastSeq : viewport.lastVisibleSeq);
   }
 
+  function findReadSeq(): bigint {
+    const stored = conversations.row(chat.id)?.readSeq ?? 0n;
+    return stored > markedSeq.current ? stored : markedSeq.current;
+  }
+
+  function isUnread(record: proto.Record): boolean {
+    return record.seqId > findReadSeq() && record.sender !== me && isMessage(record);
+  }
+
   function markRead(seqId: bigint) {
-    if (!pageVisible.peek() || seqId <= markedSeq.current || seqId <= (conversations.row(chat.id)?.readSeq ?? 0n))
-      return;
+    if (!attentive.peek() || seqId <= findReadSeq()) return;
     markedSeq.current = seqId;
     session.markRead(chat.conversation, seqId).catch(console.debug);
   }
@@ -147,9 +171,12 @@ function useViewport(chat: ChatState, slice: Slice | undefined, content: { curre
     });
     observer.observe(scroller.element!);
     observer.observe(content.current!);
-    return () => observer.disconnect();
+    return () => {
+      observer.disconnect();
+      if (followedConversation.peek() === chat.id) followedConversation.value = undefined;
+    };
   }, []);
-  useEffect(actOnViewport, [pageVisible.value, timeline.error.value]);
+  useEffect(actOnViewport, [attentive.value, timeline.error.value]);
   useEffect(() => timeline.retry(), [connection.value]);
   return { following: following.value, onScroll };
 }

@@ -1,0 +1,56 @@
+import { expect, SIZES, test } from "./support/fixtures.ts";
+import { saveScreen } from "./support/screen.ts";
+
+for (const [size, options] of SIZES) {
+  test(`a message that the user cannot see stays unread and notifies, at ${size} size`, async ({ server, signIn }) => {
+    const [aliceApi, carolApi] = await Promise.all([server.signIn("alice"), server.signIn("carol")]);
+    const conversation = await aliceApi.openDirect("bob");
+    await aliceApi.send(conversation, "hello");
+    const bob = await signIn("bob", { ...options, permissions: ["notifications"] });
+    const { page } = bob;
+    await bob.openTab("Settings");
+    await page.getByRole("switch", { name: "Notifications" }).click();
+    await expect(page.getByRole("switch", { name: "Notifications" })).toBeChecked();
+    await bob.openTab("Chats");
+    await bob.openChat("alice");
+    await expect(page).toHaveTitle("Skein");
+    // A headless browser keeps every page focused, and has no notification area.
+    const setFocused = (focused: boolean) =>
+      page.evaluate((focused) => {
+        document.hasFocus = () => focused;
+        dispatchEvent(new Event(focused ? "focus" : "blur"));
+      }, focused);
+    const shown = await page.evaluateHandle(() => {
+      const shown: Notification[] = [];
+      window.Notification = new Proxy(Notification, {
+        construct: (Real, args: [string]) => shown[shown.push(new Real(...args)) - 1]!,
+      });
+      return shown;
+    });
+    const listShown = () => shown.evaluate((all) => all.map(({ body }) => body));
+
+    await aliceApi.send(conversation, "in plain sight");
+    await expect(page.getByRole("log")).toHaveText("alice: in plain sight");
+    await carolApi.send(await carolApi.openDirect("bob"), "a first message");
+    await expect.poll(listShown).toEqual(["carol: a first message"]);
+    await expect(page).toHaveTitle("(1) Skein");
+    if (size === "phone") await expect(bob.button("Back")).toHaveText("1");
+
+    await setFocused(false);
+    await aliceApi.send(conversation, ...Array.from({ length: 40 }, (_, n) => `missed ${n}`));
+    await expect.poll(listShown).toContain("alice: missed 39");
+    await expect(page).toHaveTitle("(41) Skein");
+    await setFocused(true);
+    await expect(bob.message("missed 0")).toBeInViewport();
+    await expect(bob.button("Go to the latest message")).toHaveText(/^[12]\d$/);
+    await saveScreen(page, `${size}-missed`);
+
+    await page.context().setOffline(true);
+    await expect(bob.offlineBanner).toBeVisible();
+    await aliceApi.send(conversation, "while offline");
+    await page.context().setOffline(false);
+    await expect.poll(listShown).toContain("alice: while offline");
+    await bob.button("Go to the latest message").click();
+    await expect(page).toHaveTitle("(1) Skein");
+  });
+}
