@@ -140,6 +140,7 @@ export const en = {
   cancelUpload: (name: string) => `Cancel the upload of ${name}`,
   fileUnavailable: "Not available now",
   waitingForConnection: "Waiting for a connection",
+  keepsLocation: "Sent unchanged, so it may reveal where it was taken",
   dropFiles: "Drop files to send them",
   tooManyFiles: (most: number) => `At most ${most} files can be sent at a time.`,
 

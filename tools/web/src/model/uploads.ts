@@ -8,6 +8,7 @@ import { Kind, type Session } from "skein-client";
 import { hasCode, isUnreachable, UserError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
 import { isPicture, rewriteUrl } from "./media.ts";
+import { decodePhoto, removeMetadata } from "./photos.ts";
 import { cutPreview } from "./records.ts";
 
 /** Below the server's default limit of 32 uploads that no message refers to. */
@@ -17,7 +18,8 @@ export interface Upload {
   conversation: Uint8Array;
   file: File;
   caption: string;
-  sentBytes: Signal<number>;
+  /** From 0 to 1. */
+  progress: Signal<number>;
   /** Set if the upload failed. It then waits for `retry` or `cancel`. */
   error: Signal<unknown>;
   abort: AbortController;
@@ -43,7 +45,7 @@ export class Uploads {
       conversation,
       file,
       caption: index === 0 ? caption : "",
-      sentBytes: signal(0),
+      progress: signal(0),
       error: signal(),
       abort: new AbortController(),
     }));
@@ -73,13 +75,15 @@ export class Uploads {
   }
 
   private async send(upload: Upload): Promise<void> {
-    const { conversation, file, caption } = upload;
+    const { conversation, caption } = upload;
+    const photo = await decodePhoto(upload.file);
+    const file = photo ? await removeMetadata(upload.file, photo).finally(() => photo.close()) : upload.file;
     const media = await this.session.upload(file, {
       conversation,
       name: file.name,
       signal: upload.abort.signal,
       rewriteUrl,
-      onProgress: ({ loaded }) => (upload.sentBytes.value = loaded),
+      onProgress: ({ loaded, total }) => (upload.progress.value = loaded / Math.max(1, total)),
     });
     upload.abort.signal.throwIfAborted();
     const kind = isPicture(file) ? Kind.Image : Kind.File;

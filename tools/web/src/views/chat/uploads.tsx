@@ -1,18 +1,19 @@
 // Choosing files to send, and the progress of their uploads.
 
+import { useSignal } from "@preact/signals";
 import { File as FileIcon, RotateCw, X } from "lucide-preact";
+import { useEffect, useMemo } from "preact/hooks";
 import { toHex } from "skein-client";
 import { describeError } from "../../errors.ts";
 import { formatSize } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
-import { isPicture } from "../../model/media.ts";
+import { isPhoto } from "../../model/photos.ts";
 import type { Upload } from "../../model/uploads.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { FormDialog, openDialog } from "../../ui/dialog.tsx";
 import { Field } from "../../ui/form.tsx";
 import { useAccount } from "../context.ts";
 import type { ChatState } from "./state.ts";
-import { useEffect, useMemo } from "preact/hooks";
 
 /** Shows the files and asks for a caption, so that a stray paste or drop sends nothing. */
 export function offerFiles(chat: ChatState, files: File[]): void {
@@ -44,13 +45,7 @@ function SendFilesDialog({ chat, files }: { chat: ChatState; files: File[] }) {
     <FormDialog title={t().attach} submitLabel={t().send} onSubmit={send}>
       <ul>
         {files.map((file) => (
-          <li key={file} class="file chosen">
-            {isPicture(file) ? <Thumbnail file={file} /> : <FileIcon size={20} />}
-            <span class="row-text">
-              <span class="row-title truncate">{file.name}</span>
-              <span class="row-note">{formatSize(file.size)}</span>
-            </span>
-          </li>
+          <ChosenFile key={file} file={file} />
         ))}
       </ul>
       <Field label={t().caption} name="caption" />
@@ -58,15 +53,28 @@ function SendFilesDialog({ chat, files }: { chat: ChatState; files: File[] }) {
   );
 }
 
-function Thumbnail({ file }: { file: File }) {
+function ChosenFile({ file }: { file: File }) {
   const url = useMemo(() => URL.createObjectURL(file), [file]);
   useEffect(() => () => URL.revokeObjectURL(url), [url]);
-  return <img src={url} alt="" />;
+  const readable = useSignal(isPhoto(file));
+  const isFromCamera = isPhoto(file) || file.type.startsWith("video/") || /\.(heic|heif|dng)$/i.test(file.name);
+  return (
+    <li class="file chosen">
+      {readable.value ? <img src={url} alt="" onError={() => (readable.value = false)} /> : <FileIcon size={20} />}
+      <span class="row-text">
+        <span class="row-title truncate">{file.name}</span>
+        <span class="row-note">
+          {formatSize(file.size)}
+          {isFromCamera && !readable.value && ` · ${t().keepsLocation}`}
+        </span>
+      </span>
+    </li>
+  );
 }
 
 function UploadRow({ upload }: { upload: Upload }) {
   const { uploads, offline } = useAccount();
-  const { file, sentBytes, error } = upload;
+  const { file, progress, error } = upload;
   const failed = error.value !== undefined && !offline.value;
   return (
     <li class="composer-context">
@@ -81,7 +89,7 @@ function UploadRow({ upload }: { upload: Upload }) {
             {describeError(error.value)}
           </span>
         ) : (
-          <progress aria-label={t().uploading(file.name)} value={sentBytes.value} max={file.size} />
+          <progress aria-label={t().uploading(file.name)} value={progress.value} />
         )}
       </span>
       {failed && <IconButton icon={RotateCw} label={t().retry} onClick={() => uploads.retry(upload)} />}
