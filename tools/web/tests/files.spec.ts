@@ -11,14 +11,14 @@ test("a picture arrives with its caption, opens large, and can be forwarded", as
   await alice.sendFile(await alice.drawPicture("dawn.png"), "this morning");
   await bob.openChat("alice");
   await bob.message("this morning").getByRole("img", { name: "dawn.png" }).click();
-  await expect(bob.dialog.getByRole("img")).toHaveJSProperty("naturalWidth", 900);
+  await expect(bob.dialog.getByRole("img", { name: "Photo" })).toHaveJSProperty("naturalWidth", 900);
   await bob.page.keyboard.press("Escape");
 
   await bob.actOnMessage("this morning", "Forward");
   await bob.dialog.getByRole("button", { name: "welcome" }).click();
   const carol = await signIn("carol");
   await carol.openChat("welcome");
-  await expect(carol.timeline.getByRole("img", { name: "dawn.png" })).toHaveJSProperty("naturalWidth", 900);
+  await expect(carol.timeline.getByRole("img", { name: "dawn.png" })).toHaveJSProperty("naturalWidth", 640);
 });
 
 test("a file shows its progress, and is downloaded unchanged", async ({ signIn }) => {
@@ -68,6 +68,6 @@ test("files also work when the page's host name differs from the node's own", as
   await alice.signIn("alice");
   await alice.openChat("welcome");
   await alice.sendFile(await alice.drawPicture("dawn.png"));
-  await expect(alice.timeline.getByRole("img", { name: "dawn.png" })).toHaveJSProperty("naturalWidth", 900);
+  await expect(alice.timeline.getByRole("img", { name: "dawn.png" })).toHaveJSProperty("naturalWidth", 640);
   await alice.page.close();
 });

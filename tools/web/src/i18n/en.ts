@@ -141,6 +141,7 @@ export const en = {
   fileUnavailable: "Not available now",
   waitingForConnection: "Waiting for a connection",
   keepsLocation: "Sent unchanged, so it may reveal where it was taken",
+  zoom: "Zoom",
   dropFiles: "Drop files to send them",
   tooManyFiles: (most: number) => `At most ${most} files can be sent at a time.`,
 

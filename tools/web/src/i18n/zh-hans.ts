@@ -139,6 +139,7 @@ export const zhHans: Texts = {
   fileUnavailable: "暂时无法加载",
   waitingForConnection: "等待连接",
   keepsLocation: "将按原样发送，可能包含拍摄位置",
+  zoom: "放大",
   dropFiles: "松开即可发送文件",
   tooManyFiles: (most) => `一次最多发送 ${most} 个文件。`,
 

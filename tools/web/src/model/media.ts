@@ -6,9 +6,11 @@
 import type { ReadonlySignal } from "@preact/signals";
 import type { Session, Store, TransferProgress } from "skein-client";
 import { baseUrl } from "../base.ts";
-import { UserError } from "../errors.ts";
+import { hasCode, UserError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
 import { Cache } from "./cache.ts";
+import { SavedPictures, type Origin } from "./saved-pictures.ts";
+import { parseThumbnailType, type Shape } from "./thumbnails.ts";
 
 const PICTURE_TYPES = ["image/png", "image/jpeg", "image/gif", "image/webp", "image/avif"];
 /** A larger picture is shown as a file, so that nobody can make the app download it unasked. */
@@ -24,7 +26,14 @@ export interface FileInfo {
   size: number;
 }
 
+/** A file of a message, with its thumbnail if the sender added one. */
+export interface Attached {
+  id: bigint;
+  thumbnail?: Shape & { id: bigint };
+}
+
 export class Media {
+  private readonly saved: SavedPictures;
   private readonly infos: Cache<FileInfo>;
   /** Blob URLs, the least recently used first. */
   private readonly pictures = new Map<bigint, { url: Promise<string>; size: number }>();
@@ -34,6 +43,7 @@ export class Media {
     store: Store,
     connection: ReadonlySignal<number | undefined>,
   ) {
+    this.saved = new SavedPictures(session, store);
     this.infos = new Cache(store, "file", { connection, fetch: (id) => this.fetchInfo(BigInt(id)) });
   }
 
@@ -41,9 +51,22 @@ export class Media {
     return this.infos.get(String(media));
   }
 
-  /** Returns a URL for an `img` element. */
-  loadPicture(media: bigint, size: number): Promise<string> {
-    const picture = this.pictures.get(media) ?? { url: this.downloadPicture(media), size };
+  /** Pairs a message's files with their thumbnails. Undefined until the types that decide this are known. */
+  listAttached(ids: bigint[]): Attached[] | undefined {
+    const infos = ids.map((id) => this.info(id));
+    if (infos.slice(1).includes(undefined)) return undefined;
+    const attached: Attached[] = [];
+    for (const [index, id] of ids.entries()) {
+      const [shape, previous] = [parseThumbnailType(infos[index]?.type ?? ""), attached.at(-1)];
+      if (shape && previous && !previous.thumbnail) previous.thumbnail = { id, ...shape };
+      else attached.push({ id });
+    }
+    return attached;
+  }
+
+  /** Returns a URL for an `img` element. With an `origin`, the device keeps the picture. */
+  loadPicture(media: bigint, size: number, origin?: Origin): Promise<string> {
+    const picture = this.pictures.get(media) ?? { url: this.fetchPicture(media, origin), size };
     this.pictures.delete(media);
     this.pictures.set(media, picture);
     this.evictPictures();
@@ -71,14 +94,23 @@ export class Media {
   }
 
   private async fetchInfo(media: bigint): Promise<FileInfo> {
-    const { name, type, size } = await this.session.call("media.get", { media });
-    return { name, type, size: Number(size) };
+    try {
+      const { name, type, size } = await this.session.call("media.get", { media });
+      return { name, type, size: Number(size) };
+    } catch (error) {
+      // The message's other files must not wait for one that is gone.
+      if (hasCode(error, "no_such_media")) return { name: "", type: "", size: 0 };
+      throw error;
+    }
   }
 
-  private async downloadPicture(media: bigint): Promise<string> {
+  private async fetchPicture(media: bigint, origin?: Origin): Promise<string> {
     try {
+      const saved = await this.saved.read(media);
+      const picture = saved ?? (await this.session.download(media, { rewriteUrl }));
+      if (origin && !saved) this.saved.save(media, origin, picture).catch(console.debug);
       // Browsers detect the format of a raster image from its bytes.
-      return URL.createObjectURL(new Blob([await this.session.download(media, { rewriteUrl })], { type: "image/png" }));
+      return URL.createObjectURL(new Blob([picture], { type: "image/png" }));
     } catch (error) {
       this.pictures.delete(media);
       throw error;
@@ -102,7 +134,11 @@ export function parseMediaId(avatar: string): bigint | undefined {
 }
 
 export function isPicture({ type, size }: FileInfo): boolean {
-  return PICTURE_TYPES.includes(type) && size <= PICTURE_BYTES_MAX;
+  return PICTURE_TYPES.includes(stripParameters(type)) && size <= PICTURE_BYTES_MAX;
+}
+
+function stripParameters(type: string): string {
+  return type.replace(/\s*;.*/, "");
 }
 
 /**

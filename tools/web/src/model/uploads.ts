@@ -8,7 +8,7 @@ import { Kind, type Session } from "skein-client";
 import { hasCode, isUnreachable, UserError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
 import { isPicture, rewriteUrl } from "./media.ts";
-import { decodePhoto, removeMetadata } from "./photos.ts";
+import { prepareFile } from "./prepare.ts";
 import { cutPreview } from "./records.ts";
 
 /** Below the server's default limit of 32 uploads that no message refers to. */
@@ -76,8 +76,7 @@ export class Uploads {
 
   private async send(upload: Upload): Promise<void> {
     const { conversation, caption } = upload;
-    const photo = await decodePhoto(upload.file);
-    const file = photo ? await removeMetadata(upload.file, photo).finally(() => photo.close()) : upload.file;
+    const { file, thumbnail } = await prepareFile(upload.file);
     const media = await this.session.upload(file, {
       conversation,
       name: file.name,
@@ -85,11 +84,18 @@ export class Uploads {
       rewriteUrl,
       onProgress: ({ loaded, total }) => (upload.progress.value = loaded / Math.max(1, total)),
     });
+    // The message is whole without its thumbnail, which a server may refuse for its type.
+    const options = { conversation, signal: upload.abort.signal, rewriteUrl };
+    const thumbnailId = thumbnail && (await this.session.upload(thumbnail, options).catch(() => undefined));
     upload.abort.signal.throwIfAborted();
     const kind = isPicture(file) ? Kind.Image : Kind.File;
     const preview = cutPreview(caption || (kind === Kind.File ? file.name : ""));
     const content = new TextEncoder().encode(caption);
-    await this.session.enqueue(conversation, { kind, content, extras: { preview, media: [media] } });
+    await this.session.enqueue(conversation, {
+      kind,
+      content,
+      extras: { preview, media: thumbnailId ? [media, thumbnailId] : [media] },
+    });
     this.remove(upload);
   }
 

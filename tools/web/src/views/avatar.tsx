@@ -7,6 +7,7 @@ import { toHex, type proto } from "skein-client";
 import { Standing } from "../model/activity.ts";
 import { isPicture, parseMediaId } from "../model/media.ts";
 import { isGroup, SYSTEM_USER } from "../model/records.ts";
+import type { Origin } from "../model/saved-pictures.ts";
 import { useAccount } from "./context.ts";
 
 /** The number of `hue-*` classes in the style sheet. */
@@ -41,14 +42,14 @@ export function pickHue(id: bigint): string {
 }
 
 /** Returns the URL of an uploaded picture once it has loaded. A failed download is repeated on the next connection. */
-export function usePicture(id: bigint | undefined): { url?: string; failed?: boolean } {
+export function usePicture(id: bigint | undefined, origin?: Origin): { url?: string; failed?: boolean } {
   const { media, connection, offline } = useAccount();
   const result = useSignal<{ id?: bigint; url?: string; failed?: boolean }>({});
   const info = id === undefined ? undefined : media.info(id);
   const size = info && isPicture(info) ? info.size : undefined;
   useEffect(() => {
     if (id === undefined || size === undefined) return;
-    media.loadPicture(id, size).then(
+    media.loadPicture(id, size, origin).then(
       (url) => (result.value = { id, url }),
       () => (result.value = { id, failed: true }),
     );

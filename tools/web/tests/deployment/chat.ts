@@ -55,7 +55,11 @@ async function exchange({ users, texts }: Chat): Promise<void> {
   const picture = await sender.drawPicture(name);
   const tail = texts.length === 1 ? PADDING : Buffer.from(name);
   await sender.sendFile({ ...picture, buffer: Buffer.concat([picture.buffer, tail]) }, caption);
-  await expect(asker.message(caption).getByRole("img", { name })).toHaveJSProperty("naturalWidth", 900);
+  const thumbnail = asker.message(caption).getByRole("img", { name });
+  await expect(thumbnail).toHaveJSProperty("naturalWidth", 640);
+  await thumbnail.click();
+  await expect(asker.dialog.getByRole("img", { name: "Photo" })).toHaveJSProperty("naturalWidth", 900);
+  await asker.button("Close").click();
   texts.push(question, caption);
   for (const user of users) await expect(user.texts).toHaveText(texts);
   users.reverse();

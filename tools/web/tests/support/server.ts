@@ -1,6 +1,7 @@
 // A real development node, with the accounts alice, bob and carol, and their group "welcome".
 
 import { execFileSync, spawn, type ChildProcess } from "node:child_process";
+import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -71,6 +72,12 @@ export class Server {
   }
 }
 
+interface SignedFile {
+  media: string;
+  type: string;
+  request: { url: string; headers: { name: string; value: string }[] };
+}
+
 export class Api {
   constructor(
     private readonly url: string,
@@ -107,6 +114,33 @@ export class Api {
     const reply = await this.call<{ seq_ids: number[]; refusals: unknown[] }>("message.send", { messages });
     if (reply.refusals.length > 0) throw new Error(`message.send was refused: ${JSON.stringify(reply.refusals[0])}`);
     return reply.seq_ids.at(-1)!;
+  }
+
+  /** Uploads a file, and returns its media id. */
+  async upload(conversation: string, name: string, type: string, bytes: Buffer): Promise<string> {
+    const declared = {
+      conversation,
+      name,
+      type,
+      size: bytes.length,
+      sha256: createHash("sha256").update(bytes).digest("base64"),
+    };
+    const { media, request } = await this.call<SignedFile>("media.create", declared);
+    const headers = request.headers.map(({ name, value }): [string, string] => [name, value]);
+    const response = await fetch(request.url, { method: "PUT", headers, body: new Uint8Array(bytes) });
+    if (!response.ok) throw new Error(`the upload failed: ${await response.text()}`);
+    return media;
+  }
+
+  /** Downloads the files of the conversation's newest record. */
+  async downloadNewest(conversation: string): Promise<{ media: string; type: string; bytes: Buffer }[]> {
+    type History = { records: { extras: { media: string[] } }[] };
+    const { records } = await this.call<History>("message.history", { conversation, newest_first: true, limit: 1 });
+    const download = async (media: string) => {
+      const { type, request } = await this.call<SignedFile>("media.get", { media });
+      return { media, type, bytes: Buffer.from(await (await fetch(request.url)).arrayBuffer()) };
+    };
+    return Promise.all(records[0]!.extras.media.map(download));
   }
 
   /** Returns the texts that the server has stored, oldest first. */

@@ -1,49 +1,35 @@
 // Pictures and files in messages.
 
 import { useSignal } from "@preact/signals";
-import { Download, File as FileIcon, ImageOff } from "lucide-preact";
+import { File as FileIcon } from "lucide-preact";
+import { Kind } from "skein-client";
 import { formatSize } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
-import { isPicture } from "../../model/media.ts";
-import { Dialog, openDialog } from "../../ui/dialog.tsx";
-import { Spinner } from "../../ui/layout.tsx";
+import { isPicture, type Attached } from "../../model/media.ts";
+import type { Origin } from "../../model/saved-pictures.ts";
 import { reportFailure } from "../../ui/toast.tsx";
-import { usePicture } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
+import { Picture, PicturePlaceholder } from "./picture.tsx";
 
-export function Attachment({ id, isImage }: { id: bigint; isImage: boolean }) {
-  const info = useAccount().media.info(id);
+interface Props {
+  kind: number;
+  origin?: Origin;
+}
+
+export function Attachments({ ids, ...props }: Props & { ids: bigint[] }) {
+  const attached = useAccount().media.listAttached(ids);
+  if (!attached) return <PicturePlaceholder />;
+  return attached.map((file) => <Attachment key={file.id} file={file} {...props} />);
+}
+
+function Attachment({ file, kind, origin }: Props & { file: Attached }) {
+  const info = useAccount().media.info(file.id);
   const undecodable = useSignal(false);
-  const showsPicture = isImage && (!info || isPicture(info)) && !undecodable.value;
-  return showsPicture ? <Picture id={id} onUndecodable={() => (undecodable.value = true)} /> : <FileCard id={id} />;
-}
-
-function Picture({ id, onUndecodable }: { id: bigint; onUndecodable: () => void }) {
-  const name = useAccount().media.info(id)?.name || t().photo;
-  const { url, failed } = usePicture(id);
-  if (!url) {
-    return <div class="picture">{failed ? <ImageOff role="img" aria-label={t().fileUnavailable} /> : <Spinner />}</div>;
-  }
-  return (
-    <button class="picture" onClick={() => openDialog(<PictureDialog id={id} name={name} url={url} />)}>
-      <img src={url} alt={name} decoding="async" onError={onUndecodable} />
-    </button>
-  );
-}
-
-function PictureDialog({ id, name, url }: { id: bigint; name: string; url: string }) {
-  const { media } = useAccount();
-  return (
-    <Dialog title={name}>
-      <img class="full-image" src={url} alt={t().photo} />
-      <div class="dialog-buttons">
-        <button class="button" onClick={() => reportFailure(media.saveFile(id, name))}>
-          <Download size={18} />
-          {t().download}
-        </button>
-      </div>
-    </Dialog>
-  );
+  const onUndecodable = () => (undecodable.value = true);
+  const isImage = kind === Kind.Image || file.thumbnail !== undefined;
+  if (undecodable.value) return <FileCard id={file.id} />;
+  if (isImage && (!info || isPicture(info))) return <Picture {...{ file, origin, onUndecodable }} />;
+  return <FileCard id={file.id} />;
 }
 
 function FileCard({ id }: { id: bigint }) {

@@ -6,13 +6,15 @@ import { useEffect } from "preact/hooks";
 import { fromBinary, isMessage, Kind, proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
 import { readText, type Content } from "../../model/records.ts";
+import type { Origin } from "../../model/saved-pictures.ts";
 import { RichText } from "../../ui/text.tsx";
 import { useAccount } from "../context.ts";
 import { describeSender, summarize } from "../describe.ts";
-import { Attachment } from "./attachment.tsx";
+import { Attachments } from "./attachment.tsx";
 import type { ChatState } from "./state.ts";
 
-export function MessageContent({ chat, message }: { chat: ChatState; message: Content }) {
+/** A message in the offline queue has no `origin` yet. */
+export function MessageContent({ chat, message, origin }: { chat: ChatState; message: Content; origin?: Origin }) {
   const { kind, extras } = message;
   return (
     <>
@@ -23,21 +25,23 @@ export function MessageContent({ chat, message }: { chat: ChatState; message: Co
         </span>
       )}
       {extras?.replyTo && <Quote chat={chat} quote={extras.replyTo} />}
-      {kind === Kind.MergedForward ? <MergedForward content={message.content} /> : <Body message={message} />}
+      {kind === Kind.MergedForward ? (
+        <MergedForward content={message.content} origin={origin} />
+      ) : (
+        <Body message={message} origin={origin} />
+      )}
     </>
   );
 }
 
-function Body({ message }: { message: Content }) {
+function Body({ message, origin }: { message: Content; origin?: Origin }) {
   const { people } = useAccount();
   const text = readText(message);
   const media = message.extras?.media ?? [];
   const mentions = (message.extras?.mentions ?? []).flatMap((user) => people.profile(user)?.name ?? []);
   return (
     <>
-      {media.map((id) => (
-        <Attachment key={id} id={id} isImage={message.kind === Kind.Image} />
-      ))}
+      {media.length > 0 && <Attachments ids={media} kind={message.kind} origin={origin} />}
       {text && <RichText text={text} mentions={mentions} />}
       {!text && media.length === 0 && <p class="text muted">{t().unsupportedMessage}</p>}
     </>
@@ -73,14 +77,14 @@ function useMessage(chat: ChatState, seqId: bigint): proto.Record | undefined {
 }
 
 /** The server builds this content, so it always decodes. */
-function MergedForward({ content }: { content: Uint8Array }) {
+function MergedForward({ content, origin }: { content: Uint8Array; origin?: Origin }) {
   const { people } = useAccount();
   return (
     <>
       {fromBinary(proto.ForwardedSchema, content).messages.map(({ sender, kind, content, preview, media }, index) => (
         <blockquote key={index} class="quote">
           <strong class="truncate">{people.displayName(sender)}</strong>
-          <Body message={{ kind, content, extras: { preview, media } }} />
+          <Body message={{ kind, content, extras: { preview, media } }} origin={origin} />
         </blockquote>
       ))}
     </>

@@ -99,7 +99,7 @@ function Message({ chat, message, first }: { chat: ChatState; message: proto.Rec
         {message.removed ? (
           <p class="text muted">{t().recalledMessage}</p>
         ) : (
-          <MessageContent chat={chat} message={message} />
+          <MessageContent chat={chat} message={message} origin={message} />
         )}
         <span class="meta">
           {!message.removed && (message.changes?.edits ?? 0) > 0 && <span>{t().edited}</span>}
