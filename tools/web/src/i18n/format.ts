@@ -2,6 +2,7 @@
 
 import { computed, signal } from "@preact/signals";
 import { language } from "../preferences.ts";
+import { hasRightToLeft } from "../text/scripts.ts";
 import { t } from "./index.ts";
 
 const DAY_MS = 86_400_000;
@@ -56,7 +57,7 @@ export function formatList(items: string[]): string {
 
 /** Wraps a name in Unicode isolates, so that right-to-left text cannot reorder the sentence around it. */
 export function isolate(name: string): string {
-  return /[\u0590-\u08ff\u200f\u202a-\u202e\ufb1d-\ufeff]/.test(name) ? `\u2068${name}\u2069` : name;
+  return hasRightToLeft(name) ? `\u2068${name}\u2069` : name;
 }
 
 function countDaysSince(timeMs: number): number {

@@ -1,6 +1,7 @@
 // Searches one conversation's whole history. The server has no index, so this reads the history page by page.
 
 import { isMessage, type proto, type Session } from "skein-client";
+import { containsText } from "../text/matches.ts";
 import { readSearchText } from "./records.ts";
 
 const PAGE_RECORDS = 500;
@@ -34,9 +35,4 @@ export async function searchNextPage(
     searchedMessages: progress.searchedMessages + messages.length,
     nextSeq: nextFromSeq === 0n || matches.length === MATCHES_MAX ? undefined : nextFromSeq,
   };
-}
-
-/** Tells whether `text` contains `query`, ignoring case and the width of letters. */
-export function containsText(text: string, query: string): boolean {
-  return text.normalize("NFKC").toLowerCase().includes(query.normalize("NFKC").toLowerCase());
 }

@@ -93,6 +93,7 @@ export function SearchField({ label, text, id }: { label: string; text: Signal<s
         ref={input}
         id={id}
         type="search"
+        dir="auto"
         autocomplete="off"
         aria-label={label}
         placeholder={label}

@@ -1,61 +1,63 @@
 // Users' text. It only ever becomes text nodes and links, and a link shows the http or https address that it opens.
 
 import type { ComponentChildren } from "preact";
-
-// A link ends at a space, a control or formatting character, or CJK punctuation, and never with other punctuation.
-const LINK = /(\bhttps?:\/\/[^\s\p{C}<>"\u3000-\u303f\uff00-\uff65]+(?<![.,;:!?'\]]))/iu;
+import { findLinks } from "../text/links.ts";
+import { findMatches } from "../text/matches.ts";
+import { findMentions } from "../text/mentions.ts";
+import { hasRightToLeft, type Span } from "../text/scripts.ts";
 
 /** Shows a message's text, with its links and the `@` mentions of the given names. */
 export function RichText({ text, mentions }: { text: string; mentions: string[] }) {
-  const renderWords = (words: string) =>
-    wrapMatches(
-      words,
-      mentions.map((name) => `@${name}`),
-      (mention) => <span class="mention">{mention}</span>,
-    );
   return (
-    <p class="text" dir="auto">
-      {text.split(LINK).map((part, index) => (index % 2 === 0 ? renderWords(part) : renderLink(part)))}
+    <p class={hasRightToLeft(text) ? "text bidirectional" : "text"} dir="auto">
+      {renderPlain(text, mentions)}
     </p>
   );
 }
 
 /** Shows the part of `text` around the first occurrence of `query`, with every occurrence marked. */
 export function Excerpt({ text, query }: { text: string; query: string }) {
-  const before = [...text.slice(0, Math.max(0, text.toLowerCase().indexOf(query.toLowerCase())))];
+  const before = [...text.slice(0, findMatches(text, query)[0]?.start ?? 0)];
   // The excerpt starts a little before the match, and with a whole word if the script has words.
   const skipped = before
     .slice(0, -12)
     .join("")
-    .replace(/\w{1,8}$/, "");
+    .replace(/[\p{L}\p{M}\p{N}]{1,8}$/u, "");
   const excerpt = (skipped && "…") + text.slice(skipped.length, skipped.length + 200);
   return (
     <>
-      {wrapMatches(excerpt, [query], (match) => (
+      {renderSpans(excerpt, findMatches(excerpt, query), (match) => (
         <mark>{match}</mark>
       ))}
     </>
   );
 }
 
-export function escapeRegExp(text: string): string {
-  return text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
-}
-
-function renderLink(match: string): ComponentChildren {
-  // A closing parenthesis belongs to the address only if the address has an opening one.
-  const address = match.includes("(") ? match : match.replace(/\).*/, "");
-  if (!URL.canParse(address)) return match;
-  return [
-    <a href={address} target="_blank" rel="noopener noreferrer" dir="ltr">
+/** Links and mentions are isolated, so that they neither decide nor disturb the direction of the words around them. */
+function renderPlain(text: string, mentions: string[]): ComponentChildren {
+  const renderLink = (address: string, { href }: { href: string }) => (
+    <a href={href} target="_blank" rel="noopener noreferrer" dir="ltr">
       {address}
-    </a>,
-    match.slice(address.length),
-  ];
+    </a>
+  );
+  const renderWords = (words: string) =>
+    renderSpans(words, findMentions(words, mentions), (mention) => <bdi class="mention">{mention}</bdi>);
+  return renderSpans(text, findLinks(text), renderLink, renderWords);
 }
 
-function wrapMatches(text: string, words: string[], wrap: (match: string) => ComponentChildren): ComponentChildren {
-  if (words.length === 0) return text;
-  const escaped = words.toSorted((a, b) => b.length - a.length).map(escapeRegExp);
-  return text.split(new RegExp(`(${escaped.join("|")})`, "i")).map((part, index) => (index % 2 ? wrap(part) : part));
+/** Renders the spans, which are in order, and the text between them. */
+function renderSpans<S extends Span>(
+  text: string,
+  spans: S[],
+  renderSpan: (part: string, span: S) => ComponentChildren,
+  renderRest: (part: string) => ComponentChildren = (part) => part,
+): ComponentChildren {
+  const parts: ComponentChildren[] = [];
+  let position = 0;
+  for (const span of spans) {
+    const start = Math.max(position, span.start);
+    parts.push(renderRest(text.slice(position, start)), renderSpan(text.slice(start, span.end), span));
+    position = span.end;
+  }
+  return [...parts, renderRest(text.slice(position))];
 }

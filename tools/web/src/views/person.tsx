@@ -21,8 +21,12 @@ export function Person({ user, children }: { user: bigint; children?: ComponentC
     <>
       <UserAvatar user={user} size="small" withPresence />
       <span class="row-text">
-        <span class="row-title truncate">{people.displayName(user)}</span>
-        <span class="row-note truncate">@{people.profile(user)?.name}</span>
+        <span class="row-title truncate" dir="auto">
+          {people.displayName(user)}
+        </span>
+        <span class="row-note truncate">
+          <bdi>@{people.profile(user)?.name}</bdi>
+        </span>
         {children}
       </span>
     </>
@@ -37,7 +41,7 @@ export function UserIdentity({ user }: { user: bigint }) {
     <div class="identity">
       <UserAvatar user={user} size="large" />
       <strong dir="auto">{people.displayName(user)}</strong>
-      {profile && <span class="muted">@{profile.name}</span>}
+      {profile && <bdi class="muted">@{profile.name}</bdi>}
       {profile?.bio && <p dir="auto">{profile.bio}</p>}
     </div>
   );

@@ -21,10 +21,12 @@ export function SearchResult({ message, title, query, panel }: SearchResultProps
         <UserAvatar user={message.sender} size="small" />
         <span class="row-text">
           <span class="row-line">
-            <span class="row-title truncate">{title}</span>
+            <span class="row-title truncate" dir="auto">
+              {title}
+            </span>
             <time>{formatRecent(Number(message.sentAtMs))}</time>
           </span>
-          <span class="row-note truncate">
+          <span class="row-note truncate" dir="auto">
             <Excerpt text={readSearchText(message)} query={query} />
           </span>
         </span>

@@ -8,7 +8,7 @@ import { t } from "../../i18n/index.ts";
 import type { Account } from "../../model/account.ts";
 import { canManage } from "../../model/conversations.ts";
 import { cutPreview, readText } from "../../model/records.ts";
-import { containsText } from "../../model/search.ts";
+import { containsText } from "../../text/matches.ts";
 import { closeDialog, confirmAction, Dialog, openDialog } from "../../ui/dialog.tsx";
 import { SearchField } from "../../ui/form.tsx";
 import { moveFocus } from "../../ui/keyboard.ts";
@@ -84,7 +84,9 @@ function ForwardDialog({ message }: { message: proto.Record }) {
         {shown.map((row) => (
           <button key={toHex(row.conversation)} class="row" onClick={() => reportFailure(forwardTo(row))}>
             <ConversationAvatar row={row} size="small" />
-            <span class="row-title truncate">{describeTitle(account, row)}</span>
+            <span class="row-title truncate" dir="auto">
+              {describeTitle(account, row)}
+            </span>
           </button>
         ))}
         {shown.length === 0 && <p class="hint">{t().noResults}</p>}

@@ -50,7 +50,9 @@ function FileCard({ id }: { id: bigint }) {
     <button class="file" title={t().downloadFile(name)} onClick={download}>
       <FileIcon size={20} />
       <span class="row-text">
-        <span class="row-title truncate">{name}</span>
+        <span class="row-title truncate" dir="auto">
+          {name}
+        </span>
         {receivedBytes.value === undefined ? (
           <span class="row-note">{info && formatSize(info.size)}</span>
         ) : (

@@ -77,7 +77,7 @@ function Header({ chat, row }: Props) {
       />
       <ConversationAvatar row={row} size="small" />
       <div class="chat-title">
-        <h1 id="chat-title" class="truncate">
+        <h1 id="chat-title" class="truncate" dir="auto">
           {describeTitle(account, row)}
         </h1>
         {status && <p class={typing ? "truncate activity" : "truncate muted"}>{status}</p>}

@@ -9,7 +9,7 @@ import { readText } from "../../model/records.ts";
 import { reportFailure } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
 import { summarize } from "../describe.ts";
-import { findMentions } from "./mentions.tsx";
+import { listMentioned } from "./mentions.tsx";
 import type { ChatState } from "./state.ts";
 
 export interface ComposedText {
@@ -36,7 +36,7 @@ function useDraft(chat: ChatState): ComposedText {
       sender: original.sender,
       preview: summarize(account, original),
     };
-    const extras = { mentions: findMentions(account, chat, trimmed), replyTo };
+    const extras = { mentions: listMentioned(account, chat, trimmed), replyTo };
     try {
       await account.session.enqueue(chat.conversation, { kind: Kind.Text, content: encode(trimmed), extras });
     } catch (error) {
@@ -67,7 +67,7 @@ function useEdit(chat: ChatState): ComposedText | undefined {
 
   async function save() {
     const { conversation, seqId } = message;
-    const extras = { mentions: findMentions(account, chat, text), replyTo: message.extras?.replyTo };
+    const extras = { mentions: listMentioned(account, chat, text), replyTo: message.extras?.replyTo };
     chat.subject.value = undefined;
     if (text.trim() === readText(message)) return;
     try {

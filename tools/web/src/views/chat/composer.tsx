@@ -135,8 +135,12 @@ function Subject({ chat }: { chat: ChatState }) {
     <div class="composer-context" role="status">
       {action === "edit" ? <Pencil size={20} /> : <Reply size={20} />}
       <span class="row-text">
-        <span class="row-title truncate">{action === "edit" ? t().editing : t().replyingTo(sender)}</span>
-        <span class="muted truncate">{summarize(account, message)}</span>
+        <span class="row-title truncate" dir="auto">
+          {action === "edit" ? t().editing : t().replyingTo(sender)}
+        </span>
+        <span class="muted truncate" dir="auto">
+          {summarize(account, message)}
+        </span>
       </span>
       <IconButton icon={X} label={t().cancel} onClick={() => (chat.subject.value = undefined)} />
     </div>

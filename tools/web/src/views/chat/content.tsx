@@ -55,8 +55,14 @@ function Quote({ chat, quote }: { chat: ChatState; quote: proto.Quote }) {
   const sender = original?.sender ?? quote.sender;
   return (
     <button class="quote" onClick={() => chat.show(quote.seqId, { highlight: true })}>
-      {sender !== 0n && <strong class="truncate">{describeSender(account, sender)}</strong>}
-      <span class="truncate">{original ? summarize(account, original) : quote.preview || t().earlierMessage}</span>
+      {sender !== 0n && (
+        <strong class="truncate" dir="auto">
+          {describeSender(account, sender)}
+        </strong>
+      )}
+      <span class="truncate" dir="auto">
+        {original ? summarize(account, original) : quote.preview || t().earlierMessage}
+      </span>
     </button>
   );
 }
@@ -83,7 +89,9 @@ function MergedForward({ content, origin }: { content: Uint8Array; origin?: Orig
     <>
       {fromBinary(proto.ForwardedSchema, content).messages.map(({ sender, kind, content, preview, media }, index) => (
         <blockquote key={index} class="quote">
-          <strong class="truncate">{people.displayName(sender)}</strong>
+          <strong class="truncate" dir="auto">
+            {people.displayName(sender)}
+          </strong>
           <Body message={{ kind, content, extras: { preview, media } }} origin={origin} />
         </blockquote>
       ))}

@@ -3,8 +3,8 @@
 import { useSignal } from "@preact/signals";
 import { t } from "../../i18n/index.ts";
 import type { Account } from "../../model/account.ts";
-import { containsText } from "../../model/search.ts";
-import { escapeRegExp } from "../../ui/text.tsx";
+import { containsText } from "../../text/matches.ts";
+import { findMentions } from "../../text/mentions.ts";
 import { useAccount } from "../context.ts";
 import { Person } from "../person.tsx";
 import type { ChatState } from "./state.ts";
@@ -14,8 +14,8 @@ const SUGGESTIONS_MAX = 6;
 const CANDIDATES_MAX = 1_000;
 /** The protocol's limit for one message. */
 const MENTIONS_MAX = 100;
-/** An `@` that is not inside an email address, and the start of a name after it. */
-const MENTION_START = /(?<![a-z0-9])@([^\s@]*)$/i;
+/** An `@` that is not inside an email address, and the start of a name after it. Input methods may type `＠`. */
+const MENTION_START = /(?<![a-z0-9])[@＠]([^\s@＠]*)$/i;
 
 export const SUGGESTIONS_ID = "mention-suggestions";
 
@@ -44,7 +44,7 @@ export function useSuggestions(
 
   function accept(user: bigint) {
     const name = account.people.profile(user)?.name;
-    if (name !== undefined) replace(typed?.length ?? 0, `${name} `);
+    if (name !== undefined) replace(1 + (typed?.length ?? 0), `@${name} `);
     moves.value = 0;
   }
 
@@ -82,14 +82,13 @@ export function SuggestionList({ suggestions: { users, selected, accept } }: { s
   );
 }
 
-/** Returns the members whose `@username` is in the text, other than as part of a longer word or an email address. */
-export function findMentions(account: Account, chat: ChatState, text: string): bigint[] {
+/** Returns the members whose `@username` is in the text. */
+export function listMentioned(account: Account, chat: ChatState, text: string): bigint[] {
   if (!text.includes("@")) return [];
-  const isMentioned = (user: bigint) => {
-    const name = account.people.profile(user)?.name;
-    return name !== undefined && new RegExp(`(?<![a-z0-9])@${escapeRegExp(name)}(?![\\w-])`, "i").test(text);
-  };
-  return listOtherMembers(account, chat).filter(isMentioned).slice(0, MENTIONS_MAX);
+  const members = listOtherMembers(account, chat);
+  const nameOf = (user: bigint) => account.people.profile(user)?.name ?? "";
+  const names = new Set(findMentions(text, members.map(nameOf).filter(Boolean)).map(({ name }) => name));
+  return members.filter((user) => names.has(nameOf(user))).slice(0, MENTIONS_MAX);
 }
 
 /** Lists the members who can be mentioned, those who wrote most recently first. */

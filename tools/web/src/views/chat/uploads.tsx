@@ -62,7 +62,9 @@ function ChosenFile({ file }: { file: File }) {
     <li class="file chosen">
       {readable.value ? <img src={url} alt="" onError={() => (readable.value = false)} /> : <FileIcon size={20} />}
       <span class="row-text">
-        <span class="row-title truncate">{file.name}</span>
+        <span class="row-title truncate" dir="auto">
+          {file.name}
+        </span>
         <span class="row-note">
           {formatSize(file.size)}
           {isFromCamera && !readable.value && ` · ${t().keepsLocation}`}
@@ -81,7 +83,9 @@ function UploadRow({ upload }: { upload: Upload }) {
       <FileIcon size={20} />
       <span class="row-text">
         <span class="row-line">
-          <span class="row-title truncate">{file.name}</span>
+          <span class="row-title truncate" dir="auto">
+            {file.name}
+          </span>
           <span class="muted">{offline.value ? t().waitingForConnection : formatSize(file.size)}</span>
         </span>
         {failed ? (

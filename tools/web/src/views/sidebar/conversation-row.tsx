@@ -22,13 +22,15 @@ export function ConversationRow({ row }: { row: proto.Conversation }) {
         <ConversationAvatar row={row} />
         <span class="row-text">
           <span class="row-line">
-            <span class="row-title truncate">{describeTitle(account, row)}</span>
+            <span class="row-title truncate" dir="auto">
+              {describeTitle(account, row)}
+            </span>
             {isMuted(row) && <BellOff size={13} role="img" aria-label={t().muted} />}
             {row.marks?.pinned && <Pin size={13} role="img" aria-label={t().pinned} />}
             {row.lastTimeMs > 0n && <time>{formatRecent(Number(row.lastTimeMs))}</time>}
           </span>
           <span class="row-line">
-            <span class="row-note truncate">
+            <span class="row-note preview">
               <Preview row={row} open={open} />
             </span>
             {row.mentions > 0n && (
@@ -47,18 +49,35 @@ export function ConversationRow({ row }: { row: proto.Conversation }) {
 function Preview({ row, open }: { row: proto.Conversation; open: boolean }) {
   const account = useAccount();
   const typing = describeTyping(account, row);
-  if (typing) return <span class="activity">{typing}</span>;
+  if (typing) return <span class="activity truncate">{typing}</span>;
   const draft = !open && account.conversations.drafts.get(toHex(row.conversation));
   if (draft)
     return (
       <>
         <span class="danger">{t().labelled(t().draft, "")}</span>
-        {draft}
+        <PreviewText text={draft} />
       </>
     );
   const { last } = row;
-  if (!last) return <>{t().noMessages}</>;
-  const summary = summarize(account, last);
+  if (!last) return <PreviewText text={t().noMessages} />;
   const namesSender = isMessage(last) && (isGroup(row.conversation) || last.sender === account.me);
-  return <>{namesSender ? t().labelled(describeSender(account, last.sender), summary) : summary}</>;
+  return (
+    <>
+      {namesSender && <span class="truncate">{t().labelled(describeSender(account, last.sender), "")}</span>}
+      {isMessage(last) ? (
+        <PreviewText text={summarize(account, last)} />
+      ) : (
+        <span class="truncate">{summarize(account, last)}</span>
+      )}
+    </>
+  );
+}
+
+/** It has its own direction, so that a right-to-left text is cut at its end. */
+function PreviewText({ text }: { text: string }) {
+  return (
+    <span class="truncate" dir="auto">
+      {text}
+    </span>
+  );
 }

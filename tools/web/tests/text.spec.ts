@@ -1,0 +1,75 @@
+import type { Locator } from "@playwright/test";
+import { expect, SIZES, test } from "./support/fixtures.ts";
+import { saveScreen } from "./support/screen.ts";
+
+const LINKS = {
+  "请打开https://example.org看一下": "https://example.org",
+  "文档在https://example.org/a里面": "https://example.org/a",
+  "看https://example.org/b,谢谢": "https://example.org/b",
+  "见https://例子.中国/文档，谢谢": "https://例子.中国/文档",
+  "see “https://example.org/c” today": "https://example.org/c",
+  "انظر https://example.org/d، شكرا": "https://example.org/d",
+  "ראו בhttps://example.org/שלום.": "https://example.org/שלום",
+  "Δες «https://example.org/Αθήνα»;": "https://example.org/Αθήνα",
+  "देखिए https://example.org/भारत।": "https://example.org/भारत",
+  "(https://example.org/f_(g)).": "https://example.org/f_(g)",
+  "at www.example.dev/h👍": "https://www.example.dev/h",
+};
+
+/** A query, and the words that it finds. */
+const SEARCHES = { ΚΑΛΗΜΕΡΑ: "καλημέρα", οδοσ: "ΟΔΌΣ", مرحبا: "مَرْحَبًا", שלום: "שָׁלוֹם", काम: "काम", 开会: "开会" };
+
+for (const [size, options] of SIZES) {
+  test(`links, mentions, direction and search suit every script, at ${size} size`, async ({ server, signIn }) => {
+    const aliceApi = await server.signIn("alice");
+    const register = async (name: string) =>
+      (await aliceApi.call<{ user: string }>("account.register", { name, password: "long enough" })).user;
+    const [ali, ram, nikos, ming] = await Promise.all(["علي", "राम", "Νίκος", "小明"].map(register));
+    const members = [(await server.signIn("bob")).user, ali, ram, nikos, ming];
+    const { conversation } = await aliceApi.call<{ conversation: string }>("group.create", { name: "World", members });
+    await aliceApi.send(conversation, ...Object.keys(LINKS));
+    const bob = await signIn("bob", options);
+    await bob.openChat("World");
+    const links = bob.timeline.getByRole("link");
+    await expect(links).toHaveCount(Object.keys(LINKS).length);
+    expect(await links.evaluateAll((all) => all.map((link) => link.getAttribute("href")))).toEqual(
+      Object.values(LINKS),
+    );
+
+    await bob.composer.pressSequentially("你好＠");
+    await expect(bob.page.getByRole("option")).toHaveText([/@alice/, ...Array<RegExp>(4).fill(/@\p{L}/u)]);
+    await bob.page.getByRole("option", { name: "小明" }).click();
+    await expect(bob.composer).toHaveValue("你好@小明 ");
+    await bob.composer.fill("@علياء @रामू @ΝΊΚΟΣ, 请@小明看 @alice你好。");
+    await bob.button("Send").click();
+    await expect(bob.timeline.locator(".mention")).toHaveText(["@ΝΊΚΟΣ", "@小明", "@alice"]);
+
+    const arabic = { content: "@bob مَرْحَبًا، هذه رسالة طويلة بعض الشيء\nشكرا!", extras: { mentions: [members[0]] } };
+    await aliceApi.send(conversation, "καλημέρα ΟΔΌΣ 下午开会", "שָׁלוֹם!", "कीमा", "काम", arabic);
+    const text = bob.texts.last();
+    await expect(text).toContainText("شكرا!");
+    await expect(text).toHaveCSS("direction", "rtl");
+    expect(await measureRightMargins(text)).toEqual([0, 0]);
+    await saveScreen(bob.page, `${size}-scripts`);
+
+    await bob.button("Search in this chat").click();
+    for (const [query, found] of Object.entries(SEARCHES)) {
+      await bob.page.locator(".side-panel").getByRole("searchbox").fill(query);
+      // One of the links has the Hebrew word too.
+      await expect(bob.page.locator("mark")).toHaveText(query === "שלום" ? [found, query] : [found]);
+    }
+  });
+}
+
+/** Measures how far the text's first and last lines are from its right edge. */
+function measureRightMargins(text: Locator): Promise<number[]> {
+  return text.evaluate((element) => {
+    const range = document.createRange();
+    range.selectNodeContents(element);
+    const boxes = [...range.getClientRects()];
+    return [boxes[0]!, boxes.at(-1)!].map(({ top }) => {
+      const rights = boxes.filter((box) => Math.abs(box.top - top) < 8).map((box) => box.right);
+      return Math.round(Math.abs(element.getBoundingClientRect().right - Math.max(...rights)));
+    });
+  });
+}
