@@ -6,7 +6,7 @@
 import { build } from "esbuild";
 import { createHash } from "node:crypto";
 import { appendFile, copyFile, readdir, readFile } from "node:fs/promises";
-import { join, resolve } from "node:path";
+import { basename, join, resolve } from "node:path";
 import process from "node:process";
 
 const root = import.meta.dirname;
@@ -22,23 +22,39 @@ const options = {
   logLevel: "warning",
 };
 
+/** Leaves each `import()` to the browser. Its module is one of `src/lazy/`, which are built as scripts of their own. */
+const lazyImports = {
+  name: "lazy-imports",
+  setup(bundler) {
+    bundler.onResolve({ filter: /\/lazy\// }, ({ kind, path }) =>
+      kind === "dynamic-import" ? { path: `./${basename(path, ".ts")}.js`, external: true } : undefined,
+    );
+  },
+};
+
 await buildPage("src", "src/styles/index.css", outdir);
 await buildPage("src/admin", "src/admin/admin.css", `${outdir}-admin`);
+await buildScript("src/lazy/markdown.ts", join(outdir, "markdown.js"));
 
 const hash = createHash("sha256");
-for (const name of ["index.html", "app.js", "app.css", "icon.svg"]) hash.update(await readFile(join(outdir, name)));
+for (const name of ["index.html", "app.js", "app.css", "icon.svg", "markdown.js"])
+  hash.update(await readFile(join(outdir, name)));
 const define = { BUILD_HASH: JSON.stringify(hash.digest("hex").slice(0, 16)) };
 await build({ ...options, entryPoints: { sw: "src/worker/sw.ts" }, define });
 
 /** Builds the page whose `main.tsx` and `index.html` are in the directory `sources`. */
 async function buildPage(sources, styles, outdir) {
-  const entryPoints = { app: `${sources}/main.tsx` };
-  const script = await build({ ...options, outdir, entryPoints, format: "esm", metafile: true });
-  const { inputs } = Object.values(script.metafile.outputs)[0];
-  await appendFile(join(outdir, "app.js"), await listLicences(Object.keys(inputs)));
+  await buildScript(`${sources}/main.tsx`, join(outdir, "app.js"));
   await build({ ...options, outdir, entryPoints: { app: styles } });
   await copyFile(join(root, sources, "index.html"), join(outdir, "index.html"));
   await copyFile(join(root, "src/icon.svg"), join(outdir, "icon.svg"));
+}
+
+async function buildScript(source, outfile) {
+  const files = { entryPoints: [source], outdir: undefined, outfile };
+  const script = await build({ ...options, ...files, format: "esm", metafile: true, plugins: [lazyImports] });
+  const { inputs } = Object.values(script.metafile.outputs)[0];
+  await appendFile(outfile, await listLicences(Object.keys(inputs)));
 }
 
 /** Returns a comment with the licence of each package that one of these source files belongs to. */

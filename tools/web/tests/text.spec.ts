@@ -59,6 +59,34 @@ for (const [size, options] of SIZES) {
       await expect(bob.page.locator("mark")).toHaveText(query === "שלום" ? [found, query] : [found]);
     }
   });
+
+  test(`formatting and code are shown, and everything else stays text, at ${size} size`, async ({ server, signIn }) => {
+    const [aliceApi, bob] = await Promise.all([server.signIn("alice"), signIn("bob", options)]);
+    const conversation = await aliceApi.openDirect("bob");
+    const literal = [
+      "2*3*4, snake_case_name, __init__, 好~的~ and ¯\\_(ツ)_/¯",
+      "# 1. [label](javascript:alert(1)) <b>&amp;</b> ![x](y) *",
+      "https://example.org/_a_/*b*/c",
+      "*a ".repeat(101) + "b* ".repeat(100) + "end",
+    ];
+    const styled = "**bold _both_**, ~~gone~~, 很**重要**的 `<i>*x*</i>` **https://example.org/a_b**";
+    await aliceApi.send(
+      conversation,
+      ...literal,
+      styled,
+      "Run:\n```sh\nfor f in *_*; do\n  echo https://example.org\ndone\n```\nDone?",
+    );
+    await bob.openChat("alice");
+    await expect(bob.texts.locator("strong")).toHaveText(["bold both", "重要", "https://example.org/a_b"]);
+    await expect(bob.texts.locator("em, del")).toHaveText(["both", "gone"]);
+    expect(await bob.texts.locator("code").allTextContents()).toEqual([
+      "<i>*x*</i>",
+      "for f in *_*; do\n  echo https://example.org\ndone\n",
+    ]);
+    await expect(bob.texts.getByRole("link")).toHaveText([literal[2]!, "https://example.org/a_b"]);
+    expect((await bob.texts.allTextContents()).slice(0, literal.length)).toEqual(literal);
+    await saveScreen(bob.page, `${size}-formatting`);
+  });
 }
 
 /** Measures how far the text's first and last lines are from its right edge. */

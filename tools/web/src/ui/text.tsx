@@ -1,16 +1,18 @@
-// Users' text. It only ever becomes text nodes and links, and a link shows the http or https address that it opens.
+// Users' text. It only ever becomes text nodes, styles and links, and a link shows the address that it opens.
 
 import type { ComponentChildren } from "preact";
 import { findLinks } from "../text/links.ts";
 import { findMatches } from "../text/matches.ts";
 import { findMentions } from "../text/mentions.ts";
 import { hasRightToLeft, type Span } from "../text/scripts.ts";
+import { findStyles, type Styled } from "../text/styles.ts";
 
-/** Shows a message's text, with its links and the `@` mentions of the given names. */
+/** Shows a message's text, with its formatting, its links and the `@` mentions of the given names. */
 export function RichText({ text, mentions }: { text: string; mentions: string[] }) {
+  const styles = findStyles(text, [...findLinks(text), ...findMentions(text, mentions)]);
   return (
     <p class={hasRightToLeft(text) ? "text bidirectional" : "text"} dir="auto">
-      {renderPlain(text, mentions)}
+      {renderStyled(text, styles, mentions)}
     </p>
   );
 }
@@ -31,6 +33,23 @@ export function Excerpt({ text, query }: { text: string; query: string }) {
       ))}
     </>
   );
+}
+
+function renderStyled(text: string, styles: Styled[], mentions: string[]): ComponentChildren {
+  function renderStyle(_: string, { style: Style, inner, children }: Styled) {
+    const content = text.slice(inner.start, inner.end);
+    if (Style !== "code" && Style !== "block") return <Style>{renderStyled(content, children, mentions)}</Style>;
+    return (
+      <code class={Style === "block" ? "block" : undefined} dir="ltr">
+        {content}
+      </code>
+    );
+  }
+  // A block ends its line itself.
+  const spans = styles.map((span) =>
+    span.style === "block" && text[span.end] === "\n" ? { ...span, end: span.end + 1 } : span,
+  );
+  return renderSpans(text, spans, renderStyle, (rest) => renderPlain(rest, mentions));
 }
 
 /** Links and mentions are isolated, so that they neither decide nor disturb the direction of the words around them. */

@@ -11,7 +11,7 @@ declare const BUILD_HASH: string;
 const BASE_PATH = new URL(".", location.href).pathname.slice(0, -1);
 const CACHE_PREFIX = `skein${BASE_PATH}-app-`;
 const CACHE = CACHE_PREFIX + BUILD_HASH;
-const PATHS = ["/", "/app.js", "/app.css", "/icon.svg"].map((path) => BASE_PATH + path);
+const PATHS = ["/", "/app.js", "/app.css", "/icon.svg", "/markdown.js"].map((path) => BASE_PATH + path);
 
 self.addEventListener("install", (event) => event.waitUntil(cacheFiles()));
 self.addEventListener("activate", (event) => event.waitUntil(deleteOldCaches()));
