@@ -59,6 +59,12 @@ export const en = {
   pinned: "Pinned",
   muted: "Muted",
   draft: "Draft",
+  clearChat: "Clear history",
+  clearChatQuestion: "Remove all messages of this chat from your devices? Others keep their copies.",
+  deleteChat: "Delete chat",
+  deleteChatQuestion: "Remove this chat and its messages from your devices? Others keep their copies.",
+  deleteGroupChatQuestion:
+    "Remove this chat and its messages from your devices? You stay in the group, so it returns with its next message.",
   chatNotFound: "This chat is not available",
 
   // Search
@@ -108,6 +114,8 @@ export const en = {
   edit: "Edit",
   recall: "Recall",
   recallQuestion: "Recall this message for everyone?",
+  hideMessage: "Delete for me",
+  hideMessageQuestion: "Remove this message from your devices? Others keep their copies.",
   forward: "Forward",
   forwardTo: "Forward to",
   forwardedTo: (name: string) => `Forwarded to ${name}`,

@@ -57,6 +57,11 @@ export const zhHans: Texts = {
   pinned: "已置顶",
   muted: "已开启免打扰",
   draft: "草稿",
+  clearChat: "清空聊天记录",
+  clearChatQuestion: "要从你的所有设备上清空此聊天的消息吗？其他人的记录不受影响。",
+  deleteChat: "删除聊天",
+  deleteChatQuestion: "要从你的所有设备上删除此聊天及其消息吗？其他人的记录不受影响。",
+  deleteGroupChatQuestion: "要从你的所有设备上删除此聊天及其消息吗？你不会退出群聊，有新消息时它会再次出现。",
   chatNotFound: "无法打开此聊天",
 
   // Search
@@ -106,6 +111,8 @@ export const zhHans: Texts = {
   edit: "编辑",
   recall: "撤回",
   recallQuestion: "要为所有人撤回这条消息吗？",
+  hideMessage: "删除（仅自己）",
+  hideMessageQuestion: "要从你的所有设备上删除这条消息吗？其他人的记录不受影响。",
   forward: "转发",
   forwardTo: "转发给",
   forwardedTo: (name) => `已转发给${name}`,

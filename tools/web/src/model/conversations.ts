@@ -76,6 +76,21 @@ export class Conversations {
     return toHex(row.conversation);
   }
 
+  /** Removes the messages so far from all of the user's devices. The other members keep theirs. */
+  async clear({ conversation, headSeq }: proto.Conversation): Promise<void> {
+    // Naming the last record spares a message that arrives while the user is being asked.
+    if (headSeq > 0n) await this.session.call("conversation.clear", { conversation, uptoSeq: headSeq });
+  }
+
+  /** Clears a conversation, and takes it off the list until its next message. */
+  async delete(row: proto.Conversation): Promise<void> {
+    const id = toHex(row.conversation);
+    await this.clear(row);
+    await this.drafts.set(id, "");
+    const hidden = this.row(id)?.headOrdinal === row.headOrdinal;
+    await this.session.call("conversation.set", { conversation: row.conversation, pinned: false, hidden });
+  }
+
   private putRows(changed: proto.Conversation[]): void {
     const systemLog = changed.findLast((row) => isSystemLog(row.conversation));
     if (systemLog) this.putSystemLog(systemLog).catch(console.debug);

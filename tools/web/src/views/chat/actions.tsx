@@ -1,7 +1,7 @@
-// What the user can do with a message: react, reply, copy, forward, edit and recall.
+// What the user can do with a message: react, reply, copy, forward, edit, delete and recall.
 
 import { useSignal } from "@preact/signals";
-import { Copy, Forward, Pencil, Reply, Undo2 } from "lucide-preact";
+import { Copy, Forward, Pencil, Reply, Trash2, Undo2 } from "lucide-preact";
 import { Kind, toHex, type proto } from "skein-client";
 import { isolate } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
@@ -37,6 +37,10 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
   const forward = () => openDialog(<ForwardDialog message={message} />);
   const recall = () =>
     confirmAction(t().recall, t().recallQuestion, () => session.call("message.recall", { conversation, seqId }));
+  const hide = () =>
+    confirmAction(t().hideMessage, t().hideMessageQuestion, () =>
+      session.call("message.hide", { conversation, seqId }),
+    );
   openMenu({
     label: t().messageActions,
     anchor,
@@ -47,6 +51,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
       // A copy would outlive a disappearing message.
       message.expiresAtMs === 0n && { icon: Forward, label: t().forward, run: forward },
       active && isEditable(message, me) && { icon: Pencil, label: t().edit, run: compose("edit") },
+      { icon: Trash2, label: t().hideMessage, danger: true, run: hide },
       active && (message.sender === me || moderates) && { icon: Undo2, label: t().recall, danger: true, run: recall },
     ],
   });

@@ -24,7 +24,7 @@ export class ChatState {
   /** The message that the composer replies to or edits. */
   readonly subject = signal<{ action: "reply" | "edit"; message: proto.Record }>();
 
-  private readonly stopWatchingRecalls: () => void;
+  private readonly unsubscribers: (() => void)[];
 
   constructor({ session }: Account, row: proto.Conversation) {
     this.id = toHex(row.conversation);
@@ -33,17 +33,17 @@ export class ChatState {
     this.timeline = new Timeline(session, row.conversation);
     this.receipts = new Receipts(session, row.conversation);
     this.unreadAfter.value = row.unread > 0n ? row.readSeq : undefined;
-    // A reply would otherwise quote the recalled text.
-    this.stopWatchingRecalls = session.on("record", ({ conversation, recalled }) => {
-      const isSubject = toHex(conversation) === this.id && recalled?.seqId === this.subject.value?.message.seqId;
-      if (isSubject) this.subject.value = undefined;
-    });
+    // A reply would otherwise quote a text that is gone.
+    this.unsubscribers = [
+      session.on("record", ({ conversation, recalled }) => recalled && this.dropSubject(conversation, recalled.seqId)),
+      session.on("remove", ({ conversation, fromSeq, toSeq }) => this.dropSubject(conversation, fromSeq, toSeq)),
+    ];
   }
 
   close(): void {
     this.timeline.close();
     this.receipts.close();
-    this.stopWatchingRecalls();
+    for (const unsubscribe of this.unsubscribers) unsubscribe();
   }
 
   /** Shows the first unread message, or else the newest. */
@@ -75,5 +75,10 @@ export class ChatState {
         if (this.timeline.slice.peek()) showToast(describeError(error));
         else this.showNewest();
       });
+  }
+
+  private dropSubject(conversation: Uint8Array, fromSeq: bigint, toSeq = fromSeq): void {
+    const seqId = this.subject.value?.message.seqId ?? -1n;
+    if (toHex(conversation) === this.id && fromSeq <= seqId && seqId <= toSeq) this.subject.value = undefined;
   }
 }

@@ -1,10 +1,11 @@
 // The details of a 1:1 or a group, with the actions that the user's role allows.
 
-import { BellOff, Camera, LogOut, Pencil, Pin, Trash2 } from "lucide-preact";
+import { BellOff, Camera, Eraser, LogOut, Pencil, Pin, Trash2, Unplug } from "lucide-preact";
 import type { proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
 import { canManage, isMuted, Role } from "../../model/conversations.ts";
 import { isGroup } from "../../model/records.ts";
+import { navigate } from "../../route.ts";
 import { RowButton, SwitchRow } from "../../ui/button.tsx";
 import { confirmAction, FormDialog, openDialog } from "../../ui/dialog.tsx";
 import { chooseFiles, Field } from "../../ui/form.tsx";
@@ -24,7 +25,10 @@ interface Props {
 
 export function Details({ row }: Props) {
   return (
-    <div class="pane-body">{isGroup(row.conversation) ? <GroupDetails row={row} /> : <PeerDetails row={row} />}</div>
+    <div class="pane-body">
+      {isGroup(row.conversation) ? <GroupDetails row={row} /> : <PeerDetails row={row} />}
+      <Removals row={row} />
+    </div>
   );
 }
 
@@ -78,6 +82,20 @@ function ConversationSwitches({ row }: Props) {
   );
 }
 
+function Removals({ row }: Props) {
+  const { conversations } = useAccount();
+  const clear = () => confirmAction(t().clearChat, t().clearChatQuestion, () => conversations.clear(row));
+  const question = isGroup(row.conversation) && row.active ? t().deleteGroupChatQuestion : t().deleteChatQuestion;
+  const remove = () =>
+    confirmAction(t().deleteChat, question, () => conversations.delete(row).then(() => navigate({})));
+  return (
+    <Section>
+      <RowButton icon={Eraser} label={t().clearChat} danger onClick={clear} />
+      <RowButton icon={Trash2} label={t().deleteChat} danger onClick={remove} />
+    </Section>
+  );
+}
+
 function GroupEditing({ row }: Props) {
   const { session, media } = useAccount();
   const setPhoto = async (file: File) =>
@@ -101,7 +119,7 @@ function GroupExits({ row }: Props) {
     <Section>
       <RowButton icon={LogOut} label={t().leaveGroup} danger onClick={leave} />
       {conversations.group(row)?.role === Role.OWNER && (
-        <RowButton icon={Trash2} label={t().dissolveGroup} danger onClick={dissolve} />
+        <RowButton icon={Unplug} label={t().dissolveGroup} danger onClick={dissolve} />
       )}
     </Section>
   );
