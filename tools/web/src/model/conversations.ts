@@ -7,6 +7,7 @@ import { Cache } from "./cache.ts";
 import { isSystemLog, unwrapSystemMessage } from "./records.ts";
 
 export const Role = { OWNER: 1, ADMIN: 2, MEMBER: 3 } as const;
+export const Joining = { INVITED: 1, APPROVED: 2, OPEN: 3 } as const;
 
 /** How far back the list looks for system messages among the other records of the system log. */
 const SYSTEM_LOG_RECORDS = 200;
@@ -16,6 +17,10 @@ export interface Group {
   description: string;
   /** The signed-in user's role. */
   role: number;
+  /** Who may join. It is missing, like `requests`, from what an earlier release has stored. */
+  joining?: number;
+  /** The users who have asked to join. Only the owner and admins are told. */
+  requests?: bigint[];
 }
 
 export class Conversations {
@@ -111,8 +116,9 @@ export class Conversations {
   }
 
   private async fetchGroup(conversation: Uint8Array): Promise<Group> {
-    const { set, role } = await this.session.call("group.get", { conversation });
-    return { avatar: set?.avatar ?? "", description: set?.description ?? "", role };
+    const { set, role, pending } = await this.session.call("group.get", { conversation });
+    const requests = pending.filter(({ invitedBy }) => invitedBy === 0n).map(({ user }) => user);
+    return { avatar: set?.avatar ?? "", description: set?.description ?? "", role, joining: set?.joining, requests };
   }
 
   private async fetchMembers(conversation: Uint8Array): Promise<proto.Member[]> {

@@ -1,9 +1,9 @@
 // The frame of the signed-in app: the connection banner, the panes and the overlays.
 
-import { MessageCircleOff, MessagesSquare, WifiOff } from "lucide-preact";
+import { MessagesSquare, WifiOff } from "lucide-preact";
 import { useEffect } from "preact/hooks";
 import { t } from "../i18n/index.ts";
-import { navigate, route } from "../route.ts";
+import { route } from "../route.ts";
 import { closeDialog, DialogHost } from "../ui/dialog.tsx";
 import { EmptyState, Spinner } from "../ui/layout.tsx";
 import { MenuHost } from "../ui/menu.tsx";
@@ -11,6 +11,7 @@ import { ToastHost } from "../ui/toast.tsx";
 import { startAlerts } from "./alerts.ts";
 import { Chat } from "./chat/chat.tsx";
 import { useAccount } from "./context.ts";
+import { UnknownChat } from "./join.tsx";
 import { SidePanel } from "./panels/panel.tsx";
 import { startShortcuts } from "./shortcuts.ts";
 import { Sidebar } from "./sidebar/sidebar.tsx";
@@ -67,7 +68,7 @@ function OpenConversation() {
     return (
       <div class="pane chat">
         {synced ? (
-          <ChatNotFound />
+          <UnknownChat key={id} id={id} />
         ) : (
           <div class="empty">
             <Spinner />
@@ -81,18 +82,5 @@ function OpenConversation() {
       <Chat key={id} row={row} />
       {panel && <SidePanel key={id + panel} row={row} panel={panel} />}
     </>
-  );
-}
-
-/** It appears after a moment, because a new group's row can arrive just after the reply that names it. */
-function ChatNotFound() {
-  return (
-    <div class="delayed">
-      <EmptyState icon={MessageCircleOff} title={t().chatNotFound}>
-        <button class="button" onClick={() => navigate({})}>
-          {t().back}
-        </button>
-      </EmptyState>
-    </div>
   );
 }

@@ -3,16 +3,17 @@
 import { useSignal, useSignalEffect } from "@preact/signals";
 import { ArrowLeft, ArrowUpToLine, Info, Search } from "lucide-preact";
 import { useEffect, useMemo } from "preact/hooks";
-import type { proto } from "skein-client";
+import { toHex, type proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
-import { countUnread } from "../../model/conversations.ts";
-import { isSystemLog } from "../../model/records.ts";
+import { canManage, countUnread } from "../../model/conversations.ts";
+import { isGroup, isSystemLog } from "../../model/records.ts";
 import { navigate, requestedMessage, route, type Panel } from "../../route.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { reportFailure } from "../../ui/toast.tsx";
 import { ConversationAvatar } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
 import { describePresence, describeTitle, describeTyping } from "../describe.ts";
+import { Rejoin } from "../join.tsx";
 import { Composer } from "./composer.tsx";
 import { ChatState } from "./state.ts";
 import { TimelineView } from "./timeline.tsx";
@@ -61,6 +62,8 @@ function Header({ chat, row }: Props) {
   const typing = describeTyping(account, row);
   const members = row.active ? t().members(row.memberCount) : "";
   const status = typing || (chat.isGroup ? members : describePresence(account, row.peer));
+  const group = chat.isGroup && row.active ? account.conversations.group(row) : undefined;
+  const requests = canManage(group) ? group?.requests?.length : 0;
   const open = route.value.panel;
   const toggle = (panel: Panel) => ({
     "aria-expanded": open === panel,
@@ -91,7 +94,7 @@ function Header({ chat, row }: Props) {
       {!isSystemLog(row.conversation) && (
         <>
           <IconButton icon={Search} label={t().searchInChat} {...toggle("search")} />
-          <IconButton icon={Info} label={t().details} {...toggle("details")} />
+          <IconButton icon={Info} label={t().details} count={requests} {...toggle("details")} />
         </>
       )}
     </div>
@@ -105,6 +108,7 @@ function ClosedComposer({ row }: { row: proto.Conversation }) {
     <div class="composer">
       <div class="composer-box hint">
         {isSystemLog(row.conversation) ? t().systemChat : row.active ? t().youBlocked : t().notMember}
+        {!row.active && isGroup(row.conversation) && <Rejoin id={toHex(row.conversation)} />}
         {row.active && (
           <button class="link" onClick={() => reportFailure(people.changeContact("block.remove", row.peer))}>
             {t().unblock}

@@ -14,6 +14,7 @@ import { reportFailure } from "../../ui/toast.tsx";
 import { ConversationAvatar } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
 import { listContactActions, UserIdentity } from "../person.tsx";
+import { JoiningSettings, JoinRequests } from "./joining.tsx";
 import { Members } from "./members.tsx";
 
 /** The latest time that the server stores for the end of a mute. */
@@ -60,6 +61,7 @@ function GroupDetails({ row }: Props) {
         <span class="muted">{row.active ? t().members(row.memberCount) : t().notMember}</span>
         {group?.description && <p dir="auto">{group.description}</p>}
       </div>
+      {canManage(group) && <JoinRequests row={row} users={group?.requests ?? []} />}
       {canManage(group) && <GroupEditing row={row} />}
       <ConversationSwitches row={row} />
       {row.active && <Members row={row} />}
@@ -97,7 +99,7 @@ function Removals({ row }: Props) {
 }
 
 function GroupEditing({ row }: Props) {
-  const { session, media } = useAccount();
+  const { session, media, conversations } = useAccount();
   const setPhoto = async (file: File) =>
     session.call("group.set", { conversation: row.conversation, set: { avatar: await media.uploadAvatar(file) } });
   const choosePhoto = () => chooseFiles({ accept: "image/*" }, ([file]) => file && reportFailure(setPhoto(file)));
@@ -105,6 +107,7 @@ function GroupEditing({ row }: Props) {
     <Section>
       <RowButton icon={Pencil} label={t().editGroup} onClick={() => openDialog(<EditGroupDialog row={row} />)} />
       <RowButton icon={Camera} label={t().changePhoto} onClick={choosePhoto} />
+      <JoiningSettings row={row} joining={conversations.group(row)?.joining} />
     </Section>
   );
 }

@@ -1,0 +1,38 @@
+import { expect, SIZES, test } from "./support/fixtures.ts";
+import { saveScreen } from "./support/screen.ts";
+
+for (const [size, options] of SIZES) {
+  test(`a user asks to join a group, and its owner decides, at ${size} size`, async ({ server, signIn }) => {
+    const group = await (await server.signIn("alice")).createGroup("Choir", []);
+    const [alice, bob] = await Promise.all([signIn("alice", options), signIn("bob", options)]);
+    await bob.page.goto(`${server.url}/#/${group}`);
+    await expect(bob.page.getByText("This chat is not available")).toBeVisible();
+    await bob.button("Back").click();
+
+    await alice.openChat("Choir");
+    await alice.button("Details").click();
+    await alice.page.getByRole("switch", { name: "Allow join requests" }).click();
+    await alice.button("Link to the group").click();
+    await bob.page.goto(await alice.dialog.getByRole("textbox").inputValue());
+    await alice.dialog.getByRole("button", { name: "Close" }).click();
+
+    const requests = alice.list("Join requests");
+    await bob.button("Ask to join").click();
+    await expect(requests).toHaveText([/@bob/]);
+    await expect(bob.button("Withdraw request")).toBeVisible();
+    await saveScreen(alice.page, `${size}-join-requests`);
+    await saveScreen(bob.page, `${size}-join`);
+    await bob.button("Withdraw request").click();
+    await expect(requests).toHaveCount(0);
+    await bob.button("Ask to join").click();
+    await expect(bob.button("Withdraw request")).toBeVisible();
+    await alice.button("Decline").click();
+    await expect(requests).toHaveCount(0);
+    await alice.button("Close").click();
+    await bob.button("Ask to join").click();
+    await expect(alice.button("Details")).toHaveText("1");
+    await alice.button("Details").click();
+    await alice.button("Accept").click();
+    await expect(bob.composer).toBeVisible();
+  });
+}
