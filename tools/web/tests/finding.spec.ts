@@ -35,4 +35,30 @@ for (const [size, options] of SIZES) {
     await alice.button("Accept").click();
     await expect(bob.composer).toBeVisible();
   });
+
+  test(`a part of a name finds a fellow member, at ${size} size`, async ({ server, signIn }) => {
+    await (await server.signIn("carol")).call("profile.set", { nickname: "Καρολίνα" });
+    const bob = await signIn("bob", options);
+    await bob.page.getByRole("searchbox").fill("ali");
+    await expect(bob.list("People")).toHaveText([/@alice/]);
+    await bob.openTab("Contacts");
+    await bob.page.getByRole("searchbox").fill("ΛΙΝ");
+    await expect(bob.list("People")).toHaveText([/@carol/]);
+    await saveScreen(bob.page, `${size}-people`);
+    await bob.page.getByRole("searchbox").fill("nobody");
+    await expect(bob.page.getByText("Nothing found")).toBeVisible();
+
+    await bob.openTab("Chats");
+    await bob.button("New group").click();
+    await bob.dialog.getByLabel("Add by username").fill("@car");
+    await bob.dialog.getByRole("checkbox", { name: "@carol" }).check();
+    await bob.submitDialog("Create", { "Group name": "Duet" });
+    await expect(bob.header).toContainText("2 members");
+    if (size === "phone") await bob.button("Back").click();
+    await bob.button("New chat").click();
+    await bob.dialog.getByLabel("Username").fill("lic");
+    await bob.dialog.getByRole("button", { name: "@alice" }).click();
+    await expect(bob.header.getByRole("heading")).toHaveText("alice");
+    await expect(bob.dialog).toBeHidden();
+  });
 }

@@ -61,6 +61,7 @@ interface FieldProps {
   name: string;
   defaultValue?: string;
   required?: boolean;
+  onInput?: (event: { currentTarget: HTMLInputElement }) => void;
   autocomplete?: "off" | "username" | "current-password" | "new-password";
 }
 

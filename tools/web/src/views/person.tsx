@@ -47,6 +47,22 @@ export function UserIdentity({ user }: { user: bigint }) {
   );
 }
 
+/** Users whom a search found. A click opens the chat with one. */
+export function FoundPeople({ users, onOpened }: { users: bigint[]; onOpened?: () => void }) {
+  const account = useAccount();
+  return (
+    <ul aria-label={t().people}>
+      {users.map((user) => (
+        <li key={user}>
+          <button type="button" class="row" onClick={() => reportFailure(openDirectChat(account, user).then(onOpened))}>
+            <Person user={user} />
+          </button>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
 export function PersonMenuButton({ user, listItems }: { user: bigint; listItems: () => Menu["items"] }) {
   const label = t().actionsFor(useAccount().people.displayName(user));
   return (

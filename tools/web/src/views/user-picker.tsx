@@ -1,8 +1,9 @@
-// Chooses users for a group: by ticking friends and peers, or by typing a username.
+// Chooses users for a group: by ticking friends and peers, or by typing a username or a part of a known name.
 
 import { useSignal } from "@preact/signals";
 import { useRef } from "preact/hooks";
 import { t } from "../i18n/index.ts";
+import { findAcquaintances } from "../model/acquaintances.ts";
 import { Friendship } from "../model/people.ts";
 import { FormError } from "../ui/form.tsx";
 import { isComposing } from "../ui/keyboard.ts";
@@ -39,6 +40,7 @@ export function useUserChoice(): UserChoice {
   }
 
   function toggle(user: bigint) {
+    typed.value = "";
     chosen.value = chosen.value.includes(user) ? chosen.value.filter((id) => id !== user) : [user, ...chosen.value];
   }
 
@@ -54,13 +56,15 @@ export function useUserChoice(): UserChoice {
 }
 
 export function UserPicker({ choice, excluded }: { choice: UserChoice; excluded: bigint[] }) {
-  const { people, conversations } = useAccount();
+  const account = useAccount();
+  const { people, conversations } = account;
   const friends = people.listContacts(Friendship.FRIENDS).map((contact) => contact.user);
   const peers = conversations.list.value.map((row) => row.peer).filter((peer) => peer !== 0n);
   // Rows keep their places while the user ticks them. A user who is added by name goes first.
   const listed = useRef([...new Set([...friends, ...peers])].slice(0, SUGGESTIONS_MAX));
   listed.current = [...choice.chosen.filter((user) => !listed.current.includes(user)), ...listed.current];
-  const users = listed.current.filter((user) => !excluded.includes(user));
+  const offered = choice.typed.trim() ? findAcquaintances(account, choice.typed) : listed.current;
+  const users = offered.filter((user) => !excluded.includes(user));
 
   function onKeyDown(event: KeyboardEvent) {
     if (event.key !== "Enter" || isComposing(event) || !choice.typed) return;

@@ -5,6 +5,7 @@ import { MessageCirclePlus, SquarePen, UsersRound } from "lucide-preact";
 import { useEffect } from "preact/hooks";
 import { toHex, type proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
+import { findAcquaintances } from "../../model/acquaintances.ts";
 import { SEARCH_DELAY_MS } from "../../model/search.ts";
 import { containsText } from "../../text/matches.ts";
 import { IconButton } from "../../ui/button.tsx";
@@ -15,6 +16,7 @@ import { EmptyState, Section, Spinner, usePaging } from "../../ui/layout.tsx";
 import { reportFailure } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
 import { describeTitle } from "../describe.ts";
+import { FoundPeople } from "../person.tsx";
 import { SearchResult } from "../search-result.tsx";
 import { ConversationRow } from "./conversation-row.tsx";
 import { NewChatDialog, NewGroupDialog } from "./new-chat.tsx";
@@ -80,6 +82,7 @@ function SearchResults({ query }: { query: string }) {
     const username = row.peer === 0n ? "" : (people.profile(row.peer)?.name ?? "");
     return containsText(describeTitle(account, row), query) || containsText(username, query);
   });
+  const users = findAcquaintances(account, query).filter((user) => !rows.some((row) => row.peer === user));
   const renderMessage = (message: proto.Record) => {
     const row = conversations.row(toHex(message.conversation));
     const key = `${toHex(message.conversation)}/${message.seqId}`;
@@ -92,13 +95,18 @@ function SearchResults({ query }: { query: string }) {
           <ConversationList rows={rows} />
         </Section>
       )}
+      {users.length > 0 && (
+        <Section title={t().people}>
+          <FoundPeople users={users} />
+        </Section>
+      )}
       {messages && messages.length > 0 && (
         <Section title={t().messages}>
           <ul>{messages.map(renderMessage)}</ul>
         </Section>
       )}
       <p class="hint" role="status">
-        {rows.length === 0 && messages?.length === 0 && <strong>{t().noResults}</strong>}
+        {rows.length + users.length === 0 && messages?.length === 0 && <strong>{t().noResults}</strong>}
         {t().searchScope}
       </p>
     </>

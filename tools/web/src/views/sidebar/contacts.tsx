@@ -1,24 +1,30 @@
 // Friends, friend requests and blocked users.
 
+import { useSignal } from "@preact/signals";
 import { UserPlus, Users } from "lucide-preact";
 import type { ComponentType } from "preact";
 import type { proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
+import { findAcquaintances, matchesName } from "../../model/acquaintances.ts";
 import { Friendship } from "../../model/people.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { FormDialog, openDialog } from "../../ui/dialog.tsx";
-import { Field } from "../../ui/form.tsx";
+import { Field, SearchField } from "../../ui/form.tsx";
 import { EmptyState, Section, usePaging } from "../../ui/layout.tsx";
 import { reportFailure } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
-import { listContactActions, openDirectChat, Person, PersonMenuButton } from "../person.tsx";
+import { FoundPeople, listContactActions, openDirectChat, Person, PersonMenuButton } from "../person.tsx";
 
 interface RowProps {
   contact: proto.Contact;
 }
 
 export function Contacts() {
-  const { people } = useAccount();
+  const account = useAccount();
+  const { people } = account;
+  const typed = useSignal("");
+  const query = typed.value.trim();
+  const matches = ({ user }: proto.Contact) => query === "" || matchesName(account, user, query);
   const byName = (a: proto.Contact, b: proto.Contact) =>
     people.displayName(a.user).localeCompare(people.displayName(b.user));
   const sections = [
@@ -26,7 +32,11 @@ export function Contacts() {
     { title: t().friends, contacts: people.listContacts(Friendship.FRIENDS).sort(byName), row: ContactRow },
     { title: t().sentRequests, contacts: people.listContacts(Friendship.REQUEST_SENT), row: ContactRow },
     { title: t().blocked, contacts: people.contacts().filter((contact) => contact.blocked), row: ContactRow },
-  ].filter((section) => section.contacts.length > 0);
+  ]
+    .map((section) => ({ ...section, contacts: section.contacts.filter(matches) }))
+    .filter((section) => section.contacts.length > 0);
+  const listed = new Set(sections.flatMap(({ contacts }) => contacts.map(({ user }) => user)));
+  const others = findAcquaintances(account, query).filter((user) => !listed.has(user));
   const addFriend = () => openDialog(<AddFriendDialog />);
   return (
     <>
@@ -34,11 +44,23 @@ export function Contacts() {
         <h1>{t().contacts}</h1>
         <IconButton icon={UserPlus} label={t().addFriend} onClick={addFriend} />
       </div>
+      <SearchField label={t().searchPeople} text={typed} />
       <div class="pane-body">
         {sections.map((section) => (
           <ContactSection key={section.title} {...section} />
         ))}
-        {sections.length === 0 && (
+        {others.length > 0 && (
+          <Section title={t().people}>
+            <FoundPeople users={others} />
+          </Section>
+        )}
+        {query && (
+          <p class="hint" role="status">
+            {sections.length + others.length === 0 && <strong>{t().noResults}</strong>}
+            {t().peopleScope}
+          </p>
+        )}
+        {!query && sections.length === 0 && (
           <EmptyState icon={Users} title={t().noContactsTitle} text={t().noContactsText}>
             <button class="button primary" onClick={addFriend}>
               {t().sendRequest}
