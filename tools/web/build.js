@@ -35,9 +35,11 @@ const lazyImports = {
 await buildPage("src", "src/styles/index.css", outdir);
 await buildPage("src/admin", "src/admin/admin.css", `${outdir}-admin`);
 await buildScript("src/lazy/markdown.ts", join(outdir, "markdown.js"));
+await buildScript("src/lazy/emoji.ts", join(outdir, "emoji.js"), { EMOJI: JSON.stringify(await listEmoji()) });
+await appendFile(join(outdir, "emoji.js"), await listLicences(["node_modules/emojibase-data"]));
 
 const hash = createHash("sha256");
-for (const name of ["index.html", "app.js", "app.css", "icon.svg", "markdown.js"])
+for (const name of ["index.html", "app.js", "app.css", "icon.svg", "markdown.js", "emoji.js"])
   hash.update(await readFile(join(outdir, name)));
 const define = { BUILD_HASH: JSON.stringify(hash.digest("hex").slice(0, 16)) };
 await build({ ...options, entryPoints: { sw: "src/worker/sw.ts" }, define });
@@ -50,17 +52,39 @@ async function buildPage(sources, styles, outdir) {
   await copyFile(join(root, "src/icon.svg"), join(outdir, "icon.svg"));
 }
 
-async function buildScript(source, outfile) {
+async function buildScript(source, outfile, define = {}) {
   const files = { entryPoints: [source], outdir: undefined, outfile };
-  const script = await build({ ...options, ...files, format: "esm", metafile: true, plugins: [lazyImports] });
+  const script = await build({ ...options, ...files, define, format: "esm", metafile: true, plugins: [lazyImports] });
   const { inputs } = Object.values(script.metafile.outputs)[0];
   await appendFile(outfile, await listLicences(Object.keys(inputs)));
+}
+
+/** Lists the emoji in the form that `src/lazy/emoji.ts` declares. */
+async function listEmoji() {
+  const read = async (language) =>
+    JSON.parse(await readFile(join(root, "node_modules/emojibase-data", language, "data.json"), "utf8"));
+  const chinese = new Map((await read("zh")).map((entry) => [entry.hexcode, entry]));
+  // Group 2 has parts of emoji, such as the skin tones. Many systems have no pictures for versions after 15.1 yet.
+  const entries = (await read("en")).filter(
+    ({ group, version }) => group !== undefined && group !== 2 && version <= 15.1,
+  );
+  // Emojibase adds a variation selector that keyboards leave out, which would make 👍 two different reactions.
+  const spell = ({ emoji }) => emoji.replace(/^(\p{Emoji_Presentation})\ufe0f$/u, "$1");
+  return entries
+    .sort((a, b) => a.order - b.order)
+    .map((entry) => {
+      const { label, tags = [] } = chinese.get(entry.hexcode);
+      const tones = entry.skins?.filter(({ tone }) => typeof tone === "number").map(spell);
+      const keywords = [...(entry.tags ?? []), ...tags].join(" ");
+      return [spell(entry), entry.group, entry.label, label, keywords, ...(tones ? [tones] : [])];
+    });
 }
 
 /** Returns a comment with the licence of each package that one of these source files belongs to. */
 async function listLicences(sources) {
   const directories = sources.flatMap((path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? []);
   const notices = await Promise.all([...new Set(directories)].map((path) => readLicence(join(root, path))));
+  if (notices.length === 0) return "";
   return `/*! This file includes the following packages.\n\n${notices.sort().join("\n\n")}\n*/\n`;
 }
 

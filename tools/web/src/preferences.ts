@@ -5,6 +5,18 @@ import { effect, signal, type Signal } from "@preact/signals";
 export const theme = storeChoice("skein.theme", ["system", "light", "dark"], "system");
 export const notifications = storeChoice("skein.notifications", ["on", "off"], "off");
 export const language = storeChoice("skein.language", ["en", "zh-Hans"], detectLanguage());
+export const skinTone = storeChoice("skein.skin-tone", ["0", "1", "2", "3", "4", "5"], "0");
+
+const RECENT_EMOJI_KEY = "skein.recent-emoji";
+const RECENT_EMOJI_MAX = 8;
+
+/** The newest first. */
+export const recentEmoji = signal(localStorage.getItem(RECENT_EMOJI_KEY)?.split(" ") ?? []);
+
+export function rememberEmoji(emoji: string): void {
+  recentEmoji.value = [...new Set([emoji, ...recentEmoji.value])].slice(0, RECENT_EMOJI_MAX);
+  localStorage.setItem(RECENT_EMOJI_KEY, recentEmoji.value.join(" "));
+}
 
 /** Keeps the document's theme and language equal to the preferences. */
 export function applyPreferences(): void {

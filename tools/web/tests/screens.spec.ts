@@ -71,6 +71,9 @@ for (const [size, options] of SIZES) {
     await bob.button("Close").click();
 
     await bob.button("Insert an emoji").click();
+    await bob.dialog.getByRole("searchbox").fill("mountain");
+    await expect(bob.button("mountain")).toBeVisible();
+    await bob.dialog.getByRole("button", { name: "Close" }).focus();
     await checkOverlay("emoji");
 
     await server.kill();

@@ -6,13 +6,14 @@ use gateway::config::WebFile;
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Every file in `tools/web/dist/` and `tools/web/dist-admin/`.
-pub(super) static WEB_FILES: [WebFile; 10] = [
+pub(super) static WEB_FILES: [WebFile; 11] = [
     WebFile::new("index.html", "text/html; charset=utf-8", include_bytes!("../../../web/dist/index.html")),
     WebFile::new("app.js", JAVASCRIPT, include_bytes!("../../../web/dist/app.js")),
     WebFile::new("app.css", "text/css; charset=utf-8", include_bytes!("../../../web/dist/app.css")),
     WebFile::new("icon.svg", "image/svg+xml", include_bytes!("../../../web/dist/icon.svg")),
     WebFile::new("sw.js", JAVASCRIPT, include_bytes!("../../../web/dist/sw.js")),
     WebFile::new("markdown.js", JAVASCRIPT, include_bytes!("../../../web/dist/markdown.js")),
+    WebFile::new("emoji.js", JAVASCRIPT, include_bytes!("../../../web/dist/emoji.js")),
     WebFile::new("admin/index.html", "text/html; charset=utf-8", include_bytes!("../../../web/dist-admin/index.html")),
     WebFile::new("admin/app.js", JAVASCRIPT, include_bytes!("../../../web/dist-admin/app.js")),
     WebFile::new("admin/app.css", "text/css; charset=utf-8", include_bytes!("../../../web/dist-admin/app.css")),

@@ -124,6 +124,7 @@ export const en = {
   forwardedTo: (name: string) => `Forwarded to ${name}`,
   copy: "Copy text",
   copied: "Copied",
+  moreReactions: "More reactions",
   reactWith: (emoji: string) => `React with ${emoji}`,
 
   // The composer
@@ -131,6 +132,20 @@ export const en = {
   send: "Send",
   attach: "Attach files",
   emoji: "Insert an emoji",
+  skinTone: "Skin tone",
+  recentEmoji: "Recently used",
+  allEmoji: "Emoji",
+  emojiGroups: {
+    smileys: "Smileys",
+    people: "People",
+    nature: "Animals and nature",
+    food: "Food and drink",
+    places: "Travel and places",
+    activities: "Activities",
+    objects: "Objects",
+    symbols: "Symbols",
+    flags: "Flags",
+  },
   replyingTo: (name: string) => `Replying to ${name}`,
   editing: "Editing message",
   mentionSuggestions: "Members to mention",

@@ -121,6 +121,7 @@ export const zhHans: Texts = {
   forwardedTo: (name) => `已转发给${name}`,
   copy: "复制文字",
   copied: "已复制",
+  moreReactions: "更多表情回应",
   reactWith: (emoji) => `用 ${emoji} 回应`,
 
   // The composer
@@ -128,6 +129,20 @@ export const zhHans: Texts = {
   send: "发送",
   attach: "发送文件",
   emoji: "插入表情",
+  skinTone: "肤色",
+  recentEmoji: "最近使用",
+  allEmoji: "表情",
+  emojiGroups: {
+    smileys: "笑脸",
+    people: "人物",
+    nature: "动物与自然",
+    food: "食物与饮料",
+    places: "旅行与地点",
+    activities: "活动",
+    objects: "物品",
+    symbols: "符号",
+    flags: "旗帜",
+  },
   replyingTo: (name) => `回复${name}`,
   editing: "编辑消息",
   mentionSuggestions: "选择要提醒的成员",

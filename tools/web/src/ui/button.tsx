@@ -13,7 +13,7 @@ interface IconButtonProps {
   disabled?: boolean;
   tabIndex?: number;
   "aria-expanded"?: boolean;
-  "aria-haspopup"?: "menu";
+  "aria-haspopup"?: "menu" | "dialog";
 }
 
 export function IconButton({ icon: Icon, label, count = 0, class: extraClass = "", ...attributes }: IconButtonProps) {

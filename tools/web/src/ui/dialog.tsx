@@ -37,11 +37,18 @@ export function DialogHost() {
   return current.value && <Fragment key={current.value.key}>{current.value.dialog}</Fragment>;
 }
 
-export function Dialog({ title, children }: { title: string; children: ComponentChildren }) {
+interface DialogProps {
+  title: string;
+  /** False leaves the focus on the close button, so that a phone does not open its keyboard. */
+  focusesField?: boolean;
+  children: ComponentChildren;
+}
+
+export function Dialog({ title, focusesField = true, children }: DialogProps) {
   const element = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
     element.current?.showModal();
-    element.current?.querySelector<HTMLElement>("input, [type=submit]")?.focus();
+    if (focusesField) element.current?.querySelector<HTMLElement>("input, [type=submit]")?.focus();
   }, []);
   return (
     <dialog ref={element} class="dialog" aria-labelledby="dialog-title" onCancel={closeDialog}>

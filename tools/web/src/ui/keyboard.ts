@@ -9,13 +9,13 @@ export function isComposing(event: KeyboardEvent): boolean {
 }
 
 /** Moves the focus among the elements that match `selector` inside the event's current target, by arrow keys. */
-export function moveFocus(event: KeyboardEvent, selector: string): void {
+export function moveFocus(event: KeyboardEvent, selector: string, columns = 1): void {
   const items = [...(event.currentTarget as HTMLElement).querySelectorAll<HTMLElement>(selector)];
   const current = items.findIndex((item) => item.contains(document.activeElement));
   const targets: Record<string, number> = {
-    ArrowUp: current - 1,
+    ArrowUp: current - columns,
     ArrowLeft: current - 1,
-    ArrowDown: current + 1,
+    ArrowDown: current + columns,
     ArrowRight: current + 1,
     Home: 0,
     End: items.length - 1,

@@ -12,12 +12,14 @@ const BASE_PATH = new URL(".", location.href).pathname.slice(0, -1);
 const CACHE_PREFIX = `skein${BASE_PATH}-app-`;
 const CACHE = CACHE_PREFIX + BUILD_HASH;
 const PATHS = ["/", "/app.js", "/app.css", "/icon.svg", "/markdown.js"].map((path) => BASE_PATH + path);
+/** These are large, and are cached only once the app has asked for them. */
+const LAZY_PATHS = [`${BASE_PATH}/emoji.js`];
 
 self.addEventListener("install", (event) => event.waitUntil(cacheFiles()));
 self.addEventListener("activate", (event) => event.waitUntil(deleteOldCaches()));
 self.addEventListener("fetch", (event) => {
   const { origin, pathname } = new URL(event.request.url);
-  if (event.request.method === "GET" && origin === location.origin && PATHS.includes(pathname)) {
+  if (event.request.method === "GET" && origin === location.origin && [...PATHS, ...LAZY_PATHS].includes(pathname)) {
     event.respondWith(loadFile(pathname));
   }
 });
@@ -46,7 +48,12 @@ async function deleteOldCaches(): Promise<void> {
 }
 
 async function loadFile(path: string): Promise<Response> {
-  return (await caches.match(path, { cacheName: CACHE, ignoreVary: true })) ?? fetch(path);
+  const cached = await caches.match(path, { cacheName: CACHE, ignoreVary: true });
+  if (cached) return cached;
+  const response = await fetch(path);
+  if (response.ok && LAZY_PATHS.includes(path))
+    await (await caches.open(CACHE)).put(path, response.clone()).catch(console.debug);
+  return response;
 }
 
 export {};

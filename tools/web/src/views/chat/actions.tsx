@@ -1,7 +1,7 @@
 // What the user can do with a message: react, reply, copy, forward, edit, delete and recall.
 
 import { useSignal } from "@preact/signals";
-import { Copy, Forward, Pencil, Reply, Trash2, Undo2 } from "lucide-preact";
+import { Copy, Forward, Pencil, Reply, SmilePlus, Trash2, Undo2 } from "lucide-preact";
 import { Kind, toHex, type proto } from "skein-client";
 import { isolate } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
@@ -18,6 +18,7 @@ import { reportFailure, showToast } from "../../ui/toast.tsx";
 import { ConversationAvatar } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
 import { describeTitle } from "../describe.ts";
+import { pickEmoji } from "./emoji-picker.tsx";
 import type { ChatState } from "./state.ts";
 
 const REACTIONS = ["👍", "❤️", "😂", "🎉", "😮", "😢", "🙏"];
@@ -32,6 +33,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
   const reactions = REACTIONS.map((emoji) => {
     return { emoji, label: t().reactWith(emoji), run: () => toggleReaction(account, message, emoji) };
   });
+  const react = () => pickEmoji(t().moreReactions, (emoji) => toggleReaction(account, message, emoji));
   const compose = (action: "reply" | "edit") => () => (chat.subject.value = { action, message });
   const copy = () => reportFailure(navigator.clipboard.writeText(text).then(() => showToast(t().copied)));
   const forward = () => openDialog(<ForwardDialog message={message} />);
@@ -46,6 +48,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
     anchor,
     emoji: active ? reactions : undefined,
     items: [
+      active && { icon: SmilePlus, label: t().moreReactions, run: react },
       active && { icon: Reply, label: t().reply, run: compose("reply") },
       text !== "" && isSecureContext && { icon: Copy, label: t().copy, run: copy },
       // A copy would outlive a disappearing message.

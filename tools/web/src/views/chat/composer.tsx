@@ -10,18 +10,14 @@ import type { Account } from "../../model/account.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { chooseFiles } from "../../ui/form.tsx";
 import { isComposing, usesTouch } from "../../ui/keyboard.ts";
-import { openMenu } from "../../ui/menu.tsx";
 import { useAccount } from "../context.ts";
 import { describeSender, summarize } from "../describe.ts";
 import { isEditable } from "./actions.tsx";
+import { pickEmoji } from "./emoji-picker.tsx";
 import { loadMentionNames, SuggestionList, SUGGESTIONS_ID, useSuggestions } from "./mentions.tsx";
 import type { ChatState } from "./state.ts";
 import { useComposedText } from "./composed-text.ts";
 import { offerFiles, UploadList } from "./uploads.tsx";
-
-const EMOJI = (
-  "😀 😂 🙂 😉 😍 😘 😎 🤔 😅 😮 😢 😭 😡 😴 👍 👎 👏 🙏 💪 👋 👌 " + "❤️ 🔥 🎉 ✨ 👀 ✅ ❌ ☕ 🍻 🎂 🎁 🌹 🚀 💯"
-).split(" ");
 
 export function Composer({ chat }: { chat: ChatState }) {
   const account = useAccount();
@@ -71,11 +67,6 @@ export function Composer({ chat }: { chat: ChatState }) {
     offerFiles(chat, [...event.clipboardData.files]);
   }
 
-  function pickEmoji(anchor: DOMRect) {
-    const emoji = EMOJI.map((emoji) => ({ emoji, label: emoji, run: () => insertText(0, emoji) }));
-    openMenu({ label: t().emoji, anchor, emoji, items: [] });
-  }
-
   return (
     <div class="composer">
       <SuggestionList suggestions={suggestions} />
@@ -106,8 +97,8 @@ export function Composer({ chat }: { chat: ChatState }) {
           <IconButton
             icon={Smile}
             label={t().emoji}
-            aria-haspopup="menu"
-            onClick={(event) => pickEmoji(event.currentTarget.getBoundingClientRect())}
+            aria-haspopup="dialog"
+            onClick={() => pickEmoji(t().emoji, (emoji) => insertText(0, emoji))}
           />
           <IconButton
             icon={subject?.action === "edit" ? Check : SendHorizontal}
