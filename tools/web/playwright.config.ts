@@ -16,6 +16,6 @@ export default defineConfig({
     actionTimeout: 30_000,
     locale: "en-US",
     viewport: { width: 1280, height: 800 },
-    launchOptions: { executablePath: chromium, args: ["--disable-gpu"] },
+    launchOptions: { executablePath: chromium, args: ["--disable-gpu", "--use-fake-device-for-media-stream"] },
   },
 });

@@ -156,7 +156,7 @@ export const en = {
   // Files
   photo: "Photo",
   video: "Video",
-  audio: "Audio",
+  voiceNote: "Voice message",
   file: "File",
   caption: "Caption (optional)",
   download: "Download",
@@ -168,6 +168,11 @@ export const en = {
   waitingForConnection: "Waiting for a connection",
   keepsLocation: "Sent unchanged, so it may reveal where it was taken",
   zoom: "Zoom",
+  play: (name: string) => `Play ${name}`,
+  recordVoiceNote: "Record a voice message",
+  recording: "Recording",
+  sendRecording: "Send the recording",
+  discardRecording: "Discard the recording",
   dropFiles: "Drop files to send them",
   tooManyFiles: (most: number) => `At most ${most} files can be sent at a time.`,
 
@@ -263,6 +268,9 @@ export const en = {
 
   // Errors
   unreachable: "The server cannot be reached. Try again when you are back online.",
+  noMicrophone: "There is no microphone, or the browser does not let this site use it.",
+  nothingRecorded: "The recording was too short.",
+  cannotPlay: "This browser cannot play the file. You can download it instead.",
   notAnImage: "This file is not an image that the browser can read.",
   failed: (cause: string) => `That did not work: ${cause}`,
   /** By the name of the protocol's error code. */

@@ -51,6 +51,11 @@ export function formatSize(bytes: number): string {
   return `${formats.value.number.format(bytes / 1000 ** power)} ${units[power]}`;
 }
 
+export function formatDuration(durationMs: number): string {
+  const seconds = Math.floor(durationMs / 1000);
+  return `${Math.floor(seconds / 60)}:${String(seconds % 60).padStart(2, "0")}`;
+}
+
 export function formatList(items: string[]): string {
   return formats.value.list.format(items);
 }

@@ -153,7 +153,7 @@ export const zhHans: Texts = {
   // Files
   photo: "图片",
   video: "视频",
-  audio: "音频",
+  voiceNote: "语音消息",
   file: "文件",
   caption: "说明（选填）",
   download: "下载",
@@ -165,6 +165,11 @@ export const zhHans: Texts = {
   waitingForConnection: "等待连接",
   keepsLocation: "将按原样发送，可能包含拍摄位置",
   zoom: "放大",
+  play: (name) => `播放 ${name}`,
+  recordVoiceNote: "录制语音消息",
+  recording: "正在录音",
+  sendRecording: "发送录音",
+  discardRecording: "放弃录音",
   dropFiles: "松开即可发送文件",
   tooManyFiles: (most) => `一次最多发送 ${most} 个文件。`,
 
@@ -260,6 +265,9 @@ export const zhHans: Texts = {
 
   // Errors
   unreachable: "无法连接服务器，请在恢复连接后重试。",
+  noMicrophone: "没有找到麦克风，或浏览器不允许此网站使用麦克风。",
+  nothingRecorded: "录音时间太短。",
+  cannotPlay: "此浏览器无法播放该文件，你可以下载后播放。",
   notAnImage: "浏览器无法读取这张图片。",
   failed: (cause) => `操作失败：${cause}`,
   refusals: {

@@ -1,10 +1,11 @@
 // Downloads of pictures and files.
 //
-// A blob URL has this page's origin, so it never carries the type that the sender declared: a picture gets a raster
-// type and any other file is opaque. An uploaded HTML or SVG file therefore cannot run as a page of the app.
+// A blob URL has this page's origin, so it carries only types that cannot be a page: a picture gets a raster type, a
+// recording a plain audio or video type, and any other file is opaque. An uploaded HTML or SVG file therefore cannot
+// run as a page of the app.
 
 import type { ReadonlySignal } from "@preact/signals";
-import type { Session, Store, TransferProgress } from "skein-client";
+import type { DownloadOptions, Session, Store, TransferProgress } from "skein-client";
 import { baseUrl } from "../base.ts";
 import { hasCode, UserError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
@@ -73,6 +74,13 @@ export class Media {
     return picture.url;
   }
 
+  /** Returns a URL for an `audio` or `video` element. The caller revokes it. */
+  async loadRecording(media: bigint, options: Pick<DownloadOptions, "onProgress" | "signal">): Promise<string> {
+    const blob = await this.session.download(media, { ...options, rewriteUrl });
+    const type = findPlayer(blob) ? stripParameters(blob.type) : "application/octet-stream";
+    return URL.createObjectURL(new Blob([blob], { type }));
+  }
+
   /** Downloads a file and hands it to the browser to save. */
   async saveFile(media: bigint, name: string, onProgress?: (progress: TransferProgress) => void): Promise<void> {
     const blob = await this.session.download(media, { onProgress, rewriteUrl });
@@ -135,6 +143,11 @@ export function parseMediaId(avatar: string): bigint | undefined {
 
 export function isPicture({ type, size }: FileInfo): boolean {
   return PICTURE_TYPES.includes(stripParameters(type)) && size <= PICTURE_BYTES_MAX;
+}
+
+/** Names the element that plays a file. A type with a suffix, such as `+xml`, is no recording. */
+export function findPlayer({ type }: { type: string }): "audio" | "video" | undefined {
+  return /^(audio|video)\/[\w.-]+$/.exec(stripParameters(type))?.[1] as "audio" | "video" | undefined;
 }
 
 function stripParameters(type: string): string {

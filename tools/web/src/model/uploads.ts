@@ -7,8 +7,8 @@ import { signal, type Signal } from "@preact/signals";
 import { Kind, type Session } from "skein-client";
 import { hasCode, isUnreachable, UserError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
-import { isPicture, rewriteUrl } from "./media.ts";
-import { prepareFile } from "./prepare.ts";
+import { rewriteUrl } from "./media.ts";
+import { chooseKind, prepareFile } from "./prepare.ts";
 import { cutPreview } from "./records.ts";
 
 /** Below the server's default limit of 32 uploads that no message refers to. */
@@ -88,8 +88,8 @@ export class Uploads {
     const options = { conversation, signal: upload.abort.signal, rewriteUrl };
     const thumbnailId = thumbnail && (await this.session.upload(thumbnail, options).catch(() => undefined));
     upload.abort.signal.throwIfAborted();
-    const kind = isPicture(file) ? Kind.Image : Kind.File;
-    const preview = cutPreview(caption || (kind === Kind.File ? file.name : ""));
+    const kind = chooseKind(file);
+    const preview = cutPreview(caption || (kind === Kind.Image ? "" : file.name));
     const content = new TextEncoder().encode(caption);
     await this.session.enqueue(conversation, {
       kind,

@@ -42,7 +42,7 @@ export function summarize(account: Account, record: proto.Record): string {
 export function summarizeContent(message: Content): string {
   const labels: Record<number, string> = {
     [Kind.Image]: t().photo,
-    [Kind.Voice]: t().audio,
+    [Kind.Voice]: t().voiceNote,
     [Kind.Video]: t().video,
     [Kind.File]: t().file,
     [Kind.MergedForward]: t().forwardedMessages,

@@ -1,15 +1,16 @@
-// Pictures and files in messages.
+// Pictures, recordings and other files in messages.
 
 import { useSignal } from "@preact/signals";
 import { File as FileIcon } from "lucide-preact";
 import { Kind } from "skein-client";
 import { formatSize } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
-import { isPicture, type Attached } from "../../model/media.ts";
+import { findPlayer, isPicture, type Attached } from "../../model/media.ts";
 import type { Origin } from "../../model/saved-pictures.ts";
 import { reportFailure } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
 import { Picture, PicturePlaceholder } from "./picture.tsx";
+import { AudioPlayer, VideoPlayer } from "./player.tsx";
 
 interface Props {
   kind: number;
@@ -28,6 +29,10 @@ function Attachment({ file, kind, origin }: Props & { file: Attached }) {
   const onUndecodable = () => (undecodable.value = true);
   const isImage = kind === Kind.Image || file.thumbnail !== undefined;
   if (undecodable.value) return <FileCard id={file.id} />;
+  if (info && findPlayer(info)) {
+    const Player = findPlayer(info) === "audio" ? AudioPlayer : VideoPlayer;
+    return <Player {...{ file, info, origin, onUndecodable }} />;
+  }
   if (isImage && (!info || isPicture(info))) return <Picture {...{ file, origin, onUndecodable }} />;
   return <FileCard id={file.id} />;
 }
@@ -54,7 +59,7 @@ function FileCard({ id }: { id: bigint }) {
           {name}
         </span>
         {receivedBytes.value === undefined ? (
-          <span class="row-note">{info && formatSize(info.size)}</span>
+          <span class="row-note">{info && (info.type ? formatSize(info.size) : t().fileUnavailable)}</span>
         ) : (
           <progress aria-label={t().downloading(name)} value={receivedBytes.value} max={info?.size} />
         )}

@@ -3,10 +3,11 @@
 // Enter sends, except while an input method is composing, with Shift, and on a touch screen.
 
 import { useSignal, useSignalEffect } from "@preact/signals";
-import { Check, Paperclip, Pencil, Reply, SendHorizontal, Smile, X } from "lucide-preact";
+import { Check, Mic, Paperclip, Pencil, Reply, SendHorizontal, Smile, X } from "lucide-preact";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { t } from "../../i18n/index.ts";
 import type { Account } from "../../model/account.ts";
+import { canRecord } from "../../model/recorder.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { chooseFiles } from "../../ui/form.tsx";
 import { isComposing, usesTouch } from "../../ui/keyboard.ts";
@@ -18,12 +19,14 @@ import { loadMentionNames, SuggestionList, SUGGESTIONS_ID, useSuggestions } from
 import type { ChatState } from "./state.ts";
 import { useComposedText } from "./composed-text.ts";
 import { offerFiles, UploadList } from "./uploads.tsx";
+import { RecordingBar } from "./voice-note.tsx";
 
 export function Composer({ chat }: { chat: ChatState }) {
   const account = useAccount();
   const field = useRef<HTMLTextAreaElement>(null);
   const subject = chat.subject.value;
   const { text, setText, submit } = useComposedText(chat);
+  const recording = useSignal(false);
   const caret = useSignal(0);
   const suggestions = useSuggestions(chat, text.slice(0, caret.value), insertText);
   const suggesting = suggestions.users.length > 0;
@@ -33,7 +36,7 @@ export function Composer({ chat }: { chat: ChatState }) {
     // A side panel that opened together with the conversation keeps the focus.
     const focusIsTaken = document.activeElement?.closest(".side-panel");
     if (subject || !(usesTouch() || focusIsTaken)) field.current?.focus();
-  }, [subject]);
+  }, [subject, recording.value]);
   useSignalEffect(() => loadMentionNames(account, chat));
 
   function readField() {
@@ -73,7 +76,8 @@ export function Composer({ chat }: { chat: ChatState }) {
       <div class="composer-box">
         <UploadList chat={chat} />
         <Subject chat={chat} />
-        <div class="composer-input">
+        {recording.value && <RecordingBar chat={chat} onDone={() => (recording.value = false)} />}
+        <div class="composer-input" hidden={recording.value}>
           <IconButton
             icon={Paperclip}
             label={t().attach}
@@ -100,6 +104,9 @@ export function Composer({ chat }: { chat: ChatState }) {
             aria-haspopup="dialog"
             onClick={() => pickEmoji(t().emoji, (emoji) => insertText(0, emoji))}
           />
+          {canRecord && text === "" && !subject && (
+            <IconButton icon={Mic} label={t().recordVoiceNote} onClick={() => (recording.value = true)} />
+          )}
           <IconButton
             icon={subject?.action === "edit" ? Check : SendHorizontal}
             label={subject?.action === "edit" ? t().save : t().send}

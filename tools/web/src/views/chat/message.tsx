@@ -76,8 +76,8 @@ function Message({ chat, message, first }: { chat: ChatState; message: proto.Rec
   const openMenuAt = (anchor: DOMRect) => !message.removed && openMessageMenu(account, chat, message, anchor);
 
   function onContextMenu(event: TargetedMouseEvent<HTMLElement>) {
-    // The browser's own menu is the useful one for a link or a selection.
-    if ((event.target as Element).closest("a") || getSelection()?.toString()) return;
+    // The browser's own menu is the useful one for a link, a player or a selection.
+    if ((event.target as Element).closest("a, audio, video") || getSelection()?.toString()) return;
     event.preventDefault();
     openMenuAt(new DOMRect(event.clientX, event.clientY));
   }

@@ -196,7 +196,7 @@ function useReceipts({ timeline, receipts }: ChatState): void {
 /** The arrow keys move the focus from message to message; Home and End go to the ends of the whole history. */
 function moveThroughMessages(event: KeyboardEvent, chat: ChatState): void {
   const { scroller } = chat;
-  if (event.altKey) return;
+  if (event.altKey || event.target instanceof HTMLMediaElement) return;
   if (event.key === "Home" || event.key === "End") {
     scroller.element?.focus();
     if (event.key === "Home") chat.show(1n, { highlight: false });

@@ -77,6 +77,7 @@ function ChosenFile({ file }: { file: File }) {
 function UploadRow({ upload }: { upload: Upload }) {
   const { uploads, offline } = useAccount();
   const { file, progress, error } = upload;
+  const name = file.name || t().voiceNote;
   const failed = error.value !== undefined && !offline.value;
   return (
     <li class="composer-context">
@@ -84,7 +85,7 @@ function UploadRow({ upload }: { upload: Upload }) {
       <span class="row-text">
         <span class="row-line">
           <span class="row-title truncate" dir="auto">
-            {file.name}
+            {name}
           </span>
           <span class="muted">{offline.value ? t().waitingForConnection : formatSize(file.size)}</span>
         </span>
@@ -93,11 +94,11 @@ function UploadRow({ upload }: { upload: Upload }) {
             {describeError(error.value)}
           </span>
         ) : (
-          <progress aria-label={t().uploading(file.name)} value={progress.value} />
+          <progress aria-label={t().uploading(name)} value={progress.value} />
         )}
       </span>
       {failed && <IconButton icon={RotateCw} label={t().retry} onClick={() => uploads.retry(upload)} />}
-      <IconButton icon={X} label={t().cancelUpload(file.name)} onClick={() => uploads.cancel(upload)} />
+      <IconButton icon={X} label={t().cancelUpload(name)} onClick={() => uploads.cancel(upload)} />
     </li>
   );
 }

@@ -1,0 +1,119 @@
+// Audio and video in messages. A recording is downloaded only when the user starts it, and one plays at a time.
+
+import { useSignal } from "@preact/signals";
+import { Play } from "lucide-preact";
+import { useEffect, useMemo } from "preact/hooks";
+import { formatSize } from "../../i18n/format.ts";
+import { t } from "../../i18n/index.ts";
+import type { Attached, FileInfo } from "../../model/media.ts";
+import type { Origin } from "../../model/saved-pictures.ts";
+import { reportFailure, showToast } from "../../ui/toast.tsx";
+import { useAccount } from "../context.ts";
+import { fitFrame, useNearbyPicture } from "./picture.tsx";
+
+const ASSUMED_VIDEO_SHAPE = { width: 1280, height: 720 };
+
+interface PlayerProps {
+  file: Attached;
+  info: FileInfo;
+  origin?: Origin;
+  onUndecodable: () => void;
+}
+
+export function AudioPlayer({ file, info, onUndecodable }: PlayerProps) {
+  const name = info.name || t().voiceNote;
+  const { element, start, status } = useRecording(file.id, info, name, onUndecodable);
+  if (element) return <audio class="file" {...element} />;
+  return (
+    <button class="file" aria-label={t().play(name)} onClick={start}>
+      <Play size={20} />
+      <span class="row-text">
+        <span class="row-title truncate" dir="auto">
+          {name}
+        </span>
+        {status}
+      </span>
+    </button>
+  );
+}
+
+export function VideoPlayer({ file, info, origin, onUndecodable }: PlayerProps) {
+  const name = info.name || t().video;
+  const { element, start, status } = useRecording(file.id, info, name, onUndecodable);
+  const { ref, url: poster } = useNearbyPicture<HTMLDivElement>(file.thumbnail, origin);
+  // The controls need room, however small or thin the video is.
+  const { width, height } = file.thumbnail ?? ASSUMED_VIDEO_SHAPE;
+  const frame = fitFrame({ width: 1000, height: 1000 * Math.min(16 / 9, Math.max(0.5, height / width)) });
+  return (
+    <div ref={ref} class="picture video" style={frame}>
+      {element ? (
+        <video playsInline poster={poster} {...element} />
+      ) : (
+        <button aria-label={t().play(name)} onClick={start}>
+          {poster && <img src={poster} alt="" />}
+          <Play size={24} />
+          <span class="video-status">{status}</span>
+        </button>
+      )}
+    </div>
+  );
+}
+
+/** Returns the attributes of the media element once the file has been downloaded. */
+function useRecording(id: bigint, { size }: FileInfo, name: string, onUndecodable: () => void) {
+  const { media } = useAccount();
+  const url = useSignal<string>();
+  /** Undefined unless a download is running. */
+  const receivedBytes = useSignal<number>();
+  const closed = useMemo(() => new AbortController(), []);
+  useEffect(
+    () => () => {
+      closed.abort();
+      if (url.value) URL.revokeObjectURL(url.value);
+    },
+    [],
+  );
+
+  async function download() {
+    receivedBytes.value = 0;
+    try {
+      url.value = await media.loadRecording(id, {
+        signal: closed.signal,
+        onProgress: ({ loaded }) => (receivedBytes.value = loaded),
+      });
+    } catch (error) {
+      if (!closed.signal.aborted) throw error;
+    } finally {
+      receivedBytes.value = undefined;
+    }
+  }
+
+  function onError() {
+    showToast(t().cannotPlay);
+    onUndecodable();
+  }
+
+  return {
+    element: url.value && {
+      src: url.value,
+      controls: true,
+      autoplay: true,
+      "aria-label": name,
+      onPlay: pauseOthers,
+      onError,
+    },
+    start: () => receivedBytes.value === undefined && reportFailure(download()),
+    status:
+      receivedBytes.value === undefined ? (
+        <span class="row-note">{formatSize(size)}</span>
+      ) : (
+        <progress aria-label={t().downloading(name)} value={receivedBytes.value} max={size} />
+      ),
+  };
+}
+
+function pauseOthers({ currentTarget }: Event): void {
+  for (const player of document.querySelectorAll<HTMLMediaElement>("audio, video")) {
+    if (player !== currentTarget) player.pause();
+  }
+}

@@ -1,0 +1,79 @@
+import type { Locator, Page } from "@playwright/test";
+import { expect, SIZES, test } from "./support/fixtures.ts";
+import { saveScreen } from "./support/screen.ts";
+
+for (const [size, options] of SIZES) {
+  test(`a voice message is recorded, and audio and video play on request, at ${size} size`, async ({
+    server,
+    signIn,
+  }) => {
+    const [bobApi, alice] = await Promise.all([server.signIn("bob"), signIn("alice", { ...options, permissions: [] })]);
+    const { page } = alice;
+    await alice.startChat("bob");
+    await alice.button("Record a voice message").click();
+    await expect(page.getByText("There is no microphone, or")).toBeVisible();
+
+    await page.context().grantPermissions(["microphone"]);
+    const streams = await page.evaluateHandle(() => {
+      const streams: MediaStream[] = [];
+      const open = navigator.mediaDevices.getUserMedia.bind(navigator.mediaDevices);
+      navigator.mediaDevices.getUserMedia = async (wanted) => streams[streams.push(await open(wanted)) - 1]!;
+      return streams;
+    });
+    await alice.button("Record a voice message").click();
+    await expect(alice.button("Send the recording")).toBeEnabled();
+    await alice.button("Discard the recording").click();
+    await alice.button("Record a voice message").click();
+    await expect(page.getByRole("timer")).not.toHaveText("0:00");
+    await saveScreen(page, `${size}-recording`);
+    await alice.button("Send the recording").click();
+    await expect(alice.timeline.getByRole("img", { name: "Sent" })).toHaveCount(1);
+    expect(await streams.evaluate((all) => all.map(({ active }) => active))).toEqual([false, false]);
+
+    await alice.sendFile({ name: "clip.webm", mimeType: "video/webm", buffer: await recordVideo(page) }, "a clip");
+    await expect(alice.mark("a clip")).toHaveAccessibleName("Sent");
+    const files = await bobApi.downloadNewest(await bobApi.openDirect("alice"));
+    expect(files.map(({ type }) => type)).toEqual(["video/webm", "image/jpeg;thumbnail=320x180"]);
+    await expect(alice.button("Play clip.webm").locator("img")).toHaveJSProperty("naturalWidth", 320);
+    await expect(page.locator("audio, video")).toHaveCount(0);
+    await alice.button("Play Voice message").click();
+    await expectToPlay(page.locator("audio"));
+    await saveScreen(page, `${size}-players`);
+    await alice.button("Play clip.webm").click();
+    await expectToPlay(page.locator("video"));
+
+    await alice.sendFile(
+      { name: "false.mp3", mimeType: "audio/mpeg", buffer: Buffer.from("<h1>no sound</h1>") },
+      "broken",
+    );
+    await expect(alice.mark("broken")).toHaveAccessibleName("Sent");
+    await alice.button("Play false.mp3").click();
+    await expect(alice.timeline.getByTitle("Download false.mp3")).toBeVisible();
+  });
+}
+
+async function expectToPlay(player: Locator): Promise<void> {
+  await expect.poll(() => player.evaluate((element: HTMLMediaElement) => element.currentTime)).toBeGreaterThan(0);
+}
+
+/** Records a moving square until the recorder has delivered a few parts. */
+async function recordVideo(page: Page): Promise<Buffer> {
+  const bytes = await page.evaluate(async () => {
+    const canvas = Object.assign(document.createElement("canvas"), { width: 320, height: 180 });
+    const pen = canvas.getContext("2d")!;
+    const recorder = new MediaRecorder(canvas.captureStream(), { mimeType: "video/webm;codecs=vp8" });
+    const parts: Blob[] = [];
+    recorder.ondataavailable = ({ data }) => data.size > 0 && parts.push(data);
+    recorder.start(100);
+    for (let frame = 0; parts.length < 5; frame++) {
+      pen.fillStyle = "#6d7fe0";
+      pen.fillRect(0, 0, 320, 180);
+      pen.fillStyle = "#ffe0a8";
+      pen.fillRect((frame * 4) % 280, 70, 40, 40);
+      await new Promise(requestAnimationFrame);
+    }
+    await new Promise((resolve) => ((recorder.onstop = resolve), recorder.stop()));
+    return [...new Uint8Array(await new Blob(parts).arrayBuffer())];
+  });
+  return Buffer.from(bytes);
+}
