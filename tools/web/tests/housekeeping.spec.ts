@@ -1,5 +1,6 @@
 import { expect, SIZES, test } from "./support/fixtures.ts";
 import { saveScreen } from "./support/screen.ts";
+import type { Api } from "./support/server.ts";
 
 for (const [size, options] of SIZES) {
   test(`a user deletes a message, clears a chat and deletes it, at ${size} size`, async ({ server, signIn }) => {
@@ -28,5 +29,31 @@ for (const [size, options] of SIZES) {
     await bob.openChat("alice");
     await expect(bob.texts).toHaveText(["four"]);
     expect(await aliceApi.readTexts(conversation)).toEqual(["one", "two", "three", "four"]);
+  });
+
+  test(`a user lists their devices and signs the others out, at ${size} size`, async ({ server, signIn }) => {
+    const [older, newer] = [await server.signIn("bob"), await server.signIn("bob")];
+    const isSignedIn = (api: Api) =>
+      api.call("account.sessions").then(
+        () => true,
+        () => false,
+      );
+    const bob = await signIn("bob", options);
+    await bob.openTab("Settings");
+    await bob.button("Devices").click();
+    const devices = bob.list("Devices");
+    await expect(devices.first()).toContainText("This device");
+    // Creating the demo account may have begun a session too.
+    const count = (await older.call<{ sessions: unknown[] }>("account.sessions")).sessions.length;
+    await expect(devices).toHaveCount(count);
+    await saveScreen(bob.page, `${size}-devices`);
+
+    await devices.nth(1).getByRole("button", { name: "Sign out" }).click();
+    await expect(devices).toHaveCount(count - 1);
+    await expect.poll(() => isSignedIn(newer), { timeout: 60_000 }).toBe(false);
+    expect(await isSignedIn(older)).toBe(true);
+    await bob.button("Sign out all other devices").click();
+    await expect(devices).toHaveText([/This device/]);
+    await expect.poll(() => isSignedIn(older), { timeout: 60_000 }).toBe(false);
   });
 }

@@ -29,6 +29,10 @@ export function formatTime(timeMs: number): string {
   return formats.value.time.format(timeMs);
 }
 
+export function formatDate(timeMs: number): string {
+  return formats.value.shortDate.format(timeMs);
+}
+
 export function formatDay(timeMs: number): string {
   return [t().today, t().yesterday][countDaysSince(timeMs)] ?? formats.value.longDate.format(timeMs);
 }

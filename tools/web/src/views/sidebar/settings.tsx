@@ -1,6 +1,6 @@
 // The user's profile, this browser's preferences, and signing out.
 
-import { Bell, Camera, KeyRound, LogOut, Pencil } from "lucide-preact";
+import { Bell, Camera, KeyRound, LogOut, MonitorSmartphone, Pencil } from "lucide-preact";
 import { UserError } from "../../errors.ts";
 import { t } from "../../i18n/index.ts";
 import { notifications, theme } from "../../preferences.ts";
@@ -13,6 +13,7 @@ import { canNotify } from "../alerts.ts";
 import { useAccount } from "../context.ts";
 import { LanguageChoice } from "../language.tsx";
 import { UserIdentity } from "../person.tsx";
+import { DevicesDialog } from "./devices.tsx";
 
 export function Settings() {
   const { me, people, media, session } = useAccount();
@@ -38,6 +39,7 @@ export function Settings() {
           </div>
         </Section>
         <Section title={t().account}>
+          <RowButton icon={MonitorSmartphone} label={t().devices} onClick={() => openDialog(<DevicesDialog />)} />
           <RowButton icon={KeyRound} label={t().changePassword} onClick={() => openDialog(<PasswordDialog />)} />
           <RowButton icon={LogOut} label={t().signOut} danger onClick={signOut} />
         </Section>

@@ -1,0 +1,66 @@
+// The devices on which the user is signed in, and signing them out.
+
+import { useSignal } from "@preact/signals";
+import { MonitorSmartphone } from "lucide-preact";
+import { useEffect } from "preact/hooks";
+import type { proto, Request } from "skein-client";
+import { formatDate } from "../../i18n/format.ts";
+import { t } from "../../i18n/index.ts";
+import { Dialog } from "../../ui/dialog.tsx";
+import { FormError } from "../../ui/form.tsx";
+import { Spinner } from "../../ui/layout.tsx";
+import { useAccount } from "../context.ts";
+
+export function DevicesDialog() {
+  const { session } = useAccount();
+  const list = useSignal<proto.SessionList>();
+  const error = useSignal<unknown>();
+
+  async function load(signOut?: Request<"account.signout">) {
+    error.value = undefined;
+    try {
+      if (signOut) await session.call("account.signout", signOut);
+      list.value = await session.call("account.sessions", {});
+    } catch (cause) {
+      error.value = cause;
+    }
+  }
+
+  useEffect(() => void load(), []);
+  const sessions = (list.value?.sessions ?? []).toReversed().sort((a, b) => Number(b.this) - Number(a.this));
+  return (
+    <Dialog title={t().devices}>
+      <div class="form">
+        {!list.value && error.value === undefined && <Spinner />}
+        <ul class="dialog-list" aria-label={t().devices}>
+          {sessions.map((one) => (
+            <DeviceRow key={one.session} session={one} signOut={() => void load({ session: one.session })} />
+          ))}
+        </ul>
+        {error.value !== undefined && <FormError error={error.value} />}
+        {sessions.length > 1 && (
+          <button class="button destructive" onClick={() => void load({ others: true })}>
+            {t().signOutOthers}
+          </button>
+        )}
+      </div>
+    </Dialog>
+  );
+}
+
+function DeviceRow({ session, signOut }: { session: proto.Session; signOut: () => void }) {
+  return (
+    <li class="row">
+      <MonitorSmartphone size={20} />
+      <span class="row-text">
+        <span class="row-title truncate">{session.this ? t().thisDevice : t().otherDevice}</span>
+        <span class="row-note">{t().signedInUntil(formatDate(Number(session.expiresMs)))}</span>
+      </span>
+      {!session.this && (
+        <button class="button small" onClick={signOut}>
+          {t().signOut}
+        </button>
+      )}
+    </li>
+  );
+}
