@@ -37,6 +37,8 @@ await buildPage("src/admin", "src/admin/admin.css", `${outdir}-admin`);
 await buildScript("src/lazy/markdown.ts", join(outdir, "markdown.js"));
 await buildScript("src/lazy/emoji.ts", join(outdir, "emoji.js"), { EMOJI: JSON.stringify(await listEmoji()) });
 await appendFile(join(outdir, "emoji.js"), await listLicences(["node_modules/emojibase-data"]));
+for (const name of ["app.webmanifest", "icon-192.png", "icon-512.png"])
+  await copyFile(join(root, "src", name), join(outdir, name));
 
 const hash = createHash("sha256");
 for (const name of ["index.html", "app.js", "app.css", "icon.svg", "markdown.js", "emoji.js"])

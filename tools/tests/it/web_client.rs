@@ -13,8 +13,8 @@ use crate::support::test_node::{TestNode, unconfigured};
 use crate::support::three_nodes::free_addresses;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
-    media-src 'self' blob:; connect-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'none'; \
-    frame-ancestors 'none'";
+    media-src 'self' blob:; connect-src 'self'; worker-src 'self'; manifest-src 'self'; base-uri 'none'; \
+    form-action 'none'; frame-ancestors 'none'";
 
 #[test]
 fn every_built_file_is_served_with_its_type_and_the_security_headers() {
@@ -27,11 +27,13 @@ fn every_built_file_is_served_with_its_type_and_the_security_headers() {
             "js" => "text/javascript; charset=utf-8",
             "css" => "text/css; charset=utf-8",
             "svg" => "image/svg+xml",
+            "png" => "image/png",
+            "webmanifest" => "application/manifest+json",
             other => panic!("no content type is expected for .{other}"),
         };
         let response = get(&node.http, &format!("/{name}"));
         assert_eq!(response.status, 200, "{name}");
-        assert!(response.body == std::fs::read_to_string(dist.join(&name)).unwrap(), "{name} differs");
+        assert!(response.bytes == std::fs::read(dist.join(&name)).unwrap(), "{name} differs");
         assert_eq!(response.headers["content-type"], content_type);
         assert_eq!(response.headers["content-security-policy"], POLICY);
         assert_eq!(response.headers["x-content-type-options"], "nosniff");
@@ -127,6 +129,7 @@ pub struct Response {
     pub status: u16,
     headers: BTreeMap<String, String>,
     pub body: String,
+    bytes: Vec<u8>,
 }
 
 fn get(http: &str, path: &str) -> Response {
@@ -138,13 +141,15 @@ pub fn request(http: &str, method_and_path: &str, headers: &str, body: &str) -> 
     let mut stream = TcpStream::connect(http).unwrap();
     let common = format!("Host: {http}\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
     stream.write_all(format!("{method_and_path} HTTP/1.1\r\n{common}{headers}\r\n{body}").as_bytes()).unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
+    let mut received = Vec::new();
+    stream.read_to_end(&mut received).unwrap();
+    let text = String::from_utf8_lossy(&received);
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
     let headers = head.lines().filter_map(|line| line.split_once(": "));
     Response {
         status: head.split(' ').nth(1).unwrap().parse().unwrap(),
         headers: headers.map(|(name, value)| (name.to_lowercase(), value.to_owned())).collect(),
         body: body.to_owned(),
+        bytes: received[head.len() + "\r\n\r\n".len()..].to_vec(),
     }
 }
