@@ -75,6 +75,30 @@ fn a_browser_revalidates_a_cached_file_by_its_entity_tag() {
 }
 
 #[test]
+fn a_script_is_compressed_for_a_client_that_accepts_gzip() {
+    let node = TestNode::new();
+    let accepting = |line: &str, codings: &str, more: &str| {
+        request(&node.http, line, &format!("Accept-Encoding: {codings}\r\n{more}"), "")
+    };
+    let plain = get(&node.http, "/app.js");
+    let gzipped = accepting("GET /app.js", "br, GZIP;q=0.5", "");
+    assert_eq!(gzipped.headers["content-encoding"], "gzip");
+    assert!([&plain, &gzipped].iter().all(|response| response.headers["vary"].contains("accept-encoding")));
+    assert!(gzipped.bytes.len() < plain.bytes.len() / 2);
+    let mut unpacked = Vec::new();
+    flate2::read::GzDecoder::new(&gzipped.bytes[..]).read_to_end(&mut unpacked).unwrap();
+    assert!(unpacked == plain.bytes, "the compressed script differs");
+
+    let condition = |cached: &Response| format!("If-None-Match: {}\r\n", cached.headers["etag"]);
+    assert_eq!(accepting("GET /app.js", "gzip", &condition(&gzipped)).status, 304);
+    assert_eq!(accepting("GET /app.js", "gzip", &condition(&plain)).status, 200);
+    for (line, codings) in [("GET /app.js", "gzip; q=0"), ("GET /app.js", "br"), ("GET /icon-192.png", "gzip")] {
+        let response = accepting(line, codings, "");
+        assert_eq!((response.status, response.headers.get("content-encoding")), (200, None), "{line}, {codings}");
+    }
+}
+
+#[test]
 fn web_false_turns_off_only_the_web_client() {
     let node = start_with_setting("web=false");
     assert_eq!(["/", "/app.js", "/openapi.json"].map(|path| get(&node.http, path).status), [404, 404, 200]);
@@ -145,10 +169,16 @@ pub fn request(http: &str, method_and_path: &str, headers: &str, body: &str) -> 
     stream.read_to_end(&mut received).unwrap();
     let text = String::from_utf8_lossy(&received);
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
-    let headers = head.lines().filter_map(|line| line.split_once(": "));
+    let mut headers = BTreeMap::<String, String>::new();
+    for (name, value) in head.lines().filter_map(|line| line.split_once(": ")) {
+        headers
+            .entry(name.to_lowercase())
+            .and_modify(|list| list.extend([", ", value]))
+            .or_insert_with(|| value.into());
+    }
     Response {
         status: head.split(' ').nth(1).unwrap().parse().unwrap(),
-        headers: headers.map(|(name, value)| (name.to_lowercase(), value.to_owned())).collect(),
+        headers,
         body: body.to_owned(),
         bytes: received[head.len() + "\r\n\r\n".len()..].to_vec(),
     }

@@ -5,13 +5,23 @@
 //! - Every response carries the Content-Security-Policy. A page runs only this origin's scripts, and connects only to
 //!   this origin and to the media store.
 //! - File names do not change between releases, so a browser must revalidate a cached file by its entity tag.
+//! - A text is compressed once, when a client first accepts gzip for it. The compressed form has its own entity tag.
+
+use std::io::Read;
+use std::sync::Arc;
 
 use axum::Router;
-use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{
+    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, VARY,
+    X_CONTENT_TYPE_OPTIONS,
+};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::bufread::GzEncoder;
+use tokio::sync::OnceCell;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::conditional::{ConditionalResponse, evaluate_request};
@@ -49,7 +59,7 @@ fn file_routes<'a>(files: impl Iterator<Item = &'a WebFile>, policy: &str) -> Ro
     for file in files {
         let handler_of = |content: Bytes| {
             let served = ServedFile::new(file.content_type, content, policy);
-            move |method: Method, headers: HeaderMap| async move { served.respond(&method, &headers) }
+            move |method: Method, headers: HeaderMap| async move { served.respond(&method, &headers).await }
         };
         let handler = handler_of(file.content.into());
         if file.name == "index.html" {
@@ -70,7 +80,8 @@ fn file_routes<'a>(files: impl Iterator<Item = &'a WebFile>, policy: &str) -> Ro
 struct ServedFile {
     content_type: &'static str,
     content: Bytes,
-    etag: String,
+    gzipped: Arc<OnceCell<Option<Bytes>>>,
+    hash: u128,
     policy: String,
 }
 
@@ -78,30 +89,60 @@ impl ServedFile {
     fn new(content_type: &'static str, content: Bytes, policy: &str) -> ServedFile {
         ServedFile {
             content_type,
-            etag: format!("\"{:032x}\"", xxh3_128(&content)),
+            gzipped: Arc::default(),
+            hash: xxh3_128(&content),
             content,
             policy: policy.to_owned(),
         }
     }
 
-    fn respond(&self, method: &Method, request: &HeaderMap) -> Response {
-        let (content_type, content) = (self.content_type, self.content.clone());
+    async fn respond(&self, method: &Method, request: &HeaderMap) -> Response {
+        let is_compressible = self.content_type.starts_with("text/");
+        let gzipped = if is_compressible && accepts_gzip(request) { self.gzipped().await } else { None };
+        let encoding = gzipped.is_some().then_some([(CONTENT_ENCODING, "gzip")]);
+        let etag = format!("\"{:032x}{}\"", self.hash, if gzipped.is_some() { "-gzip" } else { "" });
+        let content = gzipped.unwrap_or_else(|| self.content.clone());
         let headers = [
             (CONTENT_SECURITY_POLICY, self.policy.as_str()),
             (X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (CACHE_CONTROL, "no-cache"),
-            (ETAG, self.etag.as_str()),
+            (ETAG, etag.as_str()),
+            (VARY, "accept-encoding"),
         ];
-        match evaluate_request(method, request, &self.etag, content.len() as u64) {
+        match evaluate_request(method, request, &etag, content.len() as u64) {
             ConditionalResponse::NotModified => (StatusCode::NOT_MODIFIED, headers).into_response(),
             ConditionalResponse::PreconditionFailed => (StatusCode::PRECONDITION_FAILED, headers).into_response(),
             // The web client's files are small, so ignore the `Range` header and send the whole file, as RFC 9110
             // allows.
             ConditionalResponse::All | ConditionalResponse::Part(_) | ConditionalResponse::Unsatisfiable => {
-                (headers, [(CONTENT_TYPE, content_type)], content).into_response()
+                (headers, [(CONTENT_TYPE, self.content_type)], encoding, content).into_response()
             }
         }
     }
+
+    /// Returns `None` if the compression failed, so that the file is served as it is.
+    async fn gzipped(&self) -> Option<Bytes> {
+        let content = self.content.clone();
+        let compress = move || {
+            let mut gzipped = Vec::new();
+            GzEncoder::new(&content[..], Compression::default()).read_to_end(&mut gzipped).ok()?;
+            Some(Bytes::from(gzipped))
+        };
+        self.gzipped
+            .get_or_init(|| async move { tokio::task::spawn_blocking(compress).await.ok().flatten() })
+            .await
+            .clone()
+    }
+}
+
+/// Whether `Accept-Encoding` names gzip with a weight above zero.
+fn accepts_gzip(request: &HeaderMap) -> bool {
+    let lines = request.get_all(ACCEPT_ENCODING).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).any(|entry| {
+        let (coding, weight) = entry.split_once(';').unwrap_or((entry, "q=1"));
+        let weight = weight.split_once('=').and_then(|(_, number)| number.trim().parse::<f32>().ok());
+        coding.trim().eq_ignore_ascii_case("gzip") && weight.is_some_and(|weight| weight > 0.0)
+    })
 }
 
 /// Builds the web client's Content-Security-Policy. The client fetches media with scripts and displays it from `blob:`
