@@ -25,7 +25,9 @@ export class Activity {
 
   constructor(private readonly session: Session) {
     session.on("presence", (presence) => this.putPresences([presence]));
-    session.on("typing", ({ conversation, user }) => this.addTypist({ conversation: toHex(conversation), user }));
+    session.on("typing", ({ conversation, user }) => {
+      if (user !== session.user.id) this.addTypist({ conversation: toHex(conversation), user });
+    });
     session.on("message", ({ conversation, sender }) => {
       this.removeTypist({ conversation: toHex(conversation), user: sender });
       if (sender === session.user.id) this.lastTyping.atMs = 0;
