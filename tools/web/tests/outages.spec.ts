@@ -45,7 +45,9 @@ test("an offline user reloads, reads, searches and writes, and catches up later"
   const queued = ["queued before the reload", "queued after the reload"];
   await expect(alice.texts).toHaveText(["see you at the station", "a mistake", ...queued]);
   await alice.sendFile(await alice.drawPicture("dawn.png"), "a queued picture");
+  await alice.page.reload();
   await expect(alice.page.getByText("Waiting for a connection")).toBeVisible();
+  await alice.send("after the picture");
   await alice.button("Search in this chat").click();
   await alice.page.keyboard.type("station");
   await expect(alice.page.locator("mark")).toHaveText("station");
@@ -61,6 +63,7 @@ test("an offline user reloads, reads, searches and writes, and catches up later"
     "sent meanwhile",
     ...queued,
     "a queued picture",
+    "after the picture",
   ];
   for (const user of [alice, bob]) await expect(user.texts).toHaveText(expected);
 });

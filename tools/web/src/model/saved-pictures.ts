@@ -31,7 +31,7 @@ export class SavedPictures {
     private readonly store: Store,
   ) {
     const prune = (conversation?: Uint8Array) => void this.prune(conversation).catch(console.debug);
-    session.on("record", ({ conversation, recalled }) => recalled && prune(conversation));
+    session.on("update", ({ conversation, removed }) => removed && prune(conversation));
     session.on("remove", ({ conversation }) => prune(conversation));
     session.on("status", ({ state }) => state === "online" && prune());
   }

@@ -44,6 +44,7 @@ export class Timeline {
     const isHere = (event: { conversation: Uint8Array }) => toHex(event.conversation) === toHex(conversation);
     this.unsubscribers = [
       session.on("record", (record) => isHere(record) && this.change((slice) => this.applyRecord(slice, record))),
+      session.on("update", (message) => isHere(message) && this.change((slice) => replaceRow(slice, message))),
       session.on("remove", (range) => isHere(range) && this.change((slice) => removeRange(slice, range))),
       session.on("reset", () => this.jumpToNewest()),
       effect(() => this.scheduleExpiry()),
@@ -183,6 +184,12 @@ function dropNewest(slice: Slice): Slice {
   if (slice.rows.length <= ROWS_MAX) return slice;
   const rows = slice.rows.slice(0, ROWS_MAX);
   return { ...slice, rows, lastSeq: rows.at(-1)!.seqId, hasNewer: true };
+}
+
+/** After a long absence, the session can find a recall or an edit whose own record the server no longer has. */
+function replaceRow(slice: Slice, message: proto.Record): Slice {
+  const isNewer = (row: proto.Record) => message.removed || (message.changes?.edits ?? 0) > (row.changes?.edits ?? 0);
+  return { ...slice, rows: slice.rows.map((row) => (row.seqId === message.seqId && isNewer(row) ? message : row)) };
 }
 
 function removeRange(slice: Slice, { fromSeq, toSeq }: RecordRange): Slice {

@@ -1,105 +1,48 @@
 // Files on their way to a conversation.
 //
-// They are uploaded one at a time, so their messages keep the order in which the user chose them. A file waits in
-// memory while the device is offline; once it is uploaded, its message joins the SDK's durable queue.
+// They wait in the SDK's offline queue with their messages, so they survive a reload and keep their order with the texts.
 
-import { signal, type Signal } from "@preact/signals";
+import { signal } from "@preact/signals";
 import { Kind, type Session } from "skein-client";
-import { hasCode, isUnreachable, UserError } from "../errors.ts";
+import { UserError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
-import { rewriteUrl } from "./media.ts";
 import { chooseKind, prepareFile } from "./prepare.ts";
 import { cutPreview } from "./records.ts";
 
-/** Below the server's default limit of 32 uploads that no message refers to. */
-const UPLOADS_MAX = 30;
-
-export interface Upload {
-  conversation: Uint8Array;
-  file: File;
-  caption: string;
-  /** From 0 to 1. */
-  progress: Signal<number>;
-  /** Set if the upload failed. It then waits for `retry` or `cancel`. */
-  error: Signal<unknown>;
-  abort: AbortController;
-}
+const FILES_MAX = 30;
 
 export class Uploads {
-  readonly list = signal<Upload[]>([]);
-  private running = false;
+  /** The pending message whose files this tab is uploading. */
+  private readonly running = signal({ id: -1, loaded: 0, total: 0 });
 
   constructor(private readonly session: Session) {
-    session.on("status", ({ state }) => {
-      if (state !== "online") return;
-      const interrupted = ({ error }: Upload) => isUnreachable(error.value) || hasCode(error.value, "transfer_failed");
-      for (const upload of this.list.value.filter(interrupted)) upload.error.value = undefined;
-      void this.run();
-    });
+    session.on("upload", (progress) => (this.running.value = progress));
   }
 
-  /** Queues one message per file. The first has the caption. */
-  add(conversation: Uint8Array, files: File[], caption: string): void {
-    if (this.list.value.length + files.length > UPLOADS_MAX) throw new UserError(t().tooManyFiles(UPLOADS_MAX));
-    const uploads = files.map((file, index) => ({
-      conversation,
-      file,
-      caption: index === 0 ? caption : "",
-      progress: signal(0),
-      error: signal(),
-      abort: new AbortController(),
-    }));
-    this.list.value = [...this.list.value, ...uploads];
-    void this.run();
+  /** Returns how much of a pending message's files has been uploaded, from 0 to 1. */
+  progress(id: number): number {
+    const running = this.running.value;
+    return running.id === id ? running.loaded / Math.max(1, running.total) : 0;
   }
 
-  retry(upload: Upload): void {
-    upload.error.value = undefined;
-    void this.run();
-  }
-
-  cancel(upload: Upload): void {
-    upload.abort.abort();
-    this.remove(upload);
-  }
-
-  private async run(): Promise<void> {
-    if (this.running) return;
-    this.running = true;
-    while (this.session.status.state === "online") {
-      const upload = this.list.value.find(({ error }) => error.value === undefined);
-      if (!upload) break;
-      await this.send(upload).catch((error) => (upload.error.value = error as unknown));
+  /** Queues one message per file. The first has the caption. Returns the errors of files that could not be queued. */
+  async add(conversation: Uint8Array, files: File[], caption: string): Promise<unknown[]> {
+    if (files.length > FILES_MAX) throw new UserError(t().tooManyFiles(FILES_MAX));
+    const errors: unknown[] = [];
+    for (const [index, file] of files.entries()) {
+      const isFirst = index === errors.length;
+      await this.enqueue(conversation, file, isFirst ? caption : "").catch((error) => errors.push(error));
     }
-    this.running = false;
+    if (errors.length === files.length) throw errors[0];
+    return errors;
   }
 
-  private async send(upload: Upload): Promise<void> {
-    const { conversation, caption } = upload;
-    const { file, thumbnail } = await prepareFile(upload.file);
-    const media = await this.session.upload(file, {
-      conversation,
-      name: file.name,
-      signal: upload.abort.signal,
-      rewriteUrl,
-      onProgress: ({ loaded, total }) => (upload.progress.value = loaded / Math.max(1, total)),
-    });
-    // The message is whole without its thumbnail, which a server may refuse for its type.
-    const options = { conversation, signal: upload.abort.signal, rewriteUrl };
-    const thumbnailId = thumbnail && (await this.session.upload(thumbnail, options).catch(() => undefined));
-    upload.abort.signal.throwIfAborted();
+  private async enqueue(conversation: Uint8Array, chosen: File, caption: string): Promise<void> {
+    const { file, thumbnail } = await prepareFile(chosen);
     const kind = chooseKind(file);
     const preview = cutPreview(caption || (kind === Kind.Image ? "" : file.name));
-    const content = new TextEncoder().encode(caption);
-    await this.session.enqueue(conversation, {
-      kind,
-      content,
-      extras: { preview, media: thumbnailId ? [media, thumbnailId] : [media] },
-    });
-    this.remove(upload);
-  }
-
-  private remove(upload: Upload): void {
-    this.list.value = this.list.value.filter((other) => other !== upload);
+    // The message is whole without its thumbnail, which a server may refuse for its type.
+    const files = [{ data: file }, ...(thumbnail ? [{ data: thumbnail, optional: true }] : [])];
+    await this.session.enqueue(conversation, { kind, content: caption, extras: { preview }, files });
   }
 }

@@ -5,6 +5,7 @@ import { IndexedDbStore, MemoryStore, Session, storedTokens, type proto, type St
 import { baseUrl, storeName } from "../base.ts";
 import { hasCode } from "../errors.ts";
 import { Account } from "../model/account.ts";
+import { rewriteUrl } from "../model/media.ts";
 import { navigate } from "../route.ts";
 import { AccountContext } from "./context.ts";
 import { Shell } from "./shell.tsx";
@@ -43,7 +44,7 @@ export async function resumeSession(): Promise<void> {
 
 async function openSession(tokens?: proto.Tokens): Promise<void> {
   const store = await openedStore;
-  const session = await Session.open({ url: baseUrl, store, tokens });
+  const session = await Session.open({ url: baseUrl, store, tokens, rewriteUrl });
   const account = new Account(session, store);
   session.on("status", (status) => {
     if (status.state !== "closed" || hasCode(status.error, "limit_reached", "store_failed")) return;

@@ -3,7 +3,7 @@
 import { useSignal, useSignalEffect } from "@preact/signals";
 import { ArrowLeft, ArrowUpToLine, Info, Search } from "lucide-preact";
 import { useEffect, useMemo } from "preact/hooks";
-import { toHex, type proto } from "skein-client";
+import type { proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
 import { canManage, countUnread } from "../../model/conversations.ts";
 import { isGroup, isSystemLog } from "../../model/records.ts";
@@ -17,7 +17,7 @@ import { Rejoin } from "../join.tsx";
 import { Composer } from "./composer.tsx";
 import { ChatState } from "./state.ts";
 import { TimelineView } from "./timeline.tsx";
-import { offerFiles } from "./uploads.tsx";
+import { offerFiles, UploadList } from "./uploads.tsx";
 
 interface Props {
   chat: ChatState;
@@ -33,7 +33,7 @@ export function Chat({ row }: { row: proto.Conversation }) {
     <section class="pane chat" aria-labelledby="chat-title" {...dropHandlers}>
       <Header chat={chat} row={row} />
       <TimelineView chat={chat} />
-      {row.active && !blocked ? <Composer chat={chat} /> : <ClosedComposer row={row} />}
+      {row.active && !blocked ? <Composer chat={chat} /> : <ClosedComposer chat={chat} row={row} />}
       {dragging && <div class="drop-target">{t().dropFiles}</div>}
     </section>
   );
@@ -102,13 +102,14 @@ function Header({ chat, row }: Props) {
 }
 
 /** Says why the user cannot write here. */
-function ClosedComposer({ row }: { row: proto.Conversation }) {
+function ClosedComposer({ chat, row }: Props) {
   const { people } = useAccount();
   return (
     <div class="composer">
+      <UploadList chat={chat} />
       <div class="composer-box hint">
         {isSystemLog(row.conversation) ? t().systemChat : row.active ? t().youBlocked : t().notMember}
-        {!row.active && isGroup(row.conversation) && <Rejoin id={toHex(row.conversation)} />}
+        {!row.active && isGroup(row.conversation) && <Rejoin id={chat.id} />}
         {row.active && (
           <button class="link" onClick={() => reportFailure(people.changeContact("block.remove", row.peer))}>
             {t().unblock}

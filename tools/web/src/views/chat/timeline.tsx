@@ -27,8 +27,10 @@ export function TimelineView({ chat }: { chat: ChatState }) {
   const firstUnread = rows.find((row) => unreadAfter !== undefined && row.seqId > unreadAfter && isMessage(row));
   const showsUnread = slice && unreadAfter !== undefined && (slice.firstSeq <= unreadAfter + 1n || !slice.hasOlder);
   const stored = new Set(rows.filter((row) => row.sender === me).map((row) => toHex(row.clientMsgId)));
+  // The composer lists the messages that have files.
   const queued = pending.value.filter(
-    ({ message }) => toHex(message.conversation) === chat.id && !stored.has(toHex(message.clientMsgId)),
+    ({ message, files }) =>
+      !files && toHex(message.conversation) === chat.id && !stored.has(toHex(message.clientMsgId)),
   );
   return (
     <div class="timeline-frame">

@@ -3,15 +3,15 @@
 import { useSignal } from "@preact/signals";
 import { File as FileIcon, RotateCw, X } from "lucide-preact";
 import { useEffect, useMemo } from "preact/hooks";
-import { toHex } from "skein-client";
+import { toHex, type PendingMessage } from "skein-client";
 import { describeError } from "../../errors.ts";
 import { formatSize } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
 import { isPhoto } from "../../model/photos.ts";
-import type { Upload } from "../../model/uploads.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { FormDialog, openDialog } from "../../ui/dialog.tsx";
 import { Field } from "../../ui/form.tsx";
+import { reportFailure, showToast } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
 import type { ChatState } from "./state.ts";
 
@@ -21,12 +21,14 @@ export function offerFiles(chat: ChatState, files: File[]): void {
 }
 
 export function UploadList({ chat }: { chat: ChatState }) {
-  const uploads = useAccount().uploads.list.value.filter((upload) => toHex(upload.conversation) === chat.id);
+  const uploads = useAccount().pending.value.filter(
+    ({ message, files }) => files && toHex(message.conversation) === chat.id,
+  );
   if (uploads.length === 0) return null;
   return (
     <ul class="uploads">
       {uploads.map((upload) => (
-        <UploadRow key={upload} upload={upload} />
+        <UploadRow key={upload.id} upload={upload} />
       ))}
     </ul>
   );
@@ -35,10 +37,10 @@ export function UploadList({ chat }: { chat: ChatState }) {
 function SendFilesDialog({ chat, files }: { chat: ChatState; files: File[] }) {
   const { uploads } = useAccount();
 
-  function send(read: (field: string) => string) {
-    uploads.add(chat.conversation, files, read("caption").trim());
+  async function send(read: (field: string) => string) {
+    const errors = await uploads.add(chat.conversation, files, read("caption").trim());
+    if (errors.length > 0) showToast(describeError(errors[0]));
     chat.showNewest();
-    return Promise.resolve();
   }
 
   return (
@@ -74,11 +76,11 @@ function ChosenFile({ file }: { file: File }) {
   );
 }
 
-function UploadRow({ upload }: { upload: Upload }) {
-  const { uploads, offline } = useAccount();
-  const { file, progress, error } = upload;
+function UploadRow({ upload: { id, files, error } }: { upload: PendingMessage }) {
+  const { session, uploads, offline } = useAccount();
+  const file = files![0]!;
   const name = file.name || t().voiceNote;
-  const failed = error.value !== undefined && !offline.value;
+  const failed = error !== undefined;
   return (
     <li class="composer-context">
       <FileIcon size={20} />
@@ -91,14 +93,14 @@ function UploadRow({ upload }: { upload: Upload }) {
         </span>
         {failed ? (
           <span class="danger" role="alert">
-            {describeError(error.value)}
+            {describeError(error)}
           </span>
         ) : (
-          <progress aria-label={t().uploading(name)} value={progress.value} />
+          <progress aria-label={t().uploading(name)} value={uploads.progress(id)} />
         )}
       </span>
-      {failed && <IconButton icon={RotateCw} label={t().retry} onClick={() => uploads.retry(upload)} />}
-      <IconButton icon={X} label={t().cancelUpload(name)} onClick={() => uploads.cancel(upload)} />
+      {failed && <IconButton icon={RotateCw} label={t().retry} onClick={() => reportFailure(session.retry(id))} />}
+      <IconButton icon={X} label={t().cancelUpload(name)} onClick={() => reportFailure(session.discard(id))} />
     </li>
   );
 }

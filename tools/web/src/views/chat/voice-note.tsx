@@ -34,7 +34,7 @@ export function RecordingBar({ chat, onDone }: { chat: ChatState; onDone: () => 
   async function send(recording: Recorder) {
     recorder.value = undefined;
     onDone();
-    uploads.add(chat.conversation, [await recording.finish()], "");
+    await uploads.add(chat.conversation, [await recording.finish()], "");
     chat.showNewest();
   }
 
