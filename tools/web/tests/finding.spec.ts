@@ -2,8 +2,12 @@ import { expect, SIZES, test } from "./support/fixtures.ts";
 import { saveScreen } from "./support/screen.ts";
 
 for (const [size, options] of SIZES) {
-  test(`a user asks to join a group, and its owner decides, at ${size} size`, async ({ server, signIn }) => {
+  test(`a user asks to join a group, and finds people by a part of a name, at ${size} size`, async ({
+    server,
+    signIn,
+  }) => {
     const group = await (await server.signIn("alice")).createGroup("Choir", []);
+    await (await server.signIn("carol")).call("profile.set", { nickname: "Καρολίνα" });
     const [alice, bob] = await Promise.all([signIn("alice", options), signIn("bob", options)]);
     await bob.page.goto(`${server.url}/#/${group}`);
     await expect(bob.page.getByText("This chat is not available")).toBeVisible();
@@ -34,11 +38,8 @@ for (const [size, options] of SIZES) {
     await alice.button("Details").click();
     await alice.button("Accept").click();
     await expect(bob.composer).toBeVisible();
-  });
 
-  test(`a part of a name finds a fellow member, at ${size} size`, async ({ server, signIn }) => {
-    await (await server.signIn("carol")).call("profile.set", { nickname: "Καρολίνα" });
-    const bob = await signIn("bob", options);
+    if (size === "phone") await bob.button("Back").click();
     await bob.page.getByRole("searchbox").fill("ali");
     await expect(bob.list("People")).toHaveText([/@alice/]);
     await bob.openTab("Contacts");

@@ -3,7 +3,8 @@ import { saveScreen } from "./support/screen.ts";
 import type { Api } from "./support/server.ts";
 
 for (const [size, options] of SIZES) {
-  test(`a user deletes a message, clears a chat and deletes it, at ${size} size`, async ({ server, signIn }) => {
+  test(`a user removes messages, a chat and their other devices, at ${size} size`, async ({ server, signIn }) => {
+    const [older, newer] = [await server.signIn("bob"), await server.signIn("bob")];
     const [aliceApi, bob] = await Promise.all([server.signIn("alice"), signIn("bob", options)]);
     const conversation = await aliceApi.openDirect("bob");
     await aliceApi.send(conversation, "one", "two");
@@ -29,16 +30,8 @@ for (const [size, options] of SIZES) {
     await bob.openChat("alice");
     await expect(bob.texts).toHaveText(["four"]);
     expect(await aliceApi.readTexts(conversation)).toEqual(["one", "two", "three", "four"]);
-  });
 
-  test(`a user lists their devices and signs the others out, at ${size} size`, async ({ server, signIn }) => {
-    const [older, newer] = [await server.signIn("bob"), await server.signIn("bob")];
-    const isSignedIn = (api: Api) =>
-      api.call("account.sessions").then(
-        () => true,
-        () => false,
-      );
-    const bob = await signIn("bob", options);
+    if (size === "phone") await bob.button("Back").click();
     await bob.openTab("Settings");
     await bob.button("Devices").click();
     const devices = bob.list("Devices");
@@ -56,4 +49,11 @@ for (const [size, options] of SIZES) {
     await expect(devices).toHaveText([/This device/]);
     await expect.poll(() => isSignedIn(older), { timeout: 60_000 }).toBe(false);
   });
+}
+
+function isSignedIn(api: Api): Promise<boolean> {
+  return api.call("account.sessions").then(
+    () => true,
+    () => false,
+  );
 }

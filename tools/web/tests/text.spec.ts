@@ -1,4 +1,4 @@
-import type { Locator } from "@playwright/test";
+import type { Locator, Page } from "@playwright/test";
 import { expect, SIZES, test } from "./support/fixtures.ts";
 import { saveScreen } from "./support/screen.ts";
 
@@ -20,7 +20,7 @@ const LINKS = {
 const SEARCHES = { ΚΑΛΗΜΕΡΑ: "καλημέρα", οδοσ: "ΟΔΌΣ", مرحبا: "مَرْحَبًا", שלום: "שָׁלוֹם", काम: "काम", 开会: "开会" };
 
 for (const [size, options] of SIZES) {
-  test(`links, mentions, direction and search suit every script, at ${size} size`, async ({ server, signIn }) => {
+  test(`links, mentions, direction, search, formatting and emoji work, at ${size} size`, async ({ server, signIn }) => {
     const aliceApi = await server.signIn("alice");
     const register = async (name: string) =>
       (await aliceApi.call<{ user: string }>("account.register", { name, password: "long enough" })).user;
@@ -58,11 +58,12 @@ for (const [size, options] of SIZES) {
       // One of the links has the Hebrew word too.
       await expect(bob.page.locator("mark")).toHaveText(query === "שלום" ? [found, query] : [found]);
     }
-  });
+    await bob.button("Close").click();
+    if (size === "phone") await bob.button("Back").click();
 
-  test(`formatting and code are shown, and everything else stays text, at ${size} size`, async ({ server, signIn }) => {
-    const [aliceApi, bob] = await Promise.all([server.signIn("alice"), signIn("bob", options)]);
-    const conversation = await aliceApi.openDirect("bob");
+    // Formatting is shown, and all other markup stays text.
+    const direct = await aliceApi.openDirect("bob");
+    expect(await listLazyScripts(bob.page)).toEqual([]);
     const literal = [
       "2*3*4, snake_case_name, __init__, 好~的~ and ¯\\_(ツ)_/¯",
       "# 1. [label](javascript:alert(1)) <b>&amp;</b> ![x](y) *",
@@ -71,7 +72,7 @@ for (const [size, options] of SIZES) {
     ];
     const styled = "**bold _both_**, ~~gone~~, 很**重要**的 `<i>*x*</i>` **https://example.org/a_b**";
     await aliceApi.send(
-      conversation,
+      direct,
       ...literal,
       styled,
       "Run:\n```sh\nfor f in *_*; do\n  echo https://example.org\ndone\n```\nDone?",
@@ -85,7 +86,31 @@ for (const [size, options] of SIZES) {
     ]);
     await expect(bob.texts.getByRole("link")).toHaveText([literal[2]!, "https://example.org/a_b"]);
     expect((await bob.texts.allTextContents()).slice(0, literal.length)).toEqual(literal);
+    await bob.texts.last().scrollIntoViewIfNeeded();
     await saveScreen(bob.page, `${size}-formatting`);
+
+    expect(await listLazyScripts(bob.page)).toEqual(["markdown.js"]);
+    await bob.composer.fill("ab");
+    await bob.composer.press("ArrowLeft");
+    await bob.button("Insert an emoji").click();
+    await bob.button("Food and drink").click();
+    await expect(bob.button("avocado")).toBeVisible();
+    await saveScreen(bob.page, `${size}-emoji-groups`);
+    await bob.button("avocado").click();
+    await bob.button("Insert an emoji").click();
+    await expect(bob.page.getByRole("group", { name: "Recently used" })).toHaveText("🥑");
+    await bob.dialog.getByRole("searchbox").fill("熊猫");
+    await bob.dialog.getByRole("searchbox").press("Enter");
+    await expect(bob.composer).toHaveValue("a🥑🐼b");
+    await bob.button("Send").click();
+
+    for (const tone of ["0", "3"]) {
+      await bob.actOnMessage("a🥑🐼b", "More reactions");
+      await bob.dialog.getByLabel("Skin tone").selectOption(tone);
+      await bob.dialog.getByRole("searchbox").fill("thumbs");
+      await bob.button("thumbs up").click();
+    }
+    await expect(bob.timeline.locator(".reactions button")).toHaveText(["👍 1", "👍🏽 1"]);
   });
 }
 
@@ -100,4 +125,9 @@ function measureRightMargins(text: Locator): Promise<number[]> {
       return Math.round(Math.abs(element.getBoundingClientRect().right - Math.max(...rights)));
     });
   });
+}
+
+async function listLazyScripts(page: Page): Promise<string[]> {
+  const urls = await page.evaluate(() => performance.getEntriesByType("resource").map(({ name }) => name));
+  return urls.flatMap((url) => /(emoji|markdown)\.js/.exec(url)?.[0] ?? []);
 }
