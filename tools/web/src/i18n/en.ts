@@ -261,7 +261,9 @@ export const en = {
   account: "Account",
   devices: "Devices",
   thisDevice: "This device",
-  otherDevice: "Another device",
+  /** By the protocol's number for the class. */
+  deviceClasses: ["Another device", "Phone", "Tablet", "Computer", "Web browser"],
+  lastUsed: (when: string) => `Last used: ${when}`,
   signedInUntil: (date: string) => `Signed in until ${date}`,
   signOutOthers: "Sign out all other devices",
   changePassword: "Change password",

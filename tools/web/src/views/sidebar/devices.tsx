@@ -4,7 +4,7 @@ import { useSignal } from "@preact/signals";
 import { MonitorSmartphone } from "lucide-preact";
 import { useEffect } from "preact/hooks";
 import type { proto, Request } from "skein-client";
-import { formatDate } from "../../i18n/format.ts";
+import { formatDate, formatRecent } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
 import { Dialog } from "../../ui/dialog.tsx";
 import { FormError } from "../../ui/form.tsx";
@@ -34,7 +34,12 @@ export function DevicesDialog() {
         {!list.value && error.value === undefined && <Spinner />}
         <ul class="dialog-list" aria-label={t().devices}>
           {sessions.map((one) => (
-            <DeviceRow key={one.session} session={one} signOut={() => void load({ session: one.session })} />
+            <DeviceRow
+              key={one.session}
+              session={one}
+              device={list.value?.devices.find((device) => device.session === one.session)}
+              signOut={() => void load({ session: one.session })}
+            />
           ))}
         </ul>
         {error.value !== undefined && <FormError error={error.value} />}
@@ -48,13 +53,33 @@ export function DevicesDialog() {
   );
 }
 
-function DeviceRow({ session, signOut }: { session: proto.Session; signOut: () => void }) {
+interface DeviceRowProps {
+  session: proto.Session;
+  device?: proto.SessionDevice;
+  signOut: () => void;
+}
+
+function DeviceRow({ session, device, signOut }: DeviceRowProps) {
+  // The SDKs name a device by a random id, which tells the user nothing.
+  const name = /[\da-f-]{16}/i.test(device?.name ?? "") ? "" : device?.name;
+  const kind = t().deviceClasses[device?.class ?? 0] ?? t().deviceClasses[0];
   return (
     <li class="row">
       <MonitorSmartphone size={20} />
       <span class="row-text">
-        <span class="row-title truncate">{session.this ? t().thisDevice : t().otherDevice}</span>
-        <span class="row-note">{t().signedInUntil(formatDate(Number(session.expiresMs)))}</span>
+        <span class="row-title truncate" dir="auto">
+          {session.this ? t().thisDevice : name || kind}
+        </span>
+        {device?.client && (
+          <span class="row-note truncate" dir="auto">
+            {device.client}
+          </span>
+        )}
+        <span class="row-note">
+          {session.usedMs > 0n
+            ? t().lastUsed(formatRecent(Number(session.usedMs)))
+            : t().signedInUntil(formatDate(Number(session.expiresMs)))}
+        </span>
       </span>
       {!session.this && (
         <button class="button small" onClick={signOut}>
