@@ -138,7 +138,9 @@ impl Watcher {
         if let Some(gateway) = self.gateway.upgrade() {
             let mut devices = gateway.receiving_connections();
             devices.retain(|device| {
-                device.identity().is_none_or(|who| self.departures.record_if_due((who.user, who.session), now))
+                device
+                    .identity()
+                    .is_none_or(|who| self.departures.record_if_due((who.user, device.caller().session), now))
             });
             tokio::spawn(Gateway::send_devices_away(devices, limit));
         }

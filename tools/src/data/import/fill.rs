@@ -81,7 +81,7 @@ pub fn rows(
 ) -> anyhow::Result<()> {
     // One pass over the import's input, called for each line. The input is read once per state table, in the key order
     // of the tables.
-    type TablePass = fn(&mut StateRowBuilder<'_, '_>, Line) -> anyhow::Result<()>;
+    type TablePass = fn(&mut StateRowBuilder<'_, '_, '_>, Line) -> anyhow::Result<()>;
     let passes: [TablePass; 13] = [
         |rows, line| rows.add_conversation_row(line),
         |rows, line| rows.add_member_row(line),
@@ -125,9 +125,9 @@ pub fn rows(
     Ok(())
 }
 
-struct StateRowBuilder<'c, 'a> {
-    verified: &'c VerifiedExportSummary,
-    erased: &'c Erased,
+struct StateRowBuilder<'v, 'c, 'a> {
+    verified: &'v VerifiedExportSummary,
+    erased: &'v Erased,
     content: &'c mut Content<'a>,
     /// The conversation that the following lines belong to.
     conversation: ConversationId,
@@ -135,10 +135,10 @@ struct StateRowBuilder<'c, 'a> {
     waiting: Option<(Key, Row)>,
     reports: ReportQueueBuilder,
     /// The rows of the table of names that have no line in the input, and have not been written yet.
-    external_id_keys: btree_map::Iter<'c, String, NameRow>,
+    external_id_keys: btree_map::Iter<'v, String, NameRow>,
 }
 
-impl StateRowBuilder<'_, '_> {
+impl StateRowBuilder<'_, '_, '_> {
     fn add_conversation_row(&mut self, line: Line) -> anyhow::Result<()> {
         let Line::Conversation(conversation) = line else { return Ok(()) };
         let id = ConversationId(conversation.conversation.0);
