@@ -55,6 +55,15 @@ test("rows follow messages, mentions, reads, recalls, settings and membership as
     () => bob.call("conversation.clear", { conversation: direct }),
     () => alice.call("group.kick", { conversation, users: [bob.user.id] }),
     () => alice.call("group.add", { conversation, users: [bob.user.id] }),
+    () => alice.call("message.pin", { conversation: direct, seqId: 1n }),
+    () => alice.call("group.ban", { conversation, users: [bob.user.id] }),
+    () =>
+      assert.rejects(alice.call("group.add", { conversation, users: [bob.user.id] }), {
+        code: "banned",
+        temporary: false,
+      }),
+    () => alice.call("group.unban", { conversation, users: [bob.user.id] }),
+    () => alice.call("group.add", { conversation, users: [bob.user.id] }),
   ];
   for (const step of steps) {
     await step();
@@ -65,12 +74,12 @@ test("rows follow messages, mentions, reads, recalls, settings and membership as
 test("edits, reactions and recalls update the stored message, and a recall leaves no copy of any version", async () => {
   const store = new MemoryStore();
   const { alice, bob, conversation } = await node.connectPair({ store });
-  const { seqId } = await bob.send(conversation, "secret one");
+  const { seqId } = await bob.send(conversation, { content: "secret one", extras: { extra: "secret data" } });
   const change = async (request: Promise<unknown>) => (await Promise.all([next(alice, "update"), request]))[0];
 
   const content = new TextEncoder().encode("secret two");
   const edited = await change(bob.call("message.edit", { conversation, seqId, content }));
-  assert.deepEqual([textOf(edited), edited.changes?.edits], ["secret two", 1]);
+  assert.deepEqual([textOf(edited), edited.changes?.edits, edited.extras?.extra], ["secret two", 1, "secret data"]);
 
   await change(alice.call("message.react", { conversation, seqId, reaction: "👍" }));
   const reacted = await change(bob.call("message.react", { conversation, seqId, reaction: "👍" }));
