@@ -17,6 +17,8 @@ export class Account {
   readonly status;
   /** A number that differs for each connection, once it has caught up; undefined while there is none. */
   readonly connection = signal<number>();
+  /** Like `connection`, but already set while the connection catches up. */
+  private readonly earlyConnection = signal<number>();
   /** Set from a failed connection until the next one succeeds, so it is steady during attempts to reconnect. */
   readonly offline = signal(false);
   /** The SDK's offline queue. */
@@ -35,15 +37,16 @@ export class Account {
     this.me = session.user.id;
     this.status = signal(session.status);
     this.conversations = new Conversations(session, store, this.connection);
-    this.people = new People(session, store, this.connection);
+    this.people = new People(session, store, this.connection, this.earlyConnection);
     this.activity = new Activity(session);
     this.media = new Media(session, store, this.connection);
     this.uploads = new Uploads(session);
     session.on("pending", (pending) => (this.pending.value = pending));
     session.on("status", (status) => {
       this.status.value = status;
-      if (status.state === "online") this.connection.value ??= ++this.connections;
-      else if (status.state !== "syncing") this.connection.value = undefined;
+      if (status.state === "syncing" || status.state === "online") this.earlyConnection.value ??= ++this.connections;
+      else this.earlyConnection.value = undefined;
+      if (status.state !== "syncing") this.connection.value = this.earlyConnection.value;
       if (status.state !== "connecting") this.offline.value = status.state === "offline";
     });
     this.exchangePresence();

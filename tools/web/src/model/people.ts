@@ -28,8 +28,13 @@ export class People {
     private readonly session: Session,
     store: Store,
     connection: ReadonlySignal<number | undefined>,
+    earlyConnection: ReadonlySignal<number | undefined>,
   ) {
-    this.profiles = new Cache(store, "profile", { connection, fetch: (id) => this.fetchProfile(BigInt(id)) });
+    // On a slow link, catching up takes long, and the chats that it brings have no titles without the names.
+    this.profiles = new Cache(store, "profile", {
+      connection: earlyConnection,
+      fetch: (id) => this.fetchProfile(BigInt(id)),
+    });
     this.contactList = new Cache(store, "contacts", { connection, fetch: () => this.fetchContacts() });
     session.on("record", (record) => {
       if (!isSystemLog(record.conversation)) return;
