@@ -127,6 +127,16 @@ export const en = {
   moreReactions: "More reactions",
   reactWith: (emoji: string) => `React with ${emoji}`,
 
+  // Pinned messages
+  pinMessage: "Pin",
+  unpinMessage: "Unpin",
+  pinnedMessages: "Pinned messages",
+  pinCount: (amount: number) => (amount === 1 ? "Pinned message" : `Latest of ${amount} pinned messages`),
+  allPins: "Show all pinned messages",
+  noPins: "No message is pinned.",
+  pinnedMessage: (actor: string) => `${actor} pinned a message`,
+  unpinnedMessage: (actor: string) => `${actor} unpinned a message`,
+
   // The composer
   message: "Message",
   send: "Send",
@@ -224,6 +234,50 @@ export const en = {
   turnedOffExpiry: (actor: string) => `${actor} turned off disappearing messages`,
   updatedGroup: (actor: string) => `${actor} updated the group`,
 
+  // Bans
+  ban: "Ban from group",
+  banText: (name: string) => `${name} will be removed, and cannot join or be added while the ban lasts.`,
+  banDuration: "Duration",
+  banDurations: { forever: "Permanent", hour: "1 hour", day: "1 day", week: "1 week", month: "30 days" },
+  banReason: "Reason (optional, only admins see it)",
+  banRemoval: "Also remove their messages",
+  banRemovals: { none: "None", hour: "From the last hour", day: "From the last day", week: "From the last week" },
+  bans: "Banned users",
+  noBans: "Nobody is banned.",
+  bannedBy: (actor: string) => `Banned by ${actor}`,
+  banEnds: (when: string) => `Until ${when}`,
+  unban: "Unban",
+  unbanUser: (name: string) => `Unban ${name}`,
+  youAreBanned: "You are banned from this group, and cannot join it while the ban lasts.",
+  bannedUsers: (actor: string, names: string) => `${actor} banned ${names}`,
+  bannedUsersUntil: (actor: string, names: string, when: string) => `${actor} banned ${names} until ${when}`,
+  unbannedUsers: (actor: string, names: string) => `${actor} unbanned ${names}`,
+
+  // Reports
+  reportMessage: "Report message",
+  reportUser: "Report user",
+  reportGroup: "Report group",
+  reportText: "Only this service's moderators see your report. They get a copy of what you report.",
+  reportReason: "Reason",
+  chooseReason: "Choose a reason",
+  /** By the protocol's name for the reason. */
+  reportReasons: {
+    spam: "Spam",
+    harassment: "Harassment or bullying",
+    hate: "Hate speech",
+    violence: "Violence or threats",
+    sexual: "Sexual content",
+    child_safety: "Danger to a child",
+    self_harm: "Self-harm or suicide",
+    fraud: "Fraud or a scam",
+    illegal: "Other illegal activity",
+    other: "Something else",
+  },
+  reportDetails: "What happened? (optional)",
+  sendReport: "Send report",
+  reportSent: "Your report was sent to the moderators.",
+  alreadyReported: "You have already reported this.",
+
   // Contacts
   friends: "Friends",
   requests: "Friend requests",
@@ -288,6 +342,7 @@ export const en = {
     bad_invite: "This server needs a valid invite code.",
     bad_name: "This name is too long, or has characters that names cannot have.",
     bad_password: "This password is too short or too long. Most servers need at least 8 characters.",
+    banned: "A user who is banned from this group cannot be added. Lift the ban first.",
     busy: "The server is busy. Try again in a moment.",
     dissolved: "This group has been dissolved.",
     limit_reached: "A limit of this server has been reached.",

@@ -6,6 +6,7 @@ import { hasRightToLeft } from "../text/scripts.ts";
 import { t } from "./index.ts";
 
 const DAY_MS = 86_400_000;
+const DATE_MS_MAX = 8.64e15;
 
 /** The start of the current day. Texts such as "Today" depend on it, so they change at midnight. */
 const todayMs = signal(findMidnight(Date.now()));
@@ -20,6 +21,7 @@ const formats = computed(() => {
     weekday: new Intl.DateTimeFormat(locale, { weekday: "short" }),
     shortDate: new Intl.DateTimeFormat(locale, { dateStyle: "short" }),
     longDate: new Intl.DateTimeFormat(locale, { dateStyle: "long" }),
+    dateTime: new Intl.DateTimeFormat(locale, { dateStyle: "medium", timeStyle: "short" }),
     number: new Intl.NumberFormat(locale, { maximumFractionDigits: 1 }),
     list: new Intl.ListFormat(locale),
   };
@@ -31,6 +33,11 @@ export function formatTime(timeMs: number): string {
 
 export function formatDate(timeMs: number): string {
   return formats.value.shortDate.format(timeMs);
+}
+
+/** The end of a ban can be any 64-bit time, so one beyond the range of `Date` is shown as the last within it. */
+export function formatDateTime(timeMs: bigint): string {
+  return formats.value.dateTime.format(Math.min(Number(timeMs), DATE_MS_MAX));
 }
 
 export function formatDay(timeMs: number): string {

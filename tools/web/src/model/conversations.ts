@@ -4,7 +4,7 @@ import { batch, computed, signal, type ReadonlySignal } from "@preact/signals";
 import { fromHex, isMessage, toHex, type proto, type Session, type Store } from "skein-client";
 import { Batcher } from "./batcher.ts";
 import { Cache } from "./cache.ts";
-import { isSystemLog, unwrapSystemMessage } from "./records.ts";
+import { isGroup, isSystemLog, unwrapSystemMessage } from "./records.ts";
 
 export const Role = { OWNER: 1, ADMIN: 2, MEMBER: 3 } as const;
 export const Joining = { INVITED: 1, APPROVED: 2, OPEN: 3 } as const;
@@ -21,6 +21,8 @@ export interface Group {
   joining?: number;
   /** The users who have asked to join. Only the owner and admins are told. */
   requests?: bigint[];
+  /** Whether members may pin messages too. */
+  membersPin?: boolean;
 }
 
 export class Conversations {
@@ -32,6 +34,7 @@ export class Conversations {
   private newestSystemLog?: proto.Conversation;
   private readonly groups: Cache<Group>;
   private readonly memberLists: Cache<proto.Member[]>;
+  private readonly pinLists: Cache<bigint[]>;
 
   /** The conversations to show: pinned ones first, then the newest first. */
   readonly list = computed(() => [...this.rows.value.values()].filter(isListed).sort(compareRows));
@@ -45,13 +48,11 @@ export class Conversations {
     this.drafts = new Cache(store, "draft");
     this.groups = new Cache(store, "group", { connection, fetch: (id) => this.fetchGroup(fromHex(id)) });
     this.memberLists = new Cache(store, "members", { connection, fetch: (id) => this.fetchMembers(fromHex(id)) });
+    this.pinLists = new Cache(store, "pins", { connection, fetch: (id) => this.fetchPins(fromHex(id)) });
     session.on("conversation", (row) => void this.rowUpdates.add(row));
     session.on("reset", () => void this.load());
-    session.on("record", (record) => {
-      if (!record.membership && !record.group) return;
-      this.groups.invalidate(toHex(record.conversation));
-      this.memberLists.invalidate(toHex(record.conversation));
-    });
+    session.on("record", (record) => this.invalidateDetails(record));
+    session.on("remove", ({ conversation }) => this.pinLists.invalidate(toHex(conversation)));
   }
 
   async load(): Promise<void> {
@@ -72,6 +73,17 @@ export class Conversations {
 
   members(row: proto.Conversation): proto.Member[] {
     return this.memberLists.get(toHex(row.conversation)) ?? [];
+  }
+
+  /** Returns the `seqId` of each pinned message, oldest first. */
+  pins(row: proto.Conversation): bigint[] {
+    return row.active ? (this.pinLists.get(toHex(row.conversation)) ?? []) : [];
+  }
+
+  canPin(row: proto.Conversation): boolean {
+    if (!row.active || !isGroup(row.conversation)) return row.active;
+    const group = this.group(row);
+    return canManage(group) || group?.membersPin === true;
   }
 
   /** Returns the id of the 1:1 with a user. Only a new one needs the server. */
@@ -96,6 +108,16 @@ export class Conversations {
     await this.session.call("conversation.set", { conversation: row.conversation, pinned: false, hidden });
   }
 
+  private invalidateDetails({ conversation, membership, group, recalled }: proto.Record): void {
+    const isPin = group?.what.case === "pinned";
+    // A recall unpins its message without a record of that, and a user who joins again sees other messages.
+    const changesPins = isPin || recalled || membership?.joined.includes(this.session.user.id);
+    if (changesPins) this.pinLists.invalidate(toHex(conversation));
+    if (isPin || (!membership && !group)) return;
+    this.groups.invalidate(toHex(conversation));
+    this.memberLists.invalidate(toHex(conversation));
+  }
+
   private putRows(changed: proto.Conversation[]): void {
     const systemLog = changed.findLast((row) => isSystemLog(row.conversation));
     if (systemLog) this.putSystemLog(systemLog).catch(console.debug);
@@ -109,16 +131,26 @@ export class Conversations {
     const { records } = await this.session.history(log.conversation, { limit: SYSTEM_LOG_RECORDS });
     const messages = records.map(unwrapSystemMessage).filter(isMessage);
     const last = messages.at(-1);
-    if (!last || this.newestSystemLog !== log) return;
+    if (this.newestSystemLog !== log) return;
+    if (!last) return this.removeRow(toHex(log.conversation));
     const unread = BigInt(messages.filter((message) => message.seqId > log.readSeq).length);
     const row = { ...log, last, lastTimeMs: last.sentAtMs, unread, active: false };
     this.rows.value = new Map(this.rows.value).set(toHex(log.conversation), row);
   }
 
+  private removeRow(id: string): void {
+    if (this.rows.value.has(id)) this.rows.value = new Map([...this.rows.value].filter(([other]) => other !== id));
+  }
+
+  private async fetchPins(conversation: Uint8Array): Promise<bigint[]> {
+    return (await this.session.call("message.pins", { conversation })).pins.map((pin) => pin.seqId);
+  }
+
   private async fetchGroup(conversation: Uint8Array): Promise<Group> {
     const { set, role, pending } = await this.session.call("group.get", { conversation });
     const requests = pending.filter(({ invitedBy }) => invitedBy === 0n).map(({ user }) => user);
-    return { avatar: set?.avatar ?? "", description: set?.description ?? "", role, joining: set?.joining, requests };
+    const { avatar = "", description = "", joining, membersPin } = set ?? {};
+    return { avatar, description, role, joining, requests, membersPin };
   }
 
   private async fetchMembers(conversation: Uint8Array): Promise<proto.Member[]> {

@@ -25,7 +25,14 @@ export function unwrapSystemMessage(record: proto.Record): proto.Record {
 /** Tells whether a record has a row in the timeline. Edits, recalls and reactions only change other rows. */
 export function isShown(record: proto.Record, nowMs: number): boolean {
   const expired = record.expiresAtMs !== 0n && record.expiresAtMs <= nowMs;
-  return !expired && (isMessage(record) || record.membership !== undefined || record.group !== undefined);
+  // A system message that a moderator has removed cannot be told from the system log's other signals.
+  if (expired || isMemberData(record) || (record.removed && isSystemLog(record.conversation))) return false;
+  return isMessage(record) || record.membership !== undefined || record.group !== undefined;
+}
+
+/** Tells whether a record changes the data that another app keeps for a member, which means nothing to a user. */
+export function isMemberData(record: proto.Record): boolean {
+  return record.group?.what.case === "memberExtra";
 }
 
 /** Returns what the sender wrote: the text, or the caption of a file. */

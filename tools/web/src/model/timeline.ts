@@ -10,7 +10,7 @@ import { isShown, unwrapSystemMessage } from "./records.ts";
 const PAGE_RECORDS = 60;
 const ROWS_MAX = 240;
 /** `setTimeout` fires at once for a delay of more than 24 days. */
-const TIMER_MS_MAX = 86_400_000;
+export const TIMER_MS_MAX = 86_400_000;
 
 export interface Slice {
   /** The records that have a row, oldest first. */
@@ -148,7 +148,9 @@ export class Timeline {
   /** The session's `update` event covers only stored messages, so the slice applies edits and recalls itself. */
   private applyRecord(slice: Slice, record: proto.Record): Slice {
     const target = targetOf(record);
-    const rows = slice.rows.map((row) => (row.seqId === target ? applyChange(row, record, this.session.user.id) : row));
+    const rows = slice.rows
+      .map((row) => (row.seqId === target ? applyChange(row, record, this.session.user.id) : row))
+      .filter((row) => row.seqId !== target || isShown(row, this.session.now()));
     if (slice.hasNewer || record.seqId <= slice.lastSeq) return target === undefined ? slice : { ...slice, rows };
     const row = unwrapSystemMessage(record);
     if (isShown(row, this.session.now())) rows.push(row);

@@ -48,7 +48,7 @@ export function Dialog({ title, focusesField = true, children }: DialogProps) {
   const element = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
     element.current?.showModal();
-    if (focusesField) element.current?.querySelector<HTMLElement>("input, [type=submit]")?.focus();
+    if (focusesField) element.current?.querySelector<HTMLElement>("input, select, [type=submit]")?.focus();
   }, []);
   return (
     <dialog ref={element} class="dialog" aria-labelledby="dialog-title" onCancel={closeDialog}>

@@ -79,6 +79,28 @@ export function Field({ label, autocomplete = "off", ...attributes }: FieldProps
   );
 }
 
+interface SelectProps {
+  label: string;
+  name: string;
+  /** The text of each value. The first is chosen at the start. An empty value must be changed before submitting. */
+  options: Record<string, string>;
+}
+
+export function Select({ label, name, options }: SelectProps) {
+  return (
+    <label class="field">
+      <span>{label}</span>
+      <select class="input" name={name} required>
+        {Object.entries(options).map(([value, text]) => (
+          <option key={value} value={value}>
+            {text}
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}
+
 export function SearchField({ label, text, id }: { label: string; text: Signal<string>; id?: string }) {
   const input = useRef<HTMLInputElement>(null);
 

@@ -1,7 +1,7 @@
 // One-line descriptions of conversations, records and users, in the current language.
 
 import { Kind, toHex, type proto } from "skein-client";
-import { formatList, formatRecent, isolate } from "../i18n/format.ts";
+import { formatDateTime, formatList, formatRecent, isolate } from "../i18n/format.ts";
 import { t } from "../i18n/index.ts";
 import type { Account } from "../model/account.ts";
 import { Standing } from "../model/activity.ts";
@@ -53,10 +53,17 @@ export function summarizeContent(message: Content): string {
 function describeMembership(account: Account, change: proto.Membership, isFirstRecord: boolean): string {
   const actor = describeSender(account, change.actor);
   if (isFirstRecord) return t().createdGroup(actor);
+  if (change.bans) return describeBans(account, change.bans, actor);
   const joined = change.joined.length > 0;
   const users = joined ? change.joined : change.left;
   if (users.length === 1 && users[0] === change.actor) return joined ? t().joinedGroup(actor) : t().leftGroup(actor);
   return (joined ? t().addedMembers : t().removedMembers)(actor, listNames(account, users));
+}
+
+function describeBans(account: Account, { users, untilMs, lifted }: proto.BanChange, actor: string): string {
+  const names = listNames(account, users);
+  if (lifted) return t().unbannedUsers(actor, names);
+  return untilMs === 0n ? t().bannedUsers(actor, names) : t().bannedUsersUntil(actor, names, formatDateTime(untilMs));
 }
 
 function describeGroupChange(account: Account, { what }: proto.GroupEdited, actor: string): string {
@@ -79,12 +86,14 @@ function describeGroupChange(account: Account, { what }: proto.GroupEdited, acto
       return t().dissolvedGroup(actor);
     case "lifetimeMs":
       return what.value === 0n ? t().turnedOffExpiry(actor) : t().turnedOnExpiry(actor);
+    case "pinned":
+      return what.value.removed ? t().unpinnedMessage(actor) : t().pinnedMessage(actor);
     default:
       return t().updatedGroup(actor);
   }
 }
 
-function listNames(account: Account, users: bigint[]): string {
+export function listNames(account: Account, users: bigint[]): string {
   const names = users
     .slice(0, NAMES_MAX)
     .map((user) => (user === account.me ? t().youAsObject : describeSender(account, user)));

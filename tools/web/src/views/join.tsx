@@ -4,6 +4,7 @@ import { useSignal } from "@preact/signals";
 import { MessageCircleOff, UsersRound } from "lucide-preact";
 import { useEffect } from "preact/hooks";
 import { fromHex, type proto } from "skein-client";
+import { hasCode, UserError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
 import { Joining } from "../model/conversations.ts";
 import { isGroup, isSystemLog } from "../model/records.ts";
@@ -11,9 +12,11 @@ import { navigate } from "../route.ts";
 import { EmptyState } from "../ui/layout.tsx";
 import { reportFailure } from "../ui/toast.tsx";
 import { useAccount } from "./context.ts";
+import { makeGroupReport } from "./report.tsx";
 
 /** It appears after a moment, because a new group's row can arrive just after the reply that names it. */
 export function UnknownChat({ id }: { id: string }) {
+  const account = useAccount();
   const { group, reload } = useOutsideView(id);
   const back = (
     <button class="button" onClick={() => navigate({})}>
@@ -27,6 +30,9 @@ export function UnknownChat({ id }: { id: string }) {
           {group.set?.description && <p dir="auto">{group.set.description}</p>}
           <JoinButton group={group} onChange={reload} />
           {back}
+          <button class="button small" onClick={makeGroupReport(account, group.conversation).run}>
+            {t().reportGroup}
+          </button>
         </EmptyState>
       ) : (
         <EmptyState icon={MessageCircleOff} title={t().chatNotFound}>
@@ -47,9 +53,9 @@ function JoinButton({ group, onChange }: { group: proto.GroupInfo; onChange: () 
   const { session, me } = useAccount();
   const { conversation } = group;
   const pending = group.pending.find(({ user }) => user === me);
-  const join = () => reportFailure(session.call("group.join", { conversation }).then(onChange));
+  const join = () => reportFailure(session.call("group.join", { conversation }).then(onChange, explainBan));
   const answer = (accept: boolean) =>
-    reportFailure(session.call("group.answer", { conversation, accept }).then(onChange));
+    reportFailure(session.call("group.answer", { conversation, accept }).then(onChange, explainBan));
   if (pending?.invitedBy === 0n) {
     return (
       <>
@@ -65,6 +71,11 @@ function JoinButton({ group, onChange }: { group: proto.GroupInfo; onChange: () 
       {pending || group.set?.joining === Joining.OPEN ? t().joinGroup : t().askToJoin}
     </button>
   );
+}
+
+/** The usual text for `banned` addresses an admin who adds someone else. */
+function explainBan(error: unknown): never {
+  throw hasCode(error, "banned") ? new UserError(t().youAreBanned) : error;
 }
 
 /** Reads a group that the user may join or ask to join. The answer to a request arrives in the system log. */

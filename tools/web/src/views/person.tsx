@@ -13,6 +13,7 @@ import { openMenu, type Menu, type MenuItem } from "../ui/menu.tsx";
 import { reportFailure, showToast } from "../ui/toast.tsx";
 import { UserAvatar } from "./avatar.tsx";
 import { useAccount } from "./context.ts";
+import { makeUserReport } from "./report.tsx";
 
 /** The avatar, name and username of a user, for the inside of a row. Only the username is unique. */
 export function Person({ user, children }: { user: bigint; children?: ComponentChildren }) {
@@ -83,16 +84,17 @@ export function makeChatAction(account: Account, user: bigint): MenuItem {
   return { icon: MessageCircle, label: t().sendMessage, run: () => reportFailure(openDirectChat(account, user)) };
 }
 
-/** Lists the actions that change the friendship with a user, or block them. */
-export function listContactActions(account: Account, user: bigint): MenuItem[] {
+/** Lists the actions that change the friendship with a user, block them or report them, perhaps in a group. */
+export function listContactActions(account: Account, user: bigint, group?: Uint8Array): MenuItem[] {
   const { people } = account;
+  const report = makeUserReport(account, user, group);
   if (people.contact(user)?.blocked) {
     const unblock = () => reportFailure(people.changeContact("block.remove", user));
-    return [{ icon: ShieldCheck, label: t().unblock, run: unblock }];
+    return [{ icon: ShieldCheck, label: t().unblock, run: unblock }, report];
   }
   const question = t().blockQuestion(isolate(people.displayName(user)));
   const block = () => confirmAction(t().block, question, () => people.changeContact("block.add", user));
-  return [makeFriendshipAction(account, user), { icon: Ban, label: t().block, danger: true, run: block }];
+  return [makeFriendshipAction(account, user), { icon: Ban, label: t().block, danger: true, run: block }, report];
 }
 
 function makeFriendshipAction({ people }: Account, user: bigint): MenuItem {

@@ -1,4 +1,4 @@
-// What the user can do with a message: react, reply, copy, forward, edit, delete and recall.
+// What the user can do with a message: react, reply, copy, forward, pin, edit, report, delete and recall.
 
 import { useSignal } from "@preact/signals";
 import { Copy, Forward, Pencil, Reply, SmilePlus, Trash2, Undo2 } from "lucide-preact";
@@ -7,7 +7,7 @@ import { isolate } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
 import type { Account } from "../../model/account.ts";
 import { canManage } from "../../model/conversations.ts";
-import { cutPreview, readText } from "../../model/records.ts";
+import { cutPreview, readText, SYSTEM_USER } from "../../model/records.ts";
 import { containsText } from "../../text/matches.ts";
 import { closeDialog, confirmAction, Dialog, openDialog } from "../../ui/dialog.tsx";
 import { SearchField } from "../../ui/form.tsx";
@@ -18,7 +18,10 @@ import { reportFailure, showToast } from "../../ui/toast.tsx";
 import { ConversationAvatar } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
 import { describeTitle } from "../describe.ts";
+import { makeBanAction } from "../panels/bans.tsx";
+import { makeMessageReport } from "../report.tsx";
 import { pickEmoji } from "./emoji-picker.tsx";
+import { makePinAction } from "./pins.tsx";
 import type { ChatState } from "./state.ts";
 
 const REACTIONS = ["👍", "❤️", "😂", "🎉", "😮", "😢", "🙏"];
@@ -29,6 +32,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
   const row = conversations.row(chat.id);
   const active = row?.active ?? false;
   const moderates = row !== undefined && chat.isGroup && canManage(conversations.group(row));
+  const isFromOtherUser = message.sender !== me && message.sender !== SYSTEM_USER;
   const text = readText(message);
   const reactions = REACTIONS.map((emoji) => {
     return { emoji, label: t().reactWith(emoji), run: () => toggleReaction(account, message, emoji) };
@@ -53,9 +57,12 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
       text !== "" && isSecureContext && { icon: Copy, label: t().copy, run: copy },
       // A copy would outlive a disappearing message.
       message.expiresAtMs === 0n && { icon: Forward, label: t().forward, run: forward },
+      row !== undefined && conversations.canPin(row) && makePinAction(account, row, seqId),
       active && isEditable(message, me) && { icon: Pencil, label: t().edit, run: compose("edit") },
+      isFromOtherUser && makeMessageReport(account, message),
       { icon: Trash2, label: t().hideMessage, danger: true, run: hide },
       active && (message.sender === me || moderates) && { icon: Undo2, label: t().recall, danger: true, run: recall },
+      active && moderates && isFromOtherUser && makeBanAction(conversation, message.sender),
     ],
   });
 }

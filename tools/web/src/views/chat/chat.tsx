@@ -15,6 +15,7 @@ import { useAccount } from "../context.ts";
 import { describePresence, describeTitle, describeTyping } from "../describe.ts";
 import { Rejoin } from "../join.tsx";
 import { Composer } from "./composer.tsx";
+import { PinBar } from "./pins.tsx";
 import { ChatState } from "./state.ts";
 import { TimelineView } from "./timeline.tsx";
 import { offerFiles, UploadList } from "./uploads.tsx";
@@ -32,6 +33,7 @@ export function Chat({ row }: { row: proto.Conversation }) {
   return (
     <section class="pane chat" aria-labelledby="chat-title" {...dropHandlers}>
       <Header chat={chat} row={row} />
+      <PinBar chat={chat} row={row} />
       <TimelineView chat={chat} />
       {row.active && !blocked ? <Composer chat={chat} /> : <ClosedComposer chat={chat} row={row} />}
       {dragging && <div class="drop-target">{t().dropFiles}</div>}

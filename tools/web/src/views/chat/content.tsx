@@ -1,9 +1,7 @@
 // What a message says: its quote, attachments and text.
 
 import { Forward } from "lucide-preact";
-import { useComputed, useSignal } from "@preact/signals";
-import { useEffect } from "preact/hooks";
-import { fromBinary, isMessage, Kind, proto } from "skein-client";
+import { fromBinary, Kind, proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
 import { readText, type Content } from "../../model/records.ts";
 import type { Origin } from "../../model/saved-pictures.ts";
@@ -12,6 +10,7 @@ import { useAccount } from "../context.ts";
 import { describeSender, summarize } from "../describe.ts";
 import { Attachments } from "./attachment.tsx";
 import type { ChatState } from "./state.ts";
+import { useMessage } from "./use-message.ts";
 
 /** A message in the offline queue has no `origin` yet. */
 export function MessageContent({ chat, message, origin }: { chat: ChatState; message: Content; origin?: Origin }) {
@@ -65,21 +64,6 @@ function Quote({ chat, quote }: { chat: ChatState; quote: proto.Quote }) {
       </span>
     </button>
   );
-}
-
-/** Finds a message in the timeline, or else reads it from the store or the server. */
-function useMessage(chat: ChatState, seqId: bigint): proto.Record | undefined {
-  const { session } = useAccount();
-  const loaded = useComputed(() => chat.timeline.slice.value?.rows.find((row) => row.seqId === seqId)).value;
-  const read = useSignal<proto.Record>();
-  useEffect(() => {
-    if (loaded) return;
-    session
-      .history(chat.conversation, { before: seqId + 1n, limit: 1 })
-      .then(({ records }) => (read.value = records.find((record) => record.seqId === seqId && isMessage(record))))
-      .catch(console.debug);
-  }, [loaded === undefined]);
-  return loaded ?? read.value;
 }
 
 /** The server builds this content, so it always decodes. */

@@ -14,6 +14,8 @@ import { reportFailure } from "../../ui/toast.tsx";
 import { ConversationAvatar } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
 import { listContactActions, UserIdentity } from "../person.tsx";
+import { makeGroupReport } from "../report.tsx";
+import { BansButton } from "./bans.tsx";
 import { JoiningSettings, JoinRequests } from "./joining.tsx";
 import { Members } from "./members.tsx";
 
@@ -51,7 +53,9 @@ function PeerDetails({ row }: Props) {
 }
 
 function GroupDetails({ row }: Props) {
-  const { conversations } = useAccount();
+  const account = useAccount();
+  const { conversations } = account;
+  const { run: report, ...reportButton } = makeGroupReport(account, row.conversation);
   const group = row.active ? conversations.group(row) : undefined;
   return (
     <>
@@ -66,6 +70,9 @@ function GroupDetails({ row }: Props) {
       <ConversationSwitches row={row} />
       {row.active && <Members row={row} />}
       {row.active && <GroupExits row={row} />}
+      <Section>
+        <RowButton {...reportButton} onClick={report} />
+      </Section>
     </>
   );
 }
@@ -108,6 +115,7 @@ function GroupEditing({ row }: Props) {
       <RowButton icon={Pencil} label={t().editGroup} onClick={() => openDialog(<EditGroupDialog row={row} />)} />
       <RowButton icon={Camera} label={t().changePhoto} onClick={choosePhoto} />
       <JoiningSettings row={row} joining={conversations.group(row)?.joining} />
+      <BansButton conversation={row.conversation} />
     </Section>
   );
 }

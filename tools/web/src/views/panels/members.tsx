@@ -14,6 +14,7 @@ import { reportFailure } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
 import { listContactActions, makeChatAction, Person, PersonMenuButton } from "../person.tsx";
 import { UserPicker, useUserChoice } from "../user-picker.tsx";
+import { makeBanAction } from "./bans.tsx";
 
 export function Members({ row }: { row: proto.Conversation }) {
   const account = useAccount();
@@ -66,8 +67,9 @@ function listMemberActions(account: Account, row: proto.Conversation, { user, ro
     isOwner && role === Role.MEMBER && { icon: Shield, label: t().makeAdmin, run: setAdmin(true) },
     isOwner && role === Role.ADMIN && { icon: ShieldOff, label: t().dismissAdmin, run: setAdmin(false) },
     isOwner && { icon: Crown, label: t().makeOwner, run: transfer },
-    ...listContactActions(account, user),
+    ...listContactActions(account, user, conversation),
     mayKick && { icon: UserRoundX, label: t().removeMember, danger: true, run: kick },
+    mayKick && makeBanAction(conversation, user),
   ];
 }
 

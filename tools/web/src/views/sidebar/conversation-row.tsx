@@ -4,7 +4,7 @@ import { isMessage, toHex, type proto } from "skein-client";
 import { formatRecent } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
 import { isMuted } from "../../model/conversations.ts";
-import { isGroup } from "../../model/records.ts";
+import { isGroup, isMemberData } from "../../model/records.ts";
 import { formatFragment, route } from "../../route.ts";
 import { Badge } from "../../ui/layout.tsx";
 import { ConversationAvatar } from "../avatar.tsx";
@@ -59,7 +59,7 @@ function Preview({ row, open }: { row: proto.Conversation; open: boolean }) {
       </>
     );
   const { last } = row;
-  if (!last) return <PreviewText text={t().noMessages} />;
+  if (!last || isMemberData(last)) return <PreviewText text={t().noMessages} />;
   const namesSender = isMessage(last) && (isGroup(row.conversation) || last.sender === account.me);
   return (
     <>
