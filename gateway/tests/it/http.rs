@@ -153,7 +153,8 @@ async fn every_operation_responds_to_any_input() {
         let caller = format!("u{}{is_admin}", operation.number());
         let token = if is_admin { admin.clone() } else { register(&node, &caller).await.access_token };
         let mut raw = Raw::signed_in(&node, &token).await;
-        for (id, body) in [(1001, &b""[..]), (1002, GARBAGE)] {
+        // The empty body comes last, because it is a valid sign-out, which closes the connection.
+        for (id, body) in [(1001, GARBAGE), (1002, &b""[..])] {
             let mut out = BytesMut::new();
             frame::encode_with(&mut out, 0, operation.number(), id, |out| out.put_slice(body));
             raw.write(&out).await;

@@ -177,8 +177,8 @@ async fn a_taken_port_a_newer_format_and_a_bad_directory_are_reported_with_a_rem
         let words = start_error_message(Node::start(config).await);
         assert!(words.contains("in use by another process") && words.contains(&format!("--{key}")), "{words}");
     }
-    std::fs::write(dir.path().join("data/node.toml"), "format = 9\n").unwrap();
-    assert!(start_error_message(Node::start(config(dir.path(), true)).await).contains("format 9"));
+    std::fs::write(dir.path().join("data/node.toml"), "format = 99\n").unwrap();
+    assert!(start_error_message(Node::start(config(dir.path(), true)).await).contains("format 99"));
     let file = dir.path().join("file");
     std::fs::write(&file, "").unwrap();
     assert!(start_error_message(Node::start(config(&file, true)).await).contains("cannot create"));

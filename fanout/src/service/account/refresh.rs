@@ -86,8 +86,9 @@ impl Accounts {
         if !is_user_id(token.user) || self.core.sequencer.level() < Level::EIGHTH {
             return Ok(false);
         }
-        let retried =
-            self.core.home_shard_of(token.user).read_linearizable(|state| token.retried_session(state)).await?;
-        Ok(retried.is_some_and(|open| open.refreshed().0.saturating_add(lifetime_ms) > self.core.clock.now().0))
+        let home = self.core.home_shard_of(token.user);
+        let retried = home.read_linearizable(|state| token.retried_session(state)).await?;
+        let now = self.core.clock.now().max(home.now());
+        Ok(retried.is_some_and(|open| open.refreshed().0.saturating_add(lifetime_ms) > now.0))
     }
 }

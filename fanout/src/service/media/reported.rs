@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use logstore::id::{MediaId, SeqId};
-use sequencer::state::{MediaRow, ReportKey, ReportLog, ReportRow, StateView};
+use sequencer::state::{ReportKey, ReportLog, ReportRow, StateView};
 use sequencer::{MediaStep, MessageName, Record};
 use skein_model::Download;
 
@@ -68,9 +68,17 @@ impl Media {
 
     async fn refer_report(&self, message: MessageName, media: MediaId) -> Result<Option<MediaId>, RequestError> {
         let row = stored_media_row(&self.core, media).await?.filter(|row| row.report_count() < REPORTS_PER_FILE_MAX);
-        let Some(MediaRow { owner, .. }) = row else { return Ok(None) };
-        match self.execute_media_command(MediaStep::Refer { media, owner, message, messages_max: u32::MAX }).await {
-            Err(fault) if fault.code == Code::NoSuchMedia => Ok(None),
+        let Some(row) = row else { return Ok(None) };
+        let refer = async {
+            // An avatar that went straight to S3 is not recorded as uploaded until somebody looks for it.
+            if !row.is_uploaded && self.policy.get().is_some() {
+                self.locate(media, &row).await?;
+            }
+            let owner = row.owner;
+            self.execute_media_command(MediaStep::Refer { media, owner, message, messages_max: u32::MAX }).await
+        };
+        match refer.await {
+            Err(fault) if matches!(fault.code, Code::NotUploaded | Code::NoSuchMedia) => Ok(None),
             referred => referred.map(|()| Some(media)),
         }
     }
