@@ -122,7 +122,8 @@ fn nested_forwards_are_decoded_once_each_up_to_the_limit() {
         }
         message
     };
-    let text = json!({"sender": "7", "sent_at_ms": 0, "kind": 1, "content": "hi", "preview": "", "media": []});
+    let text =
+        json!({"sender": "7", "sent_at_ms": 0, "kind": 1, "content": "hi", "preview": "", "media": [], "extra": ""});
     assert_eq!(innermost(1), text);
     assert_eq!(innermost(decoded::NESTING_MAX), text);
     let too_deep = innermost(decoded::NESTING_MAX + 1);
