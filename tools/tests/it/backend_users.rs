@@ -25,6 +25,15 @@ fn count_in_export(node: &TestNode, file: &str, hash: &str) -> usize {
     String::from_utf8(node.export(file)).unwrap().matches(hash).count()
 }
 
+/// The id, password hash, external id and sign-outs of each account in an export. An import renumbers the log positions
+/// in the other fields.
+fn credentials(export: &[u8]) -> Vec<[Value; 4]> {
+    let lines = serde_json::Deserializer::from_slice(export).into_iter::<Value>().map(Result::unwrap);
+    let fields =
+        |account: &Value| ["user", "password_phc", "external_id", "signed_out"].map(|key| account[key].clone());
+    lines.filter_map(|line| line.get("account").map(fields)).collect()
+}
+
 #[test]
 fn external_ids_and_foreign_hashes_survive_a_crash_a_backup_and_an_export() {
     let mut node = TestNode::new();
@@ -54,7 +63,7 @@ fn external_ids_and_foreign_hashes_survive_a_crash_a_backup_and_an_export() {
         node.run(&[command, &["--data-dir", data.to_str().unwrap()]].concat()).done();
         let copy = TestNode::with(dir, Vec::new());
         assert_eq!(read(&copy), expected, "{command:?}");
-        assert_eq!(copy.export("again.jsonl"), exported, "{command:?}");
+        assert_eq!(credentials(&copy.export("again.jsonl")), credentials(&exported), "{command:?}");
     }
     let live = TestNode::production(2);
     live.import(export.to_str().unwrap(), &[]).done();

@@ -53,6 +53,7 @@ fixture_tests! {
     level_5 = "v5-full";
     level_6 = "v6-full";
     level_7 = "v7-full";
+    level_8 = "v8-full";
 }
 
 #[test]
@@ -63,6 +64,11 @@ fn a_cluster_of_level_6_keeps_its_placement_and_gives_the_same_answers() {
 #[test]
 fn a_cluster_of_level_7_keeps_its_placement_and_gives_the_same_answers() {
     assert_placed_fixture_opens("v7-full");
+}
+
+#[test]
+fn a_cluster_of_level_8_keeps_its_placement_and_gives_the_same_answers() {
+    assert_placed_fixture_opens("v8-full");
 }
 
 fn assert_placed_fixture_opens(name: &str) {
