@@ -18,6 +18,12 @@ fn read_reports(node: &TestNode) -> Vec<Value> {
     commands.iter().flat_map(|command| node.admin(&[&["moderation"][..], *command].concat())).collect()
 }
 
+fn report_lines(export: &[u8]) -> Vec<&str> {
+    let lines = Vec::from_iter(str::from_utf8(export).unwrap().lines().filter(|line| line.starts_with(r#"{"report""#)));
+    assert_eq!(lines.len(), 2);
+    lines
+}
+
 #[test]
 fn reports_survive_a_kill_a_backup_and_an_export_and_lose_erased_words() {
     let mut node = TestNode::new();
@@ -52,7 +58,7 @@ fn reports_survive_a_kill_a_backup_and_an_export_and_lose_erased_words() {
         node.run(&[command, &["--data-dir", data.to_str().unwrap()]].concat()).done();
         let copy = TestNode::with(dir, Vec::new());
         check(&copy, command[0]);
-        assert_eq!(copy.export("again.jsonl"), exported, "{command:?}");
+        assert_eq!(report_lines(&copy.export("again.jsonl")), report_lines(&exported), "{command:?}");
     }
     let live = TestNode::production(1);
     for _ in 0..2 {

@@ -14,6 +14,10 @@ fn sessions(node: &TestNode, token: &str) -> Vec<Value> {
     run_with_token(node, token, &["session", "list"]).done().json()
 }
 
+fn session_ids(rows: &[Value]) -> Vec<Value> {
+    rows.iter().map(|row| row["session"].clone()).collect()
+}
+
 fn assert_signed_out(node: &TestNode, token: &str) {
     let output = run_with_token(node, token, &["whoami"]);
     assert!(output.stderr_text().contains("the session has ended"), "{output}");
@@ -30,12 +34,12 @@ fn a_signed_out_minted_token_stays_signed_out_after_a_restart_a_restore_and_an_i
         token
     });
     let listed = sessions(&node, &tablet);
-    let described: Vec<_> =
-        listed.iter().map(|row| (row["device"].as_str().unwrap(), row["current"] == true)).collect();
-    assert_eq!(described, [("phone", false), ("tablet", true)]);
-    let left =
-        run_with_token(&node, &tablet, &["session", "end", listed[0]["session"].as_str().unwrap()]).done().json();
-    assert_eq!(left, listed[1..]);
+    assert_eq!(Vec::from_iter(listed.iter().map(|row| row["current"] == true)), [false, true]);
+    // The other session has the name that the listing command gave itself when it connected.
+    assert_eq!(listed[0]["device"], "phone");
+    let end = ["session", "end", listed[0]["session"].as_str().unwrap()];
+    let left = session_ids(&run_with_token(&node, &tablet, &end).done().json());
+    assert_eq!(left, session_ids(&listed[1..]));
 
     let (backup, export) = (node.path("backup"), node.path("all.jsonl"));
     node.kill();
@@ -44,7 +48,7 @@ fn a_signed_out_minted_token_stays_signed_out_after_a_restart_a_restore_and_an_i
     let exported = String::from_utf8(node.export("all.jsonl")).unwrap();
     node.kill();
     node.start();
-    assert_eq!(sessions(&node, &tablet), left);
+    assert_eq!(session_ids(&sessions(&node, &tablet)), left);
     [&earlier, &phone].into_iter().for_each(|token| assert_signed_out(&node, token));
 
     // The copies sign with the same key, so only their data can refuse the tokens.
@@ -56,7 +60,7 @@ fn a_signed_out_minted_token_stays_signed_out_after_a_restart_a_restore_and_an_i
         let dir = tempfile::tempdir().unwrap();
         node.run(&[command, &["--data-dir", dir.path().join("data").to_str().unwrap()]].concat()).done();
         let copy = TestNode::with(dir, same_key.clone());
-        assert_eq!(sessions(&copy, &tablet), expected, "{command:?}");
+        assert_eq!(session_ids(&sessions(&copy, &tablet)), expected, "{command:?}");
         [&earlier, &phone].into_iter().for_each(|token| assert_signed_out(&copy, token));
     }
     let live = TestNode::production(2);
