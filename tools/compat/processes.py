@@ -7,6 +7,7 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -18,11 +19,13 @@ SETTINGS = [
     "journal.file_bytes=1MiB",
     "journal.block_bytes_max=256KiB",
     "journal.keep_for_backups=true",
+    "journal.held_files_max=32",
     "sequencer.merge_inputs=2",
     "limits.media_messages=2",
 ]
 # Commands of these operations are sent without the admin key.
 ANONYMOUS = {"account.register", "account.login", "account.refresh", "bot.login"}
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 class Skein:
@@ -30,7 +33,7 @@ class Skein:
 
     def __init__(self, binary: Path, home: Path, data_dir: Path) -> None:
         self.binary, self.home, self.data_dir = str(binary), home, str(data_dir)
-        self.server = "127.0.0.1:0"
+        self.server = self.http = "127.0.0.1:0"
 
     def run(self, *args: str, token: str | None = None, codes: tuple[int, ...] = (0,)) -> str:
         environment = {"PATH": os.environ["PATH"], "XDG_CONFIG_HOME": str(self.home), "SKEIN_SERVER": self.server}
@@ -50,6 +53,16 @@ class Skein:
         codes = (0, 3) if may_be_refused else (0,)
         answer: Json = json.loads(self.run("call", operation, json.dumps(request), *key, token=token, codes=codes))
         return answer
+
+    def call_many(self, operation: str, requests: list[Json], token: str) -> None:
+        """Over HTTP and in any order, which is much quicker than a process for each request."""
+
+        def post(request: Json) -> None:
+            url, headers = f"http://{self.http}/v1/{operation}", {"Authorization": f"Bearer {token}"}
+            HTTP.open(urllib.request.Request(url, json.dumps(request).encode(), headers), timeout=60).close()
+
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(post, requests))
 
 
 class Server:
@@ -86,7 +99,7 @@ class Server:
             with (self.skein.home / f"node-{number}.log").open("ab") as log:
                 self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
         wait_until(lambda: all(is_ready(http) for _, http in addresses), "the nodes to be ready")
-        self.skein.server = addresses[0][0]
+        self.skein.server, self.skein.http = addresses[0]
 
     def flags(self, number: int) -> list[str]:
         root, settings = Path(self.skein.data_dir), list(SETTINGS)
@@ -114,9 +127,8 @@ def free_address() -> str:
 
 
 def is_ready(http: str) -> bool:
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     try:
-        with opener.open(f"http://{http}/readyz", timeout=5):
+        with HTTP.open(f"http://{http}/readyz", timeout=5):
             return True
     except OSError:
         return False

@@ -396,8 +396,8 @@ class Round:
         self.register("hider")
         group = self.call("hider", "group.create", name="Hidden")["conversation"]
         sent = [seq_id for _ in range(4) for seq_id in self.send_many("hider", group, "noise", 251)]
-        for seq_id in sent[:-2]:
-            self.call("hider", "message.hide", conversation=group, seq_id=seq_id)
+        requests = [{"conversation": group, "seq_id": seq_id} for seq_id in sent[:-2]]
+        self.skein.call_many("message.hide", requests, self.tokens["hider"])
         self.check("hider", "message.history", {"conversation": group, "newest_first": True, "limit": 10})
 
     def avatars(self) -> None:

@@ -1,4 +1,4 @@
-"""Writes the fixture of a stored format with the binary that introduces it. Takes about three minutes.
+"""Writes the fixture of a stored format with the binary that introduces it. Takes about five minutes.
 
     python3 tools/compat/write_fixture.py BINARY OUT
 
@@ -92,6 +92,8 @@ def record(server: Server, out: Path, scratch: Path) -> None:
     (out / "moment.txt").write_text(time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()))
     time.sleep(1)
     skein.admin("backup", "save", str(out / "backups"))
+    if not any((out / "backups" / "entries").iterdir()):
+        raise RuntimeError("the journal did not keep the log entries between the two backups")
     skein.admin("export", "--format", "native", "--out", str(out / "native"))
     skein.admin("export", "--format", "jsonl", "--out", str(out / "saved.jsonl"))
 
