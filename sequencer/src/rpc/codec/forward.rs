@@ -275,8 +275,8 @@ const REFUSALS: &[Refusal] = &[
     Refusal::Dissolved,
     Refusal::TooSoon { wait_ms: 0 },
     Refusal::NoSuchLink,
-    Refusal::Banned,
     Refusal::NeedsUpgrade,
+    Refusal::Banned,
 ];
 
 #[cfg(test)]
