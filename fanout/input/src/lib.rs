@@ -14,6 +14,8 @@
 mod address;
 mod bounded;
 mod duration;
+#[doc(hidden)]
+pub mod foreign_hash;
 mod lines;
 mod path;
 pub mod pem;

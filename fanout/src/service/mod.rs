@@ -48,9 +48,7 @@ mod text_check;
 pub use crate::outgoing::Outgoing;
 pub use crate::read::summary::ConversationSummary;
 #[doc(hidden)]
-pub use account::external_id::{check_external_id, unknown_external_id};
-#[doc(hidden)]
-pub use account::foreign_hash::{check_foreign_hash, is_foreign_hash};
+pub use account::external_id::unknown_external_id;
 /// The former name of [`confusable_skeletons`].
 #[doc(hidden)]
 pub use account::skeleton::confusable_skeletons as looks_of;

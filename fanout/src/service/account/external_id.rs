@@ -239,8 +239,7 @@ fn account_with_id(state: &StateView<'_>, user: UserId, id: &str) -> Option<Name
 }
 
 /// Checks that a text may be an external id.
-#[doc(hidden)]
-pub fn check_external_id(id: &str) -> Result<(), RequestError> {
+fn check_external_id(id: &str) -> Result<(), RequestError> {
     if ExternalIdRow::is_valid(id) {
         return Ok(());
     }

@@ -18,12 +18,13 @@ use argon2::password_hash::phc::{Output, PasswordHash};
 use argon2::{Algorithm, Argon2, Block, Params, PasswordHasher, Version};
 use parking_lot::Mutex;
 use sequencer::{Level, Refusal};
+use skein_input::foreign_hash::{ForeignHash, check_foreign_hash, is_foreign_hash};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
 use unicode_normalization::UnicodeNormalization;
 
-use super::foreign_hash::{ForeignHash, check_foreign_hash, is_foreign_hash};
+use super::foreign_hash;
 use crate::scheduling::idle_pool::IdlePriorityThread;
 use crate::text::normalize_password;
 use crate::{Code, Limits, RequestError};
@@ -149,7 +150,8 @@ impl PasswordHashPool {
         // The other server most likely hashed the password as it was typed.
         forms.sort_by_key(|form| form != password);
         // These hashes often take longer than the pool waits for an idle thread, and would then be computed twice.
-        self.enqueue(move |_| catch_unwind(AssertUnwindSafe(|| forms.iter().any(|form| hash.matches(form))))).await
+        let matches = move || forms.iter().any(|form| foreign_hash::matches(&hash, form));
+        self.enqueue(move |_| catch_unwind(AssertUnwindSafe(matches))).await
     }
 
     async fn run_on_pool<T: Send + 'static>(

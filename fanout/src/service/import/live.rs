@@ -10,12 +10,12 @@ use std::time::Duration;
 use logstore::id::{ConversationId, SeqId, UserId};
 use sequencer::state::{Importing, StateView, name_home};
 use sequencer::{Command, Import, Outcome, Proposal, ProposalError, ProposalResult, ShardHandle};
+use skein_input::foreign_hash::is_foreign_hash;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::RequestError;
 use crate::service::ServiceContext;
-use crate::service::account::foreign_hash::is_foreign_hash;
 use crate::service::account::password::check_imported_hash;
 
 /// How long to keep retrying while a queue is full. Well below the request timeout.

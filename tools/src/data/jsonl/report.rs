@@ -1,9 +1,9 @@
 //! Converts reports between JSON lines and state rows. The queue's other rows are derived from the reports.
 
-use gateway::client::{ContentField, ReportKind, ReportReason, ReportStatus};
 use logstore::id::{ConversationId, MediaId, SeqId, TimeMs, UserId};
 use sequencer::state::{Report, ReportSubject, ReportedContent};
 use serde::{Deserialize, Serialize};
+use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus, RequestError};
 
 use super::value::{Base64, HexId, Number};
 
@@ -65,7 +65,7 @@ impl ReportLine {
         is_valid.then_some(report).ok_or_else(|| "the report is too long, or has an invalid user id".into())
     }
 
-    fn parse_names(self) -> Result<Report, fanout::RequestError> {
+    fn parse_names(self) -> Result<Report, RequestError> {
         let (user, conversation, seq) = (UserId(self.user.0), ConversationId(self.conversation.0), SeqId(self.seq));
         Ok(Report {
             reporter: UserId(self.reporter.0),
@@ -92,7 +92,7 @@ impl ContentLine {
         }
     }
 
-    fn content(self) -> Result<ReportedContent, fanout::RequestError> {
+    fn content(self) -> Result<ReportedContent, RequestError> {
         Ok(ReportedContent {
             field: ContentField::parse("field", &self.field)?,
             authors: self.authors.iter().map(|user| UserId(user.0)).collect(),

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::io::BufRead;
 
-use fanout::service::{check_external_id, check_foreign_hash, is_foreign_hash};
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{Bucket, ConversationId, ConversationName, ServerMsgId, TimeMs, UserId};
 use logstore::segment::BODY_BYTES_MAX;
 use logstore::{Lifetime, RecordKind};
 use sequencer::state::{Ban, ExternalIdRow, InGroup, MEMBERS_MAX, MemberRow, NameRow, SeqPage, Upkeep};
+use skein_input::foreign_hash::{check_foreign_hash, is_foreign_hash};
 
 use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
@@ -228,7 +228,10 @@ impl Verifier {
 
     fn verify_external_id(&mut self, account: &Account) -> CheckResult {
         let Some((id, key)) = account.external_id.as_ref().zip(account.external_id_key()) else { return Ok(()) };
-        check_external_id(id).map_err(|fault| fault.message)?;
+        check_condition(ExternalIdRow::is_valid(id), || {
+            let most = ExternalIdRow::BYTES_MAX;
+            format!("external_id: must be 1 to {most} bytes, without control characters or spaces at its ends")
+        })?;
         check_condition(account.clone().row().is_there(), || "a deleted account cannot have an external_id".into())?;
         match self.external_id_keys.insert(key.name.clone(), key.row()) {
             Some(other) => Err(format!("account {} has the same external_id", other.user)),
