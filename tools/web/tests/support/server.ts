@@ -28,7 +28,9 @@ export class Server {
   async start(): Promise<void> {
     const addresses = ["--listen", "127.0.0.1:0", "--http", new URL(this.url).host];
     const settings = this.settings.flatMap((setting) => ["--set", setting]);
-    const node = spawn(BINARY, ["server", "--dev", "--data-dir", this.directory, ...addresses, ...settings]);
+    // At its usual idle priority, password hashing would starve beside a browser.
+    const env = { ...process.env, TEST_SKEIN_NORMAL_PRIORITY: "1" };
+    const node = spawn(BINARY, ["server", "--dev", "--data-dir", this.directory, ...addresses, ...settings], { env });
     this.process = node;
     this.url = await new Promise((resolve, reject) => {
       let output = "";

@@ -41,7 +41,9 @@ export class TestNode {
     const addresses = ["--listen", "127.0.0.1:0", "--http", `127.0.0.1:${this.port}`];
     const settings = ["log.level=error", ...this.settings].flatMap((setting) => ["--set", setting]);
     const command = ["server", "--dev", "--data-dir", this.directory, ...addresses, ...settings];
-    const child = (this.#process = spawn(process.env.SKEIN ?? "skein", command, { stdio: "ignore" }));
+    // At its usual idle priority, password hashing would starve beside a browser.
+    const env = { ...process.env, TEST_SKEIN_NORMAL_PRIORITY: "1" };
+    const child = (this.#process = spawn(process.env.SKEIN ?? "skein", command, { stdio: "ignore", env }));
     await once(child, "spawn");
     await eventually(async () => {
       if (child.exitCode !== null) throw new Error(`\`skein ${command.join(" ")}\` exited with ${child.exitCode}`);
