@@ -34,7 +34,7 @@ for (const [size, options] of SIZES) {
     await carolApi.send(await carolApi.openDirect("bob"), "a first message");
     await expect.poll(listShown).toEqual(["carol: a first message"]);
     await expect(page).toHaveTitle("(1) Skein");
-    if (size === "phone") await expect(bob.button("Back")).toHaveText("1");
+    if (size === "phone") await expect(bob.button("Back")).toHaveAccessibleDescription("1");
 
     await setFocused(false);
     await aliceApi.send(conversation, ...Array.from({ length: 40 }, (_, n) => `missed ${n}`));
@@ -42,7 +42,7 @@ for (const [size, options] of SIZES) {
     await expect(page).toHaveTitle("(41) Skein");
     await setFocused(true);
     await expect(bob.message("missed 0")).toBeInViewport();
-    await expect(bob.button("Go to the latest message")).toHaveText(/^[12]\d$/);
+    await expect(bob.button("Go to the latest message")).toHaveAccessibleDescription(/^[12]\d$/);
     await saveScreen(page, `${size}-missed`);
 
     await page.context().setOffline(true);

@@ -34,7 +34,7 @@ for (const [size, options] of SIZES) {
     await expect(requests).toHaveCount(0);
     await alice.button("Close").click();
     await bob.button("Ask to join").click();
-    await expect(alice.button("Details")).toHaveText("1");
+    await expect(alice.button("Details")).toHaveAccessibleDescription("1");
     await alice.button("Details").click();
     await alice.button("Accept").click();
     await expect(bob.composer).toBeVisible();

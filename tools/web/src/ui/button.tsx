@@ -17,10 +17,19 @@ interface IconButtonProps {
 }
 
 export function IconButton({ icon: Icon, label, count = 0, class: extraClass = "", ...attributes }: IconButtonProps) {
+  // The count describes the button, and is no part of the name by which a user of voice control calls it.
+  const badge = count > 99 ? "99+" : String(count);
   return (
-    <button type="button" class={`icon-button ${extraClass}`} aria-label={label} title={label} {...attributes}>
+    <button
+      type="button"
+      class={`icon-button ${extraClass}`}
+      aria-label={label}
+      aria-description={count > 0 ? badge : undefined}
+      title={label}
+      {...attributes}
+    >
       <Icon size={20} />
-      {count > 0 && <span class="badge">{count > 99 ? "99+" : count}</span>}
+      {count > 0 && <span class="badge" data-count={badge} />}
     </button>
   );
 }
