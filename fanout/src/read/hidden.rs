@@ -12,11 +12,20 @@ use crate::read::visibility::VisibleRecords;
 /// How far from its start a page of history reaches, in records, if the member has hidden records in pages.
 const REACH_RECORDS: u64 = 2 * SeqPage::SEQS;
 
+/// Maximum number of paged records that a summary lists. They take up to a quarter of a frame.
+pub(crate) const LISTED_MAX: usize = 50_000;
+/// The longest range of records for which [`StateView::paged_hidden`] leaves nothing out.
+const SPAN_RECORDS: u64 = 100_000;
+/// Maximum number of such ranges that are read for a summary.
+const SPANS_MAX: usize = 10;
+/// Maximum number of hidden records that an unread count takes into account. Each can cost a read.
+const COUNTED_MAX: usize = 2 * PersonalRow::HIDDEN_MAX;
+
 /// A member's hidden records, for the summary of a conversation. Both lists are in ascending order.
 pub(crate) struct HiddenRecords {
-    /// What a device is told: the records in the member's row, and at most as many of the newest in pages.
+    /// The records in the member's row and in `paged`. Nothing says when each was hidden, so a device needs all of them.
     pub listed: Vec<SeqId>,
-    /// The records in the newest pages.
+    /// The records in pages. Beyond the limits above, the oldest are left out.
     pub paged: Vec<SeqId>,
 }
 
@@ -32,10 +41,22 @@ impl HiddenRecords {
     pub fn of(state: &StateView<'_>, conversation: ConversationId, user: UserId, member: &MemberRow) -> HiddenRecords {
         let mut listed = member.hidden().to_vec();
         let Some(set) = member.paged_hidden() else { return HiddenRecords { listed, paged: Vec::new() } };
-        let paged = state.paged_hidden(conversation, user, set.first, set.last);
-        listed.extend(&paged[paged.len().saturating_sub(PersonalRow::HIDDEN_MAX)..]);
+        let (mut paged, mut rest) = (Vec::new(), Some(set));
+        for _ in 0..SPANS_MAX {
+            let Some(set) = rest.filter(|_| paged.len() < LISTED_MAX) else { break };
+            let below = SeqId(set.last.0.saturating_sub(SPAN_RECORDS));
+            paged = [state.paged_hidden(conversation, user, below.next(), set.last), paged].concat();
+            rest = set.within(set.first, below);
+        }
+        paged.drain(..paged.len().saturating_sub(LISTED_MAX));
+        listed.extend(&paged);
         listed.sort_unstable();
         HiddenRecords { listed, paged }
+    }
+
+    /// The newest hidden records, which an unread count leaves out.
+    pub fn for_unread_count(&self) -> &[SeqId] {
+        &self.listed[self.listed.len().saturating_sub(COUNTED_MAX)..]
     }
 }
 

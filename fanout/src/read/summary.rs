@@ -92,12 +92,12 @@ pub(crate) fn build_summary(
     let head = newest_visible_record(conversation, member);
     let floor = conversation.floor();
     let visible = seen.from(floor.before);
-    let HiddenRecords { listed, paged } = HiddenRecords::of(state, id, user, member);
+    let hidden = HiddenRecords::of(state, id, user, member);
     let unread = UnreadSpan::of(member, &visible, head.ordinal)
         .without_removed_messages(user, conversation.upkeep.as_deref())
-        .with_state(state, id, &listed);
+        .with_state(state, id, hidden.for_unread_count());
     let visible = visible.without(member.hidden());
-    let visible = if paged.is_empty() { visible } else { visible.without(&paged) };
+    let visible = if hidden.paged.is_empty() { visible } else { visible.without(&hidden.paged) };
     let summary = ConversationSummary {
         conversation: id,
         head_seq: head.seq,
@@ -118,7 +118,7 @@ pub(crate) fn build_summary(
         shard,
         last: None,
         marks: member.marks(),
-        hidden: listed,
+        hidden: hidden.listed,
         lifetime_ms: visible_lifetime_ms(conversation, member, head.seq),
         draft: conversation.draft(user, member).cloned(),
     };

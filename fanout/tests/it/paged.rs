@@ -1,4 +1,4 @@
-//! What readers see of recalls and hidden records that are stored in pages.
+//! Recalls and hidden records that are stored in pages, as readers see them.
 
 use fanout::Extras;
 use fanout::service::HistoryQuery;
@@ -10,7 +10,7 @@ use sequencer::{Level, Record};
 use crate::world::{World, all, id_now};
 
 /// A group of Ann and Ben at the newest format level, in which Ann has sent records 2 to 1301.
-async fn group_with_messages() -> (World, ConversationId, [UserId; 2]) {
+pub async fn group_with_messages() -> (World, ConversationId, [UserId; 2]) {
     let world = World::new().await;
     world.sequencer.upgrade_shard_formats(Level::NEWEST).await.unwrap();
     let [ann, ben] = world.users(["ann", "ben"]).await;
@@ -19,6 +19,13 @@ async fn group_with_messages() -> (World, ConversationId, [UserId; 2]) {
         assert!(world.send(ann, world.connection(), vec![(group, "said"); 100]).await.iter().all(Result::is_ok));
     }
     (world, group, [ann, ben])
+}
+
+pub async fn hide(world: &World, group: ConversationId, user: UserId, seqs: impl IntoIterator<Item = u64>) {
+    for seqs in Vec::from_iter(seqs).chunks(250) {
+        let hidden = all(seqs.iter().map(|seq| world.services.conversations.hide(user, group, SeqId(*seq)))).await;
+        assert!(hidden.iter().all(Result::is_ok));
+    }
 }
 
 async fn history(world: &World, group: ConversationId, user: UserId, newest_first: bool) -> Vec<Record> {
@@ -74,13 +81,10 @@ async fn a_recall_in_a_page_hides_the_message_its_reactions_and_its_quotes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_hidden_in_a_page_are_not_read_counted_or_previewed() {
+async fn records_hidden_in_a_page_are_not_read_counted_or_previewed_and_all_reach_a_device() {
     let (world, group, [ann, ben]) = group_with_messages().await;
-    let listed: Vec<u64> = (2..2 + PersonalRow::HIDDEN_MAX as u64).collect();
-    for seqs in listed.chunks(250).chain([&[1100, 1301][..]]) {
-        let hidden = all(seqs.iter().map(|seq| world.services.conversations.hide(ben, group, SeqId(*seq)))).await;
-        assert!(hidden.iter().all(Result::is_ok));
-    }
+    hide(&world, group, ben, 2..2 + PersonalRow::HIDDEN_MAX as u64).await;
+    hide(&world, group, ben, [1100, 1301]).await;
     let left: Vec<u64> = [1].into_iter().chain(1002..1100).chain(1101..1301).collect();
     for newest_first in [false, true] {
         let mut seqs: Vec<u64> =
@@ -90,4 +94,12 @@ async fn records_hidden_in_a_page_are_not_read_counted_or_previewed() {
     }
     assert_eq!(unread_and_preview(&world, group, ben).await, (298, Some(SeqId(1300))));
     assert_eq!(history(&world, group, ann, false).await.len(), 1301);
+
+    for _ in 0..8 {
+        assert!(world.send(ann, world.connection(), vec![(group, "said"); 100]).await.iter().all(Result::is_ok));
+    }
+    hide(&world, group, ben, 1002..=2101).await;
+    let attached = world.attach(ben, world.connection()).await;
+    let row = attached.iter().flat_map(|shard| &shard.rows).find(|row| row.conversation == group).unwrap();
+    assert_eq!(row.hidden, Vec::from_iter((2..=2101).map(SeqId)));
 }

@@ -15,11 +15,12 @@ use logstore::RecordKind;
 use logstore::id::*;
 use parking_lot::Mutex;
 use prost::Message;
-use sequencer::state::{Credential, StateView};
+use sequencer::state::{Credential, PersonalRow, StateView};
 use sequencer::{Clock, GroupEdited, Level, NewMarks, SystemClock, Token};
 use skein_test_support::{TIMEOUT, within_timeout};
 use tokio::sync::mpsc;
 
+use crate::paged;
 use crate::world::{GATEWAY, World, id_now, outgoing};
 
 const NO_STARTUP_DELAY: PushOptions = PushOptions { settles: Duration::ZERO };
@@ -214,6 +215,19 @@ async fn an_offline_user_is_notified_unless_they_have_seen_or_read_the_message()
     let notice = woken.next_notification().await;
     assert_eq!((notice.user, notice.seq, notice.badge), (ben, SeqId(2), 1), "the first one woke nobody");
     assert_eq!(notice.collapse_id, format!("{:032x}", to_ben.0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_is_hidden_in_a_page_causes_no_notification() {
+    let (world, group, [ann, ben]) = paged::group_with_messages().await;
+    paged::hide(&world, group, ben, 2..2 + PersonalRow::HIDDEN_MAX as u64).await;
+    let (providers, mut woken) = world.mock_provider(Vec::new(), false);
+    world.register_phone(ben).await;
+    let (shown, hidden) = (world.say(ann, group, "shown").await, world.say(ann, group, "hidden").await);
+    paged::hide(&world, group, ben, [hidden.0]).await;
+    world.start_pushes(providers, Limits::default(), NO_STARTUP_DELAY);
+    world.wait_for_notifications(group, hidden).await;
+    assert_eq!(Vec::from_iter(woken.take().iter().map(|notice| notice.seq)), [shown]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

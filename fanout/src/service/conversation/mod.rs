@@ -18,6 +18,7 @@ use sequencer::state::MemberRow;
 
 use super::{ServiceContext, no_such_conversation, not_member_error, parse_conversation_id};
 use crate::read::activity::is_activity_pushed;
+use crate::read::hidden;
 use crate::read::summary::ConversationSummary;
 use crate::{Code, RequestError};
 use direct::OpenDirectCache;
@@ -75,10 +76,14 @@ impl Conversations {
         let after = SortKey::decode(after)?;
         let request = PageRequest { user, with_left, after, count: limit + 1 };
         let (mut places, mut missing) = order::page(&self.core, request).await;
-        let next_after = (places.len() > limit).then(|| places[limit - 1].encode());
+        let mut next_after = (places.len() > limit).then(|| places[limit - 1].encode());
         places.truncate(limit);
         let conversations: Vec<ConversationId> = places.iter().map(|key| key.conversation).collect();
-        let items = summaries::read_all(&self.core, user, &conversations, &mut missing).await;
+        let mut items = summaries::read_all(&self.core, user, &conversations, &mut missing).await;
+        if let Some(last) = last_of_full_page(items.iter().map(|item| item.hidden.len())) {
+            items.truncate(last + 1);
+            next_after = places.iter().find(|key| key.conversation == items[last].conversation).map(|key| key.encode());
+        }
         Ok(Page { items, next_after, missing })
     }
 
@@ -99,6 +104,15 @@ impl Conversations {
         });
         looked.await
     }
+}
+
+/// Given each item's number of hidden records, returns the item with which a page must end early to fit in a frame.
+fn last_of_full_page(hidden_counts: impl ExactSizeIterator<Item = usize>) -> Option<usize> {
+    let (all_but_last, mut total) = (hidden_counts.len().saturating_sub(1), 0);
+    hidden_counts.take(all_but_last).position(|count| {
+        total += count;
+        total >= hidden::LISTED_MAX
+    })
 }
 
 /// A conversation's sort key in a list: pinned first, then newest first, then by id. Clients get it as the page cursor:
@@ -142,6 +156,13 @@ impl SortKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_page_ends_early_once_it_lists_many_hidden_records() {
+        let (most, last) = (hidden::LISTED_MAX, |counts: &[usize]| last_of_full_page(counts.iter().copied()));
+        assert_eq!([last(&[]), last(&[most]), last(&[most - 1, 0, most])], [None; 3]);
+        assert_eq!([last(&[most, 0]), last(&[most - 1, 0, 1, 0])], [Some(0), Some(2)]);
+    }
 
     #[test]
     fn a_list_position_round_trips() {

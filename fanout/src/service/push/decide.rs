@@ -2,8 +2,8 @@
 //! the user's presence on all nodes, and the notification policy.
 //!
 //! Invariant: every condition is checked again when the notification is due. No notification is sent if the message has
-//! since been read or recalled, or the user has muted or left the conversation or blocked the sender. An edited message
-//! is shown in its current form.
+//! since been read, hidden or recalled, or the user has muted or left the conversation or blocked the sender. An edited
+//! message is shown in its current form.
 
 use std::sync::Arc;
 
@@ -53,6 +53,8 @@ pub(super) enum PushDecision {
 /// The data about a conversation and one member that a push decision reads from the conversation's shard.
 struct ConversationView {
     row: MemberRow,
+    /// The notification's newest records that the member has hidden and that `row` does not list.
+    paged_hidden: Vec<SeqId>,
     now: TimeMs,
     group: Option<String>,
     in_large_group: bool,
@@ -122,7 +124,7 @@ impl PushDecider {
         reached: SeqId,
     ) -> Result<Result<MessageToNotify, SkipReason>, RequestError> {
         let (user, conversation) = call.place;
-        let oldest = call.oldest.max(reached.next()).max(SeqId(call.seq.0.saturating_sub(SEARCHED_MESSAGES_MAX - 1)));
+        let oldest = oldest_searched(call).max(reached.next());
         let mut records =
             shard.history(conversation, oldest, call.seq, SEARCHED_MESSAGES_MAX as usize, usize::MAX).await?;
         records.retain(|record| record.head.kind.is_countable());
@@ -217,6 +219,11 @@ impl PushDecider {
     }
 }
 
+/// The oldest record that is searched for a message to display in a notification.
+fn oldest_searched(call: &PendingPush) -> SeqId {
+    call.oldest.max(SeqId(call.seq.0.saturating_sub(SEARCHED_MESSAGES_MAX - 1)))
+}
+
 /// Returns how many seconds a push provider may keep trying to deliver a notification. This period never extends past
 /// the message's expiry.
 fn notification_ttl_secs(record: &Record, now: TimeMs) -> u32 {
@@ -248,6 +255,7 @@ impl ConversationView {
         let group = state.conversation(conversation)?.group.as_ref();
         Some(ConversationView {
             row,
+            paged_hidden: state.paged_hidden(conversation, user, oldest_searched(call), call.seq),
             now: state.time(),
             group: group.map(|group| group.name.clone()),
             in_large_group: group.is_some_and(|group| u64::from(group.member_count) > large),
@@ -255,10 +263,8 @@ impl ConversationView {
     }
 
     fn policy_input(&self, user: UserId, record: &Record, is_named: bool) -> MemberPushFacts {
-        MemberPushFacts {
-            is_named,
-            in_large_group: self.in_large_group,
-            ..audience::policy_input(&self.row, user, record, self.now)
-        }
+        let facts = audience::policy_input(&self.row, user, record, self.now);
+        let sees = facts.sees && !self.paged_hidden.contains(&record.head.seq);
+        MemberPushFacts { sees, is_named, in_large_group: self.in_large_group, ..facts }
     }
 }

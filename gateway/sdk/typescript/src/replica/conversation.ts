@@ -130,7 +130,8 @@ export class StoredConversation {
     for (const record of await this.#scan(row.headSeq + 1n, SEQ_MAX)) this.#advanceRow(row, record, nowMs);
     this.advanceRead((await reads.get(this.transaction, [this.key]))?.seqId ?? 0n);
     if (row.visibleFrom > (old?.visibleFrom ?? 0n) && this.span) await this.remove(0n, row.visibleFrom - 1n);
-    for (const seqId of row.hidden) if (!old?.hidden.includes(seqId)) await this.remove(seqId, seqId);
+    const wasHidden = new Set(old?.hidden);
+    for (const seqId of row.hidden) if (!wasHidden.has(seqId)) await this.remove(seqId, seqId);
     row.last ??= await this.#newestMessage();
   }
 
