@@ -327,7 +327,7 @@ async fn a_sticker_is_sent_any_number_of_times_and_stays_until_its_last_message_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_search_for_access_to_a_sticker_is_spread_over_requests() {
+async fn one_request_decides_access_to_a_sticker_however_often_it_was_sent_since() {
     let story = Scenario::with_limits(Limits { media_messages: 1, ..Limits::default() }).await;
     let world = &story.world;
     world.sequencer.upgrade_shard_formats(sequencer::Level::NEWEST).await.unwrap();
@@ -339,10 +339,12 @@ async fn a_long_search_for_access_to_a_sticker_is_spread_over_requests() {
         let settled = |state: &sequencer::state::StateView<'_>| state.media(sticker)?.sending.is_empty().then_some(());
         world.replica_of_media(sticker).wait_for(TIMEOUT, settled).await.expect("the reference is confirmed");
     }
-    for (user, has_access) in [(ben, true), (eve, false)] {
-        let unfinished = world.services.media.get(user, sticker, None).await.unwrap_err();
-        assert!(unfinished.code == Code::Busy && unfinished.is_of_the_moment(), "{unfinished}");
-        assert_eq!(story.can_download(user, sticker).await, has_access);
+    for by in [None, Some(first)] {
+        world.services.media.get(ben, sticker, by).await.unwrap();
+    }
+    let unknown = world.services.media.get(eve, MediaId(sticker.0 ^ 1), None).await.unwrap_err();
+    for (user, by) in [(eve, None), (eve, Some(first)), (ben, Some(later))] {
+        assert_eq!(world.services.media.get(user, sticker, by).await.unwrap_err(), unknown);
     }
 }
 

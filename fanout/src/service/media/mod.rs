@@ -65,7 +65,7 @@ pub struct Media {
     /// The media storage policy. Unset if media is disabled.
     policy: OnceLock<MediaPolicy>,
     sweeps: sweep::SweepPositions,
-    searches: pages::UnfinishedSearches,
+    searches: pages::LongSearches,
 }
 
 impl Media {
@@ -74,7 +74,7 @@ impl Media {
             core,
             policy: OnceLock::new(),
             sweeps: sweep::SweepPositions::default(),
-            searches: pages::UnfinishedSearches::default(),
+            searches: pages::LongSearches::new(),
         }
     }
 

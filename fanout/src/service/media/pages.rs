@@ -5,64 +5,96 @@
 //! ```
 //!
 //! Invariants: a file with pages is never deleted. One page is in memory at a time. A page may list messages that are
-//! gone, which is harmless, because access is decided by reading the message. One request searches a bounded number of
-//! pages, and a retry continues the search, so the bound costs nobody their access.
+//! gone, which is harmless, because access is decided by reading the message. A search goes on until it has its
+//! answer. Long searches take turns, so together they get a fixed share of the node, and one that outlasts its request
+//! is continued by a retry.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, MediaId, TimeMs, UserId};
 use parking_lot::Mutex;
-use sequencer::state::{MediaPage, MediaRow};
+use sequencer::state::{MediaPage, MediaRow, SYSTEM_USER, StateView};
 use sequencer::{Level, MediaStep};
+use tokio::sync::Semaphore;
 
 use super::{Media, no_such_media, stored_media_row};
-use crate::{Code, RequestError};
+use crate::scheduling::concurrent::try_concurrently;
+use crate::{RequestError, yield_now};
 
 /// Maximum number of a file's pages that one sweep releases.
 const SWEPT_PAGES_MAX: usize = 64;
-/// Maximum number of a file's pages that one access check reads.
-const SEARCHED_PAGES_MAX: usize = 32;
+/// A search counts as long once it has read this many pages.
+const SHORT_SEARCH_PAGES: usize = 8;
+/// Maximum number of pages that all long searches of a node read at once.
+const LONG_SEARCH_READS_MAX: usize = 2;
 /// Maximum number of unfinished searches that a node remembers.
 const SEARCHES_MAX: usize = 4096;
 /// How long an unfinished search waits for its retry. After that it starts again, because the user may have gained access
 /// to a message that it has passed.
 const SEARCH_KEPT: Duration = Duration::from_secs(60);
-const SEARCH_RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// Who searches for which file, and in which conversation.
+/// The user, the file and the conversation of a search.
 type SearchKey = (UserId, MediaId, Option<ConversationId>);
 
-/// The access checks that reached their limit, each with the pages that it has searched in vain and when it stopped.
-#[derive(Default)]
-pub(super) struct UnfinishedSearches(Mutex<HashMap<SearchKey, (Range<u32>, Instant)>>);
+/// The long searches of a node.
+pub(super) struct LongSearches {
+    /// For each unfinished search, the pages that it has read in vain, and when it read the last of them.
+    progress: Mutex<HashMap<SearchKey, (Range<u32>, Instant)>>,
+    reads: Semaphore,
+}
 
-impl UnfinishedSearches {
+impl LongSearches {
+    pub(super) fn new() -> LongSearches {
+        LongSearches { progress: Mutex::default(), reads: Semaphore::new(LONG_SEARCH_READS_MAX) }
+    }
+
     /// The pages that need no search, of a file that now has `pages` of them.
     fn searched(&self, key: &SearchKey, pages: u32) -> Range<u32> {
-        match self.0.lock().get(key) {
+        match self.progress.lock().get(key) {
             Some((searched, at)) if at.elapsed() < SEARCH_KEPT => searched.start.min(pages)..searched.end.min(pages),
             _ => pages..pages,
         }
     }
 
     fn remember(&self, key: SearchKey, searched: Range<u32>) {
-        let mut searches = self.0.lock();
-        if searches.len() >= SEARCHES_MAX {
-            searches.clear();
+        let mut progress = self.progress.lock();
+        if progress.len() >= SEARCHES_MAX {
+            progress.clear();
         }
-        searches.insert(key, (searched, Instant::now()));
+        progress.insert(key, (searched, Instant::now()));
     }
 
     fn forget(&self, key: &SearchKey) {
-        self.0.lock().remove(key);
+        self.progress.lock().remove(key);
+    }
+}
+
+/// The state of one request's search through a file's pages.
+struct Search {
+    user: UserId,
+    media: MediaId,
+    /// The only conversations whose messages can give access. `None` if any can.
+    conversations: Option<HashSet<ConversationId>>,
+    /// The number of pages that the file has.
+    pages: u32,
+    searched: Range<u32>,
+}
+
+impl Search {
+    /// Takes the next page: first those that were added since the search began, and then older and older ones.
+    fn next_page(&mut self) -> Option<u32> {
+        let Range { start, end } = self.searched;
+        let page = if end < self.pages { end } else { start.checked_sub(1)? };
+        self.searched = start.min(page)..end.max(page + 1);
+        Some(page)
     }
 }
 
 impl Media {
     /// Whether the user can read any message that refers to the media, in the conversation `by` if one is given. The
-    /// newest messages are tried first. Fails with `busy` if the answer needs another request.
+    /// newest messages are tried first.
     pub(super) async fn can_read_any_message_with_media(
         &self,
         user: UserId,
@@ -76,33 +108,56 @@ impl Media {
         if row.pages == 0 {
             return Ok(false);
         }
-        Box::pin(self.search_pages((user, media, by), row.pages)).await
+        let is_found = Box::pin(self.search_pages((user, media, by), row.pages)).await?;
+        self.searches.forget(&(user, media, by));
+        Ok(is_found)
     }
 
-    /// Searches the pages that were added since the search began, and then older and older ones.
     async fn search_pages(&self, key: SearchKey, pages: u32) -> Result<bool, RequestError> {
-        let mut searched = self.searches.searched(&key, pages);
-        for _ in 0..SEARCHED_PAGES_MAX {
-            let page = if searched.end < pages { searched.end } else { searched.start.saturating_sub(1) };
-            searched = searched.start.min(page)..searched.end.max(page + 1);
-            let is_found = self.can_read_message_in_page(key, page).await?;
-            if is_found || searched == (0..pages) {
-                self.searches.forget(&key);
-                return Ok(is_found);
+        let (user, media, by) = key;
+        let (conversations, searched) = (by.map(|by| HashSet::from_iter([by])), self.searches.searched(&key, pages));
+        let mut search = Search { user, media, conversations, pages, searched };
+        for _ in 0..SHORT_SEARCH_PAGES {
+            let Some(page) = search.next_page() else { return Ok(false) };
+            if self.can_read_message_in_page(&search, page).await? {
+                return Ok(true);
             }
         }
-        self.searches.remember(key, searched);
-        let message = "this file is attached to very many messages; retry to continue checking your access";
-        Err(RequestError::later(Code::Busy, message, SEARCH_RETRY_AFTER))
+        if by.is_none() && user != SYSTEM_USER {
+            // The list only saves lookups, so the search goes on without it if a shard is unreachable.
+            search.conversations = self.conversations_of(user).await.ok();
+        }
+        while let Some(page) = search.next_page() {
+            let _permit = self.searches.reads.acquire().await;
+            if self.can_read_message_in_page(&search, page).await? {
+                return Ok(true);
+            }
+            self.searches.remember(key, search.searched.clone());
+            yield_now().await;
+        }
+        Ok(false)
     }
 
-    async fn can_read_message_in_page(&self, (user, media, by): SearchKey, page: u32) -> Result<bool, RequestError> {
+    /// The conversations that a user belongs to or has left.
+    async fn conversations_of(&self, user: UserId) -> Result<HashSet<ConversationId>, RequestError> {
+        let mut reads = Vec::new();
+        for shard in self.core.current_shards_of_user(user).await {
+            let list = move |state: &StateView<'_>| state.places_of(user).into_vec();
+            reads.push(self.core.shard(shard).read_linearizable(list));
+        }
+        Ok(try_concurrently(reads).await?.into_iter().flatten().collect())
+    }
+
+    async fn can_read_message_in_page(&self, search: &Search, page: u32) -> Result<bool, RequestError> {
+        let (user, media) = (search.user, search.media);
         let shard = self.core.sequencer.handle_of_media(media);
         let MediaPage { mut messages } =
             shard.look(|state| state.media_page(media, page).cloned()).await?.unwrap_or_default();
-        messages.retain(|(conversation, _)| by.is_none_or(|by| by == *conversation));
+        if let Some(conversations) = &search.conversations {
+            messages.retain(|(conversation, _)| conversations.contains(conversation));
+        }
         let older = MediaRow { messages, ..MediaRow::default() };
-        self.can_read_listed_message(user, media, &older, by).await
+        self.can_read_listed_message(user, media, &older, None).await
     }
 
     /// Makes room in a file's row by moving its sent messages to a page. Does nothing below format level 8.
@@ -133,5 +188,25 @@ impl Media {
             row = stored_media_row(&self.core, media).await?.ok_or_else(no_such_media)?;
         }
         Ok(row)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_search_continues_with_the_new_pages_and_then_the_older_ones() {
+        let (searches, key) = (LongSearches::new(), (UserId(1), MediaId(2), None));
+        let remaining = |pages| {
+            let searched = searches.searched(&key, pages);
+            let mut search = Search { user: key.0, media: key.1, conversations: None, pages, searched };
+            Vec::from_iter(std::iter::from_fn(|| search.next_page()))
+        };
+        searches.remember(key, 2..5);
+        assert_eq!(remaining(7), [5, 6, 1, 0]);
+        assert_eq!(remaining(1), [0]);
+        searches.forget(&key);
+        assert_eq!(remaining(3), [2, 1, 0]);
     }
 }
