@@ -1,7 +1,7 @@
 //! Builds the summary of a conversation as one member sees it, from the shard's state at a single log index.
 //!
 //! Invariants: everything in a summary is limited to what the member may see, so a former member learns nothing of
-//! later events. Only current members see the member count.
+//! later events, except that a moderator has removed the group's name. Only current members see the member count.
 
 use std::sync::Arc;
 
@@ -13,6 +13,9 @@ use sequencer::{Marks, Record};
 use crate::read::hidden::HiddenRecords;
 use crate::read::unread::UnreadSpan;
 use crate::read::visibility::VisibleRecords;
+
+/// The name that a group gets in place of one that a moderator has removed, because a group must have a name.
+pub(crate) const NEUTRAL_GROUP_NAME: &str = "Group";
 
 /// A conversation as one member sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,7 +114,7 @@ pub(crate) fn build_summary(
         // For a former member, report trimming only up to the last record that they can see. Reporting more would
         // reveal how many records were written after they left.
         visible_from: member.visible_from.max(floor.before.min(head.seq.next())),
-        title: conversation.name_for(member).to_owned(),
+        title: visible_title(conversation, member).to_owned(),
         peer: peer_of(id, user),
         member_count: if member.is_active() { member_count(id, conversation) } else { 0 },
         as_of: state.applied(),
@@ -151,6 +154,15 @@ pub(crate) fn peer_of(id: ConversationId, user: UserId) -> UserId {
         Some(ConversationName::Direct(low, high)) if low == user => high,
         Some(ConversationName::Direct(low, _)) => low,
         _ => UserId(0),
+    }
+}
+
+/// The group's name to show to this member. While it is the neutral one, it replaces the name that a former member left
+/// with. The state has no other sign that this name was removed.
+fn visible_title<'a>(conversation: &'a ConversationRow, member: &'a MemberRow) -> &'a str {
+    match &conversation.group {
+        Some(group) if group.name == NEUTRAL_GROUP_NAME => NEUTRAL_GROUP_NAME,
+        _ => conversation.name_for(member),
     }
 }
 

@@ -20,6 +20,7 @@ mod limits;
 mod lists;
 mod media;
 mod messages;
+mod moderation;
 mod node;
 mod paged;
 mod pending;

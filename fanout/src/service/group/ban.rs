@@ -3,6 +3,7 @@
 //! Invariants: the state machine enforces bans, and this module only words its refusals. Only the owner and admins see a
 //! reason. Besides them, only the banned user is told in an error when the ban ends.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use logstore::RecordKind;
@@ -69,6 +70,22 @@ impl Groups {
     ) -> Result<(SeqId, Vec<UserId>), RequestError> {
         self.check_ban_request(group, &users, request)?;
         self.propose_ban(GroupBan { group, actor, request, checked_upto: 0, users, terms: None }).await
+    }
+
+    /// Empties the reasons of these users' bans, for a moderator. The system user imposes each ban again, with the same end.
+    pub(in crate::service) async fn remove_ban_reasons(
+        &self,
+        group: ConversationId,
+        users: &[UserId],
+    ) -> Result<(), RequestError> {
+        let shard = self.core.shard_of(group);
+        let now = shard.now();
+        let users_by_end = shard.read_linearizable(|state| users_with_ban_reason(state, group, users, now)).await?;
+        for (until, users) in users_by_end {
+            let (request, terms) = (self.core.new_request_id(), Some(BanTerms { until, reason: String::new() }));
+            self.propose_ban(GroupBan { group, actor: SYSTEM_USER, request, checked_upto: 0, users, terms }).await?;
+        }
+        Ok(())
     }
 
     /// Lists a page of the bans in force. Only the owner and admins may list them.
@@ -189,6 +206,22 @@ pub(super) fn check_not_banned(
         }
     };
     Err(RequestError::new(Code::Banned, message))
+}
+
+/// Those of `users` whose ban is in force and has a reason, grouped by the end of the ban.
+fn users_with_ban_reason(
+    state: &StateView<'_>,
+    group: ConversationId,
+    users: &[UserId],
+    now: TimeMs,
+) -> BTreeMap<TimeMs, Vec<UserId>> {
+    let mut by_end: BTreeMap<TimeMs, Vec<UserId>> = BTreeMap::new();
+    for &user in users {
+        if let Some(ban) = state.ban(group, user, now).filter(|ban| !ban.reason.is_empty()) {
+            by_end.entry(ban.until).or_default().push(user);
+        }
+    }
+    by_end
 }
 
 fn check_may_list_bans(state: &StateView<'_>, reader: UserId, group: ConversationId) -> Result<(), RequestError> {

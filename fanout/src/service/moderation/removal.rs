@@ -8,23 +8,22 @@ use std::ops::ControlFlow;
 
 use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId, UserId};
-use sequencer::state::{ChangesRow, News, ReactedBody, SYSTEM_USER, SignalBody, StateView};
+use sequencer::state::{ChangesRow, MembershipBody, ReactedBody, SYSTEM_USER, StateView};
 use sequencer::{GroupEdited, GroupSet, ModerationStep, Record};
 use skein_model::ContentField;
 use unicode_normalization::UnicodeNormalization;
 
 use super::content::{group_edit, text_set_by};
 use super::file::is_or_was_member;
-use super::{Moderation, REMOVAL_SEARCH_RECORDS_MAX, SEARCH_RECORDS_MAX};
+use super::{Moderation, REMOVAL_SEARCH_RECORDS_MAX};
+use crate::read::summary::NEUTRAL_GROUP_NAME;
 use crate::service::{is_user_id, no_such_user};
 use crate::{Code, RequestError};
 
-/// The name that a group gets in place of a removed one, because a group must have a name.
-const NEUTRAL_GROUP_NAME: &str = "Group";
 /// How many records one command hides.
 const HIDDEN_PER_COMMAND_MAX: usize = 256;
 
-/// Says where content is. Each kind of content uses some of the fields.
+/// The location of content. Each kind of content uses some of the fields.
 #[derive(Clone, Debug)]
 pub struct ContentPlace {
     /// The conversation of a message or reaction, or the group.
@@ -48,9 +47,7 @@ impl Moderation<'_> {
         match field {
             ContentField::Message => self.remove_record(place.conversation, place.seq).await,
             ContentField::Reaction => self.remove_reaction(place).await,
-            ContentField::GroupName => {
-                set(GroupSet { name: Some(NEUTRAL_GROUP_NAME.into()), ..Default::default() }).await
-            }
+            ContentField::GroupName => self.remove_group_name(group).await,
             ContentField::GroupDescription => set(GroupSet { description: empty, ..Default::default() }).await,
             ContentField::GroupAvatar => set(GroupSet { avatar: empty, ..Default::default() }).await,
             ContentField::GroupExtra => set(GroupSet { extra: empty, ..Default::default() }).await,
@@ -63,21 +60,41 @@ impl Moderation<'_> {
         }
     }
 
-    async fn recall(self, conversation: ConversationId, seq: SeqId) -> Result<(), RequestError> {
+    pub(super) async fn recall(self, conversation: ConversationId, seq: SeqId) -> Result<(), RequestError> {
         self.services.removals.recall_message_or_signal(conversation, seq, self.core.new_request_id()).await.map(drop)
     }
 
-    /// Recalls a message or a signal, or hides a record of another kind that holds a user's text.
+    /// Recalls a message or a signal, hides a record of another kind that holds a user's text, or empties the reasons of
+    /// the bans that a record imposed.
     async fn remove_record(self, conversation: ConversationId, seq: SeqId) -> Result<(), RequestError> {
         let refused = match self.recall(conversation, seq).await {
             Err(fault) if fault.code == Code::NotAllowed => fault,
             recalled => return recalled,
         };
         let found = self.core.shard_of(conversation).history(conversation, seq, seq, 1, usize::MAX).await?;
-        if !found.iter().any(may_hold_text) {
+        let Some(record) = found.first() else { return Err(refused) };
+        if let Some(users) = users_banned_by(record) {
+            return self.services.groups.remove_ban_reasons(conversation, &users).await;
+        }
+        if !may_hold_text(record) {
             return Err(refused);
         }
+        // The signals go first, because a retry cannot read the name from a hidden record.
+        if let Some(GroupEdited::Set(GroupSet { name: Some(name), .. })) = group_edit(record) {
+            self.recall_group_signals(conversation, Some(&name)).await?;
+        }
         self.execute(ModerationStep::HideRecords { conversation, seqs: vec![seq] }).await.map(drop)
+    }
+
+    /// Renames a group, and recalls the signals with its earlier names. These are recalled even if the group cannot be
+    /// renamed, because it is dissolved or empty.
+    async fn remove_group_name(self, group: ConversationId) -> Result<(), RequestError> {
+        let rename = GroupEdited::Set(GroupSet { name: Some(NEUTRAL_GROUP_NAME.into()), ..Default::default() });
+        let renamed = self.clear_group_text(group, ContentField::GroupName, UserId(0), rename).await;
+        if renamed.as_ref().err().is_none_or(|fault| matches!(fault.code, Code::Dissolved | Code::NoSuchConversation)) {
+            self.recall_group_signals(group, None).await?;
+        }
+        renamed
     }
 
     /// Applies the edit that clears a field, and hides the records of the field's earlier texts.
@@ -152,17 +169,15 @@ impl Moderation<'_> {
             return Err(no_such_user());
         }
         self.execute(ModerationStep::ClearGreeting { to, from }).await?;
-        let (log, mut signals) = (ConversationId::system(to), Vec::new());
-        let visit = |record: &Record| {
-            signals.extend(is_greeting_from(record, from).then_some(record.head.seq));
-            ControlFlow::Continue(())
-        };
-        self.search_newest_records(log, SEARCH_RECORDS_MAX, visit).await?;
-        for seq in signals {
-            self.recall(log, seq).await?;
-        }
-        Ok(())
+        self.recall_greetings(from, to).await
     }
+}
+
+/// The users on whom a record imposed a ban, if it is such a record.
+fn users_banned_by(record: &Record) -> Option<Vec<UserId>> {
+    let membership = Some(record).filter(|record| record.head.kind == RecordKind::MEMBERSHIP)?;
+    let bans = MembershipBody::decode(&membership.body)?.bans?;
+    (!bans.is_lifted).then_some(bans.users)
 }
 
 /// Whether a record that is not a message can show a user's text. A group edit without a body is hidden already.
@@ -181,11 +196,4 @@ fn lists_reaction(record: &Record, seq: SeqId, text: &str) -> bool {
         reacted.seq == seq && texts.any(|other| other.as_str().nfc().eq(text.chars()))
     };
     record.head.kind == RecordKind::REACTED && ReactedBody::decode(&record.body).is_some_and(lists)
-}
-
-fn is_greeting_from(record: &Record, from: UserId) -> bool {
-    let has_greeting = |signal: SignalBody| signal.news == News::Asked && !signal.text.is_empty();
-    record.head.kind == RecordKind::SIGNAL
-        && record.head.sender == from
-        && SignalBody::decode(&record.body).is_some_and(has_greeting)
 }
