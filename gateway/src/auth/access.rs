@@ -66,6 +66,9 @@ pub struct Claims {
     /// The id of a minted token, by which it can be signed out alone. 0 for other tokens.
     #[doc(hidden)]
     pub minted: u64,
+    /// Identifies the administrator or the service key that minted the token. 0 if the token does not say.
+    #[doc(hidden)]
+    pub minter: u32,
     /// Expiry time. A connection is closed when its token expires.
     pub expires: TimeMs,
 }
@@ -132,6 +135,12 @@ pub trait Tokens: Verifier {
 
     /// Issues an access token without a session, at an administrator's request.
     fn mint(&self, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued;
+
+    /// Like [`Tokens::mint`], with a value for [`Claims::minter`]. The default implementation omits it.
+    #[doc(hidden)]
+    fn mint_as(&self, _minter: u32, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued {
+        self.mint(account, lifetime_ms, now)
+    }
 
     /// Issues an access token with the scopes of a service key. The default implementation refuses all service keys.
     fn for_service(&self, _scopes: ServiceScopes, _lifetime_ms: u64, _now: TimeMs) -> Result<Issued, RequestError> {

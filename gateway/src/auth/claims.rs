@@ -65,6 +65,9 @@ pub struct TokenClaims {
     /// The number of the service key that acts as the user, in decimal. Absent from the user's own tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acting_key: Option<String>,
+    /// Minted tokens only: a number that identifies the administrator or the service key that minted the token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minter: Option<u32>,
     /// Refresh tokens only: the secret, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,

@@ -91,26 +91,20 @@ impl KeyRing {
 
     /// Issues an access token that belongs to an account but not to any session.
     pub fn issue_minted(&self, account: &Named, now: TimeMs, expires: TimeMs) -> String {
-        self.issue_without_session(account, None, now, expires)
+        self.issue_without_session(account, TokenSubject::default(), now, expires)
     }
 
-    /// Like `issue_minted`, but can also name the service key that acts as the user.
+    /// Like `issue_minted`, with the further claims in `subject`.
     pub(super) fn issue_without_session(
         &self,
         account: &Named,
-        acting_key: Option<u64>,
+        subject: TokenSubject,
         now: TimeMs,
         expires: TimeMs,
     ) -> String {
-        let acting_key = acting_key.map(|key| key.to_string());
         let (sub, name) = (account.user.to_string(), account.name.clone());
         let sign_outs = Some(account.sign_outs).filter(|count| *count > 0);
-        self.signer.sign(
-            Purpose::Access,
-            TokenSubject { sub, name, sign_outs, acting_key, ..TokenSubject::default() },
-            now,
-            expires,
-        )
+        self.signer.sign(Purpose::Access, TokenSubject { sub, name, sign_outs, ..subject }, now, expires)
     }
 
     /// Issues an access token to a caller that presented a bot's API key.
@@ -177,6 +171,7 @@ pub(super) struct TokenSubject {
     pub sign_outs: Option<u64>,
     pub scope: Option<String>,
     pub acting_key: Option<String>,
+    pub minter: Option<u32>,
     pub secret: Option<String>,
     pub branch: Option<u64>,
 }
@@ -209,6 +204,7 @@ impl Signer {
             sign_outs: subject.sign_outs,
             scope: subject.scope,
             acting_key: subject.acting_key,
+            minter: subject.minter,
             secret: subject.secret,
             branch: subject.branch,
         };

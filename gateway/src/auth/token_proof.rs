@@ -7,7 +7,8 @@
 //!  | role u8 | user u64 | session u64 | sign_outs u64 | expires u64 | tag 16 bytes |      big-endian
 //!
 //!  role: 0 a user, 1 an administrator, 64 to 127 a backend and 128 and more a bot, with the scopes of its key;
-//!        from format level 8, 2 a user with a minted token, whose id is in place of the session
+//!        from format level 8, 2 a user with a minted token, whose id is in place of the session,
+//!        and whose minter is in the high 32 bits of sign_outs
 //! ```
 //!
 //! Invariants: a proof carries the token's claims, except the account name, and expires with the token. The proof's
@@ -74,8 +75,13 @@ impl ProofKeys {
             Role::Service(scopes) => SERVICE_ROLE_BIT | scopes.bits(),
             Role::Bot(scopes) => BOT_ROLE_BIT | scopes.bits(),
         });
-        let session = if is_minted { claims.minted } else { claims.session };
-        for said in [claims.user.0, session, claims.sign_outs, claims.expires.0] {
+        let (session, sign_outs) = if is_minted {
+            let sign_outs = u32::try_from(claims.sign_outs).ok()?;
+            (claims.minted, (u64::from(claims.minter) << u32::BITS) | u64::from(sign_outs))
+        } else {
+            (claims.session, claims.sign_outs)
+        };
+        for said in [claims.user.0, session, sign_outs, claims.expires.0] {
             pass.put_u64(said);
         }
         let tag = key.hmac_tag(&pass);
@@ -107,16 +113,13 @@ impl ProofKeys {
         if !is_ours || is_over {
             return Err(TokenError);
         }
-        let (session, minted) = if role_byte == MINTED_ROLE { (0, session) } else { (session, 0) };
-        Ok(Claims {
-            user: UserId(user),
-            name: String::new(),
-            role,
-            session,
-            sign_outs,
-            minted,
-            expires: TimeMs(expires),
-        })
+        let (user, expires) = (UserId(user), TimeMs(expires));
+        let claims = Claims { user, name: String::new(), role, session, sign_outs, minted: 0, minter: 0, expires };
+        if role_byte != MINTED_ROLE {
+            return Ok(claims);
+        }
+        let (minter, sign_outs) = ((sign_outs >> u32::BITS) as u32, u64::from(sign_outs as u32));
+        Ok(Claims { session: 0, minted: session, minter, sign_outs, ..claims })
     }
 }
 

@@ -11,7 +11,7 @@ use logstore::id::{TimeMs, UserId};
 use skein_protocol::service_scope::ServiceScopes;
 
 use super::access::{Claims, Issued, Tokens, Verifier};
-use super::ring::KeyRing;
+use super::ring::{KeyRing, TokenSubject};
 use super::verifying::{PublicKeys, RefreshBearer, TokenError};
 
 /// The node's keys and the configured token lifetimes.
@@ -36,13 +36,13 @@ impl NodeTokens {
         self.ring.swap(ring.clone()).public() != ring.public()
     }
 
-    fn issue_without_session(&self, account: &Named, acting_key: Option<u64>, lifetime_ms: u64, now: TimeMs) -> Issued {
+    fn issue_without_session(&self, account: &Named, subject: TokenSubject, lifetime_ms: u64, now: TimeMs) -> Issued {
         let asked = if lifetime_ms == 0 { self.access_lifetime } else { Duration::from_millis(lifetime_ms) };
         let access_expires = expiry_after(asked.clamp(Duration::from_secs(1), self.lifetime_max), now);
         Issued {
             user: account.user,
             name: account.name.clone(),
-            access_token: self.ring.load().issue_without_session(account, acting_key, now, access_expires),
+            access_token: self.ring.load().issue_without_session(account, subject, now, access_expires),
             refresh_token: String::new(),
             access_expires,
         }
@@ -129,11 +129,17 @@ impl Tokens for NodeTokens {
     }
 
     fn mint(&self, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued {
-        self.issue_without_session(account, None, lifetime_ms, now)
+        self.issue_without_session(account, TokenSubject::default(), lifetime_ms, now)
+    }
+
+    fn mint_as(&self, minter: u32, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued {
+        let subject = TokenSubject { minter: Some(minter), ..TokenSubject::default() };
+        self.issue_without_session(account, subject, lifetime_ms, now)
     }
 
     fn for_acting_key(&self, key: u64, account: &Named, lifetime_ms: u64, now: TimeMs) -> Issued {
-        self.issue_without_session(account, Some(key), lifetime_ms, now)
+        let subject = TokenSubject { acting_key: Some(key.to_string()), ..TokenSubject::default() };
+        self.issue_without_session(account, subject, lifetime_ms, now)
     }
 }
 
@@ -211,6 +217,20 @@ mod tests {
             [tokens.verify_proof(token.as_bytes(), NOW), tokens.verify_proof_below_level_8(token.as_bytes(), NOW)];
         let proved = proofs.map(|proved| tokens.verify_proof(&proved.unwrap().1.unwrap(), NOW).unwrap().0);
         assert_eq!(proved.map(|claims| (claims.session, claims.minted)), [(0, id), (0, 0)]);
+    }
+
+    #[test]
+    fn a_minted_token_and_its_proof_name_the_minter_beside_the_sign_out_count() {
+        let tokens = tokens();
+        let proved = |sign_outs| {
+            let token = tokens.mint_as(u32::MAX - 1, &alice(sign_outs), 0, NOW).access_token;
+            tokens.verify_proof(token.as_bytes(), NOW).unwrap()
+        };
+        let (claims, proof) = proved(3);
+        for claims in [claims, tokens.verify_proof(&proof.unwrap(), NOW).unwrap().0] {
+            assert_eq!((claims.minter, claims.sign_outs), (u32::MAX - 1, 3));
+        }
+        assert_eq!(proved(1 << 32).1, None, "the count does not fit in a proof");
     }
 
     #[test]

@@ -142,7 +142,8 @@ fn caller_claims(purpose: Purpose, claims: TokenClaims) -> Result<Claims, TokenE
     let (sign_outs, expires) = (claims.sign_outs.unwrap_or(0), TimeMs(claims.exp * 1000));
     let is_minted = role == Role::User && session == 0;
     let minted = if is_minted { Credential::minted_id(expires, xxh3_64(claims.jti.as_bytes())) } else { 0 };
-    Ok(Claims { user, role, session, sign_outs, minted, expires, name: claims.name })
+    let minter = claims.minter.unwrap_or(0);
+    Ok(Claims { user, role, session, sign_outs, minted, minter, expires, name: claims.name })
 }
 
 fn is_expired(claims: &TokenClaims, now: TimeMs) -> bool {

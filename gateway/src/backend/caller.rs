@@ -19,19 +19,28 @@ pub struct Caller {
     pub sign_outs: u64,
     /// The id of the caller's token if it was minted, otherwise 0.
     pub minted: u64,
+    /// Identifies the administrator or the service key that minted the caller's token. 0 if the token does not say.
+    pub minter: u32,
     /// The connection the request arrived on, or 0 if there is none.
     pub connection: ConnectionId,
 }
 
 impl Caller {
     /// An unauthenticated caller.
-    pub const NOBODY: Caller =
-        Caller { user: UserId(0), role: Role::User, session: 0, sign_outs: 0, minted: 0, connection: ConnectionId(0) };
+    pub const NOBODY: Caller = Caller {
+        user: UserId(0),
+        role: Role::User,
+        session: 0,
+        sign_outs: 0,
+        minted: 0,
+        minter: 0,
+        connection: ConnectionId(0),
+    };
 
     /// Creates a `Caller` for the identity in a token's claims. It is not tied to a connection.
     pub fn of(claims: &Claims) -> Caller {
-        let Claims { user, role, session, sign_outs, minted, .. } = *claims;
-        Caller { user, role, session, sign_outs, minted, ..Caller::NOBODY }
+        let Claims { user, role, session, sign_outs, minted, minter, .. } = *claims;
+        Caller { user, role, session, sign_outs, minted, minter, ..Caller::NOBODY }
     }
 
     /// The identity of the caller's token.

@@ -25,7 +25,7 @@ fn post(http: &str, key: &str, act_as: Option<&str>, operation: &str, body: Valu
 }
 
 /// Like `post`, but repeats the request while its refusal is temporary, and fails if it is refused for good.
-fn call(http: &str, key: &str, act_as: Option<&str>, operation: &str, body: Value) -> Value {
+pub fn call(http: &str, key: &str, act_as: Option<&str>, operation: &str, body: Value) -> Value {
     let is_final = |reply: &Value| reply["error"]["retry_after_ms"].as_u64().unwrap_or(0) == 0;
     let reply = wait_for_blocking(format!("a final response to {operation}"), || {
         Some(post(http, key, act_as, operation, body.clone())).filter(is_final)

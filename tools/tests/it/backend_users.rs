@@ -4,6 +4,7 @@ use sequencer::Level;
 use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
+use crate::backend_api;
 use crate::support::search::{found_in_files, secret};
 use crate::support::test_node::{TestNode, run_to_exit};
 use crate::support::three_nodes::ThreeNodes;
@@ -91,7 +92,7 @@ fn external_ids_and_foreign_hashes_need_format_level_8() {
     let (data, file) = (cluster.data(1), cluster.env.path("users.jsonl"));
     std::fs::write(&file, json!({"name": "ann", "password_phc": BCRYPT}).to_string()).unwrap();
     cluster.admin(1, &["call", "user.create", r#"{"name": "cam"}"#]);
-    cluster.admin(1, &["service-key", "create", "older", "--scope", "tokens"]);
+    let older = cluster.admin(1, &["service-key", "create", "older", "--scope", "tokens"]).remove(0)["key"].take();
     let commands: [&[&str]; 4] = [
         &["service-key", "create", "shop", "--scope", "accounts"],
         &["call", "user.create", r#"{"name": "ben", "external_id": "Ab3X"}"#],
@@ -109,14 +110,18 @@ fn external_ids_and_foreign_hashes_need_format_level_8() {
     let found = cluster.admin(3, &["call", "user.find", r#"{"external_ids": ["aB3x", "Ab3X"]}"#]).remove(0);
     assert_eq!([&found["users"][0]["name"], &found["users"][1]["name"]], ["cam", "ben"]);
 
-    // A key from before the upgrade does not gain the power to delete through the tokens that it mints.
-    let token = cluster.admin(1, &["token", "mint", "cam"]).remove(0)["token"].as_str().unwrap().to_owned();
-    let delete = || {
+    // A key from before the upgrade does not gain the power to delete through the tokens that it mints, nor do they gain
+    // it when the key is revoked.
+    let (key, request) = (older.as_str().unwrap(), json!({"names": ["cam"]}));
+    let minted = backend_api::call(cluster.http(1), key, None, "user.mint_tokens", request);
+    let delete = |token: &Value| {
         let mut command = cluster.env.skein(&["call", "account.delete", "{}", "--server", cluster.clients(1)]);
-        command.env("SKEIN_TOKEN", &token);
+        command.env("SKEIN_TOKEN", token.as_str().unwrap());
         run_to_exit(command, b"")
     };
-    assert!(delete().ended_with(3).stderr_text().contains("created below format level 8"));
+    let of_older_key = &minted["tokens"][0]["access_token"];
+    assert!(delete(of_older_key).ended_with(3).stderr_text().contains("created below format level 8"));
     cluster.admin(1, &["service-key", "revoke", "older"]);
-    delete().done();
+    assert!(delete(of_older_key).ended_with(3).stderr_text().contains("created below format level 8"));
+    delete(&cluster.admin(1, &["token", "mint", "cam"])[0]["token"]).done();
 }

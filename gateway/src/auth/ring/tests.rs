@@ -62,7 +62,7 @@ fn a_token_identifies_its_user() {
     let (user, role, minted) = (UserId(7), Role::User, bearer.minted);
     assert_eq!(
         bearer,
-        Claims { user, name: "alice".into(), role, session: 0, sign_outs: 0, minted, expires: TOKEN_EXPIRY }
+        Claims { user, name: "alice".into(), role, session: 0, sign_outs: 0, minted, minter: 0, expires: TOKEN_EXPIRY }
     );
 }
 

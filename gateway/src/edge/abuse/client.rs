@@ -205,7 +205,16 @@ mod tests {
     }
 
     fn claims(user: u64, role: Role, session: u64) -> Claims {
-        Claims { user: UserId(user), name: String::new(), role, session, sign_outs: 0, minted: 0, expires: TimeMs(0) }
+        Claims {
+            user: UserId(user),
+            name: String::new(),
+            role,
+            session,
+            sign_outs: 0,
+            minted: 0,
+            minter: 0,
+            expires: TimeMs(0),
+        }
     }
 
     fn signed_in_client(limiter: &Arc<Limiter>, ip: &str, claims: &Claims, now: Instant) -> Arc<Client> {

@@ -251,7 +251,7 @@ mod tests {
 
     fn claims(role: Role) -> Claims {
         let expires = TimeMs(WALL_CLOCK_NOW.0 + 3_600_000);
-        Claims { user: UserId(7), name: "ada".into(), role, session: 0, sign_outs: 0, minted: 0, expires }
+        Claims { user: UserId(7), name: "ada".into(), role, session: 0, sign_outs: 0, minted: 0, minter: 0, expires }
     }
 
     fn error_code(result: Result<(), RequestError>) -> Option<Code> {

@@ -151,7 +151,7 @@ async fn token_suffices_to_delete(core: &LocalCore, caller: Caller) -> Result<bo
         return Ok(false);
     }
     if caller.session == 0 {
-        super::service::key::check_minted_tokens_may_delete(core).await?;
+        super::service::key::check_minter_may_delete(core, caller.minter).await?;
     }
     Ok(true)
 }

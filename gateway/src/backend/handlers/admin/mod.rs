@@ -78,7 +78,7 @@ async fn bind_external_identity(
     Ok(user)
 }
 
-pub(super) async fn mint_tokens(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+pub(super) async fn mint_tokens(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::MintTokens = parse(body)?;
     if request.names.len() + request.external_ids.len() > MINT_NAMES_MAX {
         return Err(RequestError::new(Code::TooMany, format!("too many tokens: at most {MINT_NAMES_MAX} per request")));
@@ -90,9 +90,10 @@ pub(super) async fn mint_tokens(core: &LocalCore, _: Caller, body: Bytes) -> Ans
     // Wait for this replica to catch up first. Each token contains the number of times that its user has signed out of
     // all sessions, and a token with an outdated number is invalid.
     core.services().catch_up().await;
+    let minter = super::service::key::minter_of(caller);
     let mut tokens = Vec::with_capacity(request.names.len() + request.external_ids.len());
     for account in accounts_to_mint_for(core, &request).await? {
-        tokens.push(convert::tokens(core.tokens().mint(&account, lifetime_ms, core.now())));
+        tokens.push(convert::tokens(core.tokens().mint_as(minter, &account, lifetime_ms, core.now())));
     }
     Ok(encode(&proto::MintedTokens { tokens }))
 }

@@ -11,6 +11,7 @@ use sequencer::state::ServiceKey;
 use sequencer::{Level, Refusal};
 use skein_protocol::service_scope::{ServiceScope, ServiceScopes};
 
+use crate::auth::Role;
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
 use crate::backend::local::LocalCore;
@@ -24,6 +25,8 @@ const REQUEST_TOKEN_LIFETIME_MS: u64 = 5 * 60 * 1000;
 /// A bit in the stored scopes of a key with the scope `tokens` that was created from format level 8 on. Whoever created
 /// an older key did not agree that the tokens which it mints can delete accounts.
 const MINTED_TOKENS_MAY_DELETE: u32 = 1 << 31;
+/// The minter of an administrator's tokens. That of a service key is higher, and 0 means that it is unknown.
+const ADMIN_MINTER: u32 = 1;
 
 pub(crate) async fn create(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::CreateServiceKey { name, scopes } = parse(body)?;
@@ -57,19 +60,28 @@ pub(crate) async fn revoke(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     Ok(BytesMut::new())
 }
 
-/// Checks that a minted token may delete an account. A token does not say who minted it, so none may while an older key
-/// could have.
-pub(in crate::backend::handlers) async fn check_minted_tokens_may_delete(core: &LocalCore) -> Result<(), RequestError> {
-    let is_older = |key: &ServiceKey| {
-        ServiceScopes::from_bits(key.scopes).contains(ServiceScope::Tokens)
-            && key.scopes & MINTED_TOKENS_MAY_DELETE == 0
-    };
-    if core.services().backend.list_keys().await?.iter().any(is_older) {
-        let why = "a minted token cannot delete an account until an administrator has replaced the service keys with \
-                   the scope tokens that were created below format level 8";
-        return Err(RequestError::new(Code::NotAllowed, why));
+/// The number by which a token that this caller mints names its minter.
+pub(in crate::backend::handlers) fn minter_of(caller: Caller) -> u32 {
+    if caller.role == Role::Admin { ADMIN_MINTER } else { minter_of_key(caller.session) }
+}
+
+fn minter_of_key(key_id: u64) -> u32 {
+    (key_id as u32).max(ADMIN_MINTER + 1)
+}
+
+/// Checks that the tokens of this minter may delete an account. Those of a service key lose that power with the key.
+pub(in crate::backend::handlers) async fn check_minter_may_delete(
+    core: &LocalCore,
+    minter: u32,
+) -> Result<(), RequestError> {
+    let allows =
+        |key: &ServiceKey| minter_of_key(service_key_id(key)) == minter && key.scopes & MINTED_TOKENS_MAY_DELETE != 0;
+    if minter == ADMIN_MINTER || core.services().backend.list_keys().await?.iter().any(allows) {
+        return Ok(());
     }
-    Ok(())
+    let why = "this token cannot delete an account: the service key that minted it has been revoked, or the key or the \
+               token was created below format level 8";
+    Err(RequestError::new(Code::NotAllowed, why))
 }
 
 /// Exchanges a service key for an access token. The token has the key's scopes or, if the request names a user in
