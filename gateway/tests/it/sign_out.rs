@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use fanout::Code;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
+use logstore::id::{ConversationId, UserId};
 use skein_test_support::wait_for;
 use tokio::net::TcpStream;
 
 use crate::external_login::Issuer;
-use crate::raw::{Raw, hello, register, start_with};
+use crate::raw::{Raw, hello, leader_of, register, start_with};
 use crate::standalone_gateway::{any, gateway_of};
 use crate::token_renewal::{HOUR_MS, admin_token, mint, renew};
 
@@ -131,5 +132,27 @@ async fn a_sign_out_on_another_gateway_stops_every_connection_of_an_external_sig
     assert!(devices.woken.is_empty(), "{devices:?}");
     drop((phone, unattached, desk));
     gateway.drain().await;
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_is_signed_out_while_it_catches_up_is_closed() {
+    let dir = tempfile::tempdir().unwrap();
+    // No timer fires before the idle timeout, so the periodic session check cannot be what closes the connection.
+    let node =
+        start_with(dir.path(), |config| (config.limits.idle_seconds, config.limits.handshake_seconds) = (25, 60)).await;
+    let tokens = register(&node, "ada").await;
+    let home = leader_of(&node, ConversationId::system(UserId(tokens.user))).await.id();
+    let history = Raw::connect(&node).await.hello(hello(&tokens.access_token)).await.history;
+    let mut admin = Raw::signed_in(&node, &admin_token(&node)).await;
+    // A cursor that is ahead of the log keeps the connection from subscribing to the user's shard for some seconds.
+    let steps = vec![proto::CursorStep { slot: home.0.into(), value: 1 << 40 }];
+    let cursor = Some(proto::Cursor { history, steps });
+    let mut phone = Raw::connect(&node).await;
+    phone.hello(proto::Hello { attach: true, cursor, ..hello(&tokens.access_token) }).await;
+    let request = proto::EndSessions { user: tokens.user, session: 0 };
+    admin.call::<proto::AccountReply>(Operation::EndSessions, &request).await.unwrap();
+    assert_eq!(phone.closing().await.map(|error| error.code), Some(Code::SessionOver.number()));
+    drop((phone, admin));
     node.drain().await;
 }

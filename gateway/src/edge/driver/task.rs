@@ -528,8 +528,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
                 self.shrink();
                 self.reset_timer();
                 // Check whether the sign-in session has ended, even if the connection receives the user's account
-                // notifications. The notifications alone are not enough: some sign-outs cause none, and some arrive
-                // during catch-up instead of live.
+                // notifications. The notifications alone are not enough: some sign-outs cause none.
                 self.gateway.close_if_session_ended(&self.connection);
             }
         }

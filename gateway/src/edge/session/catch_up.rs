@@ -11,6 +11,7 @@ use std::time::Duration;
 use fanout::tail::{Listener, Subscription};
 use fanout::{Code, give_way};
 use futures::{FutureExt, StreamExt};
+use logstore::id::ConversationId;
 use metrics::counter;
 use tokio::sync::SemaphorePermit;
 
@@ -54,7 +55,7 @@ pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
 
 /// The state of the task that sends one connection the records that it missed.
 struct CatchUpTask<'a> {
-    connection: &'a Connection,
+    connection: &'a Arc<Connection>,
     who: ConnectionIdentity,
     /// Whether the client's sync cursor turned out to point beyond this server's copy of a shard's log.
     is_ahead: AtomicBool,
@@ -108,6 +109,11 @@ async fn catch_up_shard<'a>(
     let Some(subscription) = announced.flatten() else { return };
     match subscribe_to_shard(gateway, follower, subscription, &mut place).await {
         Some(answer) => {
+            // A sign-out from before the subscription is not delivered live, but has changed the user's system log.
+            let system_log = ConversationId::system(follower.who.user);
+            if answer.rows.iter().any(|row| row.conversation == system_log) {
+                gateway.close_if_session_ended(follower.connection);
+            }
             if write(follower, subscription, &answer, &mut place).await.is_some() {
                 counter!("skein_attaches_total").increment(1);
             }
