@@ -1,13 +1,15 @@
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use fanout::service::{RefreshToken, SessionGrant};
+use fanout::service::{RefreshToken, Services, SessionCheck, SessionGrant};
 use fanout::{Code, Limits};
-use logstore::id::{ConversationId, UserId};
-use sequencer::state::name_home;
-use sequencer::{AccountSeed, Command, Outcome};
-use skein_test_support::TIMEOUT;
+use logstore::id::{ConversationId, TimeMs, UserId};
+use sequencer::state::{Credential, SessionDevice, name_home};
+use sequencer::{AccountSeed, Clock, Command, Level, Outcome, SystemClock};
+use skein_test_support::{TIMEOUT, wait_for};
 
+use crate::removals::FrozenClock;
 use crate::world::{World, all, id_now};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -310,4 +312,28 @@ async fn an_identity_whose_binding_is_lost_gets_back_only_the_account_created_fo
         tokio::join!(gets_it("ann", ""), gets_it("namesake", ""), gets_it("ann", "registered")),
         (true, false, false)
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_without_a_device_name_does_not_rename_a_session() {
+    let world = World::standalone().await;
+    world.sequencer.upgrade_shard_formats(Level::NEWEST).await.unwrap();
+    let [user] = world.users(["ann"]).await;
+    let (start, hour_ms) = (SystemClock.now().0, 3_600_000);
+    let token = Credential::minted_id(TimeMs(start + 24 * hour_ms), 7);
+    let credential = Credential::Minted { token, sign_outs: 0 };
+    let phone = SessionDevice { name: "phone".into(), class: 1, client: "app".into() };
+    let nameless = SessionDevice { client: "skein".into(), ..SessionDevice::default() };
+    // Each use is two hours after the last, so it is recorded.
+    for (hours, device) in [(2, phone.clone()), (4, nameless)] {
+        world.later(Duration::from_millis(2 * hour_ms)).await;
+        let now = TimeMs(start + hours * hour_ms);
+        let services = Services::with_clock(Arc::clone(&world.sequencer), Arc::default(), Arc::new(FrozenClock(now)));
+        let check = SessionCheck { user, credential, device, is_attached: true, follows: 0 };
+        let session = wait_for("the use to be recorded", async || {
+            services.accounts.check_session(check.clone()).await.unwrap();
+            services.accounts.open_sessions(user).await.unwrap().pop().filter(|open| open.used >= now)
+        });
+        assert_eq!(session.await.device, phone);
+    }
 }

@@ -35,8 +35,7 @@ fn a_signed_out_minted_token_stays_signed_out_after_a_restart_a_restore_and_an_i
     });
     let listed = sessions(&node, &tablet);
     assert_eq!(Vec::from_iter(listed.iter().map(|row| row["current"] == true)), [false, true]);
-    // The other session has the name that the listing command gave itself when it connected.
-    assert_eq!(listed[0]["device"], "phone");
+    assert_eq!([&listed[0]["device"], &listed[1]["device"]], ["phone", "tablet"], "a command names no device");
     let end = ["session", "end", listed[0]["session"].as_str().unwrap()];
     let left = session_ids(&run_with_token(&node, &tablet, &end).done().json());
     assert_eq!(left, session_ids(&listed[1..]));

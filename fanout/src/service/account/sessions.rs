@@ -4,6 +4,7 @@
 //!
 //! - A check writes to the log only if the user's row says that a write is due, usually once an hour for each session.
 //! - A check never fails because of that write, and waits for it only briefly. A later check repeats a skipped write.
+//! - A client without a device name does not replace a session's named device.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub struct SessionCheck {
 }
 
 enum Verdict {
-    SignedIn { is_use_due: bool },
+    SignedIn { is_use_due: bool, keeps_device: bool },
     SignedOut,
 }
 
@@ -58,7 +59,9 @@ impl Accounts {
         let home = self.core.home_shard_of(check.user);
         match self.judge(&check).await? {
             Verdict::SignedOut => return Err(session_ended_error()),
-            Verdict::SignedIn { is_use_due: true } if self.tracks_use() && home.is_current() => {
+            Verdict::SignedIn { is_use_due: true, keeps_device } if self.tracks_use() && home.is_current() => {
+                let check =
+                    if keeps_device { SessionCheck { device: SessionDevice::default(), ..check } } else { check };
                 if let Some(write) = self.begin_use(check) {
                     let _ = tokio::time::timeout(USE_WAIT, write).await;
                 }
@@ -166,9 +169,13 @@ impl Accounts {
                 // An unknown session may be one that this replica has not learned of yet.
                 return row.has_signed_out(credential).then_some(Verdict::SignedOut);
             }
-            Some(Verdict::SignedIn {
-                is_use_due: row.is_use_due(credential, &check.device, (is_attached, follows), now),
-            })
+            let is_use_due = row.is_use_due(credential, &check.device, (is_attached, follows), now);
+            let is_own_and_named = |open: &SessionSummary| {
+                (open.has(credential.id()) || open.has(follows)) && !open.device.name.is_empty()
+            };
+            let keeps_device =
+                is_use_due && check.device.name.is_empty() && row.open_sessions(&[], now).iter().any(is_own_and_named);
+            Some(Verdict::SignedIn { is_use_due, keeps_device })
         };
         let found = self.core.find_with_retry_after_catch_up(self.core.home_shard_of(user), verdict).await?;
         Ok(found.unwrap_or(Verdict::SignedOut))

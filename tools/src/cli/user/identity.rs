@@ -83,8 +83,8 @@ impl Identity {
     fn from_token(globals: &GlobalOptions, token: String) -> Result<Identity, Failure> {
         let options = connect_options(globals, None)?;
         let server = server_of(globals, None);
-        let device = format!("token-{}", std::process::id());
-        Ok(Identity { server, options, saved: None, tokens: Arc::new(token), device })
+        // The token's session may belong to a real device, whose name the server keeps if this one has none.
+        Ok(Identity { server, options, saved: None, tokens: Arc::new(token), device: String::new() })
     }
 
     /// Uses a saved profile, ignoring any token in the environment. `None` selects the profile that signed in last.
