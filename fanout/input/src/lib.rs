@@ -15,6 +15,8 @@ mod address;
 mod bounded;
 mod duration;
 #[doc(hidden)]
+pub mod external_id;
+#[doc(hidden)]
 pub mod foreign_hash;
 mod lines;
 mod path;

@@ -243,9 +243,7 @@ fn check_external_id(id: &str) -> Result<(), RequestError> {
     if ExternalIdRow::is_valid(id) {
         return Ok(());
     }
-    let most = ExternalIdRow::BYTES_MAX;
-    let rule = format!("external_id: must be 1 to {most} bytes, without control characters or spaces at its ends");
-    Err(RequestError::new(Code::BadField, rule))
+    Err(RequestError::new(Code::BadField, skein_input::external_id::rule(ExternalIdRow::BYTES_MAX)))
 }
 
 /// The error for an external id that no account has.

@@ -228,10 +228,7 @@ impl Verifier {
 
     fn verify_external_id(&mut self, account: &Account) -> CheckResult {
         let Some((id, key)) = account.external_id.as_ref().zip(account.external_id_key()) else { return Ok(()) };
-        check_condition(ExternalIdRow::is_valid(id), || {
-            let most = ExternalIdRow::BYTES_MAX;
-            format!("external_id: must be 1 to {most} bytes, without control characters or spaces at its ends")
-        })?;
+        check_condition(ExternalIdRow::is_valid(id), || skein_input::external_id::rule(ExternalIdRow::BYTES_MAX))?;
         check_condition(account.clone().row().is_there(), || "a deleted account cannot have an external_id".into())?;
         match self.external_id_keys.insert(key.name.clone(), key.row()) {
             Some(other) => Err(format!("account {} has the same external_id", other.user)),
