@@ -18,7 +18,7 @@ use crate::{Code, RequestError};
 
 const CONTESTED: &str = "the external id is being given to another account";
 
-/// What the key of an external id said when it was read. `user` is 0 if the key names nobody.
+/// The claim on the key of an external id, as it was read. `user` is 0 if the key names nobody.
 #[derive(Clone, Copy, Default)]
 struct Claim {
     user: UserId,
@@ -53,7 +53,7 @@ impl Accounts {
         self.core.map_on_shards(users, |user| ConversationId::system(*user), read).await
     }
 
-    /// Like [`Accounts::named`], for a caller who gets access to the account. Another spelling than the account's own is
+    /// Like [`Accounts::named`], for a caller who gets access to the account. A spelling other than the account's own is
     /// refused if `is_exact` is set or the account has an external id, because it may mean another person.
     #[doc(hidden)]
     pub async fn named_for_access(&self, name: &str, is_exact: bool) -> Result<Option<Named>, RequestError> {
@@ -82,7 +82,7 @@ impl Accounts {
         let user = match self.create_unless_deleted(&name, password, request).await {
             Ok(user) => user,
             Err(fault) => {
-                // After a timeout the account may exist, and a retry needs the hold. One that is left over expires.
+                // After a timeout the account may exist, and a retry needs the hold. An unused hold expires.
                 if fault.code != Code::Timeout {
                     let _ = self.change_hold(id, &name, UserId(0), false).await;
                 }
@@ -163,7 +163,7 @@ impl Accounts {
         })
     }
 
-    /// Refuses an account that may belong to somebody else than the person with this name and external id.
+    /// Refuses an account that may belong to someone other than the person with this name and external id.
     async fn check_is_imported_person(&self, user: UserId, name: &str, id: &str) -> Result<(), RequestError> {
         let current = self.external_id_of(user).await?;
         if !current.is_empty() && current != id {

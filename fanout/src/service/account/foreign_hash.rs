@@ -6,7 +6,7 @@ use skein_input::foreign_hash::{Digest, ForeignHash};
 /// bcrypt ignores the rest of a longer password.
 const BCRYPT_PASSWORD_BYTES_MAX: usize = 72;
 
-/// Whether the hash was made from this password. It takes as long as the hash's cost says.
+/// Whether the hash was made from this password. The hash's cost determines how long this takes.
 pub(super) fn matches(hash: &ForeignHash, password: &str) -> bool {
     match hash {
         ForeignHash::Bcrypt { cost, salt, hash } => {

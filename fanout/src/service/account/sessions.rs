@@ -25,14 +25,14 @@ use crate::{Code, RequestError};
 const PENDING_USES_MAX: usize = 256;
 /// How long a check waits for its write. After a normal commit, a device that has just connected is listed at once.
 const USE_WAIT: Duration = Duration::from_millis(250);
-/// After this long, the write of a use gives up its place.
+/// After this long, the write of a use is abandoned, and no longer counts towards the maximum.
 const USE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The writes in progress, by user and credential.
 pub(super) type PendingUses = Arc<Mutex<HashMap<(UserId, u64), PendingUse>>>;
 type PendingUse = Shared<BoxFuture<'static, ()>>;
 
-/// A gateway's question whether a client is still signed in.
+/// A gateway's request to check that a client is still signed in.
 #[derive(Clone, Debug)]
 pub struct SessionCheck {
     /// The account.

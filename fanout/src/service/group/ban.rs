@@ -1,6 +1,6 @@
 //! Bans: imposing, lifting and listing them, and the errors that they cause.
 //!
-//! Invariants: the state machine enforces bans, and this module only words its refusals. Only the owner and admins see a
+//! Invariants: the state machine enforces bans, and this module only explains its refusals. Only the owner and admins see a
 //! reason. Besides them, only the banned user is told in an error when the ban ends.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Keeps the mutes of former members from using up a group's limit on muted members.
 //!
-//! Invariant: a mute outlasts its member's leaving, so that rejoining does not undo it. It is given up only when the list
+//! Invariant: a mute outlasts its member's leaving, so that rejoining does not undo it. It is dropped only when the list
 //! is full and a current member is to be muted.
 
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
@@ -10,7 +10,7 @@ use sequencer::{GroupEdit, GroupEdited};
 use super::{Groups, server_request_id};
 use crate::{Code, RequestError};
 
-/// Maximum number of mutes that one request gives up. More than one is needed only if other requests take the room.
+/// Maximum number of mutes that one request drops. More than one is needed only if other requests take the room.
 const UNMUTES_MAX: usize = 4;
 
 impl Groups {

@@ -23,7 +23,7 @@ use crate::{Code, RequestError};
 const REPORTS_PER_FILE_MAX: usize = 16;
 
 impl Media {
-    /// Refers to the files of a report that is about to be proposed. Returns those that it will keep.
+    /// Adds references to the files of a report that is about to be proposed. Returns those that it will keep.
     pub(in crate::service) async fn begin_keeping_for_report(
         &self,
         note: MessageName,

@@ -30,7 +30,7 @@ use crate::{Code, RequestError};
 const TEXT_BYTES_MAX: usize = 24 << 10;
 
 impl Moderation<'_> {
-    /// What the subject shows now. Empty if it is gone.
+    /// Reads the subject's current content, which is empty if the subject is gone.
     pub(super) async fn read_content(
         self,
         reporter: UserId,

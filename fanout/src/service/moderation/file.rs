@@ -77,7 +77,7 @@ impl Moderation<'_> {
         Ok(earlier)
     }
 
-    /// Checks that the reporter can see the subject, and returns the user who answers for it.
+    /// Checks that the reporter can see the subject, and returns the user who is responsible for it.
     async fn check_visible(self, reporter: UserId, subject: ReportSubject) -> Result<UserId, RequestError> {
         let ReportSubject { kind, conversation, seq, .. } = subject;
         let user = match kind {

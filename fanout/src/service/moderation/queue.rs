@@ -48,9 +48,9 @@ pub struct ReportPage {
 pub struct ReportDetails {
     /// The report, with its copies.
     pub report: Report,
-    /// What the subject shows now.
+    /// The subject's current content.
     pub current: Vec<ReportedContent>,
-    /// The files of both that still exist.
+    /// The files of the copies and of the current content that still exist.
     pub files: BTreeMap<MediaId, Download>,
 }
 
@@ -72,7 +72,7 @@ impl Moderation<'_> {
         Ok(ReportPage { reports, next_after, open })
     }
 
-    /// Returns a report with its copies, what its subject shows now, and download requests for their files.
+    /// Returns a report with its copies, its subject's current content, and download requests for their files.
     pub async fn get(self, number: u64) -> Result<ReportDetails, RequestError> {
         let report = self.require_report(number).await?;
         let current = self.read_content(report.reporter, report.subject).await?;

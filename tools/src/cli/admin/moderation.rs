@@ -81,7 +81,7 @@ struct ResolveArgs {
 
 #[derive(Args)]
 struct RemoveArgs {
-    /// What to remove
+    /// The kind of content to remove
     #[arg(value_parser = PossibleValuesParser::new(ContentField::names()).try_map(|name| ContentField::parse("field", &name)))]
     field: ContentField,
     /// The id of the message's conversation, or of the group
