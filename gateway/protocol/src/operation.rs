@@ -20,135 +20,13 @@
 //! row (see [`Operation::told`]).
 
 mod about;
+mod lookup;
+mod macros;
 
-use skein_model::{Code, RequestError};
+use skein_model::Code;
 
 pub use about::{ANY_REFUSES, About, Effect, Who};
-
-macro_rules! operations {
-    (
-        requests { $(
-            $(#[$doc:meta])*
-            $item:ident = $number:literal, $name:literal, $request:ident => $answer:ident, $who:ident, $effect:ident
-                $(, refuses $($code:ident)+)?
-                $(, limits $($limit:ident $([$($message:ident . $field:ident)+])?)+)?
-                $(, frame_bounds $($frame_message:ident . $frame_field:ident)+)?
-                $(, handler $($handler:ident)::+)?;
-        )* }
-        pushes { $($(#[$push_doc:meta])* $push:ident = $push_number:literal, $push_name:literal, $body:ident;)* }
-    ) => {
-        /// The operation of a frame. Pushes are numbered 200 to 239, and administration from 900.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[repr(u16)]
-        #[non_exhaustive]
-        pub enum Operation {
-            $(
-                #[doc = concat!("`", stringify!($request), "` → `", stringify!($answer), "`.")]
-                $(#[$doc])*
-                $item = $number,
-            )*
-            $(#[doc = concat!("Push of `", stringify!($body), "`.")] $(#[$push_doc])* $push = $push_number,)*
-        }
-
-        impl Operation {
-            /// Every operation in the table: requests, then server pushes.
-            pub const ALL: &'static [Operation] = &[$(Operation::$item,)* $(Operation::$push,)*];
-
-            /// Returns the operation with this number.
-            #[inline]
-            pub fn from_number(number: u16) -> Option<Operation> {
-                match number {
-                    $($number => Some(Operation::$item),)*
-                    $($push_number => Some(Operation::$push),)*
-                    _ => None,
-                }
-            }
-
-            /// Returns the operation's metadata: its row in the table.
-            // Once inlined, reading one field of the row is a single table lookup.
-            #[cfg_attr(not(debug_assertions), inline(always))]
-            pub fn about(self) -> About {
-                match self {
-                    $(Operation::$item => About {
-                        name: $name,
-                        request: stringify!($request),
-                        answer: Some(stringify!($answer)),
-                        who: Who::$who,
-                        effect: Effect::$effect,
-                        refuses: &[$($(Code::$code,)+)?],
-                        limits: &[$($(stringify!($limit),)+)?],
-                    },)*
-                    $(Operation::$push => About {
-                        name: $push_name,
-                        request: stringify!($body),
-                        answer: None,
-                        who: Who::Server,
-                        effect: Effect::Once,
-                        refuses: &[],
-                        limits: &[],
-                    },)*
-                }
-            }
-        }
-
-        /// Every field that has a size limit, as (message name, field name, limit name).
-        pub(crate) const FIELD_LIMITS: &[(&str, &str, &str)] = &[$(
-            $($($($((stringify!($message), stringify!($field), stringify!($limit)),)+)?)+)?
-            $($((stringify!($frame_message), stringify!($frame_field), "frame_bytes"),)+)?
-        )*];
-
-        /// Invokes a macro with `Operation => path::of::handler;` for each operation that has a handler. The server
-        /// uses this to generate its request dispatch.
-        #[doc(hidden)]
-        #[macro_export]
-        macro_rules! with_handlers {
-            ($callback:ident) => {
-                $callback! { $($($item => $($handler)::+;)?)* }
-            };
-        }
-    };
-}
-
-impl Operation {
-    /// The operation's number on the wire.
-    #[inline]
-    pub fn number(self) -> u16 {
-        self as u16
-    }
-
-    /// The operation's name.
-    pub fn name(self) -> &'static str {
-        self.about().name
-    }
-
-    /// All requests, in the order of the table.
-    pub fn requests() -> impl Iterator<Item = Operation> {
-        Operation::ALL.iter().copied().filter(|operation| operation.about().answer.is_some())
-    }
-
-    /// The operation with this name.
-    pub fn from_name(name: &str) -> Option<Operation> {
-        Operation::ALL.iter().copied().find(|operation| operation.name() == name)
-    }
-
-    /// Whether the operation may fail with this code.
-    pub fn may_refuse_with(self, code: Code) -> bool {
-        let About { who, refuses, .. } = self.about();
-        [refuses, who.refuses(), ANY_REFUSES].iter().any(|codes| codes.contains(&code))
-    }
-
-    /// Returns the error to send to the client, which is normally `fault` itself. With debug assertions, if the
-    /// operation table does not list that error code for this operation, returns an internal error instead. Any test
-    /// that triggers an unlisted code therefore fails.
-    pub fn told(self, fault: RequestError) -> RequestError {
-        if !cfg!(debug_assertions) || self.may_refuse_with(fault.code) {
-            return fault;
-        }
-        let what =
-            format!("{} returned an error that its row in the operation table does not list: {fault}", self.name());
-        RequestError::new(Code::Internal, what)
-    }
-}
+use macros::operations;
 
 operations! {
     requests {
@@ -963,34 +841,5 @@ operations! {
         /// The newest seq_id of each conversation for which the client is not sent the messages themselves. It needs an
         /// interest.
         Heads = 210, "push.heads", Heads;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[cfg(debug_assertions)]
-    #[test]
-    fn an_unlisted_code_becomes_an_internal_error_that_names_the_operation() {
-        let listed = RequestError::new(Code::NotMember, "not yours");
-        assert_eq!(Operation::LeaveGroup.told(listed.clone()), listed);
-        let common = RequestError::new(Code::Busy, "later");
-        assert_eq!(Operation::Ping.told(common.clone()), common);
-        let told = Operation::Ping.told(listed);
-        assert_eq!(told.code, Code::Internal);
-        assert!(told.message.contains("ping") && told.message.contains("not_member: not yours"), "{told}");
-    }
-
-    #[test]
-    fn error_codes_are_listed_once_in_ascending_order() {
-        for operation in Operation::requests() {
-            let About { who, refuses, .. } = operation.about();
-            assert!(refuses.windows(2).all(|pair| pair[0].number() < pair[1].number()), "{operation:?}");
-            assert!(
-                !refuses.iter().any(|code| who.refuses().contains(code) || ANY_REFUSES.contains(code)),
-                "{operation:?}"
-            );
-        }
     }
 }
