@@ -50,7 +50,7 @@ async fn a_removed_group_name_leaves_signals_and_former_members_lists() {
     edit(ann, group, GroupEdited::Invited(vec![dee])).await;
     edit(ann, group, GroupEdited::Set(named("BAD 2"))).await;
     edit(ann, group, GroupEdited::Invited(vec![eve])).await;
-    edit(fay, group, GroupEdited::Asked).await;
+    groups.join(fay, group, id_now()).await.unwrap();
     edit(ann, group, GroupEdited::Declined(vec![fay])).await;
     groups.ban(ann, group, vec![cam], BanTerms { until: TimeMs(0), reason: String::new() }, id_now()).await.unwrap();
     let title = async || {

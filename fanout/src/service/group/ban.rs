@@ -1,7 +1,7 @@
 //! Bans: imposing, lifting and listing them, and the errors that they cause.
 //!
-//! Invariants: the state machine enforces bans, and this module only explains its refusals. Only the owner and admins see a
-//! reason. Besides them, only the banned user is told in an error when the ban ends.
+//! Invariants: the state machine enforces bans, and this module only explains its refusals. Only the owner and admins
+//! see a reason. Besides them, only the banned user is told in an error when the ban ends.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -72,7 +72,7 @@ impl Groups {
         self.propose_ban(GroupBan { group, actor, request, checked_upto: 0, users, terms: None }).await
     }
 
-    /// Empties the reasons of these users' bans, for a moderator. The system user imposes each ban again, with the same end.
+    /// Empties the reasons of these users' bans, for a moderator. The system user imposes each again, with its end.
     pub(in crate::service) async fn remove_ban_reasons(
         &self,
         group: ConversationId,
