@@ -4,6 +4,7 @@
 //!
 //! - The caller writes whole protocol frames. After a partial write, it passes the remaining bytes again, unchanged.
 //!   The header of a binary message can therefore be written before its payload, which is never copied.
+//! - A binary message ends with a protocol frame, unless that frame is too large for one message.
 //! - A pong or close frame is written only between messages.
 //! - At most one pong is queued: it answers the newest ping.
 
@@ -11,6 +12,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use smallvec::SmallVec;
 use tokio::io::AsyncWrite;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
@@ -19,9 +21,14 @@ use super::decoder::CONTROL_BYTES_MAX;
 use super::{Encoding, json};
 use crate::edge::connection::IDLE_BUFFER_BYTES_MAX;
 
-/// Protocol frames are packed into one binary message up to this size. A larger frame gets a message of its own, so no
-/// message exceeds the largest frame.
-const BINARY_BATCH_BYTES: usize = 256 << 10;
+/// The largest binary message. A browser sees nothing of a message until it is whole, and this size takes two seconds at
+/// 64 kbit/s.
+const BINARY_MESSAGE_BYTES_MAX: usize = 16 << 10;
+/// The size of the largest header of a binary message, whose length fits in 16 bits.
+const BINARY_HEADER_BYTES_MAX: usize = 4;
+const _: () = assert!(BINARY_MESSAGE_BYTES_MAX <= u16::MAX as usize);
+/// How many further binary messages share a write with the current one, so that small messages cost no system calls.
+const LATER_MESSAGES_MAX: usize = 31;
 /// Conversion of protocol frames to JSON pauses once this many bytes of JSON are waiting to be written to the socket.
 const JSON_BATCH_BYTES: usize = 16 << 10;
 
@@ -33,12 +40,27 @@ pub(super) struct Writer {
     queue_written: usize,
     /// The number of payload bytes of the current binary message that are still to come from the caller.
     payload_left: usize,
+    splitter: MessageSplitter,
     pong: Option<Vec<u8>>,
+}
+
+/// Divides a stream of protocol frames into binary messages.
+#[derive(Clone, Copy, Default)]
+struct MessageSplitter {
+    /// The bytes of a large frame that belong to no message yet. Otherwise 0.
+    frame_left: usize,
 }
 
 impl Writer {
     pub(super) fn new(encoding: Encoding) -> Writer {
-        Writer { encoding, queue: Vec::new(), queue_written: 0, payload_left: 0, pong: None }
+        Writer {
+            encoding,
+            queue: Vec::new(),
+            queue_written: 0,
+            payload_left: 0,
+            splitter: MessageSplitter::default(),
+            pong: None,
+        }
     }
 
     /// Writes some of `frames`, and returns how many of their bytes were accepted.
@@ -92,33 +114,71 @@ impl Writer {
     }
 
     fn begin_binary_message(&mut self, frames: &[u8]) {
-        for frame in split_frames(frames) {
-            if self.payload_left > 0 && self.payload_left + frame.len() > BINARY_BATCH_BYTES {
-                break;
-            }
-            self.payload_left += frame.len();
-        }
+        self.clear_queue();
+        self.payload_left = self.splitter.next_message_bytes(frames);
         self.queue_header(OpCode::Data(Data::Binary), self.payload_left);
     }
 
-    /// Writes the header and payload of the current binary message together. Returns the payload bytes written.
+    /// Writes the header and payload of the current binary message together, and the messages that follow it unless a
+    /// pong is due. Returns the payload bytes written.
     fn poll_write_payload(
         &mut self,
         socket: &mut (impl AsyncWrite + Unpin),
         cx: &mut Context<'_>,
         frames: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let payload = &frames[..self.payload_left.min(frames.len())];
+        let (payload, later) = frames.split_at(self.payload_left.min(frames.len()));
         loop {
-            let header = &self.queue[self.queue_written..];
-            let slices = [IoSlice::new(header), IoSlice::new(payload)];
-            let count = ready!(Pin::new(&mut *socket).poll_write_vectored(cx, &slices))?;
-            let payload_written = count.saturating_sub(header.len());
-            self.queue_written += count - payload_written;
-            self.payload_left -= payload_written;
+            let current = [IoSlice::new(&self.queue[self.queue_written..]), IoSlice::new(payload)];
+            let count = if later.is_empty() || self.pong.is_some() {
+                ready!(Pin::new(&mut *socket).poll_write_vectored(cx, &current))?
+            } else {
+                ready!(self.poll_write_with_later_messages(socket, cx, current, later))?
+            };
+            let payload_written = self.advance(count, frames);
             if count == 0 || payload_written > 0 {
                 return Poll::Ready(Ok(payload_written));
             }
+        }
+    }
+
+    /// Writes `current`, followed by messages with the bytes of `later`. Returns the bytes written, headers included.
+    #[inline(never)]
+    fn poll_write_with_later_messages(
+        &self,
+        socket: &mut (impl AsyncWrite + Unpin),
+        cx: &mut Context<'_>,
+        current: [IoSlice<'_>; 2],
+        mut later: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let (mut splitter, mut messages) = (self.splitter, SmallVec::<[_; LATER_MESSAGES_MAX + 1]>::new());
+        while !later.is_empty() && messages.len() < LATER_MESSAGES_MAX {
+            let (payload, rest) = later.split_at(splitter.next_message_bytes(later));
+            messages.push((binary_header(payload.len()), payload));
+            later = rest;
+        }
+        let mut slices = SmallVec::<[IoSlice<'_>; 2 * (LATER_MESSAGES_MAX + 1)]>::new();
+        slices.extend([IoSlice::new(&current[0]), IoSlice::new(&current[1])]);
+        for ((header, header_bytes), payload) in &messages {
+            slices.extend([IoSlice::new(&header[..*header_bytes]), IoSlice::new(payload)]);
+        }
+        Pin::new(socket).poll_write_vectored(cx, &slices)
+    }
+
+    /// Moves past `count` written bytes of headers and payloads. Returns how many of them were from `frames`.
+    fn advance(&mut self, mut count: usize, frames: &[u8]) -> usize {
+        let mut accepted = 0;
+        loop {
+            let of_header = count.min(self.queue.len() - self.queue_written);
+            let of_payload = (count - of_header).min(self.payload_left);
+            self.queue_written += of_header;
+            self.payload_left -= of_payload;
+            accepted += of_payload;
+            count -= of_header + of_payload;
+            if count == 0 {
+                return accepted;
+            }
+            self.begin_binary_message(&frames[accepted..]);
         }
     }
 
@@ -181,6 +241,33 @@ impl Writer {
     }
 }
 
+impl MessageSplitter {
+    /// Returns the size of the message that begins at the start of `frames`.
+    fn next_message_bytes(&mut self, frames: &[u8]) -> usize {
+        if self.frame_left == 0 {
+            let mut sizes = split_frames(frames).map(<[u8]>::len);
+            self.frame_left = sizes.next().unwrap_or(0);
+            for size in sizes {
+                if self.frame_left + size > BINARY_MESSAGE_BYTES_MAX {
+                    break;
+                }
+                self.frame_left += size;
+            }
+        }
+        let bytes = self.frame_left.min(BINARY_MESSAGE_BYTES_MAX);
+        self.frame_left -= bytes;
+        bytes
+    }
+}
+
+/// Returns a buffer with the header of a binary message, and the header's size.
+fn binary_header(payload_bytes: usize) -> ([u8; BINARY_HEADER_BYTES_MAX], usize) {
+    let header = FrameHeader { opcode: OpCode::Data(Data::Binary), ..FrameHeader::default() };
+    let (mut buffer, length) = ([0; BINARY_HEADER_BYTES_MAX], payload_bytes as u64);
+    header.format(length, &mut &mut buffer[..]).expect("the length of a binary message fits in 16 bits");
+    (buffer, header.len(length))
+}
+
 /// Splits a buffer of complete protocol frames into the individual frames.
 fn split_frames(mut frames: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
@@ -202,31 +289,59 @@ mod tests {
     use super::*;
     use crate::wire::frame;
 
-    #[tokio::test]
-    async fn messages_end_with_a_frame_and_pongs_wait_for_that_end() {
+    /// The sizes of the messages that carry `frames()`.
+    const MESSAGE_SIZES: [usize; 5] = [2 * 12 + 210, BINARY_MESSAGE_BYTES_MAX, BINARY_MESSAGE_BYTES_MAX, 112, 12];
+
+    fn frames() -> BytesMut {
         let mut frames = BytesMut::new();
-        for body_bytes in [10, 200, BINARY_BATCH_BYTES, 0] {
-            frame::encode_with(&mut frames, 0, 2, 1, |out| out.extend_from_slice(&vec![7; body_bytes]));
+        for body_bytes in [10, 200, 2 * BINARY_MESSAGE_BYTES_MAX + 100, 0] {
+            frame::encode_with(&mut frames, 0, 2, 1, |out| out.extend((0..body_bytes).map(|at| (at % 251) as u8)));
         }
-        // The pipe's buffer is smaller than a WebSocket header, so the test also covers partly written headers.
-        let (mut ours, mut theirs) = tokio::io::duplex(3);
-        let unwritten = frames.clone();
+        frames
+    }
+
+    /// Writes `frames()` through a pipe of this capacity. Returns the client's end, and the number of writes.
+    async fn write_frames(pipe_bytes: usize, with_pongs: bool) -> (WebSocket<Cursor<Vec<u8>>>, usize) {
+        let (mut ours, mut theirs) = tokio::io::duplex(pipe_bytes);
         let writing = async move {
-            let (mut writer, mut unwritten) = (Writer::new(Encoding::Binary), &unwritten[..]);
+            let (frames, mut writes) = (frames(), 0);
+            let (mut writer, mut unwritten) = (Writer::new(Encoding::Binary), &frames[..]);
             while !unwritten.is_empty() {
                 let count = poll_fn(|cx| writer.poll_write(&mut ours, cx, unwritten)).await.unwrap();
                 unwritten = &unwritten[count..];
-                writer.queue_pong(b"pong".to_vec());
+                writes += 1;
+                if with_pongs {
+                    writer.queue_pong(b"pong".to_vec());
+                }
             }
             poll_fn(|cx| writer.poll_flush(&mut ours, cx)).await.unwrap();
+            writes
         };
         let mut written = Vec::new();
-        tokio::join!(writing, theirs.read_to_end(&mut written)).1.unwrap();
+        let (writes, read) = tokio::join!(writing, theirs.read_to_end(&mut written));
+        read.unwrap();
+        (WebSocket::from_raw_socket(Cursor::new(written), Role::Client, None), writes)
+    }
 
-        let mut client = WebSocket::from_raw_socket(Cursor::new(written), Role::Client, None);
-        for frame_bytes in [2 * 12 + 210, 12 + BINARY_BATCH_BYTES, 12] {
-            assert_eq!(client.read().unwrap(), Message::Binary(frames.split_to(frame_bytes).freeze()));
+    #[tokio::test]
+    async fn only_a_large_frame_is_split_and_pongs_wait_for_the_end_of_a_message() {
+        // The pipe's buffer is smaller than a WebSocket header, so the test also covers partly written headers.
+        let ((mut client, _), mut frames) = (write_frames(3, true).await, frames());
+        for size in MESSAGE_SIZES {
+            assert_eq!(client.read().unwrap(), Message::Binary(frames.split_to(size).freeze()));
             assert_eq!(client.read().unwrap(), Message::Pong("pong".into()));
+        }
+    }
+
+    #[tokio::test]
+    async fn several_messages_share_a_write_that_may_end_anywhere() {
+        // The first message takes 238 bytes, so these writes end before, in and after the second header.
+        for pipe_bytes in [238, 240, 242, 20_000, 1 << 20] {
+            let ((mut client, writes), mut frames) = (write_frames(pipe_bytes, false).await, frames());
+            assert_eq!(writes == 1, pipe_bytes > frames.len());
+            for size in MESSAGE_SIZES {
+                assert_eq!(client.read().unwrap(), Message::Binary(frames.split_to(size).freeze()));
+            }
         }
     }
 }
