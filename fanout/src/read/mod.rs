@@ -1,10 +1,10 @@
 //! Reads a conversation on behalf of one member. Used by both the request services and live delivery (`tail`).
 //!
-//! `visibility` and `expiry` determine which records the member may see, and `pages` reads those records. `changes` and
-//! `quotes` then apply later edits, reactions and removals to them. `summary`, `newest` and `unread` build the member's
-//! row in the conversation list, and `activity` decides who sees the member's receipts. `blocks` and `unwritten` hold
-//! the rules for blocked users and for 1:1 conversations without a message. `directory` lists the conversations stored
-//! in segment files.
+//! `visibility`, `expiry` and `lasting_changes` determine which records the member may see, and `pages` reads those
+//! records. `changes` and `quotes` then apply later edits, reactions and removals to them. `summary`, `newest` and
+//! `unread` build the member's row in the conversation list, and `activity` decides who sees the member's receipts.
+//! `blocks` and `unwritten` hold the rules for blocked users and for 1:1 conversations without a message. `directory`
+//! lists the conversations stored in segment files.
 //!
 //! Invariant: nothing here changes replicated state.
 
@@ -14,6 +14,7 @@ pub(crate) mod changes;
 pub(crate) mod directory;
 pub(crate) mod expiry;
 pub(crate) mod hidden;
+pub(crate) mod lasting_changes;
 pub(crate) mod newest;
 pub(crate) mod pages;
 pub(crate) mod quotes;

@@ -13,7 +13,7 @@ use logstore::{RecordKind, Records};
 use sequencer::state::{ConversationRow, MemberRow};
 use sequencer::{Record, Result};
 
-use crate::read::pages::{ReadBudget, RecordSource, read_newest_records};
+use crate::read::pages::{ReadBudget, RecordSource, read_newest_records, record_at};
 use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
 
 /// Maximum number of edit, reaction and recall records to skip when searching for a record to show as the preview.
@@ -103,10 +103,6 @@ async fn find_newest_message_or_first_record(
         }
     }
     Ok(Some(found))
-}
-
-async fn record_at(source: &impl RecordSource, id: ConversationId, seq: SeqId) -> Result<Option<Record>> {
-    Ok(source.records(id, seq, seq, 1, usize::MAX).await?.pop())
 }
 
 /// Finds the newest visible record that is not an edit, a reaction or a recall.

@@ -188,6 +188,11 @@ impl ReadBudget {
     }
 }
 
+/// Reads one record.
+pub(crate) async fn record_at(source: &impl RecordSource, id: ConversationId, seq: SeqId) -> Result<Option<Record>> {
+    Ok(source.records(id, seq, seq, 1, usize::MAX).await?.pop())
+}
+
 /// Reads the oldest visible records, in ascending order.
 pub(crate) async fn read_oldest_first(
     source: &impl RecordSource,

@@ -100,6 +100,11 @@ impl VisibleRecords {
         VisibleRecords { spans }
     }
 
+    /// Returns the records of this set that are not in `other`.
+    pub fn minus(&self, other: &VisibleRecords) -> VisibleRecords {
+        self.without_ranges(other.spans.iter().map(|span| (span.first, span.last.next())))
+    }
+
     /// Returns the seq_ids of the first and last visible records.
     pub fn ends(&self) -> Option<(SeqId, SeqId)> {
         Some((self.spans.first()?.first, self.spans.last()?.last))

@@ -13,6 +13,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use sequencer::Record;
+use skein_test_support::wait_for;
 
 use crate::world::{World, id_now};
 
@@ -225,4 +226,41 @@ async fn an_expired_message_is_neither_delivered_nor_changed() {
         let refused = services.groups.set_lifetime(ann, group, ms, id_now()).await.unwrap_err();
         assert_eq!(refused.code, Code::BadField, "{ms} ms");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_keeps_the_changes_to_a_lasting_message_that_lie_between_expired_ones() {
+    let world = World::new().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let (group, services) = (world.group(ann, &[ben]).await, &world.services);
+    let (mistake, liked) = (world.say(ann, group, "a mistake").await, world.say(ann, group, "liked").await);
+    let set = services.groups.set_lifetime(ann, group, MINUTE_MS, id_now()).await.unwrap();
+    let (fleeting, regretted) = (world.say(ann, group, "fleeting").await, world.say(ann, group, "regretted").await);
+    let recall = services.removals.recall(ann, group, mistake, id_now()).await.unwrap();
+    services.removals.recall(ann, group, regretted, id_now()).await.unwrap();
+    services.messages.react(ben, (group, fleeting), id_now(), "+1", true).await.unwrap();
+    let reaction = services.messages.react(ben, (group, liked), id_now(), "+1", true).await.unwrap();
+    world.say(ann, group, "fleeting too").await;
+    world.later(Duration::from_millis(2 * MINUTE_MS)).await;
+    let fresh = services.groups.set_lifetime(ann, group, 0, id_now()).await.unwrap();
+
+    let assert_gap_has_the_changes = async || {
+        for (from, to, newest_first) in [(set, SeqId(0), false), (SeqId(0), set, true)] {
+            let (mut next, mut seqs) = (Some(from), Vec::new());
+            while let Some(from) = next {
+                let query = HistoryQuery { conversation: group, from, to, limit: 1, newest_first };
+                let page = services.messages.history(ben, query).await.unwrap();
+                assert!(page.records.iter().all(|record| record.head.body != BodyPlace::Removed));
+                seqs.extend(page.records.iter().map(|record| record.head.seq));
+                next = page.next_from;
+            }
+            seqs.sort_unstable();
+            assert_eq!(seqs, [set, recall, reaction, fresh]);
+        }
+    };
+    assert_gap_has_the_changes().await;
+    let shard = world.replica_of(group);
+    shard.seal_and_compact().await.unwrap();
+    wait_for("the compaction", async || shard.compact_plans().await.unwrap().is_empty()).await;
+    assert_gap_has_the_changes().await;
 }

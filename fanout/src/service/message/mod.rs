@@ -19,8 +19,8 @@ use super::media::Media;
 use super::{ServiceContext, is_uuid_v7, no_such_conversation, not_member_error, parse_conversation_id};
 pub(super) use crate::outgoing::Outgoing;
 use crate::read::changes::{ChangeSet, strip_changes_to_hidden_messages};
-use crate::read::expiry::exclude_expired;
 use crate::read::hidden::HiddenNearby;
+use crate::read::lasting_changes::{LastingChangeSearch, PageCandidates};
 use crate::read::pages::{ReadBudget, read_newest_records, read_oldest_first};
 use crate::read::visibility::VisibleRecords;
 use crate::{Changes, Code, Limits, RequestError, extras};
@@ -130,15 +130,22 @@ pub(super) async fn unedited_history(
         Ok::<_, RequestError>((
             VisibleRecords::newest_known_seq(row, conversation.last_seq),
             seen,
-            conversation.lifetimes().to_vec(),
+            conversation.upkeep.clone().filter(|upkeep| !upkeep.lifetimes.is_empty()),
             row.paged_hidden().is_some(),
         ))
     });
-    let (head, visible, lifetimes, has_paged_hidden) = seen.await??;
+    let (head, visible, upkeep_with_lifetimes, has_paged_hidden) = seen.await??;
     #[cfg(feature = "plants")]
     let (head, visible) = stale_read::stale_snapshot(reader, query.conversation, (head, visible));
     let wanted = visible_query_range(&query, &visible, core.limits.history_span)?;
-    let wanted = exclude_expired(&**shard, query.conversation, &lifetimes, wanted).await?;
+    let PageCandidates { records: wanted, next_from: unsearched } = match upkeep_with_lifetimes.as_deref() {
+        None => PageCandidates { records: wanted, next_from: None },
+        Some(upkeep) => {
+            let HistoryQuery { conversation, newest_first, .. } = query;
+            let search = LastingChangeSearch { source: &**shard, conversation, upkeep, newest_first };
+            Box::pin(search.run(wanted, &visible)).await?
+        }
+    };
     let (records, next_from) = if has_paged_hidden {
         Box::pin(read_page_without_paged_hidden(core, reader, &query, &wanted, &visible)).await?
     } else {
@@ -146,7 +153,7 @@ pub(super) async fn unedited_history(
         let next_from = next_page_start(&records, &wanted, query.newest_first);
         (records, next_from)
     };
-    Ok(HistoryPage { records, head, next_from, changes: BTreeMap::new() })
+    Ok(HistoryPage { records, head, next_from: next_from.or(unsearched), changes: BTreeMap::new() })
 }
 
 /// Reads a page of the records `wanted`, for a reader who can see the records `visible`.
