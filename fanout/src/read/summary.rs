@@ -135,17 +135,13 @@ pub(crate) fn newest_visible_time(conversation: &ConversationRow, row: &MemberRo
     if row.is_active() { conversation.last_time } else { row.left_at.1 }
 }
 
-/// Whether the conversation has had a change after the log index `cursor` that is visible to the member.
+/// The index of the last log entry that changed the conversation in a way that is visible to the member.
 ///
 /// A current member can see all records up to the newest. A former member can see records only up to their departure.
 /// The departure also updated their member row, so checking that row is enough.
-pub(crate) fn has_visible_change_since_cursor(
-    conversation: &ConversationRow,
-    member: &MemberRow,
-    cursor: LogIndex,
-) -> bool {
+pub(crate) fn last_visible_change(conversation: &ConversationRow, member: &MemberRow) -> LogIndex {
     let conversation_changed = conversation.last_index.max(conversation.floor().trimmed_at);
-    member.changed_at > cursor || (member.is_active() && conversation_changed > cursor)
+    if member.is_active() { member.changed_at.max(conversation_changed) } else { member.changed_at }
 }
 
 /// The other user of a 1:1, which is the user themselves for notes to self. 0 for groups.

@@ -52,9 +52,8 @@ pub(super) struct SubscriptionSnapshot {
     as_of: LogIndex,
     /// The changed conversations, newest first. Their unread counts are not filled in yet.
     rows: Vec<ConversationSummary>,
-    /// For each item of `rows`: the inputs for computing its unread count and, if the device wants message bodies, the
-    /// records that it missed and that are not yet in a segment file.
-    rest: Vec<(VisibleRecords, UnreadSpan, Option<Backlog>)>,
+    /// The details of each item of `rows`.
+    rest: Vec<RowDetails>,
     /// The conversations whose `last_time` is only an upper bound, so that the exact time must still be looked up. Each
     /// is paired with its index in `rows`.
     searches: Vec<(usize, SortTimeSearch)>,
@@ -68,6 +67,15 @@ pub(super) struct SubscriptionSnapshot {
     /// The number of times that the shard's subscriptions had been reset when this subscription was made. The
     /// subscription ends when that count changes.
     pub generation: Generation,
+}
+
+/// The state of a changed conversation that its summary does not hold.
+struct RowDetails {
+    visible: VisibleRecords,
+    unread: UnreadSpan,
+    /// The records that the device missed, if it wants message bodies.
+    missed: Option<Backlog>,
+    changed_at: LogIndex,
 }
 
 impl SubscriptionSnapshot {
@@ -92,14 +100,11 @@ impl SubscriptionSnapshot {
             else {
                 continue;
             };
-            let search = state.conversation(id).and_then(|row| SortTimeSearch::of(id, row, member, held));
-            searches.extend(search.map(|search| (rows.len(), search)));
+            let Some(row) = state.conversation(id) else { continue };
+            searches.extend(SortTimeSearch::of(id, row, member, held).map(|search| (rows.len(), search)));
             rows.push(summary);
-            rest.push((
-                visible,
-                unread,
-                announcement.bodies.then(|| Backlog::from_log_cursor(state, held, id, cursor)),
-            ));
+            let missed = announcement.bodies.then(|| Backlog::from_log_cursor(held, (id, row), cursor));
+            rest.push(RowDetails { visible, unread, missed, changed_at: summary::last_visible_change(row, member) });
         }
         let places = state.indexed_shards(user);
         if !state.is_complete() {
@@ -127,10 +132,10 @@ impl SubscriptionSnapshot {
 
     /// Excludes the mentions by blocked users from the unread counts, if the user's account can be read.
     pub async fn exclude_blocked_mentions(&mut self, sequencer: &Sequencer) {
-        if self.rest.iter().any(|(_, unread, _)| unread.countable > 0)
+        if self.rest.iter().any(|details| details.unread.countable > 0)
             && let Some(blocks) = BlockedUsers::load(sequencer, self.announcement.user).await
         {
-            self.rest.iter_mut().for_each(|(_, unread, _)| unread.ignore_mentions_by(&blocks));
+            self.rest.iter_mut().for_each(|details| details.unread.ignore_mentions_by(&blocks));
         }
     }
 
@@ -142,13 +147,14 @@ impl SubscriptionSnapshot {
             shard: self.shard,
             as_of: self.as_of,
             rows: self.rows,
+            changed_at: self.rest.iter().map(|details| details.changed_at).collect(),
             records: Vec::new(),
             places: self.places,
         };
         let Subscription { user, cursor, .. } = self.announcement;
         let mut budget = ReadBudget { records: usize::MAX, bytes: self.backlog_bytes };
         let mut in_this_turn = attachment.rows.len();
-        for (summary, (visible, unread, missed)) in attachment.rows.iter_mut().zip(self.rest) {
+        for (summary, RowDetails { visible, unread, missed, .. }) in attachment.rows.iter_mut().zip(self.rest) {
             if in_this_turn >= READS_PER_YIELD {
                 in_this_turn = 0;
                 yield_now().await;
@@ -242,7 +248,7 @@ pub(super) fn conversation_if_changed<'a>(
 ) -> Option<&'a ConversationRow> {
     state
         .conversation(id)
-        .filter(|row| summary::has_visible_change_since_cursor(row, member, cursor) && is_shown(id, row, user, member))
+        .filter(|row| summary::last_visible_change(row, member) > cursor && is_shown(id, row, user, member))
 }
 
 /// If this is a group and the user is currently a member, returns the group and the seq_id from which they receive its
@@ -268,14 +274,13 @@ struct Backlog {
 
 impl Backlog {
     fn from_log_cursor(
-        state: &StateView<'_>,
         held: &Records,
-        conversation: ConversationId,
+        (conversation, row): (ConversationId, &ConversationRow),
         cursor: LogIndex,
     ) -> Backlog {
         let first = held.first_above(conversation, cursor);
         let oldest = held.bounds(conversation).map(|(oldest, _)| oldest);
-        let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
+        let upkeep = row.upkeep.clone();
         Backlog { first, also_sealed: first == oldest && oldest != Some(SeqId(1)), upkeep }
     }
 
@@ -295,7 +300,7 @@ impl Backlog {
         };
         let unreadable = |error: sequencer::Error| error.of_read(sealed.manifest().shard(), conversation);
         let first = in_segments.map_err(unreadable)?.or(self.first);
-        Ok(first.map_or_else(VisibleRecords::default, |first| visible.within(first, SeqId(u64::MAX))))
+        Ok(first.map_or_else(VisibleRecords::default, |first| visible.from(first)))
     }
 }
 

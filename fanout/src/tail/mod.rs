@@ -105,6 +105,9 @@ pub struct Attachment {
     pub as_of: LogIndex,
     /// Summaries of the conversations that changed after the cursor.
     pub rows: Vec<ConversationSummary>,
+    /// For each item of `rows`, the index of the last log entry that changed the conversation for the user.
+    #[doc(hidden)]
+    pub changed_at: Vec<LogIndex>,
     /// Missed records, in the order of `rows` and ascending within each conversation. Only the newest of each
     /// conversation are included, up to a limit.
     pub records: Vec<Record>,

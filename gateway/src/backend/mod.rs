@@ -44,6 +44,6 @@ pub(crate) use caller::Caller;
 pub(crate) use entry_encoder::{EncodedEntry, EntryEncoder, RecordSpan};
 pub(crate) use handlers::cursors_reply;
 pub(crate) use handles::{ConnectionHandle, GatewayHandle, Resuming};
-pub(crate) use missed::Missed;
+pub(crate) use missed::{Missed, MissedPart};
 pub(crate) use request_id::RequestId;
 pub(crate) use session_check::SessionCheckBody;

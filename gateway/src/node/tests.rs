@@ -23,6 +23,7 @@ use crate::edge::session::{ConnectionGuard, Gateway};
 use crate::wire::frame;
 use crate::wire::operation::Operation;
 
+mod slow_catch_up;
 mod timeouts;
 
 const CONNECTIONS: usize = 200;

@@ -5,7 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use fanout::service::ConversationSummary;
-use logstore::id::{ConversationId, SeqId};
+use logstore::id::{ConversationId, LogIndex, SeqId};
 use prost::Message;
 
 use super::convert;
@@ -23,6 +23,9 @@ pub struct Row {
     pub head: SeqId,
     /// An encoded `Conversation` message.
     pub bytes: Bytes,
+    /// The index of the last log entry that changed the conversation for the member, or 0 if it is unknown.
+    #[doc(hidden)]
+    pub changed_at: LogIndex,
 }
 
 impl Row {
@@ -31,7 +34,8 @@ impl Row {
         let mut buffer = BytesMut::with_capacity(if summaries.is_empty() { 0 } else { BUFFER_BYTES });
         let row = |summary: &ConversationSummary| {
             convert::conversation(summary).encode_raw(&mut buffer);
-            Row { conversation: summary.conversation, head: summary.head_seq, bytes: buffer.split().freeze() }
+            let bytes = buffer.split().freeze();
+            Row { conversation: summary.conversation, head: summary.head_seq, bytes, changed_at: LogIndex(0) }
         };
         summaries.iter().map(row).collect()
     }
@@ -48,7 +52,7 @@ impl Row {
             }
         }
         let conversation = ConversationId::from_bytes(conversation?);
-        Some(Row { conversation, head, bytes })
+        Some(Row { conversation, head, bytes, changed_at: LogIndex(0) })
     }
 }
 
@@ -69,7 +73,8 @@ mod tests {
                 ..proto::Conversation::default()
             };
             let bytes: Bytes = row.encode_to_vec().into();
-            assert_eq!(Row::read(bytes.clone()), Some(Row { conversation, head: SeqId(head), bytes }));
+            let expected = Row { conversation, head: SeqId(head), bytes: bytes.clone(), changed_at: LogIndex(0) };
+            assert_eq!(Row::read(bytes), Some(expected));
         }
         for none in [&b""[..], &[0x10, 5], &[0x0a, 3, 1, 2, 3], &[0x0a, 16]] {
             assert_eq!(Row::read(Bytes::copy_from_slice(none)), None);

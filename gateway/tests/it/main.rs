@@ -38,6 +38,7 @@ mod refusals;
 mod remote_snapshot;
 mod rounds;
 mod sign_out;
+mod slow_link;
 mod slow_reader;
 mod sources;
 mod standalone_gateway;

@@ -173,6 +173,7 @@ pub(super) fn encode_subscription_response(missed: Missed) -> Vec<proto::Attache
     for row in missed.rows {
         let added = row.bytes.len();
         current.rows.push(row.bytes);
+        current.changed_at.push(row.changed_at.0);
         close(&mut current, &mut bytes, added);
     }
     for record in missed.records {
@@ -188,10 +189,12 @@ pub(super) fn encode_subscription_response(missed: Missed) -> Vec<proto::Attache
 /// Decodes a reassembled subscription response.
 pub(super) fn decode_subscription_response(attached: proto::Attached) -> DecodeResult<Missed> {
     let row = |bytes| Row::read(bytes).ok_or(MalformedMessage("row"));
+    let mut rows = attached.rows.into_iter().map(row).collect::<DecodeResult<Vec<Row>>>()?;
+    rows.iter_mut().zip(attached.changed_at).for_each(|(row, index)| row.changed_at = LogIndex(index));
     let places = attached.places.into_iter().map(decode_shard_id).collect::<DecodeResult<Vec<_>>>()?;
     Ok(Missed {
         as_of: LogIndex(attached.as_of),
-        rows: attached.rows.into_iter().map(row).collect::<DecodeResult<_>>()?,
+        rows,
         records: attached.records.into_iter().map(decode_record).collect::<DecodeResult<_>>()?,
         places: Some(places).filter(|places| !places.is_empty()),
     })
@@ -323,6 +326,17 @@ mod tests {
             ..proto::Stored::default()
         };
         decode_record(stored).unwrap()
+    }
+
+    #[test]
+    fn a_rows_last_change_crosses_the_link_unless_the_core_is_too_old_to_send_it() {
+        let encoded = client::Conversation { conversation: convert::id_bytes(7), ..Default::default() }.encode_to_vec();
+        let row = Row { changed_at: LogIndex(5), ..Row::read(encoded.into()).unwrap() };
+        let sent = Missed { as_of: LogIndex(8), rows: vec![row], records: Vec::new(), places: None };
+        let piece = encode_subscription_response(sent.clone()).remove(0);
+        assert_eq!(decode_subscription_response(piece.clone()), Ok(sent));
+        let old = decode_subscription_response(proto::Attached { changed_at: Vec::new(), ..piece }).unwrap();
+        assert_eq!(old.rows[0].changed_at, LogIndex(0));
     }
 
     proptest! {

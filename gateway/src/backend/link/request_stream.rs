@@ -232,6 +232,7 @@ impl RequestStreamState {
             None => piece,
             Some(mut before) => {
                 before.rows.extend(piece.rows);
+                before.changed_at.extend(piece.changed_at);
                 before.records.extend(piece.records);
                 before.places.extend(piece.places);
                 before
@@ -311,6 +312,7 @@ mod tests {
                 records: vec![proto::Stored { seq, ..proto::Stored::default() }],
                 more,
                 places: Vec::new(),
+                changed_at: Vec::new(),
             })),
         };
         let (reply, replied) = oneshot::channel();

@@ -19,7 +19,7 @@ use logstore::id::{ConnectionId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::feed::{Feed, FollowUp};
+use super::feed::{Feed, FollowUp, Pace};
 use super::output_budget::OutputBudget;
 use super::presence::PresenceState;
 use crate::auth::TOKEN_PROOF_BYTES;
@@ -120,6 +120,8 @@ pub(crate) struct DriverInstructions {
     pub(crate) drain: bool,
     /// Start a catch-up: the client had fallen behind, and has now read enough of its queued output.
     pub(crate) catch_up: bool,
+    /// Whether to wait for the socket after writing this output.
+    pub(crate) pace: Pace,
 }
 
 impl Connection {
@@ -347,12 +349,12 @@ impl Connection {
         takes()
     }
 
-    /// Waits until the output queue has room for more catch-up data. Returns `false` if the connection is closing.
-    pub async fn room(&self) -> bool {
+    /// Waits until `has_room` accepts the number of queued bytes. Returns `false` if the connection is closing.
+    pub async fn room(&self, has_room: fn(&Feed, usize) -> bool) -> bool {
         loop {
             let mut drained = std::pin::pin!(self.room.notified());
             drained.as_mut().enable();
-            match self.update(|shared| shared.feed.as_ref().is_none_or(|feed| feed.has_room(shared.out.len()))) {
+            match self.update(|shared| shared.feed.as_ref().is_none_or(|feed| has_room(feed, shared.out.len()))) {
                 None => return false,
                 Some(true) => return true,
                 Some(false) => drained.await,
@@ -372,8 +374,10 @@ impl Connection {
         std::mem::swap(&mut shared.out, empty);
         shared.writing = empty.len();
         shared.count(&self.budget);
-        let mut orders = DriverInstructions { close: shared.closing, drain: shared.draining, catch_up: false };
+        let mut orders =
+            DriverInstructions { close: shared.closing, drain: shared.draining, catch_up: false, pace: Pace::Free };
         if let Some(feed) = &mut shared.feed {
+            orders.pace = feed.take_pace();
             orders.catch_up = feed.drained(empty.len()) == FollowUp::CatchUp;
             self.update_lagging_bitmap(&mut shared);
             let waited_for = !empty.is_empty();
@@ -393,6 +397,11 @@ impl Connection {
     /// The number of bytes that may currently be queued for this connection.
     pub(crate) fn queue_limit_bytes(&self) -> usize {
         self.budget.queue_limit_bytes()
+    }
+
+    /// The memory budget for the output of all connections.
+    pub(crate) fn budget(&self) -> &OutputBudget {
+        &self.budget
     }
 
     /// Frees the buffer of the connection's output queue if the queue is empty and the buffer is larger than an idle

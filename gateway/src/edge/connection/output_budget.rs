@@ -27,6 +27,12 @@ pub struct OutputBudget {
     pub lagging: LaggingSet,
 }
 
+/// Output that waits outside a connection's queue. It counts against the budget until this guard is dropped.
+pub struct HeldOutput<'a> {
+    budget: &'a OutputBudget,
+    counted: usize,
+}
+
 impl OutputBudget {
     /// Creates a budget with nothing queued.
     pub fn new(limits: &Limits) -> OutputBudget {
@@ -36,8 +42,20 @@ impl OutputBudget {
 
     /// Bytes that may be queued for one connection now.
     pub(super) fn queue_limit_bytes(&self) -> usize {
-        let too_much = self.bytes.load(Ordering::Relaxed) > self.bytes_max;
-        if too_much { self.each_max.min(REDUCED_QUEUE_LIMIT_BYTES) } else { self.each_max }
+        if self.is_exceeded() { self.each_max.min(REDUCED_QUEUE_LIMIT_BYTES) } else { self.each_max }
+    }
+
+    /// Whether all connections together have more output than the budget allows.
+    #[inline(always)]
+    pub fn is_exceeded(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > self.bytes_max
+    }
+
+    /// Counts `bytes` of a catch-up that are not queued yet.
+    pub fn hold(&self, bytes: usize) -> HeldOutput<'_> {
+        let mut counted = 0;
+        self.count(&mut counted, bytes);
+        HeldOutput { budget: self, counted }
     }
 
     /// Updates the total of bytes queued across all connections, after one connection's queue has changed to `queued`
@@ -50,6 +68,12 @@ impl OutputBudget {
             self.bytes.fetch_add(whole.wrapping_sub(*counted), Ordering::Relaxed);
             *counted = whole;
         }
+    }
+}
+
+impl Drop for HeldOutput<'_> {
+    fn drop(&mut self) {
+        self.budget.count(&mut self.counted, 0);
     }
 }
 
@@ -130,6 +154,15 @@ mod tests {
             budget.lagging.is_empty() && !budget.lagging.has(goes.id()),
             "the next connection in this slot is not lagging"
         );
+    }
+
+    #[test]
+    fn a_catch_up_counts_against_the_budget_while_it_is_held() {
+        let budget = budget(4 << 10);
+        let held = budget.hold(9 << 10);
+        assert!(budget.is_exceeded());
+        drop(held);
+        assert!(!budget.is_exceeded());
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! | File | Contents |
 //! |---|---|
 //! | `task`, `read_buffers` | the event loop that reads frames and writes queued output |
+//! | `pacing` | keeps a catch-up out of the kernel's send buffer |
 //! | `state_machine` | phases and timeouts, without I/O |
 //! | `freeze` | whether the process has just resumed from a freeze |
 //! | `before_hello` | frame sizes for clients that have not authenticated |
@@ -13,6 +14,7 @@
 mod before_hello;
 mod freeze;
 mod hello;
+mod pacing;
 mod pipeline;
 mod read_buffers;
 mod renewal;
@@ -26,6 +28,7 @@ mod task;
 mod write_coalescing;
 
 pub(crate) use before_hello::{LargeFrameBuffering, SMALL_FRAME_BYTES};
+pub(crate) use pacing::ClientStream;
 pub(crate) use single_request::SingleRequest;
 pub(crate) use state_machine::draining_error;
 pub(crate) use task::run_connection_until_closed;

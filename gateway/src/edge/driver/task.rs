@@ -24,10 +24,11 @@ use fanout::{Code, RequestError};
 use futures::future::BoxFuture;
 use logstore::id::UserId;
 use skein_protocol::limits::{ANSWER_WITHIN, UNANSWERED_BYTES_MAX};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant as TokioInstant, Sleep};
 
 use super::before_hello::LargeFrameBuffering;
+use super::pacing::{ClientStream, Pacer};
 use super::read_buffers::ReadBuffers;
 use super::renewal::TokenRenewalRequest;
 use super::send_round::SendRound;
@@ -56,7 +57,7 @@ const SESSION_TRUSTED_FOR: Duration = Duration::from_secs(1);
 const SESSION_RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Serves a connection until it ends.
-pub(crate) async fn run_connection_until_closed<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn run_connection_until_closed<S: ClientStream>(
     stream: S,
     gateway: Arc<Gateway>,
     connection: Arc<Connection>,
@@ -80,6 +81,7 @@ pub(crate) async fn run_connection_until_closed<S: AsyncRead + AsyncWrite + Unpi
         writing: BytesMut::new(),
         written: 0,
         unflushed: false,
+        pacer: Pacer::Off,
         coalescer: WriteCoalescer::default(),
         timer,
     };
@@ -148,11 +150,12 @@ struct Driver<S> {
     writing: BytesMut,
     written: usize,
     unflushed: bool,
+    pacer: Pacer,
     coalescer: WriteCoalescer,
     timer: Pin<Box<Sleep>>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
+impl<S: ClientStream> Driver<S> {
     async fn run(&mut self) {
         self.reset_timer();
         loop {
@@ -216,10 +219,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
     /// Writes until nothing is left or the socket would block.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionEvent> {
         loop {
-            if self.writing.is_empty()
-                && let Some(event) = self.collect()
-            {
-                return Poll::Ready(event);
+            if self.writing.is_empty() {
+                if self.pacer.is_waiting()
+                    && let Err(error) = ready!(self.poll_piece_sent(cx))
+                {
+                    return Poll::Ready(ConnectionEvent::Broken(error));
+                }
+                if let Some(event) = self.collect() {
+                    return Poll::Ready(event);
+                }
             }
             if self.writing.is_empty() {
                 return self.poll_flush(cx);
@@ -236,10 +244,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
         }
     }
 
+    /// Waits until the kernel has sent a piece of a catch-up. A closing connection does not wait.
+    #[cold]
+    fn poll_piece_sent(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        if !self.machine.is_open() {
+            return Poll::Ready(Ok(()));
+        }
+        let sent = self.pacer.poll_sent(&mut self.stream, cx);
+        match sent {
+            Poll::Ready(_) => self.machine.progressed(false, timer_now()),
+            Poll::Pending => self.machine.blocked(timer_now()),
+        }
+        sent
+    }
+
     /// Takes the connection's queued output, and handles the instructions that other tasks have left for the
     /// connection.
     fn collect(&mut self) -> Option<ConnectionEvent> {
         let orders = self.connection.collect(&mut self.writing);
+        self.pacer.follow(orders.pace, &self.stream);
         if orders.drain && self.machine.can_start_draining() {
             return Some(ConnectionEvent::Drain);
         }
@@ -299,7 +322,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
     /// Whether the output queue has room for another response. Responses may fill it to twice the limit that applies to
     /// pushes, so a client that stops reading eventually gets no more responses.
     fn output_queue_can_fit_response(&self) -> bool {
-        self.writing.is_empty()
+        (self.writing.is_empty() && !self.pacer.is_waiting())
             || self.writing.len() - self.written + self.connection.queued_bytes()
                 <= 2 * self.connection.queue_limit_bytes()
     }

@@ -8,25 +8,34 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use fanout::tail::{Listener, Subscription};
 use fanout::{Code, give_way};
 use futures::{FutureExt, StreamExt};
-use logstore::id::ConversationId;
+use logstore::id::{ConversationId, LogIndex};
 use metrics::counter;
+use parking_lot::Mutex;
 use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, timeout};
 
 use super::gateway::Gateway;
-use crate::backend::{Missed, SubscribeError};
+use crate::backend::{Missed, MissedPart, SubscribeError};
 use crate::edge::connection::feed::{Feed, PendingSubscription};
 use crate::edge::connection::{Connection, ConnectionIdentity};
 
 /// Number of shards caught up concurrently. Each response occupies memory until it is queued, but one slow shard must
 /// not delay all the others.
 const SHARD_CONCURRENCY: usize = 2;
-/// How long the delivery of missed records (catch-up) waits for a client to read until its output queue is only half
-/// full. After that, this client's catch-up pauses in favour of other connections, and resumes once the client has read
-/// enough.
+/// How long a catch-up keeps its permit while it waits for room in the output queue. A client that needs longer must not
+/// delay the others, but releasing the permit at every wait would let responses pile up in memory.
+const PERMIT_KEPT_FOR: Duration = Duration::from_millis(5);
+/// How long a catch-up waits for room while the gateway's output budget is exceeded. After that, it drops the
+/// subscription response, and subscribes again once the client has read enough.
 const QUEUE_ROOM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Once a connection's first catch-up has waited this long for its client, summed over the shards, it sends only rows.
+/// The list of conversations is then complete sooner, and the client reads the records from the history, where a lost
+/// connection costs it only one page.
+const RECORDS_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Retry delay for a shard that does not respond or is lagging.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Maximum number of attempts to subscribe while the client's sync cursor is ahead of the shard's log. After that the
@@ -37,7 +46,8 @@ const CURSOR_AHEAD_ATTEMPTS_MAX: u32 = 10;
 pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
     let Some(who) = connection.identity() else { return };
     let _one_at_a_time = connection.rounds().await;
-    let follower = CatchUpTask { connection: &connection, who, is_ahead: AtomicBool::new(false) };
+    let follower =
+        CatchUpTask { connection: &connection, who, is_ahead: AtomicBool::new(false), waited: Mutex::default() };
     loop {
         let begun = connection.update(|s| s.feed.as_mut().map(|feed| feed.begin_round()));
         let slots = begun.flatten().unwrap_or_default();
@@ -59,6 +69,8 @@ struct CatchUpTask<'a> {
     who: ConnectionIdentity,
     /// Whether the client's sync cursor turned out to point beyond this server's copy of a shard's log.
     is_ahead: AtomicBool,
+    /// How long the task has waited for room in the output queue.
+    waited: Mutex<Duration>,
 }
 
 impl CatchUpTask<'_> {
@@ -69,6 +81,12 @@ impl CatchUpTask<'_> {
             true => gateway.acquire_cursor_ahead_permit().await,
             false => gateway.acquire_catch_up_permit().await,
         }
+    }
+
+    /// Whether the client is sent the records that it missed, in addition to the rows.
+    fn sends_records(&self, subscription: PendingSubscription) -> bool {
+        let is_too_slow = subscription.is_initial && *self.waited.lock() >= RECORDS_WAIT_MAX;
+        subscription.is_new_place || (self.who.bodies && !is_too_slow)
     }
 }
 
@@ -114,7 +132,7 @@ async fn catch_up_shard<'a>(
             if answer.rows.iter().any(|row| row.conversation == system_log) {
                 gateway.close_if_session_ended(follower.connection);
             }
-            if write(follower, subscription, &answer, &mut place).await.is_some() {
+            if write(follower, subscription, answer, &mut place).await.is_some() {
                 counter!("skein_attaches_total").increment(1);
             }
         }
@@ -139,7 +157,7 @@ async fn subscribe_to_shard<'a>(
         connection: follower.connection.id(),
         user: follower.who.user,
         cursor: subscription.taken,
-        bodies: follower.who.bodies || subscription.is_new_place,
+        bodies: follower.sends_records(subscription),
     };
     for _ in 0..CURSOR_AHEAD_ATTEMPTS_MAX {
         match gateway.core().subscribe(subscription.shard, announcement).await {
@@ -181,51 +199,82 @@ fn awaits_subscription(follower: &CatchUpTask<'_>, subscription: PendingSubscrip
 async fn write(
     follower: &CatchUpTask<'_>,
     subscription: PendingSubscription,
-    answer: &Missed,
+    answer: Missed,
     place: &mut CatchUpPermit<'_>,
 ) -> Option<()> {
-    let connection = follower.connection;
-    let places = answer.places.as_deref();
-    connection.update(|s| s.feed.as_mut().map(|feed| feed.follow_places(subscription, places, &mut s.out)));
-    let mut rows = answer.rows.as_slice();
-    while !rows.is_empty() {
-        rows = &rows[write_when_queue_has_room(connection, place, |feed, out| {
-            feed.write_rows(subscription, rows, answer.as_of, out)
-        })
-        .await?..];
+    let (connection, as_of) = (follower.connection, answer.as_of);
+    let _held = connection.budget().hold(answer.bytes());
+    connection
+        .update(|s| s.feed.as_mut().map(|feed| feed.follow_places(subscription, answer.places.as_deref(), &mut s.out)));
+    for part in answer.into_parts() {
+        write_rows_and_records(follower, subscription, &part, as_of, place).await?;
+        wait_for_room(follower, Feed::has_room, place).await?;
+        write_to_feed(connection, |feed, out| {
+            match part.position {
+                Some(position) => feed.finish_part(subscription, &part.rows, position, out),
+                None => feed.answered(subscription, &part.rows, as_of, out),
+            }
+            Some(())
+        })?;
     }
-    let mut records = answer.records.as_slice();
-    while !records.is_empty() {
-        records = &records[write_when_queue_has_room(connection, place, |feed, out| {
-            feed.write_backlog(subscription, records, out)
-        })
-        .await?..];
+    Some(())
+}
+
+async fn write_rows_and_records(
+    follower: &CatchUpTask<'_>,
+    subscription: PendingSubscription,
+    part: &MissedPart,
+    as_of: LogIndex,
+    place: &mut CatchUpPermit<'_>,
+) -> Option<()> {
+    let (connection, mut rows, mut records) = (follower.connection, part.rows.as_slice(), part.records.as_slice());
+    while !rows.is_empty() {
+        wait_for_room(follower, Feed::has_room_in_piece, place).await?;
+        let written = write_to_feed(connection, |feed, out| feed.write_rows(subscription, rows, as_of, out))?;
+        rows = &rows[written..];
+    }
+    while !records.is_empty() && follower.sends_records(subscription) {
+        wait_for_room(follower, Feed::has_room_in_piece, place).await?;
+        let written = write_to_feed(connection, |feed, out| feed.write_backlog(subscription, records, out))?;
+        records = &records[written..];
         if !records.is_empty() {
             give_way().await;
         }
     }
-    write_when_queue_has_room(connection, place, |feed, out| {
-        feed.answered(subscription, &answer.rows, answer.as_of, out);
-        Some(())
-    })
-    .await
+    Some(())
 }
 
-/// A permit from the semaphore that limits concurrent catch-ups. The permit is released whenever the connection's
-/// output queue is full because the client reads too slowly.
+fn write_to_feed<T>(connection: &Connection, write: impl FnOnce(&mut Feed, &mut BytesMut) -> Option<T>) -> Option<T> {
+    connection.update(|shared| shared.feed.as_mut().and_then(|feed| write(feed, &mut shared.out))).flatten()
+}
+
+/// A permit from the semaphore that limits concurrent catch-ups. The permit is released when the connection's output
+/// queue stays full because the client reads too slowly.
 type CatchUpPermit<'a> = Option<SemaphorePermit<'a>>;
 
-async fn write_when_queue_has_room<T>(
-    connection: &Connection,
+/// Waits until `has_room` accepts the output queue, or the connection closes, as it does if its client stops reading.
+/// Returns `None` if the catch-up was paused to free its memory.
+async fn wait_for_room(
+    follower: &CatchUpTask<'_>,
+    has_room: fn(&Feed, usize) -> bool,
     place: &mut CatchUpPermit<'_>,
-    write: impl FnOnce(&mut Feed, &mut bytes::BytesMut) -> Option<T>,
-) -> Option<T> {
-    if connection.room().now_or_never().is_none() {
+) -> Option<()> {
+    let connection = follower.connection;
+    if connection.room(has_room).now_or_never().is_some() {
+        return Some(());
+    }
+    let began = Instant::now();
+    if timeout(PERMIT_KEPT_FOR, connection.room(has_room)).await.is_err() {
         *place = None;
-        if tokio::time::timeout(QUEUE_ROOM_TIMEOUT, connection.room()).await.is_err() {
-            connection.update(|shared| shared.feed.as_mut().map(|feed| feed.pause_catch_up()));
-            return None;
+        while timeout(QUEUE_ROOM_TIMEOUT, connection.room(has_room)).await.is_err() {
+            if connection.budget().is_exceeded() {
+                connection.update(|shared| shared.feed.as_mut().map(|feed| feed.pause_catch_up()));
+                // The connection's task may have just emptied the queue, and only that task can resume the catch-up.
+                connection.wake();
+                return None;
+            }
         }
     }
-    connection.update(|shared| shared.feed.as_mut().and_then(|feed| write(feed, &mut shared.out))).flatten()
+    *follower.waited.lock() += began.elapsed();
+    Some(())
 }

@@ -11,7 +11,7 @@
 
 mod admin_refusals;
 mod authentication;
-mod catch_up;
+pub(crate) mod catch_up;
 mod core_handle;
 mod deliver;
 mod gateway;

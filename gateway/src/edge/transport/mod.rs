@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fanout::{RequestError, give_way};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +18,7 @@ pub(crate) use self::proxy_protocol::read_client_address;
 pub(crate) use self::tls::ThrottledTlsAcceptor;
 use super::abuse::Client;
 use super::descriptors::DescriptorPressure;
-use super::driver::{LargeFrameBuffering, run_connection_until_closed};
+use super::driver::{ClientStream, LargeFrameBuffering, run_connection_until_closed};
 use super::session::{ConnectionGuard, Gateway};
 use crate::config::Network;
 
@@ -113,7 +112,7 @@ async fn client_address(gateway: &Gateway, stream: &mut TcpStream) -> io::Result
 }
 
 /// Serves a socket until it closes, and then unregisters its connection.
-async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin>(guard: ConnectionGuard, stream: S) {
+async fn serve_connection<S: ClientStream>(guard: ConnectionGuard, stream: S) {
     run_connection_until_closed(
         stream,
         Arc::clone(guard.gateway()),

@@ -22,10 +22,9 @@ mod writer;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::stream::FrameStream;
-use super::driver::{LargeFrameBuffering, run_connection_until_closed};
+use super::driver::{ClientStream, LargeFrameBuffering, run_connection_until_closed};
 use super::session::ConnectionGuard;
 
 /// The name of the JSON subprotocol in `Sec-WebSocket-Protocol`.
@@ -42,10 +41,7 @@ pub(crate) enum Encoding {
 }
 
 /// Serves a WebSocket until it closes. `early_bytes` arrived on `socket` together with the handshake.
-pub(crate) async fn serve<S>(guard: ConnectionGuard, socket: S, early_bytes: Bytes, encoding: Encoding)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+pub(crate) async fn serve<S: ClientStream>(guard: ConnectionGuard, socket: S, early_bytes: Bytes, encoding: Encoding) {
     let (gateway, connection) = (Arc::clone(guard.gateway()), Arc::clone(guard.connection()));
     let large_frames = match encoding {
         Encoding::Binary => LargeFrameBuffering::NeedPermit,

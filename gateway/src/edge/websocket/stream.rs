@@ -16,6 +16,7 @@ use std::time::Instant;
 use bytes::{Buf, Bytes};
 use fanout::{Code, RequestError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::time::Sleep;
 use tungstenite::protocol::frame::coding::CloseCode;
 
@@ -23,7 +24,7 @@ use super::Encoding;
 use super::decoder::{DecodedInput, Decoder, ProtocolViolation};
 use super::json::{JsonConversionOutcome, JsonRequests};
 use super::writer::Writer;
-use crate::edge::driver::SMALL_FRAME_BYTES;
+use crate::edge::driver::{ClientStream, SMALL_FRAME_BYTES};
 use crate::edge::session::ConnectionGuard;
 
 /// A dummy request body for charging a connection for useless input. Each refused message, and each 4 KiB of input that
@@ -249,6 +250,12 @@ fn close_code_of(reason: Code) -> CloseCode {
         Code::Internal => CloseCode::Error,
         Code::Busy | Code::Unavailable => CloseCode::Again,
         _ => CloseCode::Policy,
+    }
+}
+
+impl<S: ClientStream> ClientStream for FrameStream<S> {
+    fn tcp(&self) -> Option<&TcpStream> {
+        self.socket.tcp()
     }
 }
 

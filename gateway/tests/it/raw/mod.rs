@@ -102,7 +102,7 @@ impl Raw {
         Raw::from_stream(Box::new(stream))
     }
 
-    fn from_stream(stream: Box<dyn Stream>) -> Raw {
+    pub fn from_stream(stream: Box<dyn Stream>) -> Raw {
         Raw { stream, buffer: BytesMut::new(), request_id: 0, pushes: Vec::new() }
     }
 

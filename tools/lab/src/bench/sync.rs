@@ -10,6 +10,7 @@ use clap::Args as ClapArgs;
 use gateway::client::{Connection, Conversation, Greeting, Options, Push, Pushes, Record, Step};
 use gateway::wire::proto;
 use hashbrown::HashMap;
+use logstore::id::TimeMs;
 use serde::Serialize;
 
 use super::cpu::CpuSecondsByThread;
@@ -78,7 +79,8 @@ struct Report {
     text_bytes: u64,
     /// The largest number of records received for any one conversation.
     records_max: u64,
-    /// Conversation summaries that arrived out of order: newer than the previous summary from the same shard.
+    /// Conversation summaries that arrived out of order: newer than the previous summary in the same part of a
+    /// shard's catch-up.
     rows_out_of_order: u64,
     /// Changed conversations whose summary was missing or had the wrong latest seq_id.
     wrong_rows: u64,
@@ -132,6 +134,9 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
 struct CatchUpData {
     cursor: proto::Cursor,
     rows: Vec<Conversation>,
+    /// The sort time of the last row of each slot whose `caught_up` has not followed yet.
+    last_times: HashMap<u32, TimeMs>,
+    rows_out_of_order: u64,
     records: Vec<Record>,
 }
 
@@ -149,9 +154,16 @@ async fn connect_and_catch_up(reader: &Reader, cursor: Option<proto::Cursor>) ->
 async fn receive_until_caught_up(pushes: &mut Pushes, received: &mut CatchUpData) -> anyhow::Result<()> {
     loop {
         match pushes.next().await.context("the connection ended before the catch-up finished")? {
-            Push::Attached { rows, .. } => received.rows.extend(rows),
+            Push::Attached { rows, .. } => {
+                for row in rows {
+                    let before = received.last_times.insert(row.slot, row.last_time);
+                    received.rows_out_of_order += u64::from(before.is_some_and(|before| row.last_time > before));
+                    received.rows.push(row);
+                }
+            }
             Push::Deliver { records, .. } => received.records.extend(records),
             Push::CaughtUp { step: Step { slot, value }, all } => {
+                received.last_times.remove(&slot);
                 received.cursor.steps.push(proto::CursorStep { slot, value });
                 if all {
                     return Ok(());
@@ -170,11 +182,6 @@ fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData
     let head_of = |row: &Conversation| written.get(&row.conversation.to_bytes()).copied();
     let right =
         received.rows.iter().filter(|row| head_of(row).is_some_and(|(count, head)| count > 0 && head == row.head.0));
-    let mut newest = HashMap::new();
-    let newer = received.rows.iter().filter(|row| {
-        let before = newest.insert(row.slot, row.last_time);
-        before.is_some_and(|before| row.last_time > before)
-    });
     let mut report = Report {
         conversations: reader.pairs.len(),
         messages: acked.iter().map(|(count, _)| count).sum(),
@@ -182,7 +189,7 @@ fn verify_catch_up(reader: &Reader, acked: &[(u64, u64)], received: &CatchUpData
         rows: received.rows.len() as u64,
         records: received.records.len() as u64,
         text_bytes: received.records.iter().map(|record| record.content.len() as u64).sum(),
-        rows_out_of_order: newer.count() as u64,
+        rows_out_of_order: received.rows_out_of_order,
         wrong_rows: with_news - (right.count() as u64).min(with_news),
         ..Report::default()
     };

@@ -12,7 +12,8 @@
 //! Invariants, per shard:
 //!
 //! - Every record up to the log index in the `taken` field has been written to the connection. The exception is a
-//!   record that this connection sent itself, which is reported in the send response instead.
+//!   record that this connection sent itself, which is reported in the send response instead. A record that a catch-up
+//!   leaves out counts as written once its conversation's row is.
 //! - The sync cursor position sent to the device is normally the log index in `taken`. If this connection has sent a
 //!   record whose send response may not be written yet, the position stays below that record. The position never
 //!   decreases.
@@ -56,7 +57,7 @@ mod shards;
 pub(crate) use interest::Interest;
 pub(crate) use own_records::SendNumber;
 pub(crate) use places::ClientCursor;
-pub(crate) use round::PendingSubscription;
+pub(crate) use round::{Pace, PendingSubscription};
 
 use crate::wire::convert;
 use crate::wire::frame::{self, FLAG_PUSH};
@@ -128,6 +129,10 @@ pub struct Feed {
     bounds: Bounds,
     lagging: bool,
     catching_up: bool,
+    /// Whether the client has been told at least once that every shard has caught up.
+    has_caught_up: bool,
+    /// The bytes of rows and missed records in the current piece of the catch-up.
+    piece_bytes: usize,
 }
 
 impl Feed {
@@ -154,6 +159,8 @@ impl Feed {
             bounds,
             lagging: false,
             catching_up: true,
+            has_caught_up: false,
+            piece_bytes: 0,
         }
     }
 

@@ -2,8 +2,12 @@
 //! to catch up (`DeliveryStage::Wanted`), and each shard's response is written to the client.
 //! `edge/session/catch_up.rs` runs the rounds.
 //!
-//! Invariants: if the connection subscribes to a shard several times, only the latest subscription's response is
-//! written to the client. The sync cursor advances only once that whole response is written.
+//! Invariants:
+//!
+//! - If the connection subscribes to a shard several times, only the latest subscription's response is written to the
+//!   client.
+//! - The sync cursor advances only once that whole response, or a whole part of it, is written.
+//! - The output queue holds at most one piece of a catch-up, so a response waits for little of it.
 
 use bytes::BytesMut;
 use logstore::RecordHead;
@@ -18,11 +22,22 @@ use crate::wire::operation::Operation;
 use crate::wire::row::Row;
 use crate::wire::{convert, proto, record};
 
-/// Target size of a frame of missed records during catch-up. Each frame is built without yielding, which takes about
-/// 0.1 ms at this size.
-const BACKLOG_FRAME_BYTES: usize = 32 << 10;
+/// Target size of a piece of a catch-up, and of each of its frames. It takes one second at 64 kbit/s.
+const PIECE_BYTES: usize = 8 << 10;
 /// The field number of `conversations` in `Attached`.
 const CONVERSATIONS_FIELD_NUMBER: u32 = 1;
+
+/// How the output that the connection's I/O task has just taken relates to a catch-up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pace {
+    /// No catch-up is running.
+    #[default]
+    Free,
+    /// A catch-up is running, and has not filled its current piece.
+    WithinPiece,
+    /// The output completes a piece. The task should take no more until it has been sent.
+    EndOfPiece,
+}
 
 /// A pending subscription to a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +54,8 @@ pub struct PendingSubscription {
     /// Whether the user got their first conversation on the shard while the connection was open. The response then
     /// replaces live delivery, so it must include the records even if the client asked for no missed records.
     pub is_new_place: bool,
+    /// Whether the connection has not yet completed its first catch-up.
+    pub is_initial: bool,
     /// The highest log index of any record that was sent to the client before this subscription.
     reached: LogIndex,
 }
@@ -52,14 +69,32 @@ impl PendingSubscription {
 }
 
 impl Feed {
-    /// Whether the output queue, which holds `queued` bytes, has room for more catch-up data.
+    /// Whether the output queue, which holds `queued` bytes, has room for the end of a shard's catch-up.
     pub fn has_room(&self, queued: usize) -> bool {
         queued < self.bounds.outbound_bytes / 2
     }
 
+    /// Whether the output queue, which holds `queued` bytes, has room for a frame of rows or missed records.
+    pub fn has_room_in_piece(&self, queued: usize) -> bool {
+        self.piece_bytes < PIECE_BYTES && self.has_room(queued)
+    }
+
+    /// Called when the connection's I/O task takes the queued output. Begins the next piece if the current one is full.
+    #[inline]
+    pub fn take_pace(&mut self) -> Pace {
+        if !self.catching_up {
+            return Pace::Free;
+        }
+        if self.piece_bytes < PIECE_BYTES {
+            return Pace::WithinPiece;
+        }
+        self.piece_bytes = 0;
+        Pace::EndOfPiece
+    }
+
     /// Target size of a catch-up frame. A frame ends with the first item that brings it to this size.
     fn backlog_frame_bytes(&self) -> usize {
-        BACKLOG_FRAME_BYTES.min(self.bounds.outbound_bytes)
+        PIECE_BYTES.min(self.bounds.outbound_bytes)
     }
 
     /// Returns the shards that need a catch-up now. The caller subscribes to each with [`Feed::subscribe`]. If there
@@ -68,6 +103,9 @@ impl Feed {
         let wanted = |shard: &&ShardFeedState| !self.lagging && matches!(shard.stage, DeliveryStage::Wanted);
         let slots: Vec<usize> = self.slots.iter().filter(wanted).map(ShardFeedState::slot).collect();
         self.catching_up = !slots.is_empty();
+        if !self.catching_up {
+            self.piece_bytes = 0;
+        }
         slots
     }
 
@@ -86,6 +124,7 @@ impl Feed {
             round: of_shard.round,
             taken: of_shard.taken,
             is_new_place: of_shard.content == ShardContent::NewPlace,
+            is_initial: !self.has_caught_up,
             reached: of_shard.reached,
         })
     }
@@ -140,6 +179,7 @@ impl Feed {
             proto::Attached { conversations: Vec::new(), slot: convert::slot(subscription.shard), as_of: as_of.0 };
         rest.encode_raw(out);
         frame::finish(out, start);
+        self.piece_bytes += out.len() - start;
         Some(count)
     }
 
@@ -174,6 +214,7 @@ impl Feed {
             }
         }
         finish_frame_or_drop_if_empty(out, start);
+        self.piece_bytes += out.len() - start;
         Some(count)
     }
 
@@ -186,17 +227,41 @@ impl Feed {
         }
     }
 
+    /// Called once a part of a subscription response is written, other than the last. Advances the client's cursor to
+    /// `position`; the rows of all conversations that last changed at or before it must have been written.
+    pub fn finish_part(
+        &mut self,
+        subscription: PendingSubscription,
+        rows: &[Row],
+        position: LogIndex,
+        out: &mut BytesMut,
+    ) {
+        if !self.waits_for(subscription) {
+            return;
+        }
+        self.note_heads(rows);
+        self.interest.write_heads(out);
+        let slot = &mut self.slots[subscription.slot];
+        (slot.taken, slot.content) = (slot.taken.max(position), ShardContent::Conversations);
+        put_caught_up(out, subscription.shard, self.own.step(subscription.slot, slot.taken), false);
+    }
+
+    /// Notes that the client knows of each conversation's records up to the head in its row.
+    fn note_heads(&mut self, rows: &[Row]) {
+        for row in rows {
+            if self.positions.get(row.conversation).is_none_or(|position| position.last < row.head) {
+                self.positions.mark_pushed(row.conversation, row.head);
+            }
+        }
+    }
+
     /// Called once the response to a subscription is fully written to the client. Writes the log entries that were
     /// buffered in the meantime and are newer than the response. Then writes the shard's `caught_up` frame.
     pub fn answered(&mut self, subscription: PendingSubscription, rows: &[Row], as_of: LogIndex, out: &mut BytesMut) {
         if !self.waits_for(subscription) {
             return;
         }
-        for row in rows {
-            if self.positions.get(row.conversation).is_none_or(|position| position.last < row.head) {
-                self.positions.mark_pushed(row.conversation, row.head);
-            }
-        }
+        self.note_heads(rows);
         let slot = &mut self.slots[subscription.slot];
         slot.taken = slot.taken.max(as_of);
         slot.advance_reached_index(as_of);
@@ -248,6 +313,7 @@ impl Feed {
         self.interest.write_heads(out);
         // Shards usually catch up in ascending order, so a search from the end stops at once.
         let all = self.slots.iter().rev().all(ShardFeedState::is_live);
+        self.has_caught_up |= all;
         let shard = &self.slots[subscription.slot];
         if !self.has_sparse_cursor || shard.content == ShardContent::Conversations {
             put_caught_up(out, subscription.shard, self.own.step(subscription.slot, shard.taken), all);

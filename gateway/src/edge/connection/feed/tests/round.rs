@@ -216,3 +216,38 @@ fn a_multi_shard_subscription_makes_unchanged_shards_live_and_leaves_others_to_c
     assert_eq!(client.take_pushes(), [Push::Deliver(vec![(1, 1)], Some((1, 8))), Push::CaughtUp(1, 8, false)]);
     assert_eq!(client.feed.begin_round(), [0, 2]);
 }
+
+#[test]
+fn the_queue_holds_one_piece_of_a_catch_up_however_small_its_frames_are() {
+    let mut client = TestClient::new(&[0]);
+    let subscription = client.start_subscriptions()[0];
+    let record = |seq| [Record { head: record_header(1, seq, 0), body: Bytes::from(vec![b'y'; 3000]) }];
+    for (seq, pace) in [(1, Pace::WithinPiece), (2, Pace::WithinPiece), (3, Pace::EndOfPiece), (4, Pace::WithinPiece)] {
+        client.feed.write_backlog(subscription, &record(seq), &mut client.out);
+        assert_eq!(client.feed.has_room_in_piece(0), pace == Pace::WithinPiece);
+        assert_eq!(client.feed.take_pace(), pace);
+    }
+    // A piece that the catch-up leaves full must not block the next catch-up, because nothing would empty it.
+    for seq in 5..7 {
+        client.feed.write_backlog(subscription, &record(seq), &mut client.out);
+    }
+    client.feed.answered(subscription, &[], LogIndex(8), &mut client.out);
+    assert!(client.start_subscriptions().is_empty());
+    assert_eq!((client.feed.take_pace(), client.feed.has_room_in_piece(0)), (Pace::Free, true));
+    let _ = client.feed.reset(0);
+    assert!(subscription.is_initial && !client.start_subscriptions()[0].is_initial);
+}
+
+#[test]
+fn a_finished_part_advances_the_cursor_but_does_not_start_live_delivery() {
+    let mut client = TestClient::new(&[2]);
+    let subscription = client.start_subscriptions()[0];
+    let rows = [conversation_row(1, 3, 9)];
+    client.feed.write_rows(subscription, &rows, LogIndex(9), &mut client.out);
+    client.feed.finish_part(subscription, &rows, LogIndex(5), &mut client.out);
+    let _ = client.deliver_entry(0, 10, &[(1, 4)]);
+    assert_eq!(client.take_pushes(), [Attached(vec![(1, 3)], 9), CaughtUp(0, 5, false)]);
+    let _ = client.feed.reset(0);
+    client.feed.finish_part(subscription, &[], LogIndex(7), &mut client.out);
+    assert_eq!((client.take_pushes(), client.start_subscriptions()[0].taken), (vec![], LogIndex(5)));
+}
