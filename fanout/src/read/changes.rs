@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - An edit applies only for readers who can see the edit record, so a former member still sees the version from when
-//!   they left.
+//! - A current member sees a message's newest version, even if it was edited while they were not a member. A former member
+//!   sees the version from when they last left.
 //! - Reaction counts are visible only to current members.
 //! - A reader who cannot see a message cannot learn its content from an edit or reaction record that refers to it.
 
@@ -107,7 +107,7 @@ impl VisibleChanges {
         (reader, member): (UserId, &MemberRow),
         changed: &Changed,
     ) -> VisibleChanges {
-        let edits = changed.edits.iter().copied().filter(|edit| member.sees(*edit)).collect();
+        let edits = edits_seen_by(member, changed);
         let mut reactions = Vec::new();
         if member.is_active() && changed.counts().next().is_some() {
             let part = state.reactors(conversation, changed.seq, ReactorsRow::part_of(reader));
@@ -135,6 +135,12 @@ impl VisibleChanges {
         };
         Ok(Changes { edits: self.edits.len() as u32, edited_at, reactions: self.reactions.clone() })
     }
+}
+
+/// The edits of a message that apply for a reader who can see that message, in ascending order.
+pub(crate) fn edits_seen_by(member: &MemberRow, changed: &Changed) -> Vec<SeqId> {
+    let left_at = member.intervals.last().and_then(|interval| interval.end);
+    changed.edits.iter().copied().filter(|edit| left_at.is_none_or(|end| *edit < end)).collect()
 }
 
 /// Replaces a message's content with the content of an edit record, and returns the edit's time. If the edit's content

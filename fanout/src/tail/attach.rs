@@ -103,7 +103,7 @@ impl SubscriptionSnapshot {
             let Some(row) = state.conversation(id) else { continue };
             searches.extend(SortTimeSearch::of(id, row, member, held).map(|search| (rows.len(), search)));
             rows.push(summary);
-            let missed = announcement.bodies.then(|| Backlog::from_log_cursor(held, (id, row), cursor));
+            let missed = announcement.bodies.then(|| Backlog::from_log_cursor(held, (id, row), member, cursor));
             rest.push(RowDetails { visible, unread, missed, changed_at: summary::last_visible_change(row, member) });
         }
         let places = state.indexed_shards(user);
@@ -266,6 +266,8 @@ pub(super) fn is_group(id: ConversationId) -> bool {
 /// The records of a conversation that come after a device's cursor and have not been moved to segment files yet.
 struct Backlog {
     first: Option<SeqId>,
+    /// No earlier record is sent.
+    floor: SeqId,
     /// Whether the records after the cursor may include older ones that have already been moved to segment files.
     also_sealed: bool,
     /// The conversation's record of which of its messages have been removed.
@@ -276,12 +278,15 @@ impl Backlog {
     fn from_log_cursor(
         held: &Records,
         (conversation, row): (ConversationId, &ConversationRow),
+        member: &MemberRow,
         cursor: LogIndex,
     ) -> Backlog {
         let first = held.first_above(conversation, cursor);
         let oldest = held.bounds(conversation).map(|(oldest, _)| oldest);
         let upkeep = row.upkeep.clone();
-        Backlog { first, also_sealed: first == oldest && oldest != Some(SeqId(1)), upkeep }
+        let floor =
+            upkeep.as_deref().and_then(|upkeep| rejoin_after_changed_message(member, upkeep)).unwrap_or_default();
+        Backlog { first, floor, also_sealed: first == oldest && oldest != Some(SeqId(1)), upkeep }
     }
 
     /// Returns the ranges of missed records that a member may see. For records in segment files, a range may start
@@ -300,8 +305,16 @@ impl Backlog {
         };
         let unreadable = |error: sequencer::Error| error.of_read(sealed.manifest().shard(), conversation);
         let first = in_segments.map_err(unreadable)?.or(self.first);
-        Ok(first.map_or_else(VisibleRecords::default, |first| visible.from(first)))
+        Ok(first.map_or_else(VisibleRecords::default, |first| visible.from(first.max(self.floor))))
     }
+}
+
+/// Returns the member's last join, if they have been away and an earlier message may have been edited meanwhile. A
+/// catch-up sends messages as they were sent, and cannot include that edit, so such messages are left to the history.
+fn rejoin_after_changed_message(member: &MemberRow, upkeep: &Upkeep) -> Option<SeqId> {
+    let [.., before, last] = &member.intervals[..] else { return None };
+    let (first_changed, _) = upkeep.changed?;
+    before.end.is_some_and(|left| first_changed < left).then_some(last.join)
 }
 
 /// Returns the newest records a member missed in a conversation, in ascending order.

@@ -85,7 +85,8 @@ impl Model {
     /// and whether it mentions them.
     fn newest_visible_version(&self, user: UserId, seq: u64) -> Option<(String, u32, bool)> {
         let ModelRecord::Message { versions, .. } = self.record_at(seq) else { return None };
-        let seen: Vec<_> = versions.iter().filter(|(at, ..)| self.has_access_to(user, *at)).collect();
+        let (_, left) = *self.seats[&user].intervals.last().unwrap();
+        let seen: Vec<_> = versions.iter().filter(|(at, ..)| *at < left).collect();
         seen.last().map(|(_, text, calls)| (text.clone(), seen.len() as u32 - 1, *calls))
     }
 

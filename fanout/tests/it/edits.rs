@@ -73,3 +73,31 @@ async fn the_conversation_list_previews_the_newest_message_even_after_hundreds_o
     assert_eq!(row.last.map(|record| (record.head.seq, record.body)), Some((message.1, Bytes::from_static(b"hello"))));
     assert_eq!(row.unread, 2);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_who_returns_reads_the_edits_and_recalls_from_their_absence() {
+    let world = World::new().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let (group, services) = (world.group(ann, &[ben]).await, &world.services);
+    let (edited, recalled) = (world.say(ann, group, "old").await, world.say(ann, group, "mistake").await);
+    let texts = async || {
+        let query = HistoryQuery { conversation: group, from: edited, to: recalled, limit: 0, newest_first: false };
+        let records = services.messages.history(ben, query).await.unwrap().records;
+        records.iter().map(|record| String::from_utf8(record.body.to_vec()).unwrap()).collect::<Vec<_>>()
+    };
+    services.groups.leave(ben, group, id_now()).await.unwrap();
+    services.messages.edit(ann, (group, edited), id_now(), edit_content("new")).await.unwrap();
+    services.removals.recall(ann, group, recalled, id_now()).await.unwrap();
+    assert_eq!(texts().await, ["old", ""]);
+
+    let (joined, _) = services.groups.add(ann, group, vec![ben], id_now()).await.unwrap();
+    assert_eq!(texts().await, ["new", ""]);
+    assert_eq!(services.messages.versions(ben, (group, edited), SeqId(0)).await.unwrap().versions.len(), 2);
+    let attached = world.attach(ben, world.connection()).await;
+    let sent = attached.iter().flat_map(|answer| &answer.records).filter(|record| record.head.conversation == group);
+    assert_eq!(sent.map(|record| record.head.seq).collect::<Vec<_>>(), [joined], "a catch-up would have the old text");
+
+    services.groups.leave(ben, group, id_now()).await.unwrap();
+    services.messages.edit(ann, (group, edited), id_now(), edit_content("newer")).await.unwrap();
+    assert_eq!(texts().await, ["new", ""]);
+}

@@ -9,6 +9,7 @@ use sequencer::{Command, Edit, MessageName, Outcome, React, Record};
 use unicode_normalization::UnicodeNormalization;
 
 use crate::extras::media_of;
+use crate::read::changes::edits_seen_by;
 use crate::read::quotes::strip_stale_quotes;
 use crate::read::visibility::VisibleRecords;
 use crate::service::account::unexpected_outcome_error;
@@ -372,7 +373,7 @@ fn visible_edit_seq_ids(state: &StateView<'_>, conversation: ConversationId, seq
     else {
         return Vec::new();
     };
-    changed.edits.iter().copied().filter(|edit| member.sees(*edit)).collect()
+    edits_seen_by(member, changed)
 }
 
 /// A page of the users who reacted to a message, with ids above `after`.

@@ -175,10 +175,11 @@ impl Rules {
         self.seen.get(&user).is_some_and(|shown| shown.contains(&seq))
     }
 
-    /// Returns a message's edit count and reaction count as `user` sees them. Only members learn of edits and
-    /// reactions.
+    /// Returns a message's edit count and reaction count as `user` sees them. A former member sees no reactions,
+    /// and only the edits from before they last left.
     pub fn changes(&self, user: UserId, seq: u64) -> (u32, u32) {
-        let edits = self.edits.range((seq, 0)..(seq + 1, 0)).filter(|(_, edit)| self.is_shown(user, *edit)).count();
+        let newest = self.seen.get(&user).and_then(|shown| shown.last()).copied().unwrap_or(0);
+        let edits = self.edits.range((seq, 0)..(seq + 1, 0)).filter(|(_, edit)| *edit <= newest).count();
         let reactions = self.reactions.range((seq, UserId(0))..(seq + 1, UserId(0))).count();
         (edits as u32, if self.roles.contains_key(&user) { reactions as u32 } else { 0 })
     }
