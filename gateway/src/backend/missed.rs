@@ -2,8 +2,8 @@
 //!
 //! A long response is split into parts, and the client's cursor advances after each, so that a client whose connections
 //! are shorter than the catch-up still finishes it. A cursor stands for every conversation that last changed at or
-//! before it, so the parts follow the order of the changes. The first part also has the newest rows, which the user wants
-//! to see at once.
+//! before it, so the parts follow the order of the changes. The first part also has the newest rows, which the user
+//! wants to see at once.
 //!
 //! Invariants: every row is in exactly one part, together with its records. A part keeps the order of the response.
 

@@ -1,8 +1,8 @@
 //! Keeps a catch-up out of the kernel's send buffer, where no later response could pass it.
 //!
-//! A catch-up is queued one piece at a time. After writing a piece, the connection's task waits until the kernel has sent
-//! most of it, and only then takes more output. `TCP_NOTSENT_LOWAT` alone does not achieve that, because a write that
-//! can be appended to the last unsent segment succeeds regardless, up to 64 KiB.
+//! A catch-up is queued one piece at a time. After writing a piece, the connection's task waits until the kernel has
+//! sent most of it, and only then takes more output. `TCP_NOTSENT_LOWAT` alone does not achieve that, because a write
+//! that can be appended to the last unsent segment succeeds regardless, up to 64 KiB.
 //!
 //! Invariants:
 //!
