@@ -8,14 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream;
 use ring::digest::{Context, SHA256};
-use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::CertificateDer;
 use serde_json::Value;
 use skein_model::{Code, SignedRequest, UPLOAD_OFFSET, UPLOAD_TAKES};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::{Error, Refusal, tls};
+use crate::{Error, Refusal, Tls, tls};
 
 const CONTENT_LENGTH: &str = "content-length";
 
@@ -50,28 +50,22 @@ impl Transfers {
     /// Creates an HTTP client that trusts the system's root certificates and those in the PEM file `more`. Media may be
     /// served by a different host than messages.
     pub fn new(more: Option<&Path>) -> Result<Transfers, String> {
-        Transfers::with_extra_roots(more.map(tls::load_root_certificates).transpose()?)
+        Transfers::with_extra_roots(&more.map(tls::load_root_certificates).transpose()?.unwrap_or_default())
     }
 
     /// Like `new`, but also trusts the root certificates in the PEM text `more`.
     pub fn with_pem_roots(more: &[u8]) -> Result<Transfers, String> {
-        Transfers::with_extra_roots(Some(tls::parse_root_certificates(more, &"the PEM text")?))
+        Transfers::with_extra_roots(&tls::parse_root_certificates(more, &"the PEM text")?)
     }
 
-    fn with_extra_roots(more: Option<RootCertStore>) -> Result<Transfers, String> {
-        // Continue even if the system's root certificates cannot be loaded, because plain HTTP works without them.
-        let mut roots = tls::system_roots().unwrap_or_else(|_| RootCertStore::empty());
-        if let Some(more) = more {
-            roots.extend(more.roots);
-        }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+    /// Like `new`, but also trusts the root certificates that a connection with the settings `tls` trusts.
+    pub fn with_tls(tls: Option<&Tls>) -> Result<Transfers, String> {
+        Transfers::with_extra_roots(tls.map(Tls::roots).unwrap_or_default())
+    }
+
+    fn with_extra_roots(more: &[CertificateDer<'static>]) -> Result<Transfers, String> {
         let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(config)
+            .tls_backend_preconfigured(tls::transfer_config(more)?)
             .connect_timeout(CONNECT_TIMEOUT)
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy();

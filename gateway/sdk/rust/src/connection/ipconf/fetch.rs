@@ -3,7 +3,6 @@
 
 use futures::FutureExt;
 use reqwest::{Client, Response, Url};
-use rustls::RootCertStore;
 use serde::Deserialize;
 
 use super::race::race_attempts_until_success;
@@ -35,7 +34,7 @@ pub(super) async fn fetch_gateway_list_from_any_url(
 
 fn http_client(options: &Options) -> Result<Client, String> {
     // If the options have no TLS settings, use an empty set of root certificates, so that no server is trusted.
-    let tls = options.tls.clone().map_or_else(|| Tls::with_roots(RootCertStore::empty()), Ok)?;
+    let tls = options.tls.clone().map_or_else(|| Tls::with_roots(Vec::new()), Ok)?;
     let builder = Client::builder()
         .tls_backend_preconfigured(tls.client_config())
         .timeout(options.connect_timeout)
