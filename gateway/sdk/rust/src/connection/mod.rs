@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::future::{self, Either};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use prost::Message;
@@ -22,7 +23,7 @@ use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Error, Refusal, Tls};
@@ -30,6 +31,7 @@ use crate::{Error, Refusal, Tls};
 mod dial;
 mod hello;
 pub mod ipconf;
+mod liveness;
 mod push;
 
 pub(crate) use dial::Dialer;
@@ -48,7 +50,8 @@ pub struct Options {
     pub tls: Option<Tls>,
     /// Timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// Timeout for a response.
+    /// Timeout for a response. On a slow link, a request waits for as long as the bytes ahead of its response keep
+    /// arriving. A request that is large, or behind a large one, also gets the time to upload it at 32 kbit/s.
     pub request_timeout: Duration,
     /// Maximum number of requests awaiting a response. Further requests wait.
     pub requests_in_flight_max: usize,
@@ -98,15 +101,30 @@ struct ConnectionState {
     /// disables pings.
     heartbeat_ms: AtomicU64,
     request_timeout: Duration,
+    /// When bytes last arrived from the server.
+    last_arrival: Mutex<Instant>,
 }
 
 #[derive(Default)]
 struct PendingRequests {
-    waiting: HashMap<u32, oneshot::Sender<Result<Bytes, Error>>>,
+    /// The waiter and the size of each request.
+    waiting: HashMap<u32, (AnswerSender, usize)>,
+    /// The total size of the requests in `waiting`.
+    waiting_bytes: usize,
     last_id: u32,
     closed: Option<Error>,
     /// The reason the server gave before closing.
     closing: Option<Refusal>,
+}
+
+type AnswerSender = oneshot::Sender<Result<Bytes, Error>>;
+
+/// A request that has been queued for the writer.
+struct QueuedRequest {
+    id: u32,
+    answer: oneshot::Receiver<Result<Bytes, Error>>,
+    /// The size of this request and of the unanswered ones before it.
+    unanswered_bytes: usize,
 }
 
 impl Connection {
@@ -162,6 +180,7 @@ impl Connection {
             frame_bytes_max: AtomicUsize::new(frame::CLIENT_FRAME_BYTES_MAX),
             heartbeat_ms: AtomicU64::new(0),
             request_timeout: options.request_timeout,
+            last_arrival: Mutex::new(Instant::now()),
         });
         let (sender, receiver) = mpsc::channel(options.pushes_max.max(1));
         let (read_half, write_half) = tokio::io::split(stream);
@@ -183,9 +202,10 @@ impl Connection {
             return Err(Error::TooLarge { bytes, limit });
         }
         let permit = shared.in_flight.clone().acquire_owned().await.map_err(|_| shared.closed_error())?;
-        let (id, answer) = shared.enqueue_request(operation, body)?;
-        shared.wake_writer.notify_one();
-        Ok(Reply { answer, id, shared: shared.clone(), _permit: permit, body: PhantomData })
+        let QueuedRequest { id, answer, unanswered_bytes } = shared.enqueue_request(operation, body, bytes)?;
+        // The server answers each frame as it arrives, so at most one frame is uploaded between two responses.
+        let upload_bytes = unanswered_bytes.min(limit);
+        Ok(Reply { answer, id, upload_bytes, shared: shared.clone(), _permit: permit, body: PhantomData })
     }
 
     /// Sends a request and awaits its response.
@@ -203,6 +223,11 @@ impl Connection {
     /// Closes the connection. Pending requests fail.
     pub fn close(&self) {
         self.handle.shared.close(closed_with_reason("the client closed the connection"));
+    }
+
+    /// Closes the connection. Pending requests fail with `reason`.
+    pub(crate) fn close_with(&self, reason: Error) {
+        self.handle.shared.close(reason);
     }
 
     /// Whether the connection has closed.
@@ -231,6 +256,8 @@ impl Connection {
 pub struct Reply<T> {
     answer: oneshot::Receiver<Result<Bytes, Error>>,
     id: u32,
+    /// How many bytes the server may have to receive before it has anything to answer.
+    upload_bytes: usize,
     shared: Arc<ConnectionState>,
     _permit: OwnedSemaphorePermit,
     body: PhantomData<fn() -> T>,
@@ -246,11 +273,19 @@ impl<T: Message + Default> Reply<T> {
 impl<T> Reply<T> {
     /// Awaits the response without decoding it.
     async fn wait_for_raw_body(mut self) -> Result<Bytes, Error> {
-        let after = self.shared.request_timeout;
-        match timeout(after, &mut self.answer).await {
-            Ok(answer) => answer.unwrap_or_else(|_| Err(self.shared.closed_error())),
-            Err(_) => Err(Error::Timeout { after }),
-        }
+        let (began, after) = (Instant::now(), self.shared.request_timeout);
+        let answer = match timeout(after / 2, &mut self.answer).await {
+            Ok(answer) => answer,
+            Err(_) => {
+                // Few responses are late, so the box keeps every other request's future small.
+                let lost = Box::pin(self.shared.wait_until_request_is_lost(began, self.upload_bytes));
+                match future::select(&mut self.answer, lost).await {
+                    Either::Left((answer, _)) => answer,
+                    Either::Right(_) => return Err(Error::Timeout { after }),
+                }
+            }
+        };
+        answer.unwrap_or_else(|_| Err(self.shared.closed_error()))
     }
 
     /// The request's id. The server's `accepted` push frames use it to identify this request.
@@ -261,22 +296,19 @@ impl<T> Reply<T> {
 
 impl<T> Drop for Reply<T> {
     fn drop(&mut self) {
-        self.shared.calls.lock().waiting.remove(&self.id);
+        self.shared.calls.lock().take_waiter(self.id);
     }
 }
 
 impl ConnectionState {
-    /// Appends a request to the outbound buffer and registers a waiter for its response.
-    fn enqueue_request(
-        &self,
-        operation: Operation,
-        body: &impl Message,
-    ) -> Result<(u32, oneshot::Receiver<Result<Bytes, Error>>), Error> {
-        let (sender, receiver) = oneshot::channel();
+    /// Passes a request, whose frame has `bytes` bytes, to the writer, and registers a waiter for its response.
+    fn enqueue_request(&self, operation: Operation, body: &impl Message, bytes: usize) -> Result<QueuedRequest, Error> {
         let mut outbound = self.outbound.lock();
-        let id = self.calls.lock().register_waiter(sender)?;
-        frame::encode(&mut outbound, 0, operation.number(), id, body);
-        Ok((id, receiver))
+        let request = self.calls.lock().register_waiter(bytes)?;
+        frame::encode(&mut outbound, 0, operation.number(), request.id, body);
+        drop(outbound);
+        self.wake_writer.notify_one();
+        Ok(request)
     }
 
     /// Queues a keepalive request whose response is ignored.
@@ -299,6 +331,7 @@ impl ConnectionState {
             }
             // Dropping the response channels wakes the pending requests, which then read the reason for the close.
             calls.waiting.clear();
+            calls.waiting_bytes = 0;
         }
         self.in_flight.close();
         self.stop.cancel();
@@ -317,13 +350,21 @@ impl ConnectionState {
 }
 
 impl PendingRequests {
-    fn register_waiter(&mut self, sender: oneshot::Sender<Result<Bytes, Error>>) -> Result<u32, Error> {
+    fn register_waiter(&mut self, bytes: usize) -> Result<QueuedRequest, Error> {
         if let Some(reason) = &self.closed {
             return Err(reason.clone());
         }
         let id = self.next_request_id();
-        self.waiting.insert(id, sender);
-        Ok(id)
+        let (sender, answer) = oneshot::channel();
+        self.waiting.insert(id, (sender, bytes));
+        self.waiting_bytes += bytes;
+        Ok(QueuedRequest { id, answer, unanswered_bytes: self.waiting_bytes })
+    }
+
+    fn take_waiter(&mut self, id: u32) -> Option<AnswerSender> {
+        let (sender, bytes) = self.waiting.remove(&id)?;
+        self.waiting_bytes -= bytes;
+        Some(sender)
     }
 
     /// Returns the next unused request id. Never 0, which marks a push.
@@ -378,7 +419,7 @@ async fn read_frames(
         };
         match read {
             Ok(0) => return closed_with_reason("the server closed the connection"),
-            Ok(_) => {}
+            Ok(_) => *shared.last_arrival.lock() = Instant::now(),
             Err(error) => return closed_with_reason(error.to_string()),
         }
     }
@@ -402,7 +443,7 @@ async fn handle_frame(shared: &ConnectionState, frame: Frame, pushes: &mpsc::Sen
     if frame.header.flags & frame::FLAG_RESPONSE == 0 {
         return Err(Error::Protocol("the server sent a request frame".into()));
     }
-    let waiting = shared.calls.lock().waiting.remove(&frame.header.request_id);
+    let waiting = shared.calls.lock().take_waiter(frame.header.request_id);
     // No caller is waiting for the response to a ping or to an abandoned request.
     if let Some(waiting) = waiting {
         let _ = waiting.send(response_body_or_error(frame));
