@@ -56,6 +56,12 @@ pub enum Error {
         /// The server's limit on the size of a frame, in bytes.
         limit: usize,
     },
+    /// The application could not store renewed tokens, so they have not been used yet.
+    #[error("cannot save the renewed tokens: {reason}")]
+    TokensNotSaved {
+        /// The application's error.
+        reason: String,
+    },
 }
 
 impl Error {

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`Connection`] | One socket. It pipelines requests, has a typed method for most operations, and yields [`Pushes`] |
 //! | [`Session`] | A device. It reconnects, resends, fills gaps, and yields each record once, in order, as an [`Event`] |
+//! | [`SessionControl`] | Suspends and resumes a session, reports network changes to it, and watches presence |
 //! | [`Progress`] | A session's position, to persist across restarts |
 //! | [`TokenSource`] | Supplies a session with fresh access tokens. [`RefreshingTokens`] does so for a signed-in user |
 //! | [`Transfers`] | Uploads and downloads media over HTTP |
@@ -95,13 +96,13 @@ pub use request::{
     Probe, Profile, Reactor, SealedShard, SendReply, Shard, ShardNodes, ShardPlacement, SweptShard, TransferredLead,
     Upgrade, Webhook, WokenDevice, avatar_media,
 };
+pub use request::{ConnectedDevice, ReaderPage, SessionInfo, SignOut, SignalPage};
 pub use request::{ContentPlace, Report, ReportDetails, ReportList, ReportQuery, ReportedItem};
 #[cfg(feature = "admin")]
 pub use request::{ExportFile, ExportShard, Exported, IMPORT_BYTES_MAX, ImportLook, ImportPlace, LogFormat};
-pub use request::{SessionInfo, SignOut};
 pub use session::{
-    Backlog, Batch, BatchLimits, Event, Fill, Inbox, Outbox, Progress, PushObserver, Session, SessionOptions,
-    SessionSender, Settled, StillBehind, Ticket, TokenSource,
+    Backlog, Batch, BatchLimits, Event, Fill, Inbox, Outbox, Progress, PushObserver, Session, SessionControl,
+    SessionOptions, SessionSender, Settled, StillBehind, Ticket, TokenSource,
 };
 pub use tls::Tls;
 pub use tokens::RefreshingTokens;
@@ -110,6 +111,7 @@ pub use types::{
     Conversation, HistoryPage, HistoryQuery, Membership, MessageChange, Outgoing, Recalled, Receipt, Record,
     SendOutcome, Step, Stored, Tokens, User,
 };
+pub use types::{Head, Interest, Signal, SignalKind};
 
 // Re-export the types from Skein's other crates that this API uses, so that a program needs no other Skein dependency.
 pub use skein_ids::{
@@ -122,7 +124,7 @@ pub use skein_model::{
     PresenceStatus, Quote, ReactionCount, Retention, SignedRequest, Standing, Upload, WantedContacts, WhoMayWrite,
     WhoSees,
 };
-pub use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus};
+pub use skein_model::{ContentField, DeviceClass, ReportKind, ReportReason, ReportStatus};
 pub use skein_protocol as protocol;
 
 /// Exists only so that the README's example is compiled as a doctest.

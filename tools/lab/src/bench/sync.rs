@@ -144,7 +144,8 @@ struct CatchUpData {
 async fn connect_and_catch_up(reader: &Reader, cursor: Option<proto::Cursor>) -> Result<CatchUpData, Failure> {
     let (connection, mut pushes) = Connection::connect(&reader.server, Options::default()).await?;
     let (token, bodies) = (reader.account.token.clone(), cursor.is_some());
-    let greeting = Greeting { token, device: "bench-reader".into(), cursor, attach: true, bodies };
+    let greeting =
+        Greeting { token, device: "bench-reader".into(), cursor, attach: true, bodies, ..Greeting::default() };
     let mut received = CatchUpData::default();
     received.cursor.history = connection.hello(greeting).await?.history;
     receive_until_caught_up(&mut pushes, &mut received).await?;

@@ -4,10 +4,11 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use skein_ids::{ConnectionId, TimeMs, UserId};
+use skein_model::DeviceClass;
 use skein_protocol::operation::Operation;
 use skein_protocol::{frame, proto};
 
-use crate::{Connection, Error, MessageClock, User};
+use crate::{Connection, Error, Interest, MessageClock, User};
 
 /// The client name sent in `hello`.
 const CLIENT_NAME: &str = concat!("skein ", env!("CARGO_PKG_VERSION"));
@@ -25,6 +26,10 @@ pub struct Greeting {
     pub attach: bool,
     /// Whether catch-up sends the missed records, or only the current state of each changed conversation.
     pub bodies: bool,
+    /// The type of the device. The server limits the connected devices of each class.
+    pub device_class: DeviceClass,
+    /// The conversations whose messages the connection receives live.
+    pub interest: Interest,
 }
 
 /// The server's response to `hello`.
@@ -45,6 +50,8 @@ pub struct Welcome {
     pub frame_bytes_max: usize,
     /// Maximum size of a text message.
     pub text_bytes_max: usize,
+    /// How many of a conversation's newest records a catch-up brings at most.
+    pub attach_records: u32,
     /// Generates message ids using the server's time.
     pub clock: MessageClock,
 }
@@ -67,7 +74,8 @@ impl Connection {
             client: CLIENT_NAME.into(),
             attach: greeting.attach,
             bodies: greeting.bodies,
-            ..proto::Hello::default()
+            device_class: greeting.device_class as u32,
+            interest: (greeting.interest != Interest::All).then(|| greeting.interest.to_wire()),
         };
         let reply: proto::HelloReply = self.call(Operation::Hello, &body).await?;
         self.apply_limits(&reply);
@@ -79,6 +87,7 @@ impl Connection {
             batch_messages_max: reply.batch_messages_max.max(1) as usize,
             frame_bytes_max: reply.frame_bytes_max as usize,
             text_bytes_max: reply.text_bytes_max as usize,
+            attach_records: reply.attach_records,
             clock: MessageClock::new(TimeMs(reply.server_time_ms), SystemTime::now()),
         })
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use skein_ids::{ConversationId, SeqId};
+use skein_ids::{ConversationId, SeqId, UserId};
 use skein_model::Presence;
 use skein_protocol::convert::presence;
 use skein_protocol::frame::Frame;
@@ -13,7 +13,7 @@ use skein_protocol::proto;
 use tokio::sync::mpsc;
 
 use crate::convert::{decode_conversation_id, try_convert_all};
-use crate::{Conversation, Error, Receipt, Record, Refusal, Step};
+use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Step};
 
 /// A frame that the server sent without a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +71,15 @@ pub enum Push {
     },
     /// The reason that the server is about to close this connection.
     Closing(Refusal),
+    /// Another user is typing.
+    Typing {
+        /// The conversation in which the user is typing.
+        conversation: ConversationId,
+        /// The user who is typing.
+        user: UserId,
+    },
+    /// The newest records of conversations that the connection's [`Interest`](crate::Interest) does not include.
+    Heads(Vec<Head>),
 }
 
 /// A connection's pushes, in order. Yields `None` once the connection has closed.
@@ -111,6 +120,11 @@ pub(super) fn decode_push(frame: Frame) -> Result<Option<Push>, Error> {
         Operation::PresenceHint => {
             Push::Presences(decode_body::<proto::Presences>(body)?.presences.iter().map(presence::from_wire).collect())
         }
+        Operation::TypingHint => {
+            let typing: proto::Typing = decode_body(body)?;
+            Push::Typing { conversation: decode_conversation_id(&typing.conversation)?, user: UserId(typing.user) }
+        }
+        Operation::Heads => Push::Heads(try_convert_all(decode_body::<proto::Heads>(body)?.heads)?),
         Operation::Drain => drain_from_wire(decode_body(body)?),
         Operation::Closing => Push::Closing(decode_body::<proto::Error>(body)?.into()),
         _ => return Ok(None),

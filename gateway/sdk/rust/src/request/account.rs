@@ -100,6 +100,19 @@ impl Connection {
         Ok(self.call::<proto::Tokens>(Operation::Refresh, &body).await?.into())
     }
 
+    /// Changes the user's password, and ends all of their other sessions.
+    pub async fn change_password(&self, old: &str, new: &str) -> Result<(), Error> {
+        let body = proto::ChangePassword { old: old.into(), new: new.into(), user: 0 };
+        self.call::<proto::AccountReply>(Operation::ChangePassword, &body).await.map(drop)
+    }
+
+    /// Deletes the user's account for good. A user without a password passes an empty one, or their issuer's token.
+    /// With `erase`, the messages that the user has sent are erased too.
+    pub async fn delete_account(&self, password: &str, erase: bool) -> Result<(), Error> {
+        let body = proto::DeleteAccount { password: password.into(), erase, user: 0 };
+        self.call::<proto::AccountReply>(Operation::DeleteAccount, &body).await.map(drop)
+    }
+
     /// Looks up accounts by name and by id. Unknown ones are omitted.
     pub async fn find_users(&self, names: &[String], ids: &[UserId]) -> Result<Vec<User>, Error> {
         let body = proto::FindUsers { names: names.to_vec(), ids: user_ids_to_wire(ids), external_ids: Vec::new() };

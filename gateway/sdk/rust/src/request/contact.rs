@@ -30,6 +30,12 @@ impl Connection {
         Ok(contact_from_wire(self.call(operation, &proto::OfUser { user: user.0 }).await?))
     }
 
+    /// Sets the user's private name for a contact. An empty text removes it.
+    pub async fn remark(&self, user: UserId, remark: &str) -> Result<ContactView, Error> {
+        let body = proto::Remark { user: user.0, remark: remark.into() };
+        Ok(contact_from_wire(self.call(Operation::RemarkFriend, &body).await?))
+    }
+
     /// Stars or unstars a contact.
     pub async fn star(&self, user: UserId, starred: bool) -> Result<ContactView, Error> {
         Ok(contact_from_wire(self.call(Operation::StarFriend, &proto::StarFriend { user: user.0, starred }).await?))

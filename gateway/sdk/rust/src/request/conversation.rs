@@ -9,7 +9,7 @@ use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 
 use crate::convert::{conversation_id_to_wire, shard_id, try_convert_all};
-use crate::{Connection, Conversation, Error, HistoryPage, HistoryQuery};
+use crate::{Connection, Conversation, Error, HistoryPage, HistoryQuery, Interest};
 
 /// A page of the user's conversations.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +71,11 @@ impl Connection {
         let list: proto::ConversationList = self.call(Operation::ListConversations, &body).await?;
         let proto::ConversationList { conversations, next_after, missing_slots } = list;
         Ok(ConversationPage { conversations: try_convert_all(conversations)?, next_after, missing_slots })
+    }
+
+    /// Selects the conversations whose messages this connection receives live.
+    pub async fn set_interest(&self, interest: &Interest) -> Result<(), Error> {
+        self.call::<proto::SetInterestReply>(Operation::SetInterest, &interest.to_wire()).await.map(drop)
     }
 
     /// Reads a page of history.

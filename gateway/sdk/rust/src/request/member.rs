@@ -1,12 +1,28 @@
 //! The user's own state in a conversation: receipts, settings, drafts and hidden messages.
 
-use skein_ids::{ConversationId, SeqId};
+use skein_ids::{ConversationId, SeqId, UserId};
 use skein_model::NewMarks;
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 
-use crate::convert::{conversation_id_to_wire, refusals_from_wire};
+use crate::convert::{conversation_id_to_wire, refusals_from_wire, user_ids_from_wire};
 use crate::{Connection, Error, Refusal};
+
+/// The numbers of members who have received and read a message, and a page of those members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReaderPage {
+    /// Number of members.
+    pub members: u32,
+    /// Number of members who have received the message.
+    pub delivered: u32,
+    /// Number of members who have read the message.
+    pub read: u32,
+    /// The members on this page.
+    pub users: Vec<UserId>,
+    /// The next page's cursor, or `None` if this is the last page.
+    pub next_after: Option<UserId>,
+}
 
 impl Connection {
     /// Reports the seq_id up to which this device has received each conversation. Returns (index in `upto`, reason) for
@@ -19,6 +35,23 @@ impl Connection {
     /// refusal.
     pub async fn read(&self, upto: &[(ConversationId, SeqId)]) -> Result<Vec<(usize, Refusal)>, Error> {
         self.move_cursors(Operation::Read, upto).await
+    }
+
+    /// Lists a page of the members who have read a message or, if `without` is set, of those who have not. A `limit`
+    /// of 0 selects the server's default.
+    pub async fn readers(
+        &self,
+        (conversation, seq): (ConversationId, SeqId),
+        without: bool,
+        after: Option<UserId>,
+        limit: u32,
+    ) -> Result<ReaderPage, Error> {
+        let (conversation, after) = (conversation_id_to_wire(conversation), after.map_or(0, |user| user.0));
+        let body = proto::ListReaders { conversation, seq_id: seq.0, without, after, limit };
+        let proto::ReaderList { members, delivered, read, users, next_after } =
+            self.call::<proto::ReaderList>(Operation::ListReaders, &body).await?;
+        let next_after = (next_after != 0).then_some(UserId(next_after));
+        Ok(ReaderPage { members, delivered, read, users: user_ids_from_wire(users), next_after })
     }
 
     async fn move_cursors(

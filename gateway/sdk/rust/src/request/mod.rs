@@ -27,6 +27,7 @@ mod profile;
 mod push;
 mod session;
 mod shard;
+mod signal;
 mod webhook;
 
 pub use account::{BegunErasure, Erasure, PendingNode};
@@ -43,14 +44,16 @@ pub use health::NodeHealth;
 pub use import::{IMPORT_BYTES_MAX, ImportLook, ImportPlace};
 #[cfg(feature = "admin")]
 pub use log_format::LogFormat;
+pub use member::ReaderPage;
 pub use membership::{NodeAction, NodeChange, NodeMedia};
 pub use message::{Reactor, SendReply};
 pub use moderation::{ContentPlace, Report, ReportDetails, ReportList, ReportQuery, ReportedItem};
 pub use placement::{NodeShare, PlacementAction, ShardPlacement};
 pub use profile::{Profile, avatar_media};
 pub use push::WokenDevice;
-pub use session::{SessionInfo, SignOut};
+pub use session::{ConnectedDevice, SessionInfo, SignOut};
 pub use shard::{CompactPlan, Probe, SealedShard, Shard};
+pub use signal::SignalPage;
 pub use webhook::Webhook;
 
 #[cfg(feature = "sqlite")]

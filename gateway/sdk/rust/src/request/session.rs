@@ -1,4 +1,4 @@
-//! A user's sessions: listing them and signing out.
+//! A user's sessions and connected devices: listing them and signing out.
 
 use skein_ids::TimeMs;
 use skein_protocol::operation::Operation;
@@ -26,6 +26,24 @@ pub struct SessionInfo {
     pub is_current: bool,
     /// Whether the session has minted tokens, and did not begin with a sign-in.
     pub is_minted: bool,
+}
+
+/// One of the user's devices that is connected now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConnectedDevice {
+    /// The device's name.
+    pub name: String,
+    /// The device's class, numbered as in [`SessionInfo::device_class`].
+    pub device_class: u32,
+    /// The client's name and version.
+    pub client: String,
+    /// When the device connected.
+    pub since: TimeMs,
+    /// Whether the device is in the background.
+    pub is_in_background: bool,
+    /// Whether this is the connection that asked.
+    pub is_current: bool,
 }
 
 /// The sessions that [`Connection::sign_out`] ends.
@@ -59,6 +77,20 @@ impl Connection {
             is_minted: session.minted,
         };
         Ok(list.sessions.into_iter().zip(devices).map(info).collect())
+    }
+
+    /// Lists the user's devices that are subscribed to live delivery.
+    pub async fn connected_devices(&self) -> Result<Vec<ConnectedDevice>, Error> {
+        let list: proto::DeviceList = self.call(Operation::ListDevices, &proto::ListDevices { user: 0 }).await?;
+        let device = |one: proto::Device| ConnectedDevice {
+            name: one.name,
+            device_class: one.class,
+            client: one.client,
+            since: TimeMs(one.since_ms),
+            is_in_background: one.background,
+            is_current: one.this_one,
+        };
+        Ok(list.devices.into_iter().map(device).collect())
     }
 
     /// Ends sessions, with their tokens, connections and push notifications. If the current one is among them, the server

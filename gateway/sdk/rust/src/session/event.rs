@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use skein_ids::{ConversationId, SeqId};
+use skein_ids::{ConversationId, SeqId, UserId};
+use skein_model::Presence;
 use skein_protocol::proto;
 
-use crate::{Conversation, Error, Receipt, Record, Refusal, Step, User};
+use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Signal, Step, User};
 
 /// An event that a session delivers to the application.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,11 +43,11 @@ pub enum Event {
         /// Restoring a backup changes it.
         history: Bytes,
     },
-    /// The connection closed. The session reconnects automatically.
+    /// The connection closed. The session reconnects automatically, unless it is suspended.
     Offline {
         /// The error that closed the connection.
         error: Error,
-        /// The delay until the next attempt to connect.
+        /// The delay until the next attempt to connect. Zero if the session is suspended.
         retry_in: Duration,
     },
     /// The server has been refusing every message for some time, for the given reason. The session keeps resending the
@@ -57,6 +58,22 @@ pub enum Event {
         /// A human-readable reason.
         reason: String,
     },
+    /// Another user is typing. The event repeats every few seconds while they are, and nothing marks the end.
+    Typing {
+        /// The conversation in which the user is typing.
+        conversation: ConversationId,
+        /// The user who is typing.
+        user: UserId,
+    },
+    /// The presence of a watched user. See [`SessionControl::watch_presence`](crate::SessionControl::watch_presence).
+    Presence(Presence),
+    /// A notification in the user's system log, decoded. Its [`Event::Record`] follows.
+    Signal(Signal),
+    /// A conversation outside the session's [`Interest`](crate::Interest) has new messages.
+    Head(Head),
+    /// The session is offline after [`SessionControl::suspend`](crate::SessionControl::suspend), and makes no connection
+    /// until it is resumed.
+    Suspended,
 }
 
 /// The application's position in a session's events. Persist it across process restarts.

@@ -10,19 +10,24 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skein_model::DeviceClass;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
-use crate::{Connection, Error, MessageClock, Options, Outgoing, Push, SendOutcome, User};
-use driver::{Driver, DriverChannels};
+use crate::{Connection, Error, Interest, MessageClock, Options, Outgoing, Push, SendOutcome, User};
+use driver::{Driver, DriverChannels, EstablishedConnection};
 
+mod control;
 mod driver;
 mod event;
 mod inbox;
 mod outbox;
+mod pacer;
 mod renewal;
 mod stall;
+mod subscriptions;
 
+pub use control::SessionControl;
 #[cfg(feature = "sqlite")]
 pub(crate) use driver::is_retryable;
 pub use event::{Event, Progress};
@@ -37,7 +42,8 @@ const QUEUED_SENDS_MAX: usize = 64;
 /// Supplies access tokens.
 pub trait TokenSource: Send + Sync + 'static {
     /// Returns a currently valid token. `rejected` means that the previous one must not be returned again, because the
-    /// server rejected it or because it is about to expire.
+    /// server rejected it or because it is about to expire. The call is cancelled if the network changes or the session
+    /// is closed or suspended.
     fn token(&self, rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>>;
 }
 
@@ -94,6 +100,21 @@ pub struct SessionOptions {
     pub held_max: usize,
     /// Limits on the batches in which messages are sent. The server's limits also apply.
     pub batches: BatchLimits,
+    /// The type of the device. The server limits the connected devices of each class.
+    pub device_class: DeviceClass,
+    /// The conversations whose messages are received live. In the others, the session reports [`Event::Head`], and
+    /// reads the records once the conversation is included or preferred, or a record of it is pushed nevertheless. The
+    /// session cursor does not advance until then. A server that finds the list too long ignores it.
+    pub interest: Interest,
+    /// Whether to receive the conversation list first, and then read the missed records at the pace of the link. Other
+    /// requests then wait less than a second behind them, and a new connection continues after the last page. Otherwise
+    /// the server pushes the records, which needs fewer round trips, unless the last catch-up was cut off.
+    pub paces_catch_up: bool,
+    /// How long a suspended session may stay connected for its unacknowledged messages.
+    pub suspend_grace: Duration,
+    /// Whether to keep trying if something other than the server answers, as the sign-in page of a public network
+    /// does. Otherwise an untrusted certificate or an HTTP response ends the session. Set it on phones.
+    pub expects_captive_portals: bool,
 }
 
 impl Default for SessionOptions {
@@ -110,6 +131,11 @@ impl Default for SessionOptions {
             unsettled_max: 4096,
             held_max: 10_000,
             batches: BatchLimits::default(),
+            device_class: DeviceClass::Other,
+            interest: Interest::All,
+            paces_catch_up: false,
+            suspend_grace: Duration::from_secs(5),
+            expects_captive_portals: false,
         }
     }
 }
@@ -117,6 +143,7 @@ impl Default for SessionOptions {
 /// A device that is signed in.
 pub struct Session {
     sender: SessionSender,
+    control: SessionControl,
     events: mpsc::Receiver<Vec<Event>>,
     buffered: VecDeque<Event>,
     end: watch::Receiver<Option<Error>>,
@@ -170,20 +197,21 @@ impl Session {
         tokens: Arc<dyn TokenSource>,
         observer: Box<dyn PushObserver>,
     ) -> Result<Session, Error> {
-        let (commands, command_queue) = mpsc::channel(QUEUED_SENDS_MAX);
-        let (event_queue, events) = mpsc::channel(QUEUED_EVENT_BATCHES_MAX);
-        let (current, current_receiver) = watch::channel(None);
-        let (end, end_receiver) = watch::channel(None);
-        let channels = DriverChannels { commands: command_queue, events: event_queue, current, observer };
-        let (mut driver, established) = Driver::start(server, options, tokens, channels).await?;
-        let task = tokio::spawn(async move {
-            let error = driver.run(established).await;
-            // Publish the error before the driver is dropped, so that the reason is available when pending `Ticket`s
-            // fail.
-            let _ = end.send(Some(error));
-        });
-        let sender = SessionSender { commands, current: current_receiver };
-        Ok(Session { sender, events, buffered: VecDeque::new(), end: end_receiver, task: task.abort_handle() })
+        let control = SessionControl::new(&options);
+        let mut session = PreparedSession::new(server, options, tokens, observer, control);
+        let first = session.driver.connect().await?;
+        Ok(session.spawn(Some(first)))
+    }
+
+    /// Starts a session that makes its first connection like any later one, and reports each failed attempt.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn start_offline(
+        server: &str,
+        options: SessionOptions,
+        tokens: Arc<dyn TokenSource>,
+        control: SessionControl,
+    ) -> Session {
+        PreparedSession::new(server, options, tokens, Box::new(()), control).spawn(None)
     }
 
     /// Returns the next event. An error means that the session has ended.
@@ -215,6 +243,11 @@ impl Session {
         self.sender.clone()
     }
 
+    /// Returns a handle for suspending and resuming the session, and for its subscriptions.
+    pub fn control(&self) -> SessionControl {
+        self.control.clone()
+    }
+
     /// Ends the session at once, leaving the outcome of unacknowledged messages unknown. A session that is merely
     /// dropped finishes sending its messages first.
     pub fn close(&self) {
@@ -228,6 +261,44 @@ impl Session {
         let ended = self.end.wait_for(Option::is_some).await;
         let reason = ended.ok().and_then(|reason| reason.clone());
         reason.unwrap_or_else(|| Error::Closed { reason: "the session ended".into() })
+    }
+}
+
+/// A session whose task has not been started.
+struct PreparedSession {
+    driver: Driver,
+    sender: SessionSender,
+    control: SessionControl,
+    events: mpsc::Receiver<Vec<Event>>,
+}
+
+impl PreparedSession {
+    fn new(
+        server: &str,
+        options: SessionOptions,
+        tokens: Arc<dyn TokenSource>,
+        observer: Box<dyn PushObserver>,
+        control: SessionControl,
+    ) -> PreparedSession {
+        let (commands, command_queue) = mpsc::channel(QUEUED_SENDS_MAX);
+        let (event_queue, events) = mpsc::channel(QUEUED_EVENT_BATCHES_MAX);
+        let (current, current_receiver) = watch::channel(None);
+        let channels = DriverChannels { commands: command_queue, events: event_queue, current, observer };
+        let driver = Driver::new(server, options, tokens, channels, control.clone());
+        PreparedSession { driver, sender: SessionSender { commands, current: current_receiver }, control, events }
+    }
+
+    /// Starts the task, which makes the first connection unless that is given.
+    fn spawn(self, first: Option<EstablishedConnection>) -> Session {
+        let PreparedSession { mut driver, sender, control, events } = self;
+        let (end, end_receiver) = watch::channel(None);
+        let task = tokio::spawn(async move {
+            let error = driver.run(first).await;
+            // Publish the error before the driver is dropped, so that the reason is available when pending `Ticket`s
+            // fail.
+            let _ = end.send(Some(error));
+        });
+        Session { sender, control, events, buffered: VecDeque::new(), end: end_receiver, task: task.abort_handle() }
     }
 }
 

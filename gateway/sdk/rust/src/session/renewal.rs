@@ -3,7 +3,8 @@
 //! Renewal is only an optimization. If it fails, or the server is too old to know `token.renew`, the server closes the
 //! connection when the token expires, and the session reconnects with a new token.
 //!
-//! Invariant: a call to the [`TokenSource`] is never cancelled here, because that could lose a refresh token.
+//! Invariant: a call to the [`TokenSource`] is never cancelled here, because an older server lets a client repeat a
+//! refresh for only 30 s.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -5,13 +5,17 @@
 mod account;
 mod conversation;
 mod cursor;
+mod interest;
 mod member;
 mod message;
 mod record;
+mod signal;
 
 pub use account::{Tokens, User};
 pub use conversation::Conversation;
 pub use cursor::Step;
+pub use interest::{Head, Interest};
 pub use member::Receipt;
 pub use message::{Outgoing, SendOutcome, Stored};
 pub use record::{HistoryPage, HistoryQuery, Membership, MessageChange, Recalled, Record};
+pub use signal::{Signal, SignalKind};

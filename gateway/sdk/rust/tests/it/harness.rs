@@ -39,6 +39,11 @@ impl Server {
         self.node.drain().await;
     }
 
+    /// The URL of the node's HTTP port, which lists its gateways.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.node.http_addr())
+    }
+
     /// Signs in to one of the development accounts.
     pub async fn login(&self, name: &str) -> Tokens {
         let (connection, _) = Connection::connect(&self.address, Options::default()).await.unwrap();

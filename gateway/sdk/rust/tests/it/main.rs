@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod harness;
+mod lifecycle;
+mod network;
 #[path = "../../../../tests/it/placement.rs"]
 mod placement;
 mod renewal;

@@ -5,27 +5,27 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use skein_model::Code;
-use skein_protocol::capability;
+use futures::{FutureExt, StreamExt};
+use skein_model::{Code, Presence};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::DropGuard;
 
+use super::control::{SessionControl, Settings};
 use super::inbox::{Fill, Inbox};
 use super::outbox::{BatchLimits, Outbox};
-use super::renewal::TokenRenewer;
+use super::pacer::{PacedRead, Pacer, wire_bytes};
 use super::stall::StallDetector;
 use super::{CurrentConnection, OutcomeSender, PushObserver, SessionOptions, TokenSource};
 use crate::connection::Dialer;
 use crate::{
-    Backlog, Backoff, Connection, Error, Event, Greeting, HistoryPage, HistoryQuery, Outgoing, Push, Pushes, Record,
-    Refusal, SendOutcome, Welcome,
+    Connection, Error, Event, HistoryPage, HistoryQuery, Outgoing, Push, Pushes, Record, Refusal, SendOutcome, Welcome,
 };
 
-/// Maximum number of concurrent history reads that fill gaps in received records.
-const CONCURRENT_GAP_READS_MAX: usize = 4;
+mod link;
+
+use link::Failure;
 
 /// The background task's ends of the channels that connect it to the application.
 pub(super) struct DriverChannels {
@@ -43,11 +43,18 @@ pub(super) struct Driver {
     tokens: Arc<dyn TokenSource>,
     inbox: Inbox,
     outbox: Outbox<OutcomeSender>,
+    pacer: Pacer,
     channels: DriverChannels,
+    control: SessionControl,
+    /// The application's settings, as of the last time that the driver read them.
+    settings: Settings,
+    settings_changes: watch::Receiver<Settings>,
     /// Events waiting for room in the channel to the application.
     out: Vec<Event>,
     started: Instant,
     senders_gone: bool,
+    /// Whether the last connection ended before it had caught up.
+    was_catch_up_cut_off: bool,
     stall: StallDetector,
 }
 
@@ -55,10 +62,16 @@ pub(super) struct Driver {
 pub(super) struct EstablishedConnection {
     connection: Connection,
     pushes: Pushes,
+    /// The responses to the session's presence watches.
+    presences: mpsc::Receiver<Vec<Presence>>,
     welcome: Welcome,
+    /// The number of network changes before the connection was made.
+    network_changes: u64,
     /// A guard that stops the renewal of the access token when it is dropped, that is, when the session is done with
     /// this connection.
     _renewal: Option<DropGuard>,
+    /// The same for the task that keeps the connection's subscriptions.
+    _subscriptions: Option<DropGuard>,
 }
 
 type PendingReplies<T> = FuturesUnordered<Pin<Box<dyn Future<Output = T> + Send>>>;
@@ -67,13 +80,15 @@ type PendingReplies<T> = FuturesUnordered<Pin<Box<dyn Future<Output = T> + Send>
 #[derive(Default)]
 struct InFlightRequests {
     sends: PendingReplies<(u64, Result<Vec<SendOutcome>, Error>)>,
-    fills: PendingReplies<(Fill, Result<HistoryPage, Error>)>,
+    fills: PendingReplies<(Fill, PacedRead, Result<HistoryPage, Error>)>,
 }
 
 /// An input to the event loop of a connected session.
 enum DriverInput {
     Acked(u64, Result<Vec<SendOutcome>, Error>),
-    Read(Fill, Result<HistoryPage, Error>),
+    Read(Fill, PacedRead, Result<HistoryPage, Error>),
+    Watched(Vec<Presence>),
+    SettingsChanged,
     Pushed(Push),
     Submitted(Option<Vec<(Outgoing, OutcomeSender)>>),
     Closed(Error),
@@ -85,116 +100,90 @@ enum DriverInput {
 enum DisconnectReason {
     /// The connection was lost. Reconnecting may succeed.
     Lost(Error, Duration),
+    /// The session closed the connection, because it is suspended or the network has changed.
+    Left(Error),
     /// The session was dropped or cannot continue.
     Fatal(Error),
 }
 
 impl Driver {
-    /// Makes the session's first connection, and returns it with the driver.
-    pub(super) async fn start(
+    pub(super) fn new(
         server: &str,
         options: SessionOptions,
         tokens: Arc<dyn TokenSource>,
         channels: DriverChannels,
-    ) -> Result<(Driver, EstablishedConnection), Error> {
+        control: SessionControl,
+    ) -> Driver {
         let mut driver = Driver {
             inbox: Inbox::new(options.backlog, &options.progress, options.held_max),
             outbox: Outbox::default(),
+            pacer: Pacer::default(),
             server: server.to_owned(),
             dialer: Dialer::default(),
             options,
             tokens,
             channels,
+            settings: Settings::default(),
+            settings_changes: control.subscribe(),
+            control,
             out: Vec::new(),
             started: Instant::now(),
             senders_gone: false,
+            was_catch_up_cut_off: false,
             stall: StallDetector::default(),
         };
-        let established = driver.connect().await?;
-        Ok((driver, established))
+        driver.read_settings();
+        driver
     }
 
     /// Runs until the session is dropped or cannot continue, and returns the reason.
-    pub(super) async fn run(&mut self, first: EstablishedConnection) -> Error {
-        let mut established = first;
+    pub(super) async fn run(&mut self, mut first: Option<EstablishedConnection>) -> Error {
+        let mut failure = None;
         loop {
-            let disconnect = self.run_on_connection(established).await;
-            self.channels.current.send_replace(None);
-            self.outbox.disconnected();
-            self.stall.reset();
-            let (error, wait) = match disconnect {
-                DisconnectReason::Fatal(error) => return error,
-                DisconnectReason::Lost(error, wait) => (error, wait),
+            let connected = match first.take() {
+                Some(established) => Ok(established),
+                None => self.reconnect(failure.take()).await,
             };
-            established = match self.reconnect(error, wait).await {
-                Ok(established) => established,
+            let mut in_flight = InFlightRequests::default();
+            let disconnect = match connected {
+                Ok(established) => self.run_on_connection(established, &mut in_flight).await,
                 Err(error) => return error,
             };
+            self.handle_disconnect(in_flight);
+            failure = Some(match disconnect {
+                DisconnectReason::Lost(error, delay) => Failure { error, delay_min: Some(delay) },
+                DisconnectReason::Left(error) => Failure { error, delay_min: None },
+                DisconnectReason::Fatal(error) => return error,
+            });
         }
     }
 
-    async fn connect(&mut self) -> Result<EstablishedConnection, Error> {
-        let mut rejected = false;
-        loop {
-            let token = self.tokens.token(rejected).await?;
-            match self.handshake(token).await {
-                Err(Error::Refused(refusal)) if !rejected && refusal.code() == Some(Code::Unauthenticated) => {
-                    rejected = true;
-                }
-                answer => return answer,
-            }
+    fn handle_disconnect(&mut self, mut in_flight: InFlightRequests) {
+        // Keep the pages that arrived just before the end. An error would only end the connection again.
+        while let Some(Some((fill, read, answer))) = in_flight.fills.next().now_or_never() {
+            let _ = self.handle_history_page(fill, read, answer);
         }
-    }
-
-    async fn handshake(&mut self, token: String) -> Result<EstablishedConnection, Error> {
-        let (connection, pushes) =
-            Connection::connect_with(&self.server, self.options.connection.clone(), &mut self.dialer).await?;
-        let greeting = Greeting {
-            token: token.clone(),
-            device: self.options.device.clone(),
-            cursor: self.inbox.cursor(),
-            attach: self.options.attach,
-            bodies: self.options.attach && self.options.backlog != Backlog::Skip,
-        };
-        let welcome = connection.hello_with_capabilities(greeting, &[capability::SPARSE_CURSOR]).await?;
-        self.channels.observer.connected();
-        self.inbox.connected(welcome.user.id, &welcome.history);
-        let (user, clock) = (welcome.user.clone(), welcome.clock);
-        self.out.push(Event::Online { user: user.clone(), history: welcome.history.clone() });
-        self.channels.current.send_replace(Some(CurrentConnection { connection: connection.clone(), user, clock }));
-        let renewal = TokenRenewer { connection: connection.clone(), tokens: self.tokens.clone(), token, clock };
-        Ok(EstablishedConnection { connection, pushes, welcome, _renewal: renewal.spawn() })
-    }
-
-    /// Retries until a connection is established or `give_up_after` has elapsed.
-    async fn reconnect(&mut self, lost: Error, server_delay: Duration) -> Result<EstablishedConnection, Error> {
-        let mut backoff = Backoff::new(self.options.backoff_base, self.options.backoff_max);
-        let give_up_at = self.options.give_up_after.map(|after| Instant::now() + after);
-        let mut error = lost;
-        let mut server_delay = Some(server_delay);
-        loop {
-            let unwanted = self.channels.commands.is_closed() && self.outbox.is_empty();
-            if unwanted || give_up_at.is_some_and(|at| Instant::now() >= at) {
-                return Err(error);
-            }
-            let retry_in = backoff.next(rand::random()).max(server_delay.take().unwrap_or_default());
-            self.out.push(Event::Offline { error, retry_in });
-            self.try_send_events();
-            tokio::time::sleep(retry_in).await;
-            error = match self.connect().await {
-                Ok(established) => return Ok(established),
-                Err(error) if is_retryable(&error) => error,
-                Err(error) => return Err(error),
-            };
-        }
+        let now_ms = self.now_ms();
+        self.channels.current.send_replace(None);
+        self.outbox.disconnected();
+        self.pacer.disconnected(now_ms);
+        self.stall.reset();
+        self.was_catch_up_cut_off = !self.inbox.is_caught_up();
     }
 
     /// Runs the session's event loop on one connection until that connection ends.
-    async fn run_on_connection(&mut self, mut established: EstablishedConnection) -> DisconnectReason {
-        let mut in_flight = InFlightRequests::default();
+    async fn run_on_connection(
+        &mut self,
+        mut established: EstablishedConnection,
+        in_flight: &mut InFlightRequests,
+    ) -> DisconnectReason {
         let mut reconnect_delay = Duration::ZERO;
         loop {
-            if let Err(error) = self.start_due_requests(&established, &mut in_flight).await {
+            if let Some(reason) = self.reason_to_leave(&established) {
+                established.connection.close_with(reason.clone());
+                return DisconnectReason::Left(reason);
+            }
+            if let Err(error) = self.start_due_requests(&established, in_flight).await {
                 return DisconnectReason::Lost(error, reconnect_delay);
             }
             if self.senders_gone && self.outbox.is_empty() {
@@ -203,14 +192,26 @@ impl Driver {
             if let Some(refusal) = self.stall.cause_if_timed_out(self.options.give_up_after, Instant::now()) {
                 return DisconnectReason::Fatal(Error::Refused(refusal));
             }
-            let action = self.next_input(&mut established, &mut in_flight).await;
+            let action = self.next_input(&mut established, in_flight).await;
             if let Some(refusal) = device_eviction_error(&action) {
                 return DisconnectReason::Fatal(Error::Refused(refusal));
             }
-            if let Err(error) = self.handle_input(action, &established, &mut reconnect_delay) {
+            if let Err(error) = self.handle_input(action, &mut established, &mut reconnect_delay) {
                 return DisconnectReason::Lost(error, reconnect_delay);
             }
         }
+    }
+
+    /// The reason for which the application's settings end this connection now, if they do.
+    fn reason_to_leave(&self, established: &EstablishedConnection) -> Option<Error> {
+        let reason = if self.closing_time().is_some_and(|closing| Instant::now() >= closing) {
+            "the session is suspended"
+        } else if self.settings.network_changes != established.network_changes {
+            "the network has changed"
+        } else {
+            return None;
+        };
+        Some(Error::Closed { reason: reason.into() })
     }
 
     async fn next_input(
@@ -229,7 +230,11 @@ impl Driver {
                 DriverInput::Nothing
             }
             Some((batch, answer)) = in_flight.sends.next(), if !in_flight.sends.is_empty() => DriverInput::Acked(batch, answer),
-            Some((fill, answer)) = in_flight.fills.next(), if !in_flight.fills.is_empty() => DriverInput::Read(fill, answer),
+            Some((fill, read, answer)) = in_flight.fills.next(), if !in_flight.fills.is_empty() => {
+                DriverInput::Read(fill, read, answer)
+            }
+            Some(presences) = established.presences.recv(), if self.out.is_empty() => DriverInput::Watched(presences),
+            _ = self.settings_changes.changed() => DriverInput::SettingsChanged,
             push = established.pushes.next(), if self.out.is_empty() => match push {
                 Some(push) => DriverInput::Pushed(push),
                 None => DriverInput::Closed(established.connection.closed().await),
@@ -242,13 +247,15 @@ impl Driver {
     fn handle_input(
         &mut self,
         action: DriverInput,
-        established: &EstablishedConnection,
+        established: &mut EstablishedConnection,
         reconnect_delay: &mut Duration,
     ) -> Result<(), Error> {
         match action {
             DriverInput::Acked(batch, answer) => return self.handle_ack(batch, answer, &established.welcome),
-            DriverInput::Read(fill, answer) => return self.handle_history_page(fill, answer),
-            DriverInput::Pushed(push) => self.handle_push(push, reconnect_delay),
+            DriverInput::Read(fill, read, answer) => return self.handle_history_page(fill, read, answer),
+            DriverInput::Watched(presences) => self.out.extend(presences.into_iter().map(Event::Presence)),
+            DriverInput::SettingsChanged => self.read_settings(),
+            DriverInput::Pushed(push) => self.handle_push(push, established, reconnect_delay),
             DriverInput::Submitted(Some(messages)) => {
                 messages.into_iter().for_each(|(message, owner)| self.outbox.push(message, owner));
             }
@@ -276,11 +283,13 @@ impl Driver {
                 Err(error) => return Err(error),
             }
         }
-        while in_flight.fills.len() < CONCURRENT_GAP_READS_MAX
+        while self.may_read_history()
             && let Some(fill) = self.inbox.take_fill(now_ms)
         {
             let connection = established.connection.clone();
-            in_flight.fills.push(Box::pin(async move { (fill, connection.history(history_query(fill)).await) }));
+            let read = self.pacer.begin(fill.to.0.saturating_sub(fill.from.0) as usize + 1, now_ms);
+            let query = history_query(fill, read.limit);
+            in_flight.fills.push(Box::pin(async move { (fill, read, connection.history(query).await) }));
         }
         Ok(())
     }
@@ -322,8 +331,17 @@ impl Driver {
         self.out.extend(self.stall.take_report(Instant::now()).map(Event::Stalled));
     }
 
-    fn handle_history_page(&mut self, fill: Fill, answer: Result<HistoryPage, Error>) -> Result<(), Error> {
+    fn handle_history_page(
+        &mut self,
+        fill: Fill,
+        read: PacedRead,
+        answer: Result<HistoryPage, Error>,
+    ) -> Result<(), Error> {
         let now_ms = self.now_ms();
+        if !answer.as_ref().is_err_and(Error::is_connection_lost) {
+            let records = answer.as_ref().map(|page| page.records.as_slice()).unwrap_or_default();
+            self.pacer.end(read, records.len(), records.iter().map(wire_bytes).sum(), now_ms);
+        }
         match answer {
             Ok(page) => {
                 let filled = self.inbox.filled(fill, page, now_ms, &mut self.out);
@@ -340,7 +358,7 @@ impl Driver {
         Ok(())
     }
 
-    fn handle_push(&mut self, push: Push, reconnect_delay: &mut Duration) {
+    fn handle_push(&mut self, push: Push, established: &mut EstablishedConnection, reconnect_delay: &mut Duration) {
         let now_ms = self.now_ms();
         self.channels.observer.pushed(&push);
         let out = &mut self.out;
@@ -354,23 +372,43 @@ impl Driver {
                 *reconnect_delay = reconnect_after;
                 out.push(Event::Draining { reason });
             }
-            // `Closing` is reported when the connection ends. A session never requests `Accepted` or `Presences`
-            // pushes.
-            Push::Closing(_) | Push::Accepted { .. } | Push::Presences(_) => {}
+            Push::Typing { conversation, user } => out.push(Event::Typing { conversation, user }),
+            Push::Presences(changed) => {
+                // A watch's response that is still waiting must not overwrite the change.
+                let watched = established.presences.try_recv().unwrap_or_default();
+                out.extend(watched.into_iter().chain(changed).map(Event::Presence));
+            }
+            Push::Heads(heads) => self.inbox.heads(heads, now_ms, out),
+            // `Closing` is reported when the connection ends. A session never requests `Accepted` pushes.
+            Push::Closing(_) | Push::Accepted { .. } => {}
         }
     }
 
-    /// Passes the queued events to the application if the channel has room, without waiting.
-    fn try_send_events(&mut self) {
-        if let Ok(room) = self.channels.events.try_reserve() {
-            room.send(std::mem::take(&mut self.out));
-        }
+    fn read_settings(&mut self) {
+        let now_ms = self.now_ms();
+        self.settings = self.settings_changes.borrow_and_update().clone();
+        self.inbox.select(self.settings.interest.clone(), self.settings.preferred, now_ms);
     }
 
-    /// The next timer deadline of the inbox or outbox.
+    /// The next timer deadline of the inbox, the outbox or a suspension.
     fn next_timer_deadline(&self) -> Option<Instant> {
-        let due_ms = [self.inbox.next_due_ms(), self.outbox.next_due_ms()].into_iter().flatten().min()?;
-        Some(self.started + Duration::from_millis(due_ms))
+        let read_due_ms = self.inbox.next_due_ms().filter(|_| self.may_read_history());
+        let due_ms = read_due_ms.into_iter().chain(self.outbox.next_due_ms()).min();
+        let due = due_ms.map(|due_ms| self.started + Duration::from_millis(due_ms));
+        due.into_iter().chain(self.closing_time()).min()
+    }
+
+    /// Like pushes, history is read only as fast as the application consumes events.
+    fn may_read_history(&self) -> bool {
+        self.out.is_empty() && self.pacer.has_room()
+    }
+
+    fn closing_time(&self) -> Option<Instant> {
+        self.settings.closing_time(self.has_unsent())
+    }
+
+    fn has_unsent(&self) -> bool {
+        !(self.outbox.is_empty() && self.channels.commands.is_empty())
     }
 
     fn batch_limits(&self, welcome: &Welcome) -> BatchLimits {
@@ -401,13 +439,13 @@ fn device_eviction_error(action: &DriverInput) -> Option<Refusal> {
 pub(crate) fn is_retryable(error: &Error) -> bool {
     match error {
         Error::Refused(refusal) => may_succeed_later(refusal),
-        Error::Unreachable { .. } | Error::Closed { .. } | Error::Timeout { .. } => true,
+        Error::Unreachable { .. } | Error::Closed { .. } | Error::Timeout { .. } | Error::TokensNotSaved { .. } => true,
         Error::Protocol(_) | Error::TooLarge { .. } | Error::Tls { .. } | Error::SpeaksTls | Error::SpeaksHttp => false,
     }
 }
 
-fn history_query(fill: Fill) -> HistoryQuery {
-    HistoryQuery { conversation: fill.conversation, from: fill.from, to: fill.to, limit: 0, newest_first: false }
+fn history_query(fill: Fill, limit: u32) -> HistoryQuery {
+    HistoryQuery { conversation: fill.conversation, from: fill.from, to: fill.to, limit, newest_first: false }
 }
 
 fn frame_too_large_refusal(bytes: usize, limit: usize) -> Refusal {

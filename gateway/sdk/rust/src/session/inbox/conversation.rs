@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use skein_ids::Ordinal;
+use skein_ids::{Ordinal, TimeMs};
 
 use super::{BEHIND_RETRIES_MAX, Fill, ShardCursorState, StillBehind};
 use crate::{Event, Record};
@@ -21,6 +21,8 @@ pub(super) struct ConversationState {
     pub head: u64,
     /// The version (`as_of`) of the newest summary of this conversation that the server has sent.
     pub as_of: u64,
+    /// The time of the newest message that is known to be missing or held back. It orders the reads of missing records.
+    pub last_time: TimeMs,
     pub slot: Option<u32>,
     pub gap: Option<Box<Gap>>,
 }
@@ -28,7 +30,6 @@ pub(super) struct ConversationState {
 /// A gap in the received records, starting at the next expected seq_id (`next`).
 pub(super) struct Gap {
     pub held: BTreeMap<u64, Record>,
-    pub due_ms: u64,
     pub filling: bool,
     pub retries: u32,
 }
@@ -58,6 +59,8 @@ impl ConversationState {
         self.ordinal = record.ordinal.0;
         self.next = record.seq_id.0 + 1;
         self.head = self.head.max(record.seq_id.0);
+        // The signal goes first, so that it has been handled when the application notes the record as progress.
+        out.extend(record.signal().map(Event::Signal));
         out.push(Event::Record(record));
     }
 

@@ -14,19 +14,22 @@
 //! device's own message can simply overtake the push of the preceding record. The caller passes in the time, as
 //! milliseconds on any monotonic clock.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use skein_ids::{ConversationId, SeqId, UserId};
 use skein_protocol::proto;
 
 use super::event::{Event, Progress, decode_hex};
-use crate::{Conversation, HistoryPage, Record, Step};
+use crate::{Conversation, HistoryPage, Interest, Record, Step};
 
 mod conversation;
+mod interest;
+mod schedule;
 
 use conversation::{ConversationState, Gap};
+use schedule::ReadSchedule;
 
 /// Maximum number of seq_ids that one history read covers when it fetches missing records. This is far below the size
 /// at which servers reject a range.
@@ -39,7 +42,7 @@ pub const BEHIND_RETRY_MS: u64 = 200;
 /// How many history reads may make no progress on one range of missing records before the client gives up on the
 /// connection.
 pub const BEHIND_RETRIES_MAX: u32 = 25;
-/// Number of recent records to read when a conversation's newest records were expected but did not arrive.
+/// Number of recent records to read in a conversation that is new to the device, unless the server names another number.
 const RECENT_RECORDS_TO_READ: u64 = 200;
 
 /// Selects which records from before the connection are delivered.
@@ -87,8 +90,15 @@ pub struct Inbox {
     history: Bytes,
     slots: BTreeMap<u32, ShardCursorState>,
     conversations: HashMap<ConversationId, ConversationState>,
-    /// The conversations that have missing records, ordered by the time at which those records are to be fetched.
-    due: BTreeSet<(u64, ConversationId)>,
+    /// The conversations that have missing records, in the order in which those records are to be fetched.
+    due: ReadSchedule,
+    interest: Interest,
+    /// The conversation that the user is looking at.
+    preferred: Option<ConversationId>,
+    /// The conversations whose records the server has not pushed because of the interest, until those are delivered.
+    withheld: HashSet<ConversationId>,
+    /// Number of recent records to read in a conversation that is new to the device.
+    recent_records: u64,
     gaps: usize,
     held: usize,
     held_max: usize,
@@ -138,7 +148,11 @@ impl Inbox {
             history: decode_hex(&progress.history).unwrap_or_default().into(),
             slots: BTreeMap::new(),
             conversations: HashMap::new(),
-            due: BTreeSet::new(),
+            due: ReadSchedule::default(),
+            interest: Interest::All,
+            preferred: None,
+            withheld: HashSet::new(),
+            recent_records: RECENT_RECORDS_TO_READ,
             gaps: 0,
             held: 0,
             held_max,
@@ -188,6 +202,16 @@ impl Inbox {
         self.awaits_reset = self.history != *history;
     }
 
+    /// Takes the number of records that a new conversation starts with from the server. 0 means that it names none.
+    pub(super) fn set_recent_records(&mut self, records: u32) {
+        self.recent_records = if records == 0 { RECENT_RECORDS_TO_READ } else { records.into() };
+    }
+
+    /// Whether this connection's catch-up is complete.
+    pub(super) fn is_caught_up(&self) -> bool {
+        self.catch_up == CatchUpPhase::Reported
+    }
+
     /// Handles records pushed by the server. `step` is the position that the client's sync cursor reaches in their
     /// shard once they are handled.
     pub fn deliver(&mut self, records: Vec<Record>, step: Option<Step>, now_ms: u64, out: &mut Vec<Event>) {
@@ -205,7 +229,8 @@ impl Inbox {
     pub fn sent(&mut self, record: Record, now_ms: u64, out: &mut Vec<Event>) {
         // After a server restore, the stored positions are invalid until the cursor reset arrives. If they were used, a
         // new record could be mistaken for a duplicate of a pre-restore record with the same seq_id.
-        let has_position = !self.awaits_reset && self.conversations.contains_key(&record.conversation);
+        let has_position =
+            !self.awaits_reset && self.conversations.get(&record.conversation).is_some_and(|state| state.next != 0);
         if self.catch_up == CatchUpPhase::InProgress && !has_position {
             self.early.push(record);
             return;
@@ -264,16 +289,12 @@ impl Inbox {
 
     /// The time at which missing records should next be fetched from history.
     pub fn next_due_ms(&self) -> Option<u64> {
-        self.due.first().map(|&(due_ms, _)| due_ms)
+        self.due.next_due_ms()
     }
 
     /// Returns a range of missing records to read from history now, if a gap has waited long enough.
     pub fn take_fill(&mut self, now_ms: u64) -> Option<Fill> {
-        let &(due_ms, conversation) = self.due.first()?;
-        if due_ms > now_ms {
-            return None;
-        }
-        self.due.pop_first();
+        let conversation = self.due.take(self.preferred, now_ms)?;
         let state = self.conversations.get_mut(&conversation)?;
         // Limit the size of the read. The remainder of a larger gap is requested by the next read.
         let (from, to) = (state.next, state.missing_upto().min(state.next + GAP_READ_RECORDS_MAX - 1));
@@ -386,6 +407,12 @@ impl Inbox {
 
     fn buffer_out_of_order_record(&mut self, record: Record, now_ms: u64) {
         let conversation = record.conversation;
+        if let Some(state) = self.conversations.get_mut(&conversation)
+            && state.last_time < record.sent_at
+        {
+            state.last_time = record.sent_at;
+            self.due.reorder(conversation, record.sent_at);
+        }
         self.open_gap(conversation, now_ms + GAP_GRACE_MS);
         let room = self.held < self.held_max;
         let Some(gap) = self.conversations.get_mut(&conversation).and_then(|state| state.gap.as_mut()) else { return };
@@ -406,6 +433,7 @@ impl Inbox {
         let state = self.conversations.entry(row.conversation).or_default();
         state.as_of = state.as_of.max(row.as_of);
         state.head = state.head.max(row.head.0);
+        state.last_time = state.last_time.max(row.last_time);
         state.assign_slot(slot, &mut self.slots);
         match self.backlog {
             Backlog::Skip if is_new && !self.has_caught_up => state.next = row.head.0 + 1,
@@ -419,14 +447,20 @@ impl Inbox {
     }
 
     /// Schedules a history read if any record up to the conversation's latest seq_id has not arrived. This also catches
-    /// records missing at the end, where no later record reveals the gap.
-    fn open_gap_if_records_missing(&mut self, conversation: ConversationId, visible_from: u64, now_ms: u64) {
+    /// records missing at the end, where no later record reveals the gap. In a conversation that is not wanted, the
+    /// records stay withheld.
+    fn open_gap_if_records_missing(&mut self, conversation: ConversationId, visible_from: u64, due_ms: u64) {
         let Some(state) = self.conversations.get_mut(&conversation) else { return };
         if state.next == 0 {
-            state.next = visible_from.max(state.head.saturating_sub(RECENT_RECORDS_TO_READ - 1)).max(1);
+            state.next = visible_from.max(state.head.saturating_sub(self.recent_records - 1)).max(1);
         }
-        if state.next <= state.head {
-            self.open_gap(conversation, now_ms);
+        if state.next > state.head {
+            return;
+        }
+        if self.is_wanted(conversation) {
+            self.open_gap(conversation, due_ms);
+        } else {
+            self.withheld.insert(conversation);
         }
     }
 
@@ -435,8 +469,8 @@ impl Inbox {
         if state.gap.is_some() {
             return;
         }
-        state.gap = Some(Box::new(Gap { held: BTreeMap::new(), due_ms, filling: false, retries: 0 }));
-        self.due.insert((due_ms, conversation));
+        state.gap = Some(Box::new(Gap { held: BTreeMap::new(), filling: false, retries: 0 }));
+        self.due.insert(conversation, due_ms, state.last_time);
         self.gaps += 1;
         if let Some(slot) = state.slot {
             self.slots.entry(slot).or_default().gaps += 1;
@@ -468,21 +502,20 @@ impl Inbox {
         self.held -= held_before - gap.held.len();
         if state.next <= state.head {
             if read_ended || !gap.filling {
-                self.due.remove(&(gap.due_ms, conversation));
-                self.due.insert((due_ms, conversation));
-                gap.due_ms = due_ms;
+                self.due.insert(conversation, due_ms, state.last_time);
                 gap.filling = false;
             }
             state.gap = Some(gap);
             return;
         }
         let slot = state.slot;
-        self.due.remove(&(gap.due_ms, conversation));
+        self.due.remove(conversation);
         self.gaps -= 1;
         if let Some(slot) = slot {
             self.slots.entry(slot).or_default().gaps -= 1;
             self.advance_cursor(slot, out);
         }
+        self.release_withheld(conversation, out);
     }
 
     fn drop_buffered_records(&mut self) {
@@ -494,7 +527,8 @@ impl Inbox {
             *slot =
                 ShardCursorState { delivered: slot.delivered, received: slot.delivered, ..ShardCursorState::default() };
         }
-        self.due.clear();
+        self.due = ReadSchedule::default();
+        self.withheld.clear();
         self.gaps = 0;
         self.held = 0;
     }
@@ -509,7 +543,7 @@ impl Inbox {
     /// all received records have been delivered. `slot` is the shard's number.
     fn advance_cursor(&mut self, slot: u32, out: &mut Vec<Event>) {
         let Some(at) = self.slots.get_mut(&slot) else { return };
-        if at.gaps == 0 && at.delivered < at.received {
+        if at.gaps == 0 && self.withheld.is_empty() && at.delivered < at.received {
             at.delivered = at.received;
             out.push(Event::Told(Step { slot, value: at.delivered }));
         }

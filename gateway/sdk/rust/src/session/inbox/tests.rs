@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use skein_ids::{ClientMsgId, Ordinal, RecordKind, ServerMsgId, TimeMs};
 
 use super::*;
-use crate::Membership;
+use crate::{Head, Membership};
 
 const LOCAL_USER: UserId = UserId(1);
 const GRACE_PERIOD_MS: u64 = GAP_GRACE_MS;
@@ -377,6 +377,39 @@ fn out_of_order_records_beyond_the_buffer_limit_are_dropped_and_read_again() {
     }
     assert_eq!(delivered_seq_ids(&out), (4..=500).map(|seq| (1, seq)).collect::<Vec<_>>());
     assert_eq!((cursor_value(&inbox), inbox.held, inbox.gaps), (510, 0, 0));
+}
+
+#[test]
+fn the_preferred_conversation_is_read_first_and_then_those_with_the_newest_messages() {
+    let (mut inbox, mut out) = (attached_inbox(Backlog::Newest, &Progress::default()), Vec::new());
+    let rows = (1..=4).map(|n| Conversation { last_time: TimeMs(n), ..conversation_state(n, 9, 10) });
+    inbox.attached(rows.collect(), 0, &mut out);
+    // An own message that overtakes the end of the catch-up must not make the inbox skip the records before it.
+    inbox.sent(Record { sent_at: TimeMs(5), ..record(2, 10) }, 0, &mut out);
+    inbox.caught_up(cursor_position(10), true, 0, &mut out);
+    inbox.select(Interest::All, Some(conversation(1)), 0);
+    let fills = std::iter::from_fn(|| inbox.take_fill(0)).map(|fill| (fill.conversation, fill.from.0, fill.to.0));
+    assert_eq!(fills.collect::<Vec<_>>(), [1, 2, 4, 3].map(|n| (conversation(n), 1, 9)));
+}
+
+#[test]
+fn records_outside_the_interest_hold_back_the_cursor_until_they_are_wanted() {
+    let (mut inbox, mut out) = (caught_up_inbox(), Vec::new());
+    inbox.select(Interest::Except([conversation(1)].into()), None, 0);
+    let head = Head { conversation: conversation(1), seq_id: SeqId(5), ordinal: Ordinal(5) };
+    inbox.heads(vec![head], 0, &mut out);
+    inbox.deliver(Vec::new(), Some(cursor_position(12)), 0, &mut out);
+    assert_eq!((std::mem::take(&mut out), inbox.take_fill(10_000)), (vec![Event::Head(head)], None));
+
+    inbox.connected(LOCAL_USER, &Bytes::from_static(b"h"));
+    inbox.attached(vec![conversation_state(1, 6, 13)], 0, &mut out);
+    inbox.caught_up(cursor_position(13), true, 0, &mut out);
+    assert_eq!((out.last(), cursor_value(&inbox), inbox.take_fill(10_000)), (Some(&Event::CaughtUp), 10, None));
+
+    inbox.select(Interest::All, None, 0);
+    let fill = inbox.take_fill(0).unwrap();
+    inbox.filled(fill, history_page(1, 4..=6, 6), 0, &mut out).unwrap();
+    assert_eq!((delivered_seq_ids(&out), cursor_value(&inbox)), (vec![(1, 4), (1, 5), (1, 6)], 13));
 }
 
 // ---- property test against a simulated server that may do anything the protocol allows ----

@@ -18,11 +18,12 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{QueueId, Store, StoreError};
 use crate::{
-    Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SendOutcome, SessionOptions, SessionSender,
-    TokenSource,
+    Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SendOutcome, SessionControl, SessionOptions,
+    SessionSender, TokenSource,
 };
 
 mod expire;
+mod lifecycle;
 mod receive;
 mod refresh;
 mod send;
@@ -73,6 +74,7 @@ pub enum Update {
 /// The state that the client's handles and its task share.
 struct SharedClientState {
     store: Store,
+    control: SessionControl,
     /// The current link to the server. `None` while the client is offline.
     link: watch::Sender<Option<SessionConnection>>,
     wake_send: Notify,
@@ -99,7 +101,7 @@ impl Client {
     /// Starts a client without waiting for a connection. Must be called within a tokio runtime.
     ///
     /// The session resumes from the position saved in the store, so `options.progress` is ignored. The session always
-    /// subscribes to live delivery, and treats [`Backlog::Skip`](crate::Backlog::Skip) as
+    /// subscribes to live delivery, paces its catch-up, and treats [`Backlog::Skip`](crate::Backlog::Skip) as
     /// [`Backlog::Newest`](crate::Backlog::Newest).
     pub fn start(
         server: &str,
@@ -109,6 +111,7 @@ impl Client {
     ) -> (Client, Updates) {
         let shared = Arc::new(SharedClientState {
             store,
+            control: SessionControl::new(&options),
             link: watch::Sender::new(None),
             wake_send: Notify::new(),
             wake_refresh: Notify::new(),

@@ -6,11 +6,9 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use skein_ids::ConversationName;
-use tokio::time::Instant;
 
 use super::{SessionConnection, Store, StoreError, Update, Worker};
-use crate::session::is_retryable;
-use crate::{Backlog, Backoff, Event, Session, SessionOptions, SessionSender, TokenSource};
+use crate::{Backlog, Event, Session, SessionOptions, SessionSender, TokenSource};
 
 /// Once a transaction holds this many events, no more are added. The limit is needed because a transaction blocks the
 /// application's reads.
@@ -35,8 +33,8 @@ impl Worker {
     ) -> Result<Infallible, StoreError> {
         let progress = self.shared.with_store(Store::progress).await?;
         let backlog = if options.backlog == Backlog::All { Backlog::All } else { Backlog::Newest };
-        let options = SessionOptions { progress, backlog, attach: true, ..options };
-        let mut session = CloseOnDrop(self.start_session(server, options, tokens).await?);
+        let options = SessionOptions { progress, backlog, attach: true, paces_catch_up: true, ..options };
+        let mut session = CloseOnDrop(Session::start_offline(server, options, tokens, self.shared.control.clone()));
         let sender = session.0.sender();
         loop {
             let events = take_events(&mut session.0).await?;
@@ -45,30 +43,6 @@ impl Worker {
             for event in events {
                 self.report(Update::Event(event)).await;
             }
-        }
-    }
-
-    /// Starts the session by making its first connection. Failed attempts are retried in the same way as the session's
-    /// later reconnects.
-    async fn start_session(
-        &self,
-        server: &str,
-        options: SessionOptions,
-        tokens: Arc<dyn TokenSource>,
-    ) -> Result<Session, StoreError> {
-        let mut backoff = Backoff::new(options.backoff_base, options.backoff_max);
-        let began = Instant::now();
-        loop {
-            let error = match Session::start(server, options.clone(), tokens.clone()).await {
-                Ok(session) => return Ok(session),
-                Err(error) => error,
-            };
-            if !is_retryable(&error) || options.give_up_after.is_some_and(|limit| began.elapsed() >= limit) {
-                return Err(error.into());
-            }
-            let retry_in = backoff.next(rand::random());
-            self.report(Update::Event(Event::Offline { error, retry_in })).await;
-            tokio::time::sleep(retry_in).await;
         }
     }
 
@@ -82,8 +56,11 @@ impl Worker {
         if events.iter().any(may_change_contacts) {
             self.shared.are_contacts_stale.store(true, Ordering::Relaxed);
         }
-        if events.iter().any(|event| matches!(event, Event::Online { .. } | Event::Offline { .. })) {
-            self.publish_current_connection(sender).await?;
+        // A connection is published only after an `Online` event, with which the store has checked its owner.
+        match events.iter().rfind(|event| matches!(event, Event::Online { .. } | Event::Offline { .. })) {
+            Some(Event::Online { .. }) => self.publish_current_connection(sender).await?,
+            Some(_) => drop(self.shared.link.send_replace(None)),
+            None => {}
         }
         self.shared.wake_refresh.notify_one();
         self.shared.wake_expire.notify_one();

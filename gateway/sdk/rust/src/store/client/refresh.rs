@@ -114,7 +114,14 @@ impl Worker {
     }
 
     async fn send_receipts(&self, connection: &Connection) -> Result<(), StoreError> {
-        let receipts = self.shared.with_store(|store| store.unsent_receipts(REQUEST_ITEMS_MAX)).await?;
+        let mut receipts = self.shared.with_store(|store| store.unsent_receipts(REQUEST_ITEMS_MAX)).await?;
+        if self.shared.control.is_suspended() {
+            // A delivery receipt would cancel the push notification for a message that the user has not seen.
+            receipts.retain_mut(|receipt| {
+                receipt.delivered = SeqId(0);
+                receipt.read != SeqId(0)
+            });
+        }
         if receipts.is_empty() {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use skein_protocol::proto;
 use super::codec::{decode_column, encode_conversation};
 use super::conversation_row::ConversationRow;
 use super::{Store, StoreError, Tables};
-use crate::Conversation;
+use crate::{Conversation, Head};
 
 impl Store {
     /// Lists at most `limit` conversations: pinned before unpinned, and newest first within each set. The system log
@@ -62,6 +62,20 @@ impl Tables<'_> {
         self.save_conversation(&row)
     }
 
+    /// Counts the messages that the server has withheld because of the session's interest as unread, and moves their
+    /// conversation up the list.
+    pub(super) fn apply_head(&self, head: &Head) -> Result<(), StoreError> {
+        let mut row = self.find_or_new_conversation(head.conversation)?;
+        if head.seq_id <= row.state.head {
+            return Ok(());
+        }
+        let (unread, mentions) = self.count_unread(&row)?;
+        let withheld = head.ordinal.0.saturating_sub(row.state.head_ordinal.0);
+        (row.state.unread, row.state.mentions, row.counted_to) = (unread + withheld, mentions, head.seq_id);
+        (row.state.head, row.state.head_ordinal, row.state.last_time) = (head.seq_id, head.ordinal, self.now);
+        self.save_conversation(&row)
+    }
+
     pub(super) fn find_conversation(&self, id: ConversationId) -> Result<Option<ConversationRow>, StoreError> {
         self.query_first("SELECT * FROM conversations WHERE id = ?1", (id.to_bytes(),), decode_row)
     }
@@ -93,14 +107,18 @@ impl Tables<'_> {
 
     /// Adds the preview and the current unread counts to a conversation's state.
     fn summarize(&self, row: ConversationRow) -> Result<Conversation, StoreError> {
+        let (unread, mentions) = self.count_unread(&row)?;
+        Ok(Conversation { unread, mentions, last: self.find_preview(row.state.conversation)?, ..row.state })
+    }
+
+    /// Counts a conversation's unread messages, and those among them that mention the user.
+    fn count_unread(&self, row: &ConversationRow) -> Result<(u64, u64), StoreError> {
         let id = row.state.conversation;
-        let (unread, mentions) = if row.holds_all_unread() {
-            self.count_incoming_after(id, row.state.read)?
-        } else {
-            let (unread, mentions) = self.count_incoming_after(id, row.counted_to)?;
-            (row.state.unread + unread, row.state.mentions + mentions)
-        };
-        Ok(Conversation { unread, mentions, last: self.find_preview(id)?, ..row.state })
+        if row.holds_all_unread() {
+            return self.count_incoming_after(id, row.state.read);
+        }
+        let (unread, mentions) = self.count_incoming_after(id, row.counted_to)?;
+        Ok((row.state.unread + unread, row.state.mentions + mentions))
     }
 }
 

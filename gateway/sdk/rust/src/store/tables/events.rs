@@ -29,6 +29,7 @@ impl Tables<'_> {
         match event {
             Event::Record(record) => self.apply_record(record),
             Event::Row(state) => self.apply_state(state),
+            Event::Head(head) => self.apply_head(head),
             Event::Receipt(receipt) => self.apply_receipt(receipt),
             Event::Told(step) => self.advance_cursor(*step),
             Event::Reset { history, keep } => self.discard_data_lost_in_server_restore(history, keep),
