@@ -59,11 +59,11 @@ impl Tls {
         Ok(Tls { config: Arc::new(builder.with_no_client_auth()), roots: Arc::default() })
     }
 
-    /// Uses these DER-encoded certificates as the system's root certificates, in every TLS configuration and HTTP client
-    /// that this crate creates from now on. Certificates that cannot be parsed are skipped. Fails if none is left.
+    /// Uses these DER-encoded certificates as the system's root certificates, in every TLS configuration and HTTP
+    /// client that this crate creates from now on. Invalid certificates are skipped. Fails if none is left.
     ///
-    /// On Android, pass the certificates of the key store `AndroidCAStore`. The system's own verifier is not used there,
-    /// because it needs a Java component and a call through JNI.
+    /// On Android, pass the certificates of the key store `AndroidCAStore`. The system's own verifier is not used
+    /// there, because it needs a Java component and a call through JNI.
     pub fn set_system_roots(certificates: Vec<Vec<u8>>) -> Result<(), String> {
         let mut roots = RootCertStore::empty();
         let (_, skipped) = roots.add_parsable_certificates(certificates.into_iter().map(CertificateDer::from));
@@ -114,7 +114,7 @@ pub(crate) fn load_root_certificates(file: &Path) -> Result<Certificates, String
     }
 }
 
-/// Parses the certificates in a PEM text, and checks that each can be a root. `source` names the text in error messages.
+/// Parses the certificates in a PEM text, and checks that each can be a root. `source` names the text in errors.
 pub(crate) fn parse_root_certificates(pem: &[u8], source: &dyn std::fmt::Display) -> Result<Certificates, String> {
     let describe = |error: &dyn std::fmt::Display| format!("cannot read certificates from {source}: {error}");
     let mut roots = Vec::new();

@@ -1,7 +1,7 @@
 //! The application's control over a running session: its lifecycle, and the subscriptions that outlast a connection.
 //!
-//! Invariant: a call only changes the session's [`Settings`]. So it never waits, works with or without a connection, and
-//! holds for every later connection.
+//! Invariant: a call only changes the session's [`Settings`]. So it never waits, works with or without a connection,
+//! and holds for every later connection.
 
 use std::time::{Duration, SystemTime};
 

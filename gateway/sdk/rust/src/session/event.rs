@@ -71,8 +71,8 @@ pub enum Event {
     Signal(Signal),
     /// A conversation outside the session's [`Interest`](crate::Interest) has new messages.
     Head(Head),
-    /// The session is offline after [`SessionControl::suspend`](crate::SessionControl::suspend), and makes no connection
-    /// until it is resumed.
+    /// The session is offline after [`SessionControl::suspend`](crate::SessionControl::suspend), and makes no
+    /// connection until it is resumed.
     Suspended,
 }
 

@@ -42,7 +42,7 @@ pub const BEHIND_RETRY_MS: u64 = 200;
 /// How many history reads may make no progress on one range of missing records before the client gives up on the
 /// connection.
 pub const BEHIND_RETRIES_MAX: u32 = 25;
-/// Number of recent records to read in a conversation that is new to the device, unless the server names another number.
+/// Number of recent records to read in a conversation that is new to the device, unless the server names another.
 const RECENT_RECORDS_TO_READ: u64 = 200;
 
 /// Selects which records from before the connection are delivered.
