@@ -176,7 +176,7 @@ export const en = {
   cancelUpload: (name: string) => `Cancel the upload of ${name}`,
   fileUnavailable: "Not available now",
   waitingForConnection: "Waiting for a connection",
-  keepsLocation: "Sent unchanged, so it may reveal where it was taken",
+  keepsLocation: "This file may reveal where it was taken",
   zoom: "Zoom",
   play: (name: string) => `Play ${name}`,
   recordVoiceNote: "Record a voice message",

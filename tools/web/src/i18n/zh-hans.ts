@@ -173,7 +173,7 @@ export const zhHans: Texts = {
   cancelUpload: (name) => `取消上传 ${name}`,
   fileUnavailable: "暂时无法加载",
   waitingForConnection: "等待连接",
-  keepsLocation: "将按原样发送，可能包含拍摄位置",
+  keepsLocation: "此文件可能包含拍摄位置",
   zoom: "放大",
   play: (name) => `播放 ${name}`,
   recordVoiceNote: "录制语音消息",

@@ -2,6 +2,10 @@
 //
 // Invariant: a photo that the browser can decode never leaves with its metadata, which may say where it was taken. It is
 // drawn upright and encoded again, so that no parser of ours has to know every place where a format keeps a location.
+// Only an animation is copied in parts instead.
+
+import { stripAnimation } from "./animations.ts";
+import { readBytes, readTag } from "./bytes.ts";
 
 /** Safari refuses a larger canvas. */
 const PIXELS_MAX = 4096 * 4096;
@@ -20,8 +24,10 @@ const ENCODINGS: Record<string, string> = {
 };
 /** Files of these types are often animated or lossless, so they are sent unchanged if they have no metadata. */
 const KEPT_TYPES = ["image/png", "image/gif", "image/webp"];
-/** The tags of Exif and XMP blocks, and of PNG's text chunks. A chance match costs only a needless encoding. */
-const METADATA_TAGS = /Exif|EXIF|eXIf|XMP |xmpmeta|tEXt|iTXt|zTXt/;
+/** The tags of Exif, XMP and C2PA blocks, and of PNG's text chunks. A chance match costs only a needless encoding. */
+const METADATA_TAGS = /Exif|EXIF|eXIf|XMP |xmpmeta|c2pa|tEXt|iTXt|zTXt/;
+
+type Drawable = ImageBitmap | HTMLImageElement;
 
 export function isPhoto(file: File): boolean {
   return Object.hasOwn(ENCODINGS, file.type);
@@ -29,19 +35,26 @@ export function isPhoto(file: File): boolean {
 
 /** Returns undefined if the file is no photo that this browser can read. The bitmap is upright. */
 export async function decodePhoto(file: File): Promise<ImageBitmap | undefined> {
-  return isPhoto(file) ? createImageBitmap(file).catch(() => undefined) : undefined;
+  return isPhoto(file) ? createImageBitmap(file).catch(() => decodeLeniently(file)) : undefined;
 }
 
 export async function removeMetadata(file: File, photo: ImageBitmap): Promise<File> {
-  if (KEPT_TYPES.includes(file.type) && !(await hasMetadata(file))) return file;
-  const scale = Math.min(1, Math.sqrt(PIXELS_MAX / (photo.width * photo.height)));
-  const encoded = await drawScaled(photo, scale).convertToBlob({ type: ENCODINGS[file.type], quality: QUALITY });
+  if (KEPT_TYPES.includes(file.type)) {
+    const bytes = await readBytes(file);
+    if (!METADATA_TAGS.test(readTag(bytes))) return file;
+    const animation = stripAnimation(bytes, file.type);
+    if (animation) return new File(animation, file.name, { type: file.type });
+  }
+  const encoded = await drawScaled(photo, fitCanvas(photo)).convertToBlob({
+    type: ENCODINGS[file.type],
+    quality: QUALITY,
+  });
   const extension = encoded.type.replace("image/", ".").replace("jpeg", "jpg");
   const name = encoded.type === file.type ? file.name : file.name.replace(/\.\w+$/, "") + extension;
   return new File([encoded], name, { type: encoded.type });
 }
 
-export function drawScaled(picture: ImageBitmap, scale: number, background = "transparent"): OffscreenCanvas {
+export function drawScaled(picture: Drawable, scale: number, background = "transparent"): OffscreenCanvas {
   const scaleSide = (side: number) => Math.max(1, Math.floor(side * scale + 1e-6));
   const canvas = new OffscreenCanvas(scaleSide(picture.width), scaleSide(picture.height));
   const pen = canvas.getContext("2d")!;
@@ -52,6 +65,22 @@ export function drawScaled(picture: ImageBitmap, scale: number, background = "tr
   return canvas;
 }
 
-async function hasMetadata(file: File): Promise<boolean> {
-  return METADATA_TAGS.test(new TextDecoder("latin1").decode(await file.arrayBuffer()));
+/** Returns the scale at which a picture fits a canvas. */
+function fitCanvas({ width, height }: Drawable): number {
+  return Math.min(1, Math.sqrt(PIXELS_MAX / (width * height)));
+}
+
+/** An `img` element also shows a photo whose end is missing, which `createImageBitmap` refuses. */
+async function decodeLeniently(file: File): Promise<ImageBitmap | undefined> {
+  const image = new Image();
+  try {
+    const isShown = await new Promise((resolve) => {
+      image.onload = () => resolve(true);
+      image.onerror = () => resolve(false);
+      image.src = URL.createObjectURL(file);
+    });
+    return isShown ? drawScaled(image, fitCanvas(image)).transferToImageBitmap() : undefined;
+  } finally {
+    URL.revokeObjectURL(image.src);
+  }
 }

@@ -1,6 +1,7 @@
 // Turns a file that the user chose into what is uploaded.
 
 import { Kind } from "skein-client";
+import { blankMetadata } from "./boxes.ts";
 import { findPlayer, isPicture } from "./media.ts";
 import { decodePhoto, removeMetadata } from "./photos.ts";
 import { makeThumbnail, THUMBNAIL_BYTES_MAX } from "./thumbnails.ts";
@@ -14,10 +15,12 @@ export interface Prepared {
 }
 
 export async function prepareFile(chosen: File): Promise<Prepared> {
-  if (findPlayer(chosen) === "video")
-    return { file: chosen, thumbnail: await makePoster(chosen).catch(() => undefined) };
+  if (findPlayer(chosen) === "video") {
+    const { file } = await blankMetadata(chosen);
+    return { file, thumbnail: await makePoster(file).catch(() => undefined) };
+  }
   const picture = await decodePhoto(chosen);
-  if (!picture) return { file: chosen };
+  if (!picture) return { file: (await blankMetadata(chosen)).file };
   try {
     const file = await removeMetadata(chosen, picture);
     return { file, thumbnail: file.size > THUMBNAIL_BYTES_MAX ? await makeThumbnail(picture) : undefined };

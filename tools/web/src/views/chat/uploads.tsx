@@ -7,6 +7,8 @@ import { toHex, type PendingMessage } from "skein-client";
 import { describeError } from "../../errors.ts";
 import { formatSize } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
+import { blankMetadata } from "../../model/boxes.ts";
+import { correctType } from "../../model/file-types.ts";
 import { isPhoto } from "../../model/photos.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { FormDialog, openDialog } from "../../ui/dialog.tsx";
@@ -15,9 +17,13 @@ import { reportFailure, showToast } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
 import type { ChatState } from "./state.ts";
 
+/** Browsers often have no type for these. */
+const RAW_PHOTO_NAME = /\.(arw|cr[23]|dng|jxl|nef|orf|raf|rw2)$/i;
+
 /** Shows the files and asks for a caption, so that a stray paste or drop sends nothing. */
 export function offerFiles(chat: ChatState, files: File[]): void {
-  if (files.length > 0) openDialog(<SendFilesDialog chat={chat} files={files} />);
+  if (files.length === 0) return;
+  void Promise.all(files.map(correctType)).then((typed) => openDialog(<SendFilesDialog chat={chat} files={typed} />));
 }
 
 export function UploadList({ chat }: { chat: ChatState }) {
@@ -59,7 +65,9 @@ function ChosenFile({ file }: { file: File }) {
   const url = useMemo(() => URL.createObjectURL(file), [file]);
   useEffect(() => () => URL.revokeObjectURL(url), [url]);
   const readable = useSignal(isPhoto(file));
-  const isFromCamera = isPhoto(file) || file.type.startsWith("video/") || /\.(heic|heif|dng)$/i.test(file.name);
+  const canBeBlanked = useSignal(false);
+  useEffect(() => reportFailure(blankMetadata(file).then(({ isClean }) => (canBeBlanked.value = isClean))), [file]);
+  const isFromCamera = /^(image|video)\/(?!svg|bmp)/.test(file.type) || RAW_PHOTO_NAME.test(file.name);
   return (
     <li class="file chosen">
       {readable.value ? <img src={url} alt="" onError={() => (readable.value = false)} /> : <FileIcon size={20} />}
@@ -69,7 +77,7 @@ function ChosenFile({ file }: { file: File }) {
         </span>
         <span class="row-note">
           {formatSize(file.size)}
-          {isFromCamera && !readable.value && ` · ${t().keepsLocation}`}
+          {isFromCamera && !readable.value && !canBeBlanked.value && ` · ${t().keepsLocation}`}
         </span>
       </span>
     </li>
