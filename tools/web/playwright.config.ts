@@ -1,7 +1,5 @@
 import { defineConfig } from "@playwright/test";
-import { execFileSync } from "node:child_process";
-
-const chromium = process.env.CHROMIUM ?? execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
+import { HEADLESS_SHELL } from "./tests/support/browser.ts";
 
 export default defineConfig({
   testDir: "tests",
@@ -16,6 +14,6 @@ export default defineConfig({
     actionTimeout: 30_000,
     locale: "en-US",
     viewport: { width: 1280, height: 800 },
-    launchOptions: { executablePath: chromium, args: ["--disable-gpu", "--use-fake-device-for-media-stream"] },
+    launchOptions: HEADLESS_SHELL,
   },
 });

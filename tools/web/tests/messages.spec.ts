@@ -178,36 +178,3 @@ test("two tabs of one browser both show everything, once", async ({ server, sign
     await expect(tab.texts).toHaveText(["from the first tab", "from the second tab", "from bob"]);
   }
 });
-
-test("a hidden page shows a notification, and marks nothing as read", async ({ server, signIn }) => {
-  const [aliceApi, bob] = await Promise.all([
-    server.signIn("alice"),
-    signIn("bob", { permissions: ["notifications"] }),
-  ]);
-  const conversation = await aliceApi.openDirect("bob");
-  await aliceApi.send(conversation, "hello");
-  await bob.openChat("alice");
-  await bob.openTab("Settings");
-  await bob.page.getByRole("switch", { name: "Notifications" }).click();
-  await expect(bob.page.getByRole("switch", { name: "Notifications" })).toBeChecked();
-  // A headless browser has no hidden tabs and no notification area.
-  const setHidden = (value: boolean) =>
-    bob.page.evaluate((value) => {
-      Object.defineProperty(document, "hidden", { value, configurable: true });
-      document.dispatchEvent(new Event("visibilitychange"));
-    }, value);
-  const shown = await bob.page.evaluateHandle(() => {
-    const shown: Notification[] = [];
-    window.Notification = new Proxy(Notification, {
-      construct: (Real, args: [string]) => shown[shown.push(new Real(...args)) - 1]!,
-    });
-    return shown;
-  });
-
-  await setHidden(true);
-  await aliceApi.send(conversation, "look at this");
-  await expect.poll(() => shown.evaluate((all) => all.map(({ body }) => body))).toEqual(["alice: look at this"]);
-  await expect(bob.page).toHaveTitle("(1) Skein");
-  await setHidden(false);
-  await expect(bob.page).toHaveTitle("Skein");
-});

@@ -1,6 +1,9 @@
 import type { Locator, Page } from "@playwright/test";
+import { WHOLE_BROWSER } from "./support/browser.ts";
 import { expect, SIZES, test } from "./support/fixtures.ts";
 import { saveScreen } from "./support/screen.ts";
+
+test.use({ launchOptions: WHOLE_BROWSER });
 
 for (const [size, options] of SIZES) {
   test(`a voice message is recorded, and audio and video play on request, at ${size} size`, async ({
