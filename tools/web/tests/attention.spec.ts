@@ -55,6 +55,27 @@ for (const [size, options] of SIZES) {
     await expect.poll(listShown).toContain("alice: while offline");
     await bob.button("Go to the latest message").click();
     await expect(page).toHaveTitle("(1) Skein");
+
+    // Messages that arrive at once after a lost connection do not scroll past unseen.
+    const sendMany = (label: string, length: number) =>
+      aliceApi.send(conversation, ...Array.from({ length }, (_, n) => `${label} ${n}`));
+    await page.context().setOffline(true);
+    await expect(bob.offlineBanner).toBeVisible();
+    await sendMany("waiting", 40);
+    await page.context().setOffline(false);
+    await expect(bob.message("waiting 39")).toBeAttached();
+    await expect(bob.message("waiting 0")).toBeInViewport();
+    await expect(bob.button("Go to the latest message")).toHaveAccessibleDescription(/^[12]\d$/);
+    await bob.button("Go to the latest message").click();
+    await expect(page).toHaveTitle("(1) Skein");
+
+    // Nor do more missed messages than the timeline has rows.
+    await setFocused(false);
+    await sendMany("flood", 250);
+    await expect(bob.message("flood 249")).toBeAttached();
+    await setFocused(true);
+    await expect(bob.message("flood 0")).toBeInViewport();
+    await expect(page).toHaveTitle(/^\(2[23]\d\) Skein$/);
   });
 }
 

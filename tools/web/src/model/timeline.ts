@@ -71,6 +71,12 @@ export class Timeline {
     });
   }
 
+  /** Drops the slice, so that nothing of it is shown until the next jump has loaded. */
+  unload(): void {
+    this.following = false;
+    this.slice.value = undefined;
+  }
+
   loadOlder(): void {
     const firstSeq = this.slice.peek()?.firstSeq;
     if (this.load || firstSeq === undefined) return;

@@ -56,7 +56,11 @@ export class ChatState {
   /** Goes back to the messages after `readSeq`, which may have scrolled past while the user was away. */
   showMissed(readSeq: bigint): void {
     this.unreadAfter.value = readSeq;
-    this.scroller.scrollTo(readSeq + 1n);
+    const slice = this.timeline.slice.peek();
+    if (!slice?.hasOlder || slice.firstSeq <= readSeq + 1n) return this.scroller.scrollTo(readSeq + 1n);
+    // Newer rows have pushed the first missed ones out, and showing the newer ones would mark those as read.
+    this.timeline.unload();
+    this.showFirstUnread();
   }
 
   showNewest(): void {

@@ -116,7 +116,7 @@ function useViewport(chat: ChatState, slice: Slice | undefined, content: { curre
   const wasAway = useRef(false);
 
   function actOnViewport() {
-    const [viewport, slice] = [scroller.measure(), shown.current];
+    const [viewport, slice] = [scroller.measure(), timeline.slice.peek() && shown.current];
     if (!viewport || !slice) {
       followedConversation.value = undefined;
       wasAway.current = slice !== undefined;
@@ -177,6 +177,12 @@ function useViewport(chat: ChatState, slice: Slice | undefined, content: { curre
       observer.disconnect();
       if (followedConversation.peek() === chat.id) followedConversation.value = undefined;
     };
+  }, []);
+  useEffect(() => {
+    // A phone reconnects only after the user has come back, so the messages that they missed arrive before their eyes.
+    return session.on("record", ({ conversation }) => {
+      if (connection.peek() === undefined && toHex(conversation) === chat.id) wasAway.current = true;
+    });
   }, []);
   useEffect(actOnViewport, [attentive.value, timeline.error.value]);
   useEffect(() => timeline.retry(), [connection.value]);
