@@ -17,11 +17,14 @@ import { Alarm, monotonicMs } from "./timing.js";
 
 export const DEFAULT_TIMEOUT_MS = 10_000;
 const REQUESTS_MAX = 4096;
+/** On a slow link, a request of this size may take much of a timeout to leave. */
+const LARGE_REQUEST_BYTES = 8 << 10;
 
 interface Waiter {
   resolve(body: Uint8Array): void;
   reject(error: SkeinError): void;
   sentAtMs: number;
+  bytes: number;
 }
 
 export class Connection {
@@ -32,7 +35,7 @@ export class Connection {
   onPush: (push: Push) => void = () => undefined;
   /** How long nothing may arrive on the open socket while a request waits. */
   silenceMsMax: number;
-  /** Whether the connection closed in a silence that may have been one large message on a slow link. */
+  /** Whether the connection closed in a silence that may have been one large message or request on a slow link. */
   mayHaveBeenSlow = false;
 
   readonly #socket: Socket | undefined;
@@ -108,7 +111,7 @@ export class Connection {
         this.#silentSinceMs = sentAtMs;
         this.#watchdog.set(this.timeoutMs);
       }
-      this.#waiters.set(requestId, { resolve, reject, sentAtMs });
+      this.#waiters.set(requestId, { resolve, reject, sentAtMs, bytes: frame.length });
       if (this.#unsent) this.#unsent.push(frame);
       else this.#send(frame);
     });
@@ -133,7 +136,9 @@ export class Connection {
     const limitMs = this.#unsent ? this.timeoutMs : this.silenceMsMax;
     const leftMs = this.#silentSinceMs + limitMs - monotonicMs();
     if (leftMs > 0) return this.#watchdog.set(leftMs);
-    this.mayHaveBeenSlow = !this.#unsent && !this.#reportsProgress;
+    // No runtime reveals how much of a request has left the device.
+    const hasLargeRequest = [...this.#waiters.values()].some(({ bytes }) => bytes >= LARGE_REQUEST_BYTES);
+    this.mayHaveBeenSlow = !this.#unsent && (!this.#reportsProgress || hasLargeRequest);
     this.#lose(`no reply within ${limitMs} ms`);
   }
 

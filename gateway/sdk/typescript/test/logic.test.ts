@@ -67,6 +67,20 @@ test("records beyond the bound on held records are read again", () => {
   assert.deepEqual([fill?.fromSeq, fill?.toSeq], [BigInt(head - 2), BigInt(head)]);
 });
 
+test("a short gap that holds back an own message is read before the backlog", () => {
+  const inbox = new Inbox(1n, "all", undefined, []);
+  const ids = [1, 2, 3].map((byte) => new Uint8Array(16).fill(byte));
+  const conversations = ids.map((id, index) => ({ conversation: id, headSeq: index < 2 ? 100n : 1n }));
+  inbox.attached(create(proto.AttachedSchema, { conversations }));
+  inbox.caughtUp(create(proto.CaughtUpSchema, { step: { slot: 0, value: 1n }, all: true }), 0);
+  inbox.acked(create(proto.RecordSchema, { conversation: ids[1], seqId: 101n, kind: 1 }), 0);
+  inbox.acked(create(proto.RecordSchema, { conversation: ids[2], seqId: 2n, kind: 1 }), 0);
+  assert.deepEqual(
+    ids.map(() => inbox.takeFill(0)?.conversation[0]),
+    [3, 2, 1],
+  );
+});
+
 test("a gap is not skipped because a node lags behind", () => {
   const inbox = resumedInbox();
   deliver(inbox, [4], 10n);

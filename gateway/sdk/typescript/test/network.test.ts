@@ -6,7 +6,8 @@ import { Connection } from "#internal/connection.js";
 import { Flags, encodeFrame } from "#internal/frame.js";
 import { Pacer } from "#internal/session/pacer.js";
 import { findWebSocket } from "#internal/websocket/node.js";
-import { MemoryStore, type PlatformOptions, type Session, type SocketListener, type Store, textOf } from "skein-client";
+import { MemoryStore, type PlatformOptions, type Session, type SocketListener, type Store } from "skein-client";
+import { textOf } from "skein-client";
 import { barePlatform } from "./support/bare.js";
 import { TestNode, eventually, hasState, next, storedBytes } from "./support/node.js";
 
@@ -36,6 +37,22 @@ function fakeConnection(context: TestContext) {
       context.mock.timers.tick(delayMs);
     },
   };
+}
+
+/** A link whose connections break once they have carried `connectionBytes` to the client. */
+function breakingLink(connectionBytes: number) {
+  const counts = { connections: 0, deliveredBytes: 0 };
+  const openSocket: PlatformOptions["openSocket"] = (url, listener) => {
+    let leftBytes = connectionBytes;
+    counts.connections++;
+    const received = (bytes: ArrayBuffer) => {
+      if ((leftBytes -= bytes.byteLength) < 0) return listener.closed("the link broke");
+      counts.deliveredBytes += bytes.byteLength;
+      listener.received(bytes);
+    };
+    return barePlatform.openSocket(url, { ...listener, received });
+  };
+  return { openSocket, counts };
 }
 
 async function storedTexts(session: Session, conversation: Uint8Array): Promise<string> {
@@ -78,6 +95,15 @@ test("a request is given up once the server answers a much later one", async (co
   await assert.rejects(forgotten, { code: "disconnected" });
 });
 
+test("the silence in which a large request leaves may be a slow link, whatever the socket reveals", async (context) => {
+  const { connection, socket, wait } = fakeConnection(context);
+  socket.progressed();
+  const large = connection.call("message.send", { messages: [{ content: new Uint8Array(10_000) }] });
+  wait(10_000);
+  await assert.rejects(large, { code: "disconnected" });
+  assert.equal(connection.mayHaveBeenSlow, true);
+});
+
 test("Node's socket reports arriving bytes", async () => {
   const events: string[] = [];
   const connection = new Connection(
@@ -115,6 +141,11 @@ test("reads of history grow while replies are quick, and shrink when they are sl
     return reads.reduce((sum, { limit }) => sum + limit, 0);
   };
   assert.deepEqual([100, 100, 1500, 5000, 5000, 5000, 5000, 0].map(round), [32, 64, 128, 128, 64, 32, 16, 16]);
+
+  // After lost reads, it recovers even if the link's delay keeps replies from being quick.
+  for (let losses = 0; losses < 3; losses++) pacer.lose(pacer.begin(10_000, 0));
+  pacer.restart();
+  assert.deepEqual([5000, 1500, 1500, 1500, 1500, 1500].map(round), [2, 2, 4, 8, 16, 16]);
 });
 
 test("a new device gets the list first, and finishes its sync over connections that each carry a part", async () => {
@@ -124,18 +155,7 @@ test("a new device gets the list first, and finishes its sync over connections t
     const { conversation } = await bob.call("group.create", { name, members: [tokens.user] });
     await Promise.all(texts.map((text) => bob.send(conversation, text)));
   }
-  let [connections, deliveredBytes] = [0, 0];
-  const openSocket: PlatformOptions["openSocket"] = (url, listener) => {
-    let leftBytes = 40_000;
-    connections++;
-    const received = (bytes: ArrayBuffer) => {
-      if ((leftBytes -= bytes.byteLength) < 0) return listener.closed("the link broke");
-      deliveredBytes += bytes.byteLength;
-      listener.received(bytes);
-    };
-    return barePlatform.openSocket(url, { ...listener, received });
-  };
-
+  const { openSocket, counts } = breakingLink(40_000);
   const alice = await node.open({ tokens, openSocket });
   const [received, listed] = [[] as string[], new Set<string>()];
   alice.on("status", () => alice.reconnect());
@@ -144,7 +164,23 @@ test("a new device gets the list first, and finishes its sync over connections t
   await next(alice, "status", hasState("online"));
   assert.deepEqual(received.sort(), [...texts, ...texts, ...texts].sort());
   assert.ok(["one", "two", "three"].every((title) => listed.has(title)));
+  const { connections, deliveredBytes } = counts;
   assert.ok(connections > 3 && deliveredBytes < 1.5 * 300 * 600, `${connections} connections, ${deliveredBytes} bytes`);
+});
+
+test("a sync finishes although no connection lasts for the previews or the first page of long messages", async () => {
+  const [tokens, bob] = await Promise.all([node.register(), node.connect()]);
+  const text = "x".repeat(15_000);
+  for (const count of [8, 1, 1, 1, 1]) {
+    const { conversation } = await bob.call("group.create", { name: "essays", members: [tokens.user] });
+    await Promise.all(Array.from({ length: count }, () => bob.send(conversation, text)));
+  }
+  const alice = await node.open({ tokens, openSocket: breakingLink(50_000).openSocket });
+  let received = 0;
+  alice.on("status", () => alice.reconnect());
+  alice.on("message", () => received++);
+  await eventually(() => alice.status.state === "online");
+  assert.equal(received, 12);
 });
 
 test("a device learns of a recall that lies between expired messages, and drops the quote", async () => {

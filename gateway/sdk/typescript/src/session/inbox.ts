@@ -209,11 +209,14 @@ export class Inbox {
     return gap.retries <= FILL_RETRIES_MAX;
   }
 
+  /** After the preferred gap comes the shortest that holds back a new message, such as one that the user has sent. */
   #findDueGap(nowMs: number): Gap | undefined {
     const preferred = this.#gaps.get(this.#preferred);
     if (preferred && preferred.dueMs <= nowMs) return preferred;
-    for (const gap of this.#gaps.values()) if (gap.dueMs <= nowMs) return gap;
-    return undefined;
+    const rank = ({ held, position }: Gap) => (held.size > 0 ? Number(position.head - position.next) : Infinity);
+    let best: Gap | undefined;
+    for (const gap of this.#gaps.values()) if (gap.dueMs <= nowMs && (!best || rank(gap) < rank(best))) best = gap;
+    return best;
   }
 
   #skipTo(position: Position, next: bigint): void {

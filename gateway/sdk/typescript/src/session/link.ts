@@ -71,7 +71,8 @@ export class Link {
   #drainDelayMs = 0;
   /**
    * How many timeouts of silence a connection is allowed. A browser shows only whole messages, so a large one on a slow
-   * link looks like silence. This doubles when a connection was given up for that, and halves with each heartbeat.
+   * link looks like silence, as a large request does everywhere. This doubles when a connection was given up for that,
+   * and halves with each heartbeat.
    */
   #patience = 1;
 

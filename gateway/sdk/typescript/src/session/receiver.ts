@@ -25,9 +25,9 @@ export interface ReceiverListener {
 
 export class Receiver {
   readonly #alarm = new Alarm(() => this.#advance());
+  readonly #pacer = new Pacer();
   #connection: Connection | undefined;
-  #pacer = new Pacer();
-  #hasPreviews = false;
+  #hasAskedForPreviews = false;
   #hasReportedCaughtUp = false;
 
   constructor(
@@ -44,10 +44,10 @@ export class Receiver {
 
   connected(connection: Connection, hello: proto.HelloReply): void {
     this.#connection = connection;
-    this.#pacer = new Pacer();
+    this.#pacer.restart();
     this.#hasReportedCaughtUp = false;
     this.inbox.connected(hello.history, hello.attachRecords);
-    if (!this.#hasPreviews && !this.inbox.cursor?.steps.length) void this.#readPreviews(connection);
+    if (!this.#hasAskedForPreviews && !this.inbox.cursor?.steps.length) void this.#readPreviews(connection);
     this.#advance();
   }
 
@@ -99,8 +99,7 @@ export class Receiver {
 
   async #fill(connection: Connection, fill: Fill): Promise<void> {
     const { conversation, fromSeq, toSeq } = fill;
-    const pacer = this.#pacer;
-    const read = pacer.begin(Number(toSeq - fromSeq) + 1, monotonicMs());
+    const read = this.#pacer.begin(Number(toSeq - fromSeq) + 1, monotonicMs());
     const page = await connection
       .call("message.history", { conversation, fromSeq, toSeq, limit: read.limit })
       .catch((cause: unknown) => {
@@ -109,7 +108,8 @@ export class Receiver {
         const isInvisible = code === "not_member" || code === "no_such_conversation";
         return { records: [], headSeq: isInvisible ? toSeq : 0n, nextFromSeq: 0n };
       });
-    pacer.end(read, page.records.length, monotonicMs());
+    if (connection.isClosed) this.#pacer.lose(read);
+    else this.#pacer.end(read, page.records.length, monotonicMs());
     if (!this.inbox.filled(fill, page, monotonicMs())) {
       connection.close(new SkeinError("disconnected", `the server does not return records ${fromSeq} to ${toSeq}`));
     }
@@ -117,11 +117,12 @@ export class Receiver {
     this.listener.received(page.records);
   }
 
-  /** Attached rows have no preview. If this fails, the previews come with the records. */
+  /** Attached rows have no preview. This is tried once, as the reply may be more than a connection lasts to carry. */
   async #readPreviews(connection: Connection): Promise<void> {
+    this.#hasAskedForPreviews = true;
     const page = await connection.call("conversation.list", { limit: PREVIEWS }).catch(() => undefined);
+    // Without it, the previews come with the records.
     if (!page) return;
-    this.#hasPreviews = true;
     await this.replica.submit(page.conversations.map((row) => ({ type: "row", row })));
   }
 }
