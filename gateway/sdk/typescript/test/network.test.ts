@@ -4,10 +4,11 @@ import assert from "node:assert/strict";
 import { type TestContext, after, test } from "node:test";
 import { Connection } from "#internal/connection.js";
 import { Flags, encodeFrame } from "#internal/frame.js";
+import { tokens as tokenTable } from "#internal/replica/tables.js";
 import { Pacer } from "#internal/session/pacer.js";
 import { findWebSocket } from "#internal/websocket/node.js";
 import { MemoryStore, type PlatformOptions, type Session, type SocketListener, type Store } from "skein-client";
-import { textOf } from "skein-client";
+import { callAnonymously, login, storedTokens, textOf } from "skein-client";
 import { barePlatform } from "./support/bare.js";
 import { TestNode, eventually, hasState, next, storedBytes } from "./support/node.js";
 
@@ -237,4 +238,25 @@ test("a session that is ended elsewhere empties its store, whether it is connect
   await closed;
   await next(await node.open({ store: away }), "status", hasState("closed"));
   assert.deepEqual([(await storedBytes(present)).length, (await storedBytes(away)).length], [0, 0]);
+});
+
+test("an ended session empties a store in which another tab has refreshed, but not one with a new sign-in", async () => {
+  async function endAfter(change: (store: Store) => Promise<unknown>): Promise<number> {
+    const store = new MemoryStore();
+    const tokens = await login(node.url, { name: "carol", password: "carol-demo" });
+    const [tab, elsewhere] = await Promise.all([node.connect({ tokens, store }), node.connect({ tokens })]);
+    await change(store);
+    await Promise.all([next(tab, "status", hasState("closed")), elsewhere.signOut()]);
+    return (await storedBytes(store)).length;
+  }
+  const leftAfterRefresh = await endAfter(async (store) => {
+    const old = await storedTokens(store);
+    const fresh = await callAnonymously(node.url, "account.refresh", { refreshToken: old?.refreshToken });
+    await store.transaction("readwrite", (writer) => tokenTable.put(writer, ["tokens"], fresh));
+  });
+  const leftAfterSignIn = await endAfter(async (store) => {
+    const tokens = await login(node.url, { name: "carol", password: "carol-demo" });
+    await (await node.open({ tokens, store })).close();
+  });
+  assert.deepEqual([leftAfterRefresh, leftAfterSignIn > 0], [0, true]);
 });

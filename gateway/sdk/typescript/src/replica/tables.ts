@@ -2,6 +2,7 @@
 //
 //     account/owner                   the user whose data this is, and the name of this device
 //     account/tokens                  proto.Tokens
+//     account/sign-ins                how often the tokens were replaced other than by a refresh
 //     account/gateways                the gateways that the server last listed
 //     cursor/session                  proto.Cursor
 //     row/CONVERSATION                proto.Conversation
@@ -139,6 +140,7 @@ export const spans = new Table<Span>(
   ),
 );
 export const tokens = new Table("account", protobuf(proto.TokensSchema));
+export const signInCounts = new Table("account", json<number, number>(Number, Number));
 export const gatewayLists = new Table(
   "account",
   json(

@@ -9,11 +9,12 @@ import { SkeinError } from "../error.js";
 import * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
 import type { Replica } from "../replica/replica.js";
-import { EVERY_KEY, type Owner, owners, tokens as tokenTable } from "../replica/tables.js";
+import { EVERY_KEY, type Owner, owners, signInCounts, tokens as tokenTable } from "../replica/tables.js";
 import type { Store, Transaction } from "../store/store.js";
 import { type SessionOptions, checkStore } from "./options.js";
 
 const KEY = ["tokens"];
+const SIGN_INS_KEY = ["sign-ins"];
 
 /** The tokens of the user who is signed in to a store, if there is one. */
 export async function storedTokens(store: Store): Promise<proto.Tokens | undefined> {
@@ -46,13 +47,26 @@ export async function claimStore(
   const stored = await tokenTable.get(transaction, KEY);
   // An app may pass the tokens of its first sign-in every time, although they have been exchanged since.
   const areOutdated = stored?.refreshToken && tokens.refreshToken && tokens.accessExpiresMs < stored.accessExpiresMs;
-  if (!stored || (areNew && !areOutdated)) tokenTable.put(transaction, KEY, tokens);
+  if (!stored || (areNew && !areOutdated)) {
+    tokenTable.put(transaction, KEY, tokens);
+    if (tokens.accessToken !== stored?.accessToken) await countSignIn(transaction);
+  }
   return owner;
+}
+
+async function readSignIns(transaction: Transaction): Promise<number> {
+  return (await signInCounts.get(transaction, SIGN_INS_KEY)) ?? 0;
+}
+
+async function countSignIn(transaction: Transaction): Promise<void> {
+  signInCounts.put(transaction, SIGN_INS_KEY, (await readSignIns(transaction)) + 1);
 }
 
 export class Credentials {
   /** The last access token that `get` returned. */
   #inUse = "";
+  /** The store's count of sign-ins at that time. */
+  #signIns: number | undefined;
 
   constructor(
     private readonly replica: Replica,
@@ -65,9 +79,12 @@ export class Credentials {
 
   /** Returns the stored tokens, or new ones if the access token has expired or is `outdated`. */
   async get(connection: Connection, nowMs: number, outdated?: string): Promise<proto.Tokens> {
-    const stored = await this.replica.read((transaction) => tokenTable.get(transaction, KEY));
+    const [stored, signIns] = await this.replica.read((transaction) =>
+      Promise.all([tokenTable.get(transaction, KEY), readSignIns(transaction)]),
+    );
     if (!stored) throw new SkeinError("session_over", "the session has ended: sign in again");
     this.#inUse = stored.accessToken;
+    this.#signIns = signIns;
     const hasExpired = stored.accessExpiresMs !== 0n && stored.accessExpiresMs <= nowMs;
     const needsRefresh = (hasExpired || stored.accessToken === outdated) && this.canRefresh(stored);
     const tokens = needsRefresh ? await this.#refresh(connection, stored) : stored;
@@ -81,9 +98,13 @@ export class Credentials {
    */
   forget(what: "tokens" | "everything"): Promise<void> {
     return this.replica.write(async (transaction) => {
-      if ((await tokenTable.get(transaction, KEY))?.accessToken !== this.#inUse) return;
-      if (what === "tokens") tokenTable.delete(transaction, KEY);
-      else transaction.delete(EVERY_KEY);
+      const stored = await tokenTable.get(transaction, KEY);
+      if (!stored) return;
+      const isInUse = stored.accessToken === this.#inUse;
+      if (what === "tokens" && isInUse) tokenTable.delete(transaction, KEY);
+      // Tokens that another tab has refreshed belong to the session that has ended.
+      const hasEnded = isInUse || (await readSignIns(transaction)) === this.#signIns;
+      if (what === "everything" && hasEnded) transaction.delete(EVERY_KEY);
     });
   }
 
@@ -96,6 +117,7 @@ export class Credentials {
       const stored = await tokenTable.get(transaction, KEY);
       if (stored && stored.accessToken !== old.accessToken) return stored;
       tokenTable.put(transaction, KEY, fresh);
+      if (this.fetchTokens) await countSignIn(transaction);
       return fresh;
     });
   }
