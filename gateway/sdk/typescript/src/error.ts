@@ -54,3 +54,10 @@ export function toSkeinError(cause: unknown, code: ErrorCode): SkeinError {
   if (cause instanceof SkeinError) return cause;
   return new SkeinError(code, cause instanceof Error ? cause.message : String(cause), { cause });
 }
+
+/** For `catch`: ignores a permanent failure of a request, and throws one after which it should be repeated. */
+export function unlessTemporary(cause: unknown): undefined {
+  const error = toSkeinError(cause, "disconnected");
+  if (error.temporary) throw error;
+  return undefined;
+}

@@ -119,6 +119,25 @@ test("history continues on the server where the store ends, and is then availabl
   assert.deepEqual(await readAll(false), numbered(30));
 });
 
+test("the store has the profile of a 1:1's peer, and a later session renews it when the row changes", async () => {
+  const store = new MemoryStore();
+  const { alice, bob, conversation } = await node.connectPair({ store });
+  await eventually(async () => (await alice.profile(bob.user.id))?.name === bob.user.name);
+  await alice.close();
+  await bob.call("profile.set", { nickname: "Robert" });
+  const later = await node.open({ store });
+  assert.equal((await later.profile(bob.user.id))?.name, bob.user.name);
+  await bob.send(conversation, "hello");
+  await eventually(async () => (await later.profile(bob.user.id))?.nickname === "Robert");
+
+  const carol = await node.connect();
+  const [profile] = await Promise.all([
+    next(later, "profile"),
+    later.call("conversation.open", { user: carol.user.id }),
+  ]);
+  assert.equal(profile.name, carol.user.name);
+});
+
 test("search finds parts of words in any script, newest first", async () => {
   const { alice, conversation } = await node.connectPair();
   for (const text of ["明天开会吗", "Ｍeeting tomorrow", "no meetings", "καλημέρα"])
@@ -292,6 +311,7 @@ test("a wrong argument from plain JavaScript fails only its own call, and says w
     ["history", [conversation, 20], /`query` must be an object/],
     ["history", [], /conversation id/],
     ["conversation", [hex], /conversation id/],
+    ["profile", ["bob"], /`user` must be a bigint/],
     ["receipts", [null], /conversation id/],
     ["search", [7], /the text must be a string/],
     ["discard", ["first"], /`id`/],

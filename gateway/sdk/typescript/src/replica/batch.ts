@@ -11,7 +11,7 @@ import { isMessage, targetOf } from "../records.js";
 import type { Transaction } from "../store/store.js";
 import { type RecordRange, StoredConversation, type VerifiedPage } from "./conversation.js";
 import { deletePending } from "./pending.js";
-import { SEQ_MAX, cursors, expiries, reads, receipts, records, rows, spans, unverified } from "./tables.js";
+import { SEQ_MAX, cursors, expiries, profiles, reads, receipts, records, rows, spans, unverified } from "./tables.js";
 
 export type Change =
   /** The next record of its conversation. `isEcho` means that it was built from the ack of an own message. */
@@ -23,6 +23,8 @@ export type Change =
   /** The newest page of the messages that were unverified up to `upTo`. Without a page, there is none to compare. */
   | { type: "verified"; conversation: Uint8Array; upTo: bigint; page: VerifiedPage | undefined }
   | { type: "row"; row: proto.Conversation }
+  /** The current profiles of `users`. A user without one was deleted. */
+  | { type: "profiles"; users: bigint[]; found: proto.Profile[] }
   | { type: "receipt"; receipt: proto.Receipt }
   /** The user has read up to `seqId`, or everything. */
   | { type: "read"; conversation: Uint8Array; seqId: bigint | undefined }
@@ -36,6 +38,7 @@ export type Change =
 export type Effect =
   | ["record" | "message" | "update", proto.Record]
   | ["conversation", proto.Conversation]
+  | ["profile", proto.Profile]
   | ["receipt", proto.Receipt]
   | ["remove", RecordRange]
   | ["reset", undefined];
@@ -90,6 +93,8 @@ export class Batch {
         return (await this.#load(change.conversation)).verify(change.upTo, change.page);
       case "row":
         return (await this.#load(change.row.conversation)).replaceRow(change.row, this.nowMs);
+      case "profiles":
+        return this.#replaceProfiles(change);
       case "receipt":
         return this.#applyReceipt(change.receipt);
       case "read":
@@ -119,6 +124,14 @@ export class Batch {
     if (!isCurrent || this.#conversations.has(page.key)) return;
     await stored.prepend(page.records, page.first, this.nowMs);
     await stored.save();
+  }
+
+  #replaceProfiles({ users, found }: Change & { type: "profiles" }): void {
+    for (const user of users) profiles.delete(this.transaction, [user]);
+    for (const profile of found) {
+      profiles.put(this.transaction, [profile.user], profile);
+      this.effects.push(["profile", profile]);
+    }
   }
 
   async #applyReceipt(receipt: proto.Receipt): Promise<void> {

@@ -6,6 +6,7 @@
 //     account/gateways                the gateways that the server last listed
 //     cursor/session                  proto.Cursor
 //     row/CONVERSATION                proto.Conversation
+//     profile/USER                    proto.Profile of the other user of a 1:1
 //     span/CONVERSATION               the range of seq_ids in which no record is missing
 //     record/CONVERSATION/SEQ         proto.Record, with later edits, recalls and reactions applied
 //     receipt/CONVERSATION/USER       proto.Receipt of another member
@@ -150,6 +151,7 @@ export const gatewayLists = new Table(
 );
 export const cursors = new Table("cursor", protobuf(proto.CursorSchema));
 export const rows = new Table("row", protobuf(proto.ConversationSchema));
+export const profiles = new Table("profile", protobuf(proto.ProfileSchema));
 export const records = new Table("record", protobuf(proto.RecordSchema));
 export const receipts = new Table("receipt", protobuf(proto.ReceiptSchema));
 export const reads = new Table("read", protobuf(proto.CursorMoveSchema));

@@ -29,6 +29,8 @@ export interface SessionEvents {
   /** These records expired, or were hidden, cleared or trimmed. */
   remove: RecordRange;
   conversation: proto.Conversation;
+  /** The profile of the other user of a 1:1 was stored. */
+  profile: proto.Profile;
   /** The whole offline queue, after a change. */
   pending: PendingMessage[];
   /** The progress of the files of the pending message `id`, in the tab that uploads them. */
@@ -48,6 +50,7 @@ export class Emitter {
     update: new Set(),
     remove: new Set(),
     conversation: new Set(),
+    profile: new Set(),
     pending: new Set(),
     upload: new Set(),
     receipt: new Set(),

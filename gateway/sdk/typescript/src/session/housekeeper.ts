@@ -9,6 +9,7 @@ import { fromHex, toHex } from "../ids.js";
 import type { Commit, Replica } from "../replica/replica.js";
 import { reads } from "../replica/tables.js";
 import { Alarm } from "../timing.js";
+import type { Peers } from "./peers.js";
 import { verifyNextPage } from "./verify.js";
 
 const MOVES_PER_REQUEST = 100;
@@ -28,6 +29,7 @@ export class Housekeeper {
     private readonly replica: Replica,
     private readonly sendsDeliveryReceipts: boolean,
     private readonly staleRows: Set<string>,
+    private readonly peers: Peers,
   ) {}
 
   connected(connection: Connection): void {
@@ -46,6 +48,7 @@ export class Housekeeper {
     for (const key of staleRows) this.staleRows.add(key);
     this.#mayHaveReads ||= changes.some(({ type }) => type === "read");
     for (const [event, record] of effects) {
+      if (event === "conversation") this.peers.rowChanged(record);
       if (event === "reset") this.#delivered.clear();
       if (event === "message" && this.sendsDeliveryReceipts && record.sender !== this.replica.owner.user) {
         this.#delivered.set(toHex(record.conversation), record.seqId);
@@ -62,6 +65,7 @@ export class Housekeeper {
         const connection = this.#connection;
         const results = await Promise.allSettled([
           this.#fetchRows(connection),
+          this.peers.fetch(connection),
           this.#sendReads(connection),
           this.#sendDelivered(connection),
           this.#verify(connection),
@@ -74,7 +78,8 @@ export class Housekeeper {
   }
 
   #hasWork(): boolean {
-    return this.staleRows.size > 0 || this.#delivered.size > 0 || this.#mayHaveReads || this.#mayHaveUnverified;
+    const hasToRead = this.staleRows.size > 0 || this.peers.hasWork || this.#mayHaveUnverified;
+    return hasToRead || this.#delivered.size > 0 || this.#mayHaveReads;
   }
 
   async #verify(connection: Connection): Promise<void> {

@@ -3,7 +3,7 @@
 //     Link ──▶ Receiver ──▶ Inbox ──▶ Replica ──▶ events
 //       ▲         ▲                      │
 //       │         └─ acks ─ Sender ◀─────┤ the offline queue, and its Uploader
-//       └────────────────── Housekeeper ◀┘ receipts, missing rows and missed changes
+//       └────────────────── Housekeeper ◀┘ receipts, missing rows, profiles and missed changes
 //
 // Invariants: an event is emitted only after the store has committed what it reports. No event follows the status
 // `closed`.
@@ -23,7 +23,7 @@ import type { RecordRange } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
 import { type HistoryPage, type HistoryQuery, type SearchQuery, listRows, search } from "../replica/queries.js";
 import { type Commit, Replica } from "../replica/replica.js";
-import { EVERY_KEY, type Owner, type Span, cursors, receipts, rows, spans } from "../replica/tables.js";
+import { EVERY_KEY, type Owner, type Span, cursors, profiles, receipts, rows, spans } from "../replica/tables.js";
 import { Alarm, ServerClock } from "../timing.js";
 import { type DownloadOptions, Transfers, type UploadOptions, isBlob } from "../transfer.js";
 import { socketUrl } from "../url.js";
@@ -36,6 +36,7 @@ import { Inbox } from "./inbox.js";
 import { Link } from "./link.js";
 import { type SessionOptions, checkOptions } from "./options.js";
 import type { NewMessage } from "./outgoing.js";
+import { Peers, findUnknownPeers } from "./peers.js";
 import { Receiver } from "./receiver.js";
 import { Sender } from "./sender.js";
 
@@ -49,6 +50,7 @@ interface SavedState {
   spans: Span[];
   /** The conversations that have records but no row. */
   staleRows: Set<string>;
+  unknownPeers: bigint[];
 }
 
 /** What a tab tells the others that share its store. They hear everything else from the server. */
@@ -85,10 +87,11 @@ export class Session {
     const deviceId = uuid7(Date.now(), platform.randomBytes);
     const saved = await options.store.transaction("readwrite", async (transaction): Promise<SavedState> => {
       const owner = await claimStore(transaction, tokens, isSet(options.tokens), deviceId);
-      const stored = await spans.scan(transaction);
+      const [stored, listed] = await Promise.all([spans.scan(transaction), rows.scan(transaction)]);
       const staleRows = new Set(stored.map((span) => span.conversation));
-      for (const row of await rows.scan(transaction)) staleRows.delete(toHex(row.conversation));
-      return { owner, cursor: await cursors.get(transaction, ["session"]), spans: stored, staleRows };
+      for (const row of listed) staleRows.delete(toHex(row.conversation));
+      const unknownPeers = await findUnknownPeers(transaction, listed);
+      return { owner, cursor: await cursors.get(transaction, ["session"]), spans: stored, staleRows, unknownPeers };
     });
     const session = new Session({ id: tokens.user, name: tokens.name }, options, platform, urls, saved);
     await session.#replica.submit([{ type: "expire" }]);
@@ -112,7 +115,8 @@ export class Session {
       failed: (error) => void this.#end(error),
     });
     this.#credentials = new Credentials(this.#replica, options.fetchTokens);
-    this.#housekeeper = new Housekeeper(this.#replica, options.deliveryReceipts ?? true, saved.staleRows);
+    const peers = new Peers(this.#replica, saved.unknownPeers);
+    this.#housekeeper = new Housekeeper(this.#replica, options.deliveryReceipts ?? true, saved.staleRows, peers);
     const inbox = new Inbox(user.id, options.backlog ?? "newest", saved.cursor, saved.spans);
     this.#receiver = new Receiver(inbox, this.#replica, {
       received: (records) => this.#dequeueOwn(records),
@@ -198,6 +202,12 @@ export class Session {
   async conversation(id: Uint8Array): Promise<proto.Conversation | undefined> {
     checkBytes(id, "a conversation id");
     return this.#replica.read((transaction) => rows.get(transaction, [toHex(id)]));
+  }
+
+  /** The stored profile of a row's `peer`. `profile.get` asks the server, about any user. */
+  async profile(user: bigint): Promise<proto.Profile | undefined> {
+    const id = toUint64(user, "`user`");
+    return this.#replica.read((transaction) => profiles.get(transaction, [id]));
   }
 
   /** A page of records of all kinds: from the store and, while connected, from the server where the store ends. */

@@ -4,7 +4,7 @@
 // store notes each such conversation, and this works through its messages, newest first, a page at a time.
 
 import type { Connection } from "../connection.js";
-import { toSkeinError } from "../error.js";
+import { unlessTemporary } from "../error.js";
 import { toHex } from "../ids.js";
 import type { Replica } from "../replica/replica.js";
 import { records, unverified } from "../replica/tables.js";
@@ -29,10 +29,4 @@ export async function verifyNextPage(replica: Replica, connection: Connection): 
   const left = await replica.read((transaction) => unverified.get(transaction, [toHex(conversation)]));
   if (left?.seqId === upTo) throw new Error("the page is older than the store");
   return true;
-}
-
-function unlessTemporary(cause: unknown): undefined {
-  const error = toSkeinError(cause, "disconnected");
-  if (error.temporary) throw error;
-  return undefined;
 }
