@@ -1,8 +1,11 @@
 """The HTTP API, through which the runner acts as the users' other devices and reads what the server stores."""
 
+import base64
 import json
+import time
 import urllib.error
 from typing import Any
+from urllib.parse import urlsplit
 from urllib.request import Request
 
 from cluster import Cluster, loopback_http
@@ -10,7 +13,9 @@ from waiting import DEADLINE_SECONDS, Failure, NotYet, eventually
 
 Json = dict[str, Any]
 PASSWORD = "conformance-suite"
-TEXT_KIND = 1
+BYSTANDER = "bystander"
+# Records of higher kinds are changes and notifications.
+MESSAGE_KIND_MAX = 127
 MESSAGES_PER_SEND = 200
 
 
@@ -36,13 +41,17 @@ class Api:
 
     def call(self, name: str, operation: str, body: Json) -> Json:
         """Runs an operation as a user."""
+        self.user_id(name)
         try:
             return self.post(operation, body, self.tokens[name]["access_token"])
         except Refused as refusal:
             if refusal.name != "unauthenticated":
                 raise
-        self.tokens[name] = self.login(name)
-        return self.post(operation, body, self.tokens[name]["access_token"])
+        return self.post(operation, body, self.refresh(name)["access_token"])
+
+    def refresh(self, name: str) -> Json:
+        self.tokens[name] = self.post("account.refresh", {"refresh_token": self.tokens[name]["refresh_token"]})
+        return self.tokens[name]
 
     def send(self, name: str, conversation: str, texts: list[str]) -> None:
         for start in range(0, len(texts), MESSAGES_PER_SEND):
@@ -51,22 +60,41 @@ class Api:
                 raise Failure(f"message.send was refused: {refusals[0]}")
 
     def messages(self, name: str, conversation: str) -> list[Json]:
-        """All text messages of a conversation, oldest first."""
+        """All messages of a conversation, oldest first. Each has its text or caption in `content`."""
         records: list[Json] = []
         from_seq = 1
         while from_seq:
             page = self.call(name, "message.history", {"conversation": conversation, "from_seq": from_seq})
             records += page["records"]
             from_seq = int(page["next_from_seq"])
-        return [record for record in records if record["kind"] == TEXT_KIND and not record["removed"]]
+        messages = [record for record in records if record["kind"] <= MESSAGE_KIND_MAX and not record["removed"]]
+        for message in messages:
+            if "content_base64" in message:
+                message["content"] = base64.b64decode(message["content_base64"]).decode(errors="replace")
+        return messages
+
+    def download(self, name: str, media: str) -> tuple[str, bytes]:
+        """Returns a file's type and content. The request bypasses any link that the file's URL leads through."""
+        described = self.call(name, "media.get", {"media": media})
+        url = urlsplit(described["request"]["url"])
+        try:
+            with loopback_http.open(
+                f"{self.cluster.http_url()}{url.path}?{url.query}", timeout=DEADLINE_SECONDS
+            ) as file:
+                return described["type"], file.read()
+        except OSError as error:
+            raise Failure(f"the download failed: {error}") from error
 
     def outlive_token(self) -> None:
         """Waits until a token that is issued now has expired."""
-        token = self.login(next(iter(self.tokens)))["access_token"]
+        # The runner's other sessions may have been ended by the scenario.
+        self.user_id(BYSTANDER)
+        tokens = self.refresh(BYSTANDER)
+        time.sleep(max(int(tokens["access_expires_ms"]) / 1000 - time.time(), 0))
 
         def check_expired() -> None:
             try:
-                self.post("account.sessions", {}, token)
+                self.post("account.sessions", {}, tokens["access_token"])
             except Refused as refusal:
                 if refusal.name == "unauthenticated":
                     return

@@ -17,6 +17,20 @@ port_numbers = itertools.count(os.getpid() * 211)
 loopback_http = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
+class Server:
+    """The server's binary, and the keys that all nodes of a run share."""
+
+    def __init__(self, binary: str, directory: Path) -> None:
+        self.binary = binary
+        self.run_command("config", "init-keys", "--data-dir", directory)
+        self.keys = directory / "keys"
+
+    def run_command(self, *arguments: str | Path) -> None:
+        result = subprocess.run([self.binary, *arguments], capture_output=True, text=True, check=False)
+        if result.returncode != 0:
+            raise Failure(f"skein {arguments[0]} {arguments[1]} failed: {result.stderr}")
+
+
 class Node:
     def __init__(self, skein: str, directory: Path) -> None:
         self.skein = skein
@@ -33,8 +47,10 @@ class Node:
 
     def spawn(self) -> None:
         command = [self.skein, "server", "--config", str(self.config), "--data-dir", str(self.data), *self.arguments]
+        # At its usual idle priority, password hashing would starve on a busy machine.
+        environment = os.environ | {"TEST_SKEIN_NORMAL_PRIORITY": "1"}
         with self.config.with_suffix(".log").open("ab") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
 
     def check_ready(self) -> None:
         if self.process is None or self.process.poll() is not None:
@@ -62,24 +78,26 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, skein: str, directory: Path) -> None:
-        self.skein = skein
+    def __init__(self, server: Server, directory: Path) -> None:
+        self.server = server
         self.directory = directory
         self.nodes: list[Node] = []
 
-    def create(self, count: int, settings: list[str]) -> None:
-        self.nodes = [Node(self.skein, self.directory / f"node-{number}") for number in range(1, count + 1)]
-        first = self.nodes[0]
-        self.run_command("config", "init-keys", "--data-dir", first.data)
+    def reserve_nodes(self, count: int) -> None:
+        """Chooses the nodes' ports and directories."""
+        self.nodes = [Node(self.server.binary, self.directory / f"node-{number}") for number in range(1, count + 1)]
+
+    def bootstrap(self, settings: list[str]) -> None:
+        first, count = self.nodes[0], len(self.nodes)
         for node in self.nodes:
+            node.data.mkdir(mode=0o700)
+            shutil.copytree(self.server.keys, node.data / "keys")
             node.config.write_text(format_config(node, clustered=count > 1))
             node.arguments = [argument for setting in settings for argument in ("--set", setting)]
         for node in self.nodes[1:]:
-            node.data.mkdir(mode=0o700)
-            shutil.copytree(first.data / "keys", node.data / "keys")
             node.arguments += ["--join", f"127.0.0.1:{first.peer_port}"]
         if count > 1:
-            self.run_command("cluster", "init", "--nodes", str(count), "--config", first.config)
+            self.server.run_command("cluster", "init", "--nodes", str(count), "--config", first.config)
         for node in self.nodes:
             node.spawn()
         for node in self.nodes:
@@ -87,14 +105,14 @@ class Cluster:
 
     def back_up(self) -> None:
         node = self.nodes[0]
-        server = f"127.0.0.1:{node.tcp_port}"
-        self.run_command("backup", "save", self.directory / "backup", "--data-dir", node.data, "--server", server)
+        source = ("--data-dir", str(node.data), "--server", f"127.0.0.1:{node.tcp_port}")
+        self.server.run_command("backup", "save", self.directory / "backup", *source)
 
     def restore(self) -> None:
         node = self.nodes[0]
         node.end(signal.SIGKILL)
         restored = node.data.with_name(f"{node.data.name}-restored")
-        self.run_command("backup", "restore", self.directory / "backup", "--data-dir", restored)
+        self.server.run_command("backup", "restore", self.directory / "backup", "--data-dir", restored)
         shutil.copytree(node.data / "keys", restored / "keys", dirs_exist_ok=True)
         node.data = restored
         node.start()
@@ -110,20 +128,18 @@ class Cluster:
         for node in self.nodes:
             node.end(signal.SIGKILL)
 
-    def run_command(self, *arguments: str | Path) -> None:
-        result = subprocess.run([self.skein, *arguments], capture_output=True, text=True, check=False)
-        if result.returncode != 0:
-            raise Failure(f"skein {arguments[0]} {arguments[1]} failed: {result.stderr}")
-
 
 def format_config(node: Node, clustered: bool) -> str:
+    """A node that is cheap to start. It has two shards, so that a cursor has several steps."""
     peers = f'[cluster]\nlisten = "127.0.0.1:{node.peer_port}"\n' if clustered else ""
     return f"""data_dir = "{node.data}"
 listen = "127.0.0.1:{node.tcp_port}"
 http = "127.0.0.1:{node.http_port}"
 shards = 2
+[process]
+huge_pages = false
 [journal]
-file_bytes = "8MiB"
+file_bytes = "4MiB"
 {peers}"""
 
 

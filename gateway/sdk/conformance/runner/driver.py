@@ -1,31 +1,41 @@
 """One run of an SDK's driver, and what it has reported."""
 
 import json
+import os
 import queue
+import signal
 import subprocess
 import threading
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from api import Json
 from waiting import DEADLINE_SECONDS, Failure
 
+LAST_LINES = 8
+
 
 class Driver:
     def __init__(self, command: list[str], log: Path) -> None:
+        self.log = log
         with log.open("ab") as errors:
-            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors)
+            # A process group of its own, because the command may be a script that starts the driver.
+            self.process = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, process_group=0
+            )
         self.lines: queue.Queue[bytes] = queue.Queue()
-        self.recent_lines: deque[str] = deque(maxlen=8)
+        self.recent_lines: deque[str] = deque(maxlen=LAST_LINES)
         # The messages, by conversation, and the other events, by name, that no step has consumed yet.
         self.messages: defaultdict[str, deque[str]] = defaultdict(deque)
         self.events: defaultdict[str, deque[Json]] = defaultdict(deque)
         self.last_seq_ids: dict[str, int] = {}
         self.state = "starting"
         self.connections = 0
-        threading.Thread(target=self.read_lines, daemon=True).start()
+        self.reader = threading.Thread(target=self.read_lines, daemon=True)
+        self.reader.start()
 
     def write(self, command: Json) -> None:
         assert self.process.stdin
@@ -48,6 +58,21 @@ class Driver:
         self.write({"command": "list", "conversation": conversation})
         return list(self.take_event("stored")["texts"])
 
+    def list_titles(self) -> list[str]:
+        self.write({"command": "list_conversations"})
+        return list(self.take_event("conversations")["titles"])
+
+    def count_messages(self) -> int:
+        return sum(len(texts) for texts in self.messages.values())
+
+    def await_messages(self, total: int) -> None:
+        """Waits until this many messages are unconsumed. Each new one extends the deadline."""
+        while (count := self.count_messages()) < total:
+            self.await_more_messages(count)
+
+    def await_more_messages(self, count: int) -> None:
+        self.wait_until(f"more than {count} messages", lambda: self.count_messages() > count)
+
     def wait_until(self, description: str, holds: Callable[[], bool]) -> None:
         """Handles the driver's output until a condition holds."""
         deadline = time.monotonic() + DEADLINE_SECONDS
@@ -58,14 +83,21 @@ class Driver:
                 raise Failure(f"timed out waiting for {description}") from None
             if not line:
                 raise Failure(f"the driver exited with {self.process.wait()} before {description}")
-            self.handle_line(line.decode().strip())
+            self.handle_line(line.decode(errors="replace").strip())
 
     def handle_waiting_lines(self) -> None:
         self.wait_until("its output was read", self.lines.empty)
 
     def kill(self) -> None:
-        self.process.kill()
+        with suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
+        # The output ends when the last process of the group has gone.
+        self.reader.join(DEADLINE_SECONDS)
+
+    def last_output(self) -> list[str]:
+        errors = self.log.read_text(encoding="utf-8", errors="replace").splitlines()[-LAST_LINES:]
+        return [*self.recent_lines, *(f"stderr: {line[:200]}" for line in errors)]
 
     def handle_line(self, line: str) -> None:
         self.recent_lines.append(line[:200])

@@ -5,7 +5,9 @@ from collections.abc import Callable
 
 # Generous, because it only limits how long a failing scenario takes.
 DEADLINE_SECONDS = 60
-POLL_SECONDS = 0.05
+# The pause between two attempts grows with the time waited, so that a long wait costs little CPU time.
+POLL_SECONDS_MIN = 0.02
+POLL_SECONDS_MAX = 0.5
 
 
 class Failure(Exception):
@@ -18,11 +20,11 @@ class NotYet(Failure):
 
 def eventually(check: Callable[[], None]) -> None:
     """Repeats `check` until it no longer raises `NotYet`. At the deadline, that error is the failure."""
-    deadline = time.monotonic() + DEADLINE_SECONDS
+    started = time.monotonic()
     while True:
         try:
             return check()
         except NotYet:
-            if time.monotonic() > deadline:
+            if (waited := time.monotonic() - started) > DEADLINE_SECONDS:
                 raise
-            time.sleep(POLL_SECONDS)
+            time.sleep(min(POLL_SECONDS_MIN + waited / 5, POLL_SECONDS_MAX))

@@ -2,15 +2,21 @@
 //
 // It runs the SDK without the globals that React Native or a WeChat mini program lacks.
 
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import type { Session, proto } from "skein-client";
+import type { NewMessage, Session, Store, proto } from "skein-client";
 import { barePlatform, removeGlobals } from "./support/bare.js";
 
 removeGlobals();
 const sdk = await import("skein-client");
 const { SqliteStore } = await import("skein-client/sqlite");
-const { Kind, fromHex, textOf, toHex } = sdk;
+const { records } = await import("#internal/replica/tables.js");
+const { decodeUtf8 } = await import("#internal/platform/utf8.js");
+const { Kind, SkeinError, fromHex, toHex } = sdk;
+
+/** Scenarios need not wait out the SDK's longer delays. */
+const RETRY_MS_MAX = 1000;
 
 interface Open {
   command: "open";
@@ -24,12 +30,21 @@ interface Open {
 }
 
 type Command =
-  Open | { command: "send"; conversation: string; text: string } | { command: "list"; conversation: string };
+  | { command: "send"; conversation: string; text: string }
+  | { command: "send_file"; conversation: string; text: string; path: string; content_type: string }
+  | { command: "list"; conversation: string }
+  | { command: "list_conversations" };
+
+interface Device {
+  session: Session;
+  store: Store;
+}
 
 const write = (event: object) => console.log(JSON.stringify(event));
-const isText = (record: proto.Record) => record.kind === Kind.Text && !record.removed;
+const hasText = ({ kind, removed }: proto.Record) => (kind === Kind.Text || kind === Kind.File) && !removed;
+const textOf = (record: proto.Record) => decodeUtf8(record.content);
 
-async function open(command: Open): Promise<Session> {
+async function open(command: Open): Promise<Device> {
   const tokens = {
     user: BigInt(command.user),
     name: command.name,
@@ -38,20 +53,22 @@ async function open(command: Open): Promise<Session> {
     accessExpiresMs: BigInt(command.access_expires_ms),
   };
   const store = await SqliteStore.open(join(command.store, "store.sqlite"));
+  // The SDK keeps renewed tokens in the store, and prefers them to older ones.
   const session = await sdk.Session.open({ ...barePlatform, url: command.http, store, tokens, backlog: "all" });
   session.on("message", (record) => {
     const position = { conversation: toHex(record.conversation), seq_id: Number(record.seqId) };
-    if (isText(record)) write({ event: "message", ...position, text: textOf(record) });
+    if (hasText(record)) write({ event: "message", ...position, text: textOf(record) });
   });
   session.on("status", (status) => {
     write({ event: status.state, code: status.state === "closed" ? status.error?.code : undefined });
+    if (status.state === "offline") setTimeout(() => session.reconnect(), RETRY_MS_MAX).unref();
   });
   session.on("reset", () => write({ event: "reset" }));
-  return session;
+  return { session, store };
 }
 
-async function send(session: Session, conversation: Uint8Array, text: string): Promise<void> {
-  const { id } = await session.enqueue(conversation, text);
+async function send(session: Session, conversation: Uint8Array, message: NewMessage): Promise<void> {
+  const { id } = await session.enqueue(conversation, message);
   write({ event: "queued" });
   const stopListening = session.on("pending", (queue) => {
     const pending = queue.find((message) => message.id === id);
@@ -60,17 +77,46 @@ async function send(session: Session, conversation: Uint8Array, text: string): P
   });
 }
 
-async function list(session: Session, conversation: Uint8Array): Promise<void> {
-  const { records } = await session.history(conversation, { limit: 10_000, storedOnly: true });
-  write({ event: "stored", texts: records.filter(isText).map(textOf) });
+async function list({ session, store }: Device, conversation: Uint8Array): Promise<void> {
+  const query = { limit: 10_000, storedOnly: true };
+  const page = await session.history(conversation, query).catch(async (error: unknown) => {
+    if (!(error instanceof SkeinError && error.code === "session_over")) throw error;
+    // A session that was ended refuses to read, so this looks at what it has left behind.
+    const range = records.under([toHex(conversation)]);
+    return { records: await store.transaction("readonly", (reader) => records.scan(reader, range)) };
+  });
+  write({ event: "stored", texts: page.records.filter(hasText).map(textOf) });
 }
 
-let session: Session | undefined;
-for await (const line of createInterface({ input: process.stdin })) {
-  const command = JSON.parse(line) as Command;
-  if (command.command === "open") session = await open(command);
-  else if (!session) throw new Error("the first command must be `open`");
-  else if (command.command === "send") await send(session, fromHex(command.conversation), command.text);
-  else await list(session, fromHex(command.conversation));
+async function listConversations(session: Session): Promise<void> {
+  const titles = [];
+  for (const row of await session.conversations()) {
+    const peer = row.peer === 0n ? undefined : await session.profile(row.peer);
+    titles.push(peer ? peer.nickname || peer.name : row.title);
+  }
+  write({ event: "conversations", titles: titles.filter(Boolean) });
 }
-await session?.close();
+
+async function run(device: Device, command: Command): Promise<void> {
+  switch (command.command) {
+    case "send":
+      return send(device.session, fromHex(command.conversation), command.text);
+    case "send_file": {
+      const files = [{ data: await readFile(command.path), type: command.content_type }];
+      return send(device.session, fromHex(command.conversation), { content: command.text, files });
+    }
+    case "list":
+      return list(device, fromHex(command.conversation));
+    case "list_conversations":
+      return listConversations(device.session);
+  }
+}
+
+let device: Device | undefined;
+for await (const line of createInterface({ input: process.stdin })) {
+  const command = JSON.parse(line) as Open | Command;
+  if (command.command === "open") device = await open(command);
+  else if (device) await run(device, command);
+  else throw new Error("the first command must be `open`");
+}
+await device?.session.close();

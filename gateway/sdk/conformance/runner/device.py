@@ -1,0 +1,54 @@
+"""A user's device. Its store, its link and its sign-in outlast the runs of its driver."""
+
+from contextlib import suppress
+from pathlib import Path
+
+from api import Json
+from cluster import Node
+from driver import Driver
+from link import Link
+
+
+class Device:
+    def __init__(self, store: Path, node: Node) -> None:
+        store.mkdir()
+        self.store = store
+        self.link = Link()
+        self.driver: Driver | None = None
+        # The tokens of the sign-in. Every run gets these, so a driver must keep the renewed ones itself.
+        self.tokens: Json = {}
+        # The texts that have been found in the store's files, which shows that a search can find them.
+        self.found_texts: set[str] = set()
+        # The bytes that crossed the link of the device which this one replaces.
+        self.predecessor_bytes: int | None = None
+        self.connect_to(node)
+
+    def connect_to(self, node: Node) -> None:
+        self.node = node
+        self.link.connect_to(node.tcp_port, node.http_port)
+
+    def start(self, command: list[str]) -> None:
+        self.link.reset_counts()
+        self.driver = Driver(command, self.store.with_suffix(".log"))
+        places = {"store": str(self.store), "tcp": self.link.tcp_address, "http": self.link.http_url}
+        expiry = {"access_expires_ms": int(self.tokens["access_expires_ms"])}
+        self.driver.write({"command": "open"} | places | self.tokens | expiry)
+
+    def kill(self) -> None:
+        if self.driver:
+            self.driver.kill()
+        self.driver = None
+
+    def close(self) -> None:
+        self.kill()
+        self.link.close()
+
+    def files_with(self, text: str) -> list[str]:
+        """The names of the store's files whose bytes contain a text."""
+        names = []
+        for path in self.store.rglob("*"):
+            # The driver may delete a file at any time.
+            with suppress(FileNotFoundError):
+                if path.is_file() and text.encode() in path.read_bytes():
+                    names.append(path.name)
+        return names
