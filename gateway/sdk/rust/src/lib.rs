@@ -75,6 +75,7 @@ mod clock;
 mod connection;
 mod convert;
 mod error;
+mod private_file;
 mod request;
 mod session;
 #[cfg(feature = "sqlite")]
@@ -106,7 +107,7 @@ pub use session::{
 };
 pub use tls::Tls;
 pub use tokens::RefreshingTokens;
-pub use transfer::{Transfers, sha256_of};
+pub use transfer::{DownloadError, TransferProgress, Transfers, sha256_of};
 pub use types::{
     Conversation, HistoryPage, HistoryQuery, Membership, MessageChange, Outgoing, Recalled, Receipt, Record,
     SendOutcome, Step, Stored, Tokens, User,

@@ -1,18 +1,15 @@
 //! `skein media`: uploads and downloads attachments.
-//!
-//! Invariant: a downloaded file gets its final name only once it is complete and matches the upload's size and hash.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use clap::Subcommand;
-use gateway::client::{Connection, Download, MediaAbout, Transfers, sha256_of};
+use gateway::client::{Connection, DownloadError, MediaAbout, Transfers, sha256_of};
 use logstore::RecordKind;
 use logstore::id::{ConversationId, MediaId};
 use serde::Serialize;
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
-use uuid::Uuid;
 
 use super::identity::{Authenticated, Identity};
 use super::send::Recipient;
@@ -112,7 +109,10 @@ pub async fn download(
         transfers.download(&download.request, &mut stdout).await?;
         return Ok(stdout.flush().await?);
     }
-    download_atomically(transfers, &download, out).await?;
+    transfers.download_to_file(&download, out, |_| {}).await.map_err(|error| match error {
+        DownloadError::Transfer(error) => Failure::from(error),
+        error => Failure::from(error),
+    })?;
     printer.one(&MediaRow::of(media, &download.about))
 }
 
@@ -132,36 +132,6 @@ pub async fn upload(
     let upload = signed.connection.create_media(&about, signed.welcome.clock.id()).await?;
     transfers.upload(&upload.request, open().await?).await?;
     Ok((upload.media, about))
-}
-
-async fn download_atomically(transfers: &Transfers, download: &Download, to: &Path) -> Result<(), Failure> {
-    let part = partial_path(to);
-    let saved = match download_and_verify(transfers, download, &part).await {
-        Ok(()) => tokio::fs::rename(&part, to).await.with_context(|| to.display().to_string()).map_err(Failure::from),
-        failed => failed,
-    };
-    if saved.is_err() {
-        let _ = tokio::fs::remove_file(&part).await;
-    }
-    saved
-}
-
-async fn download_and_verify(transfers: &Transfers, download: &Download, to: &Path) -> Result<(), Failure> {
-    let (context, about) = (|| to.display().to_string(), &download.about);
-    let mut file = File::from_std(logstore::io::private::create(to).with_context(context)?);
-    transfers.download(&download.request, &mut file).await?;
-    file.sync_all().await.with_context(context)?;
-    let found = sha256_of(File::open(to).await.with_context(context)?).await.with_context(context)?;
-    if found == (about.size, about.hash) {
-        Ok(())
-    } else {
-        Err(anyhow!("the downloaded file does not match the uploaded size and hash").into())
-    }
-}
-
-fn partial_path(file: &Path) -> PathBuf {
-    // The temporary name is not derived from the final name, which may already be as long as the file system allows.
-    file.with_file_name(format!(".skein-{}.part", Uuid::now_v7().simple()))
 }
 
 /// Chooses the kind of a message with these attachments, from the MIME type of the first.
