@@ -3,8 +3,10 @@
 //!
 //! | Type | Role |
 //! |---|---|
-//! | [`Connection`] | One socket. It pipelines requests, has a typed method for most operations, and yields [`Pushes`] |
-//! | [`Session`] | A device. It reconnects, resends, fills gaps, and yields each record once, in order, as an [`Event`] |
+//! | [`Connection`] | One socket. It pipelines requests, has a typed method for most operations, and yields [`Pushes`]
+//! |
+//! | [`Session`] | A device. It reconnects, resends, fills gaps, and yields each record once, in order, as an [`Event`]
+//! |
 //! | [`SessionControl`] | Suspends and resumes a session, reports network changes to it, and watches presence |
 //! | [`Progress`] | A session's position, to persist across restarts |
 //! | [`TokenSource`] | Supplies a session with fresh access tokens. [`RefreshingTokens`] does so for a signed-in user |

@@ -125,6 +125,12 @@ impl SessionControl {
         matches!(self.settings.borrow().activity, Activity::Suspended { .. })
     }
 
+    /// The interest that was set last.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn interest(&self) -> Interest {
+        self.read(|settings| settings.interest.clone())
+    }
+
     /// Subscribes to the settings. Waiting for a change cannot fail while this handle exists.
     pub(super) fn subscribe(&self) -> watch::Receiver<Settings> {
         self.settings.subscribe()

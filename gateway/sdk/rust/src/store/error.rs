@@ -1,8 +1,8 @@
 //! The errors of the store and its client.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use crate::{Error, User};
+use crate::{DownloadError, Error, User};
 
 /// A failure of a [`Store`](super::Store) or a [`Client`](super::Client).
 #[derive(Debug, thiserror::Error)]
@@ -36,12 +36,47 @@ pub enum StoreError {
         /// The maximum number of queued messages.
         limit: u32,
     },
+    /// The send queue has no room for the files. The message was not queued.
+    #[error("the send queue holds at most {limit} bytes of files")]
+    QueuedFilesFull {
+        /// The maximum total size of the queued files, in bytes.
+        limit: u64,
+    },
+    /// A file could not be copied, read or written.
+    #[error("cannot use the file {}: {reason}", .path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        reason: String,
+    },
+    /// A thumbnail does not have the form that all clients share.
+    #[error("the thumbnail cannot be used: {0}")]
+    BadThumbnail(String),
+    /// The client has stopped, because it or another client has signed out and emptied the store.
+    #[error("the user has signed out, and the store was emptied")]
+    SignedOut,
     /// The call needs the server, but the client is not connected.
     #[error("not connected to the server")]
     Offline,
     /// A request failed, or the session ended.
     #[error(transparent)]
     Client(#[from] Error),
+}
+
+impl StoreError {
+    pub(super) fn of_file(path: &Path, error: &std::io::Error) -> StoreError {
+        StoreError::File { path: path.into(), reason: error.to_string() }
+    }
+}
+
+impl From<DownloadError> for StoreError {
+    fn from(error: DownloadError) -> StoreError {
+        match error {
+            DownloadError::Transfer(error) => StoreError::Client(error),
+            DownloadError::File { path, reason } => StoreError::File { path, reason },
+        }
+    }
 }
 
 impl From<rusqlite::Error> for StoreError {

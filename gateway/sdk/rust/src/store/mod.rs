@@ -6,12 +6,18 @@
 //! | [`Client`] | Runs a [`Session`](crate::Session) on a store. It starts offline, and sends the queue when it can |
 //! | [`Updates`] | Tells the application that the store has changed |
 //!
-//! An application draws its screen from the store, and draws it again after each [`Update`].
+//! An application draws its screen from the store, and draws the parts again that each [`Update::Changed`] names.
 
+mod attachment;
+mod changed;
 mod client;
 mod error;
+mod file_directory;
+mod fold;
 mod tables;
 
+pub use attachment::{Attachment, NewFile, NewThumbnail, THUMBNAIL_BYTES_MAX, Thumbnail, pair_thumbnails};
+pub use changed::Changed;
 pub use client::{Client, Update, Updates};
 pub use error::StoreError;
-pub use tables::{Page, QUEUED_MESSAGES_MAX, QueueId, QueuedMessage, Store};
+pub use tables::{Page, QUEUED_FILE_BYTES_MAX, QUEUED_MESSAGES_MAX, QueueId, QueuedFile, QueuedMessage, Store};

@@ -23,8 +23,8 @@ const CONTENT_LENGTH: &str = "content-length";
 /// Number of bytes that are passed to the network at a time, and so the step in which progress is seen.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// An upload fails if the network accepts none of its bytes for this long. The time is long because the socket's buffers
-/// can hold minutes of a slow link's traffic. TCP itself reports a dead link much sooner.
+/// An upload fails if the network accepts none of its bytes for this long. The time is long because the socket's
+/// buffers can hold minutes of a slow link's traffic. TCP itself reports a dead link much sooner.
 const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Transfers {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use gateway::config::{Config, Size};
 use gateway::node::Node;
-use skein_client::store::{Client, Page, Store, Update, Updates};
+use skein_client::store::{Client, Page, Store, StoreError, Update, Updates};
 use skein_client::{
     ClientMsgId, Connection, ConversationId, Event, Greeting, MessageClock, Options, Outgoing, Record, SeqId,
     SessionOptions, Tokens,
 };
-use skein_test_support::{reserve_port, within_timeout};
+use skein_test_support::{reserve_port, wait_for, within_timeout};
 use tempfile::TempDir;
 
 pub struct Server {
@@ -72,6 +72,29 @@ impl Server {
         self.dir.path().join(format!("{name}.sqlite"))
     }
 
+    /// Writes a file outside the stores, and returns its path.
+    pub fn write_file(&self, name: &str, content: &[u8]) -> PathBuf {
+        let path = self.dir.path().join(name);
+        std::fs::write(&path, content).unwrap();
+        path
+    }
+
+    /// Waits until the user's database, its write-ahead log and its queued files have all of the words `present`
+    /// between them, and none of the words `absent`.
+    pub async fn wait_until_files_hold(&self, name: &str, present: &[&str], absent: &[&str]) {
+        let path = |ending: &str| self.dir.path().join(format!("{name}.sqlite{ending}"));
+        wait_for(format!("the store's files to hold {present:?} and not {absent:?}"), async || {
+            let copies = std::fs::read_dir(path("-files")).into_iter().flatten().flatten().map(|file| file.path());
+            // The log comes first, because its pages move to the database.
+            let files = [path("-wal"), path("")].into_iter().chain(copies);
+            let bytes: Vec<u8> = files.flat_map(|file| std::fs::read(file).unwrap_or_default()).collect();
+            let text = String::from_utf8_lossy(&bytes);
+            let found: Vec<&str> = present.iter().chain(absent).copied().filter(|word| text.contains(*word)).collect();
+            if found == present { Ok(()) } else { Err(format!("{found:?}")) }
+        })
+        .await;
+    }
+
     /// Starts a client on the user's store, and waits until it has caught up.
     pub async fn start_device(&self, name: &str) -> Device {
         let mut device = Device::start(&self.address, self.login(name).await.access_token, &self.store_path(name));
@@ -110,6 +133,15 @@ impl Device {
 
     pub async fn wait_for_update(&mut self, is_wanted: impl Fn(&Update) -> bool) {
         while !is_wanted(&within_timeout("an update", self.updates.next()).await.unwrap()) {}
+    }
+
+    /// Waits until the client stops, and returns the reason.
+    pub async fn wait_for_failure(&mut self) -> StoreError {
+        loop {
+            if let Err(error) = within_timeout("the client to fail", self.updates.next()).await {
+                return error;
+            }
+        }
     }
 
     /// Checks the store after each update, until it meets the condition.

@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod absence;
+mod files;
 mod harness;
 mod lifecycle;
 mod network;
@@ -10,6 +12,7 @@ mod network;
 mod placement;
 mod renewal;
 mod search;
+mod sign_out;
 mod store_file;
 mod sync;
 

@@ -16,12 +16,14 @@ async fn search_finds_words_with_and_without_spaces_around_them() {
         "新的iPhone手机",
         "ラーメンを食べた",
         "서울에서 만나요",
+        "καλημέρα ёлка مَرْحَبًا",
+        "कीमा हिन्दी ข้าว",
     ];
     let last = post(&alice, chat, &texts).await;
     let mut bob = server.start_device("bob").await;
     bob.wait_for_record(chat, last).await;
 
-    let cases: [(&str, &[usize]); 16] = [
+    let cases: [(&str, &[usize]); 23] = [
         ("北京", &[0]),
         ("开会", &[0]),
         ("京", &[1, 0]),
@@ -34,6 +36,13 @@ async fn search_finds_words_with_and_without_spaces_around_them() {
         ("ｉｐｈｏｎｅ手机", &[3]),
         ("ﾗｰﾒﾝ", &[4]),
         ("서울", &[5]),
+        ("ΚΑΛΗΜΕΡΑ", &[6]),
+        ("елка", &[6]),
+        ("مرحبا", &[6]),
+        ("कीमा हिन् ข้าว", &[7]),
+        ("काम", &[]),
+        ("दी", &[]),
+        ("ขาว", &[]),
         ("\"noon* (", &[2]),
         ("noon OR 北京", &[]),
         ("*:^-", &[]),
@@ -53,7 +62,7 @@ async fn search_finds_words_with_and_without_spaces_around_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn edits_and_recalls_reach_the_store_and_its_index() {
+async fn edited_recalled_hidden_and_cleared_text_leaves_the_store_its_index_and_its_files() {
     let server = Server::start().await;
     let (alice, chat) = server.open_chat().await;
     let mut bob = server.start_device("bob").await;
@@ -73,9 +82,23 @@ async fn edits_and_recalls_reach_the_store_and_its_index() {
     assert_eq!(bob.store.message(chat, edited).unwrap().unwrap().changes.edits, 1);
     assert!(bob.store.message(chat, recalled).unwrap().unwrap().removed);
     assert_eq!(bob.store.conversation(chat).unwrap().unwrap().unread, 2);
+    server.wait_until_files_hold("bob", &["a reply"], &["misspelled", "confidential"]).await;
 
+    // Another program's transaction keeps the old pages in the files, but only until it ends.
+    let (hidden, other_device) = (post(&alice, chat, &["anchovy"]).await, server.connect("bob").await);
+    bob.wait_for_record(chat, hidden).await;
+    let reader = rusqlite::Connection::open(server.store_path("bob")).unwrap();
+    reader.execute_batch("BEGIN").unwrap();
+    reader.query_row("SELECT count(*) FROM messages", [], |_| Ok(())).unwrap();
+    other_device.hide(chat, hidden).await.unwrap();
+    bob.wait_until(|store| store.message(chat, hidden).unwrap().is_none()).await;
+    server.wait_until_files_hold("bob", &["anchovy"], &[]).await;
+    reader.execute_batch("COMMIT").unwrap();
+    server.wait_until_files_hold("bob", &["a reply"], &["anchovy"]).await;
+
+    other_device.clear_conversation(chat, hidden).await.unwrap();
+    server.wait_until_files_hold("bob", &[], &["a reply", "在上海"]).await;
     bob.stop().await;
-    assert_eq!(find_in_file(&server, &["misspelled", "confidential", "a reply"]), ["a reply"]);
     server.stop().await;
 }
 
@@ -99,17 +122,7 @@ async fn expired_messages_leave_the_store_and_its_index_while_offline() {
     }
     assert_eq!(bob.texts(chat), ["permanent"]);
     assert_eq!(bob.store.conversation(chat).unwrap().unwrap().unread, 0);
-    // Reads omit a message from the moment it expires, which can be just before the client deletes it.
-    bob.store.remove_expired().unwrap();
+    server.wait_until_files_hold("bob", &["permanent"], &["fleeting"]).await;
     bob.stop().await;
-    assert_eq!(find_in_file(&server, &["fleeting", "permanent"]), ["permanent"]);
     server.stop().await;
-}
-
-/// Returns those of the words that occur anywhere in Bob's file, once its write-ahead log has been merged into it.
-fn find_in_file<'a>(server: &Server, words: &[&'a str]) -> Vec<&'a str> {
-    let path = server.store_path("bob");
-    rusqlite::Connection::open(&path).unwrap().execute_batch("PRAGMA wal_checkpoint(TRUNCATE)").unwrap();
-    let file = String::from_utf8_lossy(&std::fs::read(path).unwrap()).into_owned();
-    words.iter().copied().filter(|word| file.contains(word)).collect()
 }

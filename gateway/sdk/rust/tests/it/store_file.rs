@@ -1,11 +1,10 @@
-//! Tests of the client store's database file: which files the store refuses to open, and what a failed write leaves in
+//! Tests of the client store's database file: which files the store opens or refuses, and what a failed write leaves in
 //! the file.
 
-use skein_client::store::{Store, StoreError};
+use skein_client::store::{Page, Store, StoreError};
 use skein_client::{ConversationId, SeqId};
-use skein_test_support::within_timeout;
 
-use crate::harness::{Device, Server, new_text, post};
+use crate::harness::{Device, Server, new_text, post, texts_of};
 
 #[test]
 fn a_file_that_is_not_a_store_of_this_release_is_refused_and_left_alone() {
@@ -14,13 +13,35 @@ fn a_file_that_is_not_a_store_of_this_release_is_refused_and_left_alone() {
     std::fs::write(&text, "some notes\n".repeat(100)).unwrap();
     rusqlite::Connection::open(&foreign).unwrap().execute_batch("CREATE TABLE recipes (name)").unwrap();
     drop(Store::open(&newer).unwrap());
-    rusqlite::Connection::open(&newer).unwrap().execute_batch("PRAGMA user_version = 2").unwrap();
+    rusqlite::Connection::open(&newer).unwrap().execute_batch("PRAGMA user_version = 3").unwrap();
 
-    for (path, reason) in [(text, "not a database"), (foreign, "another application"), (newer, "has version 2")] {
+    for (path, reason) in [(text, "not a database"), (foreign, "another application"), (newer, "has version 3")] {
         let before = std::fs::read(&path).unwrap();
         let message = Store::open(&path).err().unwrap().to_string();
         assert!(message.contains(reason) && message.contains(path.to_str().unwrap()), "{message}");
         assert_eq!(std::fs::read(&path).unwrap(), before);
+    }
+}
+
+/// `skein chat` wrote the file with version 1 of the schema, which release 0.2.0 has. It must never be written again.
+#[test]
+fn a_store_of_the_first_release_opens_whole_and_gets_the_new_search_index() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("store");
+    std::fs::write(&path, include_bytes!("store_v1.sqlite")).unwrap();
+    // The first round migrates the file, and the second opens the result.
+    for _ in 0..2 {
+        let store = Store::open(&path).unwrap();
+        let chat = store.conversations(10).unwrap().remove(0);
+        assert_eq!((store.user().unwrap().unwrap().name, store.title(&chat).unwrap()), ("omar".into(), "ines".into()));
+        assert_eq!(store.contacts().unwrap()[0].user, chat.peer);
+        assert_eq!(store.progress().unwrap().last(chat.conversation), SeqId(5));
+        let messages = store.messages(chat.conversation, Page::Newest, 10).unwrap();
+        assert!(messages[3].removed);
+        assert_eq!(texts_of(messages), ["καλημέρα κόσμε", "कीमा", "明天北京见"]);
+        assert_eq!(store.queued(None).unwrap()[0].message.content, "still queued");
+        let hits = ["ΚΑΛΗΜΕΡΑ", "कीमा", "北京", "काम"].map(|query| store.search(query, None, 10).unwrap().len());
+        assert_eq!(hits, [1, 1, 1, 0]);
     }
 }
 
@@ -51,7 +72,7 @@ async fn a_message_its_index_entry_its_seq_id_and_its_dequeuing_are_one_transact
                  BEGIN SELECT raise(ABORT, 'injected fault'); END";
     database.execute_batch(fault).unwrap();
     bob.client.send_text(chat, "second").await.unwrap();
-    let error = wait_for_failure(&mut bob).await;
+    let error = bob.wait_for_failure().await;
     assert!(error.to_string().contains("injected fault"), "{error}");
     assert_eq!(bob.texts(chat), ["first"]);
     assert!(bob.search("second").is_empty());
@@ -77,7 +98,7 @@ async fn another_users_session_cannot_use_the_store_or_send_its_queue() {
     bob.stop().await;
 
     let mut wrong = Device::start(&server.address, server.login("alice").await.access_token, &server.store_path("bob"));
-    assert!(matches!(wait_for_failure(&mut wrong).await, StoreError::OtherUser { owner, .. } if owner.name == "bob"));
+    assert!(matches!(wrong.wait_for_failure().await, StoreError::OtherUser { owner, .. } if owner.name == "bob"));
     assert_eq!(wrong.store.queued(None).unwrap().len(), 1);
     assert_eq!(post(&alice, chat, &["the first message"]).await, SeqId(1));
     server.stop().await;
@@ -99,12 +120,4 @@ async fn a_full_queue_refuses_further_messages() {
     assert_eq!(bob.client.send(message).await.unwrap(), id, "a queued message is not queued again");
     bob.stop().await;
     server.stop().await;
-}
-
-async fn wait_for_failure(device: &mut Device) -> StoreError {
-    loop {
-        if let Err(error) = within_timeout("the store to fail", device.updates.next()).await {
-            return error;
-        }
-    }
 }

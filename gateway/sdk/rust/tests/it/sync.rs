@@ -3,11 +3,12 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use skein_client::store::{Page, Store, StoreError, Update};
+use skein_client::store::{Changed, Page, Store, StoreError, Update};
 use skein_client::{
     Code, Connection, Conversation, ConversationId, ConversationName, Event, Extras, FriendStep, Friendship,
     GroupEdited, GroupSet, MessageClock, NewMarks, Outgoing, SeqId,
 };
+use skein_test_support::within_timeout;
 
 use crate::harness::{Server, new_id, new_text, post, post_messages, texts_of};
 
@@ -184,6 +185,40 @@ async fn stored_contacts_reflect_friend_requests_and_blocks() {
     bob.wait_until(|store| find(store).is_some_and(|contact| contact.is_blocked)).await;
     bob.stop().await;
     assert!(find(&Store::open(server.store_path("bob")).unwrap()).unwrap().is_blocked);
+
+    // A later client reads only the changes, which include the contacts that are gone.
+    let other_device = server.connect("bob").await;
+    other_device.block(dora_id, false).await.unwrap();
+    other_device.befriend(dora_id, FriendStep::End).await.unwrap();
+    let mut bob = server.start_device("bob").await;
+    bob.wait_until(|store| find(store).is_none()).await;
+    bob.stop().await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_name_the_parts_of_the_store_that_have_changed() {
+    let server = Server::start().await;
+    let (alice, chat) = server.open_chat().await;
+    let group = alice.create_group("team", &[server.login("bob").await.user.id], new_id()).await.unwrap().conversation;
+    let mut bob = server.start_device("bob").await;
+    post(&alice, chat, &["hello"]).await;
+    let peer = server.login("alice").await.user.id;
+    let mut changed = Changed::default();
+    while !(changed.timelines.contains(&chat) && changed.conversations.contains(&chat)) {
+        if let Update::Changed(more) = within_timeout("an update", bob.updates.next()).await.unwrap() {
+            changed.merge(&more);
+        }
+    }
+    assert!(!changed.everything && !changed.timelines.contains(&group), "{changed:?}");
+
+    let stranger = alice.register("dora", "dora-demo", new_id()).await.unwrap().user.id;
+    alice.add_members(group, &[stranger], new_id()).await.unwrap();
+    bob.wait_for_update(|update| matches!(update, Update::Changed(changed) if changed.profiles.contains(&stranger)))
+        .await;
+    bob.client.wait_until_online().await.unwrap().block(peer, true).await.unwrap();
+    bob.wait_for_update(|update| matches!(update, Update::Changed(changed) if changed.contacts)).await;
+    bob.stop().await;
     server.stop().await;
 }
 

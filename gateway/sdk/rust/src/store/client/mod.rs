@@ -1,7 +1,7 @@
 //! A client that keeps a [`Store`] in sync with the server, and works while the server is unreachable.
 //!
-//! One task runs four loops: `receive` stores the session's events, `send` empties the send queue, `refresh` fetches
-//! the data that the server does not push, and `expire` deletes expired messages.
+//! One task runs five loops: `receive` stores the session's events, `send` empties the send queue, `upload` uploads the
+//! queue's files, `refresh` fetches the data that the server does not push, and `expire` deletes expired messages.
 //!
 //! Invariants:
 //!
@@ -9,24 +9,34 @@
 //! - The client sends nothing until it has confirmed that the signed-in user owns the local store.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use skein_ids::{ConversationId, SeqId};
-use tokio::sync::{Notify, mpsc, watch};
+use skein_model::Code;
+use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{QueueId, Store, StoreError};
+use crate::session::is_retryable;
 use crate::{
-    Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SendOutcome, SessionControl, SessionOptions,
-    SessionSender, TokenSource,
+    Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SessionControl, SessionOptions, SessionSender, Tls,
+    TokenSource, Transfers,
 };
 
+mod contacts;
 mod expire;
+mod files;
 mod lifecycle;
+mod members;
 mod receive;
 mod refresh;
 mod send;
+mod sign_out;
+mod updates;
+mod upload;
+
+pub use updates::{Update, Updates};
 
 /// Maximum number of updates that the application has not consumed. Beyond this, the client stops receiving.
 const QUEUED_UPDATES_MAX: usize = 1024;
@@ -41,46 +51,26 @@ pub struct Client {
     _stop_on_drop: Arc<DropGuard>,
 }
 
-/// A client's updates, in order.
-///
-/// The application must keep consuming the updates. While their queue is full, the client reads nothing from the
-/// server, not even replies to requests. If the updates are not needed, drop this value.
-pub struct Updates {
-    receiver: mpsc::Receiver<Result<Update, StoreError>>,
-}
-
-/// Notifies the application of a change that has already been written to the local store.
-#[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-#[expect(clippy::large_enum_variant, reason = "nearly all updates are events, the large variant")]
-pub enum Update {
-    /// An event of the session. Each record is reported once, and in order within its conversation.
-    /// [`Event::Offline`] is also reported for each failed attempt to make the first connection.
-    Event(Event),
-    /// The server has stored a queued message or has permanently refused it. If the ack was lost, this update may never
-    /// be reported, but the stored message still arrives as a record.
-    Settled {
-        /// The message's id in the local send queue.
-        id: QueueId,
-        /// The server's answer.
-        outcome: SendOutcome,
-    },
-    /// Contacts, profiles, conversations or messages were read from the server.
-    Refreshed,
-    /// Messages have expired.
-    Expired,
-}
-
 /// The state that the client's handles and its task share.
 struct SharedClientState {
     store: Store,
+    /// The handle for the client's own calls, which cannot write once the store has been emptied.
+    fenced_store: Store,
     control: SessionControl,
     /// The current link to the server. `None` while the client is offline.
     link: watch::Sender<Option<SessionConnection>>,
+    tls: Option<Tls>,
+    transfers: OnceLock<Result<Transfers, String>>,
+    /// Keeps messages in the order of the application's calls while a file is being copied.
+    enqueue_turn: Mutex<()>,
     wake_send: Notify,
+    wake_upload: Notify,
     wake_refresh: Notify,
     wake_expire: Notify,
     are_contacts_stale: AtomicBool,
+    /// Whether the current connection has caught up. Until then, the link is left to the list and its names.
+    is_caught_up: AtomicBool,
+    has_signed_out: AtomicBool,
     stop: CancellationToken,
 }
 
@@ -109,19 +99,27 @@ impl Client {
         tokens: Arc<dyn TokenSource>,
         store: Store,
     ) -> (Client, Updates) {
+        let changes = store.watch();
         let shared = Arc::new(SharedClientState {
+            fenced_store: store.fenced(),
             store,
             control: SessionControl::new(&options),
             link: watch::Sender::new(None),
+            tls: options.connection.tls.clone(),
+            transfers: OnceLock::new(),
+            enqueue_turn: Mutex::new(()),
             wake_send: Notify::new(),
+            wake_upload: Notify::new(),
             wake_refresh: Notify::new(),
             wake_expire: Notify::new(),
             are_contacts_stale: AtomicBool::new(true),
+            is_caught_up: AtomicBool::new(false),
+            has_signed_out: AtomicBool::new(false),
             stop: CancellationToken::new(),
         });
         let (updates, receiver) = mpsc::channel(QUEUED_UPDATES_MAX);
         tokio::spawn(Worker { shared: shared.clone(), updates }.run(server.to_owned(), options, tokens));
-        (Client { _stop_on_drop: Arc::new(shared.stop.clone().drop_guard()), shared }, Updates { receiver })
+        (Client { _stop_on_drop: Arc::new(shared.stop.clone().drop_guard()), shared }, Updates { receiver, changes })
     }
 
     /// The store, for reading.
@@ -129,12 +127,10 @@ impl Client {
         &self.shared.store
     }
 
-    /// Queues a message, and returns once the queue is on disk. The client sends the message after all earlier ones,
-    /// now or after a reconnect or restart. [`Store::clock`] supplies message ids.
+    /// Queues a message, and returns once the queue is on disk. The client sends the message after all earlier ones
+    /// of its conversation, now or after a reconnect or restart. [`Store::clock`] supplies message ids.
     pub async fn send(&self, message: Outgoing) -> Result<QueueId, StoreError> {
-        let id = self.shared.with_store(move |store| store.enqueue(&message)).await?;
-        self.shared.wake_send.notify_one();
-        Ok(id)
+        self.send_with_files(message, Vec::new()).await
     }
 
     /// Queues a text message, like [`Client::send`].
@@ -146,15 +142,13 @@ impl Client {
     /// Queues a message that the server refused for sending again, as a new message. Returns `None` if `id` does not
     /// identify a refused message.
     pub async fn retry(&self, id: QueueId) -> Result<Option<QueueId>, StoreError> {
-        let id = self.shared.with_store(move |store| store.requeue_refused(id)).await?;
-        self.shared.wake_send.notify_one();
-        Ok(id)
+        self.change_queue(move |store| store.requeue_refused(id)).await
     }
 
-    /// Removes a refused message from the queue. Returns false if `id` is not a refused message. Other messages cannot
-    /// be removed, because the server may already have them.
+    /// Removes a message from the queue if it was refused, or if one of its files is not uploaded yet. Returns false
+    /// for any other message: it cannot be removed, because the server may already have it.
     pub async fn discard(&self, id: QueueId) -> Result<bool, StoreError> {
-        self.shared.with_store(move |store| store.discard_refused_message(id)).await
+        self.change_queue(move |store| store.discard_unsent(id)).await
     }
 
     /// Marks a conversation as read up to the record `upto`. The server is told when the client is online.
@@ -209,13 +203,21 @@ impl Client {
     pub fn close(&self) {
         self.shared.stop.cancel();
     }
-}
 
-impl Updates {
-    /// Returns the next update. An error means that the client has stopped; the store can still be read. Cancelling
-    /// this call loses no update.
-    pub async fn next(&mut self) -> Result<Update, StoreError> {
-        self.receiver.recv().await.unwrap_or_else(|| Err(stopped_error()))
+    /// Changes the send queue, and wakes the loops that work on it even if the caller has stopped waiting.
+    async fn change_queue<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let shared = self.shared.clone();
+        let change_and_wake = move |store: &Store| {
+            let result = change(store);
+            shared.wake_send.notify_one();
+            shared.wake_upload.notify_one();
+            shared.wake_expire.notify_one();
+            result
+        };
+        self.shared.with_store(change_and_wake).await
     }
 }
 
@@ -225,7 +227,7 @@ impl SharedClientState {
         &self,
         call: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let store = self.store.clone();
+        let store = self.fenced_store.clone();
         let joined = tokio::task::spawn_blocking(move || call(&store)).await;
         joined.map_err(|error| StoreError::Database(error.to_string()))?
     }
@@ -248,6 +250,7 @@ impl Worker {
         let ended: Result<Infallible, StoreError> = tokio::select! {
             ended = self.receive_events(&server, options, tokens) => ended,
             ended = self.send_queued_messages() => ended,
+            ended = self.upload_queued_files() => ended,
             ended = self.refresh_when_woken() => ended,
             ended = self.expire_messages() => ended,
             () = self.shared.stop.cancelled() => Err(stopped_error()),
@@ -255,6 +258,7 @@ impl Worker {
         self.shared.link.send_replace(None);
         self.shared.stop.cancel();
         let Err(error) = ended;
+        let error = self.clear_store_if_signed_out(error).await;
         // Ignore a send error: it only means that the application has dropped `Updates`.
         let _ = self.updates.send(Err(error)).await;
     }
@@ -263,6 +267,11 @@ impl Worker {
         // A send error only means that the application dropped `Updates`.
         let _ = self.updates.send(Ok(update)).await;
     }
+}
+
+/// Whether a request may succeed later, if only on a connection with a new token.
+fn is_temporary(error: &Error) -> bool {
+    is_retryable(error) || matches!(error.code(), Some(Code::Unauthenticated | Code::SessionOver))
 }
 
 fn stopped_error() -> StoreError {

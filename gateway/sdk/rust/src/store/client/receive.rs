@@ -62,8 +62,22 @@ impl Worker {
             Some(_) => drop(self.shared.link.send_replace(None)),
             None => {}
         }
+        self.follow_catch_up(events).await?;
         self.shared.wake_refresh.notify_one();
         self.shared.wake_expire.notify_one();
+        Ok(())
+    }
+
+    /// Notes whether the connection has caught up. Records that are missing by then will not arrive, unless the server
+    /// withholds them because of the session's interest.
+    async fn follow_catch_up(&self, events: &[Event]) -> Result<(), StoreError> {
+        let latest = events.iter().rfind(|event| matches!(event, Event::Online { .. } | Event::CaughtUp));
+        let Some(is_caught_up) = latest.map(|event| matches!(event, Event::CaughtUp)) else { return Ok(()) };
+        if is_caught_up {
+            let interest = self.shared.control.interest();
+            self.shared.with_store(move |store| store.note_trailing_holes(&interest)).await?;
+        }
+        self.shared.is_caught_up.store(is_caught_up, Ordering::Relaxed);
         Ok(())
     }
 

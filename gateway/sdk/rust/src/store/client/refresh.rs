@@ -1,22 +1,25 @@
-//! Keeps the local store up to date where the session's events are not enough. It fetches contacts, profiles, and
-//! outdated conversations and messages from the server, and sends the user's receipts.
+//! Keeps the local store up to date where the session's events are not enough. It fetches profiles, contacts, and
+//! outdated conversations, messages and members from the server, and sends the user's receipts.
 //!
 //! The store itself records what still has to be fetched or sent, so a failed request or a restart loses nothing.
+//! Missing names come first, and do not wait for the catch-up. Data that is stored already is checked only after it.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use skein_ids::{ConversationId, SeqId, UserId};
-use skein_model::{Code, WantedContacts};
+use skein_ids::{ConversationId, SeqId};
+use skein_model::Code;
 
-use super::{Store, StoreError, Update, Worker};
+use super::{Store, StoreError, Update, Worker, is_temporary};
 use crate::session::is_retryable;
-use crate::{Connection, Contact, Error, Event, HistoryPage, HistoryQuery, Receipt};
+use crate::{Connection, Error, Event, HistoryPage, HistoryQuery, Receipt};
 
-/// Maximum number of items in one request. It is within the server's limits for lists, profiles and receipts.
+/// Maximum number of items in one request. It is within the server's limits for profiles and receipts.
 const REQUEST_ITEMS_MAX: u32 = 200;
+/// Number of conversations in a page of the list. The one that is looked for is usually among the first few.
+const LIST_PAGE_ROWS: u32 = 50;
 /// Maximum number of locally stored messages marked as stale that are fetched again in one round of refresh requests.
 const STALE_MESSAGES_PER_REFRESH_MAX: u32 = 16;
 /// The pause after each round of refresh requests. It lets several receipts in a busy conversation be sent as one.
@@ -37,13 +40,18 @@ impl Worker {
     /// Sends the pending requests that refresh locally stored data from the server, and returns how long to pause
     /// afterwards. Only errors from the local store are returned to the caller.
     async fn run_round(&self, connection: &Connection) -> Result<Duration, StoreError> {
-        let results = [
+        let is_caught_up = self.shared.is_caught_up.load(Ordering::Relaxed);
+        let mut results = Vec::from([
+            self.refresh_profiles(connection, is_caught_up).await,
             self.refresh_conversations(connection).await,
             self.refresh_contacts(connection).await,
-            self.refresh_profiles(connection).await,
             self.refresh_messages(connection).await,
             self.send_receipts(connection).await,
-        ];
+        ]);
+        if is_caught_up {
+            results.push(self.verify_messages(connection).await);
+            results.push(self.refresh_members(connection).await);
+        }
         let mut pause = PAUSE_BETWEEN_REFRESHES;
         for result in results {
             match result {
@@ -65,10 +73,11 @@ impl Worker {
     async fn refresh_conversations(&self, connection: &Connection) -> Result<(), StoreError> {
         let mut after = Bytes::new();
         while self.shared.with_store(Store::has_stale_conversations).await? {
-            let page = connection.list_conversations(REQUEST_ITEMS_MAX, after, true).await?;
+            let page = connection.list_conversations(LIST_PAGE_ROWS, after, true).await?;
             let states = page.conversations;
-            self.shared.with_store(move |store| store.refresh_stale_conversations(&states)).await?;
-            self.report(Update::Refreshed).await;
+            if self.shared.with_store(move |store| store.refresh_stale_conversations(&states)).await? {
+                self.report_refresh().await;
+            }
             after = page.next_after;
             if after.is_empty() {
                 break;
@@ -77,29 +86,15 @@ impl Worker {
         Ok(())
     }
 
-    async fn refresh_contacts(&self, connection: &Connection) -> Result<(), StoreError> {
-        let are_stale = &self.shared.are_contacts_stale;
-        if !are_stale.swap(false, Ordering::Relaxed) {
-            return Ok(());
-        }
-        let read = read_contacts(connection).await;
-        let contacts = read.inspect_err(|error| {
-            are_stale.fetch_or(is_retryable(error), Ordering::Relaxed);
-        })?;
-        self.shared.with_store(move |store| store.replace_contacts(&contacts)).await?;
-        self.report(Update::Refreshed).await;
-        Ok(())
-    }
-
-    async fn refresh_profiles(&self, connection: &Connection) -> Result<(), StoreError> {
-        let users = self.shared.with_store(|store| store.users_with_stale_profiles(REQUEST_ITEMS_MAX)).await?;
+    async fn refresh_profiles(&self, connection: &Connection, with_old: bool) -> Result<(), StoreError> {
+        let users = self.shared.with_store(move |store| store.users_with_stale_profiles(with_old, REQUEST_ITEMS_MAX));
+        let users = users.await?;
         if users.is_empty() {
             return Ok(());
         }
         let profiles = connection.profiles(&users).await?;
         self.shared.with_store(move |store| store.save_profiles(&users, &profiles)).await?;
-        self.shared.wake_refresh.notify_one();
-        self.report(Update::Refreshed).await;
+        self.report_refresh().await;
         Ok(())
     }
 
@@ -107,10 +102,28 @@ impl Worker {
         for position in self.shared.with_store(|store| store.stale_messages(STALE_MESSAGES_PER_REFRESH_MAX)).await? {
             let page = read_message(connection, position).await?;
             self.shared.with_store(move |store| store.refresh_message(position, page)).await?;
-            self.shared.wake_refresh.notify_one();
-            self.report(Update::Refreshed).await;
+            self.report_refresh().await;
         }
         Ok(())
+    }
+
+    /// Compares one page of the messages that a hole in the history may have changed.
+    async fn verify_messages(&self, connection: &Connection) -> Result<(), StoreError> {
+        let Some(query) = self.shared.with_store(Store::next_verification).await? else { return Ok(()) };
+        let page = match connection.history(query).await {
+            Err(error) if is_temporary(&error) => return Err(error.into()),
+            answer => answer.ok(),
+        };
+        self.shared.with_store(move |store| store.verify(query, page)).await?;
+        self.report_refresh().await;
+        Ok(())
+    }
+
+    /// Reports that data was read from the server, and schedules another round for whatever follows from it.
+    pub(super) async fn report_refresh(&self) {
+        self.shared.wake_refresh.notify_one();
+        self.shared.wake_expire.notify_one();
+        self.report(Update::Refreshed).await;
     }
 
     async fn send_receipts(&self, connection: &Connection) -> Result<(), StoreError> {
@@ -144,21 +157,6 @@ impl Worker {
         self.shared.wake_refresh.notify_one();
         Ok(())
     }
-}
-
-/// Reads all friends, friend requests and blocked users.
-async fn read_contacts(connection: &Connection) -> Result<Vec<Contact>, Error> {
-    let mut contacts = Vec::new();
-    for blocked in [false, true] {
-        let mut next = Some(UserId(0));
-        while let Some(after) = next {
-            let (page, next_after) =
-                connection.contacts(after, WantedContacts { blocked, ..Default::default() }).await?;
-            contacts.extend(page);
-            next = next_after;
-        }
-    }
-    Ok(contacts)
 }
 
 /// Reads one message. The page is empty if the user can no longer see it.

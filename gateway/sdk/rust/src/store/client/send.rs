@@ -2,11 +2,12 @@
 //!
 //! A message keeps its `client_msg_id` in the queue, so sending it again after a crash stores no duplicate.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use tokio::sync::mpsc;
 
-use super::{StoreError, Update, Worker};
+use super::{Store, StoreError, Update, Worker};
 use crate::Ticket;
 use crate::store::QueueId;
 
@@ -23,18 +24,20 @@ impl Worker {
         std::future::pending().await
     }
 
-    /// Submits each queued message once, until the session ends.
+    /// Submits each queued message once it is ready, until the session ends.
     async fn submit_messages(&self, submitted: mpsc::Sender<(QueueId, Ticket)>) -> Result<(), StoreError> {
-        let mut last: Option<QueueId> = None;
+        let mut in_session = BTreeSet::new();
         loop {
             let sender = self.shared.wait_for_link().await.sender;
-            let batch = self.shared.with_store(move |store| store.prepare_unsent(last, BATCH_MESSAGES_MAX)).await?;
+            let prepare = move |store: &Store| store.prepare_unsent(in_session, BATCH_MESSAGES_MAX);
+            let (batch, still_in_session) = self.shared.with_store(prepare).await?;
+            in_session = still_in_session;
             if batch.is_empty() {
                 self.shared.wake_send.notified().await;
                 continue;
             }
-            let (ids, messages): (Vec<_>, Vec<_>) = batch.into_iter().map(|queued| (queued.id, queued.message)).unzip();
-            last = ids.last().copied();
+            let (ids, messages): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+            in_session.extend(&ids);
             let Ok(tickets) = sender.send_all(messages).await else { return Ok(()) };
             for pending in ids.into_iter().zip(tickets) {
                 if submitted.send(pending).await.is_err() {

@@ -57,7 +57,7 @@ impl Tables<'_> {
             "UPDATE account SET user = ?1, name = ?2, history = iif(history = x'', ?3, history)",
             (user.id.0, &user.name, history),
         )?;
-        self.insert_profile_placeholder(user.id)
+        self.want_profile(user.id, self.now.0)
     }
 
     pub(super) fn advance_cursor(&self, step: Step) -> Result<(), StoreError> {

@@ -3,7 +3,7 @@
 //! The server sends a conversation's state only during catch-up. After that, the state follows from the records.
 //!
 //! Invariant: every record with a seq_id in `oldest..=highest` has been applied to the store, or is invisible to the
-//! user.
+//! user, or lies in the range `unverified`.
 
 use skein_ids::{ConversationId, ConversationName, Ordinal, SeqId, TimeMs, UserId};
 use skein_model::{GroupEdited, GroupSet, Kept, Marks};
@@ -24,14 +24,22 @@ pub(super) struct ConversationRow {
     pub counted_to: SeqId,
     /// Messages with a higher seq_id than this are known to expire after `state.lifetime_ms`.
     pub lifetime_from: SeqId,
-    /// The seq_id of the conversation's latest edit, recall or reaction record. A history page that was read before
-    /// that record was appended is outdated.
+    /// The seq_id of the conversation's latest edit, recall or reaction record, or of the end of a later hole. A
+    /// history page that was read before that record was appended is outdated.
     pub last_change: SeqId,
     /// The user's read position in this conversation, as the server is known to have stored it.
     pub read_reported: SeqId,
     /// Whether the conversation's state must be fetched from the server, because the user joined the conversation after
     /// this device last caught up.
     pub is_stale: bool,
+    /// Every record up to this seq_id has been applied, or noted as part of a hole: a range that did not arrive.
+    pub passed_to: SeqId,
+    /// The number of countable records up to `passed_to`. 0 if unknown.
+    pub passed_ordinal: Ordinal,
+    /// The end of the newest hole that may have held anything but messages.
+    pub last_hole: SeqId,
+    /// The first and last seq_id of the messages that must be compared with the server's.
+    pub unverified: Option<(SeqId, SeqId)>,
 }
 
 impl ConversationRow {
@@ -73,6 +81,10 @@ impl ConversationRow {
             last_change: SeqId(0),
             read_reported: SeqId(0),
             is_stale: !is_system_log(conversation),
+            passed_to: SeqId(0),
+            passed_ordinal: Ordinal(0),
+            last_hole: SeqId(0),
+            unverified: None,
         }
     }
 
@@ -92,6 +104,11 @@ impl ConversationRow {
     /// Updates a conversation's row to reflect its next record. The record's seq_id becomes `highest`, the last seq_id
     /// applied.
     pub fn append(&mut self, record: &Record, user: UserId) {
+        let ordinal_before = record.ordinal.0.saturating_sub(u64::from(record.kind.is_countable()));
+        self.pass_over(SeqId(record.seq_id.0.saturating_sub(1)), Ordinal(ordinal_before));
+        if record.seq_id > self.passed_to {
+            (self.passed_to, self.passed_ordinal) = (record.seq_id, record.ordinal);
+        }
         if self.highest == SeqId(0) {
             self.oldest = record.seq_id;
         }
@@ -101,12 +118,31 @@ impl ConversationRow {
         }
         self.highest = record.seq_id;
         if record.change.is_some() || record.recalled.is_some() {
-            self.last_change = record.seq_id;
+            self.last_change = self.last_change.max(record.seq_id);
         }
         self.advance_state(record, user);
         if let Some(GroupEdited::Lifetime(lifetime_ms)) = record.group {
             self.lifetime_from = if lifetime_ms == self.state.lifetime_ms { record.seq_id } else { self.state.head };
         }
+    }
+
+    /// Notes a hole if records up to `last` have not arrived. `ordinal` is the number of countable records up to
+    /// `last`, or 0 if unknown. If the ordinals show that the hole has only messages, it has changed no earlier one.
+    pub fn pass_over(&mut self, last: SeqId, ordinal: Ordinal) {
+        if last <= self.passed_to {
+            return;
+        }
+        let messages = ordinal.0.saturating_sub(self.passed_ordinal.0);
+        let has_only_messages = self.passed_ordinal != Ordinal(0) && messages == last.0 - self.passed_to.0;
+        if !has_only_messages {
+            self.last_hole = last;
+        }
+        if self.highest != SeqId(0) {
+            let first = if has_only_messages { self.passed_to.next() } else { SeqId(1) };
+            self.unverified = Some((self.unverified.map_or(first, |(earlier, _)| earlier.min(first)), last));
+            self.last_change = self.last_change.max(last);
+        }
+        (self.passed_to, self.passed_ordinal) = (last, ordinal);
     }
 
     /// Updates the conversation's state to include `record`. Does nothing if the state already includes it.
@@ -166,7 +202,10 @@ impl ConversationRow {
         let title = std::mem::take(&mut self.state.title);
         let oldest = self.oldest.max(self.state.visible_from).min(fork.next());
         let highest = self.highest.min(fork);
-        *self = ConversationRow { oldest, highest, ..ConversationRow::new(self.state.conversation, user) };
+        let unverified = self.unverified.map(|(first, last)| (first, last.min(highest)));
+        let unverified = unverified.filter(|(first, last)| first <= last);
+        let blank = ConversationRow::new(self.state.conversation, user);
+        *self = ConversationRow { oldest, highest, passed_to: highest, unverified, ..blank };
         (self.state.title, self.state.head) = (title, highest);
     }
 
@@ -195,6 +234,11 @@ impl ConversationRow {
     pub fn holds_all_unread(&self) -> bool {
         let first_unread = self.state.read.next().max(self.state.visible_from);
         first_unread > self.counted_to || (self.oldest <= first_unread && self.highest >= self.counted_to)
+    }
+
+    /// Whether the server has announced records after the stored ones that have not arrived.
+    pub fn is_behind(&self) -> bool {
+        self.highest != SeqId(0) && self.state.head > self.passed_to
     }
 
     /// Whether the conversation belongs in the conversation list.

@@ -1,7 +1,9 @@
 //! The table `conversations`: the conversation list, with its previews and unread counts.
 
+use std::collections::BTreeSet;
+
 use rusqlite::{Row, params};
-use skein_ids::{ConversationId, SeqId};
+use skein_ids::{ConversationId, Ordinal, SeqId};
 use skein_protocol::proto;
 
 use super::codec::{decode_column, encode_conversation};
@@ -32,14 +34,17 @@ impl Store {
     }
 
     /// Updates the conversations that are marked as stale with their states from the server. Ignores the other states.
-    pub(in crate::store) fn refresh_stale_conversations(&self, states: &[Conversation]) -> Result<(), StoreError> {
+    /// Returns whether there was any to update.
+    pub(in crate::store) fn refresh_stale_conversations(&self, states: &[Conversation]) -> Result<bool, StoreError> {
         self.write(|tables| {
+            let mut has_updated = false;
             for state in states {
                 if tables.find_conversation(state.conversation)?.is_some_and(|row| row.is_stale) {
                     tables.apply_state(state)?;
+                    has_updated = true;
                 }
             }
-            Ok(())
+            Ok(has_updated)
         })
     }
 }
@@ -51,14 +56,16 @@ impl Tables<'_> {
         if state.as_of < row.state.as_of {
             return Ok(());
         }
+        let already_hidden = BTreeSet::from_iter(std::mem::take(&mut row.state.hidden));
         row.replace_state(state);
         // Records that were pushed while this state was being fetched may be newer than it, so apply them on top of it.
         for record in self.messages_after(state.conversation, state.head, u32::MAX)? {
             row.advance_state(&record, self.user);
         }
         row.state.head = row.state.head.max(row.highest);
-        self.insert_profile_placeholder(state.peer)?;
-        self.delete_invisible_messages(&row.state)?;
+        self.want_profile(state.peer, state.last_time.0)?;
+        let newly_hidden = state.hidden.iter().copied().filter(|seq| !already_hidden.contains(seq));
+        self.delete_invisible_messages(&row.state, newly_hidden)?;
         self.save_conversation(&row)
     }
 
@@ -85,8 +92,10 @@ impl Tables<'_> {
     }
 
     pub(super) fn save_conversation(&self, row: &ConversationRow) -> Result<(), StoreError> {
+        self.changed().conversations.insert(row.state.conversation);
         self.execute(
-            "REPLACE INTO conversations VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13)",
+            "REPLACE INTO conversations \
+             VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19)",
             params![
                 row.state.conversation.to_bytes(),
                 encode_conversation(&row.state),
@@ -101,6 +110,12 @@ impl Tables<'_> {
                 row.state.marks.pinned,
                 row.state.last_time.0,
                 row.owes_receipt(),
+                row.passed_to.0,
+                row.passed_ordinal.0,
+                row.last_hole.0,
+                row.unverified.map(|(first, _)| first.0),
+                row.unverified.map(|(_, last)| last.0),
+                row.is_behind(),
             ],
         )
     }
@@ -123,6 +138,7 @@ impl Tables<'_> {
 }
 
 pub(super) fn decode_row(row: &Row<'_>) -> rusqlite::Result<ConversationRow> {
+    let read_optional = |column: &str| row.get::<_, Option<u64>>(column).map(|seq| seq.map(SeqId));
     Ok(ConversationRow {
         state: decode_column(row, 1, |wire: proto::Conversation| Conversation::try_from(wire))?,
         oldest: SeqId(row.get("oldest")?),
@@ -132,5 +148,9 @@ pub(super) fn decode_row(row: &Row<'_>) -> rusqlite::Result<ConversationRow> {
         last_change: SeqId(row.get("last_change")?),
         read_reported: SeqId(row.get("read_reported")?),
         is_stale: row.get("is_stale")?,
+        passed_to: SeqId(row.get("passed_to")?),
+        passed_ordinal: Ordinal(row.get("passed_ordinal")?),
+        last_hole: SeqId(row.get("last_hole")?),
+        unverified: read_optional("unverified_from")?.zip(read_optional("unverified_to")?),
     })
 }

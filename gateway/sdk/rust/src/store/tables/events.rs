@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use skein_ids::{ConversationId, SeqId};
+use skein_ids::{ConversationId, RecordKind, SeqId};
 use skein_model::{Changes, Extras, ReactionCount};
 
 use super::conversations::decode_row;
@@ -47,7 +47,11 @@ impl Tables<'_> {
             return Ok(());
         }
         if row.highest == SeqId(0) {
-            self.insert_profile_placeholder(row.state.peer)?;
+            self.want_profile(row.state.peer, record.sent_at.0)?;
+        }
+        // A note may announce that another device has changed the user's profile.
+        if record.kind == RecordKind::NOTE {
+            self.execute("UPDATE profiles SET read_at = 0 WHERE user = ?1", (self.user.0,))?;
         }
         row.append(record, self.user);
         if let Some(recalled) = record.recalled {
@@ -57,6 +61,7 @@ impl Tables<'_> {
         } else {
             self.add_message(&row, Record { expires_at: row.expiry_of(record, self.user), ..record.clone() })?;
         }
+        self.change_members(record)?;
         self.save_conversation(&row)
     }
 
@@ -64,6 +69,7 @@ impl Tables<'_> {
         if let Some(message) = self.find_message(conversation, seq)? {
             let (content, extras, changes) = (Bytes::new(), Extras::default(), Changes::default());
             self.save_message(&Record { removed: true, content, extras, changes, ..message })?;
+            self.count_removal()?;
         }
         self.erase_quotes_of(conversation, seq)
     }
@@ -76,7 +82,11 @@ impl Tables<'_> {
             return self.mark_message_stale(record.conversation, message.seq_id);
         }
         match change {
-            MessageChange::Edited { .. } => edit_message(&mut message, record),
+            MessageChange::Edited { .. } => {
+                edit_message(&mut message, record);
+                self.erase_recalled_quote(&mut message)?;
+                self.count_removal()?;
+            }
             MessageChange::Reacted { by_sender, counts, .. } => {
                 let own_change = by_sender.as_ref().filter(|_| record.sender == self.user);
                 message.changes.reactions = mark_own_reactions(counts, &message.changes.reactions, own_change);
@@ -112,7 +122,11 @@ impl Tables<'_> {
         self.execute("UPDATE messages SET is_stale = 1 WHERE is_changed", [])?;
         self.execute("DELETE FROM queue WHERE seq_id IS NOT NULL", [])?;
         self.execute("DELETE FROM receipts", [])?;
+        self.execute("DELETE FROM members", [])?;
+        self.execute("DELETE FROM member_lists", [])?;
         self.execute("DELETE FROM contacts", [])?;
+        self.execute("UPDATE account SET contacts_as_of = 0", [])?;
+        self.changed().everything = true;
         self.execute("UPDATE profiles SET read_at = 0", [])
     }
 }

@@ -6,11 +6,14 @@ use skein_model::Changes;
 
 use super::codec::{decode_record, encode_record};
 use super::conversation_row::ConversationRow;
+use super::search::index_message;
 use super::{Store, StoreError, Tables};
 use crate::{Conversation, HistoryPage, Record};
 
 /// The largest seq_id that SQLite can compare.
 const SEQ_ID_MAX: u64 = i64::MAX as u64;
+/// The priority of a sender's profile: below the names in the conversation list, and above those of silent members.
+const SENDER_PRIORITY: u64 = 1;
 
 /// Selects a page of a conversation's stored history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +58,10 @@ impl Store {
         self.write(|tables| {
             let sql = "DELETE FROM messages WHERE expires_at <= ?1 RETURNING conversation, seq_id";
             let expired = tables.query_all(sql, (tables.now.0,), decode_position)?;
-            expired.iter().try_for_each(|&(conversation, seq)| tables.erase_quotes_of(conversation, seq))?;
+            for &(conversation, seq) in &expired {
+                tables.note_message_change(conversation);
+                tables.erase_quotes_of(conversation, seq)?;
+            }
             Ok(!expired.is_empty())
         })
     }
@@ -89,62 +95,29 @@ impl Store {
             let Some(mut row) = tables.find_conversation(conversation)?.filter(is_current) else { return Ok(None) };
             row.oldest = page.next_from.unwrap_or_default().next();
             tables.save_conversation(&row)?;
+            tables.changed().timelines.insert(conversation);
             let mut added = 0;
-            for record in page.records.into_iter().filter(|record| record.change.is_none() && record.recalled.is_none())
-            {
+            for record in page.records.into_iter().filter(is_stored_itself) {
                 added += usize::from(tables.add_message(&row, record)?);
             }
             Ok(Some(added))
         })
     }
-
-    /// Lists at most `limit` messages that must be read from the server again.
-    pub(in crate::store) fn stale_messages(&self, limit: u32) -> Result<Vec<(ConversationId, SeqId)>, StoreError> {
-        let sql = "SELECT conversation, seq_id FROM messages WHERE is_stale LIMIT ?1";
-        self.read(|tables| tables.query_all(sql, (limit,), decode_position))
-    }
-
-    /// Replaces an outdated local message with the server's version from the history page `page`. Deletes the message
-    /// if the server no longer shows it. If the page is itself outdated, the message stays marked as stale.
-    pub(in crate::store) fn refresh_message(
-        &self,
-        (conversation, seq): (ConversationId, SeqId),
-        page: HistoryPage,
-    ) -> Result<(), StoreError> {
-        self.write(|tables| {
-            let row = tables.find_or_new_conversation(conversation)?;
-            if page.head < row.last_change.max(seq) {
-                return Ok(());
-            }
-            tables.delete_message(conversation, seq)?;
-            if let Some(message) = page.records.into_iter().find(|record| record.seq_id == seq) {
-                if message.removed {
-                    tables.erase_quotes_of(conversation, seq)?;
-                }
-                tables.add_message(&row, message)?;
-            }
-            Ok(())
-        })
-    }
 }
 
 impl Tables<'_> {
-    /// Stores a message that is new to the store, unless it has expired or the user has hidden it. Returns whether the
-    /// message was stored.
+    /// Stores a message from the server, unless it has expired or the user has hidden it. Returns whether the message
+    /// was stored.
     pub(super) fn add_message(&self, row: &ConversationRow, mut message: Record) -> Result<bool, StoreError> {
         let is_expired = message.expires_at != TimeMs(0) && message.expires_at <= self.now;
         if is_expired || !row.shows(message.seq_id) {
             return Ok(false);
         }
-        if let Some(quote) = &mut message.extras.reply_to
-            && self.find_message(message.conversation, SeqId(quote.seq_id))?.is_some_and(|quoted| quoted.removed)
-        {
-            quote.preview.clear();
-        }
-        self.insert_profile_placeholder(message.sender)?;
+        self.erase_recalled_quote(&mut message)?;
+        self.want_profile(message.sender, SENDER_PRIORITY)?;
         if let Some(change) = &message.membership {
             let mut users = change.joined.iter().chain(&change.left).chain([&change.actor]);
-            users.try_for_each(|&user| self.insert_profile_placeholder(user))?;
+            users.try_for_each(|&user| self.want_profile(user, 0))?;
         }
         self.save_message(&message)?;
         Ok(true)
@@ -157,7 +130,8 @@ impl Tables<'_> {
                  is_incoming, mentions_user, is_changed, wire) \
              VALUES (?1, ?2, ?3, nullif(?4, 0), ?5, ?6, ?7, ?8, ?9, ?10) \
              ON CONFLICT (conversation, seq_id) DO UPDATE \
-             SET quoted_seq_id = ?5, is_incoming = ?7, mentions_user = ?8, is_changed = is_changed OR ?9, wire = ?10 \
+             SET expires_at = nullif(?4, 0), quoted_seq_id = ?5, is_incoming = ?7, mentions_user = ?8, \
+                 is_changed = is_changed OR ?9, wire = ?10 \
              RETURNING id",
             params![
                 message.conversation.to_bytes(),
@@ -174,35 +148,55 @@ impl Tables<'_> {
             ],
             |row| row.get::<_, i64>(0),
         )?;
-        self.index_message(id, message)
-    }
-
-    pub(super) fn mark_message_stale(&self, conversation: ConversationId, seq: SeqId) -> Result<(), StoreError> {
-        let sql = "UPDATE messages SET is_stale = 1 WHERE conversation = ?1 AND seq_id = ?2";
-        self.execute(sql, (conversation.to_bytes(), seq.0))
+        self.note_message_change(message.conversation);
+        index_message(self.database, id, message)
     }
 
     /// Removes a message's text from the replies that quote it.
     pub(super) fn erase_quotes_of(&self, conversation: ConversationId, seq: SeqId) -> Result<(), StoreError> {
         let sql = "SELECT wire FROM messages WHERE conversation = ?1 AND quoted_seq_id = ?2";
         for mut reply in self.query_all(sql, (conversation.to_bytes(), seq.0), decode_record)? {
-            if let Some(quote) = &mut reply.extras.reply_to {
+            if let Some(quote) = reply.extras.reply_to.as_mut().filter(|quote| !quote.preview.is_empty()) {
                 quote.preview.clear();
+                self.save_message(&reply)?;
+                self.count_removal()?;
             }
-            self.save_message(&reply)?;
         }
         Ok(())
     }
 
-    /// Deletes the messages that were trimmed, or that the user has cleared or hidden.
-    pub(super) fn delete_invisible_messages(&self, state: &Conversation) -> Result<(), StoreError> {
-        let sql = "DELETE FROM messages WHERE conversation = ?1 AND seq_id < ?2";
-        self.execute(sql, (state.conversation.to_bytes(), state.visible_from.0))?;
-        state.hidden.iter().try_for_each(|&seq| self.delete_message(state.conversation, seq))
+    /// Removes the quoted text from a reply that was written or edited after the quoted message's recall.
+    pub(super) fn erase_recalled_quote(&self, reply: &mut Record) -> Result<(), StoreError> {
+        if let Some(quote) = &mut reply.extras.reply_to
+            && self.find_message(reply.conversation, SeqId(quote.seq_id))?.is_some_and(|quoted| quoted.removed)
+        {
+            quote.preview.clear();
+        }
+        Ok(())
     }
 
-    fn delete_message(&self, conversation: ConversationId, seq: SeqId) -> Result<(), StoreError> {
+    /// Deletes the messages that were trimmed, that the user has cleared, or that they have just hidden.
+    pub(super) fn delete_invisible_messages(
+        &self,
+        state: &Conversation,
+        newly_hidden: impl IntoIterator<Item = SeqId>,
+    ) -> Result<(), StoreError> {
+        self.note_message_change(state.conversation);
+        let sql = "DELETE FROM messages WHERE conversation = ?1 AND seq_id < ?2";
+        self.execute(sql, (state.conversation.to_bytes(), state.visible_from.0))?;
+        newly_hidden.into_iter().try_for_each(|seq| self.delete_message(state.conversation, seq))
+    }
+
+    pub(super) fn delete_message(&self, conversation: ConversationId, seq: SeqId) -> Result<(), StoreError> {
+        self.note_message_change(conversation);
         self.execute("DELETE FROM messages WHERE conversation = ?1 AND seq_id = ?2", (conversation.to_bytes(), seq.0))
+    }
+
+    /// Notes a change to a history, which can also change the conversation's preview and unread counts.
+    fn note_message_change(&self, conversation: ConversationId) {
+        let mut changed = self.changed();
+        changed.timelines.insert(conversation);
+        changed.conversations.insert(conversation);
     }
 
     pub(super) fn find_message(&self, conversation: ConversationId, seq: SeqId) -> Result<Option<Record>, StoreError> {
@@ -233,6 +227,13 @@ impl Tables<'_> {
         self.query_all(sql, (id.to_bytes(), seq.0.min(SEQ_ID_MAX), self.now.0, limit), decode_record)
     }
 
+    /// Lists the stored membership and group changes after the record `seq`.
+    pub(super) fn announcements_after(&self, id: ConversationId, seq: SeqId) -> Result<Vec<Record>, StoreError> {
+        let sql =
+            "SELECT wire FROM messages WHERE conversation = ?1 AND seq_id > ?2 AND NOT is_countable ORDER BY seq_id";
+        self.query_all(sql, (id.to_bytes(), seq.0), decode_record)
+    }
+
     fn messages_before(&self, id: ConversationId, seq: SeqId, limit: u32) -> Result<Vec<Record>, StoreError> {
         let sql = "SELECT wire FROM messages WHERE conversation = ?1 AND seq_id < ?2 AND ifnull(expires_at > ?3, 1) \
                    ORDER BY seq_id DESC LIMIT ?4";
@@ -243,6 +244,11 @@ impl Tables<'_> {
     }
 }
 
-fn decode_position(row: &rusqlite::Row<'_>) -> rusqlite::Result<(ConversationId, SeqId)> {
+/// Whether a record gets a row of its own. Edits, reactions and recalls only change the row of their message.
+pub(super) fn is_stored_itself(record: &Record) -> bool {
+    record.change.is_none() && record.recalled.is_none()
+}
+
+pub(super) fn decode_position(row: &rusqlite::Row<'_>) -> rusqlite::Result<(ConversationId, SeqId)> {
     Ok((ConversationId::from_bytes(row.get(0)?), SeqId(row.get(1)?)))
 }

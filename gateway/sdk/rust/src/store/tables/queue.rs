@@ -1,7 +1,13 @@
 //! The table `queue`: messages that wait to be sent.
 //!
-//! Invariant: one transaction removes a message from the queue and adds it to the history. An application that displays
-//! both the queue and the history therefore shows the message exactly once.
+//! Invariants:
+//!
+//! - One transaction removes a message from the queue and adds it to the history. An application that displays both the
+//!   queue and the history therefore shows the message exactly once.
+//! - A message is ready to be sent only once it and all earlier messages of its conversation have their files uploaded,
+//!   or were refused.
+
+use std::collections::BTreeSet;
 
 use prost::Message;
 use rusqlite::Row;
@@ -10,6 +16,7 @@ use skein_protocol::proto;
 
 use super::account::read_user_and_clock;
 use super::codec::{decode_column, outgoing_from_wire};
+use super::files::{QueuedFile, StagedFile, with_media};
 use super::{Store, StoreError, Tables};
 use crate::{Outgoing, Record, Refusal, SendOutcome};
 
@@ -17,10 +24,27 @@ use crate::{Outgoing, Record, Refusal, SendOutcome};
 pub const QUEUED_MESSAGES_MAX: u32 = 10_000;
 /// The server refuses a message whose id has a time further ahead of its clock than this.
 const CLOCK_SKEW_MS_MAX: u64 = 30_000;
+/// An id that no message has. It holds a message's files while the message gets a new id.
+const NO_MESSAGE: QueueId = QueueId(0);
 
-/// Identifies a message in the send queue. A later message has a higher id.
+/// Messages in the form in which they are sent, in order.
+type ReadyMessages = Vec<(QueueId, Outgoing)>;
+
+/// Identifies a message in the send queue. A later message has a higher id. It converts to and from a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueueId(i64);
+
+impl From<i64> for QueueId {
+    fn from(number: i64) -> QueueId {
+        QueueId(number)
+    }
+}
+
+impl From<QueueId> for i64 {
+    fn from(id: QueueId) -> i64 {
+        id.0
+    }
+}
 
 /// A message that the user has queued for sending and that is not in the conversation's history yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,69 +56,97 @@ pub struct QueuedMessage {
     pub message: Outgoing,
     /// When the message was queued.
     pub queued_at: TimeMs,
-    /// Set if the server refused the message permanently. It then stays queued until it is retried or discarded.
+    /// Set if the server refused the message or one of its files permanently. It then stays queued until it is retried
+    /// or discarded.
     pub refusal: Option<Refusal>,
+    /// The files to attach. `message.extras.media` does not list them.
+    pub files: Vec<QueuedFile>,
 }
 
 impl Store {
     /// Lists the queued messages in sending order. If `within` is set, lists only the messages of that conversation.
     pub fn queued(&self, within: Option<ConversationId>) -> Result<Vec<QueuedMessage>, StoreError> {
-        let sql = "SELECT wire, refusal, id, queued_at FROM queue WHERE ifnull(conversation = ?1, 1) ORDER BY id";
-        self.read(|tables| tables.query_all(sql, (within.map(ConversationId::to_bytes),), decode_queued))
+        let sql = "SELECT wire, refusal, id, queued_at, id IN (SELECT queue_id FROM files) FROM queue \
+                   WHERE ifnull(conversation = ?1, 1) ORDER BY id";
+        self.read(|tables| {
+            let found = tables.query_all(sql, (within.map(ConversationId::to_bytes),), decode_queued)?;
+            found.into_iter().map(|found| tables.with_files(found)).collect()
+        })
     }
 
-    /// Appends a message to the queue. A message that is already queued keeps its position and id.
-    pub(in crate::store) fn enqueue(&self, message: &Outgoing) -> Result<QueueId, StoreError> {
-        self.write(|tables| tables.enqueue(message))
+    /// Appends a message to the queue. A message that is already queued keeps its position, id and files.
+    pub(in crate::store) fn enqueue(&self, message: &Outgoing, files: Vec<StagedFile>) -> Result<QueueId, StoreError> {
+        self.write(|tables| {
+            let sql = "SELECT id FROM queue WHERE conversation = ?1 AND client_msg_id = ?2";
+            let key = (message.conversation.to_bytes(), message.client_msg_id.0.to_be_bytes());
+            if let Some(id) = tables.query_first(sql, key, |row| row.get::<_, i64>(0))? {
+                return Ok(QueueId(id));
+            }
+            let id = tables.append_to_queue(message)?;
+            tables.attach_files(id, files)?;
+            Ok(id)
+        })
     }
 
-    /// Deletes a refused message. Returns false if there is no such message.
-    pub(in crate::store) fn discard_refused_message(&self, id: QueueId) -> Result<bool, StoreError> {
-        self.write(|tables| Ok(tables.dequeue_refused_message(id)?.is_some()))
+    /// Deletes a message that was refused or still waits for an upload. Returns false if there is no such message.
+    pub(in crate::store) fn discard_unsent(&self, id: QueueId) -> Result<bool, StoreError> {
+        self.write(|tables| {
+            let Some(queued) = tables.find_queued(id)? else { return Ok(false) };
+            if queued.refusal.is_none() && !tables.awaits_upload(id)? {
+                return Ok(false);
+            }
+            tables.changed().timelines.insert(queued.message.conversation);
+            tables.execute("DELETE FROM queue WHERE id = ?1", (id.0,))?;
+            tables.count_removal()?;
+            Ok(true)
+        })
     }
 
     /// Moves a refused message to the end of the queue, as a new message. Returns `None` if there is no such message.
     pub(in crate::store) fn requeue_refused(&self, id: QueueId) -> Result<Option<QueueId>, StoreError> {
         self.write(|tables| {
-            let Some(message) = tables.dequeue_refused_message(id)? else { return Ok(None) };
-            tables.enqueue(&Outgoing { client_msg_id: tables.new_message_id()?, ..message }).map(Some)
+            let Some(refused) = tables.find_queued(id)?.filter(|queued| queued.refusal.is_some()) else {
+                return Ok(None);
+            };
+            tables.move_files(id, NO_MESSAGE)?;
+            tables.execute("DELETE FROM queue WHERE id = ?1", (id.0,))?;
+            let id =
+                tables.append_to_queue(&Outgoing { client_msg_id: tables.new_message_id()?, ..refused.message })?;
+            tables.move_files(NO_MESSAGE, id)?;
+            Ok(Some(id))
         })
     }
 
-    /// Returns the first `limit` queued messages after the message `after` that have no outcome yet.
-    ///
-    /// A message that was queued while this device's clock was wrong gets a new id. That cannot duplicate the message:
-    /// its old id had a timestamp in the future, so the server has refused every attempt to send it.
+    /// Returns the first `limit` messages that are ready to be sent and are not in `submitted`. Also returns that set,
+    /// without the messages that have their outcome.
     pub(in crate::store) fn prepare_unsent(
         &self,
-        after: Option<QueueId>,
+        mut submitted: BTreeSet<QueueId>,
         limit: usize,
-    ) -> Result<Vec<QueuedMessage>, StoreError> {
-        let sql = "SELECT wire, refusal, id, queued_at FROM queue \
-                   WHERE id > ?1 AND seq_id IS NULL AND refusal IS NULL ORDER BY id LIMIT ?2";
+    ) -> Result<(ReadyMessages, BTreeSet<QueueId>), StoreError> {
+        let sql = "SELECT id FROM queue LEFT JOIN ( \
+                       SELECT conversation, min(id) AS first_upload FROM queue \
+                       WHERE refusal IS NULL AND id IN (SELECT queue_id FROM files WHERE media IS NULL) \
+                       GROUP BY conversation \
+                   ) USING (conversation) \
+                   WHERE seq_id IS NULL AND refusal IS NULL AND ifnull(id < first_upload, 1)";
         self.write(|tables| {
-            let mut unsent = tables.query_all(sql, (after.map_or(0, |id| id.0), limit), decode_queued)?;
-            for QueuedMessage { id, message, .. } in &mut unsent {
-                if time_of_id(message.client_msg_id).0 > tables.now.0 + CLOCK_SKEW_MS_MAX {
-                    message.client_msg_id = tables.new_message_id()?;
-                    tables.execute(
-                        "UPDATE queue SET client_msg_id = ?2, wire = ?3 WHERE id = ?1",
-                        (id.0, message.client_msg_id.0.to_be_bytes(), message.to_wire().encode_to_vec()),
-                    )?;
+            let ready = BTreeSet::from_iter(tables.query_all(sql, [], |row| Ok(QueueId(row.get(0)?)))?);
+            submitted.retain(|id| ready.contains(id));
+            let mut batch = Vec::new();
+            for &id in ready.difference(&submitted).take(limit) {
+                if let Some(queued) = tables.find_queued(id)? {
+                    batch.push((id, with_media(tables.correct_future_id(id, queued.message)?, &queued.files)));
                 }
             }
-            Ok(unsent)
+            Ok((batch, submitted))
         })
     }
 
     /// Stores the final outcomes of queued messages.
     pub(in crate::store) fn save_outcomes(&self, outcomes: &[(QueueId, SendOutcome)]) -> Result<(), StoreError> {
         self.write(|tables| {
-            for (id, outcome) in outcomes {
-                let seq_id = outcome.as_ref().ok().map(|stored| stored.seq_id.0);
-                let refusal = outcome.as_ref().err().map(|refusal| proto::Error::from(refusal).encode_to_vec());
-                tables.execute("UPDATE queue SET seq_id = ?2, refusal = ?3 WHERE id = ?1", (id.0, seq_id, refusal))?;
-            }
+            outcomes.iter().try_for_each(|(id, outcome)| tables.save_outcome(*id, outcome).map(drop))?;
             tables.dequeue_acked_behind_latest_seq()
         })
     }
@@ -104,6 +156,7 @@ impl Tables<'_> {
     /// Removes a message from the send queue once the server has stored it. `record` is the stored message, which this
     /// user sent.
     pub(super) fn dequeue_confirmed_message(&self, record: &Record) -> Result<(), StoreError> {
+        self.changed().timelines.insert(record.conversation);
         let sql = "DELETE FROM queue WHERE conversation = ?1 AND client_msg_id = ?2";
         self.execute(sql, (record.conversation.to_bytes(), record.client_msg_id.0.to_be_bytes()))
     }
@@ -111,37 +164,64 @@ impl Tables<'_> {
     /// Removes an acknowledged message from the send queue if the locally stored conversation has already reached the
     /// message's seq_id. The session will never deliver that message's record, so it cannot be waited for.
     pub(super) fn dequeue_acked_behind_latest_seq(&self) -> Result<(), StoreError> {
-        self.execute(
-            "DELETE FROM queue WHERE seq_id IS NOT NULL \
-             AND seq_id <= (SELECT highest FROM conversations WHERE conversations.id = queue.conversation)",
-            [],
-        )
+        let sql = "DELETE FROM queue WHERE seq_id IS NOT NULL \
+                   AND seq_id <= (SELECT highest FROM conversations WHERE conversations.id = queue.conversation) \
+                   RETURNING conversation";
+        let conversations = self.query_all(sql, [], decode_conversation)?;
+        self.changed().timelines.extend(conversations);
+        Ok(())
     }
 
-    fn enqueue(&self, message: &Outgoing) -> Result<QueueId, StoreError> {
-        let (conversation, client_msg_id) = (message.conversation.to_bytes(), message.client_msg_id.0.to_be_bytes());
-        let sql = "SELECT id FROM queue WHERE conversation = ?1 AND client_msg_id = ?2";
-        if let Some(id) = self.query_first(sql, (conversation, client_msg_id), |row| row.get(0))? {
-            return Ok(QueueId(id));
-        }
+    /// Stores a message's final outcome. Returns false if the message has left the queue.
+    pub(super) fn save_outcome(&self, id: QueueId, outcome: &SendOutcome) -> Result<bool, StoreError> {
+        let seq_id = outcome.as_ref().ok().map(|stored| stored.seq_id.0);
+        let refusal = outcome.as_ref().err().map(|refusal| proto::Error::from(refusal).encode_to_vec());
+        let sql = "UPDATE queue SET seq_id = ?2, refusal = ?3 WHERE id = ?1 RETURNING conversation";
+        let conversations = self.query_all(sql, (id.0, seq_id, refusal), decode_conversation)?;
+        self.changed().timelines.extend(&conversations);
+        Ok(!conversations.is_empty())
+    }
+
+    pub(super) fn new_message_id(&self) -> Result<ClientMsgId, StoreError> {
+        Ok(read_user_and_clock(self.database)?.1.id())
+    }
+
+    fn append_to_queue(&self, message: &Outgoing) -> Result<QueueId, StoreError> {
         let length: u32 = self.database.query_row("SELECT count(*) FROM queue", [], |row| row.get(0))?;
         if length >= QUEUED_MESSAGES_MAX {
             return Err(StoreError::QueueFull { limit: QUEUED_MESSAGES_MAX });
         }
+        let (conversation, client_msg_id) = (message.conversation.to_bytes(), message.client_msg_id.0.to_be_bytes());
         self.execute(
             "INSERT INTO queue (conversation, client_msg_id, queued_at, wire) VALUES (?1, ?2, ?3, ?4)",
             (conversation, client_msg_id, self.now.0, message.to_wire().encode_to_vec()),
         )?;
+        self.changed().timelines.insert(message.conversation);
         Ok(QueueId(self.database.last_insert_rowid()))
     }
 
-    fn dequeue_refused_message(&self, id: QueueId) -> Result<Option<Outgoing>, StoreError> {
-        let sql = "DELETE FROM queue WHERE id = ?1 AND refusal IS NOT NULL RETURNING wire";
-        self.query_first(sql, (id.0,), |row| decode_column(row, 0, outgoing_from_wire))
+    /// Gives a new id to a message that was queued while this device's clock was wrong. That cannot duplicate the
+    /// message: its old id had a timestamp in the future, so the server has refused every attempt to send it.
+    fn correct_future_id(&self, id: QueueId, mut message: Outgoing) -> Result<Outgoing, StoreError> {
+        if time_of_id(message.client_msg_id).0 > self.now.0 + CLOCK_SKEW_MS_MAX {
+            message.client_msg_id = self.new_message_id()?;
+            self.execute(
+                "UPDATE queue SET client_msg_id = ?2, wire = ?3 WHERE id = ?1",
+                (id.0, message.client_msg_id.0.to_be_bytes(), message.to_wire().encode_to_vec()),
+            )?;
+            self.changed().timelines.insert(message.conversation);
+        }
+        Ok(message)
     }
 
-    fn new_message_id(&self) -> Result<ClientMsgId, StoreError> {
-        Ok(read_user_and_clock(self.database)?.1.id())
+    fn find_queued(&self, id: QueueId) -> Result<Option<QueuedMessage>, StoreError> {
+        let sql = "SELECT wire, refusal, id, queued_at, id IN (SELECT queue_id FROM files) FROM queue WHERE id = ?1";
+        self.query_first(sql, (id.0,), decode_queued)?.map(|found| self.with_files(found)).transpose()
+    }
+
+    fn with_files(&self, (queued, has_files): (QueuedMessage, bool)) -> Result<QueuedMessage, StoreError> {
+        let files = if has_files { self.files_of(queued.id)? } else { Vec::new() };
+        Ok(QueuedMessage { files, ..queued })
     }
 }
 
@@ -150,13 +230,20 @@ fn time_of_id(id: ClientMsgId) -> TimeMs {
     TimeMs((id.0 >> 80) as u64)
 }
 
-fn decode_queued(row: &Row<'_>) -> rusqlite::Result<QueuedMessage> {
+fn decode_conversation(row: &Row<'_>) -> rusqlite::Result<ConversationId> {
+    Ok(ConversationId::from_bytes(row.get(0)?))
+}
+
+/// Decodes a message without its files, and whether it has any.
+fn decode_queued(row: &Row<'_>) -> rusqlite::Result<(QueuedMessage, bool)> {
     let is_refused = row.get::<_, Option<Vec<u8>>>(1)?.is_some();
     let refusal = is_refused.then(|| decode_column(row, 1, |wire: proto::Error| Ok(Refusal::from(wire))));
-    Ok(QueuedMessage {
+    let queued = QueuedMessage {
         message: decode_column(row, 0, outgoing_from_wire)?,
         refusal: refusal.transpose()?,
         id: QueueId(row.get(2)?),
         queued_at: TimeMs(row.get(3)?),
-    })
+        files: Vec::new(),
+    };
+    Ok((queued, row.get(4)?))
 }

@@ -23,7 +23,12 @@ impl Store {
     pub(in crate::store) fn mark_read(&self, conversation: ConversationId, upto: SeqId) -> Result<(), StoreError> {
         self.write(|tables| {
             let Some(mut row) = tables.find_conversation(conversation)? else { return Ok(()) };
-            row.advance_read(upto.min(row.state.head));
+            let upto = upto.min(row.state.head);
+            // An application that marks a conversation as read after every change must not cause another one.
+            if upto <= row.state.read {
+                return Ok(());
+            }
+            row.advance_read(upto);
             tables.save_conversation(&row)
         })
     }
@@ -51,6 +56,7 @@ impl Tables<'_> {
         if receipt.user == self.user {
             return self.apply_own_receipt(receipt);
         }
+        self.changed().receipts.insert(receipt.conversation);
         self.execute(
             "INSERT INTO receipts VALUES (?1, ?2, max(?3, ?4), ?4) \
              ON CONFLICT DO UPDATE SET delivered = max(delivered, ?3, ?4), read = max(read, ?4)",
@@ -65,7 +71,7 @@ impl Tables<'_> {
         row.advance_read(receipt.read);
         if let Some(kept) = &receipt.kept {
             row.change_settings(kept);
-            self.delete_invisible_messages(&row.state)?;
+            self.delete_invisible_messages(&row.state, [kept.hidden])?;
         }
         self.save_conversation(&row)
     }

@@ -9,14 +9,18 @@
 //! query     mee 北京             match    "mee"* "北 京"
 //! ```
 //!
-//! Invariant: only letters and digits of a query reach FTS5, so no query is a syntax error.
+//! Messages and queries are folded and split here. FTS5 only separates the result at its spaces.
+//!
+//! Invariant: only letters, digits and marks of a query reach FTS5, so no query is a syntax error.
 
+use rusqlite::Connection as Database;
 use skein_ids::ConversationId;
-use unicode_normalization::UnicodeNormalization;
+use unicode_normalization::char::is_combining_mark;
 
 use super::codec::decode_record;
-use super::{Store, StoreError, Tables};
+use super::{Store, StoreError};
 use crate::Record;
+use crate::store::fold::fold_text;
 
 /// A separator token, added after each run of single-character tokens (such as Chinese text). It keeps a phrase from
 /// matching across punctuation. It is a Unicode private-use character, because FTS5 indexes those and no query can
@@ -29,9 +33,10 @@ impl Store {
     /// Returns at most `limit` stored messages that contain every word of `query`, newest first. `within` limits the
     /// search to one conversation.
     ///
-    /// A query word matches any word that begins with it, regardless of case, character width and accents. In Chinese,
-    /// Japanese, Korean and Thai it matches anywhere in the text. Punctuation and emoji are ignored. For a non-text
-    /// message, the preview is searched.
+    /// A query word matches any word that begins with it, regardless of case, character width and accents in any
+    /// script. Vowel signs that make another word, as in Hindi, must match. In Chinese, Japanese, Korean and Thai a
+    /// word matches anywhere in the text. Punctuation and emoji are ignored. For a non-text message, the preview is
+    /// searched.
     pub fn search(&self, query: &str, within: Option<ConversationId>, limit: u32) -> Result<Vec<Record>, StoreError> {
         let expression = build_match_expression(query);
         if expression.is_empty() {
@@ -45,19 +50,29 @@ impl Store {
     }
 }
 
-impl Tables<'_> {
-    /// Replaces the index entry of the message whose row has the id `id`.
-    pub(super) fn index_message(&self, id: i64, message: &Record) -> Result<(), StoreError> {
-        self.execute("DELETE FROM search WHERE rowid = ?1", (id,))?;
-        let tokens = build_index_tokens(message.text().unwrap_or(&message.extras.preview));
-        if tokens.is_empty() {
-            return Ok(());
-        }
-        self.execute("INSERT INTO search (rowid, tokens) VALUES (?1, ?2)", (id, tokens))
+/// Replaces the index entry of the message whose row has the id `id`.
+pub(super) fn index_message(database: &Database, id: i64, message: &Record) -> Result<(), StoreError> {
+    database.execute("DELETE FROM search WHERE rowid = ?1", (id,))?;
+    let tokens = build_index_tokens(message.text().unwrap_or(&message.extras.preview));
+    if !tokens.is_empty() {
+        database.execute("INSERT INTO search (rowid, tokens) VALUES (?1, ?2)", (id, tokens))?;
     }
+    Ok(())
 }
 
-/// A sequence of consecutive letters and digits in a text, as split up for search.
+/// Fills the index. A damaged message is left out, so that it does not keep the whole store from opening.
+pub(super) fn index_all_messages(database: &Database) -> Result<(), StoreError> {
+    let mut statement = database.prepare("SELECT wire, id FROM messages ORDER BY id")?;
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        if let Ok(message) = decode_record(row) {
+            index_message(database, row.get(1)?, &message)?;
+        }
+    }
+    Ok(())
+}
+
+/// A sequence of consecutive letters, digits and their marks in a text, as split up for search.
 enum TextRun {
     /// One word in a writing system that separates words with spaces, such as Latin.
     Word(String),
@@ -67,7 +82,7 @@ enum TextRun {
 }
 
 fn build_index_tokens(text: &str) -> String {
-    let tokens = split_into_runs(text.chars()).into_iter().map(|run| match run {
+    let tokens = split_into_runs(text).into_iter().map(|run| match run {
         TextRun::Word(word) => word,
         TextRun::Characters(characters) => format!("{characters} {PHRASE_BOUNDARY_MARKER}"),
     });
@@ -75,25 +90,30 @@ fn build_index_tokens(text: &str) -> String {
 }
 
 fn build_match_expression(query: &str) -> String {
-    let phrases = split_into_runs(query.chars().take(QUERY_CHARS_MAX)).into_iter().map(|run| match run {
+    let query: String = query.chars().take(QUERY_CHARS_MAX).collect();
+    let phrases = split_into_runs(&query).into_iter().map(|run| match run {
         TextRun::Word(word) => format!("\"{word}\"*"),
         TextRun::Characters(characters) => format!("\"{characters}\""),
     });
     phrases.collect::<Vec<_>>().join(" ")
 }
 
-fn split_into_runs(text: impl Iterator<Item = char>) -> Vec<TextRun> {
+fn split_into_runs(text: &str) -> Vec<TextRun> {
     let mut runs = Vec::new();
     let mut is_in_run = false;
-    for character in text.nfkc() {
+    for character in fold_text(text).chars() {
+        let is_mark = is_combining_mark(character);
+        let is_kept = if is_mark { is_in_run } else { character.is_alphanumeric() };
         match (runs.last_mut().filter(|_| is_in_run), is_searched_by_character(character)) {
-            _ if !character.is_alphanumeric() => {}
-            (Some(TextRun::Word(word)), false) => word.push(character),
-            (Some(TextRun::Characters(characters)), true) => characters.extend([' ', character]),
+            _ if !is_kept => {}
+            (Some(TextRun::Word(word)), by_character) if is_mark || !by_character => word.push(character),
+            (Some(TextRun::Characters(characters)), by_character) if is_mark || by_character => {
+                characters.extend([' ', character]);
+            }
             (_, false) => runs.push(TextRun::Word(character.into())),
             (_, true) => runs.push(TextRun::Characters(character.into())),
         }
-        is_in_run = character.is_alphanumeric();
+        is_in_run = is_kept;
     }
     runs
 }

@@ -1,4 +1,4 @@
--- The tables of a new store. Ids of 16 bytes are big-endian blobs, and times are Unix milliseconds on the server's
+-- The tables of version 1. Ids of 16 bytes are big-endian blobs, and times are Unix milliseconds on the server's
 -- clock. A column named `wire` holds a message of client.proto; the columns beside it repeat what queries need.
 
 -- Exactly one row. `user` is 0 until the first connection.

@@ -1,0 +1,83 @@
+//! The application's calls for files: queueing them, and reading those of received messages.
+
+use std::path::Path;
+
+use futures::future::try_join_all;
+use skein_ids::{ConversationId, MediaId};
+use skein_model::MediaAbout;
+
+use super::{Client, QueueId, SharedClientState, Store, StoreError};
+use crate::store::{Attachment, NewFile, pair_thumbnails};
+use crate::{Error, Outgoing, Record, TransferProgress, Transfers};
+
+impl Client {
+    /// Queues a message with one file, like [`Client::send_with_files`]. Its content is `caption`, and its kind follows
+    /// from the file's type: an image, a voice message, a video or a file.
+    pub async fn send_file(
+        &self,
+        conversation: ConversationId,
+        file: NewFile,
+        caption: &str,
+    ) -> Result<QueueId, StoreError> {
+        let clock = self.shared.with_store(Store::clock).await?;
+        self.send_with_files(file.message(conversation, caption, clock), vec![file]).await
+    }
+
+    /// Queues a message with files, and returns once the store has durable copies of them. The application may then
+    /// delete the originals. The queue holds up to [`QUEUED_FILE_BYTES_MAX`](crate::store::QUEUED_FILE_BYTES_MAX).
+    ///
+    /// The client uploads the files when it can, adds their ids to `extras.media`, and sends the message. Later
+    /// messages of the conversation wait until then, or until this one is refused or [discarded](Client::discard).
+    pub async fn send_with_files(&self, message: Outgoing, files: Vec<NewFile>) -> Result<QueueId, StoreError> {
+        let _turn = self.shared.enqueue_turn.lock().await;
+        let mut staged = Vec::new();
+        if !files.is_empty() {
+            staged = self.shared.with_store(move |store| store.stage_files(files)).await?;
+        }
+        self.change_queue(move |store| store.enqueue(&message, staged)).await
+    }
+
+    /// Asks the server for the names, types and sizes of a message's files, and joins each with its thumbnail. They
+    /// never change, so an application can keep the result. Needs a connection, unless the message has no files.
+    pub async fn attachments(&self, message: &Record) -> Result<Vec<Attachment>, StoreError> {
+        if message.extras.media.is_empty() {
+            return Ok(Vec::new());
+        }
+        let connection = self.connection()?;
+        let ids: Vec<MediaId> = message.extras.media.iter().copied().map(MediaId).collect();
+        let requests: Vec<_> =
+            ids.iter().map(|&media| connection.get_media(media, Some(message.conversation))).collect();
+        let downloads = try_join_all(requests).await?;
+        Ok(pair_thumbnails(ids.into_iter().zip(downloads.iter().map(|download| MediaAbout::clone(&download.about)))))
+    }
+
+    /// Downloads a file to the path `to`, like [`Transfers::download_to_file`], and returns its name, type and size.
+    /// `conversation` is that of the file's message, or `None` for an avatar. Needs a connection to begin.
+    pub async fn download(
+        &self,
+        media: MediaId,
+        conversation: Option<ConversationId>,
+        to: &Path,
+        on_progress: impl FnMut(TransferProgress) + Send,
+    ) -> Result<MediaAbout, StoreError> {
+        let connection = self.connection()?;
+        let download = connection.get_media(media, conversation).await?;
+        let transfers = self.transfers()?;
+        transfers.download_to_file(&download, to, on_progress).await?;
+        Ok(MediaAbout::clone(&download.about))
+    }
+
+    /// The client's HTTP client, for other transfers such as an avatar's upload. It trusts the system's root
+    /// certificates and those of the connection.
+    pub fn transfers(&self) -> Result<Transfers, StoreError> {
+        Ok(self.shared.transfers()?)
+    }
+}
+
+impl SharedClientState {
+    /// Creates the HTTP client on first use, because that reads the system's root certificates.
+    pub(super) fn transfers(&self) -> Result<Transfers, Error> {
+        let transfers = self.transfers.get_or_init(|| Transfers::with_tls(self.tls.as_ref()));
+        transfers.clone().map_err(|reason| Error::Unreachable { server: "the media store".into(), reason })
+    }
+}

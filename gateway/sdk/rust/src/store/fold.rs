@@ -1,0 +1,77 @@
+//! The form in which a search compares texts. A pure function, with the same rules as `fold.ts` in the TypeScript SDK.
+//!
+//! Marks that writers of a script leave out at will are ignored. Marks that make another word are not: the vowel signs
+//! of Indic and South-East Asian scripts, the voicing marks of kana, and those of the Cyrillic letters й, ў and ї.
+//!
+//! Stored search indexes hold folded text, so a change to these rules needs a migration that rebuilds them.
+
+use unicode_normalization::UnicodeNormalization;
+
+/// Returns `text` without case, accents and character width.
+pub(super) fn fold_text(text: &str) -> String {
+    let (mut unaccented, mut previous) = (String::with_capacity(text.len()), ' ');
+    for character in text.nfkd() {
+        if !is_ignored(character) || is_distinct_letter(previous, character) {
+            unaccented.push(character);
+        }
+        previous = character;
+    }
+    // The way through upper case also joins ß with ss, and ı with i.
+    unaccented.to_lowercase().to_uppercase().to_lowercase().chars().map(plain_letter).nfc().collect()
+}
+
+fn is_ignored(character: char) -> bool {
+    matches!(character,
+        // Accents of Latin, Greek and Cyrillic. U+0338 negates a mathematical sign.
+        '\u{0300}'..='\u{0337}' | '\u{0339}'..='\u{036f}' | '\u{0483}'..='\u{0487}' | '\u{1ab0}'..='\u{1aff}'
+        | '\u{1dc0}'..='\u{1dff}' | '\u{fe20}'..='\u{fe2f}'
+        // Hebrew points and cantillation marks.
+        | '\u{0591}'..='\u{05bd}' | '\u{05bf}' | '\u{05c1}' | '\u{05c2}' | '\u{05c4}' | '\u{05c5}' | '\u{05c7}'
+        // Arabic vowel signs, hamza, Quranic marks and tatweel, and Syriac points.
+        | '\u{0610}'..='\u{061a}' | '\u{064b}'..='\u{065f}' | '\u{0670}' | '\u{06d6}'..='\u{06dc}'
+        | '\u{06df}'..='\u{06e8}' | '\u{06ea}'..='\u{06ed}' | '\u{0640}' | '\u{0730}'..='\u{074a}'
+        // Invisible characters: the soft hyphen, joiners, direction marks and variation selectors.
+        | '\u{00ad}' | '\u{061c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'
+        | '\u{2066}'..='\u{2069}' | '\u{fe00}'..='\u{fe0f}' | '\u{feff}'
+    )
+}
+
+/// Whether `base` and `mark` are the decomposed й, ў or ї.
+fn is_distinct_letter(base: char, mark: char) -> bool {
+    matches!((base, mark), ('и' | 'у' | 'И' | 'У', '\u{0306}') | ('і' | 'І', '\u{0308}'))
+}
+
+/// Replaces letters that Unicode does not decompose, and forms of a letter that depend on its position or the keyboard.
+fn plain_letter(letter: char) -> char {
+    match letter {
+        'ø' => 'o',
+        'ł' => 'l',
+        'đ' => 'd',
+        'ħ' => 'h',
+        'ς' => 'σ',
+        // Alef wasla.
+        '\u{0671}' => '\u{0627}',
+        // Alef maksura and Persian yeh.
+        '\u{0649}' | '\u{06cc}' => '\u{064a}',
+        // Persian kaf.
+        '\u{06a9}' => '\u{0643}',
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn case_and_accents_are_ignored_in_every_script_but_not_the_marks_that_make_another_word() {
+        let same = "café CAFE, καλημέρα ΚΑΛΗΜΕΡΑ, κόσμος ΚΟΣ, ёлка ЕЛКА, МОЙ мой, مَرْحَبًا مرحبا, أحمد احمد, שָׁלוֹם שלום";
+        let also_same = "Straße STRASSE, İstanbul istanbul, ışık ISIK, Łódź lodz, Việt viet, ｶﾞｲﾄﾞ ガイド, कीमा कीमा";
+        let different = "tea milk, कीमा काम, कीमा कम, мой мои, がき かき, 한국 하, ข้าว ขาว";
+        for (pairs, is_found) in [(same, true), (also_same, true), (different, false)] {
+            for (text, query) in pairs.split(", ").map(|pair| pair.split_once(' ').unwrap()) {
+                assert_eq!(fold_text(text).contains(&fold_text(query)), is_found, "{query} in {text}");
+            }
+        }
+    }
+}

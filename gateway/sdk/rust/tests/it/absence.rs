@@ -1,0 +1,80 @@
+//! A store catches up on changes that no record brings.
+
+use skein_client::store::Store;
+use skein_client::{ConversationId, Extras, GroupEdited, HistoryQuery, Quote, SeqId, UserId};
+use skein_test_support::wait_for;
+
+use crate::harness::{Server, new_id, new_text, post, post_messages};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recalls_and_edits_from_a_time_outside_the_group_reach_the_store() {
+    let server = Server::start().await;
+    let (alice, mut bob) = (server.connect("alice").await, server.start_device("bob").await);
+    let bob_id = bob.store.user().unwrap().unwrap().id;
+    let group = alice.create_group("team", &[bob_id], new_id()).await.unwrap().conversation;
+    let (recalled, edited) = (post(&alice, group, &["anchovy"]).await, post(&alice, group, &["cardamom"]).await);
+    // The changed messages are on the second page of the comparison, and the reply on the first.
+    post(&alice, group, &["filler"; 60]).await;
+    let mut reply = new_text(group, "a reply");
+    reply.extras.reply_to = Some(Quote { seq_id: recalled.0, sender: 0, preview: "anchovy".into() });
+    let reply = post_messages(&alice, &[reply]).await;
+    bob.wait_for_record(group, reply).await;
+    bob.stop().await;
+
+    alice.remove_members(group, &[bob_id], new_id()).await.unwrap();
+    alice.recall(group, recalled, new_id()).await.unwrap();
+    alice.edit((group, edited), new_id(), "dumpling".into(), Extras::default()).await.unwrap();
+    alice.add_members(group, &[bob_id], new_id()).await.unwrap();
+    // This client stops as soon as it has caught up, so the next one must find the hole in the store.
+    server.start_device("bob").await.stop().await;
+
+    let mut bob = server.start_device("bob").await;
+    bob.wait_until(|store| store.message(group, recalled).unwrap().unwrap().removed).await;
+    assert_eq!(bob.texts(group), [&["dumpling"][..], &["filler"; 60][..], &["a reply"][..]].concat());
+    assert_eq!(bob.store.message(group, reply).unwrap().unwrap().extras.reply_to.unwrap().preview, "");
+    assert_eq!(bob.search("dumpling"), ["dumpling"]);
+    server.wait_until_files_hold("bob", &["dumpling"], &["anchovy", "cardamom"]).await;
+    bob.stop().await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_members_follow_records_and_changes_between_expired_messages() {
+    let server = Server::start().await;
+    let (alice, mut bob) = (server.connect("alice").await, server.start_device("bob").await);
+    let (alice_id, bob_id) = (server.login("alice").await.user.id, bob.store.user().unwrap().unwrap().id);
+    let dora_id = alice.register("dora", "dora-demo", new_id()).await.unwrap().user.id;
+    let group = alice.create_group("team", &[bob_id], new_id()).await.unwrap().conversation;
+    assert!(bob.store.members(group).unwrap().is_empty());
+    assert_eq!(bob.client.load_members(group).await.unwrap().len(), 2);
+
+    alice.add_members(group, &[dora_id], new_id()).await.unwrap();
+    alice.edit_group(group, GroupEdited::Nicknamed { user: dora_id, name: "Do".into() }, new_id()).await.unwrap();
+    let last = alice.edit_group(group, GroupEdited::Transferred(bob_id), new_id()).await.unwrap().seq_id;
+    bob.wait_for_record(group, last).await;
+    let mut expected = vec![(bob_id, 1, String::new()), (alice_id, 2, String::new()), (dora_id, 3, "Do".into())];
+    assert_eq!(list_members(&bob.store, group), expected);
+    bob.wait_until(|store| store.profile(dora_id).unwrap().is_some()).await;
+    bob.stop().await;
+
+    let bob = server.start_offline_device("bob").await;
+    assert_eq!(bob.client.load_members(group).await.unwrap().len(), 3);
+    bob.stop().await;
+
+    alice.edit_group(group, GroupEdited::Lifetime(1000), new_id()).await.unwrap();
+    let from = post(&alice, group, &["fleeting"]).await;
+    alice.remove_members(group, &[dora_id], new_id()).await.unwrap();
+    post(&alice, group, &["fleeting"]).await;
+    let query = HistoryQuery { conversation: group, from, to: SeqId(0), limit: 0, newest_first: false };
+    wait_for("the messages to expire", async || alice.history(query).await.unwrap().records.is_empty()).await;
+
+    let mut bob = server.start_device("bob").await;
+    expected.pop();
+    bob.wait_until(|store| list_members(store, group) == expected).await;
+    bob.stop().await;
+    server.stop().await;
+}
+
+fn list_members(store: &Store, group: ConversationId) -> Vec<(UserId, u32, String)> {
+    store.members(group).unwrap().into_iter().map(|member| (member.user, member.role, member.nickname)).collect()
+}
