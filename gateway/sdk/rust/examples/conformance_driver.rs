@@ -2,13 +2,14 @@
 //!
 //! `gateway/sdk/conformance/README.md` defines the commands and events.
 
-use std::path::PathBuf;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use skein_client::store::{Client, Page, Store, StoreError, Update, Updates};
+use skein_client::store::{Client, NewFile, Page, Store, StoreError, Update, Updates};
 use skein_client::{
     Backlog, ConversationId, Error, Event, Options, Record, RecordKind, RefreshingTokens, SessionOptions, TimeMs,
     Tokens, User, UserId,
@@ -24,16 +25,25 @@ struct Open {
     store: PathBuf,
     user: String,
     name: String,
+    #[serde(flatten)]
+    tokens: TokenPair,
+}
+
+/// Tokens, as `open` gives them and as the driver saves them.
+#[derive(Deserialize, Serialize)]
+struct TokenPair {
     access_token: String,
     refresh_token: String,
     access_expires_ms: u64,
 }
 
 #[derive(Deserialize)]
-#[serde(tag = "command", rename_all = "lowercase")]
+#[serde(tag = "command", rename_all = "snake_case")]
 enum Command {
     Send { conversation: String, text: String },
+    SendFile { conversation: String, path: PathBuf, content_type: String, text: String },
     List { conversation: String },
+    ListConversations,
 }
 
 #[tokio::main]
@@ -50,20 +60,42 @@ async fn main() -> Result<(), Failure> {
 }
 
 fn start_client(open: Open) -> Result<(Client, Updates), Failure> {
+    let token_file = open.store.join("tokens.json");
+    let pair = load_tokens(&token_file)?.unwrap_or(open.tokens);
     let tokens = Tokens {
         user: User { id: UserId(open.user.parse()?), name: open.name },
-        access_token: open.access_token,
-        refresh_token: open.refresh_token,
-        access_expires: TimeMs(open.access_expires_ms),
+        access_token: pair.access_token,
+        refresh_token: pair.refresh_token,
+        access_expires: TimeMs(pair.access_expires_ms),
     };
-    let tokens = Arc::new(RefreshingTokens::new(&open.tcp, Options::default(), tokens));
+    let tokens = RefreshingTokens::new(&open.tcp, Options::default(), tokens)
+        .try_on_refresh(move |tokens| save_tokens(&token_file, tokens).map_err(|error| error.to_string()));
     let options = SessionOptions {
         device: "conformance".into(),
         backlog: Backlog::All,
         backoff_max: Duration::from_secs(1),
         ..SessionOptions::default()
     };
-    Ok(Client::start(&open.tcp, options, tokens, Store::open(open.store.join("store.sqlite"))?))
+    Ok(Client::start(&open.tcp, options, Arc::new(tokens), Store::open(open.store.join("store.sqlite"))?))
+}
+
+fn load_tokens(file: &Path) -> Result<Option<TokenPair>, Failure> {
+    match std::fs::read(file) {
+        Ok(saved) => Ok(Some(serde_json::from_slice(&saved)?)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Replaces the file atomically, so that a crash leaves either the old tokens or the new ones.
+fn save_tokens(file: &Path, tokens: &Tokens) -> std::io::Result<()> {
+    let Tokens { access_token, refresh_token, access_expires, .. } = tokens.clone();
+    let pair = TokenPair { access_token, refresh_token, access_expires_ms: access_expires.0 };
+    let part = file.with_extension("part");
+    let mut writing = std::fs::File::create(&part)?;
+    writing.write_all(&serde_json::to_vec(&pair)?)?;
+    writing.sync_all()?;
+    std::fs::rename(part, file)
 }
 
 /// Runs a command, and returns the event that answers it.
@@ -74,12 +106,37 @@ async fn run_command(client: &Client, command: Command) -> Result<Value, Failure
             client.send_text(conversation, &text).await?;
             Ok(json!({"event": "queued"}))
         }
+        Command::SendFile { conversation, path, content_type, text } => {
+            let conversation = parse_conversation(&conversation)?;
+            client.send_file(conversation, NewFile::new(path, content_type), &text).await?;
+            Ok(json!({"event": "queued"}))
+        }
         Command::List { conversation } => {
             let messages = client.store().messages(parse_conversation(&conversation)?, Page::Newest, u32::MAX)?;
-            let texts: Vec<&str> = messages.iter().filter_map(Record::text).collect();
+            let texts: Vec<&str> = messages.iter().filter_map(text_or_caption).collect();
             Ok(json!({"event": "stored", "texts": texts}))
         }
+        Command::ListConversations => {
+            let titles = list_titles(client.store())?;
+            Ok(json!({"event": "conversations", "titles": titles}))
+        }
     }
+}
+
+/// Lists the titles of the stored conversations, as far as they are known.
+fn list_titles(store: &Store) -> Result<Vec<String>, StoreError> {
+    let mut titles = Vec::new();
+    for conversation in store.conversations(u32::MAX)? {
+        if !conversation.title.is_empty() || store.profile(conversation.peer)?.is_some() {
+            titles.push(store.title(&conversation)?);
+        }
+    }
+    Ok(titles)
+}
+
+fn text_or_caption(record: &Record) -> Option<&str> {
+    let kinds = [RecordKind::TEXT, RecordKind::IMAGE, RecordKind::VOICE, RecordKind::VIDEO, RecordKind::FILE];
+    std::str::from_utf8(&record.content).ok().filter(|_| kinds.contains(&record.kind) && !record.removed)
 }
 
 async fn report_updates(mut updates: Updates) {
@@ -93,8 +150,8 @@ async fn report_updates(mut updates: Updates) {
 
 fn describe_update(update: Update) -> Option<Value> {
     Some(match update {
-        Update::Event(Event::Record(record)) if record.kind == RecordKind::TEXT => {
-            let (conversation, text) = (record.conversation.to_string(), record.text()?);
+        Update::Event(Event::Record(record)) => {
+            let (conversation, text) = (record.conversation.to_string(), text_or_caption(&record)?);
             json!({"event": "message", "conversation": conversation, "seq_id": record.seq_id.0, "text": text})
         }
         Update::Event(Event::CaughtUp) => json!({"event": "online"}),
