@@ -171,12 +171,16 @@ impl Profiles {
         Ok(path)
     }
 
-    /// Deletes the profile's SQLite store and its write-ahead log.
+    /// Deletes the profile's SQLite store, with its write-ahead log and queued files.
     pub fn remove_store(&self, profile: &str) -> anyhow::Result<()> {
         for ending in ["sqlite-wal", "sqlite-shm", "sqlite"] {
             remove_file(&self.profile_file_path(profile, ending))?;
         }
-        Ok(())
+        let files = self.profile_file_path(profile, "sqlite-files");
+        match fs::remove_dir_all(&files) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("cannot remove {}", files.display())),
+        }
     }
 
     /// Returns the name of the default profile.

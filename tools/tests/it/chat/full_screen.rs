@@ -195,6 +195,24 @@ fn the_local_database_has_owner_only_permissions_and_is_deleted_on_logout() {
 }
 
 #[test]
+fn a_chat_whose_session_is_ended_elsewhere_exits_and_leaves_no_messages() {
+    if !has_programs(&["script"]) {
+        return;
+    }
+    let node = start_node();
+    node.run_with_input(&["login", "alice", "--password-stdin", "--profile", "phone"], b"alice-demo\n").done();
+    send_to_alice(&node, "marzipan");
+    let mut alice = open_chat(&node, "alice", "bob");
+    alice.wait_for(&["│   marzipan"]);
+    node.run(&["session", "end", "--others", "--profile", "phone"]).done();
+    alice.wait_for(&["session_over", "settings restored"]);
+    for file in ["alice.sqlite", "alice.sqlite-wal"] {
+        let bytes = std::fs::read(node.path(&format!("config/skein/{file}"))).unwrap_or_default();
+        assert!(!String::from_utf8_lossy(&bytes).contains("marzipan"), "{file}");
+    }
+}
+
+#[test]
 fn without_a_terminal_or_with_a_damaged_store_the_error_says_so() {
     if !has_programs(&["script"]) {
         return;

@@ -186,7 +186,8 @@ impl Screen {
         self.schedule_frame(FRAME_DELAY);
         match update {
             Ok(update) => self.app.apply_update(&update)?,
-            // Exit with the error if the client has never signed in, because it has no stored data to show.
+            // Exit with the error if there is nothing to show: the client has never signed in, or its session was ended
+            // and the store emptied.
             Err(error) if self.client.store().user()?.is_none() => return Err(to_failure(error)),
             Err(error) => self.app.status = Status::Stopped(to_failure(error).into_message()),
         }
