@@ -5,10 +5,13 @@
 //! before it, so the parts follow the order of the changes. The first part also has the newest rows, which the user
 //! wants to see at once.
 //!
-//! Invariants: every row is in exactly one part, together with its records. A part keeps the order of the response.
+//! Invariants:
+//!
+//! - Every row is in exactly one part. A part keeps the order of the response.
+//! - Only a response without records is split. A part's position can pass the older records of a later part's
+//!   conversation, and a catch-up from that position leaves them out.
 
 use fanout::tail::Attachment;
-use hashbrown::HashMap;
 use logstore::id::{LogIndex, ShardId};
 use sequencer::Record;
 
@@ -38,7 +41,7 @@ pub struct Missed {
 pub struct MissedPart {
     /// The part's rows, newest first.
     pub rows: Vec<Row>,
-    /// The records of those conversations.
+    /// The records of those conversations. Empty unless the part is the whole response.
     pub records: Vec<Record>,
     /// The cursor position that the client has reached after this part. `None` in the last part.
     pub position: Option<LogIndex>,
@@ -51,25 +54,22 @@ impl Missed {
         size_of_val(&self.rows[..]) + row_bytes(&self.rows) + size_of_val(&self.records[..]) + bodies
     }
 
-    /// Splits the response into one or more parts, in the order in which they are sent.
-    pub fn into_parts(self) -> Vec<MissedPart> {
+    /// Splits the response into one or more parts, in the order in which they are sent. A client that `expects_records`
+    /// gets one part even if this response has none, because its next catch-up may have some.
+    pub fn into_parts(self, expects_records: bool) -> Vec<MissedPart> {
+        let is_long = row_bytes(&self.rows) > UNSPLIT_ROW_BYTES_MAX;
         // A core node of an earlier release does not say when the conversations changed.
-        if row_bytes(&self.rows) <= UNSPLIT_ROW_BYTES_MAX || self.rows.iter().any(|row| row.changed_at == LogIndex(0)) {
+        let are_changes_known = self.rows.iter().all(|row| row.changed_at != LogIndex(0));
+        if expects_records || !self.records.is_empty() || !is_long || !are_changes_known {
             return vec![MissedPart { rows: self.rows, records: self.records, position: None }];
         }
         let newest = count_newest_rows(&self.rows);
         let positions = positions_between_parts(&self.rows[newest..]);
         let ends = positions.iter().copied().map(Some).chain([None]);
         let mut parts: Vec<_> = ends.map(|position| MissedPart { position, ..MissedPart::default() }).collect();
-        let mut part_of = HashMap::with_capacity(self.rows.len());
         for (at, row) in self.rows.into_iter().enumerate() {
             let part = if at < newest { 0 } else { positions.partition_point(|position| *position < row.changed_at) };
-            part_of.insert(row.conversation, part);
             parts[part].rows.push(row);
-        }
-        for record in self.records {
-            let part = part_of.get(&record.head.conversation).copied().unwrap_or_default();
-            parts[part].records.push(record);
         }
         parts
     }
@@ -138,17 +138,18 @@ mod tests {
     #[test]
     fn only_a_long_response_with_known_changes_is_split() {
         let sizes = |changes: Vec<u64>| -> Vec<usize> {
-            response(&changes).into_parts().iter().map(|part| part.rows.len()).collect()
+            response(&changes).into_parts(false).iter().map(|part| part.rows.len()).collect()
         };
         assert_eq!(sizes((1..=64).rev().collect()), [64]);
         assert_eq!(sizes((1..=65).rev().collect()), [32, 16, 16, 1]);
         assert_eq!(sizes(vec![0; 65]), [65]);
+        assert_eq!(response(&Vec::from_iter(1..=65)).into_parts(true).len(), 1, "the client expects records");
     }
 
     proptest! {
         #[test]
         fn no_position_passes_a_row_of_a_later_part(changes in prop::collection::vec(1u64..60, 0..200)) {
-            let parts = response(&changes).into_parts();
+            let parts = response(&changes).into_parts(false);
             let mut passed = LogIndex(0);
             for (at, part) in parts.iter().enumerate() {
                 prop_assert!(part.rows.iter().all(|row| row.changed_at > passed));

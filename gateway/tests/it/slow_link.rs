@@ -133,7 +133,7 @@ async fn a_client_whose_connections_end_before_its_rows_do_still_catches_up() {
         connections += 1;
         assert!(connections <= 10, "the cursor does not advance: {:?}", told.steps);
         let (mut device, mut bytes) = (Raw::connect(&node).await, 0);
-        let greeting = proto::Hello { attach: true, bodies: true, cursor: told.cursor(), ..hello(&token) };
+        let greeting = proto::Hello { attach: true, cursor: told.cursor(), ..hello(&token) };
         told.history = device.hello(greeting).await.history;
         while !told.all && bytes < BYTES_PER_CONNECTION {
             let frame = device.push().await;
@@ -143,7 +143,17 @@ async fn a_client_whose_connections_end_before_its_rows_do_still_catches_up() {
     }
     assert!(connections > 1);
     assert!(groups.is_subset(&told.rows.iter().map(|row| row.conversation.clone()).collect()));
+
+    // A client that asks for records gets one step for each slot, because an earlier step could pass records.
+    let (mut device, mut told, mut steps) = (Raw::connect(&node).await, ReceivedPushes::default(), 0);
+    let slots = device.hello(proto::Hello { attach: true, bodies: true, ..hello(&token) }).await.slots;
+    while !told.all {
+        let frame = device.push().await;
+        steps += u32::from(frame.header.operation == Operation::CaughtUp.number());
+        told.take(frame);
+    }
+    assert_eq!(steps, slots);
     assert!(groups.is_subset(&told.records.iter().map(|record| record.conversation.clone()).collect()));
-    drop(writer);
+    drop((writer, device));
     node.drain().await;
 }

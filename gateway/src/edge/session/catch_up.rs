@@ -206,7 +206,7 @@ async fn write(
     let _held = connection.budget().hold(answer.bytes());
     connection
         .update(|s| s.feed.as_mut().map(|feed| feed.follow_places(subscription, answer.places.as_deref(), &mut s.out)));
-    for part in answer.into_parts() {
+    for part in answer.into_parts(follower.who.bodies) {
         write_rows_and_records(follower, subscription, &part, as_of, place).await?;
         wait_for_room(follower, Feed::has_room, place).await?;
         write_to_feed(connection, |feed, out| {
