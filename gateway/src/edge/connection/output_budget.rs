@@ -21,6 +21,8 @@ const REDUCED_QUEUE_LIMIT_BYTES: usize = 16 << 10;
 /// The memory budget for queued output, shared by all connections of a gateway.
 pub struct OutputBudget {
     bytes: AtomicUsize,
+    /// The part of `bytes` that catch-ups hold outside the queues.
+    held_bytes: AtomicUsize,
     bytes_max: usize,
     each_max: usize,
     /// The connections that have fallen behind. No more output is queued for them.
@@ -37,7 +39,8 @@ impl OutputBudget {
     /// Creates a budget with nothing queued.
     pub fn new(limits: &Limits) -> OutputBudget {
         let (bytes_max, each_max) = (limits.outbound_total_bytes as usize, limits.outbound_bytes as usize);
-        OutputBudget { bytes: AtomicUsize::new(0), bytes_max, each_max, lagging: LaggingSet::new() }
+        let (bytes, held_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        OutputBudget { bytes, held_bytes, bytes_max, each_max, lagging: LaggingSet::new() }
     }
 
     /// Bytes that may be queued for one connection now.
@@ -55,7 +58,13 @@ impl OutputBudget {
     pub fn hold(&self, bytes: usize) -> HeldOutput<'_> {
         let mut counted = 0;
         self.count(&mut counted, bytes);
+        self.held_bytes.fetch_add(counted, Ordering::Relaxed);
         HeldOutput { budget: self, counted }
+    }
+
+    /// Whether catch-ups alone hold more than the budget allows.
+    pub fn is_exceeded_by_catch_ups(&self) -> bool {
+        self.held_bytes.load(Ordering::Relaxed) > self.bytes_max
     }
 
     /// Updates the total of bytes queued across all connections, after one connection's queue has changed to `queued`
@@ -73,6 +82,7 @@ impl OutputBudget {
 
 impl Drop for HeldOutput<'_> {
     fn drop(&mut self) {
+        self.budget.held_bytes.fetch_sub(self.counted, Ordering::Relaxed);
         self.budget.count(&mut self.counted, 0);
     }
 }
@@ -160,9 +170,9 @@ mod tests {
     fn a_catch_up_counts_against_the_budget_while_it_is_held() {
         let budget = budget(4 << 10);
         let held = budget.hold(9 << 10);
-        assert!(budget.is_exceeded());
+        assert!(budget.is_exceeded() && budget.is_exceeded_by_catch_ups());
         drop(held);
-        assert!(!budget.is_exceeded());
+        assert!(!budget.is_exceeded() && !budget.is_exceeded_by_catch_ups());
     }
 
     #[test]

@@ -88,6 +88,13 @@ impl CatchUpTask<'_> {
         let is_too_slow = subscription.is_initial && *self.waited.lock() >= RECORDS_WAIT_MAX;
         subscription.is_new_place || (self.who.bodies && !is_too_slow)
     }
+
+    /// Whether a subscription reads those records. The permits do not bound their memory, because the catch-up of a
+    /// slow client releases its permit and keeps its records.
+    fn reads_records(&self, subscription: PendingSubscription) -> bool {
+        let has_memory = subscription.is_new_place || !self.connection.budget().is_exceeded_by_catch_ups();
+        has_memory && self.sends_records(subscription)
+    }
 }
 
 /// Subscribes to several shards with one call; `slots` holds their indexes. Shards with no new data are then caught up.
@@ -157,7 +164,7 @@ async fn subscribe_to_shard<'a>(
         connection: follower.connection.id(),
         user: follower.who.user,
         cursor: subscription.taken,
-        bodies: follower.sends_records(subscription),
+        bodies: follower.reads_records(subscription),
     };
     for _ in 0..CURSOR_AHEAD_ATTEMPTS_MAX {
         match gateway.core().subscribe(subscription.shard, announcement).await {

@@ -19,7 +19,7 @@ use crate::wire::{frame, proto};
 const MESSAGES: u64 = 40;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_catch_up_that_waits_too_long_for_its_client_sends_no_more_records() {
+async fn a_catch_up_sends_no_more_records_once_it_has_waited_too_long_or_others_hold_all_memory() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path()).await;
     let user = node.services().accounts.import(vec![("ada".into(), String::new())]).await.remove(0).unwrap();
@@ -29,6 +29,12 @@ async fn a_first_catch_up_that_waits_too_long_for_its_client_sends_no_more_recor
     let (quick, slow) = (records_of_catch_up(&node, user, 10), records_of_catch_up(&node, user, 1000));
     assert!(quick.iter().copied().eq(1..=MESSAGES + 1), "{quick:?}");
     assert!(quick.starts_with(&slow) && (4..10).contains(&slow.len()), "{slow:?}");
+
+    let other = node.components.gateway.enter().unwrap();
+    let held = other.connection().budget().hold(2 * other.gateway().limits().outbound_total_bytes as usize);
+    assert!(records_of_catch_up(&node, user, 10).is_empty());
+    drop(held);
+    drop(other);
     node.drain().await;
 }
 
