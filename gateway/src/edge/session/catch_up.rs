@@ -29,8 +29,8 @@ const SHARD_CONCURRENCY: usize = 2;
 /// How long a catch-up keeps its permit while it waits for room in the output queue. A client that needs longer must not
 /// delay the others, but releasing the permit at every wait would let responses pile up in memory.
 const PERMIT_KEPT_FOR: Duration = Duration::from_millis(5);
-/// How long a catch-up waits for room while the gateway's output budget is exceeded. After that, it drops the
-/// subscription response, and subscribes again once the client has read enough.
+/// How long a catch-up waits for a client that reads nothing while the gateway's output budget is exceeded. After that,
+/// it drops the subscription response, and subscribes again once the client has read enough.
 const QUEUE_ROOM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Once a connection's first catch-up has waited this long for its client, summed over the shards, it sends only rows.
 /// The list of conversations is then complete sooner, and the client reads the records from the history, where a lost
@@ -273,8 +273,11 @@ async fn wait_for_room(
     let began = Instant::now();
     if timeout(PERMIT_KEPT_FOR, connection.room(has_room)).await.is_err() {
         *place = None;
+        let mut waited = *follower.waited.lock();
         while timeout(QUEUE_ROOM_TIMEOUT, connection.room(has_room)).await.is_err() {
-            if connection.budget().is_exceeded() {
+            // Another shard can take all the room. If one of its waits has ended, the client is reading.
+            let waited_before = std::mem::replace(&mut waited, *follower.waited.lock());
+            if waited == waited_before && connection.budget().is_exceeded() {
                 connection.update(|shared| shared.feed.as_mut().map(|feed| feed.pause_catch_up()));
                 // The connection's task may have just emptied the queue, and only that task can resume the catch-up.
                 connection.wake();
@@ -284,4 +287,58 @@ async fn wait_for_room(
     }
     *follower.waited.lock() += began.elapsed();
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use fanout::Limits;
+    use logstore::id::{ConnectionId, SeqId, ShardId, UserId};
+    use skein_test_support::with_paused_clock;
+
+    use super::*;
+    use crate::edge::connection::OutputBudget;
+    use crate::edge::connection::feed::Bounds;
+    use crate::wire::row::Row;
+
+    /// Writes the rows of two shards together while the output budget is exceeded. Each row fills a piece, and the
+    /// client takes one piece per `interval`. Returns whether both shards finished.
+    fn two_shards_finish(interval: Duration) -> bool {
+        let limits = Limits { outbound_total_bytes: 4 << 10, ..Limits::default() };
+        let connection = Arc::new(Connection::new(ConnectionId(1), Arc::new(OutputBudget::new(&limits))));
+        let _held = connection.budget().hold(1 << 20);
+        let shards = Arc::new([ShardId(0), ShardId(1)]);
+        let mut feed = Feed::new(connection.id(), shards, &[LogIndex(0); 2], Bounds::new(&limits));
+        let [first, second] = [0, 1].map(|slot| feed.subscribe(slot).unwrap());
+        connection.update(|shared| shared.feed = Some(Box::new(feed)));
+
+        let (conversation, bytes) = (ConversationId::group(1), Bytes::from(vec![0; 8 << 10]));
+        let row = Row { conversation, head: SeqId(1), bytes, changed_at: LogIndex(1) };
+        let part = MissedPart { rows: vec![row; 8], ..MissedPart::default() };
+        let who = ConnectionIdentity { user: UserId(1), attached: true, bodies: false };
+        let follower =
+            CatchUpTask { connection: &connection, who, is_ahead: AtomicBool::new(false), waited: Mutex::default() };
+        let reader = Arc::clone(&connection);
+        with_paused_clock(async {
+            tokio::spawn(async move {
+                loop {
+                    tokio::time::sleep(interval).await;
+                    reader.collect(&mut BytesMut::new());
+                }
+            });
+            let (mut first_permit, mut second_permit) = (None, None);
+            let written = futures::future::join(
+                write_rows_and_records(&follower, first, &part, LogIndex(1), &mut first_permit),
+                write_rows_and_records(&follower, second, &part, LogIndex(1), &mut second_permit),
+            )
+            .await;
+            written == (Some(()), Some(()))
+        })
+    }
+
+    #[test]
+    fn an_exceeded_budget_pauses_a_catch_up_only_if_its_client_does_not_read() {
+        assert!(two_shards_finish(Duration::from_millis(900)));
+        assert!(!two_shards_finish(Duration::from_secs(5)));
+    }
 }
