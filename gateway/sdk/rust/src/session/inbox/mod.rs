@@ -540,10 +540,11 @@ impl Inbox {
     }
 
     /// Advances one shard's position in the session cursor to the position received from the server. Does nothing until
-    /// all received records have been delivered. `slot` is the shard's number.
+    /// all announced records have been delivered. A live record can bring a position before the end of the shard's
+    /// catch-up, when the gaps of its rows are not open yet. `slot` is the shard's number.
     fn advance_cursor(&mut self, slot: u32, out: &mut Vec<Event>) {
         let Some(at) = self.slots.get_mut(&slot) else { return };
-        if at.gaps == 0 && self.withheld.is_empty() && at.delivered < at.received {
+        if at.gaps == 0 && at.rows.is_empty() && self.withheld.is_empty() && at.delivered < at.received {
             at.delivered = at.received;
             out.push(Event::Told(Step { slot, value: at.delivered }));
         }

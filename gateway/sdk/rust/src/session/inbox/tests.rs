@@ -126,6 +126,19 @@ fn a_gap_holds_back_the_cursor_after_a_reconnect_to_a_lagging_replica() {
 }
 
 #[test]
+fn a_live_record_before_the_end_of_a_catch_up_does_not_move_the_cursor_past_its_rows() {
+    let (mut inbox, mut out) = (caught_up_inbox(), Vec::new());
+    inbox.connected(LOCAL_USER, &Bytes::from_static(b"h"));
+    inbox.attached(vec![conversation_state(1, 5, 20)], 0, &mut out);
+    inbox.deliver(vec![record(2, 1)], Some(cursor_position(21)), 0, &mut out);
+    inbox.caught_up(cursor_position(21), true, 0, &mut out);
+    assert_eq!(cursor_value(&inbox), 10, "records 4 and 5 have not arrived");
+    let fill = inbox.take_fill(0).unwrap();
+    inbox.filled(fill, history_page(1, 4..=5, 5), 0, &mut out).unwrap();
+    assert_eq!((delivered_seq_ids(&out), cursor_value(&inbox)), (vec![(2, 1), (1, 4), (1, 5)], 21));
+}
+
+#[test]
 fn a_gap_holds_back_later_records_and_the_cursor() {
     let mut inbox = caught_up_inbox();
     let mut out = Vec::new();
