@@ -44,6 +44,11 @@ impl ConversationState {
         }
     }
 
+    /// The seq_id at which the newest `count` records begin.
+    pub fn first_of_newest(&self, count: u64) -> u64 {
+        self.head.saturating_sub(count) + 1
+    }
+
     /// The last missing seq_id of the gap: the seq_id before the first buffered record, or the newest known seq_id if
     /// no record is buffered.
     pub fn missing_upto(&self) -> u64 {

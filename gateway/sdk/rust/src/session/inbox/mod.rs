@@ -369,10 +369,11 @@ impl Inbox {
         if let Some(slot) = slot {
             state.assign_slot(slot, &mut self.slots);
         }
-        state.head = state.head.max(seq);
         if state.next == 0 {
-            state.next = seq;
+            // A record beyond the head in the conversation's row is a live one, so no backlog has come before it.
+            state.next = if (1..seq).contains(&state.head) { state.first_of_newest(self.recent_records) } else { seq };
         }
+        state.head = state.head.max(seq);
         if seq < state.next {
             return;
         }
@@ -452,7 +453,7 @@ impl Inbox {
     fn open_gap_if_records_missing(&mut self, conversation: ConversationId, visible_from: u64, due_ms: u64) {
         let Some(state) = self.conversations.get_mut(&conversation) else { return };
         if state.next == 0 {
-            state.next = visible_from.max(state.head.saturating_sub(self.recent_records - 1)).max(1);
+            state.next = visible_from.max(state.first_of_newest(self.recent_records));
         }
         if state.next > state.head {
             return;

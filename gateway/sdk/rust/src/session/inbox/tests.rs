@@ -139,6 +139,18 @@ fn a_live_record_before_the_end_of_a_catch_up_does_not_move_the_cursor_past_its_
 }
 
 #[test]
+fn a_live_record_before_the_end_of_a_catch_up_does_not_replace_the_newest_records() {
+    let (mut inbox, mut out) = (attached_inbox(Backlog::Newest, &Progress::default()), Vec::new());
+    inbox.set_recent_records(2);
+    inbox.attached(vec![conversation_state(1, 5, 10)], 0, &mut out);
+    inbox.deliver(vec![record(1, 6)], Some(cursor_position(11)), 0, &mut out);
+    inbox.caught_up(cursor_position(11), true, 0, &mut out);
+    let fill = inbox.take_fill(GRACE_PERIOD_MS).unwrap();
+    inbox.filled(fill, history_page(1, 1..=5, 6), GRACE_PERIOD_MS, &mut out).unwrap();
+    assert_eq!((delivered_seq_ids(&out), cursor_value(&inbox)), (vec![(1, 4), (1, 5), (1, 6)], 11));
+}
+
+#[test]
 fn a_gap_holds_back_later_records_and_the_cursor() {
     let mut inbox = caught_up_inbox();
     let mut out = Vec::new();
