@@ -75,6 +75,28 @@ async fn stored_members_follow_records_and_changes_between_expired_messages() {
     server.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_device_can_load_the_messages_before_newest_ones_that_have_all_expired() {
+    let server = Server::start_with(|config| config.limits.attach_records = 2).await;
+    let (alice, bob_id) = (server.connect("alice").await, server.login("bob").await.user.id);
+    let group = alice.create_group("team", &[bob_id], new_id()).await.unwrap().conversation;
+    post(&alice, group, &["lasting"]).await;
+    let lifetime = alice.edit_group(group, GroupEdited::Lifetime(1000), new_id()).await.unwrap().seq_id;
+    post(&alice, group, &["fleeting"; 3]).await;
+    let query =
+        HistoryQuery { conversation: group, from: lifetime.next(), to: SeqId(0), limit: 0, newest_first: false };
+    wait_for("the messages to expire", async || alice.history(query).await.unwrap().records.is_empty()).await;
+
+    let bob = server.start_device("bob").await;
+    assert!(bob.texts(group).is_empty());
+    while bob.store.has_older(group).unwrap() {
+        bob.client.load_older(group, 20).await.unwrap();
+    }
+    assert_eq!(bob.texts(group), ["lasting"]);
+    bob.stop().await;
+    server.stop().await;
+}
+
 fn list_members(store: &Store, group: ConversationId) -> Vec<(UserId, u32, String)> {
     store.members(group).unwrap().into_iter().map(|member| (member.user, member.role, member.nickname)).collect()
 }

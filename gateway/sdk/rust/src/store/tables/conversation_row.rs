@@ -15,8 +15,8 @@ pub(super) struct ConversationRow {
     /// The conversation's state as of its newest known record (`state.head`). The exceptions are the counts `unread`
     /// and `mentions`, which cover only the records up to `counted_to`.
     pub state: Conversation,
-    /// The seq_id at which the conversation's locally stored history begins. Meaningless while the `highest` field is
-    /// 0.
+    /// The seq_id at which the conversation's locally stored history begins. While `highest` is 0, it is 0 too, unless
+    /// the session has found nothing to deliver. It then lies just after the newest record.
     pub oldest: SeqId,
     /// The seq_id of the last record that was applied.
     pub highest: SeqId,
@@ -145,6 +145,15 @@ impl ConversationRow {
         (self.passed_to, self.passed_ordinal) = (last, ordinal);
     }
 
+    /// Notes that no more records up to the conversation's head will arrive. If none has, as when the newest ones have
+    /// all expired, the whole history is left to be loaded backwards.
+    pub fn pass_over_rest(&mut self) {
+        self.pass_over(self.state.head, self.state.head_ordinal);
+        if self.highest == SeqId(0) {
+            self.oldest = self.state.head.next();
+        }
+    }
+
     /// Updates the conversation's state to include `record`. Does nothing if the state already includes it.
     pub fn advance_state(&mut self, record: &Record, user: UserId) {
         if record.seq_id <= self.state.head {
@@ -226,7 +235,7 @@ impl ConversationRow {
 
     /// Whether the server may have visible records that precede the stored history.
     pub fn has_older(&self) -> bool {
-        self.highest != SeqId(0) && self.oldest > self.state.visible_from.max(SeqId(1))
+        self.oldest > self.state.visible_from.max(SeqId(1))
     }
 
     /// Whether the local store holds all of the conversation's unread messages, so that it can count them itself
@@ -238,7 +247,7 @@ impl ConversationRow {
 
     /// Whether the server has announced records after the stored ones that have not arrived.
     pub fn is_behind(&self) -> bool {
-        self.highest != SeqId(0) && self.state.head > self.passed_to
+        self.state.head > self.passed_to
     }
 
     /// Whether the conversation belongs in the conversation list.

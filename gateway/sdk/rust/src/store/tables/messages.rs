@@ -93,7 +93,7 @@ impl Store {
             let is_current =
                 |row: &ConversationRow| row.oldest == from.next() && page.head >= row.last_change.max(from);
             let Some(mut row) = tables.find_conversation(conversation)?.filter(is_current) else { return Ok(None) };
-            row.oldest = page.next_from.unwrap_or_default().next();
+            (row.oldest, row.highest) = (page.next_from.unwrap_or_default().next(), row.highest.max(from));
             tables.save_conversation(&row)?;
             tables.changed().timelines.insert(conversation);
             let mut added = 0;

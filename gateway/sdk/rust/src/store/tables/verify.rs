@@ -28,7 +28,8 @@ impl Store {
         self.write(|tables| {
             for mut row in tables.query_all("SELECT * FROM conversations WHERE is_behind", [], decode_row)? {
                 if interest.includes(row.state.conversation) {
-                    row.pass_over(row.state.head, row.state.head_ordinal);
+                    row.pass_over_rest();
+                    tables.changed().timelines.insert(row.state.conversation);
                     tables.save_conversation(&row)?;
                 }
             }
