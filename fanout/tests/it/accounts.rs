@@ -5,7 +5,7 @@ use std::time::Duration;
 use fanout::service::{RefreshToken, Services, SessionCheck, SessionGrant};
 use fanout::{Code, Limits};
 use logstore::id::{ConversationId, TimeMs, UserId};
-use sequencer::state::{Credential, SessionDevice, name_home};
+use sequencer::state::{Credential, SessionDevice, SessionRow, name_home};
 use sequencer::{AccountSeed, Clock, Command, Level, Outcome, SystemClock};
 use skein_test_support::{TIMEOUT, wait_for};
 
@@ -98,6 +98,23 @@ async fn a_refresh_secret_rotates_once_and_reusing_it_ends_the_session() {
     }
     for user in [UserId(0), UserId(77), UserId(u64::MAX), UserId(ConversationId::ID_LIMIT)] {
         assert_eq!(accounts.refresh(user, 1, [0; 32]).await.unwrap_err().code, Code::SessionOver);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_from_a_refresh_that_a_restore_has_lost_is_refused_without_ending_its_session() {
+    let world = World::new().await;
+    let accounts = &world.services.accounts;
+    let grant = accounts.register("ann", "correct horse", id_now()).await.unwrap();
+    world.later(Duration::from_secs(60)).await;
+    let issued_after = |ms: u64| RefreshToken {
+        issued: TimeMs(grant.expires.0 - SessionRow::LIFETIME_MS + ms),
+        ..RefreshToken::new(grant.user, grant.session, [7; 32])
+    };
+    // The token that is no newer than the session counts as reused, and ends it.
+    let (lost, reused) = ((45_000, Code::Unauthenticated), (0, Code::SessionOver));
+    for (ms, code) in [lost, lost, reused, (45_000, Code::SessionOver)] {
+        assert_eq!(accounts.exchange(&issued_after(ms)).await.unwrap_err().code, code);
     }
 }
 

@@ -190,7 +190,8 @@ mod tests {
         assert!(tokens.verify_refresh(&token, TimeMs(NOW.0 + 86_399_000)).is_ok());
         assert!(tokens.verify_refresh(&token, TimeMs(NOW.0 + 86_406_000)).is_err());
         let read = |after_ms| tokens.read_refresh(&token, TimeMs(NOW.0 + after_ms)).unwrap();
-        assert_eq!(read(86_399_000), RefreshToken { branch: 9, ..RefreshToken::new(UserId(7), 3, [4; 32]) });
+        let issued = TimeMs(NOW.0 / 1000 * 1000);
+        assert_eq!(read(86_399_000), RefreshToken { branch: 9, issued, ..RefreshToken::new(UserId(7), 3, [4; 32]) });
         assert_eq!(read(86_406_000).expired_after_ms, Some(86_400_000));
     }
 

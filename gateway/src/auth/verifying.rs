@@ -99,6 +99,7 @@ impl VerifyingRing {
             secret: secret.try_into().map_err(|_| TokenError)?,
             branch: claims.branch.unwrap_or(0),
             expired_after_ms: is_expired(&claims, now).then(|| claims.exp.saturating_sub(claims.iat) * 1000),
+            issued: TimeMs(claims.iat.saturating_mul(1000)),
         })
     }
 

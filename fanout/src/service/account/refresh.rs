@@ -6,13 +6,13 @@
 //! Invariant: a thief cannot follow a session by posing as its retries. A late retry gets a token on a new *branch*, and
 //! tokens of different branches lead to different secrets. Whichever is exchanged second therefore ends the session.
 
-use logstore::id::UserId;
+use logstore::id::{TimeMs, UserId};
 use sequencer::state::{SessionRow, StateView};
 use sequencer::{Command, Level};
 
 use super::{Accounts, SessionGrant, account_name, secret_hash, session_ended_error};
-use crate::RequestError;
 use crate::service::is_user_id;
+use crate::{Code, RequestError};
 
 /// The contents of a refresh token that this cluster has signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,12 +27,14 @@ pub struct RefreshToken {
     pub branch: u64,
     /// If the token has expired, for how many milliseconds it was valid.
     pub expired_after_ms: Option<u64>,
+    /// When the token was issued, or 0 if that is unknown.
+    pub issued: TimeMs,
 }
 
 impl RefreshToken {
     /// An unexpired token without a branch.
     pub fn new(user: UserId, session: u64, secret: [u8; 32]) -> RefreshToken {
-        RefreshToken { user, session, secret, branch: 0, expired_after_ms: None }
+        RefreshToken { user, session, secret, branch: 0, expired_after_ms: None, issued: TimeMs(0) }
     }
 
     /// Derives the next secret. Being able to compute it does not help an attacker, because a secret is accepted only
@@ -46,8 +48,20 @@ impl RefreshToken {
 
     /// The token's session, if its latest refresh exchanged this token.
     fn retried_session(&self, state: &StateView<'_>) -> Option<SessionRow> {
-        let open = state.user(self.user)?.sessions.iter().find(|open| open.session == self.session)?;
-        (open.previous_hash == secret_hash(&self.secret)).then_some(*open)
+        self.find_session(state).filter(|open| open.previous_hash == secret_hash(&self.secret))
+    }
+
+    /// Whether the token comes from a refresh that `state` does not have. A reused token is older than its session's
+    /// latest refresh instead, give or take the time that a response needs.
+    fn is_ahead_of(&self, state: &StateView<'_>, now: TimeMs) -> bool {
+        self.find_session(state).is_some_and(|open| {
+            let is_known = [open.refresh_hash, open.previous_hash].contains(&secret_hash(&self.secret));
+            !is_known && (open.refreshed().0.saturating_add(SessionRow::REPEAT_MS)..=now.0).contains(&self.issued.0)
+        })
+    }
+
+    fn find_session(&self, state: &StateView<'_>) -> Option<SessionRow> {
+        state.user(self.user)?.sessions.iter().find(|open| open.session == self.session).copied()
     }
 }
 
@@ -66,9 +80,17 @@ impl Accounts {
             return Err(session_ended_error());
         }
         let home = self.core.home_shard_of(user);
-        let read = |state: &StateView<'_>| Some((account_name(state, user)?, token.retried_session(state)));
+        let began = self.core.clock.now();
+        let read = |state: &StateView<'_>| {
+            Some((account_name(state, user)?, token.retried_session(state), token.is_ahead_of(state, began)))
+        };
         let found = self.core.find_with_retry_after_catch_up(home, read).await?;
-        let (name, retried) = found.ok_or_else(session_ended_error)?;
+        let (name, retried, is_ahead) = found.ok_or_else(session_ended_error)?;
+        if is_ahead && home.read_linearizable(|state| token.is_ahead_of(state, began)).await? {
+            // Nobody has ended this session, and `session_over` would make its device delete its unsent messages.
+            let why = "the server was restored to a time before this refresh token was issued: sign in again";
+            return Err(RequestError::new(Code::Unauthenticated, why));
+        }
         let (secret, expires) = (token.next_secret(), self.new_session_expiry(user));
         let (presented, next) = (secret_hash(&token.secret), secret_hash(&secret));
         self.core.execute(home, Command::RotateSession { user, session, presented, next, expires }).await?;
