@@ -57,6 +57,20 @@ test("records leave the inbox once and in order, and the cursor waits for them",
   assert.equal(inbox.takeFill(GAP_GRACE_MS), undefined);
 });
 
+test("a live record before the end of a catch-up makes neither the cursor nor a new device skip records", () => {
+  const other = new Uint8Array(16).fill(8);
+  const resumed = resumedInbox();
+  resumed.attached(create(proto.AttachedSchema, { conversations: [{ conversation: other, headSeq: 3n }] }));
+  deliver(resumed, [2], 10n);
+  assert.deepEqual(released(resumed), ["row", 2]);
+
+  const fresh = new Inbox(1n, "newest", undefined, []);
+  fresh.attached(create(proto.AttachedSchema, { conversations: [{ conversation, headSeq: 3n }] }));
+  deliver(fresh, [4], 10n);
+  const fill = fresh.takeFill(GAP_GRACE_MS);
+  assert.deepEqual([fill?.fromSeq, fill?.toSeq], [1n, 3n]);
+});
+
 test("records beyond the bound on held records are read again", () => {
   const inbox = resumedInbox();
   const head = HELD_RECORDS_MAX + 5;

@@ -152,7 +152,8 @@ export class Inbox {
 
   delivered({ records, step }: proto.Deliver, nowMs: number): void {
     for (const record of records) this.#accept({ record, isEcho: false }, nowMs);
-    if (step) this.#receiveStep(step);
+    // A live record can come before `caught_up`, which opens the gaps of the slot's rows and brings the step again.
+    if (step && !this.#attachedRows.has(step.slot)) this.#receiveStep(step);
   }
 
   caughtUp({ step, all }: proto.CaughtUp, nowMs: number): void {
@@ -228,8 +229,11 @@ export class Inbox {
   #accept(arrival: Arrival, nowMs: number): void {
     const { conversation, seqId } = arrival.record;
     const position = this.#locate(conversation, this.#firstSeqId(arrival.record));
+    if (position.next === 0n) {
+      // A record beyond the head in the conversation's row is a live one, so no backlog has come before it.
+      position.next = seqId > position.head ? max(position.head - this.#newestRecords + 1n, 1n) : seqId;
+    }
     position.head = max(position.head, seqId);
-    if (position.next === 0n) position.next = seqId;
     if (seqId === position.next) {
       this.#release(position, arrival);
       const gap = this.#gaps.get(position.key);
