@@ -75,8 +75,9 @@ impl NewFile {
     }
 
     /// Creates the message for this file. Its kind follows from the file's type. Its preview is the caption or, if
-    /// there is none and the file is no picture, the file's name.
-    pub(super) fn message(&self, conversation: ConversationId, caption: &str, clock: MessageClock) -> Outgoing {
+    /// there is none and the file is no picture, the file's name. Add a reply or mentions, and pass it to
+    /// [`Client::send_with_files`](super::Client::send_with_files).
+    pub fn message(&self, conversation: ConversationId, caption: &str, clock: MessageClock) -> Outgoing {
         let kind = match self.content_type.to_ascii_lowercase().split('/').next() {
             Some("image") => RecordKind::IMAGE,
             Some("audio") => RecordKind::VOICE,

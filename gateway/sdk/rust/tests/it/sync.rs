@@ -20,6 +20,8 @@ async fn a_client_starts_offline_and_later_sends_its_queue_and_read_position() {
     let mut bob = server.start_device("bob").await;
     let alice_id = bob.store.conversation(chat).unwrap().unwrap().peer;
     bob.wait_until(|store| store.profile(alice_id).unwrap().is_some()).await;
+    bob.client.wait_until_online().await.unwrap();
+    assert_eq!(bob.client.open_direct_with(alice_id).await.unwrap().conversation, chat);
     bob.stop().await;
 
     let bob = server.start_offline_device("bob").await;

@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-use skein_ids::{ConversationId, SeqId};
+use skein_ids::{ConversationId, SeqId, UserId};
 use skein_model::Code;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -161,6 +161,16 @@ impl Client {
     /// Opens the 1:1 conversation with the named user, and adds it to the store. Needs a connection.
     pub async fn open_direct(&self, name: &str) -> Result<Conversation, StoreError> {
         let conversation = self.connection()?.open_direct_named(name).await?;
+        self.add_conversation(conversation).await
+    }
+
+    /// Like [`Client::open_direct`], for a user's id.
+    pub async fn open_direct_with(&self, user: UserId) -> Result<Conversation, StoreError> {
+        let conversation = self.connection()?.open_direct(user).await?;
+        self.add_conversation(conversation).await
+    }
+
+    async fn add_conversation(&self, conversation: Conversation) -> Result<Conversation, StoreError> {
         let event = Event::Row(Box::new(conversation.clone()));
         self.shared.with_store(move |store| store.apply(&[event])).await?;
         self.shared.wake_refresh.notify_one();
