@@ -1,0 +1,58 @@
+//! The signed-in account: its password, signing out and deletion.
+
+use std::sync::Arc;
+
+use super::SkeinClient;
+use crate::device::Device;
+use crate::error::SkeinError;
+use crate::runtime::{run_blocking, spawn};
+
+#[uniffi::export]
+impl SkeinClient {
+    /// The signed-in user's id. It is null only before a new store's first connection with a token provider.
+    pub fn user_id(&self) -> Option<String> {
+        self.device.user.lock().as_ref().map(|user| user.id.to_string())
+    }
+
+    /// Changes the password, and signs out the user's other devices.
+    pub async fn change_password(&self, old_password: String, new_password: String) -> Result<(), SkeinError> {
+        self.device
+            .request(|connection| async move { connection.change_password(&old_password, &new_password).await })
+            .await
+    }
+
+    /// Ends the session, deletes its tokens, empties the store with its send queue, and closes the client. Once begun,
+    /// it cannot be cancelled.
+    ///
+    /// Returns false if the server could not be told. The session and its push notifications then last until it
+    /// expires, or is ended from another device.
+    pub async fn sign_out(&self) -> Result<bool, SkeinError> {
+        spawn(sign_out(self.device.clone()))?.await?
+    }
+
+    /// Deletes the account for good, and then does what `signOut` does. A user without a password passes none, or their
+    /// issuer's token. With `erasesMessages`, the messages that the user has sent are erased too.
+    #[uniffi::method(default(password = "", erases_messages = false))]
+    pub async fn delete_account(&self, password: String, erases_messages: bool) -> Result<(), SkeinError> {
+        spawn(delete_account(self.device.clone(), password, erases_messages))?.await?
+    }
+}
+
+async fn delete_account(device: Arc<Device>, password: String, erases_messages: bool) -> Result<(), SkeinError> {
+    let connection = device.connection().await?;
+    connection.delete_account(&password, erases_messages).await?;
+    sign_out(device).await.map(drop)
+}
+
+async fn sign_out(device: Arc<Device>) -> Result<bool, SkeinError> {
+    let (client, vault) = (device.client()?, device.vault.clone());
+    // Give a client that is connecting the time to do so. Signing out also works without a connection.
+    let _ = device.connection().await;
+    let erased = run_blocking(move || vault.erase()).await;
+    let has_told_server = client.sign_out().await;
+    device.wait_for_state(|_| false).await;
+    // A client that had closed before reports no change.
+    device.subscriptions.wake_all();
+    erased?;
+    Ok(has_told_server?)
+}

@@ -1,0 +1,88 @@
+//! Tests of a client that never gets a token, and so never connects.
+
+use super::*;
+use crate::error::SkeinError;
+use crate::live::Topic;
+use crate::options::Setup;
+use crate::records::{ClientEvent, ConnectionState, DeliveryStatus, OutgoingMessage};
+use crate::runtime::Cancellation;
+use crate::samples::{BOB, chat, store_with, text};
+use crate::tokens::{ProvidedTokens, TokenProvider, TokenVault};
+
+struct NoBackend;
+
+#[async_trait::async_trait]
+impl TokenProvider for NoBackend {
+    async fn fetch_token(&self) -> Result<String, SkeinError> {
+        Err(SkeinError::CallbackFailed { reason: "no backend".into() })
+    }
+}
+
+/// Starts Alice's client, with three messages from Bob.
+fn start() -> SkeinClient {
+    let store = store_with((1..=3).map(|seq| text(chat(), seq, BOB)));
+    let user = store.user().unwrap();
+    let setup = Setup { server: String::new(), session: Default::default(), store, keeps_early_events: true };
+    let tokens = Arc::new(ProvidedTokens::new(Arc::new(NoBackend)));
+    SkeinClient::on(Device::start(setup, user, tokens, Arc::new(TokenVault::new(None))).unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offline_client_shows_its_store_and_its_queue_until_it_is_shut_down() {
+    let (client, id) = (start(), chat().to_string());
+    let (timeline, list) = (client.observe_timeline(id.clone(), 2).unwrap(), client.observe_conversations(9).unwrap());
+    assert_eq!(list.next().await.unwrap().unwrap().conversations[0].unread_count, 3);
+    assert!(timeline.next().await.unwrap().unwrap().has_older);
+
+    let reply = OutgoingMessage { text: "a".into(), reply_to: Some(1), ..OutgoingMessage::default() };
+    tokio::try_join!(biased; client.send(id.clone(), reply), client.send_text(id.clone(), "b".into())).unwrap();
+    timeline.load_older().await.unwrap();
+    let messages = timeline.next().await.unwrap().unwrap().messages;
+    assert_eq!(messages.iter().map(|message| message.text.as_str()).collect::<Vec<_>>(), ["m1", "m2", "m3", "a", "b"]);
+    assert_eq!(messages[3].reply_to.as_ref().unwrap().preview, "m1");
+    assert_eq!(messages[4].status, DeliveryStatus::Queued);
+
+    // A change that alters nothing in the list is not delivered.
+    client.device.subscriptions.wake(&[Topic::List]);
+    let (changed, marked) = tokio::join!(list.next(), client.mark_read(id.clone(), None));
+    assert_eq!((changed.unwrap().unwrap().conversations[0].unread_count, marked), (0, Ok(())));
+
+    let (end, shutdown) = tokio::join!(list.next(), client.shutdown());
+    assert_eq!((end, shutdown), (Ok(None), Ok(())));
+    assert!(client.connection_state().is_closed());
+    assert!(matches!(client.messages(id, None, 9).await, Err(SkeinError::Closed { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_fail_with_typed_errors_and_signing_out_empties_the_store() {
+    let (client, id) = (start(), chat().to_string());
+    assert!(matches!(client.recall(id.clone(), 1).await, Err(SkeinError::Offline { .. })));
+    for (operation, json, problem) in [
+        ("message.send", "{}", "use send"),
+        ("push.deliver", "{}", "no operation"),
+        ("user.find", "{", "json: "),
+        ("user.find", r#"{"nonsense": 1}"#, "json: "),
+    ] {
+        let error = client.call(operation.into(), json.into()).await.unwrap_err();
+        assert!(matches!(&error, SkeinError::InvalidArgument { reason } if reason.contains(problem)), "{error}");
+    }
+    let cancellation = Arc::new(Cancellation::new());
+    let (waited, ()) =
+        tokio::join!(client.wait_until_online(Some(cancellation.clone())), async { cancellation.cancel() });
+    assert_eq!(waited, Err(SkeinError::cancelled()));
+
+    assert_eq!(client.sign_out().await, Ok(false));
+    assert_eq!(client.messages(id.clone(), None, 9).await, Ok(Vec::new()));
+    assert!(matches!(client.send_text(id, "late".into()).await, Err(SkeinError::SignedOut { .. })));
+    let (events, mut states) = (client.events(), Vec::new());
+    while let Some(ClientEvent::ConnectionChanged { state }) = events.next().await.unwrap() {
+        states.push(state);
+    }
+    assert!(
+        matches!(
+            states[..],
+            [ConnectionState::Offline { .. }, .., ConnectionState::Closed { is_signed_out: true, .. }]
+        ),
+        "{states:?}"
+    );
+}

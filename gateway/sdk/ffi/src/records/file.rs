@@ -1,0 +1,112 @@
+//! Files in messages, and the progress of their transfers.
+
+use skein_client::TransferProgress;
+use skein_client::store::{Attachment, QueuedFile, Thumbnail};
+
+use super::{signed, signed_count};
+
+/// A file to send. The client copies it, so the application may delete it once the message is queued.
+#[derive(Clone, Debug, uniffi::Record)]
+pub struct OutgoingFile {
+    pub path: String,
+    /// The MIME type.
+    pub content_type: String,
+    /// The name that readers see. The default is the last part of `path`. A voice message has an empty name.
+    #[uniffi(default = None)]
+    pub name: Option<String>,
+    /// Add one to a video, and to a picture of more than 40,000 bytes.
+    #[uniffi(default = None)]
+    pub thumbnail: Option<OutgoingThumbnail>,
+}
+
+/// The thumbnail of a picture or video to send.
+#[derive(Clone, Debug, uniffi::Record)]
+pub struct OutgoingThumbnail {
+    /// The whole picture, upright and without metadata, in at most 640 pixels a side and 40,000 bytes.
+    pub jpeg: Vec<u8>,
+    /// The width of the upright original, in pixels.
+    pub width: i32,
+    /// The height of the upright original, in pixels.
+    pub height: i32,
+}
+
+/// A file of a message that is still in the send queue.
+#[derive(Clone, Debug, PartialEq, Eq, uniffi::Record)]
+pub struct PendingFile {
+    /// The client's copy, which the application may read until the message leaves the queue.
+    pub path: String,
+    pub name: String,
+    pub content_type: String,
+    pub size: i64,
+    /// The client's copy of the thumbnail.
+    pub thumbnail_path: Option<String>,
+}
+
+/// A file of a message in the history.
+#[derive(Clone, Debug, uniffi::Record)]
+pub struct FileAttachment {
+    /// The id for `download`.
+    pub media: String,
+    pub name: String,
+    pub content_type: String,
+    pub size: i64,
+    pub thumbnail: Option<FileThumbnail>,
+}
+
+/// The JPEG to show until the user opens a file.
+#[derive(Clone, Debug, uniffi::Record)]
+pub struct FileThumbnail {
+    /// The id for `download`.
+    pub media: String,
+    /// The width of the upright original, in pixels.
+    pub width: i32,
+    /// The height of the upright original, in pixels.
+    pub height: i32,
+}
+
+/// The progress of an upload or a download, in bytes. It goes back if bytes must be repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, uniffi::Record)]
+pub struct FileProgress {
+    pub transferred: i64,
+    pub total: i64,
+}
+
+impl PendingFile {
+    /// Joins each of a queued message's files with the thumbnail that follows it.
+    pub(crate) fn pair(queued: Vec<QueuedFile>) -> Vec<PendingFile> {
+        let mut files: Vec<PendingFile> = Vec::new();
+        for QueuedFile { path, name, content_type, size, is_thumbnail, .. } in queued {
+            let path = path.to_string_lossy().into_owned();
+            if is_thumbnail && let Some(file) = files.last_mut() {
+                file.thumbnail_path = Some(path);
+            } else {
+                files.push(PendingFile { path, name, content_type, size: signed(size), thumbnail_path: None });
+            }
+        }
+        files
+    }
+}
+
+impl From<Attachment> for FileAttachment {
+    fn from(Attachment { media, about, thumbnail, .. }: Attachment) -> FileAttachment {
+        FileAttachment {
+            media: media.to_string(),
+            name: about.name,
+            content_type: about.mime,
+            size: signed(about.size),
+            thumbnail: thumbnail.map(FileThumbnail::from),
+        }
+    }
+}
+
+impl From<Thumbnail> for FileThumbnail {
+    fn from(Thumbnail { media, width, height, .. }: Thumbnail) -> FileThumbnail {
+        FileThumbnail { media: media.to_string(), width: signed_count(width), height: signed_count(height) }
+    }
+}
+
+impl From<TransferProgress> for FileProgress {
+    fn from(progress: TransferProgress) -> FileProgress {
+        FileProgress { transferred: signed(progress.transferred), total: signed(progress.total) }
+    }
+}

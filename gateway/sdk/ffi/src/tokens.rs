@@ -1,0 +1,236 @@
+//! The application's callbacks that keep and supply tokens.
+//!
+//! Invariant: a client that has signed out or shut down never saves tokens again. A refresh that was still under way
+//! therefore cannot undo a sign-out, or overwrite the tokens of the next client.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use skein_client::{Code, Error, Refusal, TokenSource, Tokens, User};
+use tokio::time::timeout;
+
+use crate::convert::{parse_time, parse_user};
+use crate::error::SkeinError;
+use crate::records::signed;
+
+/// A token provider that takes longer is cancelled, and asked again later.
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Keeps a sign-in across restarts, as one secret string. Use the Keychain or the Keystore. The methods are called on
+/// background threads, one at a time. They may block, and may throw any error.
+#[uniffi::export(with_foreign)]
+pub trait TokenStorage: Send + Sync {
+    /// Returns the string that was saved last, or null if there is none.
+    fn load(&self) -> Result<Option<String>, SkeinError>;
+
+    /// Replaces the string, atomically and durably. If this throws, the client does not use the new tokens yet, and
+    /// tries again later.
+    fn save(&self, tokens: String) -> Result<(), SkeinError>;
+
+    /// Deletes the string, if there is one.
+    fn clear(&self) -> Result<(), SkeinError>;
+}
+
+/// Gets access tokens from the application's backend, which mints them with `user.mint_tokens`.
+#[uniffi::export(with_foreign)]
+#[async_trait::async_trait]
+pub trait TokenProvider: Send + Sync {
+    /// Returns a new access token within 30 s. It is called before the first connection, and whenever the token is
+    /// about to expire or was refused. Throw `SignedOut` to close the client. After any other error, the client is
+    /// offline and asks again.
+    async fn fetch_token(&self) -> Result<String, SkeinError>;
+}
+
+/// The tokens of one sign-in, as the server's `account.login` returns them.
+#[derive(Serialize, Deserialize, uniffi::Record)]
+pub struct SessionTokens {
+    /// The user's id.
+    pub user: String,
+    /// The account name.
+    pub name: String,
+    pub access_token: String,
+    /// Empty if the access token cannot be renewed.
+    pub refresh_token: String,
+    pub access_expires_ms: i64,
+}
+
+impl TryFrom<SessionTokens> for Tokens {
+    type Error = SkeinError;
+
+    fn try_from(tokens: SessionTokens) -> Result<Tokens, SkeinError> {
+        Ok(Tokens {
+            user: User { id: parse_user(&tokens.user)?, name: tokens.name },
+            access_token: tokens.access_token,
+            refresh_token: tokens.refresh_token,
+            access_expires: parse_time("accessExpiresMs", tokens.access_expires_ms)?,
+        })
+    }
+}
+
+impl From<Tokens> for SessionTokens {
+    fn from(Tokens { user, access_token, refresh_token, access_expires }: Tokens) -> SessionTokens {
+        let access_expires_ms = signed(access_expires.0);
+        SessionTokens { user: user.id.to_string(), name: user.name, access_token, refresh_token, access_expires_ms }
+    }
+}
+
+/// One client's access to the application's token storage, if there is one. All methods may block.
+pub(crate) struct TokenVault {
+    state: Mutex<VaultState>,
+}
+
+struct VaultState {
+    storage: Option<Arc<dyn TokenStorage>>,
+    is_closed: bool,
+}
+
+impl TokenVault {
+    pub(crate) fn new(storage: Option<Arc<dyn TokenStorage>>) -> TokenVault {
+        TokenVault { state: Mutex::new(VaultState { storage, is_closed: false }) }
+    }
+
+    pub(crate) fn load(&self) -> Result<Tokens, SkeinError> {
+        let saved = self.state.lock().storage.as_ref().map(|storage| storage.load()).transpose()?.flatten();
+        let saved = saved.ok_or_else(|| SkeinError::SignedOut { reason: "no tokens are stored".into() })?;
+        let tokens = serde_json::from_str::<SessionTokens>(&saved).ok().and_then(|json| Tokens::try_from(json).ok());
+        tokens.ok_or_else(|| SkeinError::SignedOut { reason: "the stored tokens are damaged".into() })
+    }
+
+    pub(crate) fn save(&self, tokens: &Tokens) -> Result<(), SkeinError> {
+        let json = serde_json::to_string(&SessionTokens::from(tokens.clone()));
+        let json = json.map_err(|error| SkeinError::Internal { reason: error.to_string() })?;
+        let state = self.state.lock();
+        match &state.storage {
+            _ if state.is_closed => Err(SkeinError::shut_down()),
+            Some(storage) => storage.save(json),
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes the tokens. Once that has succeeded, this does nothing, because the storage may hold a later sign-in.
+    pub(crate) fn erase(&self) -> Result<(), SkeinError> {
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        if let Some(storage) = &state.storage {
+            storage.clear()?;
+        }
+        state.storage = None;
+        Ok(())
+    }
+
+    /// Lets go of the storage, and leaves the tokens in it.
+    pub(crate) fn release(&self) {
+        *self.state.lock() = VaultState { storage: None, is_closed: true };
+    }
+}
+
+/// Asks a provider for a token only when the last one will not do.
+pub(crate) struct ProvidedTokens {
+    provider: Arc<dyn TokenProvider>,
+    current: Mutex<Option<String>>,
+}
+
+impl ProvidedTokens {
+    pub(crate) fn new(provider: Arc<dyn TokenProvider>) -> ProvidedTokens {
+        ProvidedTokens { provider, current: Mutex::new(None) }
+    }
+
+    async fn current_or_fetched_token(&self, is_rejected: bool) -> Result<String, Error> {
+        if is_rejected {
+            *self.current.lock() = None;
+        }
+        let current = self.current.lock().clone();
+        if let Some(token) = current {
+            return Ok(token);
+        }
+        let fetched = timeout(PROVIDER_TIMEOUT, self.provider.fetch_token()).await;
+        let token = fetched.map_err(|_| Error::Timeout { after: PROVIDER_TIMEOUT })?.map_err(to_session_error)?;
+        *self.current.lock() = Some(token.clone());
+        Ok(token)
+    }
+}
+
+impl TokenSource for ProvidedTokens {
+    fn token(&self, rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>> {
+        Box::pin(self.current_or_fetched_token(rejected))
+    }
+}
+
+/// Translates a provider's error into one after which the session ends, or tries again.
+fn to_session_error(error: SkeinError) -> Error {
+    match error {
+        SkeinError::SignedOut { reason } => {
+            Refusal { number: Code::Unauthenticated.number(), message: reason, retry_after: Duration::ZERO }.into()
+        }
+        other => Error::Unreachable { server: "the token provider".into(), reason: other.to_string() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    /// The stored form, which later releases must still read.
+    const SAVED: &str = r#"{"user":"7","name":"ada","access_token":"a","refresh_token":"r","access_expires_ms":9}"#;
+
+    struct Memory(Mutex<Option<String>>);
+
+    impl TokenStorage for Memory {
+        fn load(&self) -> Result<Option<String>, SkeinError> {
+            Ok(self.0.lock().clone())
+        }
+
+        fn save(&self, tokens: String) -> Result<(), SkeinError> {
+            *self.0.lock() = Some(tokens);
+            Ok(())
+        }
+
+        fn clear(&self) -> Result<(), SkeinError> {
+            *self.0.lock() = None;
+            Ok(())
+        }
+    }
+
+    struct Counter(AtomicU32);
+
+    #[async_trait::async_trait]
+    impl TokenProvider for Counter {
+        async fn fetch_token(&self) -> Result<String, SkeinError> {
+            match self.0.fetch_add(1, Ordering::Relaxed) {
+                1 => Err(SkeinError::CallbackFailed { reason: "no route".into() }),
+                3 => Err(SkeinError::SignedOut { reason: "gone".into() }),
+                number => Ok(number.to_string()),
+            }
+        }
+    }
+
+    #[test]
+    fn a_client_that_has_signed_out_leaves_the_storage_to_the_next_one() {
+        let memory: Arc<dyn TokenStorage> = Arc::new(Memory(Mutex::new(Some(SAVED.into()))));
+        let [first, second] = [(); 2].map(|()| TokenVault::new(Some(memory.clone())));
+        let tokens = first.load().unwrap();
+        first.erase().unwrap();
+        assert!(first.save(&tokens).is_err());
+        assert!(matches!(second.load(), Err(SkeinError::SignedOut { .. })));
+
+        second.save(&tokens).unwrap();
+        first.erase().unwrap();
+        assert_eq!(memory.load().unwrap().as_deref(), Some(SAVED));
+        memory.save("{".into()).unwrap();
+        assert!(matches!(second.load(), Err(SkeinError::SignedOut { .. })));
+    }
+
+    #[tokio::test]
+    async fn a_provided_token_serves_until_it_is_rejected() {
+        let tokens = ProvidedTokens::new(Arc::new(Counter(AtomicU32::new(0))));
+        assert_eq!([tokens.token(false).await.unwrap(), tokens.token(false).await.unwrap()], ["0", "0"]);
+        assert!(tokens.token(true).await.unwrap_err().is_connection_lost());
+        assert_eq!(tokens.token(false).await.unwrap(), "2");
+        assert_eq!(tokens.token(true).await.unwrap_err().code(), Some(Code::Unauthenticated));
+    }
+}

@@ -1,0 +1,65 @@
+//! Reads the conversation list and timelines.
+
+use std::collections::BTreeSet;
+
+use skein_client::{Conversation, ConversationId};
+
+use super::{View, Window};
+use crate::error::SkeinError;
+use crate::live::Topic;
+use crate::records::{ConversationList, ConversationSummary, TimelineSnapshot, signed, signed_count};
+
+impl View<'_> {
+    pub(crate) fn conversations(&mut self, limit: u32) -> Result<ConversationList, SkeinError> {
+        self.topics.insert(Topic::List);
+        let (stored, mut conversations) = (self.store.conversations(limit.saturating_add(1))?, Vec::new());
+        let has_more = stored.len() > limit as usize;
+        for conversation in stored.into_iter().take(limit as usize) {
+            conversations.push(self.summarize_conversation(conversation)?);
+        }
+        Ok(ConversationList { conversations, has_more })
+    }
+
+    pub(crate) fn conversation(&mut self, id: ConversationId) -> Result<Option<ConversationSummary>, SkeinError> {
+        self.topics.insert(Topic::Conversation(id));
+        self.store.conversation(id)?.map(|stored| self.summarize_conversation(stored)).transpose()
+    }
+
+    /// Reads the queue before the history. A message that is sent in between is then in both, and never in neither.
+    pub(crate) fn timeline(&mut self, window: Window) -> Result<TimelineSnapshot, SkeinError> {
+        self.topics.insert(Topic::Timeline(window.conversation));
+        let mut queued = self.queued(Some(window.conversation))?;
+        let stretch = window.read(self.store)?;
+        let mut messages = self.messages(&stretch.records)?;
+        let stored: BTreeSet<&str> = messages.iter().map(|message| message.id.as_str()).collect();
+        queued.retain(|message| !stretch.has_newer && !stored.contains(message.id.as_str()));
+        messages.append(&mut queued);
+        let conversation = self.conversation(window.conversation)?;
+        Ok(TimelineSnapshot { conversation, messages, has_older: stretch.has_older, has_newer: stretch.has_newer })
+    }
+
+    fn summarize_conversation(&mut self, stored: Conversation) -> Result<ConversationSummary, SkeinError> {
+        self.topics.insert(Topic::Typing(stored.conversation));
+        let typists = self.transient.lock().typists(stored.conversation);
+        let peer = self.summarize_optional_user(stored.peer)?;
+        Ok(ConversationSummary {
+            id: stored.conversation.to_string(),
+            title: peer.as_ref().map_or(stored.title, |peer| peer.display_name.clone()),
+            peer,
+            is_member: stored.active,
+            member_count: signed_count(stored.member_count),
+            last_message: stored.last.map(|record| self.message(&record)).transpose()?,
+            last_activity_ms: signed(stored.last_time.0),
+            unread_count: signed_count(stored.unread),
+            mention_count: signed_count(stored.mentions),
+            read_seq: signed(stored.read.0),
+            is_pinned: stored.marks.pinned,
+            is_archived: stored.marks.archived,
+            is_marked_unread: stored.marks.unread,
+            muted_until_ms: signed(stored.marks.muted_until.0),
+            draft: stored.draft,
+            message_lifetime_ms: signed(stored.lifetime_ms),
+            typing: self.summarize_users(&typists)?,
+        })
+    }
+}
