@@ -50,7 +50,9 @@ async fn neither_lost_refresh_replies_nor_a_failed_save_sign_the_device_out() {
     let expired = |tokens| Tokens { access_token: "expired".into(), access_expires: TimeMs(0), ..tokens };
     let offered = Arc::new(Mutex::new(Vec::<Tokens>::new()));
     let saving = offered.clone();
-    let tokens = RefreshingTokens::new(&link.address, Options::default(), expired(server.login("bob").await));
+    let first = server.login("bob").await;
+    let sessions = server.connect_with(first.access_token.clone()).await.sessions().await.unwrap().len();
+    let tokens = RefreshingTokens::new(&link.address, Options::default(), expired(first));
     let tokens = tokens.try_on_refresh(move |tokens| {
         let mut offered = saving.lock();
         offered.push(tokens.clone());
@@ -69,7 +71,7 @@ async fn neither_lost_refresh_replies_nor_a_failed_save_sign_the_device_out() {
     assert_eq!(refused, saved);
     let after_restart = RefreshingTokens::new(&server.url(), Options::default(), expired(saved));
     let token = wait_for("a refresh through the URL", async || after_restart.token(false).await).await;
-    assert_eq!(server.connect_with(token).await.sessions().await.unwrap().len(), 1);
+    assert_eq!(server.connect_with(token).await.sessions().await.unwrap().len(), sessions);
     server.stop().await;
 }
 
