@@ -80,7 +80,7 @@ impl Accounts {
             return Err(session_ended_error());
         }
         let home = self.core.home_shard_of(user);
-        let began = self.core.clock.now();
+        let began = self.core.clock.now().max(home.now());
         let read = |state: &StateView<'_>| {
             Some((account_name(state, user)?, token.retried_session(state), token.is_ahead_of(state, began)))
         };
