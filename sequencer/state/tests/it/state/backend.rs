@@ -6,12 +6,6 @@ use skein_state::{BackendStep, Command, GroupEdited, Level, Outcome, People, Ref
 
 use super::log::{Cluster, Log, START_MS, change, edit, id_at, refused, send};
 
-fn upgrade(log: &mut Log, level: Level) {
-    for step in log.state.level().steps_to(level) {
-        assert_eq!(log.one(Command::Level(step)), Outcome::Done);
-    }
-}
-
 fn backend(step: BackendStep) -> Command {
     Command::Backend(Box::new(step))
 }
@@ -36,7 +30,7 @@ fn conversations_written_by(log: &mut Log, command: Command) -> Vec<Conversation
 #[test]
 fn the_system_user_has_no_permissions_below_level_4() {
     let mut log = Log::new();
-    upgrade(&mut log, Level::THIRD);
+    log.upgrade(Level::THIRD);
     let group = log.group(1, &[10, 11]);
     let commands = [
         send(group, 0, id_at(START_MS, 1), "notice"),
@@ -45,7 +39,7 @@ fn the_system_user_has_no_permissions_below_level_4() {
     ];
     assert_eq!(log.apply(&commands).outcomes, vec![refused(Refusal::NotMember); 3]);
     assert_eq!(log.one(add_key("shop", 1)), refused(Refusal::NeedsUpgrade));
-    upgrade(&mut log, Level::FOURTH);
+    log.upgrade(Level::FOURTH);
     let senders: Vec<UserId> = log.apply(&commands).records.iter().map(|record| record.head.sender).collect();
     assert_eq!(senders, [UserId(0); 3]);
 }
@@ -53,7 +47,7 @@ fn the_system_user_has_no_permissions_below_level_4() {
 #[test]
 fn the_system_user_cannot_leave_a_group_without_an_owner() {
     let mut log = Log::new();
-    upgrade(&mut log, Level::FOURTH);
+    log.upgrade(Level::FOURTH);
     let group = log.group(1, &[10]);
     assert_eq!(log.one(change(group, 0, &[], &[10], id_at(START_MS, 1))), refused(Refusal::NotAllowed));
     log.one(change(group, 10, &[], &[10], id_at(START_MS, 2)));
@@ -63,7 +57,7 @@ fn the_system_user_cannot_leave_a_group_without_an_owner() {
 #[test]
 fn service_keys_have_unique_names_and_are_limited() {
     let mut log = Log::new();
-    upgrade(&mut log, Level::FOURTH);
+    log.upgrade(Level::FOURTH);
     for number in 0..ServiceKey::MAX {
         assert_eq!(log.one(add_key(&format!("key-{number}"), number as u128)), Outcome::Done);
     }
@@ -76,7 +70,7 @@ fn service_keys_have_unique_names_and_are_limited() {
 #[test]
 fn only_a_finished_broadcast_makes_room_for_a_new_one() {
     let mut log = Log::new();
-    upgrade(&mut log, Level::FOURTH);
+    log.upgrade(Level::FOURTH);
     for request in 0..Broadcast::MAX as u64 {
         assert_eq!(log.one(begin(request, 0, "the news")), Outcome::Done);
     }
@@ -96,7 +90,7 @@ fn repeated_and_overlapping_batches_reach_each_user_once() {
     let users = ["ann", "ben", "cam", "deleted"].map(|name| cluster.account(name));
     let system_logs = users.map(ConversationId::system);
     let log = &mut cluster.logs[0];
-    upgrade(log, Level::FOURTH);
+    log.upgrade(Level::FOURTH);
     let delete = People::SetStanding { user: users[3], standing: AccountStatus::Deleted };
     assert_eq!(log.one(Command::People(Box::new(delete))), Outcome::Done);
 

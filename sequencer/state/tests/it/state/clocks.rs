@@ -12,7 +12,7 @@ const DAY: u64 = 24 * 60 * MINUTE;
 
 impl Log {
     fn upgraded(mut self, level: Level) -> Log {
-        Level::FIRST.steps_to(level).for_each(|step| assert_eq!(self.one(Command::Level(step)), Outcome::Done));
+        self.upgrade(level);
         self.run_for(0);
         self
     }

@@ -15,15 +15,9 @@ const ANN: UserId = UserId(10);
 const BEN: UserId = UserId(11);
 const HOUR_MS: u64 = 3_600_000;
 
-fn upgrade(log: &mut Log, level: Level) {
-    for step in log.state.level().steps_to(level) {
-        assert_eq!(log.one(Command::Level(step)), Outcome::Done);
-    }
-}
-
 fn upgraded_log() -> Log {
     let mut log = Log::new();
-    upgrade(&mut log, Level::EIGHTH);
+    log.upgrade(Level::EIGHTH);
     log
 }
 
@@ -86,9 +80,9 @@ fn queue(log: &Log) -> ReportQueue {
 #[test]
 fn a_report_needs_level_8_counts_once_and_is_limited_by_the_hour() {
     let mut log = Log::new();
-    upgrade(&mut log, Level::SEVENTH);
+    log.upgrade(Level::SEVENTH);
     assert_eq!(file(&mut log, 1, 0, 2), Err(Refusal::NeedsUpgrade));
-    upgrade(&mut log, Level::EIGHTH);
+    log.upgrade(Level::EIGHTH);
     assert_eq!([1, 1, 2, 2].map(|seq| file(&mut log, seq, 0, 2)), [true, false, true, false].map(Ok));
     log.now += 1000;
     assert_eq!(file(&mut log, 3, 0, 2), Err(Refusal::TooSoon { wait_ms: HOUR_MS as u32 - 1000 }));
@@ -202,7 +196,7 @@ fn only_an_operator_recalls_a_signal_and_only_from_level_8() {
     let mut cluster = Cluster::new(1);
     let [ann, ben] = ["ann", "ben"].map(|name| cluster.account(name));
     let log = &mut cluster.logs[0];
-    upgrade(log, Level::SEVENTH);
+    log.upgrade(Level::SEVENTH);
     let signal =
         People::Signal { to: ann, from: ben, request: id_at(START_MS, 5), name: "hi".into(), content: "".into() };
     let seq = log.stored(Command::People(Box::new(signal))).seq;
@@ -220,7 +214,7 @@ fn only_an_operator_recalls_a_signal_and_only_from_level_8() {
         })
     };
     assert_eq!(log.one(recall(ben, true)), refused(Refusal::NotAllowed));
-    upgrade(log, Level::EIGHTH);
+    log.upgrade(Level::EIGHTH);
     assert_eq!(log.one(recall(ann, false)), refused(Refusal::NotAllowed));
     assert_eq!(log.stored(recall(ben, true)).seq, seq.next());
 }
