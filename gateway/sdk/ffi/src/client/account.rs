@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::SkeinClient;
 use crate::device::Device;
 use crate::error::SkeinError;
-use crate::runtime::{run_blocking, spawn};
+use crate::runtime::run_blocking;
 
 #[uniffi::export]
 impl SkeinClient {
@@ -27,14 +27,14 @@ impl SkeinClient {
     /// Returns false if the server could not be told. The session and its push notifications then last until it
     /// expires, or is ended from another device.
     pub async fn sign_out(&self) -> Result<bool, SkeinError> {
-        spawn(sign_out(self.device.clone()))?.await?
+        self.spawn_uncancellable(sign_out(self.device.clone()))?.await?
     }
 
     /// Deletes the account for good, and then does what `signOut` does. A user without a password passes none, or their
     /// issuer's token. With `erasesMessages`, the messages that the user has sent are erased too.
     #[uniffi::method(default(password = "", erases_messages = false))]
     pub async fn delete_account(&self, password: String, erases_messages: bool) -> Result<(), SkeinError> {
-        spawn(delete_account(self.device.clone(), password, erases_messages))?.await?
+        self.spawn_uncancellable(delete_account(self.device.clone(), password, erases_messages))?.await?
     }
 }
 

@@ -8,7 +8,7 @@ use super::SkeinClient;
 use crate::error::SkeinError;
 use crate::observe::{ConnectionObserver, EventStream};
 use crate::records::ConnectionState;
-use crate::runtime::{Cancellation, spawn, unless_cancelled};
+use crate::runtime::{Cancellation, unless_cancelled};
 
 #[uniffi::export]
 impl SkeinClient {
@@ -67,16 +67,7 @@ impl SkeinClient {
     /// Stops the client, ends its calls, observers and downloads, and closes the store. The user stays signed in, and
     /// the next client sends the queued messages. Once begun, it cannot be cancelled.
     pub async fn shutdown(&self) -> Result<(), SkeinError> {
-        let (device, last_send) = (self.device.clone(), self.last_send.lock().take());
-        let task = spawn(async move {
-            if let Some(last_send) = last_send {
-                // The error is the signal: the call drops its end when it is done.
-                let _ = last_send.await;
-            }
-            device.shut_down();
-            device.released.cancelled().await;
-        })?;
-        Ok(task.await?)
+        Ok(self.spawn_shutdown()?.await?)
     }
 }
 

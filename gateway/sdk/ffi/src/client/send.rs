@@ -14,7 +14,7 @@ use crate::device::Device;
 use crate::error::SkeinError;
 use crate::observe::Feed;
 use crate::records::{ChatMessage, OutgoingFile, OutgoingMessage};
-use crate::runtime::{Cancellation, spawn, unless_cancelled};
+use crate::runtime::{Cancellation, unless_cancelled};
 use crate::view::{View, preview_of, shorten};
 
 #[uniffi::export]
@@ -26,7 +26,7 @@ impl SkeinClient {
         let (device, conversation) = (self.device.clone(), parse_conversation(&conversation)?);
         let (turn, end_of_turn) = oneshot::channel::<()>();
         let previous = self.last_send.lock().replace(end_of_turn);
-        let task = spawn(async move {
+        let task = self.spawn_uncancellable(async move {
             let _turn = turn;
             if let Some(previous) = previous {
                 // The error is the signal: the previous call drops its end when it is done.

@@ -86,3 +86,21 @@ async fn calls_fail_with_typed_errors_and_signing_out_empties_the_store() {
         "{states:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_or_a_release_waits_for_the_calls_that_cannot_be_cancelled() {
+    let client = start();
+    let (signed_out, shutdown, late) =
+        tokio::join!(biased; client.sign_out(), client.shutdown(), client.send_text(chat().to_string(), "a".into()));
+    assert_eq!((signed_out, shutdown, late), (Ok(false), Ok(()), Err(SkeinError::shut_down())));
+    assert!(matches!(client.connection_state(), ConnectionState::Closed { is_signed_out: true, .. }));
+
+    let client = start();
+    let (device, (proceed, gate)) = (client.device.clone(), oneshot::channel::<()>());
+    let call = client.spawn_uncancellable(gate).unwrap();
+    drop(client);
+    assert!(!device.stop.is_cancelled());
+    proceed.send(()).unwrap();
+    call.await.unwrap().unwrap();
+    device.released.cancelled().await;
+}
