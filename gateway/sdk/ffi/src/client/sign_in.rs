@@ -5,7 +5,8 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use skein_client::{Connection, Error, MessageClock, RefreshingTokens, Tokens};
+use skein_client::store::Store;
+use skein_client::{Connection, Error, Event, MessageClock, RefreshingTokens, Tokens, User};
 use tokio::task::block_in_place;
 
 use super::SkeinClient;
@@ -143,12 +144,22 @@ fn save_and_start(
 
 /// Blocks.
 fn start_refreshing(setup: Setup, tokens: Tokens, vault: TokenVault) -> Result<SkeinClient, SkeinError> {
-    if setup.store.user()?.is_some_and(|owner| owner.id != tokens.user.id) {
-        setup.store.clear()?;
-    }
+    claim_store(&setup.store, &tokens.user)?;
     let (user, vault) = (tokens.user.clone(), Arc::new(vault));
     let saver = vault.clone();
     let source = RefreshingTokens::new(&setup.server, setup.session.connection.clone(), tokens)
         .try_on_refresh(move |tokens| block_in_place(|| saver.save(tokens)).map_err(|error| error.to_string()));
     Device::start(setup, Some(user), Arc::new(source), vault).map(SkeinClient::on)
+}
+
+/// Makes `user` the store's owner, and empties it if it had another. This cannot wait for the first connection, or the
+/// next user would send the messages that were queued before it. Blocks.
+pub(super) fn claim_store(store: &Store, user: &User) -> Result<(), SkeinError> {
+    match store.user()? {
+        Some(owner) if owner.id == user.id => return Ok(()),
+        Some(_) => store.clear()?,
+        None => {}
+    }
+    // An empty history id leaves it to the first connection to set one.
+    Ok(store.apply(&[Event::Online { user: user.clone(), history: Vec::<u8>::new().into() }])?)
 }

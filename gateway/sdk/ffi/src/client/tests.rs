@@ -1,12 +1,15 @@
 //! Tests of a client that never gets a token, and so never connects.
 
+use skein_client::{Event, User};
+
+use super::sign_in::claim_store;
 use super::*;
 use crate::error::SkeinError;
 use crate::live::Topic;
 use crate::options::Setup;
 use crate::records::{ClientEvent, ConnectionState, DeliveryStatus, OutgoingMessage};
 use crate::runtime::Cancellation;
-use crate::samples::{BOB, chat, store_with, text};
+use crate::samples::{ALICE, BOB, chat, store_with, text};
 use crate::tokens::{ProvidedTokens, TokenProvider, TokenVault};
 
 struct NoBackend;
@@ -103,4 +106,19 @@ async fn a_shutdown_or_a_release_waits_for_the_calls_that_cannot_be_cancelled() 
     proceed.send(()).unwrap();
     call.await.unwrap().unwrap();
     device.released.cancelled().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_user_of_a_store_shares_nothing_with_the_first() {
+    let (client, id) = (start(), chat().to_string());
+    let store = client.device.client().unwrap().store().clone();
+    client.send_text(id.clone(), "a".into()).await.unwrap();
+    claim_store(&store, &User { id: ALICE, name: "alice".into() }).unwrap();
+    assert_eq!(store.queued(None).unwrap().len(), 1);
+
+    claim_store(&store, &User { id: BOB, name: "bob".into() }).unwrap();
+    assert_eq!(store.user().unwrap().map(|owner| owner.id), Some(BOB), "Bob has not connected yet");
+    assert!(store.queued(None).unwrap().is_empty());
+    store.apply(&[Event::Record(text(chat(), 1, BOB))]).unwrap();
+    assert_eq!(client.messages(id, None, 9).await, Ok(Vec::new()));
 }

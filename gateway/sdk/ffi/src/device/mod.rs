@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use skein_client::store::{Client, StoreError};
+use skein_client::store::{Client, Store, StoreError};
 use skein_client::{ClientMsgId, Connection, ConversationId, Error, TokenSource, User};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -158,10 +158,12 @@ impl Device {
         .await
     }
 
-    /// Reads the store on the current thread, which blocks.
+    /// Reads the store on the current thread, which blocks. A store that another user has taken over reads as empty.
     pub(crate) fn view<T>(&self, read: impl FnOnce(&mut View<'_>) -> Result<T, SkeinError>) -> Result<T, SkeinError> {
         let (client, user) = (self.client()?, self.user.lock().clone());
-        read(&mut View::new(client.store(), &self.transient, user)?)
+        let is_taken_over = client.store().user()?.zip(user.as_ref()).is_some_and(|(owner, user)| owner.id != user.id);
+        let store = if is_taken_over { Store::in_memory()? } else { client.store().clone() };
+        read(&mut View::new(&store, &self.transient, user)?)
     }
 
     /// Returns the connection. Waits for one that is being made, but not for a client that is known to be offline.
