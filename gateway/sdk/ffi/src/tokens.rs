@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use skein_client::{Code, Error, Refusal, TokenSource, Tokens, User};
+use skein_client::{Code, Error, Refusal, TokenSource, Tokens, User, UserId};
 use tokio::time::timeout;
 
 use crate::convert::{parse_time, parse_user};
@@ -84,37 +84,56 @@ pub(crate) struct TokenVault {
 
 struct VaultState {
     storage: Option<Arc<dyn TokenStorage>>,
+    /// The user whose tokens this client has loaded or saved.
+    user: Option<UserId>,
     is_closed: bool,
+}
+
+impl VaultState {
+    /// Whether another user has signed in on the storage since. A storage that cannot be read counts as this client's.
+    fn is_taken_over(&self) -> bool {
+        let (Some(storage), Some(user)) = (&self.storage, self.user) else { return false };
+        let saved = storage.load().ok().flatten();
+        saved.as_deref().and_then(parse_saved).is_some_and(|tokens| tokens.user.id != user)
+    }
+}
+
+fn parse_saved(saved: &str) -> Option<Tokens> {
+    Tokens::try_from(serde_json::from_str::<SessionTokens>(saved).ok()?).ok()
 }
 
 impl TokenVault {
     pub(crate) fn new(storage: Option<Arc<dyn TokenStorage>>) -> TokenVault {
-        TokenVault { state: Mutex::new(VaultState { storage, is_closed: false }) }
+        TokenVault { state: Mutex::new(VaultState { storage, user: None, is_closed: false }) }
     }
 
     pub(crate) fn load(&self) -> Result<Tokens, SkeinError> {
         let saved = self.state.lock().storage.as_ref().map(|storage| storage.load()).transpose()?.flatten();
         let saved = saved.ok_or_else(|| SkeinError::SignedOut { reason: "no tokens are stored".into() })?;
-        let tokens = serde_json::from_str::<SessionTokens>(&saved).ok().and_then(|json| Tokens::try_from(json).ok());
+        let tokens = parse_saved(&saved);
+        self.state.lock().user = tokens.as_ref().map(|tokens| tokens.user.id);
         tokens.ok_or_else(|| SkeinError::SignedOut { reason: "the stored tokens are damaged".into() })
     }
 
     pub(crate) fn save(&self, tokens: &Tokens) -> Result<(), SkeinError> {
         let json = serde_json::to_string(&SessionTokens::from(tokens.clone()));
         let json = json.map_err(|error| SkeinError::Internal { reason: error.to_string() })?;
-        let state = self.state.lock();
-        match &state.storage {
-            _ if state.is_closed => Err(SkeinError::shut_down()),
-            Some(storage) => storage.save(json),
-            None => Ok(()),
+        let mut state = self.state.lock();
+        if state.is_closed {
+            return Err(SkeinError::shut_down());
         }
+        if state.is_taken_over() {
+            return Err(SkeinError::SignedOut { reason: "another user has signed in".into() });
+        }
+        state.user = Some(tokens.user.id);
+        state.storage.as_ref().map_or(Ok(()), |storage| storage.save(json))
     }
 
     /// Deletes the tokens. Once that has succeeded, this does nothing, because the storage may hold a later sign-in.
     pub(crate) fn erase(&self) -> Result<(), SkeinError> {
         let mut state = self.state.lock();
         state.is_closed = true;
-        if let Some(storage) = &state.storage {
+        if let Some(storage) = state.storage.as_ref().filter(|_| !state.is_taken_over()) {
             storage.clear()?;
         }
         state.storage = None;
@@ -123,7 +142,7 @@ impl TokenVault {
 
     /// Lets go of the storage, and leaves the tokens in it.
     pub(crate) fn release(&self) {
-        *self.state.lock() = VaultState { storage: None, is_closed: true };
+        *self.state.lock() = VaultState { storage: None, user: None, is_closed: true };
     }
 }
 
@@ -223,6 +242,21 @@ mod tests {
         assert_eq!(memory.load().unwrap().as_deref(), Some(SAVED));
         memory.save("{".into()).unwrap();
         assert!(matches!(second.load(), Err(SkeinError::SignedOut { .. })));
+    }
+
+    #[test]
+    fn a_client_that_is_still_open_leaves_the_next_users_tokens_alone() {
+        let memory: Arc<dyn TokenStorage> = Arc::new(Memory(Mutex::new(Some(SAVED.into()))));
+        let [first, second] = [(); 2].map(|()| TokenVault::new(Some(memory.clone())));
+        let (tokens, mut others) = (first.load().unwrap(), parse_saved(SAVED).unwrap());
+        first.save(&tokens).unwrap();
+        others.user.id = UserId(8);
+        second.save(&others).unwrap();
+        assert!(matches!(first.save(&tokens), Err(SkeinError::SignedOut { .. })));
+        first.erase().unwrap();
+        assert_eq!(second.load().unwrap().user.id, UserId(8));
+        second.erase().unwrap();
+        assert_eq!(memory.load(), Ok(None));
     }
 
     #[tokio::test]
