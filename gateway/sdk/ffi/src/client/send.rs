@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use skein_client::store::{NewFile, NewThumbnail};
+use skein_client::store::{NewFile, NewThumbnail, StoreError};
 use skein_client::{ConversationId, Outgoing, Quote, RecordKind};
 use tokio::sync::oneshot;
 
@@ -89,7 +89,15 @@ async fn enqueue(device: Arc<Device>, to: ConversationId, message: OutgoingMessa
 }
 
 async fn wait_until_sent(device: Arc<Device>) -> Result<(), SkeinError> {
-    let has_unsent = Feed::new(&device, None, |view| view.has_unsent());
+    let had_owner = device.user.lock().is_some();
+    let has_unsent = Feed::new(&device, None, move |view| {
+        let has_unsent = view.has_unsent()?;
+        // A sign-out empties the queue before the state says so.
+        if had_owner && view.store.user()?.is_none() {
+            return Err(StoreError::SignedOut.into());
+        }
+        Ok(has_unsent)
+    });
     loop {
         tokio::select! {
             snapshot = has_unsent.next() => if snapshot? != Some(true) { break },

@@ -122,3 +122,11 @@ async fn a_second_user_of_a_store_shares_nothing_with_the_first() {
     store.apply(&[Event::Record(text(chat(), 1, BOB))]).unwrap();
     assert_eq!(client.messages(id, None, 9).await, Ok(Vec::new()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_that_were_deleted_with_the_store_do_not_count_as_sent() {
+    let client = start();
+    client.send_text(chat().to_string(), "a".into()).await.unwrap();
+    client.device.client().unwrap().store().clear().unwrap();
+    assert!(matches!(client.wait_until_sent(None).await, Err(SkeinError::SignedOut { .. })));
+}
