@@ -48,8 +48,9 @@ async fn sign_out(device: Arc<Device>) -> Result<bool, SkeinError> {
     let (client, vault) = (device.client()?, device.vault.clone());
     // Give a client that is connecting the time to do so. Signing out also works without a connection.
     let _ = device.connection().await;
-    let erased = run_blocking(move || vault.erase()).await;
     let has_told_server = client.sign_out().await;
+    // The tokens go last. If the process died without them, the app would look signed out while it had the messages.
+    let erased = run_blocking(move || vault.erase()).await;
     device.wait_for_state(|_| false).await;
     // A client that had closed before reports no change.
     device.subscriptions.wake_all();

@@ -1,5 +1,6 @@
 //! Tests of a client that never gets a token, and so never connects.
 
+use skein_client::store::Store;
 use skein_client::{Event, User};
 
 use super::sign_in::claim_store;
@@ -10,7 +11,7 @@ use crate::options::Setup;
 use crate::records::{ClientEvent, ConnectionState, DeliveryStatus, OutgoingMessage};
 use crate::runtime::Cancellation;
 use crate::samples::{ALICE, BOB, chat, store_with, text};
-use crate::tokens::{ProvidedTokens, TokenProvider, TokenVault};
+use crate::tokens::{ProvidedTokens, TokenProvider, TokenStorage, TokenVault};
 
 struct NoBackend;
 
@@ -21,13 +22,34 @@ impl TokenProvider for NoBackend {
     }
 }
 
+/// Refuses to delete the tokens while the store has messages.
+struct ClearedLast(Store);
+
+impl TokenStorage for ClearedLast {
+    fn load(&self) -> Result<Option<String>, SkeinError> {
+        Ok(None)
+    }
+
+    fn save(&self, _: String) -> Result<(), SkeinError> {
+        Ok(())
+    }
+
+    fn clear(&self) -> Result<(), SkeinError> {
+        match self.0.conversation(chat())? {
+            Some(_) => Err(SkeinError::CallbackFailed { reason: "the store is not empty yet".into() }),
+            None => Ok(()),
+        }
+    }
+}
+
 /// Starts Alice's client, with three messages from Bob.
 fn start() -> SkeinClient {
     let store = store_with((1..=3).map(|seq| text(chat(), seq, BOB)));
     let user = store.user().unwrap();
+    let vault = Arc::new(TokenVault::new(Some(Arc::new(ClearedLast(store.clone())))));
     let setup = Setup { server: String::new(), session: Default::default(), store, keeps_early_events: true };
     let tokens = Arc::new(ProvidedTokens::new(Arc::new(NoBackend)));
-    SkeinClient::on(Device::start(setup, user, tokens, Arc::new(TokenVault::new(None))).unwrap())
+    SkeinClient::on(Device::start(setup, user, tokens, vault).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,6 +76,14 @@ async fn an_offline_client_shows_its_store_and_its_queue_until_it_is_shut_down()
     assert_eq!((end, shutdown), (Ok(None), Ok(())));
     assert!(client.connection_state().is_closed());
     assert!(matches!(client.messages(id, None, 9).await, Err(SkeinError::Closed { .. })));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn loading_older_messages_does_not_undo_a_later_jump() {
+    let client = start();
+    let timeline = client.observe_timeline(chat().to_string(), 2).unwrap();
+    let (loaded, ()) = tokio::join!(biased; timeline.load_older(), async { timeline.show_newest() });
+    assert_eq!((loaded, timeline.next().await.unwrap().unwrap().messages.len()), (Ok(()), 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
