@@ -19,7 +19,14 @@ const HISTORY_PAGES_MAX: usize = 10;
 #[derive(uniffi::Object)]
 pub struct TimelineObserver {
     feed: Feed<TimelineSnapshot>,
-    window: Arc<Mutex<Window>>,
+    position: Arc<Mutex<Position>>,
+}
+
+#[derive(Clone, Copy)]
+struct Position {
+    window: Window,
+    /// Number of calls of `show_newest` and `show_around`. Each discards the moves that began before it.
+    jumps: u64,
 }
 
 #[uniffi::export]
@@ -31,28 +38,29 @@ impl TimelineObserver {
 
     /// Adds a page of older messages, from the store or else from the server.
     pub async fn load_older(&self) -> Result<(), SkeinError> {
-        let window = *self.window.lock();
-        if let Some(older) = self.feed.while_open(find_older(self.feed.device(), window)).await? {
-            self.show(older);
+        let from = *self.position.lock();
+        if let Some(older) = self.feed.while_open(find_older(self.feed.device(), from.window)).await? {
+            self.finish_move(from, older);
         }
         Ok(())
     }
 
     /// Moves on by a page, if the timeline has `hasNewer` set.
     pub async fn load_newer(&self) -> Result<(), SkeinError> {
-        self.move_window(|view, window| Ok(window.newer(view.store)?)).await
+        let from = *self.position.lock();
+        self.move_window(from, |view, window| Ok(window.newer(view.store)?)).await
     }
 
     /// Moves to a stored message, such as a search result or the first unread one.
     pub async fn show_around(&self, seq: i64) -> Result<(), SkeinError> {
         let seq = parse_seq(seq)?;
-        self.move_window(move |view, window| Ok(window.around(view.store, seq)?)).await
+        self.move_window(self.begin_jump(), move |view, window| Ok(window.around(view.store, seq)?)).await
     }
 
     /// Returns to the newest page, and follows it as messages arrive.
     pub fn show_newest(&self) {
-        let window = *self.window.lock();
-        self.show(Window::newest(window.conversation, window.page_size));
+        let from = self.begin_jump();
+        self.finish_move(from, Window::newest(from.window.conversation, from.window.page_size));
     }
 
     /// Ends the observation.
@@ -63,27 +71,37 @@ impl TimelineObserver {
 
 impl TimelineObserver {
     pub(crate) fn open(device: &Arc<Device>, conversation: ConversationId, page_size: u32) -> TimelineObserver {
-        let window = Arc::new(Mutex::new(Window::newest(conversation, page_size)));
-        let shared = window.clone();
+        let position = Arc::new(Mutex::new(Position { window: Window::newest(conversation, page_size), jumps: 0 }));
+        let shared = position.clone();
         let feed = Feed::new(device, Some(device.focus_on_conversation(conversation)), move |view| {
-            let window = *shared.lock();
+            let window = shared.lock().window;
             view.timeline(window)
         });
-        TimelineObserver { feed, window }
+        TimelineObserver { feed, position }
+    }
+
+    fn begin_jump(&self) -> Position {
+        let mut position = self.position.lock();
+        position.jumps += 1;
+        *position
     }
 
     async fn move_window(
         &self,
+        from: Position,
         find: impl FnOnce(&View<'_>, Window) -> Result<Window, SkeinError> + Send + 'static,
     ) -> Result<(), SkeinError> {
-        let (device, window) = (self.feed.device(), *self.window.lock());
-        let moved = device.read(move |view| find(view, window)).await?;
-        self.show(moved);
+        let moved = self.feed.device().read(move |view| find(view, from.window)).await?;
+        self.finish_move(from, moved);
         Ok(())
     }
 
-    fn show(&self, window: Window) {
-        *self.window.lock() = window;
+    fn finish_move(&self, from: Position, window: Window) {
+        let mut position = self.position.lock();
+        if position.jumps == from.jumps {
+            position.window = window;
+        }
+        drop(position);
         self.feed.refresh();
     }
 }
