@@ -1,8 +1,10 @@
 //! The threads on which all calls run, and the cancellation of calls.
 //!
-//! Invariant: an exported `async fn` waits only for tasks of this runtime. So it never blocks the application's thread,
-//! and is never woken from that thread. UniFFI wakes a Kotlin coroutine under a lock, which would deadlock if the
-//! coroutine went on at once, as it does on `Dispatchers.Main.immediate`.
+//! Invariants:
+//!
+//! - An exported `async fn` waits only for tasks of this runtime, so it never blocks the application's thread.
+//! - Work is boxed before it is made cancellable. Each such wrapper multiplies the size of a future, which passes
+//!   through the stack of the application's thread.
 
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
@@ -72,5 +74,5 @@ pub(crate) async fn unless_cancelled<T>(
     work: impl Future<Output = Result<T, SkeinError>>,
 ) -> Result<T, SkeinError> {
     let cancellation = cancellation.unwrap_or_default();
-    cancellation.token.run_until_cancelled(work).await.ok_or_else(SkeinError::cancelled)?
+    cancellation.token.run_until_cancelled(Box::pin(work)).await.ok_or_else(SkeinError::cancelled)?
 }

@@ -33,7 +33,7 @@ impl SkeinClient {
         let replaced = self.replace_push_registration();
         let registration = self.device.run(|device| async move {
             let work = unless_cancelled(cancellation, register_when_connected(device, provider, token));
-            replaced.run_until_cancelled(work).await.ok_or_else(SkeinError::cancelled)?
+            replaced.run_until_cancelled(Box::pin(work)).await.ok_or_else(SkeinError::cancelled)?
         });
         registration.await
     }

@@ -113,7 +113,7 @@ impl Device {
         T: Send + 'static,
         F: Future<Output = Result<T, SkeinError>> + Send + 'static,
     {
-        let work = self.stop.clone().run_until_cancelled_owned(call(self.clone()));
+        let work = self.stop.clone().run_until_cancelled_owned(Box::pin(call(self.clone())));
         run(async move { work.await.ok_or_else(SkeinError::shut_down)? }).await
     }
 

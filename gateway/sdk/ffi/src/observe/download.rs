@@ -61,7 +61,8 @@ impl FileDownload {
         let (device, stop) = (device.clone(), device.stop.child_token());
         let download = FileDownload { status, delivered: Mutex::new(None), stop: stop.clone() };
         spawn(async move {
-            let outcome = stop.run_until_cancelled(transfer(&device, media, conversation, to, sender.clone())).await;
+            let work = Box::pin(transfer(&device, media, conversation, to, sender.clone()));
+            let outcome = stop.run_until_cancelled(work).await;
             sender.send_modify(|status| status.outcome = outcome.or_else(|| Some(Err(SkeinError::cancelled()))));
         })?;
         Ok(download)

@@ -50,7 +50,7 @@ impl EventStream {
             if event.is_some() || !has_more {
                 return Ok(event);
             }
-            let work = self.stop.clone().run_until_cancelled_owned(self.reader.clone().wait_and_prepare());
+            let work = self.stop.clone().run_until_cancelled_owned(Box::pin(self.reader.clone().wait_and_prepare()));
             let outcome = run(async move { work.await.unwrap_or(Ok(false)) }).await;
             has_more = !self.stop.is_cancelled() && outcome?;
         }

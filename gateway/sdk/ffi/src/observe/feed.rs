@@ -78,7 +78,7 @@ impl<T: Clone + PartialEq + Send + Sync + 'static> Feed<T> {
         &self,
         work: impl Future<Output = Result<R, SkeinError>> + Send + 'static,
     ) -> Result<Option<R>, SkeinError> {
-        let work = self.source.stop.clone().run_until_cancelled_owned(work);
+        let work = self.source.stop.clone().run_until_cancelled_owned(Box::pin(work));
         let outcome = run(async move { work.await.transpose() }).await;
         if self.source.stop.is_cancelled() { Ok(None) } else { outcome }
     }
