@@ -1,0 +1,136 @@
+// One call of each area, to check that its values cross the boundary. The Kotlin SDK's tests go into the details.
+
+import Foundation
+import Skein
+import XCTest
+
+final class ClientTests: XCTestCase {
+    func testASignInIsRestoredUntilTheUserSignsOut() async throws {
+        let (options, name, storage) = (try newOptions(), newName(), MemoryStorage())
+        let first = try await SkeinClient.register(
+            options: options, name: name, password: password, tokenStorage: storage)
+        try await first.shutdown()
+
+        let wrong = try await failure { try await SkeinClient.signIn(options: options, name: name, password: "wrong") }
+        guard case SkeinError.Refused("bad_credentials", _, _) = wrong else { return XCTFail("\(wrong)") }
+
+        let second = try await SkeinClient.restore(options: options, tokenStorage: storage)
+        XCTAssertEqual(second.userId(), first.userId())
+        let hasToldServer = try await second.signOut()
+        XCTAssert(hasToldServer)
+        let gone = try await failure { try await SkeinClient.restore(options: options, tokenStorage: storage) }
+        guard case SkeinError.SignedOut = gone else { return XCTFail("\(gone)") }
+    }
+
+    func testAnAsynchronousProviderSuppliesTheToken() async throws {
+        let owner = try await newClient()
+        let name = try await owner.ownProfileUpdates().wait { _ in true }.name
+        let reply = try await owner.call(
+            operation: "account.login", json: #"{"name": "\#(name)", "password": "\#(password)"}"#)
+        let fields = try JSONSerialization.jsonObject(with: Data(reply.utf8)) as? [String: Any]
+        let provider = FlakyProvider(token: try XCTUnwrap(fields?["access_token"] as? String, reply))
+
+        var options = try newOptions()
+        options.deviceName = "provided"
+        let client = try await SkeinClient.withTokenProvider(options: options, provider: provider)
+        try await client.waitUntilOnline()
+        XCTAssertEqual(client.userId(), owner.userId())
+    }
+
+    func testTwoUsersChat() async throws {
+        let (ada, lin) = (try await newClient(), try await newClient())
+        let (adaId, linId) = (try XCTUnwrap(ada.userId()), try XCTUnwrap(lin.userId()))
+        try await ada.requestFriend(user: linId, greeting: "hi")
+        try await lin.contactUpdates().wait { $0.map(\.greeting) == ["hi"] }
+        try await lin.acceptFriend(user: adaId)
+        try await ada.contactUpdates().wait { $0.map(\.id) == [linId] && $0[0].friendship == .friends }
+        try await ada.presenceUpdates(users: [linId]).wait { $0.map(\.status) == [.online] }
+
+        let (chat, events) = (try await ada.openDirect(user: linId), lin.eventUpdates())
+        _ = try await ada.sendText(conversation: chat, text: "明天去北京 🚄")
+        try await events.wait { if case .messageReceived(let new) = $0 { new.text == "明天去北京 🚄" } else { false } }
+        let found = try await lin.search(query: "北京")
+        XCTAssertEqual(found.map(\.sender.id), [adaId])
+
+        let timeline = try ada.timelineUpdates(conversation: chat)
+        try await lin.markRead(conversation: chat)
+        try await timeline.wait { $0.messages.last?.status == .read }
+        try lin.notifyTyping(conversation: chat)
+        try await timeline.wait { $0.conversation?.typing.map(\.id) == [linId] }
+        try await ada.edit(conversation: chat, seq: XCTUnwrap(found.first).seq, text: "changed")
+        try await lin.timelineUpdates(conversation: chat).wait { $0.messages.last?.text == "changed" }
+
+        let group = try await ada.createGroup(name: "team", members: [linId])
+        try await ada.memberUpdates(group: group).wait { $0.map(\.id) == [adaId, linId] }
+        try await ada.setPushToken(provider: "log", token: "00ff")
+        let devices = try await ada.call(operation: "device.list")
+        XCTAssert(devices.contains(#""log""#), devices)
+    }
+
+    func testAFileAndItsThumbnailComeBack() async throws {
+        let client = try await newClient()
+        let group = try await client.createGroup(name: "photos")
+        let (original, copy) = (temporaryFile(), temporaryFile())
+        let bytes = Data((0..<300_000).map { UInt8($0 % 251) })
+        try bytes.write(to: original)
+        let thumbnail = OutgoingThumbnail(jpeg: Data([0xff, 0xd8, 0xff, 0xd9]), width: 4000, height: 3000)
+        let file = OutgoingFile(path: original.path, contentType: "image/jpeg", thumbnail: thumbnail)
+        _ = try await client.sendFile(conversation: group, file: file)
+        let timeline = try await client.timelineUpdates(conversation: group).wait {
+            $0.messages.last?.kind == .image && $0.messages.last?.status == .sent
+        }
+
+        let attachments = try await client.attachments(conversation: group, seq: XCTUnwrap(timeline.messages.last).seq)
+        let attachment = try XCTUnwrap(attachments.first)
+        var last: FileProgress?
+        for try await progress in try client.downloadUpdates(media: attachment.media, to: copy, conversation: group) {
+            last = progress
+        }
+        XCTAssertEqual(last, FileProgress(transferred: 300_000, total: 300_000))
+        XCTAssertEqual(try Data(contentsOf: copy), bytes)
+
+        let preview = temporaryFile()
+        try await client.download(media: XCTUnwrap(attachment.thumbnail).media, to: preview, conversation: group)
+        XCTAssertEqual(try Data(contentsOf: preview), thumbnail.jpeg)
+    }
+
+    func testBadArgumentsAreTypedErrors() async throws {
+        let client = try await newClient()
+        let link = try XCTUnwrap(URL(string: "photos:1"))
+        let errors = [
+            "conversation": try await failure { try client.timelineUpdates(conversation: "no id") },
+            "pageSize": try await failure { try client.conversationUpdates(pageSize: -1) },
+            "file URL": try await failure { try await client.download(media: "1", to: link) },
+            "operation": try await failure { try await client.call(operation: "no.such") },
+        ]
+        for (argument, error) in errors {
+            guard case SkeinError.InvalidArgument(let reason) = error else { return XCTFail("\(error)") }
+            XCTAssert(reason.contains(argument), reason)
+        }
+    }
+}
+
+private final class MemoryStorage: TokenStorage, @unchecked Sendable {
+    private let lock = NSLock()
+    private var tokens: String?
+
+    func load() -> String? { lock.withLock { tokens } }
+    func save(tokens: String) { lock.withLock { self.tokens = tokens } }
+    func clear() { lock.withLock { tokens = nil } }
+}
+
+/// Fails once with an error that the library does not know.
+private actor FlakyProvider: TokenProvider {
+    private let token: String
+    private var calls = 0
+
+    init(token: String) {
+        self.token = token
+    }
+
+    func fetchToken() throws -> String {
+        calls += 1
+        guard calls > 1 else { throw TestFailure(reason: "the backend is down") }
+        return token
+    }
+}
