@@ -1,0 +1,126 @@
+// Lets the conformance suite drive this SDK, through lines of JSON on stdin and stdout.
+//
+// gateway/sdk/conformance/README.md defines the commands and events.
+
+package skein.conformance
+
+import com.google.gson.Gson
+import com.google.gson.JsonObject
+import com.google.gson.JsonParser
+import kotlinx.coroutines.Dispatchers
+import kotlinx.coroutines.flow.mapNotNull
+import kotlinx.coroutines.launch
+import kotlinx.coroutines.runBlocking
+import skein.ChatMessage
+import skein.ClientEvent
+import skein.ClientOptions
+import skein.ConnectionState
+import skein.FileTokenStorage
+import skein.MessageKind
+import skein.OutgoingFile
+import skein.SessionTokens
+import skein.SkeinClient
+import skein.SkeinException
+import skein.eventFlow
+import java.io.File
+
+private typealias Event = Map<String, Any>
+
+private val reportedKinds =
+    setOf(MessageKind.TEXT, MessageKind.IMAGE, MessageKind.VOICE, MessageKind.VIDEO, MessageKind.FILE)
+private val gson = Gson()
+
+fun main() = runBlocking {
+    val lines = System.`in`.bufferedReader().lineSequence()
+    val commands = lines.map { JsonParser.parseString(it).asJsonObject }.iterator()
+    if (!commands.hasNext()) return@runBlocking
+    val client = startClient(commands.next())
+    // Reading stdin blocks this thread, so the events need another.
+    val reporting = launch(Dispatchers.Default) { client.eventFlow().mapNotNull(::describe).collect(::write) }
+    for (command in commands) write(client.runCommand(command))
+    reporting.cancel()
+}
+
+private suspend fun startClient(open: JsonObject): SkeinClient {
+    val options = ClientOptions(
+        server = open.text("tcp"),
+        storePath = File(open.text("store"), "store.sqlite").path,
+        deviceName = "conformance",
+        downloadsAllHistory = true,
+        keepsEarlyEvents = true,
+        reconnectDelayMaxMs = 1000,
+    )
+    val storage = FileTokenStorage(File(open.text("store"), "tokens.json"))
+    return try {
+        SkeinClient.restore(options, storage)
+    } catch (_: SkeinException.SignedOut) {
+        SkeinClient.withTokens(options, tokensOf(open), storage)
+    }
+}
+
+private fun tokensOf(open: JsonObject) = SessionTokens(
+    user = open.text("user"),
+    name = open.text("name"),
+    accessToken = open.text("access_token"),
+    refreshToken = open.text("refresh_token"),
+    accessExpiresMs = open["access_expires_ms"].asLong,
+)
+
+/** Runs a command, and returns the event that answers it. */
+private suspend fun SkeinClient.runCommand(command: JsonObject): Event = when (val name = command.text("command")) {
+    "send" -> {
+        sendText(command.text("conversation"), command.text("text"))
+        event("queued")
+    }
+
+    "send_file" -> {
+        val file = OutgoingFile(command.text("path"), command.text("content_type"))
+        sendFile(command.text("conversation"), file, command.text("text"))
+        event("queued")
+    }
+
+    "list" -> {
+        val stored = messages(command.text("conversation"), limit = Int.MAX_VALUE)
+        event("stored", "texts" to stored.filter(::isReported).map { it.text })
+    }
+
+    "list_conversations" -> {
+        val titles = conversations(Int.MAX_VALUE).conversations.map { it.title }
+        event("conversations", "titles" to titles.filter { it.isNotEmpty() })
+    }
+
+    else -> error("there is no command $name")
+}
+
+private fun describe(event: ClientEvent): Event? = when (event) {
+    is ClientEvent.MessageReceived -> event.message.takeIf(::isReported)?.let {
+        event("message", "conversation" to it.conversation, "seq_id" to it.seq, "text" to it.text)
+    }
+
+    is ClientEvent.ConnectionChanged -> describeState(event.state)
+
+    is ClientEvent.SendRefused -> event("refused", "code" to event.refusal.code)
+
+    is ClientEvent.ServerRestored -> event("reset")
+
+    else -> null
+}
+
+private fun describeState(state: ConnectionState): Event? = when (state) {
+    is ConnectionState.Online -> event("online")
+    is ConnectionState.Offline -> event("offline")
+    is ConnectionState.Closed -> event("closed", "code" to (state.code ?: state.reason))
+    else -> null
+}
+
+private fun isReported(message: ChatMessage) = message.kind in reportedKinds && !message.isRemoved
+
+private fun event(name: String, vararg fields: Pair<String, Any>): Event = mapOf("event" to name, *fields)
+
+/** Writes UTF-8 whatever the locale is, and the line in one piece. */
+private fun write(event: Event) {
+    System.out.write("${gson.toJson(event)}\n".encodeToByteArray())
+    System.out.flush()
+}
+
+private fun JsonObject.text(key: String): String = get(key).asString
