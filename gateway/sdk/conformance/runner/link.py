@@ -47,8 +47,9 @@ class Link:
         self.up, self.down = Lane(), Lane()
         self.connections = 0
         self.first_connected_at: float | None = None
-        # Each new connection is dropped when it is this old.
+        # Each new connection is dropped when it is this old, or has carried this much in one direction.
         self.drop_after_seconds: float | None = None
+        self.drop_after_bytes: int | None = None
         self.lock = threading.Lock()
         self.sockets: set[socket.socket] = set()
         # The node's port for each listener. Empty while the link is cut.
@@ -134,11 +135,14 @@ class Link:
         up.join()
 
     def copy(self, lane: Lane, source: socket.socket, sink: socket.socket) -> None:
-        earlier = b""
+        earlier, copied_bytes = b"", 0
         with suppress(OSError):
             while packet := source.recv(lane.packet_bytes):
                 if (breaks_at := lane.breaks_at) and breaks_at(earlier + packet):
                     return self.cut()
+                copied_bytes += len(packet)
+                if self.drop_after_bytes and copied_bytes > self.drop_after_bytes:
+                    return shut_down(source, sink)
                 earlier = (earlier + packet)[-OVERLAP_BYTES:]
                 lane.carry(packet, sink)
         shut_down(sink)

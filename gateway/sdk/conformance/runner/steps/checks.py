@@ -98,6 +98,15 @@ def check_received_bytes(world: World, user: str, limit: str) -> None:
         raise Failure(f"{user} has received {received} bytes")
 
 
+@step(r"(\w+) receives (\d+) bytes")
+def wait_for_bytes(world: World, user: str, size: str) -> None:
+    def check() -> None:
+        if (received := world.device(user).link.down.carried_bytes) < int(size):
+            raise NotYet(f"{user} has received {received} bytes")
+
+    eventually(check)
+
+
 @step(r"(\w+) has opened one connection")
 def check_one_connection(world: World, user: str) -> None:
     if (connections := world.device(user).link.connections) != 1:

@@ -58,11 +58,12 @@ def send_file(world: World, user: str, size: str, caption: str, name: str | None
     path.unlink()
 
 
-@step(r"(\w+) has a link of (\d+) kbit/s(?: that drops every (\d+) s)?")
-def limit_link(world: World, user: str, kbits: str, seconds: str | None) -> None:
+@step(r"(\w+) has a link of (\d+) kbit/s(?: that drops every (?:(\d+) s|(\d+) bytes))?")
+def limit_link(world: World, user: str, kbits: str, seconds: str | None, size: str | None) -> None:
     link = world.device(user).link
     link.up.bytes_per_second = link.down.bytes_per_second = int(kbits) * 1000 / 8
     link.drop_after_seconds = int(seconds) if seconds else None
+    link.drop_after_bytes = int(size) if size else None
 
 
 @step(r"cut (\w+) off")
