@@ -32,6 +32,9 @@ val peopleTests = listOf(
         assertEquals(ada.id to "We met at the fair", request.await().let { it.user to it.text })
         contacts.first { it.singleOrNull()?.friendship == FriendshipState.REQUEST_RECEIVED }
         assertEquals(1, lin.signals().openFriendRequests)
+        lin.markSignalsRead(request.await().seq)
+        assertFalse(lin.signals().signals.any { it.kind == UserSignalKind.FRIEND_REQUESTED })
+        assertRefused("cursor_ahead") { lin.markSignalsRead(1000) }
 
         lin.acceptFriend(ada.id)
         ada.contactsFlow().first { it.singleOrNull()?.friendship == FriendshipState.FRIENDS }

@@ -1,6 +1,6 @@
 //! Friends, friend requests and blocks, and the signals that announce requests and invitations.
 
-use skein_client::{ConversationId, FriendStep};
+use skein_client::{ConversationId, Error, FriendStep, UserId};
 
 use super::SkeinClient;
 use crate::convert::{parse_seq, parse_user};
@@ -67,11 +67,18 @@ impl SkeinClient {
         page.await.map(UserSignalPage::from)
     }
 
-    /// Marks the signals up to this one as read.
+    /// Tells the server that the user has read the signals up to this one.
     pub async fn mark_signals_read(&self, up_to_seq: i64) -> Result<(), SkeinError> {
-        let system_log = self.device.user.lock().as_ref().map(|user| ConversationId::system(user.id));
-        let Some(system_log) = system_log else { return Ok(()) };
-        self.mark_read(system_log.to_string(), Some(up_to_seq)).await
+        let upto = parse_seq(up_to_seq)?;
+        // The store cannot take this mark: `signals` reads from the server, and so can be ahead of it.
+        let report = self.device.run(move |device| async move {
+            let connection = device.connection().await?;
+            let user = device.read(|view| Ok(view.store.user()?)).await?;
+            let system_log = ConversationId::system(user.map_or(UserId(0), |user| user.id));
+            let mut refusals = connection.read(&[(system_log, upto)]).await?;
+            refusals.pop().map_or(Ok(()), |(_, refusal)| Err(SkeinError::from(Error::Refused(refusal))))
+        });
+        report.await
     }
 }
 
