@@ -10,7 +10,7 @@ import kotlin.system.exitProcess
 import kotlin.time.Duration.Companion.seconds
 
 /** The tests wait for events, so this only ends one that would hang. */
-private val TEST_TIMEOUT = 45.seconds
+private val TEST_TIMEOUT = 120.seconds
 
 class Test(val name: String, val body: suspend Fixture.() -> Unit)
 

@@ -75,8 +75,11 @@ val peopleTests = listOf(
         val typing = watch(lin.liveTimeline(chat).snapshots.mapNotNull { it.conversation?.typing })
         ada.notifyTyping(chat)
         assertEquals(ada.id, typing.first { it.isNotEmpty() }.single().id)
+        // The store has a message a moment before the typing ends. Its event comes after both.
+        val messages = lin.eventFlow().filterIsInstance<ClientEvent.MessageReceived>()
+        val received = start { messages.first { it.message.text == "typed" } }
         ada.sendText(chat, "typed")
-        lin.awaitText(chat, "typed")
+        received.await()
         assertEquals(emptyList(), lin.conversation(chat)?.typing)
 
         val status = watch(lin.presenceFlow(listOf(ada.id)).mapNotNull { it.singleOrNull()?.status })
