@@ -33,9 +33,10 @@ extension LiveSequence {
     /// Returns the next value that meets a condition. Gives up after a minute.
     @discardableResult
     func wait(line: UInt = #line, until holds: (Element) -> Bool) async throws -> Element {
-        let deadline = Task {
+        // A cancelled task ends later, and must not keep the sequence alive until then.
+        let deadline = Task { [weak self] in
             try await Task.sleep(nanoseconds: 60_000_000_000)
-            cancel()
+            self?.cancel()
         }
         defer { deadline.cancel() }
         for try await value in self where holds(value) {
