@@ -105,7 +105,7 @@ pub use command::{
     TokenOf, Woken, encoded_len,
 };
 #[doc(hidden)]
-pub use command::{BanTerms, GroupBan};
+pub use command::{BanTerms, GroupBan, SplitStep};
 #[doc(hidden)]
 pub use compat::*;
 pub use health::NodeHealth;
@@ -113,6 +113,8 @@ pub use proposal::{PipelineSlot, Proposal, ProposalResult};
 pub use raft::transport::PendingReason;
 pub use restore::causality;
 pub use restore::inspect::{sealed_history, sealed_level, sealed_level_of};
+#[doc(hidden)]
+pub use row::ShardTable;
 pub use row::{MessageName, Token, UploadTerms};
 #[doc(hidden)]
 pub use rpc::TARGET_NODE_HEADER;

@@ -26,8 +26,10 @@ impl Level {
     pub const SEVENTH: Level = Level(7);
     /// The format level that adds what a public service needs, such as bans, reports and limits that do not run out.
     pub const EIGHTH: Level = Level(8);
+    /// The format level at which shards can be split.
+    pub const NINTH: Level = Level(9);
     /// The highest format level that this build reads and writes.
-    pub const NEWEST: Level = Level::EIGHTH;
+    pub const NEWEST: Level = Level::NINTH;
 
     /// Whether this build supports this format level.
     pub fn is_known(self) -> bool {
@@ -79,6 +81,7 @@ impl Level {
                 "a backend can name users by external ids, and can suspend and delete them",
                 "apps can store their own data on groups, members and messages, and pin messages in a 1:1",
             ],
+            Level::NINTH => &["shards can be split while the cluster serves"],
             _ => &[],
         }
     }

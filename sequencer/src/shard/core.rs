@@ -8,6 +8,7 @@
 //! - An entry is added to the tail (the in-memory buffer of recently applied entries) before its proposer gets a
 //!   response.
 //! - Every log entry adds exactly one batch to the in-memory buffer of recently applied entries (the tail).
+//!   The tail of a shard that is split ends before `Retire`, because its children use the later indexes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -43,6 +44,8 @@ pub(crate) struct ShardCore {
     /// The threads for reads of history, which the running replicas of a node share.
     pub(super) read_threads: Arc<ReadThreads>,
     applied: AtomicU64,
+    /// The index of the `Retire` command, once the state includes it.
+    retired_at: OnceLock<LogIndex>,
     /// When log time was last set on this replica, by the monotonic clock.
     applied_at: Mutex<runtime::Instant>,
     sealing: SealingTracker,
@@ -122,7 +125,7 @@ impl ShardCore {
         let tail = AppliedLogTail::new(tail_bytes);
         tail.clear_and_restart_after_index(applied);
         let unneeded = sealed.manifest().segments().last().map_or(LogIndex(0), |newest| newest.span.after);
-        ShardCore {
+        let core = ShardCore {
             shard,
             state: RwLock::new((state, Records::above(sealed))),
             staging: RowPrefetcher::new(rows.clone()),
@@ -132,6 +135,7 @@ impl ShardCore {
             scale,
             read_threads: Arc::default(),
             applied: AtomicU64::new(applied.0),
+            retired_at: OnceLock::new(),
             applied_at: Mutex::new(runtime::Instant::runtime_now()),
             sealing: SealingTracker::new(published, checkpoint, unneeded),
             repairs: Arc::default(),
@@ -147,7 +151,9 @@ impl ShardCore {
             stopped: AtomicBool::new(false),
             halted: OnceLock::new(),
             stored,
-        }
+        };
+        core.notice_retirement(&core.read().0);
+        core
     }
 
     /// The factor by which this shard multiplies the limits that have no setting.
@@ -173,6 +179,24 @@ impl ShardCore {
     /// The last entry applied.
     pub(crate) fn applied(&self) -> LogIndex {
         LogIndex(self.applied.load(Ordering::Acquire))
+    }
+
+    /// Whether the shard has been split. This is set before the state's lock is released.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.retired_at.get().is_some()
+    }
+
+    /// The highest index that a reader may learn from this shard. Elections still add entries after `Retire`.
+    pub(crate) fn last_served(&self) -> LogIndex {
+        LogIndex(self.retired_at.get().map_or(u64::MAX, |index| index.0 - 1))
+    }
+
+    /// Checks the state right after a seal, which may have been the shard's last.
+    fn notice_retirement(&self, state: &ShardState) {
+        if state.own_row().is_retired() {
+            self.retired_at.get_or_init(|| state.applied());
+            self.tail.stop();
+        }
     }
 
     /// The shard's format level, as of the last applied log entry.
@@ -267,6 +291,7 @@ impl ShardCore {
             }
             if let Some(generation) = applied.sealed {
                 records.freeze(generation);
+                self.notice_retirement(state);
             }
             if let Some(newest) = state.erasures().list().iter().map(|erasure| erasure.upto).max() {
                 self.tallies.invalidate_for_erasure(newest);
@@ -362,6 +387,7 @@ impl ShardCore {
             self.rows.publish(sealed.clone());
             state.set_on_disk_state_source(self.rows.clone());
             self.tallies.invalidate_for_erasure(index);
+            self.notice_retirement(&state);
             self.tail.clear_and_restart_after_index(index);
             self.applied.store(index.0, Ordering::Release);
             *self.applied_at.lock() = runtime::Instant::runtime_now();
@@ -417,7 +443,9 @@ impl ShardCore {
     fn push_to_tail(&self, applied: Applied, payload: Bytes) -> Arc<TailBatch> {
         let index = applied.index;
         let batch = Arc::new(TailBatch { applied, payload });
-        self.tail.push(batch.clone());
+        if !self.is_retired() {
+            self.tail.push(batch.clone());
+        }
         self.applied.store(index.0, Ordering::Release);
         batch
     }

@@ -88,11 +88,21 @@ impl Shard {
     /// answers.
     pub async fn read_barrier(&self) -> Result<()> {
         match &self.forward {
-            Some(forward) if !forward.read_barrier().await => {
-                Err(Error::Refused { shard: self.id(), why: ProposalError::NotLeading })
+            Some(forward) if !self.is_retired() && !forward.read_barrier().await => {
+                self.check_not_retired().and(Err(Error::Refused { shard: self.id(), why: ProposalError::NotLeading }))
             }
-            _ => Ok(()),
+            _ => self.check_not_retired(),
         }
+    }
+
+    /// Whether this replica knows that the shard has been split. It then answers no read.
+    #[doc(hidden)]
+    pub fn is_retired(&self) -> bool {
+        self.core.is_retired()
+    }
+
+    fn check_not_retired(&self) -> Result<()> {
+        if self.is_retired() { Err(Error::Retired { shard: self.id() }) } else { Ok(()) }
     }
 
     /// The former name of [`Shard::read_barrier`].
@@ -111,7 +121,8 @@ impl Shard {
     /// blocking thread and `look` is called again, discarding its earlier result. It must therefore have side effects
     /// only if [`StateView::is_complete`]. Keep it short, because no entry can be applied while it runs.
     pub async fn look<T>(&self, look: impl FnMut(&StateView<'_>, &Records) -> T) -> Result<T> {
-        self.core.look(look).await
+        let found = self.core.look(look).await?;
+        self.check_not_retired().map(|()| found)
     }
 
     /// Performs a linearizable read: waits for [`Shard::read_barrier`], then reads the state with the `look` method.
@@ -123,13 +134,13 @@ impl Shard {
     /// Like the `look` method, but reads nothing from disk. Returns `None` if the closure needs rows that are not in
     /// memory.
     pub fn look_in_memory<T>(&self, look: impl FnOnce(&StateView<'_>, &Records) -> T) -> Option<T> {
-        self.core.try_look(&mut Brought::default(), look).ok()
+        self.core.try_look(&mut Brought::default(), look).ok().filter(|_| !self.is_retired())
     }
 
     /// Locks the applied state for reading, or returns `None` if an entry is being applied. No entry can be applied
     /// while the guard is held, so its holder must not wait for anything.
     pub fn try_state(&self) -> Option<impl Deref<Target = ShardState>> {
-        Some(RwLockReadGuard::map(self.core.try_read()?, |(state, _)| state))
+        Some(RwLockReadGuard::map(self.core.try_read().filter(|_| !self.is_retired())?, |(state, _)| state))
     }
 
     /// Waits until the closure `look` returns `Some`, calling it again after every applied entry. Returns `None` if the
@@ -149,6 +160,7 @@ impl Shard {
             match self.look(|state, _| look(state)).await {
                 Ok(None) => {}
                 Ok(Some(found)) => return Some(found),
+                Err(Error::Retired { .. }) => return None,
                 Err(error) => {
                     tracing::warn!(%error, "cannot read state while waiting for a change; giving up");
                     return None;
@@ -169,7 +181,7 @@ impl Shard {
 
     /// The index of the last log entry that this replica has applied.
     pub fn applied(&self) -> LogIndex {
-        self.core.applied()
+        self.core.applied().min(self.core.last_served())
     }
 
     /// Returns a reader of the log entries applied after index `after`. If some of them are no longer buffered in
@@ -192,6 +204,7 @@ impl Shard {
     ) -> Result<Vec<Record>> {
         let wanted = history::HistoryRequest { conversation, from, to, records_max, bytes_max, now: self.now() };
         let read = history::read(&self.core, &self.journal, wanted).await;
+        self.check_not_retired()?;
         read.map_err(|error| error.of_read(self.id(), conversation))
     }
 

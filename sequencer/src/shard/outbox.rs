@@ -41,11 +41,13 @@ pub(crate) enum DeliveryError {
     Outcome(Outcome),
 }
 
-/// Delivers the contents of one shard's outbox to other shards until the shard stops.
+/// Delivers the contents of one shard's outbox to other shards until the shard stops. Every replica also passes a new
+/// shard table on to the router, which needs the handles of the new targets.
 pub(crate) async fn run_delivery(shard: Arc<Shard>, router: Arc<ShardRouter>, gate: Arc<CrossShardDeliveryGate>) {
     let mut under_way = HashSet::new();
     let mut pairs = FuturesUnordered::new();
     while !shard.core.is_stopped() {
+        router.adopt_table_of(&shard);
         if shard.leads() {
             let targets = shard.read(|state, _| state.outbox_targets());
             for to in targets.into_iter().filter(|to| under_way.insert(*to)) {

@@ -139,6 +139,12 @@ pub enum Error {
         /// The error that the query's handler returned.
         error: RequestError,
     },
+    /// The shard has been split, and its children hold its data.
+    #[error("shard {shard} has been split")]
+    Retired {
+        /// The shard.
+        shard: ShardId,
+    },
     /// The shard is not hosted here.
     #[error("shard {0} is not on this node")]
     NoSuchShard(ShardId),
@@ -336,13 +342,15 @@ pub enum ProposalError {
     /// The shard is damaged. Either it cannot read the part of its log that it needs to detect duplicate requests, or
     /// it has lost acknowledged entries and accepts nothing new.
     Damaged,
+    /// The shard has been split. The command must be repeated at the child that owns its bucket.
+    Retired,
 }
 
 impl ProposalError {
     /// The suggested delay before a retry.
     pub fn retry_after(self) -> Duration {
         match self {
-            ProposalError::QueueFull => Duration::from_millis(50),
+            ProposalError::QueueFull | ProposalError::Retired => Duration::from_millis(50),
             ProposalError::NoSpace => Duration::from_secs(5),
             ProposalError::PredecessorFailed => Duration::ZERO,
             ProposalError::NotLeading => Duration::from_millis(200),

@@ -130,6 +130,9 @@ pub enum Refusal {
     Malformed,
     /// The command needs a newer data format level than the shard has. Only `skein cluster upgrade` raises the level.
     NeedsUpgrade,
+    /// The shard has been split. Callers see [`ProposalError::Retired`](crate::ProposalError::Retired) instead.
+    #[doc(hidden)]
+    Retired,
 }
 
 impl Refusal {
@@ -164,6 +167,7 @@ impl Refusal {
             Refusal::NoSuchLink => 28,
             Refusal::NeedsUpgrade => 29,
             Refusal::Banned => 30,
+            Refusal::Retired => 31,
         }
     }
 }

@@ -59,6 +59,7 @@ impl From<Refusal> for RequestError {
                     RETRY_AFTER,
                 );
             }
+            Refusal::Retired => return ProposalError::Retired.into(),
             Refusal::Retry => {
                 return RequestError::later(Code::Busy, "temporary failure: retry with the same id", RETRY_AFTER);
             }
@@ -79,6 +80,9 @@ impl From<ProposalError> for RequestError {
             ProposalError::NoSpace => (Code::NoSpace, "the server is low on disk space"),
             ProposalError::PredecessorFailed => (Code::PredecessorFailed, "an earlier message was not accepted"),
             ProposalError::NotLeading => (Code::Unavailable, UNAVAILABLE_MESSAGE),
+            ProposalError::Retired => {
+                (Code::Unavailable, "the conversation or account has moved to a new shard; retry")
+            }
             ProposalError::ReadOnly => (Code::ReadOnly, "this node is read-only because part of its log is damaged"),
             ProposalError::Damaged => (Code::Damaged, "the request needs a part of the log that is damaged"),
         };
@@ -90,6 +94,7 @@ impl From<Error> for RequestError {
     fn from(error: Error) -> RequestError {
         match error {
             Error::Refused { why, .. } => return why.into(),
+            Error::Retired { .. } => return ProposalError::Retired.into(),
             Error::Query { error, .. } => return error,
             // The reason may name a node's address, which a client should not see.
             Error::Unreachable { shard, why } => {

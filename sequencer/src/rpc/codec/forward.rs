@@ -224,13 +224,14 @@ fn read_enum_by_index_byte<T: Copy>(fields: &mut Fields<'_>, all: &[T], what: &'
 }
 
 /// Proposal errors, indexed by wire code.
-const PROPOSAL_ERRORS: [ProposalError; 6] = [
+const PROPOSAL_ERRORS: [ProposalError; 7] = [
     ProposalError::QueueFull,
     ProposalError::NoSpace,
     ProposalError::PredecessorFailed,
     ProposalError::NotLeading,
     ProposalError::ReadOnly,
     ProposalError::Damaged,
+    ProposalError::Retired,
 ];
 
 fn proposal_error_code(capacity: ProposalError) -> u8 {
@@ -245,6 +246,7 @@ fn proposal_error_code(capacity: ProposalError) -> u8 {
         ProposalError::NotLeading => 3,
         ProposalError::ReadOnly => 4,
         ProposalError::Damaged => 5,
+        ProposalError::Retired => 6,
     }
 }
 
@@ -277,6 +279,7 @@ const REFUSALS: &[Refusal] = &[
     Refusal::NoSuchLink,
     Refusal::NeedsUpgrade,
     Refusal::Banned,
+    Refusal::Retired,
 ];
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use bytes::{Bytes, BytesMut};
 use logstore::id::{LogIndex, NodeId, ShardId, TimeMs};
 use skein_model::RequestError;
 
+use crate::ShardTable;
 use crate::codec::{Fields, ListItem, Malformed, Sink, SizedBytes, layout, layouts};
 
 const VERSION: u8 = 1;
@@ -54,6 +55,8 @@ pub(crate) enum Answer {
     NotFresh { leader: Option<NodeId> },
     /// The response did not fit beside the other answers, so the query must be sent again.
     Deferred,
+    /// The shard has been split, as this table shows.
+    Retired { table: ShardTable },
 }
 
 /// The state of a replica just after it has answered a query.
@@ -86,6 +89,9 @@ layouts! {
         2 => Answer::NotHere;
         3 => Answer::NotFresh { leader };
         4 => Answer::Deferred;
+    }
+    since NINTH {
+        5 => Answer::Retired { table };
     }
 }
 

@@ -478,6 +478,9 @@ impl Forwarder {
             if is_answered && self.wait_until_applied(applied, waiting.since).await {
                 return self.send_results(waiting, results);
             }
+            if self.leader.core.is_retired() {
+                return self.refuse_proposal(waiting, ProposalError::Retired);
+            }
             if self.is_closed() || has_timed_out(waiting.since) {
                 return self.refuse_proposal(waiting, ProposalError::NotLeading);
             }

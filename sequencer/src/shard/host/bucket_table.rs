@@ -7,10 +7,8 @@ use logstore::id::{Bucket, HistoryId, ShardId};
 
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
-use crate::{Command, Error, Outcome, ProposalError, Result};
+use crate::{Command, Error, Outcome, ProposalError, Result, ShardTable};
 
-/// The initial version of the table that assigns hash buckets to shards, in a new cluster.
-const FIRST_TABLE_EPOCH: u64 = 1;
 /// The initial incarnation number of a shard's outbox, which holds its messages to other shards. The number is stored
 /// in the shard's state. Restoring a backup or forcing a new quorum must increment it, because receiving shards rely on
 /// it alone to tell messages sent after that rollback from those sent before.
@@ -23,25 +21,24 @@ const INIT_RETRIES: u32 = 10;
 /// identifies one timeline of the cluster's data.
 pub(in crate::shard) struct ShardLayout {
     history: HistoryId,
-    table: Vec<(Bucket, Bucket, ShardId)>,
+    table: ShardTable,
 }
 
 impl ShardLayout {
     /// Creates the shard layout of a new cluster, which assigns the hash buckets to `shards` shards.
     pub(crate) fn new(history: HistoryId, shards: u16) -> ShardLayout {
-        ShardLayout { history, table: divide_buckets_evenly(shards) }
+        ShardLayout { history, table: ShardTable::even(shards) }
     }
 
-    /// The layout with which the meta shard is initialized. That shard owns no hash buckets and sends no messages
-    /// (effects) to other shards.
-    pub(crate) fn without_buckets(history: HistoryId) -> ShardLayout {
-        ShardLayout { history, table: Vec::new() }
+    /// The layout of a cluster whose shards may have been split.
+    pub(crate) fn with_table(history: HistoryId, table: ShardTable) -> ShardLayout {
+        ShardLayout { history, table }
     }
 
     /// Reads the shard layout from a shard's state. `None` if that shard is not initialized.
     pub(crate) fn from_shard_state(core: &ShardCore) -> Option<ShardLayout> {
         let state = &core.read().0;
-        Some(ShardLayout { history: state.history()?, table: state.table().1.to_vec() })
+        Some(ShardLayout { history: state.history()?, table: state.shard_table() })
     }
 
     /// The id of the cluster's current data timeline. A restore from backup starts a new one.
@@ -49,13 +46,12 @@ impl ShardLayout {
         self.history
     }
 
-    /// The first and last bucket of each range, with the shard that owns the range.
-    pub(crate) fn ranges(&self) -> &[(Bucket, Bucket, ShardId)] {
+    pub(crate) fn table(&self) -> &ShardTable {
         &self.table
     }
 
     pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> {
-        self.table.iter().map(|(.., shard)| *shard)
+        self.table.live()
     }
 
     /// Proposes the `Init` command that initializes a shard, unless the shard is already initialized. Every replica may
@@ -67,8 +63,9 @@ impl ShardLayout {
         let init = Command::Init {
             history: self.history,
             incarnation: FIRST_OUTBOX_INCARNATION,
-            table_epoch: FIRST_TABLE_EPOCH,
-            table: self.table.clone(),
+            table_epoch: self.table.epoch(),
+            // The meta shard owns no buckets, and sends no effects.
+            table: if shard.id() == ShardId::META { Vec::new() } else { self.table.ranges() },
         };
         let mut outcome = shard.execute(init.clone()).await;
         for _ in 0..INIT_RETRIES {
@@ -88,24 +85,5 @@ impl ShardLayout {
 
 /// Divides all buckets evenly among the shards of a new cluster, which are numbered from 0.
 pub(crate) fn divide_buckets_evenly(shards: u16) -> Vec<(Bucket, Bucket, ShardId)> {
-    let shards = usize::from(shards.max(1));
-    let bound = |shard: usize| shard * Bucket::COUNT / shards;
-    (0..shards)
-        .map(|shard| (Bucket(bound(shard) as u16), Bucket((bound(shard + 1) - 1) as u16), ShardId(shard as u16)))
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_new_table_gives_every_bucket_one_owner() {
-        for shards in [1, 3, 4, 64, 1000] {
-            let table = divide_buckets_evenly(shards);
-            assert_eq!(table.len(), usize::from(shards));
-            assert_eq!((table[0].0, table[table.len() - 1].1), (Bucket(0), Bucket(u16::MAX)));
-            assert!(table.windows(2).all(|pair| pair[0].1.0 + 1 == pair[1].0.0));
-        }
-    }
+    ShardTable::even(shards).ranges()
 }

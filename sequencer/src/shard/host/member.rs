@@ -278,7 +278,7 @@ impl MemberStartup<'_> {
         let are_open = || (!opener.replicas.is_any_opening()).then_some(());
         runtime::within(REPLICA_WAIT_MAX, opener.replicas.until(are_open)).await;
         let history = membership.history_in_meta_shard().or(self.stored.history).unwrap_or(opener.options.history);
-        Ok((ShardLayout::new(history, map.shard_count()), history))
+        Ok((ShardLayout::with_table(history, map.shard_table()), history))
     }
 
     async fn wait_for_map(&self) -> Result<Arc<ClusterMap>> {

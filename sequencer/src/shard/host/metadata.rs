@@ -4,6 +4,10 @@
 //! shard reads the meta shard's copy, which lags by a moment, and for as long as the meta shard has no quorum. What
 //! a node reads never goes back to an older version while the node runs.
 
+use std::sync::Arc;
+
+use logstore::id::Bucket;
+
 use crate::shard::{Sequencer, ShardHandle};
 use crate::state::{ClusterMetadata, StateView, VersionedMetadata};
 use crate::{Command, Error, Outcome, ProposalError, Result};
@@ -57,8 +61,10 @@ impl Sequencer {
         }
     }
 
-    fn metadata_shard(&self) -> &ShardHandle {
-        &self.handles()[0]
+    /// The first shard, which is the owner of bucket 0.
+    #[doc(hidden)]
+    pub fn metadata_shard(&self) -> &Arc<ShardHandle> {
+        self.router.handle_of_bucket(Bucket(0))
     }
 }
 

@@ -1,8 +1,8 @@
 //! The `Sequencer`: this node's replicas, and its handles to all shards.
 //!
 //! Invariants: where every node holds every shard, `open` returns once every shard has a leader and everything ever
-//! committed has been applied here. Bucket ownership is fixed when the cluster is founded, and no later configuration
-//! changes it.
+//! committed has been applied here. Bucket ownership is set when the cluster is founded. Only a split changes
+//! it, and no configuration does.
 
 pub(crate) mod bucket_table;
 pub(crate) mod member;
@@ -171,7 +171,7 @@ impl Sequencer {
         let clock = ClusterClock::new(Arc::new(SystemClock));
         let limits = ForwardLimits { commands_max: 0, bytes_max: 0 };
         let options = RouterOptions { node, transport: None, clock: clock.clone(), limits };
-        let router = ShardRouter::new(options, layout.ranges(), &shards)?;
+        let router = ShardRouter::new(options, layout.table(), &shards);
         let cutter = Snapshotter::start(node, &router, &RemoteReplicas::standalone());
         let (pinned_replicas, history, damage) = (OnceLock::new(), layout.history(), Some(damage));
         Ok(Sequencer { router, pinned_replicas, history, clock, running, cutter, damage, membership: None })

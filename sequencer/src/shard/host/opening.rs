@@ -216,7 +216,7 @@ impl ShardOpener {
             limits: self.forward_limits(),
         };
         let router = self.begin_serving(|serving| {
-            let router = ShardRouter::new(options, layout.ranges(), serving)?;
+            let router = ShardRouter::new(options, layout.table(), serving);
             router.handles().iter().for_each(|handle| handle.set_nodes(self.founders_of(handle.id()).to_vec()));
             Ok(router)
         })?;

@@ -41,7 +41,8 @@ pub(crate) async fn open(options: SequencerOptions, journal: Journal, damage: Jo
     for id in opening.stored_shard_ids()? {
         shards.push(opening.open_shard(id).await?);
     }
-    let plan = shards.iter().find_map(|shard| ShardLayout::from_shard_state(&shard.core));
+    let plan = shards.iter().filter_map(|shard| ShardLayout::from_shard_state(&shard.core));
+    let plan = plan.min_by_key(|layout| std::cmp::Reverse(layout.table().epoch()));
     let plan = plan.ok_or(Error::NothingSound)?;
     let known: BTreeSet<ShardId> = shards.iter().map(|shard| shard.id()).collect();
     for id in plan.shards().filter(|id| !known.contains(id)).collect::<BTreeSet<_>>() {

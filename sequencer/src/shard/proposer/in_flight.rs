@@ -48,6 +48,9 @@ impl InFlightEntry {
     pub(super) fn complete(mut self, result: WriteResult) {
         let batch = result.ok().and_then(|done| done.data.batch);
         match batch {
+            Some(batch) if matches!(batch.applied.outcomes[..], [Outcome::Refused(Refusal::Retired), ..]) => {
+                self.tickets.drain(..).for_each(|ticket| ticket.refuse(ProposalError::Retired));
+            }
             Some(batch) => self.reply_with_outcomes(&batch.applied.outcomes),
             None => self.refuse_all(),
         }

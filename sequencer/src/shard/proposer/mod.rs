@@ -9,6 +9,7 @@
 //! - At most `entries_in_flight` log entries are submitted to Raft and still unanswered at any time.
 //! - Every proposal is answered exactly once.
 
+mod hold;
 mod id_lookup;
 mod in_flight;
 pub(super) mod lookup_limit;
@@ -64,6 +65,7 @@ pub(crate) struct Proposer {
     pub(crate) admission: AdmissionGate,
     /// Whether the task sleeps because there is nothing to propose.
     idle: AtomicBool,
+    is_on_hold: AtomicBool,
     wake: Notify,
     news: Mutex<Vec<ProposerEvent>>,
     refused: metrics::Counter,
@@ -135,6 +137,7 @@ impl Proposer {
             in_flight: AtomicUsize::new(0),
             admission: AdmissionGate::default(),
             idle: AtomicBool::new(false),
+            is_on_hold: AtomicBool::new(false),
             wake: Notify::new(),
             news: Mutex::default(),
             refused: metrics::counter!("skein_proposals_refused_total"),

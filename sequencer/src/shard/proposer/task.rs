@@ -14,6 +14,7 @@ use crate::raft::group::{Group, leader_id_for_term};
 use crate::raft::types::{OnComplete, Payload};
 use crate::shard::core::ShardCore;
 use crate::shard::log_time::Timestamp;
+use crate::shard::proposer::hold::passes_hold;
 use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups, IdempotencyKey, PendingLookupReason};
 use crate::shard::proposer::in_flight::{InFlightEntry, TemporarilyRefusableMessage};
 use crate::shard::proposer::lookup_limit::may_be_refused_temporarily;
@@ -48,8 +49,8 @@ pub(crate) struct ProposerTask {
     /// For each connection, a queue of commands that are held back until an earlier message of that connection has its
     /// final outcome.
     held: HashMap<ConnectionId, VecDeque<PendingProposal>>,
-    /// The reason for refusing client commands, if any: too much data that is not yet in segment files, or lost log
-    /// entries.
+    /// The reason for refusing client commands, if any: too much data that is not yet in segment files, lost log
+    /// entries, or the hold before a split.
     refusal: Option<ProposalError>,
     closed: bool,
     handed_over: SubmittedEntries,
@@ -192,6 +193,10 @@ impl ProposerTask {
 
     /// Builds one log entry from the pending commands. Returns `None` if no command is to be written to the log now.
     fn build_entry(&mut self) -> Option<(EntryInProgress, u64)> {
+        if self.core.is_retired() {
+            self.refuse_all(ProposalError::Retired);
+            return None;
+        }
         let Some(term) = self.group.current_term_if_leader() else {
             self.refuse_all(ProposalError::NotLeading);
             return None;
@@ -272,11 +277,21 @@ impl ProposerTask {
             // write may be acknowledged.
             return Some(ProposalError::Damaged);
         }
+        if self.proposer.is_on_hold.load(Ordering::Relaxed) {
+            return Some(ProposalError::NotLeading);
+        }
         (self.core.unsealed_bytes() > self.proposer.limits.unsealed_bytes_max).then_some(ProposalError::NoSpace)
     }
 
+    fn applies_to(&self, refusal: ProposalError, command: &Command) -> bool {
+        match refusal {
+            ProposalError::NotLeading => !passes_hold(command, self.core.shard()),
+            _ => is_client_command(command),
+        }
+    }
+
     fn evaluate(&mut self, command: &mut Command, slot: Option<PipelineSlot>, now: Option<TimeMs>) -> CommandAdmission {
-        if let Some(refusal) = self.refusal.filter(|_| is_client_command(command)) {
+        if let Some(refusal) = self.refusal.filter(|refusal| self.applies_to(*refusal, command)) {
             return CommandAdmission::Answer(Err(refusal));
         }
         let is_in_every_level = matches!(command, Command::Send(_)) || command.level() == Level::FIRST;
@@ -433,7 +448,11 @@ impl ProposerTask {
 fn is_client_command(command: &Command) -> bool {
     use Command::{AckEffects, Effects, Erase, Erased, Init, Merge, Probe, Redact, Seal, Trim};
     let frees_room = matches!(command, Erase { .. } | Erased { .. } | Merge { .. } | Redact(_) | Seal | Trim { .. });
-    !frees_room && !matches!(command, AckEffects { .. } | Effects { .. } | Init { .. } | Command::Level(_) | Probe)
+    !frees_room
+        && !matches!(
+            command,
+            AckEffects { .. } | Effects { .. } | Init { .. } | Command::Level(_) | Probe | Command::Split(_)
+        )
 }
 
 /// Returns the connection that sent a pipelined command (one with a position in its connection's send order). All other
@@ -484,15 +503,15 @@ impl EntryInProgress {
 
     /// Whether the command fits in this log entry. A command larger than the entry size limit gets an entry to itself.
     /// A `Level` command (a format upgrade) also gets its own entry, because an older release skips the whole entry
-    /// that contains such a command.
+    /// that contains such a command. So do the steps of a split.
     fn fits(&self, command: &Command) -> bool {
-        let may_share = !matches!(command, Command::Level(_));
+        let may_share = !command.needs_own_entry();
         self.is_empty() || (may_share && self.builder.len() + encoded_len(command) <= self.bytes_max)
     }
 
     fn push(&mut self, command: &Command) {
         self.builder.add(command);
-        if matches!(command, Command::Level(_)) {
+        if command.needs_own_entry() {
             self.bytes_max = 0;
         }
     }

@@ -28,6 +28,7 @@ pub(super) struct ReplicaDirectory {
     known: Mutex<Known>,
 }
 
+#[derive(Clone)]
 struct Known {
     /// The nodes with a serving replica, preferred leader first.
     nodes: Arc<[NodeId]>,
@@ -55,6 +56,13 @@ impl ReplicaDirectory {
             time_as_of: LogIndex(0),
             level,
         };
+        ReplicaDirectory { applied: AtomicU64::new(0), known: Mutex::new(known) }
+    }
+
+    /// The directory with which a child of this shard starts: on the same nodes, and with the same leader.
+    pub(super) fn for_child(&self) -> ReplicaDirectory {
+        let mut known = self.known.lock().clone();
+        (known.level, known.time_as_of) = (known.level.max(Level::NINTH), LogIndex(0));
         ReplicaDirectory { applied: AtomicU64::new(0), known: Mutex::new(known) }
     }
 

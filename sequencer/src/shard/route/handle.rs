@@ -26,8 +26,9 @@ pub struct ShardHandle {
 }
 
 impl ShardHandle {
-    pub(super) fn new(id: ShardId, local: Option<Arc<Shard>>, context: &Arc<RouteContext>) -> Arc<ShardHandle> {
-        let directory = Arc::new(ReplicaDirectory::new());
+    pub(super) fn new(id: ShardId, parent: Option<&Arc<ShardHandle>>, context: &Arc<RouteContext>) -> Arc<ShardHandle> {
+        let directory = Arc::new(parent.map_or_else(ReplicaDirectory::new, |parent| parent.directory.for_child()));
+        let local = context.replicas.get(id);
         if context.options.transport.is_none() {
             directory.set_nodes(vec![context.options.node]);
         }
@@ -173,7 +174,7 @@ impl ShardHandle {
 
     /// Sets the local replica once it may serve reads, or clears it when the replica takes no new readers. Calls for one
     /// shard must not be concurrent.
-    pub(crate) fn set_local(&self, replica: Option<Arc<Shard>>) {
+    pub(super) fn set_local(&self, replica: Option<Arc<Shard>>) {
         if self.local().as_ref().map(Arc::as_ptr) == replica.as_ref().map(Arc::as_ptr) {
             return;
         }

@@ -10,6 +10,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `handle`, `reads` | The public [`ShardHandle`] |
+//! | `table` | Which shard owns each bucket, as shards are split |
 //! | `directory` | What this node knows about a shard's replicas on other nodes |
 //! | `proposals` | Forwards proposals without a local replica |
 //! | `query` | Sends queries, and fails over between replicas |
@@ -32,10 +33,11 @@ mod proposals;
 mod query;
 mod reads;
 mod serve;
+mod table;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use logstore::id::{Bucket, ConnectionId, ConversationId, MediaId, NodeId, ShardId};
 use tokio::sync::Semaphore;
@@ -45,12 +47,13 @@ use local::LocalReplicas;
 pub use local::ReplicaTasks;
 use proposals::RemoteConnections;
 use serve::QueryHandlers;
+use table::Routes;
 
 use crate::raft::clock::ClusterClock;
 use crate::raft::transport::Transport;
 pub(crate) use crate::shard::forward::ForwardLimits;
 use crate::shard::{Sequencer, Shard};
-use crate::{Error, Result, ShardScale};
+use crate::{ShardScale, ShardTable};
 
 /// Maximum calls with queries that one node has in flight. Further queries are refused as busy.
 const QUERY_CALLS_MAX: usize = 1 << 14;
@@ -67,59 +70,49 @@ pub(crate) struct RouterOptions {
 
 /// The handles of all data shards, and the table that assigns buckets to them.
 pub(crate) struct ShardRouter {
-    /// Ascending by shard id.
-    handles: Vec<Arc<ShardHandle>>,
-    /// Maps each bucket (a hash range of conversations and users) to an index in `handles`.
-    table: Box<[u16]>,
+    routes: Routes,
     context: Arc<RouteContext>,
 }
 
 /// The state that all handles of a node share.
 struct RouteContext {
     options: RouterOptions,
+    router: Weak<ShardRouter>,
     replicas: Arc<LocalReplicas>,
     handlers: QueryHandlers,
     connections: RemoteConnections,
     query_calls: Semaphore,
 }
 
+impl RouteContext {
+    /// This node's table, if it shows that `shard` has been split.
+    fn table_if_retired(&self, shard: ShardId) -> Option<Arc<ShardTable>> {
+        Some(self.router.upgrade()?.table()).filter(|table| table.is_retired(shard)).cloned()
+    }
+
+    fn adopt(&self, table: ShardTable) {
+        if let Some(router) = self.router.upgrade() {
+            router.adopt(table);
+        }
+    }
+}
+
 impl ShardRouter {
-    /// Creates a handle for each shard in the bucket table `ranges`. `replicas` are the local replicas that already
-    /// serve. Fails if a bucket has no owner.
-    pub(crate) fn new(
-        options: RouterOptions,
-        ranges: &[(Bucket, Bucket, ShardId)],
-        replicas: &[Arc<Shard>],
-    ) -> Result<Arc<ShardRouter>> {
-        let owners = ranges.iter().map(|(.., shard)| *shard);
-        let mut ids: Vec<ShardId> = owners.chain(replicas.iter().map(|shard| shard.id())).collect();
-        ids.sort_unstable();
-        ids.dedup();
-        let table = index_buckets(ranges, &ids)?;
-        let context = Arc::new(RouteContext {
-            options,
-            replicas: LocalReplicas::new(replicas),
-            handlers: QueryHandlers::default(),
-            connections: RemoteConnections::default(),
-            query_calls: Semaphore::new(QUERY_CALLS_MAX),
+    /// Creates a handle for each shard in `table`, or in a newer table of one of the local `replicas` that already serve.
+    pub(crate) fn new(options: RouterOptions, table: &ShardTable, replicas: &[Arc<Shard>]) -> Arc<ShardRouter> {
+        let router = Arc::new_cyclic(|router| {
+            let context = Arc::new(RouteContext {
+                options,
+                router: router.clone(),
+                replicas: LocalReplicas::new(replicas),
+                handlers: QueryHandlers::default(),
+                connections: RemoteConnections::default(),
+                query_calls: Semaphore::new(QUERY_CALLS_MAX),
+            });
+            ShardRouter { routes: Routes::new(table.clone(), &context), context }
         });
-        let handles = ids.into_iter().map(|id| ShardHandle::new(id, context.replicas.get(id), &context)).collect();
-        Ok(Arc::new(ShardRouter { handles, table, context }))
-    }
-
-    /// The handles of all data shards, ascending by id.
-    pub(crate) fn handles(&self) -> &[Arc<ShardHandle>] {
-        &self.handles
-    }
-
-    /// The handle of a data shard.
-    pub(crate) fn handle(&self, id: ShardId) -> Option<&Arc<ShardHandle>> {
-        self.handles.binary_search_by_key(&id, |handle| handle.id()).ok().map(|index| &self.handles[index])
-    }
-
-    /// The handle of the shard that owns a bucket.
-    pub(crate) fn handle_of_bucket(&self, bucket: Bucket) -> &Arc<ShardHandle> {
-        &self.handles[usize::from(self.table[usize::from(bucket.0)])]
+        replicas.iter().for_each(|replica| router.adopt_table_of(replica));
+        router
     }
 
     /// Refuses further proposals to remote shards, ends the tasks of [`ShardRouter::for_each_replica`], and drops the
@@ -136,22 +129,9 @@ impl Drop for ShardRouter {
     }
 }
 
-/// Maps each bucket to the index of its owner in `ids`, which is sorted.
-fn index_buckets(ranges: &[(Bucket, Bucket, ShardId)], ids: &[ShardId]) -> Result<Box<[u16]>> {
-    const NO_OWNER: u16 = u16::MAX;
-    let mut table = vec![NO_OWNER; Bucket::COUNT].into_boxed_slice();
-    for (first, last, owner) in ranges {
-        let index = ids.partition_point(|id| id < owner);
-        table[usize::from(first.0)..=usize::from(last.0)].fill(index as u16);
-    }
-    match table.iter().position(|index| *index == NO_OWNER) {
-        Some(bucket) => Err(Error::NoOwner(Bucket(bucket as u16))),
-        None => Ok(table),
-    }
-}
-
 impl Sequencer {
-    /// The handles of all data shards of the cluster, in order of shard id.
+    /// The handles of all data shards of the cluster, in order of shard id. Shards that have been split are left out,
+    /// so a position in the list is not an id.
     pub fn handles(&self) -> &[Arc<ShardHandle>] {
         self.router.handles()
     }
@@ -162,7 +142,7 @@ impl Sequencer {
         ShardScale::for_shards(self.handles().len())
     }
 
-    /// The handle of a data shard. `None` if the cluster has no such shard.
+    /// The handle of a data shard. `None` if the cluster never had such a shard.
     pub fn handle(&self, id: ShardId) -> Option<&Arc<ShardHandle>> {
         self.router.handle(id)
     }
@@ -178,11 +158,10 @@ impl Sequencer {
     }
 
     /// The first bucket (hash range) of each contiguous run of buckets, with the shard that owns the run, in ascending
-    /// order. Ownership does not change while the sequencer runs.
+    /// order. A split changes the result.
     pub fn handle_ranges(&self) -> Vec<(Bucket, Arc<ShardHandle>)> {
-        let table = &self.router.table;
-        let firsts = (0..table.len()).filter(|&at| at == 0 || table[at] != table[at - 1]).map(|at| Bucket(at as u16));
-        firsts.map(|first| (first, self.router.handle_of_bucket(first).clone())).collect()
+        let ranges = self.router.table().ranges().into_iter();
+        ranges.filter_map(|(first, _, owner)| Some((first, self.handle(owner)?.clone()))).collect()
     }
 
     /// Whether the cluster places each shard on some of its nodes, instead of on all of them.

@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +33,7 @@ use crate::raft::transport::{Replica, Transport};
 use crate::rpc::codec::query::{Answer, Query};
 use crate::rpc::codec::{Forwarded, ForwardedAnswer};
 use crate::runtime::{self, Instant};
+use crate::shard::Shard;
 use crate::shard::forward::{LEADER_WAIT_TIMEOUT, RESPONSE_TIMEOUT, RETRY_AFTER, decode_response};
 use crate::shard::proposer::reply::ProposalCallback;
 use crate::{Command, Freshness, Level, Outcome, Proposal, ProposalError, ProposalResult, Refusal};
@@ -51,6 +53,7 @@ pub(super) struct RemoteProposer {
     context: Arc<RouteContext>,
     queue: Mutex<Queue>,
     submitted: Notify,
+    is_fetching_table: AtomicBool,
 }
 
 #[derive(Default)]
@@ -87,7 +90,14 @@ impl RemoteProposer {
         directory: Arc<ReplicaDirectory>,
         context: Arc<RouteContext>,
     ) -> Arc<RemoteProposer> {
-        Arc::new(RemoteProposer { shard, directory, context, queue: Mutex::default(), submitted: Notify::new() })
+        Arc::new(RemoteProposer {
+            shard,
+            directory,
+            context,
+            queue: Mutex::default(),
+            submitted: Notify::new(),
+            is_fetching_table: AtomicBool::new(false),
+        })
     }
 
     /// Submits a proposal, or refuses it at once.
@@ -134,11 +144,11 @@ impl RemoteProposer {
     async fn run(self: Arc<Self>, transport: Arc<dyn Transport>) {
         let (mut unanswered, mut failures) = (Unanswered::new(), 0);
         loop {
-            match self.presumed_leader() {
+            match self.presumed_leader().filter(|_| !self.is_retired()) {
                 Some(node) => self.forward_to(node, &*transport, &mut unanswered).await,
                 None => _ = self.take_waiting(0, &mut unanswered),
             }
-            self.refuse_overdue(&mut unanswered);
+            self.settle_without_forwarding(&mut unanswered);
             if unanswered.is_empty() {
                 if self.queue.lock().stop_if_empty() {
                     return;
@@ -154,13 +164,17 @@ impl RemoteProposer {
         }
     }
 
+    fn is_retired(&self) -> bool {
+        self.context.table_if_retired(self.shard).is_some()
+    }
+
     fn presumed_leader(&self) -> Option<NodeId> {
         self.directory.candidates(Role::Leader, &self.context.options).first().copied()
     }
 
     /// Sends the unanswered proposals to `node`, and later ones for as long as it serves them all. Returns once none is
     /// in flight, or the node can no longer be expected to respond.
-    async fn forward_to(&self, node: NodeId, transport: &dyn Transport, unanswered: &mut Unanswered) {
+    async fn forward_to(self: &Arc<Self>, node: NodeId, transport: &dyn Transport, unanswered: &mut Unanswered) {
         let send = |number: usize, proposal: &PendingProposal| {
             let response = transport.propose(Replica::on_node(node, self.shard), proposal.request.clone());
             runtime::within(RESPONSE_TIMEOUT, response).map(move |response| (number, response.and_then(Result::ok)))
@@ -201,7 +215,7 @@ impl RemoteProposer {
 
     /// Answers a proposal from its response. Returns false if the proposal must be sent again.
     fn handle_response(
-        &self,
+        self: &Arc<Self>,
         node: NodeId,
         number: usize,
         response: Option<Bytes>,
@@ -210,7 +224,11 @@ impl RemoteProposer {
         let Some(proposal) = unanswered.remove(&number) else { return true };
         match response.and_then(|bytes| decode_response(&bytes, proposal.reply.commands())) {
             Some(ForwardedAnswer { leader, applied, results }) if self.is_final(&proposal, &results) => {
-                self.directory.record_applied(applied);
+                if results.last() == Some(&Err(ProposalError::Retired)) {
+                    self.fetch_table_from(node);
+                } else {
+                    self.directory.record_applied(applied);
+                }
                 self.directory.record_leader(leader.unwrap_or(node));
                 self.reply(proposal, results);
                 true
@@ -224,6 +242,18 @@ impl RemoteProposer {
                 false
             }
         }
+    }
+
+    /// Asks a node that knows of the shard's split for its table, without waiting for the cluster map.
+    fn fetch_table_from(self: &Arc<Self>, node: NodeId) {
+        if self.is_retired() || self.is_fetching_table.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let proposer = self.clone();
+        runtime::spawn(async move {
+            runtime::within(LEADER_CHECK_INTERVAL, proposer.leader_according_to(node)).await;
+            proposer.is_fetching_table.store(false, Ordering::Release);
+        });
     }
 
     /// Whether a response from `node` that names `leader` tells where to send proposals instead.
@@ -254,6 +284,9 @@ impl RemoteProposer {
             if let Some(leader) = leader.filter(|leader| self.is_redirect(node, *leader)) {
                 return self.directory.record_leader(leader);
             }
+            if self.is_retired() {
+                return;
+            }
         }
     }
 
@@ -262,7 +295,36 @@ impl RemoteProposer {
         let query = Query { shard: self.shard, kind: BUILTIN_KIND, freshness, applied_min: LogIndex(0), request };
         match self.context.call(node, &[query]).await.ok()?.pop()? {
             Answer::Done { replica, .. } if replica.is_current => replica.leader,
+            Answer::Retired { table } => {
+                self.context.adopt(table);
+                None
+            }
             _ => None,
+        }
+    }
+
+    /// Takes out the proposals that must not be forwarded again: the shard is retired, or it has opened on this node,
+    /// which may lead it, or they are overdue.
+    fn settle_without_forwarding(&self, unanswered: &mut Unanswered) {
+        if unanswered.is_empty() {
+            return;
+        }
+        if self.is_retired() {
+            std::mem::take(unanswered).into_values().for_each(|proposal| self.refuse(proposal, ProposalError::Retired));
+        } else if let Some(local) = self.context.replicas.get(self.shard) {
+            std::mem::take(unanswered).into_values().for_each(|proposal| self.pass_to_local(proposal, &local));
+        }
+        self.refuse_overdue(unanswered);
+    }
+
+    /// Later sends of a connection have already gone to the local replica, so its gateway must resend these in order.
+    fn pass_to_local(&self, proposal: PendingProposal, local: &Shard) {
+        match Forwarded::decode(&proposal.request) {
+            Ok(Forwarded::Proposal { commands, pipeline }) if !proposal.is_pipelined => {
+                self.release_capacity(&proposal);
+                local.propose(Proposal { commands, pipeline, reply: Box::new(|results| proposal.reply.send(results)) });
+            }
+            _ => self.refuse(proposal, ProposalError::NotLeading),
         }
     }
 
@@ -272,20 +334,26 @@ impl RemoteProposer {
         for (number, proposal) in std::mem::take(unanswered) {
             let timeout = if proposal.is_pipelined { PIPELINED_WAIT_TIMEOUT } else { LEADER_WAIT_TIMEOUT };
             if is_closed || now - proposal.since >= timeout {
-                let results = vec![Err(ProposalError::NotLeading); proposal.reply.commands()];
-                self.reply(proposal, results);
+                self.refuse(proposal, ProposalError::NotLeading);
             } else {
                 unanswered.insert(number, PendingProposal { is_resent: true, ..proposal });
             }
         }
     }
 
+    fn refuse(&self, proposal: PendingProposal, why: ProposalError) {
+        let results = vec![Err(why); proposal.reply.commands()];
+        self.reply(proposal, results);
+    }
+
+    fn release_capacity(&self, proposal: &PendingProposal) {
+        let mut queue = self.queue.lock();
+        queue.commands -= proposal.reply.commands();
+        queue.bytes -= proposal.request.len();
+    }
+
     fn reply(&self, proposal: PendingProposal, mut results: ProposalResult) {
-        {
-            let mut queue = self.queue.lock();
-            queue.commands -= proposal.reply.commands();
-            queue.bytes -= proposal.request.len();
-        }
+        self.release_capacity(&proposal);
         if proposal.is_resent && proposal.is_pipelined {
             // An earlier leader may have stored what this one refuses, so the outcome is unknown.
             results

@@ -70,7 +70,11 @@ impl ShardHandle {
         let began = Instant::runtime_now();
         let is_over = || Instant::runtime_now() - began >= FAILOVER_TIMEOUT || self.context.replicas.is_closed();
         loop {
-            let (mut why, mut may_recover) = ("no node is known to hold a replica".to_owned(), false);
+            if self.context.table_if_retired(self.id()).is_some() {
+                return Err(Error::Retired { shard: self.id() });
+            }
+            let (mut why, mut may_recover) =
+                ("no node is known to hold a replica".to_owned(), self.is_child_due_here());
             for node in self.nodes_to_ask(query.freshness) {
                 match self.send_to(node, &query).await {
                     Ok(result) => return result,
@@ -83,6 +87,12 @@ impl ShardHandle {
             }
             runtime::sleep(RETRY_DELAY).await;
         }
+    }
+
+    /// Whether the shard comes from a split, and this node should hold it. Its replica may then open at any moment.
+    fn is_child_due_here(&self) -> bool {
+        self.context.router.upgrade().is_some_and(|router| router.table().parent(self.id()).is_some())
+            && self.nodes().contains(&self.context.options.node)
     }
 
     /// The nodes to ask, best first. This node comes first if its replica can probably answer.
@@ -118,6 +128,10 @@ impl ShardHandle {
         let (replica, result) = match answer {
             Ok(Answer::Done { replica, response }) => (replica, Ok(response)),
             Ok(Answer::Failed { replica, error }) => (replica, Err(Error::Query { shard: self.id(), error })),
+            Ok(Answer::Retired { table }) => {
+                self.context.adopt(table);
+                return Ok(Err(Error::Retired { shard: self.id() }));
+            }
             Ok(Answer::NotHere) => return miss("no replica serves there", true),
             Ok(Answer::NotFresh { leader }) => {
                 let missed = miss("the replica is behind, or has no leader", true);

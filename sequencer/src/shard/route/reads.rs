@@ -191,6 +191,7 @@ impl ShardHandle {
             match self.look_remotely(Freshness::Monotonic, &mut wanted, look).await {
                 Ok(Some(found)) => return Some(found),
                 Ok(None) => {}
+                Err(Error::Retired { .. }) => return None,
                 Err(error) => tracing::debug!(%error, "cannot read a remote shard while waiting for a change"),
             }
             runtime::sleep(delay).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use hashbrown::HashMap;
 use parking_lot::RwLock;
 use skein_model::{Code, RequestError};
@@ -18,7 +18,7 @@ use super::{RouteContext, ShardRouter};
 use crate::rpc::Replicas;
 use crate::rpc::codec::query::{Answer, Query, ReplicaState, decode_batch, encode_batch};
 use crate::shard::{Sequencer, Shard};
-use crate::{Freshness, runtime};
+use crate::{Freshness, ShardTable, runtime};
 
 /// Maximum bytes of all requests, or of all responses, in one call. The rest of an RPC message is left for headers.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 7 << 20;
@@ -93,17 +93,21 @@ impl RouteContext {
 
     /// Answers a query from the local replica of its shard.
     pub(super) async fn answer(&self, query: &Query) -> Answer {
+        if let Some(table) = self.table_if_retired(query.shard) {
+            return Answer::Retired { table: ShardTable::clone(&table) };
+        }
         let Some((shard, handler)) = self.replicas.get(query.shard).zip(self.handlers.get(query.kind)) else {
             return Answer::NotHere;
         };
-        if !becomes_fresh(&shard, query).await {
-            return Answer::NotFresh { leader: shard.leader() };
-        }
-        match handler(shard.clone(), query.request.clone()).await {
-            Ok(response) => Answer::Done { replica: replica_state(&shard), response },
+        let is_fresh = becomes_fresh(&shard, query).await;
+        let result = OptionFuture::from(is_fresh.then(|| handler(shard.clone(), query.request.clone()))).await;
+        match result {
+            _ if shard.is_retired() => Answer::Retired { table: shard.read(|state, _| state.shard_table()) },
+            None => Answer::NotFresh { leader: shard.leader() },
+            Some(Ok(response)) => Answer::Done { replica: replica_state(&shard), response },
             // The replica closed under the handler, so another one may succeed.
-            Err(_) if shard.is_replicated() && shard.is_stopping() => Answer::NotHere,
-            Err(error) => Answer::Failed { replica: replica_state(&shard), error },
+            Some(Err(_)) if shard.is_replicated() && shard.is_stopping() => Answer::NotHere,
+            Some(Err(error)) => Answer::Failed { replica: replica_state(&shard), error },
         }
     }
 }
@@ -142,6 +146,7 @@ fn fit_in_one_call(mut answers: Vec<Answer>) -> Vec<Answer> {
 }
 
 pub(super) fn replica_state(shard: &Shard) -> ReplicaState {
-    let (applied, time, level) = shard.read(|state, _| (state.applied(), state.time(), state.level()));
+    let (applied, time, level) =
+        shard.read(|state, _| (state.applied().min(shard.core.last_served()), state.time(), state.level()));
     ReplicaState { applied, time, level: level.0, leader: shard.leader(), is_current: shard.is_current() }
 }

@@ -81,9 +81,9 @@ impl FoundingPlacement {
         Placement {
             replica_count: Some(self.replicas),
             zones: self.zones.iter().filter(|(_, zone)| !zone.is_empty()).cloned().collect(),
-            silent: Vec::new(),
             plans: targets.iter().map(plan).collect(),
             targets,
+            ..Placement::default()
         }
     }
 }

@@ -7,9 +7,9 @@ use logstore::id::{NodeId, ReplicaId, ShardId};
 use super::{ClusterMap, NodeState, ReplicaRole, placement};
 
 impl ClusterMap {
-    /// The number of data shards. Their ids start at 0.
+    /// The number of data shards. Until a shard is split, their ids are consecutive and start at 0.
     pub fn shard_count(&self) -> u16 {
-        self.shards
+        self.shards + self.placement.splits.retired.len() as u16
     }
 
     /// The number of nodes that hold each data shard. `None` if every node holds every shard.
@@ -61,7 +61,7 @@ impl ClusterMap {
             Some(plan) => plan.serving_nodes().any(|other| other == node),
             None => self.has_caught_up(node),
         };
-        (0..self.shards).map(ShardId).filter(serves).collect()
+        self.shard_table().live().filter(serves).collect()
     }
 
     /// The newest replica of a shard on a node, unless it is retired.
@@ -121,7 +121,7 @@ impl ClusterMap {
     /// The data shards that are not yet on exactly the nodes of their target.
     #[doc(hidden)]
     pub fn moving_shards(&self) -> impl Iterator<Item = ShardId> {
-        let plans = self.placement.shard_plans();
+        let plans = self.placement.shard_plans().filter(|(shard, _)| !self.placement.target(*shard).is_empty());
         plans.filter(move |(shard, plan)| !plan.has_reached(self.placement.target(*shard))).map(|(shard, _)| shard)
     }
 

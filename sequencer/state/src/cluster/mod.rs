@@ -27,6 +27,7 @@
 //! | `targets`, `balancer`, `load` | The nodes that should hold and lead each shard |
 //! | `schedule` | Which moves run now, and which nodes are silent |
 //! | `shard_plan` | The roles of a shard's replicas at each step of a move |
+//! | `split` | Which shards are split, and the stage of each split |
 //! | `report` | What each node holds, and what has yet to move |
 //! | `obstacle`, `redundancy` | What a change waits for, and what the cluster has lost or would lose |
 //!
@@ -68,6 +69,8 @@ mod report;
 pub mod schedule;
 mod shard_plan;
 #[doc(hidden)]
+pub mod split;
+#[doc(hidden)]
 pub mod targets;
 #[cfg(test)]
 mod tests;
@@ -80,6 +83,8 @@ use logstore::id::{NodeId, ReplicaId};
 pub use crate::row::{
     ClusterMap, MapUpdate, MediaDisposition, NodeRecord, NodeState, PlanUpdate, RemovedNode, ReplicaRole,
 };
+#[doc(hidden)]
+pub use crate::row::{PlannedSplit, SplitQueue, SplitStage};
 pub use change::Change;
 pub use founding::{FoundingPlacement, REPLICA_COUNTS, ZONE_BYTES_MAX};
 #[doc(hidden)]

@@ -58,8 +58,8 @@ pub(super) fn replan_with_sole_voter(mut map: ClusterMap, sole_voter: Option<Rep
     let voters = choose_voters(&map, sole_voter.as_ref().map_or(&map.plan.voters[..], std::slice::from_ref));
     let meta_voters = meta_voters(&map, &voters);
     if (&replicas, &voters, &meta_voters) != (&map.plan.replicas, &map.plan.voters, &map.plan.meta_voters) {
-        let shards_without_own_plan = if map.replica_count().is_none() { map.shards } else { 0 };
-        let pending = (0..shards_without_own_plan).map(ShardId).chain([ShardId::META]).collect();
+        let share_the_plan = map.replica_count().is_none();
+        let pending = map.shard_table().live().filter(|_| share_the_plan).chain([ShardId::META]).collect();
         map.plan = Plan { number: map.plan.number + 1, replicas, voters, meta_voters, pending };
     }
     map

@@ -79,7 +79,7 @@ impl ClusterMap {
     /// The progress of the latest change of `node`. `None` if the cluster never had that node.
     pub fn progress(&self, node: NodeId) -> Option<ChangeProgress> {
         let stage = if self.is_removed(node) { ChangeStage::Removed } else { self.stage(node, self.state_of(node)?) };
-        let shards = u32::from(self.shards) + 1;
+        let shards = u32::from(self.shard_count()) + 1;
         let shards_done = shards.saturating_sub(self.moves_in_progress() as u32);
         let mut voters: Vec<NodeId> = self.plan.voters.iter().map(|voter| voter.node()).collect();
         voters.sort_unstable();

@@ -14,7 +14,9 @@ pub fn losses(map: &ClusterMap, health: &ClusterHealth) -> Vec<String> {
     let zones: BTreeSet<&str> = down.iter().map(|node| map.zone_of(*node)).filter(is_lost).collect();
     let of_node = |node: &NodeId| match map.shards_on(*node).len() {
         0 => format!("node {node} does not answer"),
-        lacking => format!("node {node} does not answer: a replica is missing for {lacking} of {} shards", map.shards),
+        lacking => {
+            format!("node {node} does not answer: a replica is missing for {lacking} of {} shards", map.shard_count())
+        }
     };
     zones.iter().map(|zone| format!("no node of zone {zone} answers")).chain(down.iter().map(of_node)).collect()
 }
@@ -37,7 +39,7 @@ fn cost_of_stopping(map: &ClusterMap, node: NodeId, health: &ClusterHealth) -> O
     let mut after = health.clone();
     after.answering.retain(|other| map.state_of(*other).is_some_and(|state| !state.is_out_of_service()));
     let lost = map.shards_on(node).into_iter().filter(|shard| after.check_majority(&map.voters_of(*shard)).is_err());
-    let (lost, all) = (lost.count(), map.shards);
+    let (lost, all) = (lost.count(), map.shard_count());
     (lost > 0).then(|| {
         format!("do not stop node {node} yet: without it, {lost} of {all} shards have no majority of voters that answer and are in service")
     })

@@ -113,6 +113,18 @@ pub enum ChangeRefused {
     /// The cluster has no data shard with this id.
     #[error("the cluster has no shard {0}")]
     UnknownShard(ShardId),
+    /// The shard is retired.
+    #[error("shard {0} has already been split")]
+    AlreadySplit(ShardId),
+    /// No split of the shard is planned.
+    #[error("shard {0} is not being split: there is nothing to cancel")]
+    NotSplitting(ShardId),
+    /// The shard is as small as a shard can be.
+    #[error("shard {0} cannot be split, because it has only one hash bucket")]
+    SingleBucket(ShardId),
+    /// The splits would need a shard id that does not fit into a message id.
+    #[error("the cluster would use more than 4096 shard ids: `skein backup restore --shards` numbers the shards anew")]
+    NoShardIdsLeft,
     /// The replica that is to be moved does not exist.
     #[error("shard {shard} is not placed on node {node}")]
     NoReplicaOnNode {

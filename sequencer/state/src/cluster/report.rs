@@ -66,7 +66,7 @@ impl PlacementProgress {
             nodes.insert(node, NodeShare { node, zone, state, ..NodeShare::default() });
         }
         let (mut shards_moving, mut replicas_to_copy, mut leaders_to_move) = (0, 0, 0);
-        for shard in (0..map.shards).map(ShardId) {
+        for shard in map.shard_table().live() {
             let (serving, planned) = (map.nodes_of(shard), planned_nodes(map, shard));
             let leader = load.leader(shard);
             let planned_leader = planned.first().copied().filter(|node| map.is_in_service(*node));
@@ -82,7 +82,7 @@ impl PlacementProgress {
         }
         PlacementProgress {
             replica_count: map.replica_count(),
-            shards: map.shards,
+            shards: map.shard_count(),
             shards_moving,
             replicas_to_copy,
             leaders_to_move,

@@ -29,6 +29,7 @@ pub fn start_moves(map: &ClusterMap, health: &ClusterHealth) -> ClusterMap {
     let answering =
         |shard: &ShardId| map.voters_of(*shard).iter().filter(|id| health.answering.contains(&id.node())).count();
     let mut waiting: Vec<ShardId> = next.moving_shards().collect();
+    waiting.retain(|shard| map.splits().undecided().is_none_or(|split| split.parent != *shard));
     waiting.sort_by_cached_key(answering);
     for shard in waiting {
         let Some(started) = started_move(&next, shard, health) else { continue };

@@ -50,7 +50,9 @@ pub fn decide(
         let has_moved_replicas = balancer.even_out_replicas();
         balancer.even_out_leaders(has_moved_replicas || map.replica_count() != Some(count));
     }
-    next.placement.targets = balancer.targets();
+    for (shard, target) in map.shard_table().live().zip(balancer.targets()) {
+        next.placement.targets[usize::from(shard.0)] = target;
+    }
     Ok(placement::recompute_replica_placement(next))
 }
 
@@ -132,8 +134,9 @@ fn give_each_shard_a_plan(next: &mut ClusterMap, before: &ClusterMap) -> Result<
     }
     let generation = before.nodes.iter().map(|record| record.generation).max().unwrap_or(0);
     let plan = ShardPlan::of_members(&before.plan.voters, &before.plan.replicas, generation);
-    next.placement.plans = vec![plan; usize::from(before.shards)];
-    next.placement.targets = (0..before.shards).map(|shard| before.nodes_of(ShardId(shard))).collect();
+    let table = before.shard_table();
+    let placed = |shard| if table.is_live(shard) { (plan.clone(), before.nodes_of(shard)) } else { Default::default() };
+    (next.placement.plans, next.placement.targets) = (0..table.issued()).map(ShardId).map(placed).unzip();
     Ok(())
 }
 
@@ -145,6 +148,9 @@ fn move_replica(
     health: &ClusterHealth,
 ) -> Result<ClusterMap, ChangeRefused> {
     map.replica_count().ok_or(ChangeRefused::NoReplicaCount)?;
+    if map.splits().retired.contains(&shard) {
+        return Err(ChangeRefused::AlreadySplit(shard));
+    }
     let mut next = map.clone();
     let target = next.placement.targets.get_mut(usize::from(shard.0)).ok_or(ChangeRefused::UnknownShard(shard))?;
     change::state_of_member(map, from)?;
@@ -175,7 +181,9 @@ fn balancer_for(map: &ClusterMap, health: &ClusterHealth, load: &ClusterLoad) ->
         target: map.placement.target(shard).to_vec(),
         holders: plan.serving_nodes().collect(),
     };
-    Balancer::new(&candidates, map.placement.shard_plans().map(weighted).collect())
+    let table = map.shard_table();
+    let live = map.placement.shard_plans().filter(|(shard, _)| table.is_live(*shard));
+    Balancer::new(&candidates, live.map(weighted).collect())
 }
 
 fn availability(map: &ClusterMap, node: NodeId, health: &ClusterHealth) -> Availability {

@@ -3,7 +3,7 @@
 use logstore::id::ShardId;
 
 use crate::codec::layouts;
-use crate::row::{ClusterMap, MapUpdate, Placement, PlanUpdate};
+use crate::row::{ClusterMap, MapUpdate, Placement, PlanUpdate, SplitQueue};
 
 /// A change to the cluster map. Only the meta shard accepts it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +26,9 @@ pub enum MapStep {
     Update(MapUpdate),
     /// Replaces one shard's plan, as a compare-and-swap on the plan's revision. The map's version stays the same.
     UpdatePlan(PlanUpdate),
+    /// Like `Update`, which keeps the stored splits, but also replaces those.
+    #[doc(hidden)]
+    UpdateWithSplits { update: MapUpdate, splits: SplitQueue },
 }
 
 impl MapStep {
@@ -34,6 +37,11 @@ impl MapStep {
     pub fn storing(before: &Placement, after: ClusterMap) -> MapStep {
         if after.placement.is_empty() {
             MapStep::Write(after)
+        } else if after.placement.splits != before.splits {
+            MapStep::UpdateWithSplits {
+                splits: after.placement.splits.clone(),
+                update: MapUpdate::between(before, after),
+            }
         } else {
             MapStep::Update(MapUpdate::between(before, after))
         }
@@ -49,5 +57,8 @@ layouts! {
     since SIXTH {
         152 => MapStep::Update(update);
         153 => MapStep::UpdatePlan(update);
+    }
+    since NINTH {
+        154 => MapStep::UpdateWithSplits { update, splits };
     }
 }

@@ -5,7 +5,7 @@ use logstore::id::{ClientMsgId, ConversationId, ShardId, UserId};
 use super::{AccountSeed, Befriended, TokenHeld};
 use crate::Level;
 use crate::codec::{AlwaysSome, Field, ImpliedValue, ListItem, layouts};
-use crate::row::News;
+use crate::row::{News, PushTokensRow, name_home};
 
 /// A message from one shard to another, delivered through the sending shard's outbox with a sequence number. Applying
 /// an effect cannot fail: a refusal is an outcome, not an error.
@@ -174,6 +174,27 @@ impl ListItem for Effect {
 }
 
 impl Effect {
+    /// The conversation whose bucket determines the shard that receives this effect.
+    #[doc(hidden)]
+    pub fn home(&self) -> ConversationId {
+        match self {
+            Effect::CreateAccount { user, .. }
+            | Effect::OpenPeer { peer: user, .. }
+            | Effect::PeerAnswered { initiator: user, .. }
+            | Effect::OfGroup { user, .. }
+            | Effect::BotOwned { bot: user, .. }
+            | Effect::BotGone { owner: user, .. }
+            | Effect::Placed { user, .. } => ConversationId::system(*user),
+            Effect::ConfirmName { name, .. }
+            | Effect::HoldName { name, .. }
+            | Effect::ExternalIdChanged { key: name, .. } => name_home(name),
+            Effect::GrantDirect { conversation, .. } => *conversation,
+            Effect::Befriended(change) | Effect::BefriendedInVain(change) => ConversationId::system(change.user),
+            Effect::TokenClaimed(held) | Effect::TokenFreed(held) => PushTokensRow::place(&held.token),
+            Effect::TokenTaken(held) => ConversationId::system(held.user),
+        }
+    }
+
     /// The lowest format level (version of the stored formats) at which a shard accepts this cross-shard message. The
     /// message stays in the sender's outbox until the target shard has reached that level.
     pub fn level(&self) -> Level {

@@ -36,6 +36,7 @@ mod moderation;
 mod place_index;
 mod push;
 mod redaction;
+mod split;
 
 use logstore::id::{
     Bucket, ClientMsgId, ConversationId, HistoryId, LogIndex, Ordinal, SegmentOrdinal, SeqId, ShardId, TimeMs, UserId,
@@ -61,6 +62,8 @@ pub use moderation::ModerationStep;
 pub use place_index::PlaceIndexStep;
 pub use push::{TokenChange, TokenHeld, TokenOf};
 pub use redaction::Redaction;
+#[doc(hidden)]
+pub use split::SplitStep;
 
 use crate::Level;
 use crate::codec::{AlwaysSome, ImpliedValue, NonDefaultFormat, Tagged, layouts};
@@ -317,6 +320,9 @@ pub enum Command {
     Moderation(Box<ModerationStep>),
     /// A step in building the place index, which lists the shards on which each user has a conversation.
     PlaceIndex(PlaceIndexStep),
+    /// A step in splitting a shard.
+    #[doc(hidden)]
+    Split(SplitStep),
     /// A change to the cluster map, which lists the cluster's nodes and the shards' voters.
     Map(Box<MapStep>),
     /// Updates the meta shard's copy of the cluster metadata. It is refused unless the copy is still at `after`.
@@ -387,6 +393,7 @@ layouts! {
     nested Moderation(Box<ModerationStep>);
     nested People(Box<People>);
     nested PlaceIndex(PlaceIndexStep);
+    nested Split(SplitStep);
     nested Token(Box<TokenChange>);
 }
 
@@ -397,6 +404,13 @@ impl Command {
             Command::GroupEdit(edit) if edit.is_pin_in_direct() => Level::EIGHTH,
             _ => self.layout_level(),
         }
+    }
+
+    /// Whether the command must be the only one in its log entry.
+    #[doc(hidden)]
+    #[inline]
+    pub fn needs_own_entry(&self) -> bool {
+        matches!(self, Command::Level(_) | Command::Split(_))
     }
 
     /// Returns the fields used to detect a retry of this command: its conversation, and `checked_upto`, the newest

@@ -21,7 +21,7 @@ pub struct ClusterMap {
     /// membership matches the plan.
     #[doc(hidden)]
     pub version: u64,
-    /// The number of data shards. Their ids start at 0.
+    /// The number of data shards with which the cluster began.
     #[doc(hidden)]
     pub shards: u16,
     #[doc(hidden)]

@@ -21,6 +21,7 @@ mod placement;
 mod push;
 mod report;
 mod shard;
+mod split_queue;
 mod weigh;
 
 #[doc(hidden)]
@@ -72,9 +73,13 @@ pub use shard::layout::{Layout, MergedSpan};
 pub use shard::mailbox::{InboxRow, OutboxHead};
 pub use shard::metadata::ClusterMetadata;
 pub use shard::own::OwnRow;
+#[doc(hidden)]
+pub use shard::table::ShardTable;
 pub use shard::trimmed::Trimmed;
 pub use shard::unfinished::{Begun, Unfinished};
 pub use shard::{EndedGeneration, Figures, ShardRow};
+#[doc(hidden)]
+pub use split_queue::{PlannedSplit, SplitQueue, SplitStage};
 
 pub(crate) use account::access::is_token_expired;
 pub(crate) use account::is_valid_user_id;

@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //!
-//! - With a replica count, every data shard has a target and a plan. Without one, none has.
+//! - With a replica count, every data shard has a target and a plan. Without one, none has. A retired
+//!   shard's target is empty.
 //! - Zones, silent nodes, assigned nodes and replicas are listed in ascending order.
 //! - A shard's `generation` never decreases, so a replica id is never issued twice.
 
@@ -14,8 +15,8 @@ use std::hash::{Hash, Hasher};
 
 use logstore::id::{NodeId, ReplicaId, ShardId};
 
-use super::ClusterMap;
-use crate::codec::{ListItem, layout, layouts};
+use super::{ClusterMap, PlannedSplit, SplitQueue};
+use crate::codec::{ImpliedValue, ListItem, layout, layouts};
 
 /// Which nodes hold which shards. The default value means that every node holds every shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +32,7 @@ pub struct Placement {
     pub targets: Vec<Vec<NodeId>>,
     /// The plan of each data shard.
     pub plans: Vec<ShardPlan>,
+    pub splits: SplitQueue,
 }
 
 /// The replicas of one data shard, and their roles in the move that is in progress.
@@ -92,7 +94,8 @@ pub struct PlanUpdate {
     pub plan: ShardPlan,
 }
 
-layout!(Placement { replica_count, zones, silent, targets, plans });
+// The row and `MapStep::UpdateWithSplits` store the splits after these fields.
+layout!(Placement { replica_count, zones, silent, targets, plans, splits: ImpliedValue(SplitQueue::default()) });
 layout!(ShardPlan { revision, generation, is_pending, assigned, replicas });
 layout!(MapUpdate { map, replica_count, zones, silent, targets, plans });
 layout!(PlanUpdate { shard, plan });
@@ -150,7 +153,10 @@ impl Placement {
 
     /// Whether any shard has, or should have, a replica on `node` that is not retired.
     pub(crate) fn depends_on(&self, node: NodeId) -> bool {
-        self.targets.iter().any(|target| target.contains(&node)) || self.plans.iter().any(|plan| plan.involves(node))
+        let may_get_children = |split: &PlannedSplit| split.prepared.iter().any(|voter| voter.node() == node);
+        self.splits.undecided().is_some_and(may_get_children)
+            || self.targets.iter().any(|target| target.contains(&node))
+            || self.plans.iter().any(|plan| plan.involves(node))
     }
 
     /// Stores a shard's plan if it is the next revision, or equals the stored one. Returns whether it did.
@@ -171,13 +177,17 @@ impl Hash for Placement {
         if !self.is_empty() {
             (self.replica_count, &self.zones, &self.silent, &self.targets, &self.plans).hash(hasher);
         }
+        if self.splits != SplitQueue::default() {
+            self.splits.hash(hasher);
+        }
     }
 }
 
 impl MapUpdate {
     /// The update that turns the placement `before` into the map `after`.
     pub(crate) fn between(before: &Placement, mut after: ClusterMap) -> MapUpdate {
-        let Placement { replica_count, zones, silent, targets, plans } = std::mem::take(&mut after.placement);
+        let Placement { replica_count, zones, silent, targets, plans, splits: _ } =
+            std::mem::take(&mut after.placement);
         let shards = || (0..=u16::MAX).map(ShardId);
         let targets = shards().zip(targets).filter(|(shard, target)| before.target(*shard) != &target[..]).collect();
         let next_revision = |shard| before.plan(shard).map_or(1, |plan| plan.revision + 1);
@@ -194,14 +204,14 @@ impl MapUpdate {
     pub(crate) fn apply_to(self, stored: Placement) -> Option<ClusterMap> {
         let MapUpdate { map, replica_count, zones, silent, targets, plans } = self;
         let mut placement = Placement { replica_count, zones, silent, ..stored };
-        let shards = replica_count.map_or(0, |_| usize::from(map.shards));
+        let shards = replica_count.map_or(0, |_| usize::from(map.shards) + 2 * placement.splits.retired.len());
         placement.targets.resize_with(shards, Vec::new);
         placement.plans.resize_with(shards, ShardPlan::default);
         for (shard, target) in targets {
             *placement.targets.get_mut(usize::from(shard.0))? = target;
         }
         let is_current = plans.into_iter().all(|(shard, plan)| placement.swap_plan(shard, plan));
-        is_current.then_some(ClusterMap { placement, ..map })
+        (is_current && placement.splits.is_possible(map.shards)).then_some(ClusterMap { placement, ..map })
     }
 }
 

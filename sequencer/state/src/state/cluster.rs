@@ -8,7 +8,7 @@ use std::sync::Arc;
 use logstore::id::ShardId;
 
 use crate::command::MapStep;
-use crate::row::{ClusterMap, MapUpdate, PlanUpdate};
+use crate::row::{ClusterMap, MapUpdate, PlanUpdate, SplitQueue};
 use crate::state::ShardState;
 use crate::{Outcome, Refusal};
 
@@ -25,14 +25,16 @@ impl ShardState {
         match step {
             MapStep::Write(map) => self.write_map(map)?,
             MapStep::Reached { shard, plan } => self.mark_shard_plan_completed(shard, plan),
-            MapStep::Update(update) => self.update_map(update)?,
+            MapStep::Update(update) => self.update_map(update, None)?,
+            MapStep::UpdateWithSplits { update, splits } => self.update_map(update, Some(splits))?,
             MapStep::UpdatePlan(update) => self.update_shard_plan(update)?,
         }
         Ok(Outcome::Done)
     }
 
-    fn update_map(&mut self, update: MapUpdate) -> Result<(), Refusal> {
-        let stored = self.cluster_map.as_ref().map(|map| map.placement.clone()).unwrap_or_default();
+    fn update_map(&mut self, update: MapUpdate, splits: Option<SplitQueue>) -> Result<(), Refusal> {
+        let mut stored = self.cluster_map.as_ref().map(|map| map.placement.clone()).unwrap_or_default();
+        stored.splits = splits.unwrap_or(stored.splits);
         self.write_map(update.apply_to(stored).ok_or(Refusal::NotAllowed)?)
     }
 

@@ -16,6 +16,7 @@
 //! | `moderation` | Reports, and moderators' removals |
 //! | `place_index` | The shards on which each user has a conversation |
 //! | `push` | Push tokens and log followers |
+//! | `split` | The retirement of a shard, and the new table at the other shards |
 //! | `import` | Accounts and conversations that keep their original ids, seq_ids and times |
 //! | `engine` | What they share: dispatch, deduplication, effects, read views, sealing and eviction of rows |
 //!
@@ -40,6 +41,7 @@ mod metadata_copy;
 mod moderation;
 mod place_index;
 mod push;
+mod split;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -89,6 +91,8 @@ use account::redaction::UnsealedRedactions;
 pub use account::redaction::{greeting_author, redacted_rows, text_hash};
 pub(crate) use engine::apply::keys_of_entry;
 use engine::dedup::Dedup;
+#[doc(hidden)]
+pub use engine::dedup::inherited::SharedWindow;
 pub use engine::effect::OutboxRow;
 #[doc(hidden)]
 pub use engine::excerpt::{ExcerptRequest, StateExcerpt};

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | joining, discarded | runs, and takes readers only while it leads |
 //! | voter, outgoing | runs and takes readers |
+//! | none yet, in a child of a split | runs and takes readers |
 //! | leaving | takes no new readers, and stops a moment later; its files stay |
 //! | retired, or not listed | stops; `storage` deletes it |
 //!
@@ -116,6 +117,7 @@ impl Membership {
         for (shard, replica) in held {
             let leads = || self.replicas.get(shard).is_some_and(|running| running.leads());
             match map.role_of(shard, replica) {
+                _ if map.predates(shard) => self.keep_running(opener, shard, replica, true),
                 Some(ReplicaRole::Voter | ReplicaRole::Outgoing) => self.keep_running(opener, shard, replica, true),
                 Some(ReplicaRole::Joining | ReplicaRole::Discarded) => {
                     self.keep_running(opener, shard, replica, leads())

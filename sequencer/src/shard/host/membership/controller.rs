@@ -4,7 +4,7 @@
 //! compare-and-swap.
 
 use futures::future::join;
-use logstore::id::NodeId;
+use logstore::id::{Bucket, NodeId};
 
 use super::requests::update_map_infallible;
 use super::{Membership, RETRY_DELAY};
@@ -42,7 +42,7 @@ impl Membership {
     /// Whether the node that leaves has no media files left to copy to its heir.
     async fn has_handed_over_media(&self, map: &ClusterMap) -> bool {
         let Some(node) = node_with_heir(map) else { return true };
-        let Some(first) = self.replicas.router().and_then(|router| router.handles().first()) else { return false };
+        let Some(first) = self.replicas.router().map(|router| router.handle_of_bucket(Bucket(0))) else { return false };
         let (key, version) = (Sequencer::media_handover_key(node), map.version().to_string());
         let is_done = first.read_linearizable(|state| state.facts().get(&key).is_none_or(|report| report == version));
         is_done.await.unwrap_or(false)

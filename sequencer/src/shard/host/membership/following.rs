@@ -27,8 +27,14 @@ impl Membership {
     /// Tells each shard's handle which nodes hold the shard. Returns the cluster map that says so, if there is one.
     pub(super) fn publish_routes(&self) -> Option<Arc<ClusterMap>> {
         let map = self.last_applied_cluster_map()?;
-        for handle in self.replicas.router().into_iter().flat_map(|router| router.handles()) {
-            handle.set_nodes(map.nodes_of(handle.id()));
+        if let Some(router) = self.replicas.router() {
+            router.adopt(map.shard_table());
+            for handle in router.handles() {
+                // A child starts on its parent's nodes.
+                let mut lineage = [handle.id()].into_iter().chain(router.table().ancestors(handle.id()));
+                let placed = lineage.find(|shard| !map.predates(*shard));
+                handle.set_nodes(placed.map(|shard| map.nodes_of(shard)).unwrap_or_default());
+            }
         }
         Some(map)
     }

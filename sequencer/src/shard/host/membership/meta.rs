@@ -142,7 +142,7 @@ impl Membership {
         if !meta.leads() {
             return Ok(());
         }
-        ShardLayout::without_buckets(history).initialize(meta).await?;
+        ShardLayout::new(history, shards).initialize(meta).await?;
         meta.raise_format_level(level.max(Level::FIFTH)).await?;
         let map = placement::found_with(&founders.nodes, shards, founding);
         let written = meta.execute(Command::Map(Box::new(MapStep::storing(&Default::default(), map)))).await;

@@ -3,9 +3,13 @@
 //! It runs at the first shard's leader, and only in a cluster with a replica count. Two copiers at once would do no
 //! harm, because every copy is a compare-and-swap.
 
+use std::sync::Arc;
+
+use logstore::id::Bucket;
+
 use super::{Membership, RETRY_DELAY};
 use crate::shard::Shard;
-use crate::state::{ClusterMetadata, METADATA_SHARD, VersionedMetadata};
+use crate::state::{ClusterMetadata, VersionedMetadata};
 use crate::{Command, Outcome, runtime};
 
 /// Maximum items that one command changes. They fit in one ordinary log entry.
@@ -17,10 +21,11 @@ impl Membership {
     pub(super) async fn copy_metadata(&self, meta: &Shard) {
         let mut last_copied = ClusterMetadata::default();
         loop {
-            let first = self.until(|| self.placed_map().and_then(|_| self.replicas.get(METADATA_SHARD))).await;
+            let first = self.until(|| self.placed_map().and_then(|_| self.first_shard())).await;
             let original = first.read(|state, _| state.versioned_metadata());
             let copy = meta.read(|state, _| state.versioned_metadata());
-            let command = next_copy_command(&original, &copy, &last_copied).filter(|_| first.leads());
+            let command =
+                next_copy_command(&original, &copy, &last_copied).filter(|_| first.leads() && !first.is_retired());
             drop(first);
             let Some(command) = command else {
                 runtime::sleep(RETRY_DELAY).await;
@@ -32,6 +37,11 @@ impl Membership {
                 runtime::sleep(RETRY_DELAY).await;
             }
         }
+    }
+
+    /// The running replica of the shard that owns bucket 0. A child continues its parent's log indexes.
+    fn first_shard(&self) -> Option<Arc<Shard>> {
+        self.replicas.get(self.replicas.router()?.handle_of_bucket(Bucket(0)).id())
     }
 
     /// The newest cluster metadata that this node has seen: in its replica `first` of the first shard, in the meta

@@ -192,10 +192,10 @@ impl Membership {
         self.until(|| self.history.get()).await;
     }
 
-    /// The cluster's history id, its format level and its number of data shards. `None` until this node has started.
+    /// The cluster's history id, its format level and its first number of data shards. `None` until this node has started.
     fn cluster_facts(&self) -> Option<(HistoryId, Level, u16)> {
-        let (history, handles) = (*self.history.get()?, self.replicas.router()?.handles());
-        Some((history, handles.first()?.level(), handles.len() as u16))
+        let (history, router) = (*self.history.get()?, self.replicas.router()?);
+        Some((history, router.handles().first()?.level(), router.table().founders()))
     }
 
     /// The placement with which this node founded a cluster that has a replica count.

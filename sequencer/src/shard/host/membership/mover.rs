@@ -45,6 +45,7 @@ impl Membership {
     /// Keeps the Raft members and the leader of `shard` consistent with the cluster map. Runs forever.
     pub(super) async fn sync_raft_group_with_cluster_map(&self, shard: &Shard, meta: &Shard) {
         let Some(group) = &shard.group else { return };
+        self.wait_for_cluster_map(|map| !map.predates(shard.id())).await;
         join(self.sync_leader_policy_with_map(group), self.run_membership_change_loop(group, meta)).await;
     }
 

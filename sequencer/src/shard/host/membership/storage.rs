@@ -77,14 +77,14 @@ impl Membership {
         retired.retain(|replica| !deletions.lock().contains_key(replica));
         let idle = self.replicas.stored().into_iter().filter(|shard| !self.replicas.has_slot(*shard));
         let mut unlisted: Vec<_> = idle.filter_map(|shard| Some((shard, stored(shard)?))).collect();
-        unlisted.retain(|(shard, replica)| map.role_of(*shard, *replica).is_none());
+        unlisted.retain(|(shard, replica)| is_unlisted(map, *shard, *replica));
         let is_wanted = |shard: &ShardId| {
             map.wants_replica_on(*shard, self.node())
                 && !self.replicas.has_slot(*shard)
                 && !self.has_yet_to_found(map, *shard)
                 && stored(*shard).is_none()
         };
-        let wanted: Vec<ShardId> = (0..map.shard_count()).map(ShardId).filter(is_wanted).collect();
+        let wanted: Vec<ShardId> = map.shard_table().live().filter(is_wanted).collect();
         let is_idle = retired.is_empty() && unlisted.is_empty() && wanted.is_empty();
         (!is_idle).then_some(StorageWork { retired, unlisted, wanted })
     }
@@ -94,7 +94,7 @@ impl Membership {
     async fn keep_forgotten(&self, mut unlisted: Vec<(ShardId, ReplicaId)>) -> Vec<(ShardId, ReplicaId)> {
         let Some(meta) = self.meta_shard().filter(|_| !unlisted.is_empty()) else { return Vec::new() };
         let Some(map) = current_map(meta).await else { return Vec::new() };
-        unlisted.retain(|(shard, replica)| map.role_of(*shard, *replica).is_none());
+        unlisted.retain(|(shard, replica)| is_unlisted(&map, *shard, *replica));
         unlisted
     }
 
@@ -148,4 +148,9 @@ impl Membership {
             }
         }
     }
+}
+
+/// Whether the map lacks a replica of a shard that it knows. The children of a split start before the map lists them.
+fn is_unlisted(map: &ClusterMap, shard: ShardId, replica: ReplicaId) -> bool {
+    !map.predates(shard) && map.role_of(shard, replica).is_none()
 }

@@ -246,8 +246,8 @@ impl ShardOpener {
 
     /// Tells the router whether the replica in `slot` takes readers. Does nothing until the node's startup has ended.
     fn publish(&self, shard: ShardId, slot: &Slot) {
-        if let Some(handle) = self.replicas.router().and_then(|router| router.handle(shard)) {
-            handle.set_local(slot.running_shard().filter(|_| slot.may_serve).cloned());
+        if let Some(router) = self.replicas.router() {
+            router.set_local(shard, slot.running_shard().filter(|_| slot.may_serve).cloned());
         }
     }
 }

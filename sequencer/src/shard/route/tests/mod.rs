@@ -15,13 +15,13 @@ use logstore::id::{ConnectionId, ConversationId, NodeId, SeqId, UserId};
 use super::{ForwardLimits, RouterOptions, ShardHandle, ShardRouter};
 use crate::raft::clock::ClusterClock;
 use crate::runtime::Simulation;
-use crate::shard::{Sequencer, divide_buckets_evenly};
+use crate::shard::Sequencer;
 use crate::sim::clients::{client_msg_id_at, make_groups};
 use crate::sim::clocks::WallClock;
 use crate::sim::cluster::Cluster;
 use crate::sim::network::SimulatedTransport;
 use crate::sim::{PrintSeedOnPanic, seeds};
-use crate::{Command, Outcome, Send};
+use crate::{Command, Outcome, Send, ShardTable};
 
 const REPLICA_NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// The node without replicas.
@@ -62,7 +62,7 @@ impl World {
             clock: ClusterClock::new(Arc::new(WallClock::default())),
             limits: ForwardLimits { commands_max: QUEUED_COMMANDS_MAX, bytes_max: 16 << 20 },
         };
-        let router = ShardRouter::new(options, &divide_buckets_evenly(2), &[]).unwrap();
+        let router = ShardRouter::new(options, &ShardTable::even(2), &[]);
         router.handles().iter().for_each(|handle| handle.set_nodes(REPLICA_NODES.to_vec()));
         World { cluster, router }
     }

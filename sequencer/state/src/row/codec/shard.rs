@@ -97,6 +97,9 @@ impl StateRow for ShardRow {
         if self.own.level >= crate::Level::SEVENTH {
             self.own.clock.put(out);
         }
+        if self.own.level >= crate::Level::NINTH {
+            out.field(&self.own.splits);
+        }
     }
 
     fn has_version_2_fields(&self) -> bool {

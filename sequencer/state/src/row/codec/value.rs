@@ -20,7 +20,8 @@ pub(crate) const VERSION_WITH_IMPORT_PROGRESS: u8 = 3;
 /// - a member row that has a draft, or that records how far the member has been sent push notifications;
 /// - a user row that stores when its sessions were refreshed or used, or how often the user was signed out of all
 ///   devices;
-/// - a shard's metadata row that lists unfinished operations.
+/// - a shard's metadata row that lists unfinished operations;
+/// - a cluster map that lists splits.
 pub(crate) const ROW_VERSION_WITH_OPTIONAL_PARTS: u8 = 4;
 /// The encoding version of a shard's metadata row once the shard is upgraded beyond format level 1. This encoding is
 /// the format level, followed by the row's complete level 1 encoding, and from format level 6 on by the stage of the

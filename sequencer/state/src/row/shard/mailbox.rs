@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use crate::Refusal;
+use crate::codec::layout;
 
 /// This shard's progress in applying the cross-shard messages (effects) from one other shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -14,6 +15,8 @@ pub struct InboxRow {
     /// The sequence number of the last effect (cross-shard message) that was applied from the sending shard.
     pub last: u64,
 }
+
+layout!(InboxRow { incarnation, last });
 
 impl InboxRow {
     /// Returns the inbox row after it receives `count` cross-shard messages, whose sequence numbers start at `first`.

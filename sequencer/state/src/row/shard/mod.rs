@@ -8,6 +8,8 @@ pub(super) mod layout;
 pub(super) mod mailbox;
 pub(super) mod metadata;
 pub(super) mod own;
+pub(super) mod split;
+pub(super) mod table;
 pub(super) mod trimmed;
 pub(super) mod unfinished;
 

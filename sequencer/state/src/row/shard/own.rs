@@ -3,10 +3,11 @@
 //! Invariants: log time goes back only as the `clock` module allows. Even then ids increase, so no `ServerMsgId` or
 //! `UserId` is issued twice.
 
-use logstore::id::{BodyHash, Bucket, HistoryId, SeqId, ServerMsgId, ShardId, TimeMs, UserId};
+use logstore::id::{BodyHash, Bucket, HistoryId, NodeId, SeqId, ServerMsgId, ShardId, TimeMs, UserId};
 
+use super::split::SplitState;
 use crate::Level;
-use crate::row::{ClockHistory, Erasures, Layout, PlaceIndexStage, Trimmed, Unfinished};
+use crate::row::{ClockHistory, Erasures, Layout, PlaceIndexStage, ShardTable, Trimmed, Unfinished};
 
 /// The state that describes a shard itself, such as its buckets, log time and id counters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -48,6 +49,7 @@ pub struct OwnRow {
     pub level: Level,
     /// The shard's progress in building the place index, which lists the shards on which each user has a conversation.
     pub place_index: PlaceIndexStage,
+    pub(crate) splits: SplitState,
     /// A bitmap of the hash buckets (of conversations and users) that this shard owns.
     owned: Vec<u64>,
 }
@@ -82,6 +84,7 @@ impl OwnRow {
             unfinished: Unfinished::default(),
             level: Level::FIRST,
             place_index: PlaceIndexStage::Off,
+            splits: SplitState::default(),
             owned: vec![0; Bucket::COUNT / 64],
         }
     }
@@ -90,6 +93,7 @@ impl OwnRow {
     pub fn set_table(&mut self, epoch: u64, table: Vec<(Bucket, Bucket, ShardId)>) {
         self.table_epoch = epoch;
         self.table = table;
+        self.owned.fill(0);
         let own_ranges = self.table.iter().filter(|(_, _, shard)| *shard == self.shard);
         for bucket in own_ranges.flat_map(|(from, to, _)| from.0..=to.0).map(Bucket) {
             // If bucket ranges overlap, the first matching range decides which shard owns the bucket.
@@ -97,6 +101,46 @@ impl OwnRow {
                 self.owned[usize::from(bucket.0 / 64)] |= 1 << (bucket.0 % 64);
             }
         }
+    }
+
+    /// This shard's copy of the shard table.
+    #[doc(hidden)]
+    pub fn shard_table(&self) -> ShardTable {
+        self.checked_shard_table().expect("splits are checked when they are applied or decoded")
+    }
+
+    pub(crate) fn checked_shard_table(&self) -> Option<ShardTable> {
+        let founders = self.table.len().checked_sub(self.splits.parents.len())?;
+        ShardTable::from_splits(founders as u16, &self.splits.parents)
+    }
+
+    /// Replaces this shard's copy of the shard table.
+    #[doc(hidden)]
+    pub fn set_shard_table(&mut self, table: &ShardTable) {
+        self.set_table(table.epoch(), table.ranges());
+        self.splits.parents = table.splits().to_vec();
+    }
+
+    /// Whether the shard has been split. Its state then never changes again.
+    #[doc(hidden)]
+    pub fn is_retired(&self) -> bool {
+        !self.splits.child_nodes.is_empty()
+    }
+
+    /// The nodes on which the children of a retired shard start.
+    #[doc(hidden)]
+    pub fn child_nodes(&self) -> &[NodeId] {
+        &self.splits.child_nodes
+    }
+
+    /// The row that `child` inherits from this one. `table` is the table after the split. The statistics are still the
+    /// parent's.
+    #[doc(hidden)]
+    pub fn for_child(&self, child: ShardId, table: &ShardTable) -> OwnRow {
+        let mut row = OwnRow { shard: child, splits: SplitState::default(), ..self.clone() };
+        row.set_shard_table(table);
+        row.unfinished = self.unfinished.filtered(|conversation| row.owns(conversation.bucket()));
+        row
     }
 
     /// Marks the buckets `first..=last` as owned, in a copy of the row that has no bucket table.

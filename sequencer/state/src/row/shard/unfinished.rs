@@ -79,6 +79,11 @@ impl Unfinished {
         }
     }
 
+    /// The operations on the conversations that satisfy `is_kept`.
+    pub(crate) fn filtered(&self, is_kept: impl Fn(ConversationId) -> bool) -> Unfinished {
+        Unfinished(Arc::new(self.0.iter().copied().filter(|begun| is_kept(begun.of)).collect()))
+    }
+
     fn position_of_conversation(&self, of: ConversationId) -> Result<usize, usize> {
         self.0.binary_search_by_key(&of, |begun| begun.of)
     }

@@ -58,6 +58,9 @@ impl ShardState {
         let mut out = Applied::new(self.own.shard, index, self.own.time);
         debug_assert!(self.has_rows_in_memory(payload), "entry {index} needs a state row that was not prefetched");
         match checked {
+            Ok(batch) if self.own.is_retired() => {
+                out.outcomes.resize(batch.count as usize, Outcome::Refused(Refusal::Retired));
+            }
             Ok(batch) => self.apply_batch(batch, &mut out),
             Err(_) => out.outcomes.push(Outcome::Refused(Refusal::Malformed)),
         }
@@ -87,7 +90,9 @@ impl ShardState {
         let is_alone = batch.count == 1;
         for (offset, view) in batch {
             let outcome = match view {
-                CommandView::Other(Command::Level(_)) if !is_alone => Outcome::Refused(Refusal::Malformed),
+                CommandView::Other(command) if !is_alone && command.needs_own_entry() => {
+                    Outcome::Refused(Refusal::Malformed)
+                }
                 CommandView::Send(send) => self.send(&send, ahead.next(self), offset, out),
                 CommandView::Other(command) => self.apply_command(command, offset, out),
             };
@@ -184,6 +189,7 @@ impl ShardState {
             }
             Command::Backend(step) => self.apply_backend_command(*step, out),
             Command::Moderation(step) => self.apply_moderation_command(*step, out),
+            Command::Split(step) => self.apply_split_command(step, out),
             Command::PlaceIndex(step) => self.apply_place_index_command(step, out),
         };
         done.unwrap_or_else(Outcome::Refused)
@@ -206,7 +212,7 @@ impl ShardState {
 
     /// Handles a `Seal` command by scheduling the seal for the end of the current entry. A `Seal` covers its whole
     /// entry, including later commands in it, so replay after a segment starts at an entry boundary.
-    fn schedule_seal(&self, out: &mut Applied) -> Outcome {
+    pub(in crate::state) fn schedule_seal(&self, out: &mut Applied) -> Outcome {
         out.sealed = Some(self.generation());
         Outcome::Done
     }

@@ -85,6 +85,7 @@ impl ShardState {
     /// Queues an effect (a message between shards) for the shard that owns the conversation `to`, which may be this
     /// shard. The effect is dropped if no shard owns the conversation's hash bucket.
     pub(in crate::state) fn emit(&mut self, to: ConversationId, effect: Effect, out: &mut Applied) {
+        debug_assert_eq!(to, effect.home(), "a split would send {effect:?} elsewhere");
         let Ok(shard) = self.target(to) else { return };
         if self.outboxes.get(&shard).is_none() {
             self.outboxes.insert(shard, OutboxRow::default());
@@ -145,6 +146,17 @@ impl ShardState {
         Outcome::Done
     }
 
+    /// Empties the outbox to a retired shard. The effects that it never applied go to their new owners, in order.
+    pub(in crate::state) fn redirect_effects(&mut self, retired: ShardId, delivered: InboxRow, out: &mut Applied) {
+        let incarnation = self.own.incarnation;
+        self.ack_effects(retired, incarnation, delivered.last_applied_for_incarnation(incarnation), out);
+        let Some(row) = self.outboxes.get_mut(&retired) else { return };
+        row.first = row.next_sequence_number();
+        for effect in std::mem::take(&mut row.effects) {
+            self.emit(effect.home(), Arc::unwrap_or_clone(effect), out);
+        }
+    }
+
     /// Starts a new history (timeline) after a restore. The sequence numbers of cross-shard messages (effects) carry on
     /// unchanged, because all shards resume from one consistent snapshot. The target of a pending message either has
     /// not applied it yet, or ignores it as a duplicate. Messages are dropped only if they come from a pre-restore copy
@@ -158,6 +170,8 @@ impl ShardState {
         }
         (self.own.history, self.own.incarnation) = (Some(history), incarnation);
         self.own.place_index = PlaceIndexStage::Off;
+        // The new cluster numbers its splits from the beginning.
+        self.own.splits.cancelled_upto = 0;
         let known: Vec<(ShardId, InboxRow)> = self.inboxes.iter().map(|(from, row)| (*from, *row)).collect();
         for (from, InboxRow { last, .. }) in known {
             self.inboxes.insert(from, InboxRow { incarnation, last });

@@ -138,6 +138,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         | Command::Merge { .. }
         | Command::Probe
         | Command::PlaceIndex(_)
+        | Command::Split(_)
         | Command::Tell { .. }
         | Command::Map(_)
         | Command::CopyMetadata { .. }

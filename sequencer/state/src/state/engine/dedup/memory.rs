@@ -14,9 +14,10 @@ impl Dedup {
     /// The memory used by the ids currently held, in bytes.
     pub fn memory_bytes(&self) -> u64 {
         let unpacked: u64 = self.chunks.iter().map(Chunk::unpacked_bytes).sum();
+        let inherited = self.inherited_expiry().map_or(0, |(_, bytes)| bytes);
         match self.next - self.first_position_in_memory() {
-            0 => 0,
-            ids => ids * ID_BYTES + unpacked,
+            0 => inherited,
+            ids => ids * ID_BYTES + unpacked + inherited,
         }
     }
 
@@ -33,9 +34,12 @@ impl Dedup {
     /// For each ended generation that has ids in the window, the log time after which they leave it and their bytes.
     pub fn expiries(&self) -> impl Iterator<Item = (TimeMs, u64)> {
         let ends = self.window.iter().skip(1).chain([&self.current]).map(|next| next.first);
-        self.window.iter().zip(ends).filter(|(generation, end)| generation.first < *end).map(|(generation, end)| {
-            (TimeMs(generation.ended.0.saturating_add(WINDOW_MS)), (end - generation.first) * ID_BYTES)
-        })
+        let own = self.window.iter().zip(ends).filter(|(generation, end)| generation.first < *end).map(
+            |(generation, end)| {
+                (TimeMs(generation.ended.0.saturating_add(WINDOW_MS)), (end - generation.first) * ID_BYTES)
+            },
+        );
+        self.inherited_expiry().into_iter().chain(own)
     }
 
     /// Whether [`Dedup::compact`] would free memory.

@@ -24,6 +24,7 @@
 mod accepted;
 mod chunk;
 mod index;
+pub(in crate::state) mod inherited;
 mod memory;
 mod window;
 
@@ -37,6 +38,7 @@ use crate::row::{MessageKey, SKEW_MS};
 use crate::{Refusal, Stored};
 use chunk::{Chunk, IDS_PER_CHUNK};
 use index::Index;
+use inherited::SharedWindow;
 
 /// Minimum time that a message id stays in the deduplication window, counted from the first `Seal` command after the
 /// message.
@@ -87,6 +89,8 @@ pub(crate) struct Dedup {
     /// The timestamp of the last log entry before the deduplication window. `None` if the window reaches back to the
     /// beginning of the log.
     floor: Option<TimeMs>,
+    /// In a child of a split, the ids that its parent accepted.
+    inherited: Option<SharedWindow>,
 }
 
 impl Dedup {
@@ -102,6 +106,7 @@ impl Dedup {
             window: VecDeque::new(),
             current: Generation { number: 1, after: LogIndex(0), first: 0, ended: TimeMs(0) },
             floor: None,
+            inherited: None,
         }
     }
 
@@ -128,13 +133,18 @@ impl Dedup {
 
     /// The stored result for a message id that is in the deduplication window.
     pub fn find(&self, hash: u64, key: &MessageKey) -> Option<(Stored, BodyHash)> {
-        self.find_accepted_id_from_position(self.window_start(), hash, key)
+        match self.find_accepted_id_from_position(self.window_start(), hash, key) {
+            None if self.inherited.is_some() => self.find_inherited(hash, key),
+            found => found,
+        }
     }
 
     /// Returns the stored send result and body hash for a message id that is still in memory, whether or not the id is
     /// still within the deduplication window.
     pub fn find_in_memory(&self, key: &MessageKey) -> Option<(Stored, BodyHash)> {
-        self.find_accepted_id_from_position(self.first_position_in_memory(), self.hash(key), key)
+        let hash = self.hash(key);
+        let own = self.find_accepted_id_from_position(self.first_position_in_memory(), hash, key);
+        own.or_else(|| self.find_inherited(hash, key))
     }
 
     /// Checks that a message id that was not found in memory may be accepted as new. The proposing node has already
@@ -212,6 +222,9 @@ impl Dedup {
     /// Frees the message ids that have left the deduplication window and were written to segment files by the `Seal`
     /// commands up to number `upto`. Those segments must already be readable on this node.
     pub fn release(&mut self, upto: u64) {
+        if self.has_outlived_inherited() {
+            self.inherited = None;
+        }
         while self.left.front().is_some_and(|oldest| oldest.number <= upto) {
             self.left.pop_front();
         }

@@ -93,7 +93,7 @@ impl Row {
         let version = read_version(&mut f)?;
         let is_known = match key {
             Key::Conversation(_) => true,
-            Key::Member(..) | Key::User(_) | Key::Shard => version != VERSION_WITH_IMPORT_PROGRESS,
+            Key::Member(..) | Key::User(_) | Key::Shard | Key::ClusterMap => version != VERSION_WITH_IMPORT_PROGRESS,
             _ => !matches!(version, VERSION_WITH_IMPORT_PROGRESS | ROW_VERSION_WITH_OPTIONAL_PARTS),
         };
         if !is_known {
@@ -119,6 +119,12 @@ impl Row {
                 }
                 if level >= Level::SEVENTH {
                     row.own.clock = StateRow::read(&mut f)?;
+                }
+                if level >= Level::NINTH {
+                    row.own.splits = f.field()?;
+                    if row.own.checked_shard_table().is_none() {
+                        return f.expected("a possible sequence of splits");
+                    }
                 }
                 Row::Shard(Box::new(row))
             }
