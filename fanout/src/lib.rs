@@ -47,6 +47,8 @@ pub mod text;
 #[doc(hidden)]
 pub use compat::*;
 pub use extras::{Extras, Quote};
+#[doc(hidden)]
+pub use outbound::http::presigned::PresignedUploads;
 pub use outbound::{before_send, webhook as hook};
 pub use place_index::shards_of_user;
 pub use scheduling::idle_pool::{hash_passwords_at_normal_priority, run_when_idle};

@@ -124,15 +124,15 @@ pub use rpc::TrafficCounter;
 pub use rpc::codec::fuzz as peer_fuzz;
 pub use rpc::codec::query::Freshness;
 pub use rpc::{
-    Admission, Answers, ClusterNode, JoinError, JoinRequest, Joined, LinkCall, LinkChannel, LinkHandler,
-    MOVE_BYTES_PER_SECOND, NodeLevel, PeerList, PeerTls, Peering, Register, StorePeers, admit_founders,
-    assign_node_ids, request_join, request_join_in_zone, request_node_id,
+    Admission, Answers, ClusterNode, FounderPolicy, FoundingServer, JoinError, JoinRequest, Joined, LinkCall,
+    LinkChannel, LinkHandler, MOVE_BYTES_PER_SECOND, NodeLevel, PeerList, PeerTls, Peering, Register, StorePeers,
+    admit_founders, assign_node_ids, request_join, request_join_in_zone, request_node_id,
 };
 pub use runtime::{Machine, Simulation};
 pub use shard::{
     AccountIds, CacheLimit, CompactPlan, ConsistentSnapshot, MemberOptions, MemberScan, MemoryBudget, MemoryUsage,
     Pause, PendingReplica, Pressure, Record, ReplicaTasks, Sequencer, SequencerOptions, Shard, ShardFiles, ShardHandle,
-    ShardStatus, Startup,
+    ShardStatus, Startup, UploadPart,
 };
 #[doc(hidden)]
 pub use shard_scale::ShardScale;

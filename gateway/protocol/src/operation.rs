@@ -669,6 +669,10 @@ operations! {
         /// Reads a chunk of a media file from any node's directory, for a backup.
         ReadMedia = 915, "admin.read_media", ReadMedia => MediaPiece, Admin, Reads,
             handler admin::media::read;
+        /// Sends a part of a segment or a media file from the node that stores it to a presigned URL.
+        UploadBackupPart = 916, "admin.upload_backup_part", UploadBackupPart => UploadedBackupPart, Admin, Once,
+            frame_bounds UploadBackupPart.path UploadBackupPart.url,
+            handler admin::export::upload;
         Trim = 920, "admin.trim", Trim => TrimReply, Admin, Repeats,
             refuses NoSuchConversation BadRange,
             handler conversation::trim;

@@ -344,7 +344,7 @@ pub struct WebhookConfig {
     pub ca_file: PathBuf,
     /// Whether bot webhooks, whose URLs are chosen by users, may point to non-public addresses.
     pub bots_reach_private_addresses: bool,
-    /// Hosts that the operator's webhooks and the pre-send hook may call without TLS.
+    /// Hosts that the operator's webhooks, the pre-send hook and backups may call without TLS.
     #[serde(default)]
     pub plain_http_hosts: Vec<String>,
 }

@@ -52,6 +52,8 @@ pub(crate) enum Action {
     StartMove = 7,
     /// Returns the progress of that move.
     MoveProgress = 8,
+    /// Sends `length` bytes at `offset` to `backup_url`. Returns their entity tag, or no bytes to be asked again.
+    BackUp = 9,
 }
 
 #[derive(Clone, prost::Message)]
@@ -67,6 +69,8 @@ pub(crate) struct FileCall {
     pub(crate) offset: u64,
     #[prost(uint64, tag = "5")]
     pub(crate) length: u64,
+    #[prost(string, tag = "6")]
+    pub(crate) backup_url: String,
 }
 
 #[derive(prost::Message)]

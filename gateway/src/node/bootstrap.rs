@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use logstore::id::{HistoryId, NodeId};
 use sequencer::cluster::{FoundingPlacement, PLACED_NODES_MAX};
-use sequencer::{JoinRequest, Joined, Level, PeerTls, Register, admit_founders};
+use sequencer::{FounderPolicy, FoundingServer, JoinRequest, Joined, Level, PeerTls, Register};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -60,19 +60,29 @@ struct JoinProgressFile {
 /// Begins bootstrapping a cluster of `wanted` nodes, and sets up the configured data directory for the cluster's first
 /// node. Every node will hold every shard.
 pub fn found_cluster(config: &Config, wanted: u16, now: &str) -> Result<ClusterFile, StartError> {
-    check(config)?;
-    if !(1..=NODES_MAX).contains(&usize::from(wanted)) {
-        return Err(StartError::new(
-            format!("a cluster must have 1 to {NODES_MAX} nodes, not {wanted}"),
-            "use --nodes 3, for example, or --replicas 3 for a larger cluster",
-        ));
-    }
     prepare_first_node(config, wanted, None, now)
 }
 
 /// Like [`found_cluster`], for a cluster in which each shard lives on `replicas` of the nodes, in distinct zones.
 pub fn found_placed_cluster(config: &Config, wanted: u16, replicas: u8, now: &str) -> Result<ClusterFile, StartError> {
-    check(config)?;
+    prepare_first_node(config, wanted, Some(replicas), now)
+}
+
+/// Checks the size of a new cluster. If it has a replica count, returns its placement with only the first node.
+pub(super) fn first_placement(
+    config: &Config,
+    wanted: u16,
+    replicas: Option<u8>,
+) -> Result<Option<FoundingPlacement>, StartError> {
+    let Some(replicas) = replicas else {
+        if (1..=NODES_MAX).contains(&usize::from(wanted)) {
+            return Ok(None);
+        }
+        return Err(StartError::new(
+            format!("a cluster must have 1 to {NODES_MAX} nodes, not {wanted}"),
+            "use --nodes 3, for example, or --replicas 3 for a larger cluster",
+        ));
+    };
     if !(1..=PLACED_NODES_MAX).contains(&usize::from(wanted)) {
         return Err(StartError::new(
             format!("a cluster with a replica count must have 1 to {PLACED_NODES_MAX} nodes, not {wanted}"),
@@ -80,18 +90,19 @@ pub fn found_placed_cluster(config: &Config, wanted: u16, replicas: u8, now: &st
         ));
     }
     let own_zone = vec![(NodeId(1), config.cluster.zone.clone())];
-    let placement = FoundingPlacement::awaiting(replicas, own_zone, usize::from(wanted) - 1).map_err(|why| {
-        StartError::new(why.to_string(), "nothing was changed: use --nodes 6 --replicas 3, for example")
-    })?;
-    prepare_first_node(config, wanted, Some(&placement), now)
+    FoundingPlacement::awaiting(replicas, own_zone, usize::from(wanted) - 1)
+        .map(Some)
+        .map_err(|why| StartError::new(why.to_string(), "nothing was changed: use --nodes 6 --replicas 3, for example"))
 }
 
 fn prepare_first_node(
     config: &Config,
     wanted: u16,
-    placement: Option<&FoundingPlacement>,
+    replicas: Option<u8>,
     now: &str,
 ) -> Result<ClusterFile, StartError> {
+    check(config)?;
+    let placement = first_placement(config, wanted, replicas)?;
     let address = own_address(config)?;
     if let Some(tls) = crate::edge::tls::peer_tls(&config.cluster.tls)? {
         tls.check_own(NodeId(1)).map_err(|error| super::error::from_sequencer(error, &config.data_dir))?;
@@ -107,12 +118,20 @@ fn prepare_first_node(
         ));
     }
     let plan = ClusterFile::plan(config.shards_for_new_cluster(wanted), &[address]);
-    if let Some(placement) = placement {
-        plan.write_placement(&config.data_dir, placement)?;
-    }
-    write_synced(&path, plan.to_toml(Some(Bootstrap { wanted, level: Level::NEWEST })).as_bytes())
-        .map_err(io("write", &path))?;
+    write_founding_files(&config.data_dir, &plan, Bootstrap { wanted, level: Level::NEWEST }, placement.as_ref())?;
     Ok(plan)
+}
+
+/// Stores the founders that the first node has admitted so far.
+pub(super) fn write_founding_files(
+    dir: &Path,
+    plan: &ClusterFile,
+    bootstrap: Bootstrap,
+    placement: Option<&FoundingPlacement>,
+) -> Result<(), DataDirError> {
+    placement.map_or(Ok(()), |placement| plan.write_placement(dir, placement))?;
+    let path = dir.join(FOUNDING_FILE);
+    write_synced(&path, plan.to_toml(Some(bootstrap)).as_bytes()).map_err(io("write", &path))
 }
 
 /// Returns the cluster that a data directory belongs to, waiting until all of the cluster's nodes have ids. Returns
@@ -135,6 +154,7 @@ pub(super) async fn wait_for_cluster_of_data_dir(
         }
         return Ok(file.map(ClusterMemberSetup::of));
     }
+    lock.require_finished()?;
     let (founding, is_joining) =
         (ClusterFile::read_bootstrap_file(&dir.join(FOUNDING_FILE))?, dir.join(JOINING_FILE).exists());
     let (joined, key) = match founding {
@@ -181,7 +201,7 @@ pub(super) async fn wait_for_cluster_of_data_dir(
 }
 
 /// Returns the setup, the id and the format level of the founder whose data directory has `key`.
-fn founder_setup(register: Register, key: u128) -> Result<(ClusterMemberSetup, NodeId, Level), StartError> {
+pub(super) fn founder_setup(register: Register, key: u128) -> Result<(ClusterMemberSetup, NodeId, Level), StartError> {
     let missing = || StartError::new("the cluster's node list does not include this node", "report this as a bug");
     let node = register.node(key).ok_or_else(missing)?;
     let Register { cluster, shards, nodes, level, .. } = register;
@@ -190,7 +210,7 @@ fn founder_setup(register: Register, key: u128) -> Result<(ClusterMemberSetup, N
 
 /// Serves the HTTP port (health and status) while the bootstrap future `step` runs, which lasts until the operator has
 /// started the last node.
-async fn serve_http_during<T, F: Future<Output = Result<T, StartError>>>(
+pub(super) async fn serve_http_during<T, F: Future<Output = Result<T, StartError>>>(
     config: &Config,
     certificates: &Certificates,
     what: String,
@@ -209,29 +229,42 @@ async fn serve_http_during<T, F: Future<Output = Result<T, StartError>>>(
 async fn admit_nodes(
     config: &Config,
     plan: ClusterFile,
-    Bootstrap { wanted, level }: Bootstrap,
+    bootstrap: Bootstrap,
     tls: Option<&PeerTls>,
 ) -> Result<(Joined, u128), StartError> {
-    let first = plan.nodes.first().cloned();
-    let first = first.ok_or_else(|| StartError::new("founding.toml lists no nodes", "bootstrap the cluster again"))?;
-    let register = Register { cluster: plan.cluster, shards: plan.shards, wanted, nodes: plan.nodes, level };
-    let (dir, path) = (config.data_dir.clone(), config.data_dir.join(FOUNDING_FILE));
-    let placement =
-        placement_file::read(&dir, register.cluster, usize::from(wanted).saturating_sub(register.nodes.len()))?;
-    let keep = move |register: &Register, placement: Option<&FoundingPlacement>| {
-        placement.map_or(Ok(()), |placement| placement_file::write(&dir, register.cluster, placement))?;
-        let nodes = register.nodes.clone();
-        let plan = ClusterFile { cluster: register.cluster, shards: register.shards, nodes };
-        write_synced(&path, plan.to_toml(Some(Bootstrap { wanted: register.wanted, level: register.level })).as_bytes())
-    };
-    let listener = BoundPort::bind(config.cluster.listen, "cluster.listen")?.listen()?;
-    let common = keys::shared_keys_fingerprint(config)?;
-    let admitted = admit_founders(listener, register, placement, first.node, common, tls.cloned(), keep).await;
-    let joined = match admitted.map_err(|error| super::error::from_sequencer(error, &config.data_dir))? {
+    let policy = FounderPolicy::SameKeys(keys::shared_keys_fingerprint(config)?);
+    let (server, key) = start_founding_server(config, plan, bootstrap, policy, tls)?;
+    let joined = match server.founders().await {
         (register, Some(placement)) => Joined::FoundingPlaced(register, placement),
         (register, None) => Joined::Founding(register),
     };
-    Ok((joined, first.key))
+    server.stop().await;
+    Ok((joined, key))
+}
+
+/// Starts assigning node ids. Also returns the key of this node, which is the cluster's first.
+pub(super) fn start_founding_server(
+    config: &Config,
+    plan: ClusterFile,
+    Bootstrap { wanted, level }: Bootstrap,
+    policy: FounderPolicy,
+    tls: Option<&PeerTls>,
+) -> Result<(FoundingServer, u128), StartError> {
+    let first = plan.nodes.first().cloned();
+    let first = first.ok_or_else(|| StartError::new("founding.toml lists no nodes", "bootstrap the cluster again"))?;
+    let register = Register { cluster: plan.cluster, shards: plan.shards, wanted, nodes: plan.nodes, level };
+    let dir = config.data_dir.clone();
+    let placement =
+        placement_file::read(&dir, register.cluster, usize::from(wanted).saturating_sub(register.nodes.len()))?;
+    let keep = move |register: &Register, placement: Option<&FoundingPlacement>| {
+        let Register { cluster, shards, wanted, nodes, level } = register.clone();
+        write_founding_files(&dir, &ClusterFile { cluster, shards, nodes }, Bootstrap { wanted, level }, placement)
+            .map_err(std::io::Error::other)
+    };
+    let listener = BoundPort::bind(config.cluster.listen, "cluster.listen")?.listen()?;
+    let server =
+        FoundingServer::start(listener, (register, placement), first.node, policy, tls.cloned(), Box::new(keep));
+    Ok((server.map_err(|error| super::error::from_sequencer(error, &config.data_dir))?, first.key))
 }
 
 /// Runs on a joining node: asks to join and, if the cluster is new, waits until every node has an id. If this node is
@@ -314,13 +347,13 @@ fn require_unused_directory(lock: &DataDir) -> Result<(), StartError> {
         Some(_) if ClusterFile::read(dir)?.is_some() => "belongs to a cluster node",
         Some(_) => "belongs to a standalone node",
         None if has_journal(dir) => return Err(DataDirError::NoIdentity { path: dir.into() }.into()),
-        None => return Ok(()),
+        None => return Ok(lock.require_finished()?),
     };
     Err(StartError::new(format!("{} already {what}", dir.display()), "use an empty --data-dir (it may contain keys/)"))
 }
 
 /// Returns the key that identifies this data directory in join requests, generating it on first use.
-fn load_or_create_join_key(dir: &Path) -> Result<(u128, Option<HistoryId>), StartError> {
+pub(super) fn load_or_create_join_key(dir: &Path) -> Result<(u128, Option<HistoryId>), StartError> {
     let path = dir.join(JOINING_FILE);
     let text = match std::fs::read_to_string(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {

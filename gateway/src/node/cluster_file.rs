@@ -6,12 +6,13 @@
 
 use super::data_dir::{DataDir, DataDirError, Identity, io, new_history, owner_of_this_process, write_synced};
 use super::placement_file::{self, PLACEMENT_FILE};
+use super::splits_file;
 use crate::config::Config;
 use std::path::Path;
 
 use logstore::id::{HistoryId, NodeId};
 use sequencer::cluster::{FoundingPlacement, PLACED_NODES_MAX};
-use sequencer::{ClusterNode, Level, Peering};
+use sequencer::{ClusterNode, Level, Peering, ShardTable};
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of `cluster.toml`, far above what the largest cluster needs.
@@ -28,7 +29,7 @@ pub struct ClusterFile {
     /// The cluster's unique id, called its history id because a restore changes it. Nodes compare this id to check that
     /// they belong to the same cluster.
     pub cluster: HistoryId,
-    /// Number of shards at bootstrap.
+    /// Number of shards before any split.
     pub shards: u16,
     /// The cluster's nodes.
     pub nodes: Vec<ClusterNode>,
@@ -123,6 +124,15 @@ impl ClusterFile {
     /// to one of its founders.
     pub fn founding_placement(&self, dir: &Path) -> Result<Option<FoundingPlacement>, DataDirError> {
         placement_file::read(dir, self.cluster, 0)
+    }
+
+    /// The cluster's shards at the time when the node in `dir` founded or joined it.
+    pub(super) fn table(&self, dir: &Path) -> Result<ShardTable, DataDirError> {
+        splits_file::read(dir, self.cluster, self.shards)
+    }
+
+    pub(super) fn write_table(&self, dir: &Path, table: &ShardTable) -> Result<(), DataDirError> {
+        splits_file::write(dir, self.cluster, table.splits())
     }
 
     pub(super) fn write_placement(&self, dir: &Path, placement: &FoundingPlacement) -> Result<(), DataDirError> {

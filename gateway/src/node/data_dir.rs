@@ -239,10 +239,16 @@ impl DataDir {
         self.lock.flush()
     }
 
-    fn create_identity(&self, dev: bool, now: &str) -> Result<Identity, DataDirError> {
-        if self.path.join(UNFINISHED_MARKER_FILE).exists() {
-            return Err(DataDirError::Unfinished { path: self.path.clone() });
+    /// Fails if an import or a restore into the directory has begun, and has not finished.
+    pub(super) fn require_finished(&self) -> Result<(), DataDirError> {
+        match self.path.join(UNFINISHED_MARKER_FILE).exists() {
+            true => Err(DataDirError::Unfinished { path: self.path.clone() }),
+            false => Ok(()),
         }
+    }
+
+    fn create_identity(&self, dev: bool, now: &str) -> Result<Identity, DataDirError> {
+        self.require_finished()?;
         if has_journal(&self.path) {
             return Err(DataDirError::NoIdentity { path: self.path.clone() });
         }

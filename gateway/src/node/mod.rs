@@ -80,8 +80,11 @@ mod probe;
 mod providers;
 mod recovery_mode;
 mod reload;
+#[doc(hidden)]
+pub mod restore;
 mod seed;
 mod space;
+mod splits_file;
 mod standalone_gateway;
 mod status;
 mod stored_shards;
@@ -383,6 +386,7 @@ impl PreparedNode {
         let credentials = Credentials::default();
         let core = self.core(&sequencer, &credentials)?;
         serve_peers(&core);
+        serve_backup_uploads(&self.config, &sequencer);
         forward_receipts(&core);
         tokio::spawn(publish_presence_changes(Arc::downgrade(&core)));
         tokio::spawn(maintain_watches(Arc::downgrade(&core)));
@@ -518,6 +522,15 @@ fn start_gateway(
         fitness::watch_node(http, core.clone(), &gateway, has_clients.then_some(combined));
     }
     (gateway, links)
+}
+
+/// Lets this node send its part of a backup straight to an object store.
+fn serve_backup_uploads(config: &Config, sequencer: &Sequencer) {
+    let uploads = Arc::new(fanout::PresignedUploads::new(config.webhook.plain_http_hosts.clone()));
+    sequencer.upload_parts_with(Box::new(move |url, bytes| {
+        let uploads = uploads.clone();
+        Box::pin(async move { uploads.put(&url, bytes).await })
+    }));
 }
 
 /// Starts push notifications for devices that are not connected.

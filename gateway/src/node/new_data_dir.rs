@@ -11,7 +11,6 @@
 use super::data_dir::{
     DataDir, DataDirError, Identity, LOCK_FILE, NODE_FILE, Owner, UNFINISHED_MARKER_FILE, io, write_synced,
 };
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use logstore::id::{HistoryId, NodeId};
@@ -24,6 +23,9 @@ const UNFINISHED_MARKER_TEXT: &str =
     "An import or a restore into this directory was interrupted: run it again, or remove the directory.\n";
 /// The subdirectories that an import or a restore creates.
 const CREATED_DIRS: [&str; 3] = ["journal", "segments", "store"];
+/// The files of a restore onto a cluster that would mislead a later attempt.
+const CREATED_FILES: [&str; 2] = ["founding.toml", "cluster.toml"];
+const MARKER_BYTES_MAX: u64 = 64 << 10;
 
 /// A data directory under construction.
 #[derive(Debug)]
@@ -34,6 +36,13 @@ pub struct NewDataDir {
 impl NewDataDir {
     /// Locks a directory, creating it if necessary, and removes the remains of an interrupted import or restore.
     pub fn begin(path: &Path, owner: &Owner) -> Result<NewDataDir, DataDirError> {
+        let new = NewDataDir::lock(path, owner)?;
+        new.start_over("")?;
+        Ok(new)
+    }
+
+    /// Like [`NewDataDir::begin`], but keeps the contents.
+    pub(super) fn lock(path: &Path, owner: &Owner) -> Result<NewDataDir, DataDirError> {
         // Check the contents before locking, so that no lock file is created in an unrelated directory.
         let found = volume::contents(path).map_err(io("list", path))?;
         let is_ours =
@@ -41,18 +50,33 @@ impl NewDataDir {
         if !is_ours && let Some(found) = found.into_iter().find(|name| !is_allowed_in_empty_directory(path, name)) {
             return Err(DataDirError::NotEmpty { path: path.into(), found });
         }
-        let dir = DataDir::lock(path, owner)?;
-        let new = NewDataDir { dir };
-        let mark = new.marker_path();
-        write_synced(&mark, UNFINISHED_MARKER_TEXT.as_bytes()).map_err(io("write", &mark))?;
-        for name in CREATED_DIRS {
-            let made = path.join(name);
+        Ok(NewDataDir { dir: DataDir::lock(path, owner)? })
+    }
+
+    /// What an interrupted attempt was building, if it can be continued.
+    pub(super) fn purpose(&self) -> Option<String> {
+        let text = skein_input::read_file(&self.marker_path(), MARKER_BYTES_MAX).ok()?;
+        text.strip_prefix(UNFINISHED_MARKER_TEXT).filter(|purpose| !purpose.is_empty()).map(str::to_owned)
+    }
+
+    /// Removes what an earlier attempt has left, and marks the directory as being built for `purpose`.
+    pub(super) fn start_over(&self, purpose: &str) -> Result<(), DataDirError> {
+        self.mark("")?;
+        for made in CREATED_FILES.map(|name| self.path().join(name)).iter().filter(|made| made.exists()) {
+            std::fs::remove_file(made).map_err(io("remove", made))?;
+        }
+        for made in CREATED_DIRS.map(|name| self.path().join(name)) {
             volume::clear(&made).map_err(io("remove", &made))?;
         }
-        let journal = path.join("journal");
+        let journal = self.path().join("journal");
         logstore::io::private::create_dir_all(&journal).map_err(io("create", &journal))?;
-        File::open(path).and_then(|dir| dir.sync_all()).map_err(io("sync", path))?;
-        Ok(new)
+        self.mark(purpose)
+    }
+
+    /// Writes the marker, and syncs the directory.
+    fn mark(&self, purpose: &str) -> Result<(), DataDirError> {
+        let path = self.marker_path();
+        write_synced(&path, format!("{UNFINISHED_MARKER_TEXT}{purpose}").as_bytes()).map_err(io("write", &path))
     }
 
     /// The path of the data directory being built.
@@ -91,7 +115,8 @@ impl NewDataDir {
 fn is_allowed_in_empty_directory(dir: &Path, name: &str) -> bool {
     let path = dir.join(name);
     let is_secret = volume::is_projected(&path) && !CREATED_DIRS.contains(&name);
-    name == LOCK_FILE || (name == "keys" && path.is_dir()) || is_secret || volume::is_unused(&path)
+    let is_draft = name.strip_suffix(".new") == Some(UNFINISHED_MARKER_FILE);
+    name == LOCK_FILE || is_draft || (name == "keys" && path.is_dir()) || is_secret || volume::is_unused(&path)
 }
 
 #[cfg(test)]

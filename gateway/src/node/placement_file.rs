@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use logstore::id::{HistoryId, NodeId};
+use logstore::id::{HistoryId, NodeId, ShardId};
 use sequencer::cluster::FoundingPlacement;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,16 @@ struct StoredPlacement {
     cluster: String,
     replicas: u8,
     nodes: Vec<StoredZone>,
+    /// The first voters of the shards, if they do not follow from the zones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    shards: Vec<StoredVoters>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StoredVoters {
+    shard: u16,
+    voters: Vec<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -44,13 +54,24 @@ pub(super) fn read(dir: &Path, cluster: HistoryId, missing: usize) -> Result<Opt
         return Ok(None);
     }
     let zones = stored.nodes.into_iter().map(|one| (NodeId(one.node), one.zone)).collect();
-    FoundingPlacement::awaiting(stored.replicas, zones, missing).map(Some).map_err(|why| invalid(why.to_string()))
+    let mut placement =
+        FoundingPlacement::awaiting(stored.replicas, zones, missing).map_err(|why| invalid(why.to_string()))?;
+    let chosen = |one: StoredVoters| (ShardId(one.shard), one.voters.into_iter().map(NodeId).collect());
+    placement.chosen = stored.shards.into_iter().map(chosen).collect();
+    Ok(Some(placement))
 }
 
 /// Durably writes the placement with which `cluster` is founded.
 pub(super) fn write(dir: &Path, cluster: HistoryId, placement: &FoundingPlacement) -> std::io::Result<()> {
     let nodes = placement.zones.iter().map(|(node, zone)| StoredZone { node: node.0, zone: zone.clone() }).collect();
-    let stored = StoredPlacement { cluster: format!("{:032x}", cluster.0), replicas: placement.replicas, nodes };
+    let numbers = |voters: &[NodeId]| voters.iter().map(|node| node.0).collect();
+    let shards = placement
+        .chosen
+        .iter()
+        .map(|(shard, voters)| StoredVoters { shard: shard.0, voters: numbers(voters) })
+        .collect();
+    let stored =
+        StoredPlacement { cluster: format!("{:032x}", cluster.0), replicas: placement.replicas, nodes, shards };
     let body = toml::to_string(&stored).map_err(std::io::Error::other)?;
     let text = format!("# How the cluster was founded. `skein cluster placement` shows it today. Do not edit.\n{body}");
     write_synced(&dir.join(PLACEMENT_FILE), text.as_bytes())

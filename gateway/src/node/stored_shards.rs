@@ -8,6 +8,8 @@ use std::path::Path;
 
 use logstore::id::ShardId;
 use logstore::{EntryKind, JournalFileRole, JournalInspection};
+use sequencer::ShardTable;
+use sequencer::restore::sealed_table;
 
 use super::cluster_file::ClusterFile;
 use super::data_dir::has_journal;
@@ -32,7 +34,10 @@ pub fn memory_plan_for_data_dir(config: &Config) -> MemoryPlan {
     let journal = JournalShards::read(&config.data_dir).unwrap_or_default();
     let shards = match ClusterFile::read(&config.data_dir) {
         // A node of a large cluster may hold only a small part of the shards, and must not reserve memory for the rest.
-        Ok(Some(cluster)) => cluster.shards.min(DEFAULT_SHARDS_MAX.max(config.shards)).max(journal.replicas),
+        // A retired parent runs until it is deleted, so it counts among the replicas.
+        Ok(Some(cluster)) => live_shard_count(&cluster, &config.data_dir)
+            .min(DEFAULT_SHARDS_MAX.max(config.shards))
+            .max(journal.replicas),
         _ => journal.standalone_count(config),
     };
     MemoryPlan::of(&Config { shards, ..config.clone() })
@@ -44,9 +49,19 @@ pub(super) async fn load_memory_plan(config: Config) -> Result<MemoryPlan, Start
     plan.map_err(|panic| StartError::new(format!("counting the shards failed: {panic}"), "report this as a bug"))
 }
 
-/// The number of shards of the standalone node in the configured data directory.
-pub(super) fn standalone_shard_count(config: &Config) -> logstore::Result<u16> {
-    Ok(JournalShards::read(&config.data_dir)?.standalone_count(config))
+/// The shards of the standalone node in the configured data directory. If it was restored after a split, its segments
+/// say so.
+pub(super) fn standalone_table(config: &Config) -> logstore::Result<ShardTable> {
+    match sealed_table(&logstore::io::read_only(&config.data_dir)) {
+        Some(table) => Ok(table),
+        None => Ok(ShardTable::even(JournalShards::read(&config.data_dir)?.standalone_count(config))),
+    }
+}
+
+/// The number of live shards in a cluster, as far as the files of one node show.
+fn live_shard_count(cluster: &ClusterFile, dir: &Path) -> u16 {
+    let tables = cluster.table(dir).ok().into_iter().chain(sealed_table(&logstore::io::read_only(dir)));
+    tables.map(|table| table.live_count()).max().unwrap_or(cluster.shards)
 }
 
 impl JournalShards {

@@ -181,8 +181,13 @@ fn read_node(bytes: &mut &[u8]) -> Option<(u64, BasicNode)> {
 
 /// The membership of a group whose only voter is `node`.
 pub(crate) fn single_voter_membership(node: NodeId) -> RaftMembership {
-    let members = RaftMembership::new(vec![BTreeSet::from([node.0])], BTreeMap::from([(node.0, BasicNode::default())]));
-    members.expect("a single-voter membership is valid, because its voter is in the node list")
+    founding_membership(&[node])
+}
+
+/// The membership of a group whose voters are the first replicas on `nodes`, which must not be empty.
+pub(crate) fn founding_membership(nodes: &[NodeId]) -> RaftMembership {
+    let nodes: BTreeMap<_, _> = nodes.iter().map(|node| (node.0, BasicNode::default())).collect();
+    RaftMembership::new(vec![nodes.keys().copied().collect()], nodes).expect("every voter is in the node list")
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ use logstore::segment::{BuildOptions, DeltaRow, Item, Level, NewSegment, Pace, P
 use logstore::{Completion, Journal, JournalOptions, Manifest, Vote};
 
 use crate::raft::checkpoint::{Checkpoint, Membership};
-use crate::raft::membership::{encode_vote, single_voter_membership};
+use crate::raft::membership::{encode_vote, founding_membership, single_voter_membership};
 use crate::raft::types::{RaftVote, raft_log_id_of};
 use crate::shard::divide_buckets_evenly;
 use crate::state::{ClusterMetadata, EndedGeneration, ErasedRow, Key, OwnRow, SYSTEM_USER, ShardRow};
@@ -173,11 +173,16 @@ pub fn plant(disk: &Arc<dyn Disk>, options: JournalOptions, node: NodeId, shards
 /// this to its own shards. If it had merely lost its list of peers, it would form a majority on its own while the peers
 /// form another.
 pub fn with_only_voter(manifest: &Manifest, node: NodeId) -> Result<Manifest> {
+    with_voters(manifest, &[node])
+}
+
+/// Like [`with_only_voter`], for a shard that is founded on several nodes.
+pub(super) fn with_voters(manifest: &Manifest, voters: &[NodeId]) -> Result<Manifest> {
     let stored = manifest.checkpoint().and_then(|checkpoint| Checkpoint::decode(&checkpoint.state));
     let missing =
         || Error::Raft { shard: manifest.shard(), what: "the shard's manifest has no valid checkpoint".to_string() };
     let Checkpoint { sealed, membership } = stored.ok_or_else(missing)?;
-    let membership = Membership::new(Some(membership.log_id().unwrap_or(sealed)), single_voter_membership(node));
+    let membership = Membership::new(Some(membership.log_id().unwrap_or(sealed)), founding_membership(voters));
     Ok(manifest.with_checkpoint_state(Bytes::from(Checkpoint { sealed, membership }.encode()))?)
 }
 

@@ -10,9 +10,9 @@ use logstore::io::Disk;
 use logstore::segment::{BlockCache, Segment};
 use logstore::{Manifest, SegmentSet};
 
-use crate::Level;
 use crate::state::{Key, OwnRow};
 use crate::store::Row;
+use crate::{Level, ShardTable};
 
 /// The directory that holds one subdirectory per shard.
 pub(super) const SEGMENTS_DIR: &str = "segments";
@@ -30,7 +30,18 @@ pub fn sealed_level(disk: &Arc<dyn Disk>) -> Level {
 
 /// The format level recorded in the newest of these segments. `None` if there is no segment, or it cannot be read.
 pub fn sealed_level_of(set: &SegmentSet) -> Option<Level> {
-    read_shard_metadata(set.segments().last()?).map(|own| own.level)
+    sealed_metadata_of(set).map(|own| own.level)
+}
+
+/// The shard's own row in the newest of these segments.
+pub fn sealed_metadata_of(set: &SegmentSet) -> Option<OwnRow> {
+    read_shard_metadata(set.segments().last()?)
+}
+
+/// The newest shard table that any data shard's segments record.
+pub fn sealed_table(disk: &Arc<dyn Disk>) -> Option<ShardTable> {
+    let data_shards = read_all_shard_metadata(disk).filter(|own| own.shard != ShardId::META);
+    data_shards.map(|own| own.shard_table()).max_by_key(ShardTable::epoch)
 }
 
 fn read_all_shard_metadata(disk: &Arc<dyn Disk>) -> impl Iterator<Item = OwnRow> {

@@ -7,7 +7,7 @@
 //! | [`point_in_time`] | Replays a backup's log up to a target time |
 //! | [`erasure`] | Repeats later erasures on restored segments |
 //! | [`causality`] | Checks that the restored shards' outboxes and inboxes match, and repairs them if not |
-//! | [`new_history`] | Makes one node the only voter of restored shards, under a new history id |
+//! | [`new_history`] | Gives restored shards their voters and a new history id |
 //! | [`survivor`] | Recovers from a lost majority, using the replicas of the surviving nodes |
 //!
 //! All of these operations block on file I/O, so none may run on an async worker.
@@ -19,5 +19,8 @@ pub(crate) mod inspect;
 pub mod new_history;
 pub mod point_in_time;
 pub mod survivor;
+
+#[doc(hidden)]
+pub use inspect::{sealed_metadata_of, sealed_table};
 
 pub use crate::shard::stored_cluster_map;

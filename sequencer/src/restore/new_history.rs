@@ -1,17 +1,18 @@
-//! Starts a new history (timeline of the data) on shards that are completely in segment files, with one node as their
-//! only voter. This is the last step of a restore, and of a recovery from a lost majority.
+//! Starts a new history (timeline of the data) on shards that are completely in segment files, and gives them new
+//! voters. This is the last step of a restore, and of a recovery from a lost majority.
 //!
 //! ```text
-//! only voter --> inboxes repaired --> per shard: media adopted, node metadata removed, BeginHistory, Seal
+//! inboxes repaired --> per shard: voters set, media adopted, node metadata removed, BeginHistory, Seal
 //! ```
 //!
 //! Invariants:
 //!
-//! - Afterwards the shards refer to no other node, so a new cluster may use the old node ids for other machines.
+//! - Afterwards the shards refer to no former node, so a new cluster may use the old node ids for other machines.
 //! - Every inbox agrees with its sender's outbox before any node can deliver an effect (a message between shards).
 //! - All changes are in segments, and the new log starts after them. Other replicas copy those segments, so they never
 //!   have to repeat a change that was made without a log entry.
 //! - An interrupted call can be repeated with the same arguments.
+//! - Nodes that switch equal replicas with equal arguments get equal segments.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use logstore::id::{HistoryId, MediaId, NodeId, SegmentOrdinal, ShardId};
 use logstore::io::Disk;
 use logstore::segment::BlockCache;
 
-use super::bootstrap::{Planted, with_only_voter};
+use super::bootstrap::{Planted, with_voters};
 use super::causality::{self, OutboxInboxMismatch};
 use super::inspect::read_newest_shard_metadata;
 use crate::shard::ReplayedShard;
@@ -48,13 +49,22 @@ pub struct NewHistory {
     pub mismatches: Vec<OutboxInboxMismatch>,
 }
 
+/// The start of a new history, for a node that holds only some of the shards. The caller repairs the inboxes first.
+#[doc(hidden)]
+pub struct Switch<'a> {
+    pub history: HistoryId,
+    /// It must be the same for all shards, and higher than that of any.
+    pub incarnation: u64,
+    /// Maps a media file and the node that held it to the node that holds it from now on.
+    pub media_holder: &'a dyn Fn(MediaId, NodeId) -> NodeId,
+}
+
 /// Assigns the new history id (data timeline) `history` to `shards`. `node` becomes their only voter, and the holder of
 /// all media files that were stored in a node's directory. No node may be running on `disk`. The existing state stores
 /// on `disk` are no longer used afterwards.
 pub fn begin(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId, node: NodeId) -> Result<NewHistory> {
     for shard in shards {
-        let manifest = open_segments(disk, *shard)?.manifest().absorbed(SegmentOrdinal(0))?;
-        with_only_voter(&manifest, node)?.store(&**disk)?;
+        set_voters(disk, *shard, &[node])?;
     }
     let metadata = shards.iter().map(|shard| shard_metadata(disk, *shard)).collect::<Result<Vec<_>>>()?;
     let (incarnation, mismatches) = match metadata.iter().find(|own| own.history == Some(history)) {
@@ -63,12 +73,14 @@ pub fn begin(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId, node:
         Some(switched) => (switched.incarnation, Vec::new()),
         None => (metadata.iter().map(|own| own.incarnation).max().unwrap_or(0) + 1, repair_inboxes(disk, shards)?),
     };
-    let switch = |shard: &ShardId| switch_shard_to_new_history(disk, *shard, (history, incarnation), node);
+    let switch = Switch { history, incarnation, media_holder: &|_, _| node };
+    let switch = |shard: &ShardId| switch.apply(disk, *shard, &[node]);
     Ok(NewHistory { planted: shards.iter().map(switch).collect::<Result<_>>()?, mismatches })
 }
 
 /// Whether any of the shards has already been switched to the data timeline with the id `history`.
-pub(super) fn has_begun(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId) -> bool {
+#[doc(hidden)]
+pub fn has_begun(disk: &Arc<dyn Disk>, shards: &[ShardId], history: HistoryId) -> bool {
     shards.iter().filter_map(|shard| read_newest_shard_metadata(disk, *shard)).any(|own| own.history == Some(history))
 }
 
@@ -91,32 +103,43 @@ fn repair_inboxes(disk: &Arc<dyn Disk>, shards: &[ShardId]) -> Result<Vec<Outbox
     Ok(mismatches)
 }
 
-fn switch_shard_to_new_history(
-    disk: &Arc<dyn Disk>,
-    shard: ShardId,
-    (history, incarnation): (HistoryId, u64),
-    node: NodeId,
-) -> Result<Planted> {
-    let mut replica = ReplayedShard::open(disk, shard)?;
-    if replica.read_state(|state| state.history()) != Some(history) {
-        reassign_media_to_node(&mut replica, open_segments(disk, shard)?, node)?;
-        remove_process_metadata(&mut replica)?;
-        replica.execute(&Command::BeginHistory { history, incarnation })?;
+impl Switch<'_> {
+    /// Switches one shard, whose replicas will be on the nodes `voters`.
+    pub fn apply(&self, disk: &Arc<dyn Disk>, shard: ShardId, voters: &[NodeId]) -> Result<Planted> {
+        let Switch { history, incarnation, media_holder } = *self;
+        set_voters(disk, shard, voters)?;
+        let mut replica = ReplayedShard::open(disk, shard)?;
+        if replica.read_state(|state| state.history()) != Some(history) {
+            reassign_media(&mut replica, open_segments(disk, shard)?, media_holder)?;
+            remove_process_metadata(&mut replica)?;
+            replica.execute(&Command::BeginHistory { history, incarnation })?;
+        }
+        if replica.read_state(|state| state.history()) != Some(history) {
+            return Err(Error::Rows { shard, what: "the shard refused the command that starts a new history".into() });
+        }
+        Ok(Planted { shard, sealed: replica.seal()? })
     }
-    if replica.read_state(|state| state.history()) != Some(history) {
-        return Err(Error::Rows { shard, what: "the shard refused the command that starts a new history".into() });
-    }
-    Ok(Planted { shard, sealed: replica.seal()? })
 }
 
-/// Records `node` as the holder of every media file that another node held.
-fn reassign_media_to_node(replica: &mut ReplayedShard, segments: Arc<SegmentSet>, node: NodeId) -> Result<()> {
+/// Replaces the Raft membership in a shard's manifest, and marks its state store as unused.
+fn set_voters(disk: &Arc<dyn Disk>, shard: ShardId, voters: &[NodeId]) -> Result<()> {
+    let manifest = open_segments(disk, shard)?.manifest().absorbed(SegmentOrdinal(0))?;
+    Ok(with_voters(&manifest, voters)?.store(&**disk)?)
+}
+
+/// Records the new holder of every media file that was in a node's directory.
+fn reassign_media(
+    replica: &mut ReplayedShard,
+    segments: Arc<SegmentSet>,
+    holder: &dyn Fn(MediaId, NodeId) -> NodeId,
+) -> Result<()> {
     let mut changed = 0;
     visit_table(segments, &Key::Media(MediaId(0)), |found| {
         if let (Key::Media(media), Row::Media(mut row)) = found
-            && ![SHARED_MEDIA_STORE, node].contains(&row.place)
+            && row.place != SHARED_MEDIA_STORE
+            && row.place != holder(media, row.place)
         {
-            row.place = node;
+            row.place = holder(media, row.place);
             replica.change_state(|state| state.overwrite_media(media, row));
             changed += 1;
         }

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use logstore::id::{HistoryId, NodeId};
+use logstore::id::{HistoryId, NodeId, ShardId};
 use tonic::{Request, Status};
 
-use super::join::{call_as_non_member, join_as_founder};
+use super::join::{call_as_non_member, join_as_founder, status_of};
 use super::node_level::FormatLevelHeaders;
 use super::tls::node_of_certificate;
 use super::{ADMISSION_PATH, ClusterIdentity, JoinError, JoinRequest, PeerList, PeerTls, Register, RequestHandler};
@@ -53,8 +53,11 @@ pub struct Admission {
     /// The generation of all replicas that the joining node creates. It is part of their replica ids, and distinguishes
     /// them from any replicas that the node has lost.
     pub generation: u32,
-    /// The number of data shards.
+    /// The number of data shards with which the cluster was founded.
     pub shards: u16,
+    /// The shards that have been split since, in order.
+    #[doc(hidden)]
+    pub splits: Vec<ShardId>,
     /// The cluster's storage format version (level).
     pub level: Level,
     /// The cluster's nodes, including the joining one.
@@ -127,8 +130,7 @@ pub(super) async fn handle_admission(
     match handler(JoinCall { request: who, certified, former_key }).await {
         Ok(admission) if admission.generation == 0 => Err(use_bootstrap_call()),
         Ok(admission) => Ok(encode_admission(&admission)),
-        Err(JoinError::Refused(why)) => Err(Status::failed_precondition(why)),
-        Err(JoinError::Unreachable(why)) => Err(Status::unavailable(why)),
+        Err(error) => Err(status_of(error)),
     }
 }
 

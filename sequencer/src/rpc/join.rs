@@ -50,22 +50,42 @@ type Founders = (Register, Option<FoundingPlacement>);
 /// Stores a changed node list durably.
 type StoreNodeList = dyn Fn(&Register, Option<&FoundingPlacement>) -> std::io::Result<()> + Send + Sync;
 
+/// Decides whether a join request is answered with the node list.
+type CheckRequest = dyn Fn(&Register, &JoinRequest) -> std::result::Result<(), JoinError> + Send + Sync;
+
+/// What the first node of a new cluster demands of the other founders.
+#[doc(hidden)]
+pub enum FounderPolicy {
+    /// Their keys have this fingerprint.
+    SameKeys(String),
+    /// Every request passes this check. The founders start only after the [`FoundingServer`] has stopped, and take the
+    /// node list from the running cluster. Until then, a new data directory may replace the one at the same address.
+    HeldBack(Box<CheckRequest>),
+}
+
+/// The server with which the first node of a new cluster admits the other founders.
+#[doc(hidden)]
+pub struct FoundingServer {
+    places: NodeIdAllocator,
+    answering: RpcServer,
+}
+
 /// Assigns node ids to joining nodes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeIdAllocator(Arc<AllocatorState>);
 
 struct AllocatorState {
     founders: Mutex<Founders>,
-    common: String,
+    policy: FounderPolicy,
     keep: Box<StoreNodeList>,
     changed: Notify,
 }
 
 impl NodeIdAllocator {
-    fn from_node_list(register: Register, common: String, keep: Box<StoreNodeList>) -> NodeIdAllocator {
+    fn from_node_list(register: Register, policy: FounderPolicy, keep: Box<StoreNodeList>) -> NodeIdAllocator {
         NodeIdAllocator(Arc::new(AllocatorState {
             founders: Mutex::new((register, None)),
-            common,
+            policy,
             keep,
             changed: Notify::new(),
         }))
@@ -75,7 +95,7 @@ impl NodeIdAllocator {
     pub(crate) fn for_complete_cluster(peering: &Peering, shards: u16) -> NodeIdAllocator {
         let (cluster, nodes) = (peering.cluster, peering.nodes.clone());
         let register = Register { cluster, shards, wanted: nodes.len() as u16, nodes, level: Level::FIRST };
-        NodeIdAllocator::from_node_list(register, String::new(), Box::new(|_, _| Ok(())))
+        NodeIdAllocator::from_node_list(register, FounderPolicy::SameKeys(String::new()), Box::new(|_, _| Ok(())))
     }
 
     /// Sets the placement with which the cluster is, or was, founded.
@@ -111,10 +131,16 @@ impl NodeIdAllocator {
     ) -> std::result::Result<Founders, Status> {
         let mut founders = self.0.founders.lock();
         let (mut next, mut placement) = founders.clone();
-        if !next.is_complete() && who.common != self.0.common {
-            let what =
-                "the joining node's token keys differ from the first node's: copy the keys/ directory from that node";
-            return Err(Status::failed_precondition(what));
+        match &self.0.policy {
+            FounderPolicy::SameKeys(common) if !next.is_complete() && who.common != *common => {
+                let what = "the joining node's token keys differ from the first node's: copy the keys/ directory from that node";
+                return Err(Status::failed_precondition(what));
+            }
+            FounderPolicy::SameKeys(_) => {}
+            FounderPolicy::HeldBack(check) => {
+                check(&next, who).map_err(status_of)?;
+                next.replace_directory(who, &may_be);
+            }
         }
         if placement.is_some() && known < Level::SIXTH {
             let what = "a cluster with a replica count needs format level 6: install a newer skein on this node";
@@ -134,16 +160,48 @@ impl NodeIdAllocator {
         }
         Ok(next)
     }
+}
 
-    async fn wait_until_all_nodes_joined(&self) -> Founders {
+impl FoundingServer {
+    /// Starts the server. The arguments are those of [`admit_founders`].
+    pub fn start(
+        listener: TcpListener,
+        (register, placement): Founders,
+        node: NodeId,
+        policy: FounderPolicy,
+        tls: Option<PeerTls>,
+        keep: Box<StoreNodeList>,
+    ) -> Result<FoundingServer> {
+        tls.as_ref().map_or(Ok(()), |tls| tls.check_own(node))?;
+        let us = ClusterIdentity::new(Peering { cluster: register.cluster, node, nodes: register.nodes.clone(), tls });
+        let places = NodeIdAllocator::from_node_list(register, policy, keep).with_placement(placement);
+        let (questions, clock) = (RequestHandler::default(), Arc::new(SystemClock));
+        let answering = RpcServer::start(listener, Arc::new(us), Replicas::default(), questions, places.clone(), clock);
+        Ok(FoundingServer { places, answering })
+    }
+
+    /// Returns the founders, once all have joined.
+    pub async fn founders(&self) -> Founders {
         loop {
-            let (register, placement) = self.0.founders.lock().clone();
+            let (register, placement) = self.places.0.founders.lock().clone();
             if register.is_complete() {
                 return (register, placement);
             }
             tracing::info!(there = register.nodes.len(), wanted = register.wanted, "waiting for nodes to join");
-            self.0.changed.notified().await;
+            self.places.0.changed.notified().await;
         }
+    }
+
+    /// Stops the server, and frees its port.
+    pub async fn stop(self) {
+        self.answering.stop().await;
+    }
+}
+
+pub(super) fn status_of(error: JoinError) -> Status {
+    match error {
+        JoinError::Refused(why) => Status::failed_precondition(why),
+        JoinError::Unreachable(why) => Status::unavailable(why),
     }
 }
 
@@ -180,13 +238,10 @@ pub async fn admit_founders(
     tls: Option<PeerTls>,
     keep: impl Fn(&Register, Option<&FoundingPlacement>) -> std::io::Result<()> + Send + Sync + 'static,
 ) -> Result<(Register, Option<FoundingPlacement>)> {
-    tls.as_ref().map_or(Ok(()), |tls| tls.check_own(node))?;
-    let us = ClusterIdentity::new(Peering { cluster: register.cluster, node, nodes: register.nodes.clone(), tls });
-    let places = NodeIdAllocator::from_node_list(register, common, Box::new(keep)).with_placement(placement);
-    let (questions, clock) = (RequestHandler::default(), Arc::new(SystemClock));
-    let answering = RpcServer::start(listener, Arc::new(us), Replicas::default(), questions, places.clone(), clock);
-    let complete = places.wait_until_all_nodes_joined().await;
-    answering.stop().await;
+    let policy = FounderPolicy::SameKeys(common);
+    let server = FoundingServer::start(listener, (register, placement), node, policy, tls, Box::new(keep))?;
+    let complete = server.founders().await;
+    server.stop().await;
     Ok(complete)
 }
 

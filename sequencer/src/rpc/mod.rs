@@ -62,7 +62,7 @@ pub(crate) use client::RpcClient;
 pub(crate) use identity::ClusterIdentity;
 pub use identity::{Peering, TARGET_NODE_HEADER};
 pub(crate) use join::NodeIdAllocator;
-pub use join::{admit_founders, assign_node_ids, request_node_id};
+pub use join::{FounderPolicy, FoundingServer, admit_founders, assign_node_ids, request_node_id};
 pub use link::{LinkCall, LinkChannel, LinkHandler};
 pub use node_level::NodeLevel;
 pub use node_list::Register;

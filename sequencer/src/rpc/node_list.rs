@@ -80,6 +80,16 @@ impl Register {
         Ok(true)
     }
 
+    /// Gives the joining node the id of the founder at its address, whose data directory was lost. Use this only while no
+    /// founder has started.
+    pub(crate) fn replace_directory(&mut self, who: &JoinRequest, may_be: impl Fn(NodeId) -> bool) {
+        let may_replace = self.is_complete() && self.node(who.key).is_none();
+        let lost = self.nodes.iter_mut().skip(1).find(|one| one.address == who.address && may_be(one.node));
+        if let Some(lost) = lost.filter(|_| may_replace) {
+            lost.key = who.key;
+        }
+    }
+
     /// Returns `placement` with the `zone` of the listed node that has `key`, or the reason for refusing that node.
     pub(crate) fn place_founder(
         &self,

@@ -45,7 +45,7 @@ pub(crate) use host::bucket_table::divide_buckets_evenly;
 pub use host::member::MemberOptions;
 #[cfg(test)]
 pub(crate) use host::opening::RemoteReplicas;
-pub use host::snapshot::{ConsistentSnapshot, ShardFiles};
+pub use host::snapshot::{ConsistentSnapshot, ShardFiles, UploadPart};
 pub use host::startup::Startup;
 pub use host::stored_map::stored_cluster_map;
 pub use memory::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};

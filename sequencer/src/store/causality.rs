@@ -49,6 +49,8 @@ pub(crate) struct ShardEffectMailboxes {
     incarnation: u64,
     outboxes: BTreeMap<ShardId, OutboxHead>,
     inboxes: BTreeMap<ShardId, InboxRow>,
+    /// The number of splits in the table by which the shard addresses its effects.
+    splits: u64,
 }
 
 /// Checks that these shards form a causally consistent snapshot, by comparing each shard's outbox of cross-shard
@@ -98,7 +100,12 @@ impl ShardEffectMailboxes {
         Ok(mailboxes)
     }
 
-    /// Encodes the positions for another node.
+    pub(crate) fn table_epoch(&self) -> u64 {
+        self.splits + 1
+    }
+
+    /// Encodes the positions for another node. They must end the message: the number of splits is left out while it is
+    /// 0, for releases that cannot split.
     pub(crate) fn encode(&self, out: &mut impl Sink) {
         let outboxes = self.outboxes.iter().map(|(to, head)| (to.0, head.first, head.count)).collect();
         let inboxes = self.inboxes.iter().map(|(from, row)| (from.0, row.incarnation, row.last)).collect();
@@ -111,6 +118,9 @@ impl ShardEffectMailboxes {
                 out.u64(*other);
             });
         }
+        if self.splits > 0 {
+            out.u64(self.splits);
+        }
     }
 
     pub(crate) fn decode(fields: &mut Fields<'_>) -> std::result::Result<ShardEffectMailboxes, Malformed> {
@@ -121,7 +131,8 @@ impl ShardEffectMailboxes {
         let inboxes =
             fields.list(ITEM_BYTES, |f| Ok((ShardId(f.u16()?), InboxRow { incarnation: f.u64()?, last: f.u64()? })))?;
         let (outboxes, inboxes) = (BTreeMap::from_iter(outboxes), BTreeMap::from_iter(inboxes));
-        Ok(ShardEffectMailboxes { incarnation, outboxes, inboxes })
+        let splits = if fields.is_at_end() { 0 } else { fields.u64()? };
+        Ok(ShardEffectMailboxes { incarnation, outboxes, inboxes, splits })
     }
 
     fn add(&mut self, shard: ShardId, key: &[u8], value: &[u8]) -> Result<()> {
@@ -131,7 +142,9 @@ impl ShardEffectMailboxes {
         match (Row::decode(&key, value).map_err(malformed)?, key) {
             (Row::Outbox(head), Key::Outbox(to)) => drop(self.outboxes.insert(to, head)),
             (Row::Inbox(row), Key::Inbox(from)) => drop(self.inboxes.insert(from, row)),
-            (Row::Shard(row), _) => self.incarnation = row.own.incarnation,
+            (Row::Shard(row), _) => {
+                (self.incarnation, self.splits) = (row.own.incarnation, row.own.shard_table().splits().len() as u64)
+            }
             _ => {}
         }
         Ok(())
@@ -175,7 +188,7 @@ mod tests {
         let outboxes = [(ShardId(1), OutboxHead { first: 2, count: 3 })].into();
         let inboxes = [(ShardId(4), InboxRow { incarnation: 5, last: 6 })].into();
         let (mailboxes, mut bytes) =
-            (ShardEffectMailboxes { incarnation: 7, outboxes, inboxes }, bytes::BytesMut::new());
+            (ShardEffectMailboxes { incarnation: 7, outboxes, inboxes, splits: 8 }, bytes::BytesMut::new());
         mailboxes.encode(&mut bytes);
         assert_eq!(ShardEffectMailboxes::decode(&mut Fields::new(&bytes, 0)), Ok(mailboxes));
     }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use clap::Args as ClapArgs;
 use gateway::config::{Config, MemoryPlan, RoleName};
+use gateway::node::restore::{self, Backup, Role};
 use gateway::node::{DEMO_ACCOUNTS, DEMO_GROUP, GatewayNode, Node, StartError, peer_address_mismatch};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -13,6 +14,7 @@ use self::web_client::WEB_FILES;
 use crate::cli::config::{SourceArgs, environment};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::{open_files, optimization};
+use crate::data::backup::founder::RestoreArgs;
 
 mod logging;
 mod reload;
@@ -33,6 +35,9 @@ Examples:
   skein server --config skein.toml --join 10.0.0.1:7402  # join the cluster of that node
   skein server --config skein.toml --read-around-damage  # read-only recovery of corrupt data
   skein server --dev --set core.listen=127.0.0.1:7403    # also accept standalone gateways
+  # Restore a backup onto six nodes: the first, and each of the others
+  skein server --config skein.toml --restore s3://backups/skein --nodes 6 --replicas 3
+  skein server --config skein.toml --restore s3://backups/skein --join 10.0.0.1:7402
   # A standalone gateway:
   skein server --roles gateway --core 127.0.0.1:7403 --listen 127.0.0.1:7500 --http 127.0.0.1:7501
 
@@ -51,6 +56,8 @@ pub struct Args {
     /// Address of a cluster node to join through, if the data directory has not joined yet; may be repeated
     #[arg(long, value_name = "ADDR")]
     join: Vec<String>,
+    #[command(flatten)]
+    restore: RestoreArgs,
     /// Read-only recovery: serve the intact parts of a corrupt data directory without changing it
     #[arg(long)]
     read_around_damage: bool,
@@ -98,6 +105,13 @@ pub fn run(mut args: Args) -> Outcome {
     open_files::grow_descriptor_table(config.limits.connections);
     let runtime = build_runtime(config.process.workers)?;
     crate::allocator::return_free_memory(runtime.handle().clone());
+    if let Some((role, backup)) = args.restore.open(&config)?
+        && let Err(failure) = runtime.block_on(restore_until_signal(&config, role, &backup))
+    {
+        // Do not wait for the thread that copies. The same command continues its work.
+        runtime.shutdown_background();
+        return Err(failure);
+    }
     runtime.block_on(async {
         let hangups = SighupListener::listen(args.sources, config.clone(), level)?;
         match config.has_role(RoleName::Core) {
@@ -144,6 +158,14 @@ fn build_runtime(workers: u16) -> std::io::Result<Runtime> {
     builder.event_interval(EVENT_INTERVAL);
     builder.on_thread_park(crate::allocator::collect_if_due);
     builder.thread_keep_alive(crate::allocator::IDLE_THREADS_END_AFTER).enable_all().build()
+}
+
+async fn restore_until_signal(config: &Config, role: Role, backup: &Backup) -> Outcome {
+    let mut signals = ShutdownSignals::new()?;
+    tokio::select! {
+        restored = restore::run(config, role, backup) => Ok(restored?),
+        () = signals.next() => Err(Failure::Interrupted),
+    }
 }
 
 async fn serve(config: Config, around_damage: bool, hangups: SighupListener) -> Result<(), Failure> {

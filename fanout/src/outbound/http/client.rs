@@ -184,7 +184,7 @@ impl Caller {
     }
 }
 
-fn client_builder(roots: &Path, http: Http, within: Duration) -> Result<ClientBuilder, String> {
+pub(super) fn client_builder(roots: &Path, http: Http, within: Duration) -> Result<ClientBuilder, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
@@ -222,7 +222,7 @@ fn read_root_certificates(file: &Path) -> Result<RootCertStore, String> {
 }
 
 /// Formats an error with its causes. Omits the URL, which may contain a secret.
-fn describe_error(error: reqwest::Error) -> String {
+pub(super) fn describe_error(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut words = error.to_string();
     let mut source = error.source();

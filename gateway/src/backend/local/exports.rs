@@ -14,7 +14,7 @@ use fanout::{Code, RequestError};
 use hashbrown::HashMap;
 use logstore::Manifest;
 use parking_lot::Mutex;
-use sequencer::{ConsistentSnapshot, ShardFiles};
+use sequencer::{ConsistentSnapshot, ShardFiles, UploadPart};
 use tokio::time::Instant;
 
 use skein_protocol::limits::EXPORTS_MAX;
@@ -146,6 +146,16 @@ impl Content {
     /// All files of the export.
     pub fn files(&self) -> &[ExportedFile] {
         &self.files
+    }
+
+    /// Has a segment's replica send a part of it to an object store. See [`ShardFiles::upload_segment`].
+    pub(crate) async fn upload(&self, path: &str, part: UploadPart) -> Result<Option<String>, RequestError> {
+        match self.places.get(path).map(|place| &self.files[*place].source) {
+            Some(ExportedFileSource::Segment { shard, position }) => {
+                self.shards[*shard].upload_segment(*position, part).await
+            }
+            _ => Err(RequestError::new(Code::BadField, format!("{path} is not a segment of this export"))),
+        }
     }
 
     /// Reads a file at `offset`. The result is short only at the end of the file.

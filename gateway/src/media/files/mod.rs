@@ -7,7 +7,9 @@
 //! | `scan` | visits the files in the directory, and deletes stray ones |
 //! | `handover` | copies them to the heir of a node that leaves |
 //! | `to_bucket` | moves them to S3 |
+//! | `backup` | sends them to the bucket of a backup |
 
+mod backup;
 mod handover;
 mod read;
 mod scan;
@@ -62,6 +64,7 @@ impl Files {
             }
             Action::StartMove => self.start_move().and_then(|()| self.move_progress()),
             Action::MoveProgress => self.move_progress(),
+            Action::BackUp => self.back_up_here(call).await,
             Action::CheckUpload | Action::Unknown => Err(unknown_action_error()),
         }
     }

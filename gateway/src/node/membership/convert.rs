@@ -13,7 +13,7 @@ use crate::node::cluster_file::ClusterFile;
 use crate::node::data_dir::{DataDir, DataDirError, Identity, known_identity, owner_of_this_process};
 use crate::node::error::{StartError, from_logstore, from_sequencer};
 use crate::node::keys;
-use crate::node::stored_shards::standalone_shard_count;
+use crate::node::stored_shards::standalone_table;
 
 /// Makes the stopped standalone node in the configured data directory a cluster of one node, with all its data. Changes
 /// nothing if this was done before.
@@ -30,10 +30,11 @@ pub fn convert_to_cluster(config: &Config, now: &str) -> Result<ClusterFile, Sta
         return cluster_file_of_prior_conversion(config, &identity);
     }
     require_convertible(config, &identity)?;
-    let shards = standalone_shard_count(config).map_err(|error| from_logstore(error, dir))?;
+    let table = standalone_table(config).map_err(|error| from_logstore(error, dir))?;
     let own = ClusterNode { node: identity.node, address, key: rand::random() };
     let identity = Identity { key: Some(own.key), ..identity };
-    let file = ClusterFile { cluster: identity.history, shards, nodes: vec![own] };
+    let file = ClusterFile { cluster: identity.history, shards: table.founders(), nodes: vec![own] };
+    file.write_table(dir, &table)?;
     file.write(dir)?;
     lock.write_identity(&identity)?;
     Ok(file)

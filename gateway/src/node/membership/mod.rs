@@ -60,6 +60,7 @@ impl ClusterMemberSetup {
     pub(super) fn admitted(dir: &Path, admission: &Admission) -> Result<ClusterMemberSetup, StartError> {
         let cached = CachedPeers { list: admission.peers.clone(), has_joined: true };
         cached.write(dir, admission.cluster).map_err(io("write", &dir.join(peers_file::PEERS_FILE)))?;
+        super::splits_file::write(dir, admission.cluster, &admission.splits)?;
         let nodes = nodes_for_cluster_file(cached.list.nodes, admission.node, admission.level);
         let file = ClusterFile { cluster: admission.cluster, shards: admission.shards, nodes };
         Ok(ClusterMemberSetup { file, joined: Some(admission.generation) })

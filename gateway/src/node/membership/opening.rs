@@ -129,6 +129,7 @@ impl PreparedNode {
         options.move_bytes_per_second = self.config.cluster.move_bytes_per_second.0;
         options.zone = self.config.cluster.zone.clone();
         options.founding = member.file.founding_placement(&self.config.data_dir)?;
+        options.table = Some(member.file.table(&self.config.data_dir)?);
         options.rebuild_after = self.config.cluster.rebuild_after.0;
         Ok(options)
     }

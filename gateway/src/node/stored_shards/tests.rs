@@ -47,7 +47,7 @@ async fn a_restarted_node_sizes_its_memory_for_the_stored_shards() {
 fn an_interrupted_first_start_gets_all_configured_shards_and_keeps_those_it_created() {
     let dir = tempfile::tempdir().unwrap();
     write_journal(dir.path(), 5, 0);
-    assert_eq!([8, 0].map(|setting| standalone_shard_count(&config(dir.path(), setting)).unwrap()), [8, 5]);
+    assert_eq!([8, 0].map(|setting| standalone_table(&config(dir.path(), setting)).unwrap().founders()), [8, 5]);
 }
 
 #[test]

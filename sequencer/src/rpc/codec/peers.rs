@@ -10,10 +10,11 @@
 //!
 //! request       version u8 | 0 u8 | key u128 | address text | common text | option(former key u128)
 //! admission     version u8 | 0 u8 | cluster u128 | history u128 | node u64 | generation u32 | shards u16 | level u16 | list
+//!               | [count u32 x split shard u16], only after a split
 //! ```
 
 use bytes::{Bytes, BytesMut};
-use logstore::id::{HistoryId, NodeId};
+use logstore::id::{HistoryId, NodeId, ShardId};
 
 use super::join::{put_nodes, read_nodes};
 use crate::Level;
@@ -72,6 +73,9 @@ pub(crate) fn encode_admission(admission: &Admission) -> Bytes {
     out.u16(admission.shards);
     out.u16(admission.level.0);
     put_list(&mut out, &admission.peers);
+    if !admission.splits.is_empty() {
+        out.list(&admission.splits, |out, parent| out.u16(parent.0));
+    }
     out.freeze()
 }
 
@@ -85,6 +89,7 @@ pub(crate) fn decode_admission(bytes: &[u8]) -> Result<Admission, Malformed> {
         shards: fields.u16()?,
         level: Level(fields.u16()?),
         peers: read_list(&mut fields)?,
+        splits: if fields.is_at_end() { Vec::new() } else { fields.list(2, |fields| fields.u16().map(ShardId))? },
     };
     fields.finish().map(|()| admission)
 }
@@ -119,8 +124,16 @@ mod tests {
         let who = JoinRequest { key: 7, address: "n5:1".into(), common: "ab".into() };
         assert_eq!(decode_admission_request(&encode_admission_request(&who, Some(6))), Ok((who, Some(6))));
         let (cluster, history) = (HistoryId(1), HistoryId(2));
-        let admission =
-            Admission { cluster, history, node: NodeId(5), generation: 3, shards: 8, level: Level::FIFTH, peers };
+        let admission = Admission {
+            cluster,
+            history,
+            node: NodeId(5),
+            generation: 3,
+            shards: 8,
+            splits: Vec::new(),
+            level: Level::FIFTH,
+            peers,
+        };
         let bytes = encode_admission(&admission);
         assert_eq!(decode_admission(&bytes), Ok(admission));
         assert!((0..bytes.len()).all(|cut| decode_admission(&bytes[..cut]).is_err()));

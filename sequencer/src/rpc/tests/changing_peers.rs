@@ -158,8 +158,16 @@ async fn a_join_reaches_the_handler_with_the_certified_node_and_a_founder_gets_t
 
     node.handlers.set_join_handler(Box::new(move |call: JoinCall| {
         let (cluster, node, peers) = (HistoryId(7), call.certified.unwrap(), peers.clone());
-        let admission =
-            Admission { cluster, history: cluster, node, generation: 1, shards: 4, level: Level::FIFTH, peers };
+        let admission = Admission {
+            cluster,
+            history: cluster,
+            node,
+            generation: 1,
+            shards: 4,
+            splits: Vec::new(),
+            level: Level::FIFTH,
+            peers,
+        };
         let answer = call.former_key.map_or(Ok(admission), |key| Err(JoinError::Refused(format!("unknown key {key}"))));
         async { answer }.boxed()
     }));

@@ -30,7 +30,7 @@ use crate::rpc::{
 };
 use crate::shard::host::stored_map::StoredMetaState;
 use crate::shard::{Sequencer, SequencerOptions, Startup};
-use crate::{Clock, Error, MOVE_BYTES_PER_SECOND, PeerList, Result, StorePeers, runtime};
+use crate::{Clock, Error, MOVE_BYTES_PER_SECOND, PeerList, Result, ShardTable, StorePeers, runtime};
 
 /// In a cluster with a replica count, how long the startup waits for the node's replicas. A replica that takes longer
 /// opens while the node serves, so that one shard without a quorum does not keep the node from serving the others.
@@ -68,6 +68,10 @@ pub struct MemberOptions {
     pub founding: Option<FoundingPlacement>,
     /// How long a node may be down before its replicas are rebuilt on other nodes, in a cluster with a replica count.
     pub rebuild_after: Duration,
+    /// The cluster's shards when this node founded or joined it. `None` stands for [`SequencerOptions::shards`] unsplit
+    /// ones.
+    #[doc(hidden)]
+    pub table: Option<ShardTable>,
 }
 
 impl MemberOptions {
@@ -86,6 +90,7 @@ impl MemberOptions {
             zone: String::new(),
             founding: None,
             rebuild_after: REBUILD_AFTER,
+            table: None,
         }
     }
 }
@@ -132,6 +137,7 @@ async fn connect_and_open(
         zone,
         founding,
         rebuild_after,
+        table,
     } = member;
     peering.tls.as_ref().map_or(Ok(()), |tls| tls.check_own(peering.node))?;
     let (cluster, founders) = (peering.cluster, peering.nodes.iter().map(|founder| founder.node).collect());
@@ -155,7 +161,8 @@ async fn connect_and_open(
     tonic.start_peer_status_exchange(others.replicas.clone());
     let identity =
         MemberIdentity { cluster, replica: replica?, level, peers, new_address, common, zone, founding, rebuild_after };
-    let opener = ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup);
+    let opener =
+        ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup).with_initial_table(table);
     let membership = Membership::new(identity, &opener);
     let admits = Arc::downgrade(&membership);
     questions
@@ -260,8 +267,8 @@ impl MemberStartup<'_> {
     async fn open_every_shard(&self) -> Result<(ShardLayout, HistoryId)> {
         let (opener, replica) = (self.opener, self.membership.replica());
         // On a node that has joined, store the replica id for every shard before any of the replicas starts.
-        let create = |shard| create_replica(&opener.journal, ShardId(shard), replica);
-        let created = try_join_all((0..opener.options.shards).map(create)).await?;
+        let create = |shard| create_replica(&opener.journal, shard, replica);
+        let created = try_join_all(opener.initial_table.live().map(create)).await?;
         opener.open_every_shard(replica, self.is_new && created.into_iter().all(|is_created| is_created)).await
     }
 

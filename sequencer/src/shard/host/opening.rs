@@ -30,7 +30,7 @@ use crate::shard::maintenance::Maintenance;
 use crate::shard::route::{RouterOptions, ShardRouter};
 use crate::shard::sealing::{self, BuildPermits, SealingOptions};
 use crate::shard::{Sequencer, SequencerOptions, Shard};
-use crate::{Clock, Command, Error, Outcome, Result, runtime};
+use crate::{Clock, Command, Error, Outcome, Result, ShardTable, runtime};
 
 /// Describes the other nodes that hold replicas of this node's shards, and how to communicate with them.
 pub(crate) struct RemoteReplicas {
@@ -61,6 +61,8 @@ pub(crate) struct ShardOpener {
     /// If the shards were restored from a backup, the backup's history id. A history id identifies one timeline of a
     /// cluster's data, and a restore starts a new one.
     restored_from: Option<HistoryId>,
+    /// The shards when this node founded or joined its cluster. They change only in a cluster with a replica count.
+    pub(super) initial_table: ShardTable,
     /// The first voters of each data shard, by shard id. Empty unless this node founds a cluster with a replica count.
     founding_voters: Vec<Vec<NodeId>>,
     /// The number of replicas among which the node-wide limits are divided.
@@ -113,6 +115,7 @@ impl ShardOpener {
         Ok(ShardOpener {
             sealing: SealingOptions { turns: BuildPermits::new(), bytes_per_second: options.seal_bytes_per_second },
             read_threads: Arc::default(),
+            initial_table: ShardTable::even(options.shards),
             founding_voters: Vec::new(),
             expected_replicas: Mutex::new((replicas.stored().len() as u64).max(u64::from(options.shards))),
             replicas,
@@ -135,9 +138,18 @@ impl ShardOpener {
         ShardOpener { startup: startup.clone(), ..self }
     }
 
+    pub(super) fn with_initial_table(mut self, table: Option<ShardTable>) -> ShardOpener {
+        if let Some(table) = table {
+            self.expect_replicas(self.replicas.stored().len().max(table.live_count().into()));
+            self.initial_table = table;
+        }
+        self
+    }
+
     /// Sets the placement with which this node founds, or once founded, a cluster with a replica count.
     pub(super) fn founding(self, placement: Option<&FoundingPlacement>) -> ShardOpener {
-        let founding_voters = placement.map(|placement| placement.voters(self.options.shards)).unwrap_or_default();
+        let founding_voters =
+            placement.map(|placement| placement.voters_by_id(&self.initial_table)).unwrap_or_default();
         ShardOpener { founding_voters, ..self }
     }
 
@@ -299,6 +311,6 @@ impl ShardOpener {
     /// can leave some shards uninitialized; they are then initialized with the same layout as the others.
     pub(super) fn shard_layout(&self) -> ShardLayout {
         let found = self.replicas.running().iter().find_map(|shard| ShardLayout::from_shard_state(&shard.core));
-        found.unwrap_or_else(|| ShardLayout::new(self.options.history, self.options.shards))
+        found.unwrap_or_else(|| ShardLayout::with_table(self.options.history, self.initial_table.clone()))
     }
 }

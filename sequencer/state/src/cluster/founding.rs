@@ -3,14 +3,14 @@
 //! Invariant: every founder computes the same placement from the same input, before any cluster map exists. A release
 //! that changes the result of [`FoundingPlacement::voters`] therefore needs a new format level.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use logstore::id::{NodeId, ReplicaId};
+use logstore::id::{NodeId, ReplicaId, ShardId};
 
 use super::ChangeRefused;
 use super::balancer::{Availability, Balancer, Candidate, WeightedShard};
 use super::load::IDLE_SHARD_WEIGHT;
-use crate::row::{Placement, ShardPlan};
+use crate::row::{Placement, ShardPlan, ShardTable};
 
 /// The replica counts that a cluster can have. With 1, the loss of any disk loses data.
 pub const REPLICA_COUNTS: [u8; 3] = [1, 3, 5];
@@ -25,6 +25,9 @@ pub struct FoundingPlacement {
     pub replicas: u8,
     /// Every founding node with its zone, in ascending order. A node without a zone has an empty string.
     pub zones: Vec<(NodeId, String)>,
+    /// The voters of the shards whose data is already on certain nodes, with the preferred leader first.
+    #[doc(hidden)]
+    pub chosen: BTreeMap<ShardId, Vec<NodeId>>,
 }
 
 impl FoundingPlacement {
@@ -36,7 +39,7 @@ impl FoundingPlacement {
     /// A placement that another founder has already checked.
     #[doc(hidden)]
     pub fn unchecked(replicas: u8, zones: Vec<(NodeId, String)>) -> FoundingPlacement {
-        FoundingPlacement { replicas, zones }
+        FoundingPlacement { replicas, zones, chosen: BTreeMap::new() }
     }
 
     /// Like [`FoundingPlacement::new`], while `missing` more founders have yet to join. Each of them may add a zone.
@@ -51,7 +54,7 @@ impl FoundingPlacement {
         }
         let known = zones.iter().map(|(_, zone)| zone.as_str());
         check_replica_count(replicas, known.chain(std::iter::repeat_n("", missing)))?;
-        Ok(FoundingPlacement { replicas, zones })
+        Ok(FoundingPlacement::unchecked(replicas, zones))
     }
 
     /// Whether `node` is one of the founders.
@@ -71,13 +74,23 @@ impl FoundingPlacement {
         balancer.targets()
     }
 
+    /// Like [`FoundingPlacement::voters`], for every shard id of `table`. A retired shard has no voters.
+    #[doc(hidden)]
+    pub fn voters_by_id(&self, table: &ShardTable) -> Vec<Vec<NodeId>> {
+        let mut voters = vec![Vec::new(); table.issued().into()];
+        for (shard, balanced) in table.live().zip(self.voters(table.live_count())) {
+            voters[usize::from(shard.0)] = self.chosen.get(&shard).cloned().unwrap_or(balanced);
+        }
+        voters
+    }
+
     /// The placement in the first cluster map.
-    pub(super) fn placement(&self, shards: u16) -> Placement {
+    pub(super) fn placement(&self, table: &ShardTable) -> Placement {
         let plan = |nodes: &Vec<NodeId>| {
             let voters: Vec<ReplicaId> = nodes.iter().copied().map(ReplicaId::from).collect();
-            ShardPlan::of_members(&voters, &voters, 0)
+            if voters.is_empty() { ShardPlan::default() } else { ShardPlan::of_members(&voters, &voters, 0) }
         };
-        let targets = self.voters(shards);
+        let targets = self.voters_by_id(table);
         Placement {
             replica_count: Some(self.replicas),
             zones: self.zones.iter().filter(|(_, zone)| !zone.is_empty()).cloned().collect(),

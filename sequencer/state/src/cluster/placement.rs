@@ -12,7 +12,7 @@ use logstore::id::{NodeId, ReplicaId, ShardId};
 use super::plants::{InjectedBug, is_planted};
 use super::{ClusterMap, FoundingPlacement, NodeRecord, NodeState, ReplicaRole};
 use crate::cluster::join::ClusterNode;
-use crate::row::{Plan, Successor};
+use crate::row::{Plan, ShardTable, Successor};
 
 /// Maximum number of voters of the meta shard, which holds the cluster map. Five voters tolerate two failures.
 pub(super) const META_VOTERS_MAX: usize = 5;
@@ -20,6 +20,13 @@ pub(super) const META_VOTERS_MAX: usize = 5;
 /// Creates the initial cluster map of a new cluster, from its founding nodes. Without `founding`, every node holds every
 /// shard.
 pub fn found_with(nodes: &[ClusterNode], shards: u16, founding: Option<&FoundingPlacement>) -> ClusterMap {
+    found_with_table(nodes, &ShardTable::even(shards), founding)
+}
+
+/// Like [`found_with`], for restored shards, which may have been split.
+pub fn found_with_table(nodes: &[ClusterNode], table: &ShardTable, founding: Option<&FoundingPlacement>) -> ClusterMap {
+    let mut placement = founding.map(|founding| founding.placement(table)).unwrap_or_default();
+    placement.splits.retired = table.splits().to_vec();
     let record = |founder: &ClusterNode| NodeRecord {
         node: founder.node,
         address: founder.address.clone(),
@@ -32,12 +39,12 @@ pub fn found_with(nodes: &[ClusterNode], shards: u16, founding: Option<&Founding
     nodes.sort_by_key(|record| record.node);
     let mut map = recompute_replica_placement(ClusterMap {
         version: 1,
-        shards,
+        shards: table.founders(),
         nodes,
         removed: Vec::new(),
         removal: None,
         plan: Plan::default(),
-        placement: founding.map(|founding| founding.placement(shards)).unwrap_or_default(),
+        placement,
     });
     // The data shards are founded with their planned voters. The meta shard is founded with all nodes as voters, and may
     // have to demote some of them.

@@ -15,9 +15,12 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use logstore::io::{DataFile, Disk};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path as ObjectPath;
+use object_store::signer::{Method, SignedUrlOptions, Signer};
 use object_store::{ListResult, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig};
 use parking_lot::Mutex;
+use sequencer::UploadPart;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -29,6 +32,8 @@ const CHUNK_BYTES_MIN: u64 = 64 << 10;
 const CHUNK_BYTES_MAX: u64 = 8 << 20;
 /// The number of recently read chunks that are kept, for all files together.
 const CACHED_CHUNKS_MAX: usize = 8;
+/// The lifetime of a presigned URL: the clock skew that S3 tolerates in other requests.
+const URL_LIFETIME: Duration = Duration::from_secs(15 * 60);
 const RETRIES_MAX: usize = 5;
 const RETRY_TIME_LIMIT: Duration = Duration::from_secs(60);
 
@@ -109,6 +114,36 @@ impl Bucket {
             let _ = client.run(upload.abort());
         }
         uploaded
+    }
+
+    /// Creates an object of `size` bytes that another process has. `send` gets each part with a presigned URL, and returns
+    /// the part's entity tag, or `None` to be called again.
+    pub fn receive(
+        &self,
+        path: &str,
+        size: u64,
+        mut send: impl FnMut(UploadPart) -> anyhow::Result<Option<String>>,
+    ) -> anyhow::Result<()> {
+        let (client, object) = (&self.0, self.0.object_path(path));
+        client.chunks.lock().retain(|chunk| chunk.object != object);
+        let mut send_part = |offset: u64, options: SignedUrlOptions| loop {
+            let url = client.run(client.store.signed_url_opts(Method::PUT, &object, URL_LIFETIME, &options))?.into();
+            if let Some(content_id) = send(UploadPart { offset, bytes: PART_BYTES.min(size - offset) as u32, url })? {
+                return anyhow::Ok(PartId { content_id });
+            }
+        };
+        if size <= PART_BYTES {
+            return send_part(0, SignedUrlOptions::new()).map(drop);
+        }
+        let id = client.run(client.store.create_multipart(&object))?;
+        let parts = (0..size.div_ceil(PART_BYTES)).map(|index| {
+            let query = [("partNumber", (index + 1).to_string()), ("uploadId", id.clone())];
+            send_part(index * PART_BYTES, SignedUrlOptions::new().with_query(query))
+        });
+        let parts = parts.collect::<anyhow::Result<Vec<_>>>();
+        let completed = parts.and_then(|parts| Ok(client.run(client.store.complete_multipart(&object, &id, parts))?));
+        // As in `upload`, the original error is the one to report.
+        completed.map(drop).inspect_err(|_| drop(client.run(client.store.abort_multipart(&object, &id))))
     }
 }
 

@@ -1,25 +1,34 @@
 //! Copies the segment files of a snapshot to a store, skipping files that the store already contains.
 //!
-//! A file gets its final name once all its bytes are synced. It is then fully verified, and removed if that fails. Only
+//! If the store is a bucket, the replicas verify and send their files [themselves](super::direct). Otherwise, or if that
+//! fails, the files are relayed.
+//!
+//! A relayed file gets its name once all its bytes are synced. It is then fully verified, and removed if that fails. Only
 //! then is it uploaded, if the store is a bucket. An existing file is checked against the segment identity in its name,
 //! and fetched again if it does not match.
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use gateway::wire::proto::UploadBackupPart;
 use logstore::SegmentSet;
 use logstore::io::{Disk, private};
 use logstore::segment::{BlockCache, SegmentInfo};
+use parking_lot::Mutex;
 
+use super::direct::DirectUploads;
 use super::store::{Store, sync_dir};
 use crate::common::progress::Progress;
 use crate::data::export::Remote;
 
 /// Bytes per download request.
 const CHUNK_BYTES: usize = 512 << 10;
+/// The number of shards whose replicas send to a bucket at the same time.
+const SHARDS_AT_ONCE: usize = 16;
 
 /// Statistics of a fetch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,28 +49,78 @@ pub fn fetch(
     store: &Store,
     link: Option<&Path>,
 ) -> anyhow::Result<FetchStats> {
-    let infos: Vec<&SegmentInfo> = sets.iter().flat_map(|set| set.manifest().segments()).collect();
-    let progress = Progress::begin("saved", infos.iter().map(|info| info.file_bytes).sum());
-    let (root, stored) = (store.staging_dir(), store.disk());
-    let (staged, cache) = (logstore::io::read_only(root), Arc::new(BlockCache::new(1 << 20)));
-    let mut fetched = FetchStats::default();
-    for info in infos {
-        if SegmentSet::open_listed(&stored, info, &cache).is_ok() {
-            fetched.kept += 1;
-            progress.add(info.file_bytes);
-            continue;
+    let bytes = sets.iter().flat_map(|set| set.manifest().segments()).map(|info| info.file_bytes).sum();
+    let fetcher = Fetcher {
+        remote,
+        store,
+        link,
+        waiting: Mutex::new(sets.iter().rev().collect()),
+        cache: Arc::new(BlockCache::new(1 << 20)),
+        staging: Mutex::default(),
+        progress: Progress::begin("saved", bytes),
+        stats: Mutex::default(),
+    };
+    let threads = if store.bucket().is_some() { sets.len().min(SHARDS_AT_ONCE) } else { 1 };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(|| fetcher.fetch_shards())).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    })?;
+    Ok(fetcher.stats.into_inner())
+}
+
+struct Fetcher<'a> {
+    remote: &'a Remote,
+    store: &'a Store,
+    link: Option<&'a Path>,
+    waiting: Mutex<Vec<&'a Arc<SegmentSet>>>,
+    cache: Arc<BlockCache>,
+    /// Held while a file is in the staging directory, which needs room for only one.
+    staging: Mutex<()>,
+    progress: Progress,
+    stats: Mutex<FetchStats>,
+}
+
+impl Fetcher<'_> {
+    /// Fetches waiting shards until none is left, or one fails.
+    fn fetch_shards(&self) -> anyhow::Result<()> {
+        let mut shards = std::iter::from_fn(|| self.waiting.lock().pop());
+        shards.try_for_each(|set| self.fetch_shard(set)).inspect_err(|_| self.waiting.lock().clear())
+    }
+
+    fn fetch_shard(&self, set: &SegmentSet) -> anyhow::Result<()> {
+        let (mut direct, stored) = (DirectUploads::default(), self.store.disk());
+        for info in set.manifest().segments() {
+            let is_stored = || SegmentSet::open_listed(&stored, info, &self.cache).is_ok();
+            if is_stored() {
+                self.stats.lock().kept += 1;
+                self.progress.add(info.file_bytes);
+                continue;
+            }
+            let file =
+                UploadBackupPart { export: self.remote.exported().export, path: info.path(), ..Default::default() };
+            if direct.send(self.remote.link(), &file, self.store, &file.path, info.file_bytes) && is_stored() {
+                self.progress.add(info.file_bytes);
+            } else {
+                self.relay(info)?;
+                direct.note_relayed();
+            }
+            let mut stats = self.stats.lock();
+            (stats.files, stats.bytes) = (stats.files + 1, stats.bytes + info.file_bytes);
         }
-        fetch_segment(remote, info, root, link, &progress)?;
-        if let Err(error) = verify_segment(&staged, info, &cache) {
+        Ok(())
+    }
+
+    /// Copies a segment through this process.
+    fn relay(&self, info: &SegmentInfo) -> anyhow::Result<()> {
+        let (root, _turn) = (self.store.staging_dir(), self.staging.lock());
+        fetch_segment(self.remote, info, root, self.link, &self.progress)?;
+        if let Err(error) = verify_segment(&logstore::io::read_only(root), info, &self.cache) {
             // Remove the file. If it stayed, the next backup would wrongly assume that it had been verified.
             remove_if_exists(&root.join(info.path()))?;
             return Err(error);
         }
-        store.publish(&info.path())?;
-        fetched.files += 1;
-        fetched.bytes += info.file_bytes;
+        self.store.publish(&info.path())
     }
-    Ok(fetched)
 }
 
 fn verify_segment(disk: &Arc<dyn Disk>, info: &SegmentInfo, cache: &Arc<BlockCache>) -> anyhow::Result<()> {

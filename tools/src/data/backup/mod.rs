@@ -17,14 +17,18 @@ use crate::common::progress::Progress;
 use crate::data::export::{self, SnapshotOptions};
 
 pub mod bucket;
+mod direct;
 mod entries;
 pub mod erased;
 mod fetch;
+pub mod founder;
 pub mod media;
 mod metadata;
 mod points;
 mod restore;
 mod restore_point;
+mod share;
+mod source;
 pub mod store;
 
 use entries::FetchOutcome;
@@ -50,7 +54,7 @@ enum Command {
     /// earlier backups already hold are reused.
     ///
     /// For an S3 store, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL unless the
-    /// store is Amazon's.
+    /// store is Amazon's. The nodes send their files straight to the bucket, and need no credentials.
     #[command(after_help = "Examples:\n  skein backup save ./backups --data-dir ./skein-data\n  \
         skein backup save s3://backups/skein --admin-key admin.pem --server 10.0.0.5:7400 -o json")]
     Save(SaveArgs),
@@ -65,7 +69,7 @@ With --at, each shard is restored up to its last entry at or before that time; `
 available range. The data directory must be empty or absent. The result is a single node or, with
 --cluster-config, the first node of a new cluster. It has a new history id, so clients discard what they
 received after the backup. Backups contain no keys: copy the old ones, or create new ones with
-`skein config init-keys`.")]
+`skein config init-keys`. To restore straight onto several nodes, use `skein server --restore`.")]
     Restore(restore::Args),
     /// List backups and the points in time they can restore
     ///

@@ -1,48 +1,31 @@
-//! `skein backup restore`: turns a backup into a new node's data directory, with a new history id.
-//!
-//! ```text
-//! choose --> open, verified --> bodies of erased messages left out --> laid out --> new history --> journal --> identity
-//!                               (to a moment: entries replayed, then bodies left out)
-//! ```
+//! `skein backup restore`: turns a backup into the data directory of a single node, with a new history id.
 //!
 //! Invariants: the target directory must be empty. Every file is verified before the node identity is written to the
-//! directory. If a restore is interrupted, no node can start in the directory, and the next restore clears it. A
-//! message is not restored if any backup in the backup directory records it as erased. The restored node is the only
-//! voter of every shard, whatever Raft membership the backup has, and holds all media that was stored on a node.
+//! directory. If a restore is interrupted, no node can start in the directory, and the next restore clears it. The
+//! restored node is the only voter of every shard, whatever Raft membership the backup has, and holds all media that was
+//! stored on a node.
 
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use anyhow::{Context, bail};
 use clap::Args as ClapArgs;
 use gateway::config::{self, Config, Sources};
 use gateway::data_dir::{self, Identity, owner_of_this_process};
 use gateway::new_data_dir::NewDataDir;
-use logstore::id::{NodeId, ShardId, TimeMs};
-use logstore::io::{Disk, private};
-use logstore::segment::BlockCache;
-use logstore::{Manifest, SegmentSet};
-use sequencer::causality::OutboxInboxMismatch;
-use sequencer::erased_again::{self, Erased};
-use sequencer::restore::new_history;
-use sequencer::{Level, sealed_level, sealed_level_of};
+use gateway::node::restore::Share;
+use logstore::id::{HistoryId, NodeId, TimeMs};
+use sequencer::{Level, sealed_level};
 use serde::Serialize;
 
-use super::erased::KnownErasures;
-use super::media::{self, RestoredMedia};
-use super::metadata::Save;
-use super::restore_point::{self, RestorePoint};
-use super::store::{Store, sync_dir};
+use super::media::RestoredMedia;
+use super::share::{self, Restored};
+use super::source::{Selection, Source};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Printer, Row, warn_if_exposed};
-use crate::common::progress::Progress;
-use crate::data::import::create_journal;
 
 /// Id of the restored node, which is the only Raft voter of every shard.
 const RESTORED_NODE_ID: NodeId = NodeId(1);
-const COPY_BUFFER_BYTES: usize = 1 << 20;
 
 /// Arguments of `skein backup restore`.
 #[derive(ClapArgs)]
@@ -53,12 +36,8 @@ pub struct Args {
     /// Data directory to create
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Number of the backup to restore [default: the newest]
-    #[arg(long, value_name = "N", conflicts_with = "at")]
-    save: Option<u64>,
-    /// Restore everything up to this log time, and nothing later; UTC unless it has an offset
-    #[arg(long, value_name = "TIME", value_parser = crate::common::args::time)]
-    at: Option<SystemTime>,
+    #[command(flatten)]
+    selection: Selection,
     /// Restore as node 1 of a new cluster, with this configuration file; the other nodes then join it
     #[arg(long, value_name = "FILE")]
     cluster_config: Option<PathBuf>,
@@ -120,58 +99,25 @@ impl Row for RestoreSummary {
     }
 }
 
-/// The shards restored so far.
-#[derive(Default)]
-pub(super) struct RestoredShards {
-    pub(super) shards: Vec<ShardId>,
-    pub(super) log_time: TimeMs,
-    pub(super) records: u64,
-    pub(super) cut_lower: usize,
-    media: RestoredMedia,
-}
-
-/// The data directory being created.
-pub(super) struct RestoreDestination<'a> {
-    /// The directory being restored into, accessed through the `Disk` file system interface.
-    pub(super) disk: &'a Arc<dyn Disk>,
-    pub(super) path: &'a Path,
-}
-
 /// Runs `skein backup restore`.
 pub fn run(args: Args, printer: &mut Printer) -> Outcome {
-    let at = args.at.map(|at| at.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64));
-    let store = Store::open(&args.path)?;
-    let moment = at.map(|at| RestorePoint::find_verified_restore_point(&store, TimeMs(at))).transpose()?;
-    let save = match &moment {
-        Some(moment) => moment.base_backup().clone(),
-        None => super::choose(&store, args.save)?,
-    };
-    let sets = store.sets(&save)?;
-    let cluster =
-        args.cluster_config.map(|file| load_cluster_config(file, &args.data_dir, &save, &sets)).transpose()?;
-    let known = KnownErasures::of(&store)?;
-    let configured = cluster.as_ref().map(|config| config.media.directory.clone()).filter(|dir| dir != Path::new(""));
-    let media_dir = args.media_dir.or(configured).unwrap_or_else(|| args.data_dir.join("media"));
-    let (history, laid_out) = create_data_dir(&save, &args.data_dir, |place| {
-        let shards = match &moment {
-            Some(moment) => restore_point::restore_shards(&store, moment, &sets, &known, place),
-            None => restore_shards(&store, &save, &sets, &known, place),
-        }?;
-        let media = media::restore(&store, save.save, &shards.open(place)?, &known, &media_dir)?;
-        Ok(RestoredShards { media, ..shards })
-    })?;
+    let source = Source::open(&args.path, &args.selection)?;
+    let cluster = args.cluster_config.map(|file| load_cluster_config(file, &args.data_dir, &source)).transpose()?;
+    let media_dir =
+        args.media_dir.or(cluster.as_ref().map(media_dir_of)).unwrap_or_else(|| args.data_dir.join("media"));
+    let (history, laid_out) = create_data_dir(&source, &args.data_dir, &media_dir)?;
     if let Some(config) = &cluster {
         convert_restored_node_to_cluster(config)?;
     }
     printer.one(&RestoreSummary {
         data_dir: args.data_dir.display().to_string(),
-        save: save.save,
+        save: source.save.save,
         log_time_ms: laid_out.log_time.0,
-        history,
-        restored_from: save.history.clone(),
-        shards: sets.len(),
+        history: format!("{:032x}", history.0),
+        restored_from: source.save.history.clone(),
+        shards: laid_out.digests.len(),
         records: laid_out.records,
-        users_erased: known.by_user().len(),
+        users_erased: source.known.by_user().len(),
         shards_cut_lower: laid_out.cut_lower,
         media_files: laid_out.media.files,
         missing_media_files: laid_out.media.missing,
@@ -179,7 +125,12 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     report_missing_media(laid_out.media, &media_dir)
 }
 
-fn report_missing_media(RestoredMedia { missing, is_damaged, .. }: RestoredMedia, dir: &Path) -> Outcome {
+pub(super) fn media_dir_of(config: &Config) -> PathBuf {
+    let configured = &config.media.directory;
+    if configured.as_os_str().is_empty() { config.data_dir.join("media") } else { configured.clone() }
+}
+
+pub(super) fn report_missing_media(RestoredMedia { missing, is_damaged, .. }: RestoredMedia, dir: &Path) -> Outcome {
     if is_damaged {
         return Err(Failure::Mismatch(format!(
             "the node is restored and can start, but lacks {missing} media files, because the backup is damaged; see \
@@ -196,13 +147,8 @@ fn report_missing_media(RestoredMedia { missing, is_damaged, .. }: RestoredMedia
 }
 
 /// Loads the configuration of the new cluster's first node, and checks that the backup can be restored as a cluster.
-fn load_cluster_config(
-    file: PathBuf,
-    data_dir: &Path,
-    save: &Save,
-    sets: &[Arc<SegmentSet>],
-) -> anyhow::Result<Config> {
-    let level = sets.iter().filter_map(|set| sealed_level_of(set)).max().unwrap_or_default();
+fn load_cluster_config(file: PathBuf, data_dir: &Path, source: &Source) -> anyhow::Result<Config> {
+    let level = source.level;
     if level < Level::FIFTH {
         bail!(
             "the backup has format level {level}, at which no node can join a cluster: restore it without \
@@ -212,7 +158,7 @@ fn load_cluster_config(
     }
     let flags = vec![("data_dir".into(), data_dir.to_str().context("--data-dir is not UTF-8")?.into())];
     let (environment, _) = crate::common::variables::environment();
-    Ok(config::load(&Sources { dev: save.dev, file: Some(file), environment, flags })?)
+    Ok(config::load(&Sources { dev: source.save.dev, file: Some(file), environment, flags })?)
 }
 
 fn convert_restored_node_to_cluster(config: &Config) -> anyhow::Result<()> {
@@ -224,115 +170,14 @@ fn convert_restored_node_to_cluster(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates a data directory, which `restore_shards` fills. Returns its history id and what was restored.
-fn create_data_dir(
-    save: &Save,
-    data_dir: &Path,
-    restore_shards: impl FnOnce(&RestoreDestination<'_>) -> anyhow::Result<RestoredShards>,
-) -> anyhow::Result<(String, RestoredShards)> {
+/// Creates the data directory of a single node. Returns its history id and what was restored.
+fn create_data_dir(source: &Source, data_dir: &Path, media_dir: &Path) -> anyhow::Result<(HistoryId, Restored)> {
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-    let owner = owner_of_this_process(([127, 0, 0, 1], 0).into(), &now);
-    let dir = NewDataDir::begin(data_dir, &owner)?;
+    let dir = NewDataDir::begin(data_dir, &owner_of_this_process(([127, 0, 0, 1], 0).into(), &now))?;
     warn_if_exposed(data_dir);
-    let disk = logstore::io::real(dir.path());
-    let laid_out = restore_shards(&RestoreDestination { disk: &disk, path: dir.path() })?;
     let (node, history) = (RESTORED_NODE_ID, data_dir::new_history());
-    let begun = new_history::begin(&disk, &laid_out.shards, history, node)?;
-    warn_about_inconsistent_snapshot(&begun.mismatches);
-    sync_dir(&dir.path().join("segments"))?;
-    create_journal(&disk, node, &begun.planted)?;
-    let (restored_from, level) = (Some(save.history_id()?), sealed_level(&disk));
-    dir.finish_as(Identity { node, history, dev: save.dev, created: now, restored_from, key: None, level })?;
-    Ok((format!("{:032x}", history.0), laid_out))
-}
-
-/// Prints a warning if the shards did not form a causally consistent snapshot, and were repaired. Cluster backups made
-/// by the first release may have this problem.
-fn warn_about_inconsistent_snapshot(mismatches: &[OutboxInboxMismatch]) {
-    let Some(first) = mismatches.first() else { return };
-    let updates: u64 = mismatches.iter().map(|one| one.applied.abs_diff(one.expected.last)).sum();
-    eprintln!(
-        "skein: warning: this backup is not a consistent snapshot (for example, {first}). The node will serve, but up \
-         to {updates} registrations, friend requests, blocks or invitations of that moment may be half done; another \
-         backup may not have this problem"
-    );
-}
-
-/// Restores the shards of a backup, leaving out erased messages.
-fn restore_shards(
-    store: &Store,
-    save: &Save,
-    sets: &[Arc<SegmentSet>],
-    known: &KnownErasures,
-    place: &RestoreDestination<'_>,
-) -> anyhow::Result<RestoredShards> {
-    let of = save.history_id()?;
-    let progress = start_segment_progress(sets);
-    let mut laid_out = RestoredShards { log_time: TimeMs(save.log_time_ms()), ..RestoredShards::default() };
-    for set in sets {
-        let manifest = copy_segments(set, &known.erasures_for_shard(of, set)?, store, place, &progress)?;
-        laid_out.add_shard(&manifest, place)?;
-    }
-    Ok(laid_out)
-}
-
-/// Starts a progress bar whose total is the size of all segments in `sets`.
-pub(super) fn start_segment_progress(sets: &[Arc<SegmentSet>]) -> Progress {
-    let bytes = sets.iter().flat_map(|set| set.manifest().segments()).map(|info| info.file_bytes).sum();
-    Progress::begin("restored", bytes)
-}
-
-impl RestoredShards {
-    fn open(&self, place: &RestoreDestination<'_>) -> anyhow::Result<Vec<Arc<SegmentSet>>> {
-        let cache = Arc::new(BlockCache::new(1 << 20));
-        self.shards.iter().map(|shard| Ok(Arc::new(SegmentSet::open(place.disk, *shard, &cache)?))).collect()
-    }
-
-    /// Adds a shard to the list of restored shards, stores its manifest, and verifies every segment that the manifest
-    /// lists.
-    pub(super) fn add_shard(&mut self, manifest: &Manifest, place: &RestoreDestination<'_>) -> anyhow::Result<()> {
-        let shard = manifest.shard();
-        if manifest.checkpoint().is_none() {
-            bail!("the backup has no data for shard {shard}");
-        }
-        self.shards.push(shard);
-        self.records += manifest.segments().iter().map(|info| info.counts.records).sum::<u64>();
-        manifest.store(&**place.disk)?;
-        Ok(SegmentSet::open(place.disk, shard, &Arc::new(BlockCache::new(1 << 20)))?.verify()?)
-    }
-}
-
-/// Copies a shard's segments, rewriting those with erased messages. Returns the resulting manifest.
-pub(super) fn copy_segments(
-    set: &SegmentSet,
-    erased: &Erased,
-    store: &Store,
-    place: &RestoreDestination<'_>,
-    progress: &Progress,
-) -> anyhow::Result<Manifest> {
-    let rewritten = if erased.is_empty() { Vec::new() } else { erased_again::rewrite(place.disk, set, erased)? };
-    for info in set.manifest().segments() {
-        if !rewritten.iter().any(|new| new.span.first == info.span.first) {
-            copy_file(store, &info.path(), &place.path.join(info.path()))?;
-        }
-        progress.add(info.file_bytes);
-    }
-    // The manifest records which segments the state store (a B-tree cache of their state) already includes. The
-    // restored directory has no state store yet, so reset that to none.
-    let mut manifest = set.manifest().absorbed(logstore::id::SegmentOrdinal(0))?;
-    for info in rewritten {
-        manifest = manifest.merged(info)?;
-    }
-    Ok(manifest)
-}
-
-fn copy_file(store: &Store, from: &str, to: &Path) -> anyhow::Result<()> {
-    let dir = to.parent().context("the segment's path has no parent directory")?;
-    private::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    let source = store.read(from).with_context(|| format!("cannot read {store}/{from}"))?;
-    let copied = private::create(to).and_then(|mut copy| {
-        std::io::copy(&mut BufReader::with_capacity(COPY_BUFFER_BYTES, source), &mut copy)?;
-        copy.sync_all()
-    });
-    copied.with_context(|| format!("cannot copy {store}/{from} to {}", to.display()))
+    let restored = share::write(source, &Share::whole(history, node, &source.table), data_dir, media_dir)?;
+    let (restored_from, level) = (Some(source.save.history_id()?), sealed_level(&logstore::io::read_only(data_dir)));
+    dir.finish_as(Identity { node, history, dev: source.save.dev, created: now, restored_from, key: None, level })?;
+    Ok((history, restored))
 }

@@ -81,6 +81,10 @@ impl Store {
         Ok(Store { root: bucket.staging_dir().to_owned(), bucket: Some(bucket) })
     }
 
+    pub(super) fn bucket(&self) -> Option<&Bucket> {
+        self.bucket.as_ref()
+    }
+
     /// Returns the local directory in which new files are written, before [`Store::publish`] adds them to the store.
     pub fn staging_dir(&self) -> &Path {
         &self.root
@@ -105,7 +109,7 @@ impl Store {
 
     /// Opens a file for reading.
     pub fn read(&self, path: &str) -> io::Result<StoredFile> {
-        Ok(StoredFile { file: self.disk().open(path)?, offset: 0 })
+        StoredFile::open(&*self.disk(), path)
     }
 
     /// Creates the backup store if it does not exist, and reserves the next backup number.
@@ -274,6 +278,10 @@ impl fmt::Display for Store {
 }
 
 impl StoredFile {
+    pub(super) fn open(disk: &dyn Disk, path: &str) -> io::Result<StoredFile> {
+        Ok(StoredFile { file: disk.open(path)?, offset: 0 })
+    }
+
     /// Returns the file's size in bytes.
     pub fn size(&self) -> io::Result<u64> {
         self.file.len()

@@ -201,8 +201,12 @@ pub fn read_snapshot<T>(
     mut read: impl FnMut(&Remote, &[Arc<SegmentSet>]) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let (runtime, mut why) = (runtime()?, String::new());
-    for attempt in 1..=SNAPSHOT_ATTEMPTS_MAX {
+    let (mut attempt, mut shards) = (0, 0);
+    while attempt < SNAPSHOT_ATTEMPTS_MAX {
         let remote = open_remote_snapshot(admin, globals, runtime.handle(), options.every_shard, options.limit)?;
+        // A split ends the snapshot of its parent. A series of splits must not use up the attempts.
+        attempt = if remote.exported().shards.len() > shards { 1 } else { attempt + 1 };
+        shards = shards.max(remote.exported().shards.len());
         let outcome = open_segment_sets(&remote, &remote.disk()).and_then(|sets| {
             match causality::check(&sets).context("cannot check the snapshot's consistency")?.first() {
                 Some(mismatch) => Ok(Err(mismatch.to_string())),

@@ -52,6 +52,11 @@ impl Remote {
         &self.exported
     }
 
+    /// Returns the connection to the node, and the runtime that serves it.
+    pub fn link(&self) -> (&Connection, &Handle) {
+        (&self.connection, &self.runtime)
+    }
+
     /// Reads from a file at `offset`. Returns at least one byte, except at the end of the file.
     pub fn read(&self, path: &str, offset: u64, bytes: usize) -> Result<Bytes, Error> {
         let read = self.runtime.block_on(self.connection.read_export(self.exported.export, path, offset, bytes));

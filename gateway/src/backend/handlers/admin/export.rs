@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use fanout::{Code, RequestError};
-use sequencer::{ShardFiles, ShardHandle};
+use logstore::id::MediaId;
+use sequencer::{ShardFiles, ShardHandle, UploadPart};
 use skein_protocol::limits::ANSWER_BYTES_MAX;
 
 use super::replica_queries::ENTRIES;
@@ -73,6 +74,20 @@ pub(crate) async fn read(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
         content.ok_or_else(|| RequestError::new(Code::BadState, "the export's segments are not ready yet"))?;
     let bytes = content.read(&request.path, request.offset, response_byte_limit(request.bytes)).await?;
     Ok(encode(&proto::ExportPiece { bytes }))
+}
+
+/// Has the node that stores a file send a part of it to an object store.
+pub(crate) async fn upload(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::UploadBackupPart { export, path, media, offset, bytes, url } = parse(body)?;
+    let (part, bad) = (UploadPart { offset, bytes, url }, |why| RequestError::new(Code::BadField, why));
+    let tag = if media == 0 {
+        let content = core.exports().content(export)?.ok_or_else(|| bad("the export has no files yet"))?;
+        content.upload(&path, part).await?
+    } else {
+        let files = core.files.as_ref().ok_or_else(|| bad("media storage is disabled on this server"))?;
+        files.upload_for_backup(MediaId(media), part).await?
+    };
+    Ok(encode(&proto::UploadedBackupPart { etag: tag.unwrap_or_default() }))
 }
 
 /// Reads entries of a shard's log, if a journal still has them.

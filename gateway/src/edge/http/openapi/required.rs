@@ -86,6 +86,7 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("TagFriend", &["user"]),
     ("TransferGroup", &["user"]),
     ("Trim", &["before_seq"]),
+    ("UploadBackupPart", &["url"]),
 ];
 
 /// Whether a request must contain this field.

@@ -263,6 +263,7 @@ pub const TABLE: &[Refusals] = &[
     ("admin.close_export", &[]),
     ("admin.read_entries", &[("boss", r#"{"shard": 99}"#, Code::BadField)]),
     ("admin.read_media", &[]),
+    ("admin.upload_backup_part", &[("boss", r#"{"export": "77"}"#, Code::BadField)]),
     (
         "admin.trim",
         &[

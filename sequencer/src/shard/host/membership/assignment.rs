@@ -59,7 +59,7 @@ impl Membership {
                 && journal.tombstone(*shard).is_none()
                 && stored_replica_id(journal, *shard, self.node()).is_none_or(|stored| stored == replica)
         };
-        let shards: Vec<ShardId> = (0..opener.options.shards).map(ShardId).filter(is_ours).collect();
+        let shards: Vec<ShardId> = opener.initial_table.live().filter(is_ours).collect();
         opener.expect_replicas(shards.len());
         for shard in shards {
             opener.open_replica(OpenRequest { shard, replica, is_new: false, is_placed: true, may_serve: true });

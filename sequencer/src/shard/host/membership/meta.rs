@@ -128,12 +128,12 @@ impl Membership {
 
     async fn try_initialize_cluster_map(&self, opener: &ShardOpener, meta: &Shard) -> Result<()> {
         let founding = self.founding();
-        let (history, level, shards) = match founding {
+        let (history, level, table) = match founding {
             // With a replica count, the data shards are founded at the same time as the meta shard, from the same options.
-            Some(_) => (opener.options.history, Level::SIXTH, opener.options.shards),
+            Some(_) => (opener.options.history, Level::SIXTH, &opener.initial_table),
             None => {
-                let (history, _, shards) = self.until(|| self.cluster_facts()).await;
-                (history, self.open_shards().iter().map(|shard| shard.level()).min().unwrap_or_default(), shards)
+                let (history, _, table) = self.until(|| self.cluster_facts()).await;
+                (history, self.open_shards().iter().map(|shard| shard.level()).min().unwrap_or_default(), table)
             }
         };
         let founders = self.identity.peers.current();
@@ -142,9 +142,9 @@ impl Membership {
         if !meta.leads() {
             return Ok(());
         }
-        ShardLayout::new(history, shards).initialize(meta).await?;
-        meta.raise_format_level(level.max(Level::FIFTH)).await?;
-        let map = placement::found_with(&founders.nodes, shards, founding);
+        ShardLayout::new(history, table.founders()).initialize(meta).await?;
+        meta.raise_format_level(level.max(if table.splits().is_empty() { Level::FIFTH } else { Level::NINTH })).await?;
+        let map = placement::found_with_table(&founders.nodes, table, founding);
         let written = meta.execute(Command::Map(Box::new(MapStep::storing(&Default::default(), map)))).await;
         written.map(drop).map_err(|why| Error::Refused { shard: ShardId::META, why })
     }

@@ -51,7 +51,7 @@ use crate::runtime::{self, Task};
 use crate::shard::maintenance::Maintenance;
 use crate::shard::{Sequencer, Shard};
 use crate::state::VersionedMetadata;
-use crate::{Error, Level};
+use crate::{Error, Level, ShardTable};
 
 /// During a membership change, the delay before a task rechecks a condition that it is waiting for, or retries a failed
 /// step.
@@ -192,10 +192,10 @@ impl Membership {
         self.until(|| self.history.get()).await;
     }
 
-    /// The cluster's history id, its format level and its first number of data shards. `None` until this node has started.
-    fn cluster_facts(&self) -> Option<(HistoryId, Level, u16)> {
+    /// The cluster's history id, its format level and its shards. `None` until this node has started.
+    fn cluster_facts(&self) -> Option<(HistoryId, Level, &ShardTable)> {
         let (history, router) = (*self.history.get()?, self.replicas.router()?);
-        Some((history, router.handles().first()?.level(), router.table().founders()))
+        Some((history, router.handles().first()?.level(), &**router.table()))
     }
 
     /// The placement with which this node founded a cluster that has a replica count.

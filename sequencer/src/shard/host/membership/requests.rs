@@ -151,8 +151,9 @@ impl Membership {
 
     /// Builds the response that admits a node to the cluster. Returns `None` while the data shards are still opening.
     fn admission(&self, node: NodeId, generation: u32, peers: PeerList) -> Option<Admission> {
-        let (history, level, shards) = self.cluster_facts()?;
-        Some(Admission { cluster: self.identity.cluster, history, node, generation, shards, level, peers })
+        let (history, level, table) = self.cluster_facts()?;
+        let (shards, splits) = (table.founders(), table.splits().to_vec());
+        Some(Admission { cluster: self.identity.cluster, history, node, generation, shards, splits, level, peers })
     }
 
     pub(super) async fn meta_shard_for_changes(&self) -> Result<&Arc<Shard>, ChangeRefused> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use logstore::SegmentSet;
+use logstore::segment::Segment;
 
 use crate::shard::Shard;
 use crate::store::causality::ShardEffectMailboxes;
@@ -48,9 +49,7 @@ pub(super) async fn read_mailboxes(set: Arc<SegmentSet>) -> Result<ShardEffectMa
 
 /// Reads the file of the segment at `position` in the manifest. The result is short only at the end of the file.
 pub(super) async fn read_segment(set: &SegmentSet, position: usize, offset: u64, bytes: usize) -> Result<Bytes> {
-    let absent =
-        || Error::Raft { shard: set.manifest().shard(), what: format!("the snapshot has no segment {position}") };
-    let segment = set.segments().get(position).ok_or_else(absent)?.clone();
+    let segment = segment_at(set, position)?;
     let left = usize::try_from(segment.info().file_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
     let read = move || -> Result<Bytes> {
         let mut buffer = vec![0; bytes.min(left)];
@@ -59,6 +58,12 @@ pub(super) async fn read_segment(set: &SegmentSet, position: usize, offset: u64,
         Ok(buffer.into())
     };
     run_blocking(read).await?
+}
+
+pub(super) fn segment_at(set: &SegmentSet, position: usize) -> Result<Arc<Segment>> {
+    let absent =
+        || Error::Raft { shard: set.manifest().shard(), what: format!("the snapshot has no segment {position}") };
+    set.segments().get(position).cloned().ok_or_else(absent)
 }
 
 pub(super) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {

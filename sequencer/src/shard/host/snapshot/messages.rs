@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use logstore::Manifest;
 use logstore::id::{NodeId, ShardId};
 
+use super::upload::UploadPart;
 use crate::Malformed;
 use crate::codec::{Fields, Sink};
 use crate::store::causality::ShardEffectMailboxes;
@@ -25,7 +26,7 @@ pub(super) struct AttemptId {
 }
 
 /// A request to one replica. Every step may be repeated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Catch up with the leader.
     CatchUp,
@@ -39,6 +40,8 @@ pub(super) enum Step {
     Renew,
     /// Unpin the segments.
     Release,
+    /// Send a part of a pinned segment to an object store. Answer with its entity tag, or with nothing to be asked again.
+    Upload { position: u32, part: UploadPart },
 }
 
 /// The state of a shard's part of a snapshot.
@@ -68,6 +71,13 @@ pub(super) fn encode_request(attempt: AttemptId, step: Step) -> Bytes {
         }
         Step::Renew => out.u8(4),
         Step::Release => out.u8(5),
+        Step::Upload { position, part } => {
+            out.u8(6);
+            out.u32(position);
+            out.u64(part.offset);
+            out.u32(part.bytes);
+            out.text(&part.url);
+        }
     }
     out.freeze()
 }
@@ -82,6 +92,10 @@ pub(super) fn decode_request(bytes: &[u8]) -> Result<(AttemptId, Step), Malforme
         3 => Step::Read { position: fields.u32()?, offset: fields.u64()?, bytes: fields.u32()? },
         4 => Step::Renew,
         5 => Step::Release,
+        6 => Step::Upload {
+            position: fields.u32()?,
+            part: UploadPart { offset: fields.u64()?, bytes: fields.u32()?, url: fields.text()? },
+        },
         _ => return fields.expected("a step of a snapshot"),
     };
     fields.finish()?;
@@ -131,9 +145,11 @@ mod tests {
     fn every_request_round_trips_and_a_truncated_one_is_refused() {
         let attempt = AttemptId { node: NodeId(4), number: 9 };
         let read = Step::Read { position: 1, offset: 2, bytes: 3 };
-        for step in [Step::CatchUp, Step::Seal { in_any_case: true }, Step::Describe, read, Step::Renew, Step::Release]
+        let upload = Step::Upload { position: 1, part: UploadPart { offset: 2, bytes: 3, url: "url".into() } };
+        for step in
+            [Step::CatchUp, Step::Seal { in_any_case: true }, Step::Describe, read, Step::Renew, Step::Release, upload]
         {
-            let bytes = encode_request(attempt, step);
+            let bytes = encode_request(attempt, step.clone());
             assert_eq!(decode_request(&bytes), Ok((attempt, step)));
             assert!(decode_request(&bytes[..bytes.len() - 1]).is_err());
         }

@@ -17,6 +17,7 @@ use skein_model::{Code, RequestError};
 
 use super::local::{self, PendingSegments};
 use super::messages::{AttemptId, Description, Step, decode_request};
+use super::upload::{Uploader, Verification};
 use crate::runtime::{self, Instant};
 use crate::shard::Shard;
 
@@ -38,12 +39,18 @@ pub(super) struct Pins(Mutex<BTreeMap<PinKey, Pin>>);
 
 struct Pin {
     segments: PendingSegments,
+    verification: Arc<Verification>,
     used: Instant,
 }
 
 impl Pins {
     /// Answers a request for the local replica `shard`.
-    pub(super) async fn answer(self: Arc<Self>, shard: Arc<Shard>, request: Bytes) -> Result<Bytes, RequestError> {
+    pub(super) async fn answer(
+        self: Arc<Self>,
+        uploader: Arc<Uploader>,
+        shard: Arc<Shard>,
+        request: Bytes,
+    ) -> Result<Bytes, RequestError> {
         let malformed = |why| RequestError::new(Code::Internal, format!("cannot decode a snapshot request: {why:?}"));
         let (attempt, step) = decode_request(&request).map_err(malformed)?;
         let key = (shard.id(), attempt);
@@ -59,6 +66,12 @@ impl Pins {
                 let bytes = bytes.min(READ_BYTES_MAX) as usize;
                 return Ok(local::read_segment(&set, position as usize, offset, bytes).await?);
             }
+            Step::Upload { position, part } => {
+                let set = self.renew(key)?.await.ok_or_else(|| no_pin_error(key))?;
+                let verification = self.0.lock().get(&key).ok_or_else(|| no_pin_error(key))?.verification.clone();
+                let tag = uploader.upload_segment(&set, &verification, position as usize, &part).await?;
+                return Ok(tag.unwrap_or_default().into());
+            }
             Step::Renew => drop(self.renew(key)?),
             Step::Release => self.release(key),
         }
@@ -71,7 +84,9 @@ impl Pins {
             let what = format!("{PINS_PER_SHARD_MAX} exports of shard {} are already open: close one", key.0);
             return Err(RequestError::later(Code::Busy, what, PIN_LEASE));
         }
-        runtime::drop_in_background(pins.insert(key, Pin { segments, used: Instant::runtime_now() }));
+        runtime::drop_in_background(
+            pins.insert(key, Pin { segments, verification: Arc::default(), used: Instant::runtime_now() }),
+        );
         Ok(())
     }
 

@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::messages::{AttemptId, Description, SNAPSHOT_QUERY, Step, encode_request};
 use super::pins::PIN_LEASE;
+use super::upload::{UploadPart, Uploaded};
 use crate::shard::ShardHandle;
 use crate::{Error, Result, runtime};
 
@@ -101,6 +102,12 @@ impl RemoteShard {
     pub(super) async fn read_segment(&self, position: usize, offset: u64, bytes: usize) -> Result<Bytes> {
         let [position, bytes] = [position, bytes].map(|number| u32::try_from(number).unwrap_or(u32::MAX));
         self.replica.request(Step::Read { position, offset, bytes }).await
+    }
+
+    pub(super) async fn upload_segment(&self, position: usize, part: UploadPart) -> Uploaded {
+        let position = u32::try_from(position).unwrap_or(u32::MAX);
+        let tag = self.replica.request(Step::Upload { position, part }).await?;
+        Ok((!tag.is_empty()).then(|| String::from_utf8_lossy(&tag).into_owned()))
     }
 }
 

@@ -31,17 +31,17 @@ impl Content {
         format!("{CONTENT_DIR}/{}/{}", &self.sha256[..2], self.sha256)
     }
 
+    pub(super) fn matches(&self, file: impl io::Read) -> io::Result<bool> {
+        let mut read = Hashing::new(io::sink());
+        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut read)?;
+        Ok(read.content() == *self)
+    }
+
     /// Checks that the store has this content's size or, with `deep`, its bytes.
     pub(super) fn check(&self, store: &Store, deep: bool) -> anyhow::Result<()> {
         let path = self.path();
-        let is_intact = store.read(&path).and_then(|file| {
-            if !deep {
-                return Ok(file.size()? == self.size);
-            }
-            let mut read = Hashing::new(io::sink());
-            io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut read)?;
-            Ok(read.content() == *self)
-        });
+        let is_intact =
+            store.read(&path).and_then(|file| if deep { self.matches(file) } else { Ok(file.size()? == self.size) });
         let is_intact = is_intact.with_context(|| format!("cannot read {store}/{path}"))?;
         ensure!(is_intact, "{store}/{path} is damaged; delete it, and the next backup fetches it again");
         Ok(())

@@ -1,4 +1,4 @@
-//! Fetches the media files that a backup store lacks, through one node.
+//! Fetches the media files that a backup store lacks. Their nodes send them to a bucket, or else one node relays them.
 //!
 //! Invariant: a file that the cluster cannot deliver does not prevent the backup of everything else. It is counted and
 //! reported, and the next backup tries again.
@@ -6,7 +6,7 @@
 use fanout::Code;
 use gateway::client::{Connection, Error};
 use gateway::wire::operation::Operation;
-use gateway::wire::proto::{MediaPiece, ReadMedia};
+use gateway::wire::proto::{MediaPiece, ReadMedia, UploadBackupPart};
 use logstore::id::MediaId;
 use tokio::runtime::Runtime;
 
@@ -18,6 +18,7 @@ use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
 use crate::common::output::{GlobalOptions, escape_controls};
 use crate::common::progress::Progress;
+use crate::data::backup::direct::DirectUploads;
 use crate::data::backup::erased::KnownErasures;
 use crate::data::backup::metadata::Save;
 use crate::data::backup::store::Store;
@@ -36,6 +37,7 @@ struct Source<'a> {
     admin: &'a AdminArgs,
     globals: &'a GlobalOptions,
     connection: Option<Connection>,
+    direct: DirectUploads,
     runtime: Runtime,
 }
 
@@ -55,7 +57,13 @@ pub(in crate::data::backup) fn fetch(
     if count == 0 {
         return Ok(MediaStats::default());
     }
-    let mut source = Source { admin, globals, connection: None, runtime: crate::data::export::runtime()? };
+    let mut source = Source {
+        admin,
+        globals,
+        connection: None,
+        direct: DirectUploads::default(),
+        runtime: crate::data::export::runtime()?,
+    };
     let (mut list, mut stats) = (ListWriter::create(store, save.save)?, MediaStats::default());
     let progress = Progress::begin("media files", count);
     visit_files::<Failure>(&sets, &erased, |media, content| {
@@ -83,6 +91,9 @@ impl Source<'_> {
         if content.check(store, false).is_ok() {
             return Ok(Fetched::Stored { is_new: false });
         }
+        if self.send_directly(store, media, content)? {
+            return Ok(Fetched::Stored { is_new: true });
+        }
         let mut draft = Draft::create(&store.staging_dir().join(CONTENT_DIR))?;
         while draft.size() < content.size {
             match self.read(ReadMedia { media: media.0, offset: draft.size() })? {
@@ -96,7 +107,18 @@ impl Source<'_> {
             return Ok(Fetched::Missing("it is damaged on its node".into()));
         }
         store.publish(&content.path())?;
+        self.direct.note_relayed();
         Ok(Fetched::Stored { is_new: true })
+    }
+
+    fn send_directly(&mut self, store: &Store, media: MediaId, content: &Content) -> Result<bool, Failure> {
+        let connection = match self.connection.take().filter(|connection| !connection.is_closed()) {
+            Some(connection) => connection,
+            None => self.runtime.block_on(connect(self.admin, self.globals))?.0,
+        };
+        let link = (&*self.connection.insert(connection), self.runtime.handle());
+        let file = UploadBackupPart { media: media.0, ..UploadBackupPart::default() };
+        Ok(self.direct.send(link, &file, store, &content.path(), content.size) && content.check(store, false).is_ok())
     }
 
     /// Reads a chunk. Connects again if the connection has ended, as it does when its token expires.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use hashbrown::HashSet;
 use logstore::SegmentSet;
+use logstore::id::MediaId;
 
 use super::content::{BUFFER_BYTES, Content, Draft};
 use super::list;
@@ -25,22 +26,31 @@ pub(in crate::data::backup) struct RestoredMedia {
     pub(in crate::data::backup) is_damaged: bool,
 }
 
-/// Copies the files of `sets`, which were restored from backup `save`, into the media directory `to`.
+/// Copies this node's files of `sets`, which come from backup `save`, into the media directory `to`.
 pub(in crate::data::backup) fn restore(
     store: &Store,
     save: u64,
     sets: &[Arc<SegmentSet>],
     known: &KnownErasures,
+    is_ours: impl Fn(MediaId) -> bool,
     to: &Path,
 ) -> anyhow::Result<RestoredMedia> {
     let (mut restored, mut lacking) = (RestoredMedia::default(), HashSet::new());
     visit_files(sets, &known.by_user(), |media, content| {
+        if !is_ours(media) {
+            return Ok(());
+        }
+        let path = to.join(gateway::media_file_path(media));
+        if std::fs::File::open(&path).and_then(|file| content.matches(file)).unwrap_or(false) {
+            restored.files += 1;
+            return Ok(());
+        }
         let cannot_copy = || format!("cannot copy {store}/{}", content.path());
         let is_intact = match store.read(&content.path()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => {
                 let draft = copy_to_draft(opened.with_context(cannot_copy)?, to).with_context(cannot_copy)?;
-                Some(draft.finish(&content, &to.join(gateway::media_file_path(media)))?)
+                Some(draft.finish(&content, &path)?)
             }
         };
         restored.is_damaged |= is_intact == Some(false);

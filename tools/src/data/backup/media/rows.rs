@@ -27,7 +27,7 @@ pub(super) fn visit_files<E: From<anyhow::Error>>(
                 && row.is_there()
                 && row.is_uploaded
                 && row.place != NodeId(0)
-                && erased.get(&row.owner).map_or(Ok(true), |asked| survives_erasure(sets, media, &row, *asked))?
+                && survives_erasure(sets, media, &row, erased)?
             {
                 visit(media, Content::of(&row.about))?;
             }
@@ -36,8 +36,14 @@ pub(super) fn visit_files<E: From<anyhow::Error>>(
     Ok(())
 }
 
-fn survives_erasure(sets: &[Arc<SegmentSet>], media: MediaId, row: &MediaRow, asked: TimeMs) -> anyhow::Result<bool> {
-    let is_spared = |sender: UserId, time: TimeMs| sender != row.owner || time > asked;
+fn survives_erasure(
+    sets: &[Arc<SegmentSet>],
+    media: MediaId,
+    row: &MediaRow,
+    erased: &BTreeMap<UserId, TimeMs>,
+) -> anyhow::Result<bool> {
+    let Some(&asked) = erased.get(&row.owner) else { return Ok(true) };
+    let is_spared = |sender: UserId, time: TimeMs| erased.get(&sender).is_none_or(|asked| time > *asked);
     let older = (0..row.pages).rev().map(|page| paged_messages(sets, media, page));
     for messages in std::iter::once(Ok(row.messages.clone())).chain(older) {
         for (conversation, seq) in messages? {

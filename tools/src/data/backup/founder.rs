@@ -1,0 +1,79 @@
+//! `skein server --restore`: gives a backup to a node that founds a cluster from it. See [`gateway::node::restore`].
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args as ClapArgs;
+use gateway::config::{Config, RoleName};
+use gateway::node::restore::{self, Backup, Role, Share};
+
+use super::restore::{media_dir_of, report_missing_media};
+use super::share;
+use super::source::{Selection, Source};
+use crate::common::exit::Failure;
+
+/// The options of `skein server` that restore a backup.
+#[derive(ClapArgs)]
+pub struct RestoreArgs {
+    /// Found a new cluster from this backup directory or s3://BUCKET/PREFIX; each node restores only its share
+    #[arg(long, value_name = "PATH", conflicts_with = "read_around_damage")]
+    restore: Option<PathBuf>,
+    /// With --restore, on the first node: the number of nodes; the others use --join
+    #[arg(long, value_name = "N", requires = "restore", conflicts_with = "join")]
+    nodes: Option<u16>,
+    /// With --nodes: place each shard on this many of them, 3 or 5 [default: every node holds every shard]
+    #[arg(long, value_name = "N", requires = "nodes", conflicts_with = "join")]
+    replicas: Option<u8>,
+    #[command(flatten)]
+    selection: Selection,
+}
+
+impl RestoreArgs {
+    /// Opens the backup, unless there is nothing to restore. Do not call this, or drop its result, on an async worker.
+    pub fn open(&self, config: &Config) -> Result<Option<(Role, Backup)>, Failure> {
+        let Some(path) = &self.restore else {
+            let stray = || Failure::Usage("--save, --at and --shards require --restore".into());
+            return (self.selection == Selection::default()).then_some(None).ok_or_else(stray);
+        };
+        let role = self.role(config).map_err(|why| Failure::Usage(why.into()))?;
+        if let Some(time) = restore::finished_at(&config.data_dir)? {
+            let dir = config.data_dir.display();
+            eprintln!("skein: warning: --restore is ignored, because {dir} was already restored at {time}");
+            return Ok(None);
+        }
+        let source = Source::open(path, &self.selection)?;
+        if source.save.dev != config.dev {
+            let with = if source.save.dev { "with" } else { "without" };
+            return Err(Failure::Usage(format!("the backup was made {with} --dev, so restore it {with} --dev")));
+        }
+        Ok(Some((role, backup_of(source, config)?)))
+    }
+
+    fn role(&self, config: &Config) -> Result<Role, &'static str> {
+        match self.nodes {
+            _ if !config.has_role(RoleName::Core) => Err("a standalone gateway stores nothing: omit --restore"),
+            Some(nodes) => Ok(Role::First { nodes, replicas: self.replicas }),
+            None if config.cluster.join.is_empty() => {
+                Err("--restore needs --nodes on the first node, and --join on the others")
+            }
+            None => Ok(Role::Joining),
+        }
+    }
+}
+
+fn backup_of(source: Source, config: &Config) -> anyhow::Result<Backup> {
+    let (dir, media_dir) = (config.data_dir.clone(), media_dir_of(config));
+    Ok(Backup {
+        description: source.describe()?,
+        history: source.save.history_id()?,
+        level: source.level,
+        table: source.table.clone(),
+        write_share: Arc::new(move |share: &Share| {
+            let restored = share::write(&source, share, &dir, &media_dir).map_err(|error| format!("{error:#}"))?;
+            if let Err(damage) = report_missing_media(restored.media, &media_dir) {
+                tracing::error!("{}", damage.into_message());
+            }
+            Ok(restored.digests)
+        }),
+    })
+}

@@ -1,0 +1,88 @@
+//! What a restore reads: the chosen backup, opened and checked before anything is written.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, ensure};
+use clap::Args as ClapArgs;
+use logstore::SegmentSet;
+use logstore::id::TimeMs;
+use sequencer::restore::sealed_metadata_of;
+use sequencer::state::OwnRow;
+use sequencer::{Level, ShardTable};
+
+use super::erased::KnownErasures;
+use super::metadata::Save;
+use super::restore_point::RestorePoint;
+use super::store::Store;
+
+/// The options that choose what is restored.
+#[derive(ClapArgs, Default, PartialEq)]
+pub(super) struct Selection {
+    /// Number of the backup to restore [default: the newest]
+    #[arg(long, value_name = "N", conflicts_with = "at")]
+    save: Option<u64>,
+    /// Restore everything up to this log time, and nothing later; UTC unless it has an offset
+    #[arg(long, value_name = "TIME", value_parser = crate::common::args::time)]
+    at: Option<SystemTime>,
+}
+
+/// A backup that is about to be restored.
+pub(super) struct Source {
+    pub(super) store: Store,
+    /// The backup or, for a point-in-time restore, the base backup.
+    pub(super) save: Save,
+    pub(super) sets: Vec<Arc<SegmentSet>>,
+    pub(super) moment: Option<RestorePoint>,
+    pub(super) known: KnownErasures,
+    /// The shards after the restore.
+    pub(super) table: ShardTable,
+    pub(super) level: Level,
+}
+
+impl Source {
+    pub(super) fn open(path: &Path, selection: &Selection) -> anyhow::Result<Source> {
+        let at = selection.at.map(|at| at.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64));
+        let store = Store::open(path)?;
+        let moment = at.map(|at| RestorePoint::find_verified_restore_point(&store, TimeMs(at))).transpose()?;
+        let save = match &moment {
+            Some(moment) => moment.base_backup().clone(),
+            None => super::choose(&store, selection.save)?,
+        };
+        let (sets, known) = (store.sets(&save)?, KnownErasures::of(&store)?);
+        let rows = own_rows(&sets)?;
+        let table = rows.first().context("the backup has no shards")?.shard_table();
+        ensure!(table.live().eq(rows.iter().map(|own| own.shard)), "backup {} does not hold every shard", save.save);
+        let level = rows.iter().map(|own| own.level).max().unwrap_or_default();
+        Ok(Source { store, save, sets, moment, known, table, level })
+    }
+
+    /// Names everything on which the restored data depends. Copies of a backup directory have the same description.
+    pub(super) fn describe(&self) -> anyhow::Result<String> {
+        let (Save { save, made, .. }, erased) = (&self.save, self.known.by_user());
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&serde_json::to_vec(&self.save)?);
+        for (user, asked) in &erased {
+            hasher.update(&user.0.to_le_bytes()).update(&asked.0.to_le_bytes());
+        }
+        let at = self.moment.as_ref().map(|moment| format!(" up to {}", crate::common::time::log_time(moment.at)));
+        let (at, shards, erased) = (at.unwrap_or_default(), self.table.live_count(), erased.len());
+        let (hash, version) = (hasher.finalize().to_hex(), env!("CARGO_PKG_VERSION"));
+        Ok(format!(
+            "save {save} of {made}{at} ({shards} shards, {erased} erased users, hash {hash:.16}, skein {version})"
+        ))
+    }
+}
+
+/// Reads the row in which each shard describes itself.
+pub(super) fn own_rows(sets: &[Arc<SegmentSet>]) -> anyhow::Result<Vec<OwnRow>> {
+    let read = |set: &Arc<SegmentSet>| match sealed_metadata_of(set) {
+        Some(own) => Ok(own),
+        None => {
+            set.verify()?;
+            anyhow::bail!("the backup has no data for shard {}", set.manifest().shard())
+        }
+    };
+    sets.iter().map(read).collect()
+}
