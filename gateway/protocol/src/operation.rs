@@ -819,6 +819,11 @@ operations! {
         GetPlacement = 983, "admin.get_placement", GetPlacement => ShardPlacement, Admin, Reads,
             refuses NotAllowed,
             handler admin::placement::progress;
+        /// Starts or cancels splits of shards. See `docs/operations/growing.md`.
+        SplitShards = 984, "admin.split_shards", SplitShards => ShardPlacement, Admin, Repeats,
+            refuses NotAllowed,
+            frame_bounds SplitShards.shards,
+            handler admin::split::split_shards;
     }
     pushes {
         /// New or missed records. It needs a `hello` with `attach`.

@@ -15,13 +15,13 @@ const DISK_MIB: usize = 40;
 const FILLER_MIB: usize = 16;
 
 /// A mounted tmpfs.
-struct SmallDisk {
+pub struct SmallDisk {
     path: PathBuf,
 }
 
 impl SmallDisk {
     /// Returns `None` if mounting is not permitted.
-    fn mount(path: &Path) -> Option<SmallDisk> {
+    pub fn mount(path: &Path) -> Option<SmallDisk> {
         std::fs::create_dir(path).unwrap();
         let size = format!("size={DISK_MIB}m");
         let mount =
@@ -29,7 +29,7 @@ impl SmallDisk {
         mount.is_ok_and(|status| status.success()).then(|| SmallDisk { path: path.to_owned() })
     }
 
-    fn fill(&self, mib: usize) {
+    pub fn fill(&self, mib: usize) {
         std::fs::write(self.path.join("filler"), vec![1; mib << 20]).unwrap();
     }
 

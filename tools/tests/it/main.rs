@@ -68,6 +68,7 @@ mod reports;
 mod server;
 mod sessions;
 mod shard_access;
+mod split;
 mod standalone_gateways;
 mod support;
 mod tls;

@@ -161,7 +161,7 @@ fn assert_node_fixture_opens(fixture: &Path) {
     env.admin(&["log", "verify", "--deep"]);
 }
 
-fn start_cluster_fixture(fixture: &Path) -> DevCluster {
+pub fn start_cluster_fixture(fixture: &Path) -> DevCluster {
     start_fixture_with(fixture, &["-n", "3", "--plain"])
 }
 
@@ -176,7 +176,7 @@ fn assert_cluster_fixture_opens(fixture: &Path) {
     assert_every_node_answers(&mut start_cluster_fixture(fixture), fixture);
 }
 
-fn assert_every_node_answers(cluster: &mut DevCluster, fixture: &Path) {
+pub fn assert_every_node_answers(cluster: &mut DevCluster, fixture: &Path) {
     assert_exports(&cluster.env, &fixture.join("data.jsonl"));
     for row in cluster.rows.clone() {
         cluster.env.listen = row["clients"].as_str().unwrap().to_owned();

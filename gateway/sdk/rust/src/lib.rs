@@ -103,6 +103,7 @@ pub use request::{ConnectedDevice, ReaderPage, SessionInfo, SignOut, SignalPage}
 pub use request::{ContentPlace, Report, ReportDetails, ReportList, ReportQuery, ReportedItem};
 #[cfg(feature = "admin")]
 pub use request::{ExportFile, ExportShard, Exported, IMPORT_BYTES_MAX, ImportLook, ImportPlace, LogFormat};
+pub use request::{ShardSplit, SplitAction};
 pub use session::{
     Backlog, Batch, BatchLimits, Event, Fill, Inbox, Outbox, Progress, PushObserver, Session, SessionControl,
     SessionOptions, SessionSender, Settled, StillBehind, Ticket, TokenSource,

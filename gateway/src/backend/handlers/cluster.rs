@@ -15,10 +15,11 @@ use futures::FutureExt;
 use futures::future::join_all;
 use logstore::id::{NodeId, ReplicaId};
 use prost::Message;
-use sequencer::cluster::redundancy;
-use sequencer::{ClusterNode, NodeHealth, Sequencer, ShardHandle};
+use sequencer::cluster::{SplitReport, redundancy};
+use sequencer::{ClusterNode, NodeHealth, Sequencer, Shard};
 
 use super::account::device;
+use super::admin::placement::{encode_split, growth_notice};
 use super::admin::{leadership, media, media_heir, membership, replica_queries};
 use super::member::receipt;
 use super::{Answer, presence};
@@ -90,11 +91,24 @@ pub(super) async fn cluster_report(core: &LocalCore, _: Caller, body: Bytes) -> 
             one.membership = membership::describe_node(core, map, health, NodeId(one.node)).await;
         }
     }
+    let splits = health.as_ref().map(|(map, health)| SplitReport::of(map, health)).unwrap_or_default();
+    let rebalance_pending = splits.is_rebalance_pending;
+    let splits = splits.unfinished.into_iter().map(encode_split).collect();
     let losses = health.map(|(map, health)| redundancy::losses(&map, &health)).unwrap_or_default();
     let gateways = gateway_status::live_gateway_reports(core.sequencer(), core.now(), &nodes);
     let (replicas, placement) = describe_placement(core.sequencer()).unwrap_or_default();
-    let notices = media::replication_notice(core.sequencer()).into_iter().collect();
-    Ok(encode(&proto::ClusterReport { nodes, gateways, placement, replicas, losses, notices }))
+    let notices = [media::replication_notice(core.sequencer()), growth_notice(core.sequencer(), &nodes)];
+    let notices = notices.into_iter().flatten().collect();
+    Ok(encode(&proto::ClusterReport {
+        nodes,
+        gateways,
+        placement,
+        replicas,
+        losses,
+        notices,
+        splits,
+        rebalance_pending,
+    }))
 }
 
 /// A node's health, if its report settles it. A report gives problems only as text, and a node that is still joining
@@ -110,12 +124,12 @@ fn describe_placement(sequencer: &Sequencer) -> Option<(u32, Vec<proto::ShardNod
     let map = sequencer.cluster_map()?;
     let count = map.replica_count()?;
     let numbers = |replicas: Vec<ReplicaId>| replicas.into_iter().map(|replica| replica.node().0).collect();
-    let nodes_of = |shard: &Arc<ShardHandle>| proto::ShardNodes {
-        shard: convert::slot(shard.id()),
-        nodes: numbers(map.replicas_of(shard.id())),
-        voters: numbers(map.voters_of(shard.id())),
+    let nodes_of = |shard| proto::ShardNodes {
+        shard: convert::slot(shard),
+        nodes: numbers(map.replicas_of(shard)),
+        voters: numbers(map.voters_of(shard)),
     };
-    Some((count.into(), sequencer.handles().iter().map(nodes_of).collect()))
+    Some((count.into(), map.shard_table().live().map(nodes_of).collect()))
 }
 
 /// Collects every node's status report, ordered by node id.
@@ -133,11 +147,19 @@ fn local_node_report(core: &LocalCore) -> proto::NodeReport {
         connections: core.connections() as u64,
         directory_level: core.level.get().0.into(),
         gateways: core.followers.levels(),
+        workers: tokio::runtime::Handle::current().metrics().num_workers() as u32,
+        sizes: core.sequencer().local_replicas().iter().map(|shard| replica_size(shard)).collect(),
         ..core.about().report(core.sequencer(), core.now())
     };
     let ailment = core.ailment().map(|reason| format!("waiting for {reason}"));
     report.health.get_or_insert_default().problems.extend(ailment);
     report
+}
+
+fn replica_size(shard: &Shard) -> proto::ReplicaSize {
+    let sealed = shard.read(|_, records| records.sealed().clone());
+    let segment_bytes = sealed.manifest().segments().iter().map(|info| info.file_bytes).sum();
+    proto::ReplicaSize { shard: convert::slot(shard.id()), segment_bytes }
 }
 
 pub(super) async fn fetch_node_report(

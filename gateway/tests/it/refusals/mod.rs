@@ -208,13 +208,14 @@ const SETUP_REQUESTS: &[(&str, &str, &str, By, &str)] = &[
 ];
 
 /// The operations that the table lists as not allowed only because the node runs alone.
-const NEED_A_CLUSTER: [&str; 6] = [
+const NEED_A_CLUSTER: [&str; 7] = [
     "admin.remove_node",
     "admin.cancel_node_change",
     "admin.get_node_change",
     "admin.rebalance",
     "admin.move_replica",
     "admin.get_placement",
+    "admin.split_shards",
 ];
 
 #[tokio::test(flavor = "multi_thread")]

@@ -30,6 +30,7 @@
 //! | `split` | Which shards are split, and the stage of each split |
 //! | `report` | What each node holds, and what has yet to move |
 //! | `obstacle`, `redundancy` | What a change waits for, and what the cluster has lost or would lose |
+//! | `growth`, `split_progress` | How many shards the nodes need, and how far the splits have come |
 //!
 //! Everything here is a pure function. The tasks that call them and make the moves are in `sequencer`, under
 //! `shard/host/membership/`. The reasons are in
@@ -48,6 +49,8 @@ mod balancer;
 #[doc(hidden)]
 pub mod change;
 mod founding;
+#[doc(hidden)]
+pub mod growth;
 #[doc(hidden)]
 pub mod join;
 #[doc(hidden)]
@@ -68,6 +71,7 @@ mod report;
 #[doc(hidden)]
 pub mod schedule;
 mod shard_plan;
+mod split_progress;
 #[doc(hidden)]
 pub mod split;
 #[doc(hidden)]
@@ -92,6 +96,8 @@ pub use load::{ClusterLoad, ReplicaLoad};
 pub use progress::{ChangeProgress, ChangeStage};
 pub use refusal::ChangeRefused;
 pub use report::{NodeShare, PlacementProgress};
+#[doc(hidden)]
+pub use split_progress::{SplitProgress, SplitReport};
 
 /// Maximum number of nodes in a cluster in which every node holds every shard. One extra node may join beyond this limit
 /// if it replaces an existing node.

@@ -8,7 +8,9 @@
 use logstore::id::{NodeId, ReplicaId, ShardId};
 
 use super::targets::{self, PlacementChange};
-use super::{ChangeStage, ClusterHealth, ClusterLoad, ClusterMap, NodeState, placement};
+use super::{
+    ChangeStage, ClusterHealth, ClusterLoad, ClusterMap, NodeState, PlannedSplit, SplitStage, growth, placement,
+};
 use crate::row::Successor;
 
 /// The obstacle to the drain, removal, replacement or join of `node`.
@@ -44,10 +46,36 @@ pub fn of_moves(map: &ClusterMap, health: &ClusterHealth) -> Option<String> {
     if let Some(removal) = map.removal {
         return of_node(map, removal.node, health);
     }
+    if map.splits().rebalance_after
+        && map.splits().waiting.is_empty()
+        && let Some(absent) = growth::absent_node(map, health).and_then(|node| unfit_node(node, health))
+    {
+        return Some(format!("{absent}; or go on without it with `skein cluster rebalance`"));
+    }
     map.moving_shards().next()?;
     no_majority(map, ShardId::META, health).or_else(|| {
         Some(format!("{}; or take the moves back with `skein cluster rebalance --cancel`", stuck_shard(map, health)?))
     })
+}
+
+/// The obstacle to the first split in the queue.
+pub(super) fn of_split(map: &ClusterMap, split: &PlannedSplit, health: &ClusterHealth) -> Option<String> {
+    if let Some(obstacle) = no_majority(map, ShardId::META, health) {
+        return Some(obstacle);
+    }
+    let (parent, table) = (split.parent, map.shard_table());
+    let nodes = map.placement.target(parent).iter().copied().chain(split.prepared.iter().map(|replica| replica.node()));
+    let unfit_holder = nodes.filter(|node| !map.is_removed(*node)).find_map(|node| unfit_node(node, health));
+    // The parent must deliver its effects before it retires, and every shard must learn of the split afterwards.
+    let shard_down = || table.live().find_map(|shard| no_majority(map, shard, health));
+    match split.stage {
+        SplitStage::Cancelling => no_majority(map, parent, health),
+        SplitStage::Finishing => unfit_holder.or_else(shard_down),
+        SplitStage::Copying | SplitStage::Retiring => {
+            let obstacle = unfit_holder.or_else(shard_down)?;
+            Some(format!("{obstacle}; or end the split with `skein cluster split {parent} --cancel`"))
+        }
+    }
 }
 
 fn unfit_node(node: NodeId, health: &ClusterHealth) -> Option<String> {

@@ -76,6 +76,9 @@ pub enum ChangeRefused {
     /// The cluster's format level is too low for a replica count.
     #[error("placing shards on some of the nodes needs format level 6: run `skein cluster upgrade`")]
     PlacementNeedsUpgrade,
+    /// The cluster's format level is too low for a split.
+    #[error("splitting shards needs format level 9: run `skein cluster upgrade`")]
+    SplitNeedsUpgrade,
     /// The replica count is not one of [`REPLICA_COUNTS`](super::REPLICA_COUNTS).
     #[error("a shard can have 3 or 5 replicas (or 1, for development), not {0}")]
     BadReplicaCount(u32),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use logstore::id::{NodeId, ShardId};
 
-use super::{ClusterLoad, ClusterMap};
+use super::{ClusterLoad, ClusterMap, SplitReport};
 
 /// Where the shards are, and how far they are from where they should be.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +27,9 @@ pub struct PlacementProgress {
     /// The obstacle that holds up the moves, and the command that ends the wait.
     #[doc(hidden)]
     pub obstacle: Option<String>,
+    /// The past and the planned splits.
+    #[doc(hidden)]
+    pub splits: SplitReport,
 }
 
 /// One node's share of the shards.
@@ -89,6 +92,7 @@ impl PlacementProgress {
             nodes: nodes.into_values().collect(),
             map_version: map.version,
             obstacle: None,
+            splits: SplitReport::default(),
         }
     }
 }

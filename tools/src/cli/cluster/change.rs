@@ -126,7 +126,7 @@ impl ReplaceArgs {
 #[derive(Serialize)]
 pub(super) struct ChangeRow {
     node: u64,
-    state: String,
+    pub(super) state: String,
     stage: String,
     finished: bool,
     shards_done: u32,

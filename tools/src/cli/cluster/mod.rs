@@ -1,5 +1,5 @@
-//! `skein cluster`: node certificates, bootstrap, status, membership changes, placement, leadership transfer, scrubs and
-//! upgrades.
+//! `skein cluster`: node certificates, bootstrap, status, membership changes, placement, splits, leadership transfer,
+//! scrubs and upgrades.
 
 mod ca;
 mod change;
@@ -8,9 +8,11 @@ mod move_media;
 mod placement;
 mod recover;
 mod scrub;
+mod split;
 mod status;
 mod transfer;
 mod upgrade;
+mod watch;
 
 use clap::{Args as ClapArgs, Subcommand};
 
@@ -98,10 +100,21 @@ to a replica on every node. The exit code is 3 if the change is refused. See doc
 Examples:
   skein cluster rebalance --dry-run --data-dir ./skein-data
   skein cluster rebalance --wait --data-dir ./skein-data
+  skein cluster rebalance --split --wait --data-dir ./skein-data  # after starting new nodes
 
 A node that joins a cluster with a replica count holds no shards until you run this. Nothing moves if the nodes
 are within 10% of each other, or if every node holds every shard. See docs/operations/placement.md.")]
     Rebalance(placement::RebalanceArgs),
+    /// Replace a shard with two that share its conversations, while the cluster serves
+    #[command(after_help = "\
+Examples:
+  skein cluster split 3 --wait --data-dir ./skein-data
+  skein cluster split --all --dry-run --data-dir ./skein-data
+  skein cluster split --all --cancel --data-dir ./skein-data
+
+The new shards stay on the same nodes until you rebalance. Shards cannot be merged in a running cluster. The exit
+code is 3 if the split is refused or cancelled. See docs/operations/growing.md.")]
+    Split(split::Args),
     /// Move one replica of a shard to another node
     #[command(after_help = "\
 Examples:
@@ -172,7 +185,8 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
         Command::Cancel(args) => block_on(change::run(args.cancel(), globals, &mut printer)),
         Command::Placement(args) => block_on(placement::show(args, globals, &mut printer)),
         Command::SetReplicas(args) => block_on(placement::change(args.into(), globals, &mut printer)),
-        Command::Rebalance(args) => block_on(placement::change(args.into(), globals, &mut printer)),
+        Command::Rebalance(args) => block_on(placement::rebalance(args, globals, &mut printer)),
+        Command::Split(args) => block_on(split::run(args, globals, &mut printer)),
         Command::Move(args) => block_on(placement::change(args.into(), globals, &mut printer)),
         Command::MoveMedia(args) => block_on(move_media::run(args, globals, &mut printer)),
         Command::Transfer(args) => block_on(transfer::run(args, globals, &mut printer)),

@@ -2,22 +2,18 @@
 //!
 //! The cluster moves replicas by itself. Interrupting a command that waits does not stop the moves.
 
-use std::time::{Duration, Instant};
-
+use anyhow::anyhow;
 use clap::Args as ClapArgs;
-use gateway::client::{Connection, NodeShare, PlacementAction, ShardPlacement};
+use gateway::client::{NodeShare, PlacementAction, ShardPlacement, SplitAction};
 use logstore::id::{NodeId, ShardId};
 use serde::Serialize;
 
-use super::change::{OUTAGE_TIMEOUT, ObstacleNotice, POLL_INTERVAL, retry_while_unavailable};
+use super::change::{ObstacleNotice, retry_while_unavailable};
+use super::status;
+use super::watch::{PlacementWatch, first_obstacle};
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::{Failure, Outcome};
-use crate::common::output::{GlobalOptions, Printer, Row};
-use crate::common::progress::Progress;
-
-/// How long a command waits for the leaders to follow, once the replicas are in place. A leader that an operator chose
-/// with `skein cluster transfer` never does.
-const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
+use crate::common::output::{GlobalOptions, Printer, Row, escape_controls};
 
 /// Arguments of `skein cluster placement`.
 #[derive(ClapArgs)]
@@ -32,6 +28,12 @@ pub struct RebalanceArgs {
     /// Take back all moves that have not finished, also those of `skein cluster move`
     #[arg(long)]
     cancel: bool,
+    /// First split shards, if the nodes have outgrown them. A cluster without a replica count gets a count of 3
+    #[arg(long, conflicts_with = "cancel")]
+    split: bool,
+    /// With --split: the number of shards to reach [default: doubled until the nodes have enough]
+    #[arg(long, value_name = "N", requires = "split", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    shards: Option<u16>,
     #[command(flatten)]
     options: MoveOptions,
 }
@@ -79,12 +81,6 @@ pub struct MoveArgs {
 pub struct Request {
     action: PlacementAction,
     options: MoveOptions,
-}
-
-impl From<RebalanceArgs> for Request {
-    fn from(RebalanceArgs { cancel, options }: RebalanceArgs) -> Request {
-        Request { action: if cancel { PlacementAction::CancelMoves } else { PlacementAction::Rebalance }, options }
-    }
 }
 
 impl From<SetReplicasArgs> for Request {
@@ -154,47 +150,57 @@ pub async fn show(args: ShowArgs, globals: &GlobalOptions, printer: &mut Printer
 pub async fn change(Request { action, options }: Request, globals: &GlobalOptions, printer: &mut Printer) -> Outcome {
     let (connection, _) = connect(&options.admin, globals).await?;
     let mut placement = retry_while_unavailable(|| connection.change_placement(action, options.dry_run)).await?;
+    placement.notice.iter().for_each(|notice| eprintln!("skein: note: {}", escape_controls(notice)));
     if action == PlacementAction::SetReplicas(1) {
         eprintln!("skein: warning: this leaves one copy of each shard: if a disk fails, its shards are lost");
     }
     if options.dry_run {
         eprintln!("skein: dry run: nothing was changed");
     } else if options.wait {
-        placement = wait(connection, placement, &options.admin, globals).await?;
+        let mut watch = PlacementWatch::new(placement, connection, &options.admin, globals);
+        watch.until_moved().await?;
+        placement = watch.latest;
     } else if placement.shards_moving > 0 {
         eprintln!("skein: the moves have started; `skein cluster placement` shows their progress");
     }
     print(&placement, printer)
 }
 
-/// Polls until the replicas have moved, and then for a limited time until the leaders have. Reconnects if the connection
-/// ends, as it does when its token expires.
-async fn wait(
-    mut connection: Connection,
-    mut placement: ShardPlacement,
-    admin: &AdminArgs,
-    globals: &GlobalOptions,
-) -> Result<ShardPlacement, Failure> {
-    let moves = placement.shards_moving;
-    let bar = Progress::begin("moving shards", moves.into());
-    let (mut answered, mut last_moving) = (Instant::now(), Instant::now());
-    let mut notice = ObstacleNotice::default();
-    while placement.shards_moving > 0 || (placement.leaders_to_move > 0 && last_moving.elapsed() < LEADERS_TIMEOUT) {
-        if placement.shards_moving > 0 {
-            last_moving = Instant::now();
-        }
-        notice.show(placement.waiting_for.as_deref());
-        tokio::time::sleep(POLL_INTERVAL).await;
-        match connection.placement().await {
-            Ok(latest) => (placement, answered) = (latest, Instant::now()),
-            Err(error) if answered.elapsed() > OUTAGE_TIMEOUT => {
-                return Err(anyhow::Error::from(error).context("stopped waiting, but the moves continue").into());
-            }
-            Err(_) => connection = connect(admin, globals).await.map_or(connection, |(new, _)| new),
-        }
-        bar.set(moves.saturating_sub(placement.shards_moving).into());
+/// Runs `skein cluster rebalance`.
+pub async fn rebalance(args: RebalanceArgs, globals: &GlobalOptions, printer: &mut Printer) -> Outcome {
+    let RebalanceArgs { cancel, split, shards, options } = args;
+    if split {
+        return grow(shards, options, globals, printer).await;
     }
-    Ok(placement)
+    let action = if cancel { PlacementAction::CancelMoves } else { PlacementAction::Rebalance };
+    change(Request { action, options }, globals, printer).await
+}
+
+/// Asks the cluster to split its shards and then to rebalance, once the new nodes have joined.
+async fn grow(shards: Option<u16>, options: MoveOptions, globals: &GlobalOptions, printer: &mut Printer) -> Outcome {
+    let before = status::until_nodes_have_joined(&options.admin, globals).await?;
+    let (connection, _) = connect(&options.admin, globals).await?;
+    let mut placement =
+        retry_while_unavailable(|| connection.split_shards(SplitAction::Grow(shards), options.dry_run)).await?;
+    if let (None, Some(count)) = (before.replicas, placement.replicas) {
+        eprintln!("skein: note: each shard will be on {count} nodes, instead of on every node");
+    }
+    if options.dry_run {
+        eprintln!("skein: dry run: nothing was changed. The moves are planned once the splits have ended");
+        return print(&placement, printer);
+    }
+    eprintln!("skein: the cluster now continues by itself; `skein cluster status` shows its progress");
+    if options.wait {
+        let planned = placement.splits.iter().filter(|split| split.stage != "cancelling").count();
+        let mut watch = PlacementWatch::new(placement, connection, &options.admin, globals);
+        watch.until_split(|now| now.unfinished_splits().count()).await?;
+        if watch.latest.splits.len() < planned {
+            return Err(Failure::Refused(anyhow!("the splits were cancelled before they were complete")));
+        }
+        watch.until_moved().await?;
+        placement = watch.latest;
+    }
+    print(&placement, printer)
 }
 
 fn print(placement: &ShardPlacement, printer: &mut Printer) -> Outcome {
@@ -205,6 +211,9 @@ fn print(placement: &ShardPlacement, printer: &mut Printer) -> Outcome {
         "skein: shards: {shards}; replicas of each: {replicas}; shards to move: {shards_moving}; replicas to copy: \
          {replicas_to_copy}; leaders to move: {leaders_to_move}"
     );
-    ObstacleNotice::default().show(placement.waiting_for.as_deref());
+    if let splits @ 1.. = placement.unfinished_splits().count() {
+        eprintln!("skein: splits to make: {splits}");
+    }
+    ObstacleNotice::default().show(first_obstacle(placement));
     Ok(())
 }

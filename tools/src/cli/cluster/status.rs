@@ -9,6 +9,7 @@ use sequencer::Sequencer;
 use serde::Serialize;
 
 use super::change::{ChangeRow, ObstacleNotice, POLL_INTERVAL};
+use super::split::SplitRow;
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
 use crate::common::output::{Format, GlobalOptions, Printer, Row, escape_controls};
@@ -16,7 +17,7 @@ use crate::common::output::{Format, GlobalOptions, Printer, Row, escape_controls
 /// Arguments of `skein cluster status`.
 #[derive(ClapArgs)]
 pub struct Args {
-    /// First wait until no node is joining, and no other membership change is in progress
+    /// First wait until no node is joining, and no other membership change or split is in progress
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -217,6 +218,10 @@ struct ClusterStatus {
     nodes: Vec<NodeRow>,
     /// The membership changes in progress.
     changes: Vec<ChangeRow>,
+    /// The splits that have not finished.
+    splits: Vec<SplitRow>,
+    /// Whether a rebalance follows the splits.
+    rebalance_pending: bool,
     gateways: Vec<GatewayRow>,
     shards: Vec<ShardRow>,
     /// The zones and nodes that do not answer.
@@ -227,16 +232,19 @@ struct ClusterStatus {
 
 /// Requests the cluster status from one node, which collects it from the other nodes, and prints it.
 pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
-    let (connection, _) = connect(&args.admin, globals).await?;
-    let mut overview = connection.cluster_overview().await?;
     let mut notice = ObstacleNotice::default();
-    while args.wait && !change_rows(&overview.nodes).is_empty() {
-        notice.show(change_rows(&overview.nodes).iter().find_map(|row| row.waiting_for.as_deref()));
-        tokio::time::sleep(POLL_INTERVAL).await;
-        // Open a new connection, because the administrator's token may expire before the membership change ends.
-        overview = connect(&args.admin, globals).await?.0.cluster_overview().await?;
-    }
-    let ClusterOverview { nodes: reports, gateways, replicas, placement, losses, notices, .. } = overview;
+    let overview = poll_until(&args.admin, globals, &mut notice, |now| !args.wait || is_settled(now)).await?;
+    let ClusterOverview {
+        nodes: reports,
+        gateways,
+        replicas,
+        placement,
+        losses,
+        notices,
+        splits,
+        is_rebalance_pending,
+        ..
+    } = overview;
     let status = ClusterStatus {
         level: reports.iter().filter_map(|report| report.levels).map(|levels| levels.applied.0).max(),
         replicas,
@@ -244,6 +252,8 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
         notices,
         shards: shard_rows(&reports, &placement),
         changes: change_rows(&reports),
+        splits: splits.iter().map(SplitRow::from).collect(),
+        rebalance_pending: is_rebalance_pending,
         nodes: reports.into_iter().map(node_row).collect(),
         gateways: gateways.into_iter().map(gateway_row).collect(),
     };
@@ -257,6 +267,10 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
         printer.list(&status.changes)?;
         printer.line("")?;
     }
+    if !status.splits.is_empty() {
+        printer.list(&status.splits)?;
+        printer.line("")?;
+    }
     if !status.gateways.is_empty() {
         printer.list(&status.gateways)?;
         printer.line("")?;
@@ -265,7 +279,48 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
     status.notices.iter().for_each(|notice| eprintln!("skein: note: {}", escape_controls(notice)));
     status.losses.iter().for_each(|loss| eprintln!("skein: warning: {}", escape_controls(loss)));
     status.changes.iter().for_each(|row| notice.show(row.waiting_for.as_deref()));
+    notice.show(status.splits.iter().find_map(|row| row.waiting_for.as_deref()));
+    if status.rebalance_pending {
+        eprintln!("skein: note: a rebalance follows once the splits have ended and all nodes answer");
+    }
     Ok(())
+}
+
+/// Waits until no node is joining, and the shards have taken in those that have joined.
+pub(super) async fn until_nodes_have_joined(
+    admin: &AdminArgs,
+    globals: &GlobalOptions,
+) -> Result<ClusterOverview, Failure> {
+    let mut announcement = ObstacleNotice::default();
+    let have_joined = |now: &ClusterOverview| {
+        let is_joining = |row: &ChangeRow| row.state == "joining" || (row.state == "active" && now.replicas.is_none());
+        let must_wait = change_rows(&now.nodes).iter().any(is_joining);
+        announcement.show(must_wait.then_some("the new nodes to join; nothing is requested until then"));
+        !must_wait
+    };
+    poll_until(admin, globals, &mut ObstacleNotice::default(), have_joined).await
+}
+
+async fn poll_until(
+    admin: &AdminArgs,
+    globals: &GlobalOptions,
+    notice: &mut ObstacleNotice,
+    mut is_reached: impl FnMut(&ClusterOverview) -> bool,
+) -> Result<ClusterOverview, Failure> {
+    loop {
+        // Open a new connection, because the administrator's token may expire before the change ends.
+        let overview = connect(admin, globals).await?.0.cluster_overview().await?;
+        if is_reached(&overview) {
+            return Ok(overview);
+        }
+        let of_splits = overview.splits.iter().find_map(|split| split.waiting_for.as_deref());
+        notice.show(change_rows(&overview.nodes).iter().find_map(|row| row.waiting_for.as_deref()).or(of_splits));
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn is_settled(overview: &ClusterOverview) -> bool {
+    change_rows(&overview.nodes).is_empty() && overview.splits.is_empty() && !overview.is_rebalance_pending
 }
 
 fn node_row(report: NodeReport) -> NodeRow {

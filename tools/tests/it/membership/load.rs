@@ -26,21 +26,27 @@ pub struct Load {
 impl Load {
     /// Starts sending through the server of `env`.
     pub fn start(env: &TestNode) -> Load {
-        Load::start_with(env, None)
+        Load::start_with(env, None, false)
     }
 
     /// Like `start`, but the messages go in turn to groups on each of the cluster's shards.
     pub fn start_on_every_shard(env: &TestNode, shards: u16) -> Load {
-        Load::start_with(env, Some(shards))
+        Load::start_with(env, Some(shards), false)
     }
 
-    fn start_with(env: &TestNode, shards: Option<u16>) -> Load {
+    /// Like `start_on_every_shard`, for the shards after some splits. A split asks the receiver to reconnect.
+    pub fn start_across_splits(env: &TestNode, shards: u16) -> Load {
+        Load::start_with(env, Some(shards), true)
+    }
+
+    fn start_with(env: &TestNode, shards: Option<u16>, may_reconnect: bool) -> Load {
         let (server, tokens) = (env.listen.clone(), ["alice", "bob"].map(|name| env.mint(name)));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let (stopping, (started, has_started)) = (stop.clone(), mpsc::channel());
-        let thread =
-            std::thread::spawn(move || runtime.block_on(send_and_receive(&server, tokens, shards, started, &stopping)));
+        let thread = std::thread::spawn(move || {
+            runtime.block_on(send_and_receive(&server, tokens, shards, may_reconnect, started, &stopping))
+        });
         has_started.recv_timeout(TIMEOUT).expect("the clients did not connect");
         Load { stop, thread }
     }
@@ -71,6 +77,7 @@ async fn send_and_receive(
     server: &str,
     [alice, bob]: [String; 2],
     shards: Option<u16>,
+    may_reconnect: bool,
     started: mpsc::Sender<()>,
     stop: &AtomicBool,
 ) -> usize {
@@ -88,7 +95,7 @@ async fn send_and_receive(
         let conversation = conversations[sent % conversations.len()];
         let outcomes = sender.send(0, &[Outgoing::text(conversation, text(sent), clock)]).await;
         outcomes.expect("the sender stays connected").remove(0).expect("no send fails");
-        assert_eq!(next_text(&mut receiver, conversation).await, text(sent));
+        assert_eq!(next_text(&mut receiver, conversation, may_reconnect).await, text(sent));
         sent += 1;
         tokio::time::sleep(SEND_INTERVAL).await;
     }
@@ -117,7 +124,7 @@ async fn create_group_on_every_shard(
     groups.into_values().collect()
 }
 
-async fn next_text(receiver: &mut Session, conversation: ConversationId) -> String {
+async fn next_text(receiver: &mut Session, conversation: ConversationId, may_reconnect: bool) -> String {
     loop {
         match within_timeout("the delivery", receiver.next()).await.unwrap() {
             Event::Record(record)
@@ -125,7 +132,7 @@ async fn next_text(receiver: &mut Session, conversation: ConversationId) -> Stri
             {
                 return String::from_utf8(record.content.to_vec()).unwrap();
             }
-            Event::Offline { error, .. } => panic!("the receiver's connection was closed: {error}"),
+            Event::Offline { error, .. } if !may_reconnect => panic!("the receiver's connection was closed: {error}"),
             _ => {}
         }
     }

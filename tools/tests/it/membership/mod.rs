@@ -1,8 +1,8 @@
 //! Membership changes of real processes, while clients send through a standalone gateway.
 
-mod cluster;
+pub mod cluster;
 mod files;
-mod load;
+pub mod load;
 mod placement;
 mod resize;
 mod shard_count;

@@ -9,7 +9,7 @@ use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 
 use crate::convert::{shard_id, try_convert_all};
-use crate::{Connection, Error, NodeChange, NodeHealth, Shard};
+use crate::{Connection, Error, NodeChange, NodeHealth, Shard, ShardSplit};
 
 /// A node's status report.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,6 +141,10 @@ pub struct ClusterOverview {
     pub losses: Vec<String>,
     /// Advice on the cluster's setup, as text for operators.
     pub notices: Vec<String>,
+    /// The splits that have not finished, in the order in which they will.
+    pub splits: Vec<ShardSplit>,
+    /// Whether a rebalance follows the splits, and has not started yet.
+    pub is_rebalance_pending: bool,
 }
 
 /// The nodes on which the cluster map places a shard.
@@ -205,6 +209,8 @@ impl Connection {
             placement: try_convert_all(report.placement)?,
             losses: report.losses,
             notices: report.notices,
+            splits: report.splits.into_iter().map(ShardSplit::from).collect(),
+            is_rebalance_pending: report.rebalance_pending,
         })
     }
 

@@ -48,7 +48,7 @@ pub use member::ReaderPage;
 pub use membership::{NodeAction, NodeChange, NodeMedia};
 pub use message::{Reactor, SendReply};
 pub use moderation::{ContentPlace, Report, ReportDetails, ReportList, ReportQuery, ReportedItem};
-pub use placement::{NodeShare, PlacementAction, ShardPlacement};
+pub use placement::{NodeShare, PlacementAction, ShardPlacement, ShardSplit, SplitAction};
 pub use profile::{Profile, avatar_media};
 pub use push::WokenDevice;
 pub use session::{ConnectedDevice, SessionInfo, SignOut};

@@ -11,6 +11,7 @@ pub(crate) mod membership;
 pub(crate) mod placement;
 pub(crate) mod replica_queries;
 pub(crate) mod scrub;
+pub(crate) mod split;
 pub(crate) mod storage;
 pub(crate) mod upgrade;
 pub(crate) mod webhook;

@@ -3,9 +3,10 @@
 
 use bytes::Bytes;
 use fanout::{Code, RequestError};
+use futures::future::join;
 use logstore::id::{NodeId, ShardId};
-use sequencer::Level;
-use sequencer::cluster::{ChangeRefused, NodeShare, PlacementProgress};
+use sequencer::cluster::{ChangeRefused, NodeShare, PlacementProgress, SplitProgress, growth};
+use sequencer::{Level, Sequencer};
 
 use super::membership::refusal;
 use crate::backend::Caller;
@@ -18,29 +19,52 @@ use crate::wire::{convert, proto};
 pub(crate) async fn set_replicas(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::SetReplicas { replicas, dry_run } = parse(body)?;
     let count = u8::try_from(replicas).map_err(|_| refusal(ChangeRefused::BadReplicaCount(replicas)))?;
-    refuse_while_older_gateways_are_connected(core).await?;
+    // Their clients would be cut off: at once, or by the first rebalance after another node has joined.
+    refuse_older_gateways(&collect_node_reports(core).await, Level::SIXTH, "needs a node that stores every shard")?;
     answer(core.sequencer().set_replica_count(count, dry_run).await)
 }
 
-/// A gateway from before format level 6 needs a core node that stores every shard, so its clients would be cut off: at
-/// once, or by the first rebalance after another node has joined.
-async fn refuse_while_older_gateways_are_connected(core: &LocalCore) -> Result<(), RequestError> {
-    let gateways = collect_node_reports(core).await.into_iter().flat_map(|node| node.gateways);
-    let older = gateways.filter(|gateway| convert::level(gateway.known_level) < Level::SIXTH);
-    let addresses: Vec<String> = older.map(|gateway| gateway.address).collect();
+/// Fails if a gateway of one of the `nodes` does not support `level`. `shortcoming` says why that matters.
+pub(super) fn refuse_older_gateways(
+    nodes: &[proto::NodeReport],
+    level: Level,
+    shortcoming: &str,
+) -> Result<(), RequestError> {
+    let older =
+        nodes.iter().flat_map(|node| &node.gateways).filter(|gateway| convert::level(gateway.known_level) < level);
+    let addresses: Vec<&str> = older.map(|gateway| gateway.address.as_str()).collect();
     if addresses.is_empty() {
         return Ok(());
     }
-    let what = format!(
-        "these gateways run an older build, which needs a node that stores every shard: {}. Upgrade or stop them first",
-        addresses.join(", ")
-    );
+    let addresses = addresses.join(", ");
+    let what =
+        format!("these gateways run an older build, which {shortcoming}: {addresses}. Upgrade or stop them first");
     Err(RequestError::new(Code::NotAllowed, what))
 }
 
 pub(crate) async fn rebalance(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::Rebalance { dry_run } = parse(body)?;
-    answer(core.sequencer().rebalance(dry_run).await)
+    let (progress, nodes) = join(core.sequencer().rebalance(dry_run), collect_node_reports(core)).await;
+    let notice = growth_notice(core.sequencer(), &nodes).unwrap_or_default();
+    Ok(encode(&proto::ShardPlacement { notice, ..encode_placement(progress.map_err(refusal)?) }))
+}
+
+/// The number of shards that the `nodes` should have, if they have outgrown the present ones.
+pub(super) fn shards_wanted(sequencer: &Sequencer, nodes: &[proto::NodeReport]) -> Option<u16> {
+    let map = sequencer.cluster_map()?;
+    // A node that is being replaced must not count beside its replacement.
+    let leaving = map.change_in_progress().map(|change| change.node().0);
+    let workers: Vec<u32> = nodes.iter().filter(|node| Some(node.node) != leaving).map(|node| node.workers).collect();
+    growth::shards_wanted(&map, &workers)
+}
+
+/// Tells the operator if the `nodes` have outgrown the shards.
+pub(in crate::backend::handlers) fn growth_notice(
+    sequencer: &Sequencer,
+    nodes: &[proto::NodeReport],
+) -> Option<String> {
+    let (wanted, shards) = (shards_wanted(sequencer, nodes)?, sequencer.handles().len());
+    Some(format!("the nodes have outgrown the shards: `skein cluster rebalance --split` turns {shards} into {wanted}"))
 }
 
 pub(crate) async fn move_replica(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
@@ -48,9 +72,7 @@ pub(crate) async fn move_replica(core: &LocalCore, _: Caller, body: Bytes) -> An
     if cancel {
         return answer(core.sequencer().cancel_moves(dry_run).await);
     }
-    let unknown = || RequestError::new(Code::BadField, format!("the cluster has no shard {shard}"));
-    let shard = u16::try_from(shard).map_err(|_| unknown())?;
-    answer(core.sequencer().move_replica(ShardId(shard), NodeId(from), NodeId(to), dry_run).await)
+    answer(core.sequencer().move_replica(shard_id(shard)?, NodeId(from), NodeId(to), dry_run).await)
 }
 
 pub(crate) async fn progress(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
@@ -58,9 +80,18 @@ pub(crate) async fn progress(core: &LocalCore, _: Caller, body: Bytes) -> Answer
     answer(core.sequencer().placement_progress().await)
 }
 
-fn answer(result: Result<PlacementProgress, ChangeRefused>) -> Answer {
-    let progress = result.map_err(refusal)?;
-    Ok(encode(&proto::ShardPlacement {
+pub(super) fn shard_id(number: u32) -> Result<ShardId, RequestError> {
+    let unknown = |_| RequestError::new(Code::BadField, format!("the cluster has no shard {number}"));
+    u16::try_from(number).map(ShardId).map_err(unknown)
+}
+
+pub(super) fn answer(result: Result<PlacementProgress, ChangeRefused>) -> Answer {
+    Ok(encode(&encode_placement(result.map_err(refusal)?)))
+}
+
+fn encode_placement(progress: PlacementProgress) -> proto::ShardPlacement {
+    let splits = progress.splits;
+    proto::ShardPlacement {
         replicas: progress.replica_count.map_or(0, u32::from),
         shards: progress.shards.into(),
         shards_moving: progress.shards_moving,
@@ -69,7 +100,22 @@ fn answer(result: Result<PlacementProgress, ChangeRefused>) -> Answer {
         nodes: progress.nodes.into_iter().map(encode_share).collect(),
         map_version: progress.map_version,
         waiting_for: progress.obstacle.unwrap_or_default(),
-    }))
+        live_shards: splits.live.into_iter().map(convert::slot).collect(),
+        splits: splits.finished.into_iter().chain(splits.unfinished).map(encode_split).collect(),
+        rebalance_pending: splits.is_rebalance_pending,
+        notice: String::new(),
+    }
+}
+
+pub(in crate::backend::handlers) fn encode_split(split: SplitProgress) -> proto::ShardSplit {
+    proto::ShardSplit {
+        shard: convert::slot(split.parent),
+        children: split.children.map(convert::slot).to_vec(),
+        stage: split.stage.into(),
+        replicas_ready: split.prepared as u32,
+        replicas: split.nodes.len() as u32,
+        waiting_for: split.obstacle.unwrap_or_default(),
+    }
 }
 
 fn encode_share(share: NodeShare) -> proto::NodeShare {

@@ -335,6 +335,7 @@ pub const TABLE: &[Refusals] = &[
     ("admin.rebalance", &[("boss", "{}", Code::NotAllowed)]),
     ("admin.move_replica", &[("boss", r#"{"from": 1, "to": 2}"#, Code::NotAllowed)]),
     ("admin.get_placement", &[("boss", "{}", Code::NotAllowed)]),
+    ("admin.split_shards", &[("boss", r#"{"shards": [0]}"#, Code::NotAllowed), ("boss", "{}", Code::BadField)]),
 ];
 
 /// The refusals of every operation with which a backend names one account.

@@ -15,8 +15,11 @@ use super::meta::current_map;
 use super::requests::{update_map, update_map_infallible};
 use super::{Membership, RETRY_DELAY};
 use crate::Level;
+use crate::cluster::growth::{self, DEFAULT_REPLICA_COUNT, SplitRequest};
 use crate::cluster::targets::{self, PlacementChange};
-use crate::cluster::{ChangeRefused, ClusterHealth, ClusterLoad, ClusterMap, PlacementProgress, obstacle, schedule};
+use crate::cluster::{
+    ChangeRefused, ClusterHealth, ClusterLoad, ClusterMap, PlacementProgress, SplitReport, obstacle, schedule,
+};
 use crate::runtime::{self, Instant};
 use crate::shard::{Sequencer, Shard};
 
@@ -24,8 +27,11 @@ use crate::shard::{Sequencer, Shard};
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of times that a placement is computed, if the cluster's nodes keep changing meanwhile.
 const DECISION_ATTEMPTS_MAX: usize = 4;
-/// How long a new replica count waits for the meta shard to follow an upgrade of the data shards.
+/// How long a request waits for the meta shard to follow an upgrade of the data shards.
 const META_UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A further change of the cluster map, which is stored in the same write as new targets.
+type Amendment<'a> = dyn Fn(ClusterMap, &ClusterHealth) -> Result<ClusterMap, ChangeRefused> + Sync + 'a;
 
 /// What the placer remembers between its rounds.
 #[derive(Default)]
@@ -72,6 +78,19 @@ impl Sequencer {
         self.change_placement(PlacementChange::CancelMoves, dry_run).await
     }
 
+    /// Starts or cancels splits, or with `dry_run` only plans that. Returns once the plan is recorded.
+    #[doc(hidden)]
+    pub async fn split_shards(&self, request: SplitRequest, dry_run: bool) -> Result<PlacementProgress, ChangeRefused> {
+        let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
+        let meta = membership.meta_shard_at(Level::NINTH, ChangeRefused::SplitNeedsUpgrade).await?;
+        let map = current_map(meta).await.ok_or(ChangeRefused::Unavailable)?;
+        let change = match (&request, map.replica_count()) {
+            (SplitRequest::GrowTo(_), None) => PlacementChange::SetReplicaCount(DEFAULT_REPLICA_COUNT),
+            _ => PlacementChange::Repair,
+        };
+        membership.change_targets(meta, change, &|map, _| growth::decide(&map, &request), dry_run).await
+    }
+
     /// What each node holds and leads, and what has yet to move, from a linearizable read of the cluster map.
     pub async fn placement_progress(&self) -> Result<PlacementProgress, ChangeRefused> {
         let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
@@ -86,16 +105,19 @@ impl Sequencer {
         dry_run: bool,
     ) -> Result<PlacementProgress, ChangeRefused> {
         let membership = self.membership.as_ref().ok_or(ChangeRefused::NotACluster)?;
-        let sets_count = matches!(change, PlacementChange::SetReplicaCount(_));
-        if sets_count && membership.identity.level.get() < Level::SIXTH {
-            return Err(ChangeRefused::PlacementNeedsUpgrade);
-        }
-        let meta = membership.meta_shard_for_changes().await?;
-        if sets_count {
-            let upgraded = meta.wait_for(META_UPGRADE_TIMEOUT, |state| (state.level() >= Level::SIXTH).then_some(()));
-            upgraded.await.ok_or(ChangeRefused::PlacementNeedsUpgrade)?;
-        }
-        membership.change_targets(meta, change, dry_run).await
+        let meta = match change {
+            PlacementChange::SetReplicaCount(_) => {
+                membership.meta_shard_at(Level::SIXTH, ChangeRefused::PlacementNeedsUpgrade).await?
+            }
+            _ => membership.meta_shard_for_changes().await?,
+        };
+        let settle_pending_rebalance = |mut map: ClusterMap, _: &ClusterHealth| {
+            let splits = &mut map.placement.splits;
+            let takes_its_place = change == PlacementChange::Rebalance && splits.waiting.is_empty();
+            splits.rebalance_after &= !takes_its_place && change != PlacementChange::CancelMoves;
+            Ok(map)
+        };
+        membership.change_targets(meta, change, &settle_pending_rebalance, dry_run).await
     }
 }
 
@@ -126,8 +148,11 @@ impl Membership {
         if next(map) != *map {
             update_map_infallible(meta, next).await;
         }
+        if growth::is_rebalance_due(map, &health) {
+            self.rebalance_after_splits(meta).await;
+        }
         if seen.needs_repair(map, &health).await {
-            match self.change_targets(meta, PlacementChange::Repair, false).await {
+            match self.change_targets(meta, PlacementChange::Repair, &|map, _| Ok(map), false).await {
                 Ok(progress) => tracing::info!(
                     replicas = progress.replicas_to_copy,
                     "placing replicas anew, because their nodes are silent, are being removed or share a zone"
@@ -137,11 +162,34 @@ impl Membership {
         }
     }
 
+    async fn rebalance_after_splits(&self, meta: &Shard) {
+        let if_still_due = |mut map: ClusterMap, health: &ClusterHealth| {
+            let is_due = growth::is_rebalance_due(&map, health);
+            map.placement.splits.rebalance_after = false;
+            is_due.then_some(map).ok_or(ChangeRefused::MembersChanging)
+        };
+        match self.change_targets(meta, PlacementChange::Rebalance, &if_still_due, false).await {
+            Ok(progress) => tracing::info!(replicas = progress.replicas_to_copy, "rebalancing after the splits"),
+            Err(why) => tracing::debug!(%why, "cannot rebalance after the splits yet"),
+        }
+    }
+
+    /// The meta shard, once it has followed the cluster to `level`. Fails with `too_low` if the cluster is below that.
+    async fn meta_shard_at(&self, level: Level, too_low: ChangeRefused) -> Result<&Arc<Shard>, ChangeRefused> {
+        if self.identity.level.get() < level {
+            return Err(too_low);
+        }
+        let meta = self.meta_shard_for_changes().await?;
+        let upgraded = meta.wait_for(META_UPGRADE_TIMEOUT, |state| (state.level() >= level).then_some(()));
+        upgraded.await.map(|()| meta).ok_or(too_low)
+    }
+
     /// Decides on `change` with the nodes' current health and load, and unless `dry_run` stores the new targets.
     async fn change_targets(
         &self,
         meta: &Shard,
         change: PlacementChange,
+        amend: &Amendment<'_>,
         dry_run: bool,
     ) -> Result<PlacementProgress, ChangeRefused> {
         for _ in 0..DECISION_ATTEMPTS_MAX {
@@ -151,11 +199,15 @@ impl Membership {
             let decided = runtime::blocking(move || targets::decide(&map, change, &checked, &measured)).await;
             let after = decided.map_err(|_| ChangeRefused::Unavailable)??;
             if dry_run {
-                return Ok(progress_of(Arc::new(after), health, &load).await);
+                return Ok(progress_of(Arc::new(amend(after, &health)?), health, &load).await);
             }
-            let stored = update_map(meta, |current| targets::carry_over(&before, &after, current).ok_or(())).await;
-            if let Ok(stored) = stored.ok_or(ChangeRefused::Unavailable)? {
-                return Ok(progress_of(Arc::new(stored), health, &load).await);
+            let rule = |current: &ClusterMap| {
+                amend(targets::carry_over(&before, &after, current).ok_or(ChangeRefused::Unavailable)?, &health)
+            };
+            match update_map(meta, rule).await.ok_or(ChangeRefused::Unavailable)? {
+                // The decision is out of date.
+                Err(ChangeRefused::Unavailable) => {}
+                stored => return Ok(progress_of(Arc::new(stored?), health, &load).await),
             }
         }
         Err(ChangeRefused::Unavailable)
@@ -164,6 +216,7 @@ impl Membership {
 
 async fn progress_of(map: Arc<ClusterMap>, health: ClusterHealth, load: &ClusterLoad) -> PlacementProgress {
     let mut progress = PlacementProgress::of(&map, load);
+    progress.splits = SplitReport::of(&map, &health);
     progress.obstacle = runtime::blocking(move || obstacle::of_moves(&map, &health)).await.ok().flatten();
     progress
 }

@@ -1,0 +1,24 @@
+//! Splits of shards, on real processes.
+
+mod commands;
+
+use crate::membership::cluster::Cluster;
+
+/// Starts three nodes with a replica count of 3, and the standalone gateway that `Cluster::env` addresses.
+pub fn start(shards: u16) -> Cluster {
+    let cluster = Cluster::start_in_zones(shards);
+    cluster.wait_for_members(&[1, 2, 3]);
+    cluster.command("set-replicas 3").done();
+    cluster
+}
+
+/// Splits the shard with this id, or `--all`, and waits for the end.
+pub fn split(cluster: &Cluster, shard: &str) {
+    cluster.command(&format!("split {shard} --wait")).done();
+}
+
+/// The shards that `skein cluster status` lists.
+pub fn live_shards(cluster: &Cluster) -> Vec<u16> {
+    let status = cluster.run("status --wait");
+    status["shards"].as_array().unwrap().iter().map(|row| row["shard"].as_u64().unwrap() as u16).collect()
+}
