@@ -32,6 +32,7 @@ mod report;
 mod scale;
 mod send;
 mod side_load;
+mod split;
 mod stamp;
 mod sync;
 mod target;
@@ -63,6 +64,8 @@ enum Command {
     Replication(replication::Args),
     /// Count the work of each node as a cluster grows
     Scale(scale::Args),
+    /// Measure how long a split pauses a shard, and the memory that it takes
+    Split(split::Args),
     /// Measure delivery to a group with thousands of connected members
     ///
     /// Every delivery is checked.
@@ -97,6 +100,7 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
         Command::Background(args) => background::run(&args, globals),
         Command::Replication(args) => replication::run(&args, globals),
         Command::Scale(args) => scale::run(&args, globals),
+        Command::Split(args) => split::run(&args, globals),
         Command::Fanout(args) => fanout::run(&args, globals),
         Command::Connections(args) => connections::run(&args, globals),
         Command::Attach(args) => attach::run(&args, globals),

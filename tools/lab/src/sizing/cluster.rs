@@ -1,5 +1,6 @@
 //! Chooses the smallest cluster that carries a workload, and finds its limits. No I/O.
 
+use gateway::config::Config;
 use sequencer::cluster::PLACED_NODES_MAX;
 use serde::Serialize;
 
@@ -33,6 +34,19 @@ pub struct ClusterPlan {
     pub first_limit: Limit,
     /// The limit of Skein that ends growth by adding machines.
     pub growth_limit: Limit,
+    /// The sizes through which a small cluster grows to this one.
+    pub steps: Vec<GrowthStep>,
+}
+
+/// One size on the way from the smallest cluster to the planned one.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct GrowthStep {
+    /// Number of nodes.
+    pub nodes: usize,
+    /// Number of shards: those of a new cluster, doubled as often as needed.
+    pub shards: usize,
+    /// The peak rate that this size carries within the allowed utilization, if the connected users are in proportion.
+    pub messages_per_second: f64,
 }
 
 /// A resource that can limit a cluster.
@@ -109,7 +123,31 @@ pub fn plan(demand: &Demand<'_>, machines: &Machines) -> ClusterPlan {
     resources.push(shard_usage(demand, shards));
     let first_limit = lowest_limit(&resources, rate);
     let growth_limit = growth_limit(demand, machines, nodes_max);
-    ClusterPlan { fits: fit(&resources), nodes, gateways, shards, resources, first_limit, growth_limit }
+    let steps = growth_steps(demand, machines, nodes);
+    ClusterPlan { fits: fit(&resources), nodes, gateways, shards, resources, first_limit, growth_limit, steps }
+}
+
+/// Returns the sizes through which a new cluster grows to `planned_nodes`, if it doubles its nodes at each step.
+fn growth_steps(demand: &Demand<'_>, machines: &Machines, planned_nodes: usize) -> Vec<GrowthStep> {
+    let (rate, replicas) = (demand.workload.rate(), usize::from(demand.workload.replicas));
+    let allowed = |usage: Usage| Usage { capacity: usage.capacity * machines.utilization, ..usage };
+    let rate_of_shards = |shards| allowed(shard_usage(demand, shards)).limit(rate).messages_per_second;
+    let mut config = Config::dev();
+    config.process.workers = machines.node_cores;
+    let founders = usize::from(config.shards_for_new_cluster(demand.workload.replicas.into()));
+    // Each split adds one shard, and uses up two ids.
+    let (mut shards, shards_max) = (founders, founders + (SHARDS_MAX - founders) / 2);
+    let step = |nodes: usize| {
+        let of_nodes = lowest_limit(&node_usages(demand, machines, nodes).map(allowed), rate).messages_per_second;
+        let is_too_few =
+            |shards| shards * replicas < nodes * REPLICAS_PER_NODE_MIN || rate_of_shards(shards) < of_nodes;
+        while nodes > replicas && is_too_few(shards) && 2 * shards <= shards_max {
+            shards *= 2;
+        }
+        GrowthStep { nodes, shards, messages_per_second: of_nodes.min(rate_of_shards(shards)) }
+    };
+    let double = |&nodes: &usize| (nodes < planned_nodes).then(|| planned_nodes.min(2 * nodes));
+    std::iter::successors(Some(replicas), double).map(step).collect()
 }
 
 /// Returns the lower of the loads that exhaust the largest number of nodes and the largest number of shards.

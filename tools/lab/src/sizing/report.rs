@@ -3,7 +3,7 @@
 use indicatif::{DecimalBytes, HumanBytes, HumanCount};
 use serde::Serialize;
 
-use super::cluster::{ClusterPlan, Limit, Resource, Usage};
+use super::cluster::{ClusterPlan, GrowthStep, Limit, Resource, Usage};
 use super::fit::Prediction;
 use crate::common::exit::Outcome;
 use crate::common::output::{Format, Printer};
@@ -43,6 +43,7 @@ impl Report {
             ("shards", plan.shards.to_string()),
         ];
         rows.extend(plan.resources.iter().map(|usage| (name_of(usage.resource), usage_text(usage))));
+        rows.extend(plan.steps.iter().map(|step| ("step", step_text(step))));
         rows.extend([
             ("first limit", limit_text(&plan.first_limit)),
             ("limit of growth", limit_text(&plan.growth_limit)),
@@ -57,6 +58,13 @@ impl Report {
 fn usage_text(usage: &Usage) -> String {
     let [used, capacity] = [usage.used, usage.capacity].map(|amount| amount_text(usage.resource, amount));
     format!("{used} of {capacity} ({:.0} %)", usage.share() * 100.0)
+}
+
+fn step_text(&GrowthStep { nodes, shards, messages_per_second }: &GrowthStep) -> String {
+    format!(
+        "{nodes} nodes, {shards} shards: up to {} messages/s (extrapolated)",
+        HumanCount(messages_per_second as u64)
+    )
 }
 
 fn limit_text(limit: &Limit) -> String {

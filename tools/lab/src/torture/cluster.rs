@@ -25,6 +25,8 @@ use crate::harness::nodes::{ClusterSpec, arguments};
 pub struct Cluster {
     spec: ClusterSpec,
     nodes: Vec<Node>,
+    /// The nodes that the fault `grow` adds. They have no position, so no other fault targets them.
+    added: Vec<Node>,
     gateways: Vec<Gateway>,
     /// The state that is needed only by runs in which nodes join and leave the cluster.
     turnover: Option<NodeReplacementResources>,
@@ -98,20 +100,22 @@ impl Cluster {
         let dir = tempfile::Builder::new().prefix("skein-torture-").permissions(private).tempdir()?;
         let disk_of = |number: u16| Disk::create(&dir.path().join(format!("node-{number}")));
         let has_spare = wanted.any_fault_kind_matches(FaultKind::changes_nodes);
-        let machines = wanted.spec.nodes + u16::from(has_spare);
+        let to_add = if wanted.faults.contains(&FaultKind::Grow) { wanted.spec.nodes } else { 0 };
+        let machines = wanted.spec.nodes + to_add + u16::from(has_spare);
         let with_disks = (1..=machines).filter(|_| wanted.any_fault_kind_matches(FaultKind::needs_disk_images));
         let disks = with_disks.map(disk_of).collect::<anyhow::Result<Vec<_>>>()?;
         let network = wanted.create_network(machines)?;
         let spec = wanted.spec;
         let Placement { nodes, gateways } = match &network {
             None => Placement::single_node(dir.path(), spec.shards, wanted.gateways)?,
-            Some(network) => network.prepare_processes(dir.path(), spec, has_spare, wanted.gateways)?,
+            Some(network) => network.prepare_processes(dir.path(), spec, machines, wanted.gateways)?,
         };
         let mut nodes: Vec<Node> =
             nodes.into_iter().map(|node| Node::new(node, wanted.binary.clone(), &wanted.node_arguments())).collect();
         nodes.iter_mut().zip(disks).for_each(|(node, disk)| node.disk = Some(disk));
         let turnover =
             nodes.pop_if(|_| has_spare).map(|spare| NodeReplacementResources::new(spare, &nodes)).transpose()?;
+        let added = nodes.split_off(spec.nodes.into());
         let gateways = gateways
             .into_iter()
             .map(|gateway| Gateway::new(gateway, wanted.binary.clone(), &wanted.arguments))
@@ -119,6 +123,7 @@ impl Cluster {
         let mut cluster = Cluster {
             spec,
             nodes,
+            added,
             gateways,
             turnover,
             network,
@@ -217,7 +222,8 @@ impl Cluster {
 
     /// Blocks the network traffic of a node that `cut` selects. This replaces any earlier partition of that node.
     pub fn set_partition(&mut self, replica: Replica, cut: Cut) -> anyhow::Result<()> {
-        let (machine, machines) = (self.node(replica)?.machine(), self.nodes.len() + self.turnover.iter().len());
+        let (machine, machines) =
+            (self.node(replica)?.machine(), self.nodes.len() + self.added.len() + self.turnover.iter().len());
         self.cuts.insert(machine, cut);
         let links = self.cuts.iter().flat_map(|(machine, cut)| cut.links(*machine, machines as u16)).collect();
         self.network.as_ref().context("a single node has no network to partition")?.cut(links)
@@ -283,6 +289,7 @@ impl Cluster {
         let first_gateway = self.nodes.len() + 1;
         let mut nodes = self.nodes.iter_mut().zip(1..);
         nodes.try_for_each(|(node, number)| node.ensure_running().with_context(|| format!("node {number}")))?;
+        self.added.iter_mut().try_for_each(|node| node.ensure_running().context("an added node"))?;
         let mut gateways = self.gateways.iter_mut().zip(first_gateway..);
         gateways.try_for_each(|(gateway, number)| gateway.ensure_running().with_context(|| format!("gateway {number}")))
     }
@@ -292,7 +299,7 @@ impl Cluster {
         // Send SIGKILL to all nodes first. Waiting for each to exit in turn would give the others time to write
         // acknowledged entries to disk.
         self.nodes.iter().for_each(|node| drop(node.signal(Signal::KILL)));
-        self.nodes.iter_mut().for_each(Node::kill);
+        self.nodes.iter_mut().chain(&mut self.added).for_each(Node::kill);
     }
 
     /// Copies the logs of all nodes and gateways into `to`. The nodes that ran on one machine share a log.
@@ -336,6 +343,32 @@ impl Cluster {
         let listen = self.node(replica)?.listen();
         self.replacement_resources()?.load_balancer.redirect(usize::from(replica.0) - 1, listen);
         Ok(())
+    }
+
+    /// Returns the nodes and shards with which the cluster was founded.
+    pub fn spec(&self) -> ClusterSpec {
+        self.spec
+    }
+
+    /// Starts one of the nodes that the fault `grow` adds, without waiting for it.
+    pub fn start_added_node(&mut self, index: u16) -> anyhow::Result<()> {
+        let (spec, dir) = (self.spec, self.data_dir());
+        let seeds: Vec<_> = self.nodes.iter().map(Node::peer_address).collect();
+        let node = self.added_node(index)?;
+        if spec.replicas.is_some() {
+            node.set_zone(spec.zone_of(node.id().0));
+        }
+        node.start_joining(&dir, node.id(), &seeds)
+    }
+
+    /// Returns one of the nodes that the fault `grow` adds.
+    pub fn added_node(&mut self, index: u16) -> anyhow::Result<&mut Node> {
+        self.added.get_mut(usize::from(index)).context("this torture run has no machines to grow onto")
+    }
+
+    /// Returns the client addresses of the nodes that the fault `grow` has added.
+    pub fn added_addresses(&self) -> Vec<SocketAddr> {
+        self.added.iter().filter(|node| node.is_started()).map(Node::listen).collect()
     }
 
     /// Returns the node on the spare machine.

@@ -54,6 +54,10 @@ pub enum FaultKind {
     NewAddress,
     /// Moves one replica to another node of its zone with `skein cluster move`.
     Move,
+    /// Splits one shard with `skein cluster split`.
+    Split,
+    /// Doubles the nodes, and quadruples the shards with `skein cluster rebalance --split`.
+    Grow,
     /// Kills all nodes of a zone at once with kill -9, and later restarts them.
     KillZone,
     /// Pauses all nodes of a zone with SIGSTOP, and later resumes them with SIGCONT.
@@ -94,6 +98,8 @@ impl FaultKind {
             FaultKind::LostDisk => "lost-disk",
             FaultKind::NewAddress => "new-address",
             FaultKind::Move => "move",
+            FaultKind::Split => "split",
+            FaultKind::Grow => "grow",
             FaultKind::KillZone => "kill-zone",
             FaultKind::PauseZone => "pause-zone",
         }
@@ -104,6 +110,8 @@ impl FaultKind {
         match self {
             _ if self.hits_gateway() => format!("gateway {}", replica.0),
             _ if self.hits_zone() => format!("the zone of {}", replica.name()),
+            FaultKind::Split => "the oldest shard".to_owned(),
+            FaultKind::Grow => "the cluster".to_owned(),
             _ => replica.name(),
         }
     }
@@ -141,7 +149,7 @@ impl FaultKind {
             || self.hits_zone()
             || self.is_multi_step()
             || self.leaves_node_running()
-            || matches!(self, FaultKind::Kill | FaultKind::Pause)
+            || matches!(self, FaultKind::Kill | FaultKind::Pause | FaultKind::Power)
     }
 
     /// Whether this kind of fault ends as soon as the affected node has restarted.
@@ -160,7 +168,12 @@ impl FaultKind {
 
     /// Whether the fault changes the cluster's nodes or their replicas. Only one such fault is active at a time.
     pub fn changes_cluster_map(self) -> bool {
-        self.changes_nodes() || self == FaultKind::Move
+        self.changes_nodes() || self == FaultKind::Move || self.splits_shards()
+    }
+
+    /// Whether the fault splits shards, which closes the connections that follow them.
+    pub fn splits_shards(self) -> bool {
+        matches!(self, FaultKind::Split | FaultKind::Grow)
     }
 
     /// Whether a node joins, leaves or changes its address during the fault.
@@ -174,9 +187,10 @@ impl FaultKind {
     }
 
     /// Whether this fault simulates planned maintenance. During such a fault, the test requires that no send fails and
-    /// no connection to a standalone gateway is lost.
+    /// no connection to a standalone gateway is lost, except by a split.
     pub fn is_planned_work(self) -> bool {
         matches!(self, FaultKind::Replace | FaultKind::Remove | FaultKind::Drain | FaultKind::Move)
+            || self.splits_shards()
     }
 
     /// Whether each node needs its own disk image.

@@ -9,7 +9,8 @@
 
 use std::io::Write;
 
-use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, SeqId, ShardId, UserId};
+use sequencer::ShardTable;
 use serde::Serialize;
 
 use super::fault::FaultKind;
@@ -134,20 +135,26 @@ pub struct History {
     pub events: Vec<Event>,
     /// The faults, in order of their start.
     pub faults: Vec<Fault>,
-    /// Number of shards. Conversations are spread evenly over them by hash bucket.
+    /// Number of shards at the start. Conversations are spread evenly over them by hash bucket.
     pub shards: u16,
+    /// Number of splits that the run plans. Split `k` is that of shard `k`.
+    pub splits: u16,
     /// When the test stopped generating load, in nanoseconds.
     pub end_ns: u64,
 }
 
 impl History {
-    /// The shard of a conversation.
+    /// The shard of a conversation, after all planned splits.
     pub fn shard_of(&self, conversation: ConversationId) -> u16 {
-        // Conversations hash to 65536 buckets, which a new cluster divides evenly among its shards: shard `s` starts at
-        // bucket `s * 65536 / shards`.
-        let shards = u64::from(self.shards.max(1));
-        let bucket = u64::from(conversation.bucket().0);
-        (((bucket + 1) * shards - 1) >> 16) as u16
+        self.shards_of(conversation)[0]
+    }
+
+    /// Every shard that holds a conversation at some time in the run, the last one first.
+    pub fn shards_of(&self, conversation: ConversationId) -> Vec<u16> {
+        let parents: Vec<ShardId> = (0..self.splits).map(ShardId).collect();
+        let table = ShardTable::from_splits(self.shards.max(1), &parents).expect("the oldest shard can be split");
+        let last = table.owner(conversation.bucket());
+        std::iter::successors(Some(last), |shard| table.parent(*shard)).map(|shard| shard.0).collect()
     }
 
     /// Writes the history as JSON lines: events in order, then faults.
@@ -278,7 +285,7 @@ mod tests {
         let fault = Fault { kind: FaultKind::Kill, replica: Replica(1), from_ns: 9, healed_ns: None, shards: vec![0] };
         let events = vec![of(Op::Invoke { pipeline: 2 }, 0), of(Op::Final(Replica(1), Some(Box::new(change))), 6)];
         let mut out = Vec::new();
-        History { events, faults: vec![fault], shards: 4, end_ns: 10 }.write(&mut out).unwrap();
+        History { events, faults: vec![fault], shards: 4, splits: 0, end_ns: 10 }.write(&mut out).unwrap();
         let lines: Vec<serde_json::Value> =
             String::from_utf8(out).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let (conversation, id) = ("80000000000000000000000000000005", "00000000-0000-0000-0000-000000000001");

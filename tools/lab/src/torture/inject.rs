@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU16;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -32,6 +33,8 @@ pub struct Injector {
     pub(super) may_overlap: bool,
     /// Whether the test also kills nodes while they are joining or leaving the cluster.
     pub(super) kills_changing_nodes: bool,
+    /// The number of splits that the run has made.
+    pub(super) splits_made: AtomicU16,
     /// One lock per process, held while a fault is active on that process.
     processes: Mutex<BTreeMap<Replica, Arc<AsyncMutex<()>>>>,
     /// A lock that is held from when a fault destroys one replica's data until that fault is over, so that such faults
@@ -47,6 +50,7 @@ impl Injector {
             recorder: recorder.clone(),
             may_overlap: false,
             kills_changing_nodes: false,
+            splits_made: AtomicU16::new(0),
             processes: Mutex::default(),
             redundancy: AsyncMutex::default(),
         }
@@ -126,7 +130,7 @@ impl Injector {
         let holds = if kind.is_multi_step() {
             let (began, process) = (Instant::now(), processes.remove(0));
             let completed = self.recorder.disrupting(self.run_multi_step_fault(&injection, process)).await;
-            completed.with_context(|| format!("{} of {}", kind.name(), replica.name()))?;
+            completed.with_context(|| format!("{} of {}", kind.name(), kind.target_name(replica)))?;
             lasts = began.elapsed();
             began
         } else if kind.hits_zone() {
@@ -161,6 +165,10 @@ impl Injector {
             _ => sleep(lasts).await,
         }
         match kind {
+            FaultKind::Power if self.may_overlap => {
+                self.with_node(replica, |node| node.disk_image()?.mount()).await?;
+                restart_and_wait_until_ready(replica, kind, cluster).await?
+            }
             FaultKind::Kill | FaultKind::KillGateway if self.may_overlap => {
                 restart_and_wait_until_ready(replica, kind, cluster).await?
             }
@@ -191,6 +199,8 @@ impl Injector {
             FaultKind::Drain => self.drain_node_then_return_to_service(replica, process, lasts).await,
             FaultKind::LostDisk => self.replace_lost_disk(replica, chance).await,
             FaultKind::Move => self.move_replica(replica, process, chance).await,
+            FaultKind::Split => self.split_shard(replica, process, chance).await,
+            FaultKind::Grow => self.grow(replica, process, chance).await,
             FaultKind::NewAddress => self.move_to_new_address(replica).await,
             _ => anyhow::bail!("the fault {} cannot be run as a multi-step procedure", kind.name()),
         }

@@ -16,6 +16,7 @@ mod fault;
 mod finding;
 mod frames;
 mod gateway;
+mod growth;
 mod history;
 mod inject;
 mod membership;
@@ -65,6 +66,7 @@ Examples:
   skein torture --nodes 3 --gateways 2 --faults kill,pause,pause-gateway --overlap --duration 60s
   skein torture --nodes 3 --faults membership,slow-disk,full-disk,corruption --duration 120s
   skein torture --nodes 6 --replicas 3 --faults kill,move,zone --duration 60s
+  skein torture --nodes 3 --replicas 3 --faults split,kill,partition --overlap --duration 60s
   skein torture --nodes 3 --schedule '2 pause n1 8; 3 kill n2 6' --duration 15s
   skein torture --nodes 1 --duration 20s --seed 7 --history run.jsonl -o json
 
@@ -179,6 +181,8 @@ enum FaultName {
     LostDisk,
     NewAddress,
     Move,
+    Split,
+    Grow,
     Zone,
     KillZone,
     PauseZone,
@@ -212,6 +216,8 @@ impl FaultName {
             FaultName::LostDisk => &[FaultKind::LostDisk],
             FaultName::NewAddress => &[FaultKind::NewAddress],
             FaultName::Move => &[FaultKind::Move],
+            FaultName::Split => &[FaultKind::Split],
+            FaultName::Grow => &[FaultKind::Grow],
             FaultName::Zone => &FaultKind::ZONE,
             FaultName::KillZone => &[FaultKind::KillZone],
             FaultName::PauseZone => &[FaultKind::PauseZone],
@@ -287,6 +293,15 @@ impl Args {
             let why = "the fault move needs two nodes in every zone, as with --nodes 6 --replicas 3";
             return Err(Failure::Usage(why.to_owned()));
         }
+        if kinds.contains(&FaultKind::Split) && self.replicas.is_none() {
+            return Err(Failure::Usage("the fault split needs a replica count: use --replicas".to_owned()));
+        }
+        let needs_fixed_nodes = |kind: &&FaultKind| {
+            kind.changes_nodes() || kind.hits_zone() || kind.hits_all() || **kind == FaultKind::Move
+        };
+        if let Some(kind) = kinds.iter().find(needs_fixed_nodes).filter(|_| kinds.contains(&FaultKind::Grow)) {
+            return Err(Failure::Usage(format!("the faults grow and {} cannot be used in one run", kind.name())));
+        }
         disk::check(kinds).map_err(|why| Failure::Usage(why.to_owned()))
     }
 
@@ -312,13 +327,21 @@ pub fn run(mut args: Args, globals: &GlobalOptions) -> Outcome {
         return Err(Failure::Usage(format!("--server-binary {}: no such file", path.display())));
     }
     let seed = args.seed.unwrap_or_else(rand::random);
-    let plan = args.plan(seed)?;
+    let mut plan = args.plan(seed)?;
+    let (founders, faults) = (args.cluster_spec().shards, plan.len());
+    let splits = growth::limit_splits(&mut plan, founders);
+    if args.schedule.is_some() && plan.len() < faults {
+        return Err(Failure::Usage(format!(
+            "--schedule can grow once, and reach at most {} shards",
+            growth::SHARDS_MAX
+        )));
+    }
     args.failover |= plan.iter().any(|injection| injection.lasts > check::SILENCE_MAX);
     eprintln!("torture: seed {seed}, {} nodes, {} gateways, {} faults", args.nodes, args.gateways, plan.len());
     plan.iter().for_each(|injection| eprintln!("torture: {injection}"));
     let is_planned_work = !plan.is_empty() && plan.iter().all(|injection| injection.kind.is_planned_work());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let recorder = Arc::new(recorder::Recorder::new(args.cluster_spec().shards));
+    let recorder = Arc::new(recorder::Recorder::new(founders, splits));
     let ran = runtime.block_on(run::run(&args, globals, seed, plan, &recorder));
     // Cancel tasks that still wait for a node that no longer exists.
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -336,7 +359,9 @@ pub fn run(mut args: Args, globals: &GlobalOptions) -> Outcome {
     match recorder.failed_sends() {
         failed @ 1.. if args.upgrade => Err(Failure::Mismatch(format!("{failed} sends failed during the upgrade"))),
         failed @ 1.. if is_planned_work => Err(Failure::Mismatch(format!("{failed} sends failed during planned work"))),
-        _ if is_planned_work && args.keep_connections => ensure_gateways_kept_connections(&history, args.nodes),
+        _ if is_planned_work && args.keep_connections && splits == 0 => {
+            ensure_gateways_kept_connections(&history, args.nodes)
+        }
         _ => Ok(()),
     }
 }

@@ -86,6 +86,11 @@ impl Node {
         self.child = None;
     }
 
+    /// Whether the node has been started, and not killed since.
+    pub fn is_started(&self) -> bool {
+        self.child.is_some()
+    }
+
     /// Fails if the node exited without being killed.
     pub fn ensure_running(&mut self) -> anyhow::Result<()> {
         self.child.as_mut().map_or(Ok(()), ChildNode::ensure_running)

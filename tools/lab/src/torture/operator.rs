@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
-use gateway::client::NodeChange;
+use gateway::client::{Connection, Error, NodeChange};
 use logstore::id::NodeId;
 use rand::seq::IndexedRandom;
 use tokio::time::{sleep, timeout};
@@ -72,13 +72,22 @@ impl Injector {
 
     /// Asks a node which state the cluster map records for that node.
     pub(super) async fn query_node_membership_state(&self, replica: Replica) -> anyhow::Result<NodeChange> {
+        self.ask_node(replica, |connection, id| async move { connection.node_change(id).await }).await
+    }
+
+    /// Makes one request as the administrator. `request` gets a connection to the node, and the node's id.
+    pub(super) async fn ask_node<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        replica: Replica,
+        request: impl FnOnce(Connection, NodeId) -> F,
+    ) -> anyhow::Result<T> {
         let (id, server) = self.with_node(replica, |node| Ok((node.id(), node.listen()))).await?;
         let data_dir = with_cluster(&self.cluster, |cluster| Ok(cluster.data_dir())).await?;
         let asked = async {
             let admin = AdminArgs { data_dir: Some(data_dir), admin_key: None };
             let connected = connect(&admin, &GlobalOptions::default().with_local_server(server)).await;
             let (connection, _) = connected.map_err(|_| anyhow!("cannot connect to node {id}"))?;
-            Ok(connection.node_change(id).await?)
+            Ok(request(connection, id).await?)
         };
         timeout(REPORT_TIMEOUT, asked).await.with_context(|| format!("node {id} does not answer"))?
     }

@@ -106,7 +106,7 @@ pub enum FaultPlanError {
     #[error("{} needs standalone gateways: use --gateways", .0.name())]
     NeedsGateways(FaultKind),
     /// The fault can be injected only while no other is active.
-    #[error("{} cannot overlap other faults: --overlap supports all but kill-all, power, power-all, sync-fails and sync-lies", .0.name())]
+    #[error("{} cannot overlap other faults: --overlap supports all but kill-all, power-all, sync-fails and sync-lies", .0.name())]
     CannotOverlap(FaultKind),
     /// The run is too short for a fault between the fault-free periods at its start and end.
     #[error("no fault fits into a run of {} s: at least {} s are needed", .duration.as_secs_f64(), .needed.as_secs())]

@@ -24,10 +24,10 @@ pub struct Recorder {
 
 impl Recorder {
     /// Creates a recorder whose clock starts now.
-    pub fn new(shards: u16) -> Recorder {
+    pub fn new(shards: u16, splits: u16) -> Recorder {
         Recorder {
             began: Instant::now(),
-            history: Mutex::new(History { shards, ..History::default() }),
+            history: Mutex::new(History { shards, splits, ..History::default() }),
             is_full: AtomicBool::new(false),
             disturbances: AtomicU64::new(0),
             ongoing_disruptions: AtomicU64::new(0),
@@ -91,9 +91,10 @@ impl Recorder {
         self.history.lock().shard_of(conversation)
     }
 
-    /// Returns the number of shards in the cluster under test.
+    /// Returns the number of shards that the cluster has after all planned splits.
     pub fn shards(&self) -> u16 {
-        self.history.lock().shards
+        let history = self.history.lock();
+        history.shards + history.splits
     }
 
     /// Records a fault. Faults are kept in the order in which they began.

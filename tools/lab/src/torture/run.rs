@@ -102,7 +102,7 @@ async fn run_load_and_faults(
     cluster: &Arc<Mutex<Cluster>>,
     recorder: &Arc<Recorder>,
 ) -> Result<RunOutcome, Failure> {
-    let population = population(args, globals, seed, cluster, recorder).await?;
+    let mut population = population(args, globals, seed, cluster, recorder).await?;
     let (phase, phases) = watch::channel(Phase::Load);
     let (settled, mut settling) = mpsc::channel(population.people.len());
     let entries = cluster.lock().all_client_addresses();
@@ -143,6 +143,7 @@ async fn run_load_and_faults(
     if given_up.is_some() {
         return Ok(RunOutcome { syncs, given_up });
     }
+    population.listen.extend(cluster.lock().added_addresses());
     let heads = read_back(&population, recorder).await?;
     phase.send_replace(Phase::Finish(Arc::new(heads)));
     wait_for_clients_to_finish(&mut devices).await?;

@@ -43,7 +43,7 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
         (_, false) if shape.is_some() => FaultKind::Partition,
         (name, is_gateway) => node_fault_by_name(name)
             .filter(|_| !is_gateway)
-            .context("the fault must be kill, pause, or (for a node) partition, partition-out, partition-in, flap, no-files, move, a zone fault, a disk fault or a membership change")?,
+            .context("the fault must be kill, pause, or (for a node) partition, partition-out, partition-in, flap, no-files, power, move, split, grow, a zone fault, a disk fault or a membership change")?,
     };
     ensure!(plan_options.nodes >= kind.nodes_min(), FaultPlanError::NeedsNodes { kind, nodes: plan_options.nodes });
     ensure!(lasts <= FAULT_DURATION_MAX, "a fault can last at most {} s", FAULT_DURATION_MAX.as_secs());
@@ -59,8 +59,9 @@ fn parse_entry(text: &str, plan_options: &PlanOptions) -> anyhow::Result<Injecti
 }
 
 fn node_fault_by_name(name: &str) -> Option<FaultKind> {
-    let others = [FaultKind::SlowDisk, FaultKind::FullDisk, FaultKind::HungDisk, FaultKind::NoFiles, FaultKind::Move];
-    let kinds = [&FaultKind::MEMBERSHIP[..], &FaultKind::CORRUPTION, &FaultKind::ZONE, &others].concat();
+    let others = [FaultKind::SlowDisk, FaultKind::FullDisk, FaultKind::HungDisk, FaultKind::NoFiles, FaultKind::Power];
+    let of_shards = [FaultKind::Move, FaultKind::Split, FaultKind::Grow];
+    let kinds = [&FaultKind::MEMBERSHIP[..], &FaultKind::CORRUPTION, &FaultKind::ZONE, &of_shards, &others].concat();
     kinds.into_iter().find(|kind| kind.name() == name)
 }
 

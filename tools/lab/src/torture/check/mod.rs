@@ -81,7 +81,9 @@ fn run_checks(history: &History, checks: &[ConversationCheck]) -> Report {
     let observers = conversation_history::collect_observers(history);
     conversation_history::for_each_conversation(history, &observers, |observed| {
         checks.iter().for_each(|check| check(observed, &mut report.findings));
-        liveness.add_conversation(history.shard_of(observed.conversation), observed);
+        for shard in history.shards_of(observed.conversation) {
+            liveness.add_conversation(shard, observed);
+        }
         report.tally.add_conversation(observed);
     });
     report.recoveries = liveness.evaluate(&mut report.findings);

@@ -64,24 +64,20 @@ impl Network {
         }
     }
 
-    /// Prepares nodes and gateways in `dir`, configured to reach each other over this network. With `has_spare`, the
-    /// nodes are followed by a machine that is not part of the cluster yet.
+    /// Prepares nodes and gateways in `dir`, configured to reach each other over this network. Those of the `machines`
+    /// that follow the wanted nodes are not part of the cluster yet.
     pub fn prepare_processes(
         &self,
         dir: &Path,
         wanted: ClusterSpec,
-        has_spare: bool,
+        machines: u16,
         gateways: u16,
     ) -> anyhow::Result<Placement> {
         match self {
             Network::Namespaces(namespaces) => {
                 let mut nodes = prepare(dir, ClusterSpec { peers: Some(namespaces::address), ..wanted })?;
-                if has_spare {
-                    nodes.push(ClusterChild::prepare_joining_node(
-                        dir,
-                        wanted.nodes + 1,
-                        namespaces::address(wanted.nodes),
-                    )?);
+                for at in wanted.nodes..machines {
+                    nodes.push(ClusterChild::prepare_joining_node(dir, at + 1, namespaces::address(at))?);
                 }
                 let takes = |at| Ok(namespaces::gateway_link_address(at));
                 let mut gateways = place_gateways_with(dir, &mut nodes, gateways, PortAllocation::Any, &takes)?;
@@ -92,8 +88,8 @@ impl Network {
                 let add_link =
                     |from, to, listens| Ok(proxy.add_link((u16::try_from(from)?, u16::try_from(to)?), listens)?);
                 let mut nodes = prepare_with(dir, wanted, &add_link)?;
-                if has_spare {
-                    nodes.push(ClusterChild::prepare_joining_node(dir, wanted.nodes + 1, free_port(None)?)?);
+                for at in wanted.nodes..machines {
+                    nodes.push(ClusterChild::prepare_joining_node(dir, at + 1, free_port(None)?)?);
                 }
                 let gateways = place_gateways(dir, &mut nodes, gateways, PortAllocation::Any)?;
                 Placement::each(nodes, gateways, &|_, listen| Ok(Location::here(listen)))
