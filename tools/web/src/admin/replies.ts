@@ -25,6 +25,19 @@ export interface ClusterReport {
   gateways: { address: string; version: string; node: number; connections: number; messages_per_second: number }[];
   /** The nodes of each shard. Empty if every node has every shard. */
   placement: { shard: number; nodes: number[] }[];
+  /** The splits that have not finished. */
+  splits: Split[];
+  rebalance_pending: boolean;
+  notices: string[];
+}
+
+export interface Split {
+  shard: number;
+  children: number[];
+  stage: string;
+  replicas_ready: number;
+  replicas: number;
+  waiting_for: string;
 }
 
 export interface NodeReport {

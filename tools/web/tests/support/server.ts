@@ -7,7 +7,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-const BINARY = process.env.SKEIN ?? join(import.meta.dirname, "../../../../target/debug/skein");
+export const BINARY = process.env.SKEIN ?? join(import.meta.dirname, "../../../../target/debug/skein");
 
 export class Server {
   /** The HTTP listener's address. It stays the same across restarts. */

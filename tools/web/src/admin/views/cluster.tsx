@@ -1,4 +1,4 @@
-// Nodes, the moves of replicas between them, standalone gateways and shards.
+// Nodes, the moves of replicas between them, standalone gateways, shards and their splits.
 
 import { formatSize } from "../../i18n/format.ts";
 import { call } from "../api.ts";
@@ -23,8 +23,12 @@ export function ClusterScreen() {
   return (
     <>
       {status}
+      {data?.notices.map((text) => (
+        <p class="muted prose">Note: {text}</p>
+      ))}
       {data && <Nodes nodes={data.nodes} />}
       {data && <Moves memberships={data.nodes.flatMap((node) => node.membership ?? [])} />}
+      {data && (data.splits.length > 0 || data.rebalance_pending) && <Splits splits={data.splits} />}
       {data && data.gateways.length > 0 && <Gateways gateways={data.gateways} />}
       {data && <Shards shards={collectShards(data)} />}
     </>
@@ -85,6 +89,23 @@ function Moves({ memberships }: { memberships: Membership[] }) {
         State: (move) => <Status tone="warning">{move.state}</Status>,
         Stage: (move) => <p class="prose">{move.stage}</p>,
         "Shards done": (move) => `${move.shards_done} of ${move.shards}`,
+      }}
+    />
+  );
+}
+
+function Splits({ splits }: Pick<ClusterReport, "splits">) {
+  return (
+    <Table
+      title="Splits"
+      rows={splits}
+      empty="The splits have ended. A rebalance follows once all nodes answer."
+      columns={{
+        Shard: (split) => split.shard,
+        "Splits into": (split) => split.children.join(", "),
+        Stage: (split) => <Status tone={split.waiting_for ? "bad" : "warning"}>{split.stage}</Status>,
+        "Replicas ready": (split) => (split.replicas > 0 ? `${split.replicas_ready} of ${split.replicas}` : "–"),
+        "Waiting for": (split) => <p class="prose">{split.waiting_for || "–"}</p>,
       }}
     />
   );
