@@ -19,7 +19,7 @@ pub struct Args {
     /// Place each shard on this many of the nodes, in distinct zones: 3 or 5 [default: every node holds every shard]
     #[arg(long, value_name = "N", conflicts_with = "keep_data")]
     replicas: Option<u8>,
-    /// Number of shards, from 1 to 4096; it cannot be changed later [default: the configuration key `shards`, or else
+    /// Number of shards, from 1 to 4096; they can be split later [default: the configuration key `shards`, or else
     /// one for every two worker threads of each node, at least 3]
     #[arg(long, value_name = "N", conflicts_with = "keep_data", value_parser = clap::value_parser!(u16).range(1..=4096))]
     shards: Option<u16>,

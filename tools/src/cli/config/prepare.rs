@@ -59,7 +59,7 @@ pub struct Args {
     /// The nodes' data directory; {name} stands for node-N
     #[arg(long, value_name = "DIR", default_value = "/var/lib/skein")]
     data_dir: String,
-    /// Number of shards, which cannot be changed later [default: the first node derives it from its CPU cores]
+    /// Number of shards, which can be split later [default: the first node derives it from its CPU cores]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
     shards: Option<u16>,
     /// Validity period of the certificates, in days
