@@ -144,6 +144,9 @@ impl LocalCore {
     /// The shard with this number, as used in the client protocol.
     pub(crate) fn shard_by_number(&self, number: u32) -> Result<&Arc<ShardHandle>, RequestError> {
         let shard = u16::try_from(number).ok().and_then(|number| self.sequencer.handle(ShardId(number)));
+        if shard.is_some_and(|shard| self.sequencer.shard_table().is_retired(shard.id())) {
+            return Err(RequestError::new(Code::BadField, format!("shard {number} has been split")));
+        }
         shard.ok_or_else(|| RequestError::new(Code::BadField, format!("no shard {number}")))
     }
 }

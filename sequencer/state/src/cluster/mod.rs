@@ -71,9 +71,9 @@ mod report;
 #[doc(hidden)]
 pub mod schedule;
 mod shard_plan;
-mod split_progress;
 #[doc(hidden)]
 pub mod split;
+mod split_progress;
 #[doc(hidden)]
 pub mod targets;
 #[cfg(test)]
