@@ -168,6 +168,15 @@ impl Manifest {
         next.validate()
     }
 
+    /// Returns the manifest of another shard, which has one copy of each of these segments and no state store yet.
+    #[doc(hidden)]
+    pub fn of_copies(&self, shard: ShardId, copies: Vec<SegmentInfo>) -> Result<Manifest> {
+        if !self.segments.iter().map(|info| Span { shard, ..info.span }).eq(copies.iter().map(|info| info.span)) {
+            return Err(self.corruption_error(&format!("the copies for shard {shard} do not match the segments")));
+        }
+        Manifest { shard, segments: copies, store_mark: SegmentOrdinal(0), ..self.clone() }.validate()
+    }
+
     /// Returns a copy of the manifest with only its oldest `segments` segments. The copy describes a shorter log and
     /// must never be written to disk.
     pub(crate) fn first(&self, segments: usize) -> Manifest {

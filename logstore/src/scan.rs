@@ -10,10 +10,11 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::iter::Peekable;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::Result;
-use crate::id::{Bucket, ConversationId, SegmentOrdinal};
+use crate::id::{Bucket, ConversationId, LogIndex, SegmentOrdinal};
 use crate::merge::{KWayMerge, SortedRowSource};
 use crate::segment::{DeltaRow, Item, Items, Segment};
 use crate::segment_set::SegmentSet;
@@ -32,6 +33,28 @@ impl SegmentSet {
     pub fn rows_as_of(&self, upto: SegmentOrdinal) -> Result<Rows> {
         let segments = self.segments();
         newest_rows(&segments[..segments.partition_point(|segment| segment.span().last <= upto)], &[])
+    }
+
+    /// Iterates over the state rows of the segments that end after seal number `seal`, with their newest values.
+    #[doc(hidden)]
+    pub fn rows_after(&self, seal: SegmentOrdinal) -> Result<Rows> {
+        let segments = self.segments();
+        newest_rows(&segments[segments.partition_point(|segment| segment.span().last <= seal)..], &[])
+    }
+
+    /// Like [`SegmentSet::items`], for the conversations in `buckets` and the log entries `entries`.
+    #[doc(hidden)]
+    pub fn items_in(
+        &self,
+        buckets: &RangeInclusive<Bucket>,
+        entries: RangeInclusive<LogIndex>,
+    ) -> Result<impl Iterator<Item = Result<Item>> + use<>> {
+        let overlaps = |segment: &&Arc<Segment>| {
+            segment.span().after.next().max(*entries.start()) <= segment.span().upto.min(*entries.end())
+        };
+        let sources = self.segments().iter().filter(overlaps).map(|segment| segment.items_in(buckets));
+        let scan = ItemScan::new(sources.collect::<Result<Vec<_>>>()?.into_iter())?;
+        Ok(scan.filter(move |item| item.as_ref().map_or(true, |item| entries.contains(&item.index()))))
     }
 
     /// Iterates over every record and every range of trimmed records, sorted by (hash bucket, conversation, seq_id).

@@ -3,6 +3,7 @@
 //! Invariants: one block is in memory at a time, and the cache is bypassed. The iteration ends after an error.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,14 +14,33 @@ use super::format::Section;
 use super::record::Item;
 use super::records::MalformedData;
 use crate::Result;
-use crate::id::SeqId;
+use crate::id::{Bucket, SeqId};
 
 impl Segment {
     /// All records and trimmed ranges (placeholders for removed old records), sorted by (hash bucket, conversation,
     /// seq).
     pub fn items(self: &Arc<Self>) -> Items {
         let blocks = self.block_index().len();
-        Items { segment: self.clone(), blocks, next_block: 0, queue: VecDeque::new() }
+        Items { segment: self.clone(), blocks, next_block: 0, queue: VecDeque::new(), buckets: None }
+    }
+
+    /// Like [`Segment::items`], for the conversations in `buckets`. Skips the blocks of the other conversations.
+    #[doc(hidden)]
+    pub fn items_in(self: &Arc<Self>, buckets: &RangeInclusive<Bucket>) -> Result<Items> {
+        let (all, mut first) = (self.items(), None);
+        let mut blocks = all.blocks;
+        for row in self.directory() {
+            let row = row?;
+            let bucket = row.conversation.bucket();
+            if bucket > *buckets.end() {
+                blocks = blocks.min(row.block.saturating_add(1));
+                break;
+            }
+            if bucket >= *buckets.start() {
+                first.get_or_insert(row.block);
+            }
+        }
+        Ok(Items { blocks, next_block: first.unwrap_or(blocks), buckets: Some(buckets.clone()), ..all })
     }
 
     /// Iterates in key order over all state rows stored in this segment.
@@ -70,6 +90,8 @@ pub struct Items {
     blocks: u32,
     next_block: u32,
     queue: VecDeque<Item>,
+    /// The buckets to return, unless all are.
+    buckets: Option<RangeInclusive<Bucket>>,
 }
 
 impl Iterator for Items {
@@ -85,6 +107,9 @@ impl Iterator for Items {
                     self.next_block = self.blocks;
                     return Some(Err(error));
                 }
+            }
+            if let Some(buckets) = &self.buckets {
+                self.queue.retain(|item| buckets.contains(&item.conversation().bucket()));
             }
         }
         self.queue.pop_front().map(Ok)

@@ -5,6 +5,9 @@
 
 pub mod cache;
 pub(crate) mod causality;
+pub(crate) mod delta;
+#[doc(hidden)]
+pub mod filter;
 mod sealed;
 
 pub use crate::state::engine::prefetch::{LoadJob, Loaded, Prefetch};

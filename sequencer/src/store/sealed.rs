@@ -25,7 +25,7 @@ use logstore::segment::Segment;
 use parking_lot::RwLock;
 
 use super::cache::StateCache;
-use super::{Row, Scanned, StateSource};
+use super::{Row, Scanned, StateSource, delta};
 use crate::state::Key;
 use crate::{Error, Result};
 
@@ -157,14 +157,8 @@ impl SealedRows {
     }
 
     fn decode_row(&self, key: &[u8], value: &[u8]) -> Result<(Key, Row)> {
-        let bad = |key: String, bad: crate::Malformed| Error::Row {
-            shard: self.shard,
-            key,
-            offset: bad.offset,
-            what: bad.what,
-        };
-        let decoded = Key::decode(key).map_err(|malformed| bad(format!("{key:02x?}"), malformed))?;
-        let row = Row::decode(&decoded, value).map_err(|malformed| bad(format!("{decoded:?}"), malformed))?;
+        let decoded = delta::decode_key(self.shard, key)?;
+        let row = delta::decode_value(self.shard, &decoded, value)?;
         Ok((decoded, row))
     }
 }

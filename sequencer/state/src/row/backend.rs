@@ -142,6 +142,13 @@ impl ClusterMetadata {
         self.iter().filter_map(Broadcast::from_metadata_item)
     }
 
+    /// The items that describe the shard which stores them, without those that describe the cluster.
+    #[doc(hidden)]
+    pub fn per_shard_items(&self) -> ClusterMetadata {
+        let progress = self.get(BROADCAST_PROGRESS_NAME).map(|value| (BROADCAST_PROGRESS_NAME.into(), value.into()));
+        ClusterMetadata::of(Vec::from_iter(progress)).unwrap_or_default()
+    }
+
     /// How far this shard has got in sending broadcasts (system messages to every user).
     pub fn broadcast_position(&self) -> BroadcastPosition {
         self.get(BROADCAST_PROGRESS_NAME).and_then(BroadcastPosition::from_metadata_value).unwrap_or_default()

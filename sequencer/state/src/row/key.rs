@@ -3,7 +3,7 @@
 use logstore::id::LogIndex;
 use logstore::id::{Bucket, ConversationId, MediaId, SeqId, ShardId, UserId};
 
-use crate::row::{ChangesRow, ReportKey, SeqPage};
+use crate::row::{ChangesRow, ReportKey, ReportLog, SeqPage};
 
 /// The key of one state row.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -109,6 +109,38 @@ impl Key {
     #[doc(hidden)]
     pub fn seq_page(conversation: ConversationId, user: UserId, seq: SeqId) -> Key {
         Key::SeqPage(conversation, user, SeqPage::number_of(seq))
+    }
+
+    /// The bucket whose owner stores this row. `None` for a row that describes a whole shard.
+    #[doc(hidden)]
+    pub fn bucket(&self) -> Option<Bucket> {
+        match self {
+            Key::Conversation(id)
+            | Key::Member(id, _)
+            | Key::Ban(id, _)
+            | Key::Place(_, id)
+            | Key::Changes(id, _)
+            | Key::Reactors(id, ..)
+            | Key::SeqPage(id, ..)
+            | Key::Lifetimes(id)
+            | Key::PushTokens(id) => Some(id.bucket()),
+            Key::Trimmed(bucket, _) | Key::Recalled(bucket, ..) => Some(*bucket),
+            Key::User(user)
+            | Key::Relation(user, _)
+            | Key::Uploads(user)
+            | Key::UserShards(user)
+            | Key::ExternalId(user) => Some(ConversationId::system(*user).bucket()),
+            Key::Name(name) => Some(name_home(name).bucket()),
+            Key::Media(media) | Key::MediaPage(media, _) => Some(media.home()),
+            Key::Reports(_) => Some(ReportLog::conversation().bucket()),
+            Key::Redacted(target) => match &**target {
+                RedactionTarget::Record(id, ..) => Some(id.bucket()),
+                RedactionTarget::Row(key) => key.bucket(),
+                RedactionTarget::Searched(..) => None,
+            },
+            Key::Outbox(_) | Key::OutboxPage(..) | Key::Inbox(_) => None,
+            Key::Shard | Key::Figures | Key::Facts | Key::Followers | Key::Erased(_) | Key::ClusterMap => None,
+        }
     }
 
     /// Whether this is the key of a note: a row that exists only in segments for compaction to read, and is not part of
