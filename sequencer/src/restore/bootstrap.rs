@@ -288,9 +288,7 @@ fn finish_shard(
     before.time = new.window_from;
     put_shard_row(&mut shard.older, shard_row(before, PRE_DEDUP_WINDOW_SEGMENT, None))?;
     let (older, later) = (shard.older.finish()?, shard.later.finish()?);
-    let checkpoint = logstore::Checkpoint { seal: LAST_LOG_ID, state: Bytes::from(checkpoint(new.node).encode()) };
-    let before =
-        logstore::Checkpoint { seal: LogId { index: PRE_DEDUP_WINDOW_LOG_INDEX, ..LAST_LOG_ID }, ..checkpoint.clone() };
+    let [before, checkpoint] = [PRE_DEDUP_WINDOW_LOG_INDEX, CONTENT_INDEX].map(|index| checkpoint(new.node, index));
     let manifest = Manifest::empty(own.shard).sealed(older, before)?.sealed(later, checkpoint)?;
     manifest.store(&**disk)?;
     Ok(Planted { shard: own.shard, sealed: LAST_LOG_ID })
@@ -330,11 +328,9 @@ fn initial_shard_metadata(new: &NewShards) -> Vec<OwnRow> {
     table.iter().map(|(.., shard)| of(*shard)).collect()
 }
 
-/// Builds a Raft checkpoint in which this node is the only voter.
-fn checkpoint(node: NodeId) -> Checkpoint {
-    let at = raft_log_id_of(LogId { index: PRE_DEDUP_WINDOW_LOG_INDEX, ..LAST_LOG_ID });
-    Checkpoint {
-        sealed: raft_log_id_of(LAST_LOG_ID),
-        membership: Membership::new(Some(at), single_voter_membership(node)),
-    }
+/// Builds the checkpoint of a new log that is sealed up to `index`, and whose only voter is `node`.
+pub(super) fn checkpoint(node: NodeId, index: LogIndex) -> logstore::Checkpoint {
+    let [first, seal] = [LogIndex(1), index].map(|index| LogId { index, ..LAST_LOG_ID });
+    let membership = Membership::new(Some(raft_log_id_of(first)), single_voter_membership(node));
+    logstore::Checkpoint { seal, state: Bytes::from(Checkpoint { sealed: raft_log_id_of(seal), membership }.encode()) }
 }

@@ -11,19 +11,19 @@
 //! - Record headers are kept, so that a client that resends a message still gets the original seq_id.
 //! - The resulting segments record the erasures, so a backup of them includes the erasures too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use logstore::SegmentSet;
-use logstore::id::{LogIndex, TimeMs, UserId};
+use logstore::id::{LogIndex, ShardId, TimeMs, UserId};
 use logstore::io::Disk;
-use logstore::merge::{DropRules, MergePlan, MergeRun, run_merge_with_edits};
+use logstore::merge::{DropRules, MergeEdit, MergePlan, MergeRun, run_merge_with_edits};
 use logstore::segment::{BuildOptions, DeltaRow, Item, Segment, SegmentInfo};
 
 use crate::redaction::{RedactionRules, search};
-use crate::state::{ErasedRow, Key};
-use crate::store::Row;
-use crate::{Error, Redaction, Result};
+use crate::state::{ErasedRow, Erasure, Key, OwnRow, RedactionTarget};
+use crate::store::{Row, delta};
+use crate::{Effect, Error, Level, Redaction, Result};
 
 pub use crate::redaction::Erased;
 
@@ -33,15 +33,11 @@ pub fn noted(segment: &Arc<Segment>) -> Result<Erased> {
     let mut erased = Erased::new();
     for row in segment.delta_rows_from(&Key::Erased(UserId(0)).encode()) {
         let row = row?;
-        let bad = |bad: crate::Malformed| {
-            let key = format!("{:02x?}", row.key);
-            Error::Row { shard, key, offset: bad.offset, what: bad.what }
-        };
-        let key = Key::decode(&row.key).map_err(bad)?;
+        let key = delta::decode_key(shard, &row.key)?;
         match key {
             Key::Erased(user) => {
                 let value = row.value.as_deref().unwrap_or_default();
-                if let Row::Erased(one) = Row::decode(&key, value).map_err(bad)? {
+                if let Row::Erased(one) = delta::decode_value(shard, &key, value)? {
                     erased.insert(user, one);
                 }
             }
@@ -51,6 +47,18 @@ pub fn noted(segment: &Arc<Segment>) -> Result<Erased> {
         }
     }
     Ok(erased)
+}
+
+/// Returns the shards from which the shard of `newest`, its newest segment, was split. It continues their logs, so its
+/// erasures also apply to them.
+#[doc(hidden)]
+pub fn ancestors(newest: &Segment) -> Result<Vec<ShardId>> {
+    let shard = newest.span().shard;
+    let value = newest.delta_get(&Key::Shard.encode())?.flatten().unwrap_or_default();
+    Ok(match delta::decode_value(shard, &Key::Shard, &value)? {
+        Row::Shard(row) => row.own.shard_table().ancestors(shard).collect(),
+        row => unreachable!("a row's type must match its key: {row:?}"),
+    })
 }
 
 /// Returns each user's latest erasure that a shard's segments record. Reads files.
@@ -77,7 +85,9 @@ pub fn last_entry_at(set: &SegmentSet, time: TimeMs) -> Result<LogIndex> {
                 Item::Record(_) | Item::Trimmed(_) => {}
             }
         }
-        let is_set_back = set.segments()[place..].iter().any(|later| later.info().log_time < segment.info().log_time);
+        // Later segments have earlier records after a clock was set back, and after a change of the shard count.
+        let is_set_back =
+            set.segments()[place + 1..].iter().any(|later| later.info().log_time <= segment.info().log_time);
         if !is_set_back {
             break;
         }
@@ -91,9 +101,9 @@ pub fn last_entry_at(set: &SegmentSet, time: TimeMs) -> Result<LogIndex> {
 pub fn rewrite(disk: &Arc<dyn Disk>, set: &SegmentSet, erased: &Erased) -> Result<Vec<SegmentInfo>> {
     let missing = missing_erasures(set, erased)?;
     let (copies, rows) = plan_redactions(set, &missing)?;
+    let rows: Vec<DeltaRow> = rows.iter().map(|(key, row)| delta::encode(key, row)).collect();
     let in_newest = RedactionRules { records: copies.records.clone(), ..RedactionRules::default() };
-    let erasures: BTreeMap<_, _> = erased.iter().map(|(user, one)| (*user, one.upto)).collect();
-    let rules = DropRules { erasures, ..DropRules::default() };
+    let rules = drop_rules(erased);
     let mut rewritten = Vec::new();
     for (place, segment) in set.segments().iter().enumerate() {
         let is_newest = place + 1 == set.segments().len();
@@ -103,6 +113,74 @@ pub fn rewrite(disk: &Arc<dyn Disk>, set: &SegmentSet, erased: &Erased) -> Resul
         }
     }
     Ok(rewritten)
+}
+
+/// Completes a shard's erasures while its records and rows are copied to other shards.
+pub(super) struct Eraser {
+    erased: Erased,
+    /// The erasures whose copies the shard had not found yet.
+    unsearched: Erased,
+    bodies: DropRules,
+    copies: RedactionRules,
+    rows: BTreeMap<Key, Row>,
+}
+
+impl Eraser {
+    /// Plans the erasures in `later`, and those that are pending in the shard. Reads every record if there are copies
+    /// to search for.
+    pub fn plan(set: &SegmentSet, own: &OwnRow, later: &Erased) -> Result<Eraser> {
+        let (mut erased, mut unsearched) = (erasures_recorded_in_segments(set)?, missing_erasures(set, later)?);
+        erased.extend(later);
+        let noted = pending_redactions(set, own)?;
+        for &Erasure { user, upto, asked } in own.erasures.list() {
+            if own.level >= Level::SECOND && !noted.contains(&RedactionTarget::Searched(user, upto)) {
+                unsearched.entry(user).or_insert(ErasedRow { upto, asked });
+            }
+        }
+        let (mut copies, rows) = plan_redactions(set, &unsearched)?;
+        for target in noted {
+            if let RedactionTarget::Record(conversation, seq, part) = target {
+                copies.records.entry((conversation, seq)).or_default().insert(part);
+            }
+        }
+        Ok(Eraser { bodies: drop_rules(&erased), erased, unsearched, copies, rows })
+    }
+
+    pub fn erased(&self) -> &Erased {
+        &self.erased
+    }
+
+    pub fn item(&self, item: Item) -> Item {
+        self.copies.item(self.bodies.apply(item))
+    }
+
+    /// The row that replaces the stored one, if that holds erased text.
+    pub fn row(&self, key: &Key) -> Option<&Row> {
+        self.rows.get(key)
+    }
+
+    pub fn clear_greetings(&self, effects: &mut [Effect]) {
+        for effect in effects {
+            if let Effect::Befriended(change) = effect
+                && self.unsearched.contains_key(&change.by)
+            {
+                change.greeting.clear();
+            }
+        }
+    }
+}
+
+/// The redactions that compaction may not have carried out yet.
+fn pending_redactions(set: &SegmentSet, own: &OwnRow) -> Result<BTreeSet<RedactionTarget>> {
+    let mut targets = BTreeSet::new();
+    if !own.erasures.list().is_empty() {
+        let [first, _] = Key::redaction_key_range();
+        for row in set.rows(&first)? {
+            let Key::Redacted(target) = delta::decode_key(own.shard, &row?.key)? else { break };
+            targets.insert(*target);
+        }
+    }
+    Ok(targets)
 }
 
 /// Returns the user erasures in `erased` that were requested after these segments were written, and so are not recorded
@@ -116,10 +194,10 @@ fn missing_erasures(set: &SegmentSet, erased: &Erased) -> Result<Erased> {
 /// Plans the removal of copies of these users' text. Returns the rules that drop the copies, and the rows to add to the
 /// newest segment, in key order. Some added rows record the erasures. The others are the current versions of rows whose
 /// older versions are dropped. No `Key::Redacted` row is written, so this works at any format level.
-fn plan_redactions(set: &SegmentSet, erased: &Erased) -> Result<(RedactionRules, Vec<DeltaRow>)> {
+fn plan_redactions(set: &SegmentSet, erased: &Erased) -> Result<(RedactionRules, BTreeMap<Key, Row>)> {
     let mut copies = RedactionRules::default();
     if erased.is_empty() {
-        return Ok((copies, Vec::new()));
+        return Ok((copies, BTreeMap::new()));
     }
     let found = search(set, erased, &|| true)?;
     for step in found.steps {
@@ -135,7 +213,11 @@ fn plan_redactions(set: &SegmentSet, erased: &Erased) -> Result<(RedactionRules,
     let mut rows = found.rows;
     copies.rows.extend(rows.keys().map(Key::encode));
     rows.extend(erased.iter().map(|(user, one)| (Key::Erased(*user), Row::Erased(*one))));
-    Ok((copies, rows.iter().map(|(key, row)| DeltaRow { key: key.encode(), value: Some(row.encode()) }).collect()))
+    Ok((copies, rows))
+}
+
+fn drop_rules(erased: &Erased) -> DropRules {
+    DropRules { erasures: erased.iter().map(|(user, one)| (*user, one.upto)).collect(), ..DropRules::default() }
 }
 
 fn has_data_to_drop(segment: &Arc<Segment>, rules: &DropRules) -> Result<bool> {

@@ -6,6 +6,7 @@
 //! | [`bootstrap`] | Writes new shards with initial content |
 //! | [`point_in_time`] | Replays a backup's log up to a target time |
 //! | [`erasure`] | Repeats later erasures on restored segments |
+//! | `reshard` | Writes the data of a backup as a different number of shards |
 //! | [`causality`] | Checks that the restored shards' outboxes and inboxes match, and repairs them if not |
 //! | [`new_history`] | Gives restored shards their voters and a new history id |
 //! | [`survivor`] | Recovers from a lost majority, using the replicas of the surviving nodes |
@@ -18,6 +19,8 @@ pub mod erasure;
 pub(crate) mod inspect;
 pub mod new_history;
 pub mod point_in_time;
+#[doc(hidden)]
+pub mod reshard;
 pub mod survivor;
 
 #[doc(hidden)]

@@ -258,6 +258,9 @@ impl ShardSweep<'_> {
         let segments = sealed.segments();
         let Some(first) = segments.iter().position(|segment| segment.span().upto > told) else { return Ok(None) };
         let before = first.checked_sub(1).map_or(TimeMs(0), |last| segments[last].info().log_time);
+        // A change of the shard count gives all its segments the same log time, however old their records are.
+        let alike = segments[first..].iter().map(|segment| segment.info()).take_while(|info| info.log_time == before);
+        let before = alike.filter(|info| info.counts.records > 0).map(|info| info.first_time).fold(before, TimeMs::min);
         let age_ms_max = self.core.limits.webhook_age_seconds.saturating_mul(1000);
         Ok(Some(before.max(TimeMs(now.0.saturating_sub(age_ms_max)))))
     }

@@ -34,6 +34,9 @@ pub enum FetchOutcome {
 /// Downloads the log entries written since the backup `before`, and lists their files in the new backup `save`.
 pub fn fetch(remote: &Remote, store: &Store, before: &Save, save: &mut Save) -> anyhow::Result<FetchOutcome> {
     store.remove_entries(save.save)?;
+    if save.has_split_since(before) {
+        return Ok(FetchOutcome::Missing(format!("a shard has been split since backup {}", before.save)));
+    }
     save.since = Some(before.save);
     let dir = store.entries_dir(save.save);
     private::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
@@ -42,7 +45,7 @@ pub fn fetch(remote: &Remote, store: &Store, before: &Save, save: &mut Save) -> 
         store.remove_entries(save.save)?;
         save.since = None;
         save.shards.iter_mut().for_each(|shard| shard.entries = None);
-        return Ok(FetchOutcome::Missing(missing));
+        return Ok(FetchOutcome::Missing(format!("{missing}; see journal.keep_for_backups")));
     }
     sync_dir(&dir)?;
     sync_dir(dir.parent().context("the entries directory has no parent")?)?;

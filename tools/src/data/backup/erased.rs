@@ -2,7 +2,8 @@
 //!
 //! Invariant: an erasure recorded in any backup applies to every backup, especially older ones. It covers the messages
 //! sent before the erasure was requested. If the backup has the same history id (the same timeline of the cluster),
-//! "before" is decided by log index. Otherwise it is decided by log timestamp.
+//! "before" is decided by log index. Otherwise it is decided by log timestamp. The children of a split continue their
+//! parent's log, so their erasures apply to it too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,10 +63,17 @@ impl KnownErasures {
         let (disk, cache) = (store.disk(), Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)));
         let history = save.history_id()?;
         for shard in &save.shards {
-            let noted = self.noted.entry((history, ShardId(shard.shard))).or_default();
-            for info in shard.manifest()?.segments().iter().filter(|info| seen.insert((history, info.path()))) {
+            let (manifest, mut logs) = (shard.manifest()?, vec![ShardId(shard.shard)]);
+            for info in manifest.segments().iter().rev().filter(|info| seen.insert((history, info.path()))) {
                 let segment = Arc::new(SegmentSet::open_listed(&disk, info, &cache)?);
-                erased_again::noted(&segment)?.into_iter().for_each(|(user, one)| merge_erasure(noted, user, one));
+                // A new erasure comes with a new last segment.
+                if info.span.last == manifest.last() {
+                    logs.extend(erased_again::ancestors(&segment)?);
+                }
+                for (user, one) in erased_again::noted(&segment)? {
+                    logs.iter()
+                        .for_each(|log| merge_erasure(self.noted.entry((history, *log)).or_default(), user, one));
+                }
             }
         }
         Ok(())
@@ -80,7 +88,14 @@ impl KnownErasures {
         for (user, one) in self.noted.get(&(history, manifest.shard())).into_iter().flatten() {
             merge_erasure(&mut erased, *user, ErasedRow { upto: one.upto.min(last), ..*one });
         }
+        let in_this_history = self.latest_request_times(|of| of == history);
         for (user, asked) in self.latest_request_times(|of| of != history) {
+            // An import or a change of the shard count has already left these messages out. Its log indexes do not
+            // follow time, so repeating the erasure would also remove the user's later messages.
+            let is_left_out = erased.get(&user).is_some_and(|one| one.upto == LogIndex(0));
+            if is_left_out && in_this_history.get(&user) == Some(&asked) {
+                continue;
+            }
             let upto = erased_again::last_entry_at(set, asked)?;
             merge_erasure(&mut erased, user, ErasedRow { upto, asked });
         }

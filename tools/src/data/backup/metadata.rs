@@ -91,8 +91,14 @@ impl Save {
 
     /// Whether this backup is a later state of the same logs as `other`, whatever the clock showed at either.
     pub fn supersedes(&self, other: &Save) -> bool {
-        let mut shards = self.shards.iter().zip(&other.shards);
-        self.save > other.save && self.history == other.history && shards.all(|(a, b)| a.upto_index >= b.upto_index)
+        let has_advanced = self.shards.len() == other.shards.len()
+            && self.shards.iter().zip(&other.shards).all(|(a, b)| a.upto_index >= b.upto_index);
+        self.save > other.save && self.history == other.history && (has_advanced || self.has_split_since(other))
+    }
+
+    /// Whether a shard was split between `other` and this backup. Nothing else adds shards to a history.
+    pub fn has_split_since(&self, other: &Save) -> bool {
+        self.history == other.history && self.shards.len() > other.shards.len()
     }
 
     /// Parses the backup's history id, which identifies the timeline of the cluster's data. A restore starts a new

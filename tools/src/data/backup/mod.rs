@@ -261,7 +261,7 @@ pub fn save(
     store.put(&save)?;
     saves.push(save.clone());
     let no_points = match between {
-        Some(FetchOutcome::Missing(why)) => Some(format!("{why}; see journal.keep_for_backups")),
+        Some(FetchOutcome::Missing(why)) => Some(why),
         Some(FetchOutcome::Kept) | None => None,
     };
     Ok(CompletedBackup {
@@ -377,6 +377,9 @@ fn chain_to(store: &Store, at: TimeMs) -> anyhow::Result<Vec<Save>> {
 /// Builds the error for a time `at` that cannot be restored. The error names the nearest times that can.
 fn unrestorable_time_error(saves: &[Save], at: TimeMs) -> anyhow::Error {
     let said = crate::common::time::log_time;
+    let why = points::around_split(saves, at).map_or(String::new(), |(before, after)| {
+        format!(", because a shard was split between backups {} and {}", before.save, after.save)
+    });
     let points = points::restorable_ranges(saves).into_iter().flat_map(|range| [range.from, range.to]);
     let points = points.map(|point| (point, format!("--at {}", said(point))));
     let saves = saves.iter().map(|save| {
@@ -389,6 +392,6 @@ fn unrestorable_time_error(saves: &[Save], at: TimeMs) -> anyhow::Error {
     let nearest: Vec<_> = nearest.into_iter().flatten().map(|(_, words)| words).collect();
     match nearest[..] {
         [] => anyhow!("no backup has been made yet"),
-        _ => anyhow!("{} cannot be restored exactly; nearest restore points: {}", said(at), nearest.join(", ")),
+        _ => anyhow!("{} cannot be restored exactly{why}; nearest restore points: {}", said(at), nearest.join(", ")),
     }
 }

@@ -74,6 +74,13 @@ pub fn chain_to(saves: &[Save], at: TimeMs) -> Option<&[Save]> {
     Some(&chain[base..=base + last])
 }
 
+/// Returns the two backups around `at`, if a shard was split between them. The second then has no log entries.
+pub fn around_split(saves: &[Save], at: TimeMs) -> Option<(&Save, &Save)> {
+    saves.iter().zip(saves.iter().skip(1)).find(|(before, save)| {
+        save.has_split_since(before) && (before.common_log_time_ms()..save.log_time_ms()).contains(&at.0)
+    })
+}
+
 fn restorable_range(chain: &[Save]) -> Option<Range> {
     let (first, [_, .., last]) = (chain.first()?, chain) else { return None };
     non_empty_range(first.log_time_ms(), last_restore_point(last))
