@@ -19,6 +19,8 @@
 
 mod interleaving;
 mod source;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 use std::collections::BTreeSet;

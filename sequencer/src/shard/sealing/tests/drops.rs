@@ -257,3 +257,8 @@ fn an_interrupted_rewrite_leaves_the_old_or_new_segment_and_resumes() {
         }
     }
 }
+
+#[test]
+fn replicas_that_drop_at_different_times_split_into_the_same_children() {
+    super::filter::assert_replicas_get_equal_children(&Scenario::build_scenario().log);
+}

@@ -4,6 +4,7 @@ mod compaction;
 mod drops;
 mod eviction;
 mod expiry;
+mod filter;
 mod install;
 mod redactions;
 mod replica;

@@ -75,6 +75,7 @@ fn a_replica_that_skips_plans_ends_with_the_same_segments_and_rows() {
     lazy.journal.close();
     let restarted = Replica::open(&lazy.disk.crash(Survives::Everything));
     assert_eq!((restarted.digest(), eager.digest()), (digest, digest), "no current row is lost");
+    super::filter::assert_replicas_get_equal_children(&log);
 }
 
 #[test]
