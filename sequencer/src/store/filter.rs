@@ -27,9 +27,9 @@ use logstore::segment::{
 use logstore::{Manifest, SegmentSet};
 
 use super::{Row, delta};
-use crate::Result;
 use crate::row::ShardTable;
 use crate::state::{AuditLog, ConversationRow, Figures, Key, OwnRow, ReportLog};
+use crate::{Level, Result};
 
 /// One of the two shards that a split creates.
 #[derive(Clone, Debug)]
@@ -124,6 +124,8 @@ impl Child {
         let row = match delta::decode_value(parent, &key, value)? {
             Row::Shard(mut row) => {
                 row.own = row.own.for_child(self.shard, &self.table);
+                // A row from before the upgrade could not store the new table.
+                row.own.level = row.own.level.max(Level::NINTH);
                 totals.store_in(&mut row.own);
                 Row::Shard(row)
             }

@@ -143,6 +143,20 @@ impl OwnRow {
         row
     }
 
+    /// Makes a new shard's history, level, time and ids at least as advanced as those of `old`.
+    #[doc(hidden)]
+    pub fn continue_after(&mut self, old: &OwnRow) {
+        if old.incarnation > self.incarnation {
+            (self.history, self.incarnation) = (old.history, old.incarnation);
+        }
+        if old.time > self.time {
+            (self.time, self.clock) = (old.time, old.clock.clone());
+        }
+        self.level = self.level.max(old.level);
+        self.last_record = self.last_record.max(old.last_record);
+        self.last_user = self.last_user.max(old.last_user);
+    }
+
     /// Marks the buckets `first..=last` as owned, in a copy of the row that has no bucket table.
     pub(crate) fn mark_owned(&mut self, first: Bucket, last: Bucket) {
         for word in first.0 / 64..=last.0 / 64 {
