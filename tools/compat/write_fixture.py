@@ -13,7 +13,8 @@ nodes with three replicas of each shard. Each holds:
     native/         a native export after round 2
     saved.jsonl     a JSON Lines export after round 2
 
-Signing keys are left out. An existing fixture is never overwritten.
+From level 9, the placed cluster splits a shard after round 1 and a child after round 2, and is killed during a third
+split. Signing keys are left out. An existing fixture is never overwritten.
 """
 
 import argparse
@@ -25,7 +26,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from processes import Server, Skein
+from processes import Server, Skein, wait_until
 from scenario import Round, answer
 
 # Segments are merged only after they have left the deduplication window of two minutes.
@@ -72,6 +73,21 @@ def move_replica(skein: Skein) -> None:
     skein.admin("cluster", "move", "--shard", "0", "--from", source, "--to", target, "--wait")
 
 
+def split(server: Server, shard: int) -> None:
+    if server.replicas:
+        server.skein.admin("cluster", "split", str(shard), "--wait")
+
+
+def begin_split(server: Server, shard: int) -> None:
+    """Stops node 3, which holds every shard, so that the fixture holds a queued split and the other nodes' copies."""
+    if not server.replicas:
+        return
+    server.processes[2].kill()
+    time.sleep(SETTLE_SECONDS)
+    request = ["cluster", "split", str(shard), "-o", "json"]
+    wait_until(lambda: json.loads(server.skein.admin(*request))["replicas_ready"] == 2, "two nodes to copy the shard")
+
+
 def without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
     entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
     return entry
@@ -84,6 +100,7 @@ def record(server: Server, out: Path, scratch: Path) -> None:
     rounds[0].play()
     import_live(skein, scratch, 0)
     merge(skein)
+    split(server, 0)
 
     rounds[1].erasure()
     skein.admin("backup", "save", str(out / "backups"))
@@ -97,15 +114,18 @@ def record(server: Server, out: Path, scratch: Path) -> None:
     skein.admin("export", "--format", "native", "--out", str(out / "native"))
     skein.admin("export", "--format", "jsonl", "--out", str(out / "saved.jsonl"))
 
+    split(server, 2)
     rounds[2].erasure()
     rounds[2].play()
     # The commands of the first import are no longer in the journal.
     import_live(skein, scratch, 4)
     time.sleep(SETTLE_SECONDS)
+    begin_split(server, 1)
     server.kill()
     shutil.copytree(skein.data_dir, out / "data", ignore=shutil.ignore_patterns("keys", "*.log", "skein.lock"))
 
     server.start()
+    split(server, 1)
     skein.admin("export", "--format", "jsonl", "--out", str(out / "data.jsonl"))
     lines = [answer(skein, one.number, check, began_ms) for one in rounds for check in one.checks]
     (out / "answers.jsonl").write_text("".join(lines), encoding="utf-8")

@@ -221,6 +221,11 @@ async fn clients_stay_connected_when_the_replica_count_is_lowered_and_older_gate
     .await;
     let refusal = set_replicas(3, true).await.err().unwrap_or_default();
     assert!(refusal.message.contains("127.0.0.1:7"), "as many replicas as nodes: {}", refusal.message);
+    let grow = proto::SplitShards { grow: true, grow_to: 2 * u32::from(SHARDS), ..Default::default() };
+    let mut other_admin = Raw::signed_in(&nodes[0], &admin_token(&nodes[0])).await;
+    let refusal =
+        other_admin.call::<proto::ShardPlacement>(Operation::SplitShards, &grow).await.err().unwrap_or_default();
+    assert!(refusal.message.contains("cannot follow a split: 127.0.0.1:7"), "{}", refusal.message);
     drop(older);
     wait_for("the change to have begun", async || set_replicas(1, false).await.is_ok()).await;
     chat.exchange_while_moving(&nodes[0]).await;
