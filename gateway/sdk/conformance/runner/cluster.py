@@ -103,6 +103,11 @@ class Cluster:
         for node in self.nodes:
             eventually(node.check_ready)
 
+    def administer(self, *arguments: str) -> None:
+        """Runs a `skein cluster` command through node 1."""
+        target = ("--server", f"127.0.0.1:{self.nodes[0].tcp_port}", "--admin-key", self.server.keys / "admin.pem")
+        self.server.run_command("cluster", *arguments, *target)
+
     def back_up(self) -> None:
         node = self.nodes[0]
         source = ("--data-dir", str(node.data), "--server", f"127.0.0.1:{node.tcp_port}")

@@ -84,6 +84,14 @@ def check_event(world: World, user: str, name: str, code: str | None) -> None:
         raise Failure(f"the event is {event}")
 
 
+@step(r"(\w+) was never reset")
+def check_never_reset(world: World, user: str) -> None:
+    driver = world.driver(user)
+    driver.handle_waiting_lines()
+    if driver.events["reset"]:
+        raise Failure(f"{user} was reset")
+
+
 @step(r"(\w+) has connected once")
 def check_connected_once(world: World, user: str) -> None:
     driver = world.driver(user)

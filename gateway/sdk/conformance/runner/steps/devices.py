@@ -2,16 +2,19 @@
 
 import random
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 
 from device import Device
 from link import Lane
 from waiting import NotYet, eventually
 from world import World
 
+from .server import split_shards
 from .syntax import IN_CONVERSATION, expand, step
 
 FILE_TYPE = "application/pdf"
 TOKEN_PREFIX_CHARS = 32
+SEND_INTERVAL_SECONDS = 0.05
 
 
 @step(r"start (\w+)(?: on node (\d+))?")
@@ -44,6 +47,16 @@ def send_messages(world: World, user: str, texts: str, name: str | None) -> None
         driver.write({"command": "send", "conversation": world.conversation(name).id, "text": text})
     for _ in expand(texts):
         driver.take_event("queued")
+
+
+@step(r"every shard splits while (\w+) sends (.+?)" + IN_CONVERSATION)
+def send_during_splits(world: World, user: str, texts: str, name: str | None) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        splits = pool.submit(split_shards, world)
+        for text in expand(texts):
+            send_messages(world, user, text, name)
+            wait([splits], SEND_INTERVAL_SECONDS)
+        splits.result()
 
 
 @step(r"(\w+) queues a file of (\d+) bytes as (\w+)" + IN_CONVERSATION)

@@ -34,6 +34,11 @@ def pause_node(world: World, action: str, number: str) -> None:
     world.node(number).set_paused(action == "pause")
 
 
+@step(r"split every shard")
+def split_shards(world: World) -> None:
+    world.cluster.administer("split", "--all", "--wait")
+
+
 @step(r"back up")
 def back_up(world: World) -> None:
     world.cluster.back_up()
