@@ -75,7 +75,7 @@ enum DispatcherWork {
     Join(ResumingConnections),
 }
 
-/// Dispatches the shard's log entries as they are applied, until the shard stops or `stop` is set.
+/// Dispatches the shard's log entries as they are applied, until the shard stops or retires, or `stop` is set.
 pub(super) async fn run_dispatcher(
     tail: Arc<ShardTail>,
     mut reader: TailReader,
@@ -95,7 +95,9 @@ pub(super) async fn run_dispatcher(
         match next {
             Some(DispatcherWork::Step(TailStep::Batches(batches))) => {
                 for batch in batches.iter() {
-                    dispatch_batch(&tail, batch, &sinks).await;
+                    if dispatch_batch(&tail, batch, &sinks).await.is_none() {
+                        return tail.closed.store(true, Ordering::Release);
+                    }
                     tail.set_last_dispatched(batch.applied.index);
                 }
                 let has_records = batches.iter().any(|batch| !batch.applied.records.is_empty());
@@ -121,19 +123,21 @@ pub(super) async fn run_dispatcher(
     }
 }
 
-async fn dispatch_batch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &GatewayDeliverySinks) {
+/// Returns `None` without delivering anything if the shard has retired meanwhile.
+async fn dispatch_batch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &GatewayDeliverySinks) -> Option<()> {
     let receiver = |parked| [source_id(parked, tail.id), parked].into_iter().find(|id| sinks.has(*id));
     tail.idle.subscribe_parked(tail.id, &batch.applied.placed, &tail.hub, receiver);
     let is_heard = !tail.hub.lock().is_empty();
     // Skip reading the privacy restrictions if nobody is subscribed. A connection that subscribes after the check above
     // gets this log entry in its subscription response, not through live delivery.
     let privacy =
-        if is_heard { RecipientRestrictions::of(tail, batch).await } else { RecipientRestrictions::default() };
+        if is_heard { RecipientRestrictions::of(tail, batch).await? } else { RecipientRestrictions::default() };
     let deliveries = tail.hub.lock().dispatch_with_privacy(batch, &privacy);
     send_to_gateways(deliveries, sinks);
     if batch.applied.opened {
         resubscribe_all(tail, batch.applied.index, sinks);
     }
+    Some(())
 }
 
 pub(super) fn send_to_gateways(deliveries: Deliveries, sinks: &GatewayDeliverySinks) {

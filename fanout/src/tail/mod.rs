@@ -352,6 +352,10 @@ impl Tails {
         fence.exclude_blocked_mentions(&tail.sequencer).await;
         let generation = fence.generation;
         let attachment = fence.read(&*tail.shard).await?;
+        // Some of those reads hide their errors, and a retired shard refuses them.
+        if tail.shard.is_retired() {
+            return Err(sequencer::Error::Retired { shard }.into());
+        }
         if tail.hub.lock().is_current(generation) {
             return Ok(attachment);
         }

@@ -32,14 +32,14 @@ pub(super) struct RecipientRestrictions {
 impl RecipientRestrictions {
     /// Looks up the privacy restrictions for a log entry. This rarely reads from disk: applying the entry loaded its
     /// conversations into memory, and they are still there unless the dispatcher is far behind.
-    pub async fn of(tail: &ShardTail, batch: &TailBatch) -> RecipientRestrictions {
+    ///
+    /// Returns `None` once the shard is retired, because it then refuses the lookups. Neither this entry nor a later one
+    /// may be delivered: the devices get them when they catch up with the children.
+    pub async fn of(tail: &ShardTail, batch: &TailBatch) -> Option<RecipientRestrictions> {
         let receipts = receipt_restrictions(tail, &batch.applied.cursors).await;
         let sender_only = find_sender_only_records(tail, &batch.applied.records).await;
-        RecipientRestrictions {
-            receipts,
-            sender_only,
-            blocked_mentions: blocked_mentions::find_blocked_mentions(tail, batch).await,
-        }
+        let blocked_mentions = blocked_mentions::find_blocked_mentions(tail, batch).await;
+        (!tail.shard.is_retired()).then_some(RecipientRestrictions { receipts, sender_only, blocked_mentions })
     }
 
     /// Whether the message at `position` mentions or replies to anyone who has blocked its sender.

@@ -209,7 +209,7 @@ impl ResumingConnections {
                     return Err(MissedEntries(upto));
                 }
                 if !self.hub.is_empty() {
-                    let privacy = RecipientRestrictions::of(tail, entry).await;
+                    let privacy = RecipientRestrictions::of(tail, entry).await.ok_or(MissedEntries(upto))?;
                     send_to_gateways(self.hub.dispatch_with_privacy(entry, &privacy), sinks);
                 }
                 self.upto = entry.applied.index;

@@ -10,9 +10,10 @@ use fanout::tail::{Device, GatewayId, Listener, Subscription};
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 use logstore::id::{ConnectionId, ConversationId, HistoryId, NodeId, ShardId, UserId};
+use sequencer::ShardTable;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::link::{LinkServer, LinkTarget, Placement, ShardRanges};
+use super::link::{LinkServer, LinkTarget, Placement};
 use super::local::{LocalCore, auditor};
 use super::source::{Dial, Sources};
 use super::{
@@ -47,7 +48,10 @@ impl NodeLinks {
 
 impl<G: GatewayHandle> CombinedCore<G> {
     pub(crate) fn new(local: Arc<LocalCore>) -> Arc<CombinedCore<G>> {
-        Arc::new(CombinedCore { sources: Sources::new(Some(local.clone()), local.shards().len()), local })
+        Arc::new(CombinedCore {
+            sources: Sources::new(Some(local.clone()), local.sequencer().shard_table().clone()),
+            local,
+        })
     }
 
     /// Starts the deliveries to this node's gateway and to those of other nodes. Called once. A node that takes no
@@ -76,14 +80,16 @@ impl<G: GatewayHandle> CombinedCore<G> {
     async fn find_sources(self: Arc<Self>) {
         let follow_placement = async {
             loop {
-                self.sources.set_placement(self.placement());
-                tokio::time::sleep(PLACEMENT_POLL_INTERVAL).await;
+                let placement = self.placement();
+                let split = self.local.sequencer().until_table_after(placement.table().epoch());
+                self.sources.set_placement(placement);
+                let _ = tokio::time::timeout(PLACEMENT_POLL_INTERVAL, split).await;
             }
         };
         tokio::select! {
             biased;
             () = follow_placement => {}
-            () = self.sources.clone().maintain(ShardRanges::of(self.local.sequencer()), self.dial()) => {}
+            () = self.sources.clone().maintain(self.dial()) => {}
         }
     }
 
@@ -114,16 +120,16 @@ impl<G: GatewayHandle> Core for CombinedCore<G> {
         self.local.history()
     }
 
-    fn shards(&self) -> Arc<[ShardId]> {
-        self.local.shards()
+    fn shard_table(&self) -> Arc<ShardTable> {
+        self.sources.shard_table()
     }
 
-    fn shard_of(&self, conversation: ConversationId) -> Option<ShardId> {
-        Some(self.local.sequencer().handle_of(conversation).id())
+    fn shard_of(&self, conversation: ConversationId) -> ShardId {
+        self.local.sequencer().handle_of(conversation).id()
     }
 
-    fn place_index_shard(&self, user: UserId) -> Option<ShardId> {
-        self.local.place_index_shard(user)
+    fn uses_place_index(&self) -> bool {
+        self.local.sequencer().uses_place_index()
     }
 
     /// Always false: the gateway verifies tokens with the node's keys, and other nodes trust this one.

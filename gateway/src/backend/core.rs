@@ -14,7 +14,7 @@ use fanout::service::{CheckedRequest, Done, Outgoing, SendOutcome};
 use fanout::tail::{Device, GatewayId, Listener, Subscription};
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, ConversationId, HistoryId, LogIndex, ShardId, UserId};
-use sequencer::{ProposalError, Shard};
+use sequencer::{ProposalError, Shard, ShardTable};
 
 use super::caller::Caller;
 use super::handles::ConnectionHandle;
@@ -72,15 +72,15 @@ pub(crate) trait Core: Send + Sync + 'static {
     /// The cluster's history id, which identifies one timeline of its data. A restore starts a new one.
     fn history(&self) -> HistoryId;
 
-    /// The cluster's shard ids, in ascending order.
-    fn shards(&self) -> Arc<[ShardId]>;
+    /// The newest shard table that the gateway knows. [`super::GatewayHandle::shards_split`] follows each change.
+    fn shard_table(&self) -> Arc<ShardTable>;
 
-    /// The shard that stores a conversation. `None` if the core node runs a release that does not say.
-    fn shard_of(&self, conversation: ConversationId) -> Option<ShardId>;
+    /// The shard that stores a conversation.
+    fn shard_of(&self, conversation: ConversationId) -> ShardId;
 
-    /// The shard whose subscription response lists the user's other shards ([`Missed::places`]) once the place index is
-    /// in use. `None` if the cluster is not known to build that index: the connection then subscribes to all shards.
-    fn place_index_shard(&self, user: UserId) -> Option<ShardId>;
+    /// Whether the cluster is known to build the place index, by which a user's home shard lists their other shards
+    /// ([`Missed::places`]). If not, connections subscribe to all shards.
+    fn uses_place_index(&self) -> bool;
 
     /// Whether the core node verifies each caller's token and returns a proof of that, so that the gateway need not
     /// verify the token.

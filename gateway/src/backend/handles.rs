@@ -92,6 +92,9 @@ pub(crate) trait GatewayHandle: TailSink {
     /// All other subscribers resubscribe, as do those without a token proof if `needs_proof` is set.
     fn change_sources(&self, stopped_at: &[(ShardId, Option<LogIndex>)], needs_proof: bool) -> Resuming;
 
+    /// Handles a new shard table: asks the connections that follow a retired shard to reconnect.
+    fn shards_split(&self);
+
     /// The connected devices, each with its user.
     fn devices(&self) -> Vec<(UserId, Device)>;
 

@@ -9,7 +9,7 @@ use fanout::tail::{Attachment, Device, ShardSource, Subscription};
 use fanout::{RequestError, device_limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use logstore::id::{ConnectionId, ConversationId, LogIndex, ShardId, UserId};
+use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
 use sequencer::state::SYSTEM_USER;
 
 use super::caller::Caller;
@@ -45,14 +45,6 @@ impl LocalCore {
             Some(replica) => Err(SubscribeError::classify(fault, &replica, cursor).await),
             None => Err(SubscribeError::Refused(fault)),
         }
-    }
-
-    pub(super) fn shards(&self) -> Arc<[ShardId]> {
-        self.sequencer.handles().iter().map(|shard| shard.id()).collect()
-    }
-
-    pub(super) fn place_index_shard(&self, user: UserId) -> Option<ShardId> {
-        self.sequencer.uses_place_index().then(|| self.sequencer.handle_of(ConversationId::system(user)).id())
     }
 
     pub(super) fn answer_now(&self, caller: Caller, operation: Operation, body: &Bytes) -> Option<Answer> {

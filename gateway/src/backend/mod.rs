@@ -14,6 +14,7 @@
 //! | `combined`, `remote` | [`Core`] on a node, and in a standalone gateway |
 //! | `in_process` | the calls into this process's core, from `combined` and from the link server |
 //! | `source` | the replica that each shard's live deliveries come from |
+//! | `per_shard` | state for each shard, which grows when shards split |
 //! | `ipconf` | the list of gateways that clients may connect to |
 //! | `link` | the protocol between a gateway process and a core process |
 //! | `request_id`, `trace_context` | what connects a request's log events and spans in both processes |
@@ -31,6 +32,7 @@ pub(crate) mod ipconf;
 pub(crate) mod link;
 pub(crate) mod local;
 mod missed;
+mod per_shard;
 pub(crate) mod remote;
 mod request_id;
 mod session_check;
@@ -45,5 +47,6 @@ pub(crate) use entry_encoder::{EncodedEntry, EntryEncoder, RecordSpan};
 pub(crate) use handlers::cursors_reply;
 pub(crate) use handles::{ConnectionHandle, GatewayHandle, Resuming};
 pub(crate) use missed::{Missed, MissedPart};
+pub(crate) use per_shard::PerShard;
 pub(crate) use request_id::RequestId;
 pub(crate) use session_check::SessionCheckBody;

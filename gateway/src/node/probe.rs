@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use logstore::id::NodeId;
+use logstore::id::{NodeId, ShardId};
+use sequencer::cluster::SplitStage;
 use sequencer::{Sequencer, ShardHandle};
 
 use crate::edge::http::{ProbeShardsFn, ShardProbe};
@@ -21,8 +22,26 @@ const PROBED_SHARDS_MIN: usize = 3;
 pub(super) fn readiness_probes(sequencer: Arc<Sequencer>, node: NodeId) -> ProbeShardsFn {
     Arc::new(move || {
         let probes: Vec<_> = shards_to_probe(&sequencer, node).into_iter().map(|shard| probe(shard, node)).collect();
-        futures::future::join_all(probes).boxed()
+        let sequencer = sequencer.clone();
+        async move {
+            let mut probes = futures::future::join_all(probes).await;
+            for probe in probes.iter_mut().filter(|probe| !probe.ready && probe.troubles.is_empty()) {
+                probe.is_fault_elsewhere |= may_pause_for_split(&sequencer, ShardId(probe.shard));
+            }
+            probes
+        }
+        .boxed()
     })
+}
+
+/// Whether a shard is the parent or a child of the split that is taking effect. No other node would serve it better.
+fn may_pause_for_split(sequencer: &Sequencer, shard: ShardId) -> bool {
+    let (table, map) = (sequencer.shard_table(), sequencer.cluster_map());
+    let mut splits = map.iter().flat_map(|map| &map.splits().waiting);
+    table.is_retired(shard)
+        || splits.any(|split| {
+            table.parent(shard) == Some(split.parent) || (shard == split.parent && split.stage != SplitStage::Copying)
+        })
 }
 
 fn shards_to_probe(sequencer: &Sequencer, node: NodeId) -> Vec<Arc<ShardHandle>> {

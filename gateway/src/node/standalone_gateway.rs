@@ -154,7 +154,7 @@ impl GatewayNode {
 /// Spares the first clients a retry. A shard that is down must not keep them from the others.
 async fn wait_briefly_for_sources(cores: &RemoteCore<Gateway>) {
     let deadline = Instant::now() + SOURCES_TIMEOUT;
-    while Instant::now() < deadline && !cores.shards().iter().all(|shard| cores.has_source(*shard)) {
+    while Instant::now() < deadline && !cores.shard_table().live().all(|shard| cores.has_source(shard)) {
         tokio::time::sleep(SOURCES_POLL_INTERVAL).await;
     }
 }
@@ -196,12 +196,12 @@ fn readiness_probes(cores: Arc<RemoteCore<Gateway>>) -> ProbeShardsFn {
             UpstreamCoreNode::Core(..) => None,
             UpstreamCoreNode::Nobody(why) => Some(why),
         };
-        let probe = |shard: &logstore::id::ShardId| {
+        let probe = |shard: logstore::id::ShardId| {
             let is_fault_elsewhere = reason.is_none() || cores.is_cluster();
-            let reason = reason.clone().or_else(|| (!cores.has_source(*shard)).then(|| "no replica answers".into()));
+            let reason = reason.clone().or_else(|| (!cores.has_source(shard)).then(|| "no replica answers".into()));
             ShardProbe { shard: shard.0, ready: reason.is_none(), reason, is_fault_elsewhere, ..ShardProbe::default() }
         };
-        let probes: Vec<ShardProbe> = cores.shards().iter().map(probe).collect();
+        let probes: Vec<ShardProbe> = cores.shard_table().live().map(probe).collect();
         async move { probes }.boxed()
     })
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use fanout::tail::{Delivery, LargeGroupSubscribers, TailSink, Target};
 use futures::FutureExt;
 use logstore::id::{
-    BodyHash, ClientMsgId, ConnectionId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId,
+    BodyHash, ClientMsgId, ConnectionId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, ShardId, TimeMs, UserId,
 };
 use logstore::{BodyPlace, RecordHead, RecordKind};
 use sequencer::{Applied, CommittedRecord, CursorMoved, TailBatch};
@@ -50,7 +50,7 @@ fn start_attaching_connections(gateway: &Arc<Gateway>, count: usize, cursor: Log
     let connections: Vec<ConnectionGuard> = (0..count).map(|_| gateway.enter().unwrap()).collect();
     for connection in connections.iter().map(ConnectionGuard::connection) {
         connection.sign_in(ConnectionIdentity { user: UserId(1), attached: true, bodies: true });
-        let feed = Feed::new(connection.id(), gateway.shards(), &[cursor], Bounds::new(gateway.limits()));
+        let feed = Feed::at_positions(connection.id(), &[cursor], Bounds::new(gateway.limits()));
         connection.update(|shared| shared.feed = Some(Box::new(feed)));
         gateway.catch_up(connection);
     }
@@ -93,7 +93,7 @@ fn is_output_deferred(connection: &Connection) -> Option<bool> {
 
 /// Builds the delivery of one record, with seq_id `seq`, in a group that contains all of `members`.
 fn record(gateway: &Gateway, seq: u64, kind: RecordKind, members: &[ConnectionGuard]) -> Delivery {
-    let (shard, index) = (gateway.shards()[0], LogIndex(FUTURE_LOG_INDEX.0 + seq));
+    let (shard, index) = (gateway.core().shard_table().live().next().unwrap(), LogIndex(FUTURE_LOG_INDEX.0 + seq));
     let head = RecordHead {
         conversation: ConversationId::group(1),
         seq: SeqId(seq),
@@ -159,7 +159,7 @@ async fn resubscribing_after_a_delivery_reset_is_limited_by_catch_up_permits() {
     let places = take_free_permits(|| gateway.acquire_catch_up_permit());
     assert!(places.len() < CONNECTIONS / 4, "a few at a time");
 
-    gateway.reset(gateway.shards()[0], LogIndex(1));
+    gateway.reset(ShardId(0), LogIndex(1));
     for connection in connections.iter().map(ConnectionGuard::connection) {
         wait_for("the catch-up to start", async || unconstrained(connection.rounds()).now_or_never().is_none()).await;
     }
@@ -200,7 +200,7 @@ async fn in_a_large_group_a_receipt_arrives_after_its_record_and_all_members_sti
 
     let (conversation, user, read) = (ConversationId::group(1), UserId(1), SeqId(1));
     let moved = CursorMoved { conversation, user, delivered: read, read, read_ordinal: Ordinal(1), kept: None };
-    gateway.receipts(gateway.shards()[0], vec![(moved, 0..1)], vec![last.connection().id()]);
+    gateway.receipts(ShardId(0), vec![(moved, 0..1)], vec![last.connection().id()]);
     let mut out = last.connection().update(|shared| shared.out.split()).unwrap();
     let told = std::iter::from_fn(|| frame::decode(&mut out, 1 << 20).unwrap()).map(|frame| frame.header.operation);
     assert_eq!(told.collect::<Vec<_>>(), [Operation::Deliver, Operation::Receipts].map(Operation::number));

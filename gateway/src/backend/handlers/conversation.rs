@@ -1,10 +1,12 @@
 //! Handlers for conversations: opening a 1:1 conversation, the conversation list, history and retention.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use fanout::service::HistoryQuery;
 use fanout::{Code, RequestError};
-use logstore::id::{SeqId, UserId};
-use sequencer::Retention;
+use logstore::id::{SeqId, ShardId, UserId};
+use sequencer::{Retention, ShardTable};
 
 use super::Answer;
 use super::paging::{DEFAULT_HISTORY_PAGE_SIZE, encode_page, page_size};
@@ -52,8 +54,14 @@ pub(super) async fn list(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
     Ok(encode(&proto::ConversationList {
         conversations: page.items.iter().map(convert::conversation).collect(),
         next_after: page.next_after.unwrap_or_default().into(),
-        missing_slots: page.missing.into_iter().map(convert::slot).collect(),
+        missing_slots: missing_slots(core.sequencer().shard_table(), &page.missing),
     }))
+}
+
+/// Includes the ancestors of each shard, because a client may have stored a conversation's slot before a split.
+fn missing_slots(table: &ShardTable, missing: &BTreeSet<ShardId>) -> Vec<u32> {
+    let shards: BTreeSet<_> = missing.iter().flat_map(|shard| table.ancestors(*shard).chain([*shard])).collect();
+    shards.into_iter().map(convert::slot).collect()
 }
 
 pub(super) async fn trim(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
@@ -82,4 +90,15 @@ pub(super) async fn history(core: &LocalCore, caller: Caller, body: Bytes) -> An
     };
     let page = core.services().messages.history(caller.user, query).await?;
     Ok(encode_page(&page))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_slots_name_each_ancestor_once_and_no_sibling() {
+        let table = ShardTable::from_splits(2, &[ShardId(0), ShardId(3)]).unwrap();
+        assert_eq!(missing_slots(&table, &[ShardId(2), ShardId(5)].into()), [0, 2, 3, 5]);
+    }
 }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use logstore::id::{HistoryId, NodeId, ShardId};
-use sequencer::PeerTls;
+use logstore::id::{HistoryId, NodeId};
+use sequencer::{PeerTls, ShardTable};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
@@ -14,7 +14,7 @@ use super::codec::ProstCodec;
 use super::convert::{self, MalformedMessage};
 use super::core_address::{CoreAddress, decode_cores};
 use super::placement::Placement;
-use super::shard_ranges::ShardRanges;
+use super::shard_table::decode_table;
 use super::{HELLO_METHOD_PATH, proto, transport};
 use crate::auth::PublicKeys;
 
@@ -27,16 +27,16 @@ pub(crate) struct Handshake {
     pub(crate) node: NodeId,
     /// The cluster's history id, which identifies the timeline of its data. A restore from backup starts a new one.
     pub(crate) history: HistoryId,
-    /// The ids of the core node's shards, in ascending order.
-    pub(crate) shards: Arc<[ShardId]>,
+    /// The shard table, as far as the core node knows it.
+    pub(crate) table: Arc<ShardTable>,
     /// The keys that verify tokens.
     pub(crate) keys: PublicKeys,
     /// Whether the core node is a bad place for clients, so that any other is better.
     pub(crate) is_unwell: bool,
     /// Whether the cluster builds the place index, which lists the shards on which each user has conversations.
     pub(crate) has_place_index: bool,
-    /// The shard that owns each range of hash buckets.
-    pub(crate) ranges: ShardRanges,
+    /// Whether the core node can be the source of single shards.
+    pub(crate) has_sources: bool,
     /// Whether the core node is stopping or drained, so that the gateway must switch to another core node.
     pub(crate) is_leaving: bool,
     /// The cluster's core nodes. Empty if the core is standalone or does not report them.
@@ -63,7 +63,7 @@ async fn handshake_at(address: SocketAddr, name: &str, tls: Option<&PeerTls>) ->
     let asked = async {
         let mut grpc = ready_grpc_client(&channel).await?;
         let path = PathAndQuery::from_static(HELLO_METHOD_PATH);
-        let greeting = Request::new(proto::Greeting { proves: true, knows_sources: true });
+        let greeting = Request::new(proto::Greeting { proves: true, knows_sources: true, knows_splits: true });
         grpc.unary(greeting, path, ProstCodec::<_, proto::Greeted>::default()).await
     };
     let greeted = with_timeout(asked).await?.into_inner();
@@ -73,9 +73,7 @@ async fn handshake_at(address: SocketAddr, name: &str, tls: Option<&PeerTls>) ->
 
 impl Handshake {
     fn decode(address: SocketAddr, greeted: proto::Greeted) -> Result<Handshake, MalformedMessage> {
-        let shards =
-            greeted.shards.iter().map(|number| convert::decode_shard_id(*number)).collect::<Result<Arc<[_]>, _>>()?;
-        if shards.is_empty() || !shards.is_sorted_by(|a, b| a < b) {
+        if !greeted.shards.iter().zip(0..).all(|(id, position)| *id == position) {
             return Err(MalformedMessage("shards"));
         }
         let (token, admin) =
@@ -86,14 +84,15 @@ impl Handshake {
             address,
             node,
             history,
-            shards,
+            table: decode_table(greeted.shards.len(), &greeted.splits)?,
             keys,
             is_unwell: greeted.unwell,
             has_place_index: greeted.place_index,
-            ranges: ShardRanges::decode(&greeted.ranges)?,
+            // The ranges and the sources came with the same release.
+            has_sources: !greeted.ranges.is_empty(),
             is_leaving: greeted.leaving,
             cores,
-            placement: greeted.placement.map(Placement::decode),
+            placement: greeted.placement.map(Placement::decode).transpose()?,
         })
     }
 }

@@ -13,7 +13,7 @@ use super::core_address::encode_cores;
 use super::placement::Placement;
 use super::proto;
 use super::server::ServerState;
-use super::shard_ranges::encode_ranges;
+use super::shard_table::{encode_ranges, encode_splits};
 use super::whole_node::serves_all_shards;
 use crate::wire::convert;
 
@@ -34,6 +34,12 @@ fn greet(served: &ServerState, greeting: &proto::Greeting) -> Result<proto::Gree
         return Err(Status::failed_precondition("this core node requires a newer gateway: upgrade the gateway"));
     }
     let sequencer = served.core.sequencer();
+    let table = sequencer.shard_table();
+    if !table.splits().is_empty() && !greeting.knows_splits {
+        return Err(Status::failed_precondition(
+            "this cluster has split a shard, and the gateway is too old to follow splits: upgrade the gateway",
+        ));
+    }
     let needs_sources = !serves_all_shards(sequencer, served.node);
     if needs_sources && !greeting.knows_sources {
         return Err(Status::failed_precondition(
@@ -46,7 +52,8 @@ fn greet(served: &ServerState, greeting: &proto::Greeting) -> Result<proto::Gree
     Ok(proto::Greeted {
         node: served.node.0,
         history: convert::id_bytes(served.core.history().0),
-        shards: served.core.shards().iter().map(|shard| u32::from(shard.0)).collect(),
+        shards: (0..table.issued().into()).collect(),
+        splits: encode_splits(table),
         token_keys: bytes(keys.token),
         admin_keys: bytes(keys.admin),
         leaving: served.is_leaving(),
@@ -54,7 +61,7 @@ fn greet(served: &ServerState, greeting: &proto::Greeting) -> Result<proto::Gree
         unwell: served.core.ailment().is_some(),
         cores: encode_cores(sequencer),
         place_index: sequencer.uses_place_index(),
-        ranges: encode_ranges(sequencer.handle_ranges().into_iter().map(|(begin, shard)| (begin, shard.id()))),
+        ranges: encode_ranges(table),
         placement: needs_sources.then(|| Placement::of(sequencer, None).encode()),
     })
 }

@@ -17,7 +17,7 @@ use hashbrown::HashSet;
 use logstore::id::{ConnectionId, LogIndex, ShardId};
 use parking_lot::Mutex;
 use prost::Message;
-use sequencer::CursorMoved;
+use sequencer::{CursorMoved, Level};
 use tokio::sync::Notify;
 
 use super::progress::ProgressUpdates;
@@ -25,7 +25,7 @@ use super::proto::{self, news};
 use super::source_gate::SourceId;
 use super::subscribers::SubscriberEncoder;
 use super::{BATCH_BYTES, convert, entry};
-use crate::backend::EntryEncoder;
+use crate::backend::{EntryEncoder, PerShard};
 use crate::wire::convert as wire;
 
 /// Maximum backlog per gateway: about a second of a busy node's output.
@@ -34,9 +34,8 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 /// The queue of live updates for one gateway that is connected to this core.
 pub(super) struct LiveQueue {
     id: GatewayId,
-    shards: Arc<[ShardId]>,
     /// One encoder per shard, since a shard's deliveries arrive one at a time.
-    scratch: Box<[Mutex<EntryEncoder>]>,
+    scratch: PerShard<Mutex<EntryEncoder>>,
     queue: Mutex<LiveQueueState>,
     fresh: Notify,
     is_over: AtomicBool,
@@ -48,6 +47,7 @@ pub(super) struct LiveQueue {
     knows_crowds: AtomicBool,
     /// Whether the gateway has reported that its deliveries come from sources, on other links.
     uses_sources: AtomicBool,
+    predates_splits: AtomicBool,
     /// Connections that have sent messages. The send-ordering state that shards keep for a connection is released when
     /// it closes.
     pub(super) senders: Mutex<HashSet<ConnectionId>>,
@@ -66,17 +66,17 @@ struct LiveQueueState {
 impl LiveQueue {
     /// `knows_crowds` says whether the gateway is known to support delta-encoded subscriber lists before it has
     /// reported its status.
-    pub(super) fn new(shards: Arc<[ShardId]>, knows_crowds: bool) -> LiveQueue {
+    pub(super) fn new(knows_crowds: bool) -> LiveQueue {
         LiveQueue {
             id: GatewayId(rand::random()),
-            scratch: shards.iter().map(|_| Mutex::default()).collect(),
-            shards,
+            scratch: PerShard::default(),
             queue: Mutex::default(),
             fresh: Notify::new(),
             is_over: AtomicBool::new(false),
             speaks: AtomicBool::new(false),
             knows_crowds: AtomicBool::new(knows_crowds),
             uses_sources: AtomicBool::new(false),
+            predates_splits: AtomicBool::new(false),
             senders: Mutex::default(),
         }
     }
@@ -101,6 +101,7 @@ impl LiveQueue {
     pub(super) fn record_status_report(&self, report: &proto::Follow) {
         self.knows_crowds.store(report.knows_crowds, Ordering::SeqCst);
         self.uses_sources.store(report.uses_sources, Ordering::SeqCst);
+        self.predates_splits.store(wire::level(report.known_level) < Level::NINTH, Ordering::SeqCst);
         self.speaks.store(true, Ordering::SeqCst);
     }
 
@@ -112,6 +113,11 @@ impl LiveQueue {
     /// Whether the gateway has reported that its deliveries come from sources.
     pub(super) fn uses_sources(&self) -> bool {
         self.uses_sources.load(Ordering::SeqCst)
+    }
+
+    /// Whether the gateway has reported a release that cannot replace its shard table.
+    pub(super) fn predates_splits(&self) -> bool {
+        self.predates_splits.load(Ordering::SeqCst)
     }
 
     /// Tells the gateway to switch to another core node, and sends it the current list of core nodes.
@@ -167,8 +173,7 @@ impl LiveQueue {
 
     /// Queues the records and receipts of one source's next log entry.
     pub(super) fn deliver_from(&self, source: SourceId, delivery: Delivery) {
-        let Ok(slot) = self.shards.binary_search(&delivery.shard) else { return };
-        let mut scratch = self.scratch[slot].lock();
+        let mut scratch = self.scratch[delivery.shard].lock();
         if !delivery.targets.is_empty() || !delivery.places.is_empty() {
             let knows_crowds = self.knows_crowds.load(Ordering::SeqCst);
             let (told, named) = delivery.crowds.split_at(if knows_crowds { delivery.crowds.len() } else { 0 });

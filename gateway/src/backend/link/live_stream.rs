@@ -126,7 +126,7 @@ impl CoreLink {
             Some(news::What::Leads(leads)) => *self.leads.lock() = Some(Arc::new(BucketRangeLeaders::decode(&leads)?)),
             Some(news::What::Cores(list)) => *self.cores.lock() = decode_cores(list.cores),
             Some(news::What::Placement(table)) => {
-                self.placement.send_replace(Some(Arc::new(Placement::decode(table))));
+                self.placement.send_replace(Some(Arc::new(Placement::decode(table)?)));
             }
             Some(news::What::Unhealthy(sources)) => *self.unhealthy.lock() = sources,
             Some(news::What::Hint(hint)) => {

@@ -15,7 +15,7 @@
 //! |---|---|
 //! | gateway | `handshake`, `client`, `request_stream`, `live_stream`, `watermarks`; for sources `source_client`, `source_gate` |
 //! | core | `server`, `hello`, `requests`, `live_queue`, `progress`; for sources `served_sources`, `source_requests` |
-//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `placement`, `listings`, `files`, `core_address`, `status_report` |
+//! | both | `transport`, `codec`, `batches`, `convert`, `entry`, `subscribers`, `leaders`, `placement`, `shard_table`, `listings`, `files`, `core_address`, `status_report` |
 //!
 //! Invariants:
 //!
@@ -51,7 +51,7 @@ mod request_stream;
 mod requests;
 mod served_sources;
 mod server;
-mod shard_ranges;
+mod shard_table;
 mod source_client;
 mod source_gate;
 mod source_requests;
@@ -72,7 +72,6 @@ pub(crate) use live_stream::{LiveStream, StreamEnd};
 pub(crate) use placement::Placement;
 pub(crate) use request_stream::NoResponseReason;
 pub(crate) use server::LinkServer;
-pub(crate) use shard_ranges::ShardRanges;
 pub(crate) use source_gate::{SourceGate, SourceId};
 pub(crate) use watermarks::{ResumeGuard, Watermark};
 

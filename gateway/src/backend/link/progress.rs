@@ -31,6 +31,8 @@ pub(super) struct ProgressUpdates {
     core: Arc<LocalCore>,
     /// The link's sources, if it is a link with sources.
     sources: Option<Arc<ServedSources>>,
+    /// The epoch of the shard table as of which `ranges` was read.
+    epoch: u64,
     ranges: Vec<(Bucket, Arc<ShardHandle>)>,
     leads: Vec<Option<NodeId>>,
     whole_node: WholeNodeProgress,
@@ -44,11 +46,12 @@ pub(super) struct ProgressUpdates {
 impl ProgressUpdates {
     /// Creates a tracker that has sent no progress updates yet, so its first poll reports everything.
     pub(super) fn new(core: Arc<LocalCore>, sources: Option<Arc<ServedSources>>) -> ProgressUpdates {
-        let (ranges, now) = (core.sequencer.handle_ranges(), Instant::now());
+        let now = Instant::now();
         ProgressUpdates {
             core,
             sources,
-            ranges,
+            epoch: 0,
+            ranges: Vec::new(),
             leads: Vec::new(),
             whole_node: WholeNodeProgress::default(),
             ailment: String::new(),
@@ -82,7 +85,12 @@ impl ProgressUpdates {
             return sources.report_health();
         }
         self.next = now + PROGRESS_POLL_INTERVAL;
+        self.follow_splits();
         if are_positions_due {
+            // The gateway's next handshake is refused, with the reason.
+            if queue.predates_splits() && !self.core.sequencer().shard_table().splits().is_empty() {
+                queue.push(news::What::Leaving(true));
+            }
             self.core_list_update_if_changed().into_iter().for_each(|what| queue.push(what));
             if !queue.uses_sources() {
                 self.whole_node.queue_changes(&self.core, queue);
@@ -93,6 +101,14 @@ impl ProgressUpdates {
         }
         self.health_update_if_changed().into_iter().for_each(|what| queue.push(what));
         self.leader_update_if_changed().into_iter().for_each(|what| queue.push(what));
+    }
+
+    /// Makes this poll report the placement and the leaders if the shard table has changed.
+    fn follow_splits(&mut self) {
+        let epoch = self.core.sequencer().shard_table().epoch();
+        if std::mem::replace(&mut self.epoch, epoch) != epoch {
+            (self.ranges, self.leads, self.placement) = (self.core.sequencer().handle_ranges(), Vec::new(), None);
+        }
     }
 
     fn health_update_if_changed(&mut self) -> Option<news::What> {

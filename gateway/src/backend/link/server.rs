@@ -318,7 +318,7 @@ struct GatewayRegistration {
 
 impl GatewayRegistration {
     fn begin(served: Arc<ServerState>, id: u64, has_sources: bool) -> GatewayRegistration {
-        let (queue, tails) = (Arc::new(LiveQueue::new(served.core.shards(), has_sources)), &served.core.tails);
+        let (queue, tails) = (Arc::new(LiveQueue::new(has_sources)), &served.core.tails);
         let sources = has_sources.then(|| Arc::new(ServedSources::new(tails.clone(), queue.clone())));
         let link = ServedLink { queue, sources };
         served.links.lock().insert(id, link.clone());

@@ -10,6 +10,7 @@ use logstore::id::{LogIndex, ShardId};
 use parking_lot::Mutex;
 
 use super::watermarks::Watermark;
+use crate::backend::PerShard;
 
 /// Identifies one of a gateway's sources. It consists of an epoch, which the gateway never reuses, and the shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,8 +30,9 @@ impl SourceId {
     }
 }
 
-/// Each shard's current source and delivery watermark, indexed by shard id.
-pub(crate) struct SourceGate(Box<[Mutex<ShardGate>]>);
+/// Each shard's current source and delivery watermark.
+#[derive(Default)]
+pub(crate) struct SourceGate(PerShard<Mutex<ShardGate>>);
 
 #[derive(Default)]
 struct ShardGate {
@@ -39,31 +41,22 @@ struct ShardGate {
 }
 
 impl SourceGate {
-    /// Creates a gate without sources or watermarks.
-    pub(crate) fn new(shards: usize) -> SourceGate {
-        SourceGate(std::iter::repeat_with(Mutex::default).take(shards).collect())
-    }
-
     /// Calls `deliver` with the shard's watermark, if `source` is the shard's current source.
     pub(crate) fn pass<T>(&self, source: SourceId, deliver: impl FnOnce(&mut Watermark) -> T) -> Option<T> {
-        let mut gate = self.of(source.shard())?.lock();
+        let mut gate = self.0[source.shard()].lock();
         (gate.source == Some(source)).then(|| deliver(&mut gate.watermark))
     }
 
     /// Makes `source` the current source of its shard. Returns the watermark at which the previous source was stopped.
     pub(crate) fn switch(&self, source: SourceId) -> Option<LogIndex> {
-        let mut gate = self.of(source.shard())?.lock();
+        let mut gate = self.0[source.shard()].lock();
         gate.source = Some(source);
         gate.watermark.delivered()
     }
 
     /// The log index up to which a shard's entries have been delivered, if that is known.
     pub(crate) fn delivered(&self, shard: ShardId) -> Option<LogIndex> {
-        self.of(shard)?.lock().watermark.delivered()
-    }
-
-    fn of(&self, shard: ShardId) -> Option<&Mutex<ShardGate>> {
-        self.0.get(usize::from(shard.0))
+        self.0[shard].lock().watermark.delivered()
     }
 }
 
@@ -79,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_late_delivery_of_the_previous_source_is_dropped_and_does_not_move_the_watermark() {
-        let gate = SourceGate::new(2);
+        let gate = SourceGate::default();
         let (old, new) = (SourceId::new(1, SHARD), SourceId::new(2, SHARD));
         assert!(!deliver(&gate, old, 4), "a source that was only opened delivers nothing");
         assert_eq!(gate.switch(old), None);
@@ -92,7 +85,7 @@ mod tests {
 
     #[test]
     fn losing_a_source_during_a_resume_makes_connections_resubscribe() {
-        let (gate, lost) = (SourceGate::new(2), SourceId::new(1, SHARD));
+        let (gate, lost) = (SourceGate::default(), SourceId::new(1, SHARD));
         gate.switch(lost);
         gate.pass(lost, |watermark| watermark.begin_resume(std::sync::Arc::new(())));
         assert!(deliver(&gate, lost, 5));
@@ -101,11 +94,11 @@ mod tests {
 
     #[test]
     fn changing_the_source_of_one_shard_leaves_the_others_alone() {
-        let (gate, other) = (SourceGate::new(2), SourceId::new(1, ShardId(0)));
+        let (gate, other) = (SourceGate::default(), SourceId::new(1, ShardId(0)));
         assert_eq!(gate.switch(other), None);
         gate.switch(SourceId::new(2, SHARD));
         assert!(deliver(&gate, other, 7));
         assert_eq!((gate.delivered(ShardId(0)), gate.delivered(SHARD)), (Some(LogIndex(7)), None));
-        assert!(!deliver(&gate, SourceId::new(3, ShardId(2)), 1), "there is no such shard");
+        assert!(!deliver(&gate, SourceId::new(3, ShardId(2)), 1), "that shard has no source");
     }
 }

@@ -4,6 +4,7 @@
 //! get that node's errors.
 
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,9 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{CORE_IS_LEAVING, RECONNECT_DELAY, RemoteCore, UpstreamCoreNode};
 use crate::backend::GatewayHandle;
-use crate::backend::link::{
-    CoreAddress, CoreLink, Handshake, LinkTarget, LiveStream, ShardRanges, StreamEnd, handshake,
-};
+use crate::backend::link::{CoreAddress, CoreLink, Handshake, LinkTarget, LiveStream, StreamEnd, handshake};
 use crate::backend::source::Dial;
 
 /// Interval between searches for a core node that is well, while the followed one is not.
@@ -96,7 +95,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
     ) -> Result<(Handshake, Arc<CoreLink>, LiveStream), String> {
         let said = |status: tonic::Status| status.message().to_string();
         let (channel, greeted) = handshake(core, self.tls.as_ref()).await.map_err(said)?;
-        if greeted.history != self.history || greeted.shards != self.shards {
+        if greeted.history != self.history || greeted.table.founders() != self.sources.shard_table().founders() {
             return Err(
                 "the core node has a different history id: restart this gateway so that its clients resync".into()
             );
@@ -106,7 +105,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
             return Err(CORE_IS_LEAVING.into());
         }
         self.keys.learn(&greeted.keys);
-        self.place_index.store(greeted.has_place_index.then(|| Arc::new(greeted.ranges.clone())));
+        self.has_place_index.store(greeted.has_place_index, Ordering::Relaxed);
         let target = LinkTarget::new(greeted.node, channel);
         let (link, live) = CoreLink::follow(&target, gateway.clone(), self.listen).await.map_err(said)?;
         Ok((greeted, link, live))
@@ -162,8 +161,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
         link: &Arc<CoreLink>,
         maintaining: Option<AbortOnDropHandle<()>>,
     ) -> Option<AbortOnDropHandle<()>> {
-        // The ranges and the sources came with the same release.
-        if greeted.ranges == ShardRanges::default() {
+        if !greeted.has_sources {
             if let Some(task) = maintaining {
                 task.abort();
                 let _ = task.await;
@@ -171,9 +169,9 @@ impl<G: GatewayHandle> RemoteCore<G> {
             self.sources.use_whole_node(link);
             return None;
         }
-        let all_there = || self.sources.placement().preferring(greeted.node, self.shards.len());
+        let all_there = || self.sources.placement().with_splits_of(greeted.table).preferring(greeted.node);
         self.sources.set_placement(greeted.placement.unwrap_or_else(all_there).preferring_zone(&self.zone));
-        let start = || AbortOnDropHandle::new(tokio::spawn(self.sources.clone().maintain(greeted.ranges, self.dial())));
+        let start = || AbortOnDropHandle::new(tokio::spawn(self.sources.clone().maintain(self.dial())));
         Some(maintaining.unwrap_or_else(start))
     }
 
@@ -188,7 +186,7 @@ impl<G: GatewayHandle> RemoteCore<G> {
             }
             let Some(placement) = placements.borrow_and_update().clone() else { continue };
             let placement = match placement.has_every_shard_on(link.node()) {
-                true => placement.preferring(link.node(), self.shards.len()),
+                true => placement.preferring(link.node()),
                 false => Arc::unwrap_or_clone(placement),
             };
             self.sources.set_placement(placement.preferring_zone(&self.zone));

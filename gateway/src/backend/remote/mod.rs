@@ -19,9 +19,9 @@ mod routes;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use fanout::Code;
 use fanout::service::{CheckedRequest, Done, Outgoing};
@@ -30,7 +30,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, ConversationId, HistoryId, NodeId, ShardId, UserId};
 use parking_lot::Mutex;
-use sequencer::PeerTls;
+use sequencer::{PeerTls, ShardTable};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -39,9 +39,7 @@ use self::routes::Routes;
 use super::caller::Caller;
 use super::core::{Answer, Core, Positions, SubscribeError, runs_where_device_is};
 use super::handles::{ConnectionHandle, GatewayHandle};
-use super::link::{
-    CoreAddress, CoreLink, FileConnections, Handshake, NoResponseReason, Sender, ShardRanges, handshake,
-};
+use super::link::{CoreAddress, CoreLink, FileConnections, Handshake, NoResponseReason, Sender, handshake};
 use super::missed::Missed;
 use super::source::Sources;
 use crate::auth::ClusterKeys;
@@ -64,12 +62,8 @@ pub(crate) struct RemoteCore<G> {
     /// The gateway's zone. Empty if it has none.
     zone: String,
     history: HistoryId,
-    shards: Arc<[ShardId]>,
-    /// The table that gives each user's home shard. Set if, by the latest handshake, the cluster builds the place
-    /// index.
-    place_index: ArcSwapOption<ShardRanges>,
-    /// The table of the first core node that this gateway followed.
-    ranges: ShardRanges,
+    /// Whether, by the latest handshake, the cluster builds the place index.
+    has_place_index: AtomicBool,
     keys: Arc<ClusterKeys>,
     link: watch::Sender<Option<Arc<CoreLink>>>,
     routes: Arc<Routes>,
@@ -117,10 +111,8 @@ impl<G: GatewayHandle> RemoteCore<G> {
             listen,
             zone,
             history: greeted.history,
-            sources: Sources::new(None, greeted.shards.len()),
-            shards: greeted.shards,
-            ranges: greeted.ranges.clone(),
-            place_index: ArcSwapOption::from_pointee(greeted.has_place_index.then_some(greeted.ranges)),
+            sources: Sources::new(None, greeted.table),
+            has_place_index: greeted.has_place_index.into(),
             keys: Arc::new(ClusterKeys::new(&greeted.keys)),
             link,
             followed: Mutex::new(UpstreamCoreNode::Nobody("no core node has been tried yet".into())),
@@ -226,16 +218,17 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
         self.history
     }
 
-    fn shards(&self) -> Arc<[ShardId]> {
-        self.shards.clone()
+    fn shard_table(&self) -> Arc<ShardTable> {
+        self.sources.shard_table()
     }
 
-    fn shard_of(&self, conversation: ConversationId) -> Option<ShardId> {
-        self.ranges.shard_of(conversation)
+    fn shard_of(&self, conversation: ConversationId) -> ShardId {
+        self.sources.shard_of(conversation)
     }
 
-    fn place_index_shard(&self, user: UserId) -> Option<ShardId> {
-        self.place_index.load().as_ref()?.home_shard_of(user)
+    fn uses_place_index(&self) -> bool {
+        // Splitting needs a replica count, which turns the index on, possibly since the handshake.
+        self.has_place_index.load(Ordering::Relaxed) || !self.shard_table().splits().is_empty()
     }
 
     fn verifies_tokens(&self) -> bool {

@@ -23,6 +23,7 @@
 //! - Changing a source closes no connection. Those that were caught up resume from the shard's watermark, and the
 //!   others subscribe again.
 //! - A subscription to a shard without a source fails at once, so that it delays no subscription to another shard.
+//! - The shard table only gains splits. A retired shard loses its source, and its children get theirs like any shard.
 
 mod choice;
 mod links;
@@ -41,27 +42,32 @@ use bytes::Bytes;
 use fanout::tail::{ShardSource, Subscription};
 use fanout::{Code, RequestError};
 use futures::future::join_all;
-use logstore::id::{ConnectionId, ShardId, UserId};
+use logstore::id::{ConnectionId, ConversationId, ShardId, UserId};
+use parking_lot::Mutex;
+use sequencer::ShardTable;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 pub(crate) use self::links::Dial;
 use self::replica::{Replica, Source};
-use super::link::{CoreLink, LiveStream, Placement, ShardRanges, SourceGate, SourceId, StreamEnd};
+use super::link::{CoreLink, LiveStream, Placement, SourceGate, SourceId, StreamEnd};
 use super::local::LocalCore;
-use super::{GatewayHandle, Missed, Positions, SubscribeError};
+use super::{GatewayHandle, Missed, PerShard, Positions, SubscribeError};
 
 /// The retry delay that is suggested while a shard has no source.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// For this long after a split, a child without a source is taken to be opening, which is no fault of this process.
+const CHILD_OPENING_TIME: Duration = Duration::from_secs(10);
 
 /// The sources of a gateway of type `G`.
 pub(crate) struct Sources<G> {
     gateway: OnceLock<Weak<G>>,
     /// The core in this process. `None` in a standalone gateway.
     local: Option<Arc<LocalCore>>,
-    ranges: ArcSwap<ShardRanges>,
     placement: ArcSwap<Placement>,
-    /// Each shard's source, indexed by shard id.
-    current: Box<[ArcSwapOption<Source>]>,
+    /// When the shard table last changed, and the first id that was new in it.
+    last_split: Mutex<Option<(Instant, ShardId)>>,
+    current: PerShard<ArcSwapOption<Source>>,
     /// Set while `current` may hold a new source at which the devices are not registered yet.
     is_switching: AtomicBool,
     /// Set while the placement is about to change.
@@ -74,17 +80,17 @@ pub(crate) struct Sources<G> {
 
 impl<G: GatewayHandle> Sources<G> {
     /// Creates the table without any source; [`Sources::maintain`] opens them.
-    pub(crate) fn new(local: Option<Arc<LocalCore>>, shards: usize) -> Arc<Sources<G>> {
+    pub(crate) fn new(local: Option<Arc<LocalCore>>, table: Arc<ShardTable>) -> Arc<Sources<G>> {
         Arc::new(Sources {
             gateway: OnceLock::new(),
             local,
-            ranges: ArcSwap::default(),
-            placement: ArcSwap::default(),
-            current: std::iter::repeat_with(ArcSwapOption::empty).take(shards).collect(),
+            placement: ArcSwap::from_pointee(Placement::without_nodes(table)),
+            last_split: Mutex::default(),
+            current: PerShard::default(),
             is_switching: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
             last_epoch: AtomicU64::new(0),
-            gate: Arc::new(SourceGate::new(shards)),
+            gate: Arc::default(),
             changed: Notify::new(),
         })
     }
@@ -106,13 +112,31 @@ impl<G: GatewayHandle> Sources<G> {
         self.placement.load_full()
     }
 
-    /// Replaces the table of the shards' nodes. Sources follow it within about a second.
+    pub(crate) fn shard_table(&self) -> Arc<ShardTable> {
+        self.placement.load().table().clone()
+    }
+
+    pub(crate) fn shard_of(&self, conversation: ConversationId) -> ShardId {
+        self.placement.load().table().owner(conversation.bucket())
+    }
+
+    /// Replaces the shards and their nodes, unless `placement` lacks a split that is known here. Sources follow within
+    /// about a second. Calls must not be concurrent.
     pub(crate) fn set_placement(&self, placement: Placement) {
-        let was_paused = self.is_paused.load(Ordering::SeqCst);
-        if was_paused || **self.placement.load() != placement {
+        let (before, epoch) = (self.placement(), placement.table().epoch());
+        let (is_new, has_split) =
+            (epoch >= before.table().epoch() && placement != *before, epoch > before.table().epoch());
+        if has_split {
+            *self.last_split.lock() = Some((Instant::now(), ShardId(before.table().issued())));
+        }
+        if is_new {
             self.placement.store(Arc::new(placement));
-            self.is_paused.store(false, Ordering::SeqCst);
+        }
+        if self.is_paused.swap(false, Ordering::SeqCst) || is_new {
             self.changed.notify_one();
+        }
+        if has_split && let Some(gateway) = self.gateway() {
+            gateway.shards_split();
         }
     }
 
@@ -127,7 +151,10 @@ impl<G: GatewayHandle> Sources<G> {
 
     /// Completes the sentence "waiting for ..." if shards have no source, and this process is to blame.
     pub(crate) fn ailment(&self) -> Option<String> {
-        let (lacking, all) = (self.current.iter().filter(|slot| slot.load().is_none()).count(), self.current.len());
+        let table = self.shard_table();
+        let recent_split = self.last_split.lock().filter(|(at, _)| at.elapsed() < CHILD_OPENING_TIME);
+        let expected = table.live().filter(|shard| recent_split.is_none_or(|(_, first_child)| *shard < first_child));
+        let (lacking, all) = (expected.filter(|shard| !self.has_source(*shard)).count(), table.live_count().into());
         diagnose(lacking, all, || std::os::unix::net::UnixDatagram::unbound().is_ok())
     }
 
@@ -182,12 +209,11 @@ impl<G: GatewayHandle> Sources<G> {
     }
 
     fn source(&self, shard: ShardId) -> Option<Arc<Source>> {
-        self.current.get(usize::from(shard.0))?.load_full()
+        self.current[shard].load_full()
     }
 
     fn home_of(&self, user: UserId) -> ShardId {
-        // The ranges are unknown only while one node delivers every shard.
-        self.ranges.load().home_shard_of(user).unwrap_or_default()
+        self.shard_of(ConversationId::system(user))
     }
 
     /// The proof of a connection's identity. It is empty on a node, which its peers trust.

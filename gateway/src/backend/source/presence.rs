@@ -77,8 +77,9 @@ impl<G: GatewayHandle> Sources<G> {
         operation: Operation,
         body: Bytes,
     ) -> Answer {
-        let (home, deadline) = (self.home_of(caller.user), Instant::now() + SOURCE_WAIT);
+        let deadline = Instant::now() + SOURCE_WAIT;
         while Instant::now() < deadline {
+            let home = self.home_of(caller.user);
             if let Some(source) = self.source(home).filter(|_| !self.is_switching.load(Ordering::SeqCst)) {
                 let answer = source.core_node().call(caller, asker, operation, body.clone()).await;
                 let has_moved = self.source(home).is_none_or(|current| current.id != source.id);
@@ -90,7 +91,7 @@ impl<G: GatewayHandle> Sources<G> {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        Err(no_source_error(home))
+        Err(no_source_error(self.home_of(caller.user)))
     }
 
     /// Records an accepted presence request, so that it can be repeated at the next source.

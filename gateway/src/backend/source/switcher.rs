@@ -21,7 +21,7 @@ use super::choice::{Change, choose};
 use super::links::{Dial, LinkState, Links};
 use super::replica::{LocalSink, OpenedSource, Source};
 use crate::backend::GatewayHandle;
-use crate::backend::link::{ShardRanges, Watermark};
+use crate::backend::link::Watermark;
 
 /// Interval between attempts to find a source for a shard that has none.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,8 +40,7 @@ struct Switcher<G> {
 
 impl<G: GatewayHandle> Sources<G> {
     /// Opens and changes sources, for as long as the gateway exists. Dropping the future closes the links and sources.
-    pub(crate) async fn maintain(self: Arc<Self>, ranges: ShardRanges, dial: Dial) {
-        self.ranges.store(Arc::new(ranges));
+    pub(crate) async fn maintain(self: Arc<Self>, dial: Dial) {
         self.release();
         let switcher =
             Switcher { links: Links::new(self.clone(), dial), sources: self, opener: SourceOpener::default() };
@@ -63,12 +62,15 @@ impl<G: GatewayHandle> Sources<G> {
 }
 
 impl<G: GatewayHandle> Switcher<G> {
-    /// Drops the sources that have closed, and returns the changes to attempt. Sources that still deliver are
-    /// considered only if `improves` is set.
+    /// Drops the sources that have closed or whose shard is retired, and returns the changes to attempt. Sources that
+    /// still deliver are considered only if `improves` is set.
     fn plan(&self, improves: bool) -> Vec<(ShardId, Change)> {
         let is_paused = self.sources.is_paused.load(Ordering::SeqCst);
         let (placement, mut changes) = (self.sources.placement.load(), Vec::new());
-        for (slot, shard) in self.sources.current.iter().zip((0..).map(ShardId)) {
+        let retired = placement.table().splits().iter().filter(|parent| self.sources.has_source(**parent));
+        retired.for_each(|parent| self.sources.current[*parent].store(None));
+        for shard in placement.table().live() {
+            let slot = &self.sources.current[shard];
             let current = slot.load_full().map(|source| (source.node, source.health()));
             if matches!(current, Some((_, SourceHealth::Closed))) {
                 slot.store(None);
@@ -86,7 +88,7 @@ impl<G: GatewayHandle> Switcher<G> {
     /// Advances the watermarks of local sources past the entries that had no recipient here, so that a later change of
     /// source replays little. Remote sources report theirs over the link.
     fn advance_local_watermarks(&self) {
-        for source in self.sources.current.iter().filter_map(|slot| slot.load_full()) {
+        for source in self.sources.shard_table().live().filter_map(|shard| self.sources.source(shard)) {
             if let Some(dispatched) = source.local().map(|replica| replica.dispatched()) {
                 self.sources.gate.pass(source.id, |watermark| watermark.advance(dispatched));
             }
@@ -129,7 +131,7 @@ impl<G: GatewayHandle> Sources<G> {
         self.is_switching.store(true, Ordering::SeqCst);
         for OpenedSource { source, .. } in &opened {
             log_source_change(source.shard(), source.node);
-            self.current[usize::from(source.shard().0)].store(Some(source.clone()));
+            self.current[source.shard()].store(Some(source.clone()));
         }
         let resuming = gateway.change_sources(&stopped_at, self.local.is_none());
         let resumable = opened.iter().zip(&stopped_at).map(|(new, (_, after))| Some((&*new.source, (*after)?)));
@@ -151,7 +153,7 @@ impl<G: GatewayHandle> Sources<G> {
 
 impl<G> Sources<G> {
     fn release(&self) {
-        self.current.iter().for_each(|slot| slot.store(None));
+        (0..self.placement.load().table().issued()).for_each(|id| self.current[ShardId(id)].store(None));
     }
 }
 

@@ -6,8 +6,6 @@
 
 use std::sync::Arc;
 
-use logstore::id::ShardId;
-
 use super::Sources;
 use super::replica::{OpenedSource, Replica, Source};
 use crate::backend::GatewayHandle;
@@ -20,6 +18,6 @@ impl<G: GatewayHandle> Sources<G> {
             let source = Source { id: self.next_id(shard), node: link.node(), replica: Replica::Remote(link.clone()) };
             OpenedSource { source: Arc::new(source), dispatched: None }
         };
-        self.switch_to((0..).map(ShardId).take(self.current.len()).map(open).collect());
+        self.switch_to(self.shard_table().live().map(open).collect());
     }
 }

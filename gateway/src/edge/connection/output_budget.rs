@@ -92,7 +92,7 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::BytesMut;
-    use logstore::id::{ConnectionId, LogIndex, ShardId};
+    use logstore::id::{ConnectionId, LogIndex};
 
     use super::*;
     use crate::edge::connection::feed::{Bounds, Feed, FollowUp};
@@ -107,7 +107,7 @@ mod tests {
         let connection = Connection::new(ConnectionId(id), Arc::clone(budget));
         connection.update(|shared| {
             let bounds = Bounds::new(&Limits::default());
-            let mut feed = Feed::new(ConnectionId(id), Arc::new([ShardId(0)]), &[LogIndex(0)], bounds);
+            let mut feed = Feed::at_positions(ConnectionId(id), &[LogIndex(0)], bounds);
             assert_eq!(feed.begin_round(), [0]);
             let subscription = feed.subscribe(0).unwrap();
             feed.answered(subscription, &[], LogIndex(0), &mut shared.out);

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use fanout::tail::Device;
 use fanout::{Code, RequestError};
-use logstore::id::{ConnectionId, HistoryId, LogIndex, UserId};
+use logstore::id::{ConnectionId, ConversationId, HistoryId, LogIndex, UserId};
+use sequencer::ShardTable;
 use skein_protocol::capability;
 use skein_protocol::limits::{CLIENT_CHARS_MAX, CURSOR_STEPS_MAX, DEVICE_BYTES_MAX};
 
@@ -97,7 +98,8 @@ pub(super) async fn greet(
     if let Some(client) = connection.client() {
         client.sign_in(&claims, Instant::now());
     }
-    let reply = reply(gateway, connection, &request, &claims);
+    let table = gateway.core().shard_table();
+    let reply = reply(gateway, connection, &request, &claims, &table);
     let has = |capability: &str| reply.capabilities.iter().any(|name| name == capability);
     connection.update(|shared| {
         shared.without_receipts = has(capability::WITHOUT_RECEIPTS);
@@ -106,10 +108,8 @@ pub(super) async fn greet(
             frame::encode(&mut shared.out, FLAG_PUSH, Operation::CursorReset.number(), 0, reset);
         }
         if request.attach {
-            let mut feed = new_feed(gateway, connection.id(), user, cursors);
-            if has(capability::SPARSE_CURSOR) {
-                feed.use_sparse_cursor();
-            }
+            let cursor = (cursors.into_cursor(), has(capability::SPARSE_CURSOR));
+            let mut feed = new_feed(gateway, (connection.id(), user), table, cursor, &mut shared.out);
             feed.set_interest(interest, &mut shared.out);
             shared.feed = Some(Box::new(feed));
         }
@@ -127,19 +127,21 @@ pub(super) async fn greet(
 }
 
 /// Creates a connection's delivery state. It starts with the user's home shard alone if that shard can list the others.
-fn new_feed(gateway: &Gateway, connection: ConnectionId, user: UserId, position: DevicePosition) -> Feed {
-    let cursor = match position {
-        DevicePosition::Cursor(cursor) => cursor,
-        DevicePosition::Otherwise(_) => ClientCursor::default(),
-    };
-    let (shards, bounds) = (gateway.shards(), Bounds::new(gateway.limits()));
-    match gateway.core().place_index_shard(user).and_then(|home| gateway.slot(convert::slot(home))) {
-        Some(home_slot) => Feed::starting_at_home(connection, shards, home_slot, cursor, bounds),
-        None => {
-            let positions: Vec<LogIndex> = (0..shards.len()).map(|slot| cursor.position(slot)).collect();
-            Feed::new(connection, shards, &positions, bounds)
-        }
+fn new_feed(
+    gateway: &Gateway,
+    (connection, user): (ConnectionId, UserId),
+    table: Arc<ShardTable>,
+    (cursor, is_sparse): (ClientCursor, bool),
+    out: &mut BytesMut,
+) -> Feed {
+    let bounds = Bounds::new(gateway.limits());
+    if gateway.core().uses_place_index() {
+        let home = table.owner(ConversationId::system(user).bucket());
+        return Feed::starting_at_home(connection, table, home, cursor, bounds).with_sparse_cursor(is_sparse);
     }
+    let feed = Feed::new(connection, table, &cursor, bounds).with_sparse_cursor(is_sparse);
+    feed.report_unfollowed_shards(&cursor, out);
+    feed
 }
 
 fn device_from_hello(gateway: &Gateway, connection: &Connection, request: proto::Hello) -> Device {
@@ -172,7 +174,13 @@ fn check(request: &proto::Hello) -> Result<(), RequestError> {
     Ok(())
 }
 
-fn reply(gateway: &Gateway, connection: &Connection, request: &proto::Hello, claims: &Claims) -> proto::HelloReply {
+fn reply(
+    gateway: &Gateway,
+    connection: &Connection,
+    request: &proto::Hello,
+    claims: &Claims,
+    table: &ShardTable,
+) -> proto::HelloReply {
     let limits = gateway.limits();
     let known = |name: &String| CAPABILITIES.contains(&name.as_str());
     proto::HelloReply {
@@ -183,7 +191,7 @@ fn reply(gateway: &Gateway, connection: &Connection, request: &proto::Hello, cla
         connection: connection.id().0,
         server_time_ms: gateway.now().0,
         history: convert::id_bytes(gateway.history().0),
-        slots: gateway.shards().len() as u32,
+        slots: table.issued().into(),
         heartbeat_ms: Timeouts::new(limits).heartbeat().as_millis() as u64,
         frame_bytes_max: limits.frame_bytes as u32,
         batch_messages_max: limits.batch_messages as u32,
@@ -202,6 +210,15 @@ enum DevicePosition {
     Otherwise(proto::CursorReset),
 }
 
+impl DevicePosition {
+    fn into_cursor(self) -> ClientCursor {
+        match self {
+            DevicePosition::Cursor(cursor) => cursor,
+            DevicePosition::Otherwise(_) => ClientCursor::default(),
+        }
+    }
+}
+
 fn position_from_cursor(gateway: &Gateway, cursor: Option<&proto::Cursor>) -> Result<DevicePosition, RequestError> {
     let Some(cursor) = cursor.filter(|cursor| !cursor.history.is_empty()) else {
         return Ok(DevicePosition::Cursor(ClientCursor::default()));
@@ -218,9 +235,8 @@ fn position_from_cursor(gateway: &Gateway, cursor: Option<&proto::Cursor>) -> Re
         let history = convert::id_bytes(gateway.history().0);
         return Ok(DevicePosition::Otherwise(proto::CursorReset { history, forks: Vec::new() }));
     }
-    // Ignore sync cursor positions for unknown shards instead of rejecting the device. At worst, the device is sent
-    // more data than it needs.
-    let steps = cursor.steps.iter().filter_map(|step| Some((gateway.slot(step.slot)?, LogIndex(step.value))));
+    // A step for an unknown shard is no error, because the device may have heard of a split before this gateway.
+    let steps = cursor.steps.iter().map(|step| (step.slot as usize, LogIndex(step.value)));
     Ok(DevicePosition::Cursor(ClientCursor::new(steps.collect())))
 }
 

@@ -1,5 +1,5 @@
-//! Resends messages whose outcome is unknown ("left open") after a shard or core failure. The client gets one response
-//! and does not notice the failure.
+//! Resends messages whose outcome is unknown ("left open") after a split, or a shard or core failure. The client gets
+//! one response and does not notice the failure.
 //!
 //! ```text
 //!   sent ──▶ in flight ──▶ settled                    durable, or permanently refused
@@ -88,6 +88,7 @@ struct RecoveryState {
 /// A conversation that has messages with an unknown outcome.
 struct RecoveringConversation {
     number: u64,
+    /// When the first failure occurred, or when a message was last settled after a resend.
     since: Instant,
     /// Each message waiting to be resent, with its last error, or `None` if it is only queued behind failed messages.
     waiting: BTreeMap<MessageIndex, Option<RequestError>>,
@@ -290,7 +291,13 @@ impl<T: ResendableRequest> ResendTracker<T> {
                     lane.is_sent = false;
                     lane.waiting.insert(at, Some(fault));
                 }
-                outcome => record_final_outcome(&mut self.requests, at, outcome, todo),
+                outcome => {
+                    // A busy conversation always has a message in flight, so its lane outlasts the failure.
+                    if let Some(lane) = recovery.lanes.get_mut(&conversation).filter(|lane| lane.is_sent) {
+                        lane.since = now;
+                    }
+                    record_final_outcome(&mut self.requests, at, outcome, todo);
+                }
             }
             if recovery.decrement_in_flight(conversation) {
                 idle.push(conversation);

@@ -8,6 +8,7 @@
 //! - A round never waits for more requests. The caller submits it before it reads again or sleeps.
 //! - Requests for different shards never share a batch, so a shard without a leader delays no other shard's acks.
 //! - A conversation's messages are submitted in request order, and all of a round's requests have the same epoch.
+//!   If a shard splits during a round, the children's batches begin after the parent's, and so follow them.
 //! - A batch is within the limits of one request, so whatever accepts a request accepts a batch.
 
 use std::sync::Arc;
@@ -88,7 +89,7 @@ impl SendRound {
     fn shard_to_batch_for(&self) -> Option<ShardId> {
         let gateway = &self.sends.gateway;
         match &self.decoded.messages[..] {
-            [only] if !limits_conversation_rate(gateway.limits()) => gateway.core().shard_of(only.conversation),
+            [only] if !limits_conversation_rate(gateway.limits()) => Some(gateway.core().shard_of(only.conversation)),
             _ => None,
         }
     }

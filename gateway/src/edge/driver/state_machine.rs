@@ -158,7 +158,7 @@ impl StateMachine {
         }
     }
 
-    /// Starts draining: the node is stopping, so no new requests start.
+    /// Starts draining: the client must reconnect, so no new requests start.
     pub fn drain(&mut self) {
         if self.phase != ConnectionPhase::Closed {
             self.phase = ConnectionPhase::Draining;
@@ -233,7 +233,7 @@ impl StateMachine {
 }
 
 pub(crate) fn draining_error() -> RequestError {
-    RequestError::later(Code::Draining, "this node is stopping: reconnect", Duration::from_millis(500))
+    RequestError::later(Code::Draining, "the server is closing this connection: reconnect", Duration::from_millis(500))
 }
 
 #[cfg(test)]

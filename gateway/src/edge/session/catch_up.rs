@@ -49,8 +49,11 @@ pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
     let follower =
         CatchUpTask { connection: &connection, who, is_ahead: AtomicBool::new(false), waited: Mutex::default() };
     loop {
-        let begun = connection.update(|s| s.feed.as_mut().map(|feed| feed.begin_round()));
-        let slots = begun.flatten().unwrap_or_default();
+        // The table is read under the connection's lock. So either this sees a split, or `shards_split` sees the shards
+        // of this round.
+        let begin = |feed: &mut Feed| (!feed.is_outdated(&gateway.core().shard_table())).then(|| feed.begin_round());
+        let Some(begun) = connection.update(|s| s.feed.as_deref_mut().map(begin)).flatten() else { return };
+        let Some(slots) = begun else { return gateway.drain_outdated(vec![connection.clone()]) };
         if slots.is_empty() {
             return;
         }
@@ -293,7 +296,7 @@ async fn wait_for_room(
 mod tests {
     use bytes::Bytes;
     use fanout::Limits;
-    use logstore::id::{ConnectionId, SeqId, ShardId, UserId};
+    use logstore::id::{ConnectionId, SeqId, UserId};
     use skein_test_support::with_paused_clock;
 
     use super::*;
@@ -307,8 +310,7 @@ mod tests {
         let limits = Limits { outbound_total_bytes: 4 << 10, ..Limits::default() };
         let connection = Arc::new(Connection::new(ConnectionId(1), Arc::new(OutputBudget::new(&limits))));
         let _held = connection.budget().hold(1 << 20);
-        let shards = Arc::new([ShardId(0), ShardId(1)]);
-        let mut feed = Feed::new(connection.id(), shards, &[LogIndex(0); 2], Bounds::new(&limits));
+        let mut feed = Feed::at_positions(connection.id(), &[LogIndex(0); 2], Bounds::new(&limits));
         let [first, second] = [0, 1].map(|slot| feed.subscribe(slot).unwrap());
         connection.update(|shared| shared.feed = Some(Box::new(feed)));
 

@@ -42,28 +42,26 @@ impl GatewayHandle for Gateway {
     }
 
     fn deliver_encoded(&self, shard: ShardId, index: LogIndex, records: EncodedEntry<'_>) {
-        if let Some(slot) = self.slot(convert::slot(shard)) {
-            self.deliver_entry(slot, index, records);
-        }
+        self.deliver_entry(shard, index, records);
     }
 
     fn add_places(&self, places: &[(ConnectionId, ShardId)]) {
         for &(id, shard) in places {
-            let Some((connection, slot)) = self.registry.get(id).zip(self.slot(convert::slot(shard))) else { continue };
-            let then = connection.update(|shared| shared.feed.as_mut().map(|feed| feed.add_place(slot))).flatten();
+            let Some(connection) = self.registry.get(id) else { continue };
+            let then =
+                connection.update(|shared| shared.feed.as_mut().map(|feed| feed.add_place(shard.0.into()))).flatten();
             self.run_follow_up(&connection, then.unwrap_or(FollowUp::Nothing));
         }
     }
 
     fn change_sources(&self, stopped_at: &[(ShardId, Option<LogIndex>)], needs_proof: bool) -> Resuming {
-        let slots: Vec<_> = stopped_at.iter().map(|(shard, _)| self.slot(convert::slot(*shard))).collect();
         let resumable = stopped_at.iter().filter(|(_, upto)| upto.is_some()).count();
         let mut resuming = Resuming { on_all: Vec::new(), by_shard: vec![Vec::new(); stopped_at.len()] };
         for connection in self.registry.all() {
             let Some(who) = connection.identity() else { continue };
             // Resuming sends one credential per connection. Full tokens would be too large for that.
             let is_proved = !needs_proof || connection.has_token_proof();
-            let shards = slots.iter().zip(stopped_at).map(|(slot, (_, upto))| (*slot, is_proved && upto.is_some()));
+            let shards = stopped_at.iter().map(|(shard, upto)| (shard.0.into(), is_proved && upto.is_some()));
             let change = |shared: &mut SharedState| shared.feed.as_mut().map(|feed| feed.change_sources(shards));
             let Some((resumed, then)) = connection.update(change).flatten() else { continue };
             if resumable > 0 && resumed.len() == resumable {
@@ -74,6 +72,10 @@ impl GatewayHandle for Gateway {
             self.run_follow_up(&connection, then);
         }
         resuming
+    }
+
+    fn shards_split(&self) {
+        self.drain_outdated(self.registry.all());
     }
 
     fn devices(&self) -> Vec<(UserId, Device)> {
@@ -123,10 +125,9 @@ impl GatewayHandle for Gateway {
 
 impl TailSink for Gateway {
     fn deliver(&self, delivery: Delivery) {
-        let Some(slot) = self.slot(convert::slot(delivery.shard)) else { return };
-        let mut scratch = self.scratch[slot].lock();
+        let mut scratch = self.scratch[delivery.shard].lock();
         scratch.load(&delivery, &delivery.crowds);
-        self.deliver_entry(slot, delivery.batch.applied.index, scratch.encoded());
+        self.deliver_entry(delivery.shard, delivery.batch.applied.index, scratch.encoded());
         scratch.shrink();
         drop(scratch);
         self.add_places(&delivery.places);
@@ -136,10 +137,10 @@ impl TailSink for Gateway {
     }
 
     fn reset(&self, shard: ShardId, floor: LogIndex) {
-        let Some(slot) = self.slot(convert::slot(shard)) else { return };
         tracing::debug!(%shard, %floor, "resubscribing all connections to a shard after its delivery stream was reset");
         for connection in self.registry.all() {
-            let then = connection.update(|shared| shared.feed.as_mut().map(|feed| feed.reset(slot))).flatten();
+            let then =
+                connection.update(|shared| shared.feed.as_mut().map(|feed| feed.reset(shard.0.into()))).flatten();
             self.run_follow_up(&connection, then.unwrap_or(FollowUp::Nothing));
         }
     }

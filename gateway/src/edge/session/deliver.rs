@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use fanout::give_way;
-use logstore::id::{ConnectionId, ConversationId, ConversationName, LogIndex};
+use logstore::id::{ConnectionId, ConversationId, ConversationName, LogIndex, ShardId};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use sequencer::CursorMoved;
 
@@ -16,7 +16,7 @@ use super::gateway::Gateway;
 use super::registry::ConnectionSlab;
 use super::scheduler::{DeliveryScheduler, EntryRecords};
 use super::wake::Wakeups;
-use crate::backend::{EncodedEntry, RecordSpan};
+use crate::backend::{EncodedEntry, PerShard, RecordSpan};
 use crate::edge::connection::feed::FollowUp;
 use crate::edge::connection::{Connection, LaggingSet, WakeUrgency};
 use crate::wire::frame::{self, FLAG_PUSH};
@@ -28,46 +28,43 @@ use crate::wire::{receipt, record};
 const LARGE_GROUP_CONNECTIONS: usize = 128;
 
 /// The delivery schedulers of all shards.
+#[derive(Default)]
 pub(super) struct ShardSchedulers {
-    by_slot: Box<[Mutex<DeliveryScheduler>]>,
-    /// The slots of the shards that may have pending deliveries, each of which a task is working through. A slot is added
+    by_shard: PerShard<Mutex<DeliveryScheduler>>,
+    /// The shards that may have pending deliveries, each of which a task is working through. A shard is added
     /// or removed only under its scheduler's lock. With this list, a receipt need not look at every shard.
-    served: RwLock<Vec<usize>>,
+    served: RwLock<Vec<ShardId>>,
 }
 
 impl ShardSchedulers {
-    pub(super) fn new(shards: usize) -> ShardSchedulers {
-        ShardSchedulers { by_slot: (0..shards).map(|_| Mutex::default()).collect(), served: RwLock::default() }
-    }
-
     /// Records that a task will work through a shard's pending deliveries. Returns `false` if one is doing so already.
-    fn start_serving(&self, slot: usize) -> bool {
+    fn start_serving(&self, shard: ShardId) -> bool {
         let mut served = self.served.write();
-        let is_new = !served.contains(&slot);
-        served.extend(is_new.then_some(slot));
+        let is_new = !served.contains(&shard);
+        served.extend(is_new.then_some(shard));
         is_new
     }
 
-    fn stop_serving(&self, slot: usize) {
-        self.served.write().retain(|other| *other != slot);
+    fn stop_serving(&self, shard: ShardId) {
+        self.served.write().retain(|other| *other != shard);
     }
 }
 
 impl Gateway {
     /// Delivers a shard's next log entry: to a few connections immediately, and to the remaining connections shortly
     /// afterwards.
-    pub(super) fn deliver_entry(&self, slot: usize, index: LogIndex, records: EncodedEntry<'_>) {
+    pub(super) fn deliver_entry(&self, shard: ShardId, index: LogIndex, records: EncodedEntry<'_>) {
         let (deferrable, reading) =
             (&records.deferrable_record_flags(), records.deliveries_excluding_lagging(self.registry.lagging()));
         let pairs = reading.as_deref().unwrap_or(records.pairs);
         let entry = EntryRecords { index, records: EncodedEntry { pairs, ..records }, deferrable };
-        let is_to_serve = self.with_scheduler(slot, Wakeups::default(), |scheduler, context| {
+        let is_to_serve = self.with_scheduler(shard, Wakeups::default(), |scheduler, context| {
             scheduler.submit_entry(entry, &mut |part| context.enqueue(part));
-            !scheduler.is_idle() && self.schedulers.start_serving(slot)
+            !scheduler.is_idle() && self.schedulers.start_serving(shard)
         });
         if is_to_serve && let Some(gateway) = self.me.upgrade() {
             self.spawn(async move {
-                while gateway.deliver_next_batch(slot) {
+                while gateway.deliver_next_batch(shard) {
                     give_way().await;
                 }
             });
@@ -76,11 +73,11 @@ impl Gateway {
 
     /// Delivers a shard's oldest pending log entry to the next batch of connections. Returns whether more deliveries
     /// are pending.
-    fn deliver_next_batch(&self, slot: usize) -> bool {
-        self.with_scheduler(slot, Wakeups::without_immediate_wakeups(), |scheduler, context| {
+    fn deliver_next_batch(&self, shard: ShardId) -> bool {
+        self.with_scheduler(shard, Wakeups::without_immediate_wakeups(), |scheduler, context| {
             scheduler.deliver_batch(&mut |part| context.enqueue(part));
             if scheduler.is_idle() {
-                self.schedulers.stop_serving(slot);
+                self.schedulers.stop_serving(shard);
             }
             !scheduler.is_idle()
         })
@@ -88,8 +85,8 @@ impl Gateway {
 
     /// Flushes the pending deliveries of all shards.
     pub(crate) fn flush_pending(&self) {
-        for slot in self.shards_with_pending_deliveries() {
-            self.with_scheduler(slot, Wakeups::without_immediate_wakeups(), |scheduler, context| {
+        for shard in self.shards_with_pending_deliveries() {
+            self.with_scheduler(shard, Wakeups::without_immediate_wakeups(), |scheduler, context| {
                 scheduler.flush_pending(&mut |part| context.enqueue(part))
             });
         }
@@ -97,26 +94,26 @@ impl Gateway {
 
     /// Flushes the pending deliveries to the given connections.
     fn flush_to(&self, connections: impl Iterator<Item = ConnectionId> + Clone) {
-        for slot in self.shards_with_pending_deliveries() {
-            self.with_scheduler(slot, Wakeups::default(), |scheduler, context| {
+        for shard in self.shards_with_pending_deliveries() {
+            self.with_scheduler(shard, Wakeups::default(), |scheduler, context| {
                 connections.clone().for_each(|to| scheduler.flush_to(to, &mut |part| context.enqueue(part)));
             });
         }
     }
 
-    fn shards_with_pending_deliveries(&self) -> Vec<usize> {
+    fn shards_with_pending_deliveries(&self) -> Vec<ShardId> {
         self.schedulers.served.read().clone()
     }
 
     /// Runs `act` on a shard's delivery scheduler. Lock order: the scheduler first, then the connection registry.
     fn with_scheduler<T>(
         &self,
-        slot: usize,
+        shard: ShardId,
         wakes: Wakeups,
         act: impl FnOnce(&mut DeliveryScheduler, &mut DeliveryContext<'_>) -> T,
     ) -> T {
-        let mut scheduler = self.schedulers.by_slot[slot].lock();
-        let mut context = DeliveryContext { gateway: self, slab: self.registry.read(), slot, wakes, given: 0 };
+        let mut scheduler = self.schedulers.by_shard[shard].lock();
+        let mut context = DeliveryContext { gateway: self, slab: self.registry.read(), shard, wakes, given: 0 };
         let done = act(&mut scheduler, &mut context);
         self.metrics.count_delivered(context.given);
         context.wakes.finish(self);
@@ -128,7 +125,7 @@ impl Gateway {
 struct DeliveryContext<'a> {
     gateway: &'a Gateway,
     slab: RwLockReadGuard<'a, ConnectionSlab>,
-    slot: usize,
+    shard: ShardId,
     wakes: Wakeups,
     given: u64,
 }
@@ -142,7 +139,7 @@ impl DeliveryContext<'_> {
         let spans = pairs.iter().map(|&(_, number)| &spans[number as usize]);
         let can_wait = !deferrable.is_empty() && pairs.iter().all(|&(_, number)| deferrable[number as usize]);
         let queued = connection.queue(self.wakes.next_wakeup_urgency(can_wait), |shared| match &mut shared.feed {
-            Some(feed) => (feed.entry(self.slot, index, spans.clone(), bytes, &mut shared.out), !feed.lags()),
+            Some(feed) => (feed.entry(self.shard.0.into(), index, spans.clone(), bytes, &mut shared.out), !feed.lags()),
             None => (FollowUp::Nothing, false),
         });
         let ((then, is_taken), due) = queued.unwrap_or(((FollowUp::Nothing, false), WakeUrgency::Never));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fanout::tail::GatewayId;
 use fanout::{Limits, RequestError};
-use logstore::id::{HistoryId, ShardId, TimeMs, UserId};
+use logstore::id::{HistoryId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::Clock;
 use skein_protocol::limits::ANSWER_WITHIN;
@@ -21,12 +21,12 @@ use super::metrics::GatewayMetrics;
 use super::registry::Registry;
 use super::wake::WakeQueue;
 use crate::auth::{Claims, Throttle, Verifier};
-use crate::backend::{Core, EntryEncoder};
+use crate::backend::{Core, EntryEncoder, PerShard};
 use crate::config::{AbuseConfig, HttpLimits};
 use crate::edge::abuse::{JsonMemory, Limiter};
 use crate::edge::connection::feed::FollowUp;
-use crate::edge::connection::{Connection, ConnectionIdentity};
-use crate::wire::{convert, proto};
+use crate::edge::connection::{Connection, ConnectionIdentity, SharedState};
+use crate::wire::proto;
 
 /// When a node stops, its clients are told to spread their reconnects over a period of this length.
 const RECONNECT_WITHIN_MS: u64 = 2000;
@@ -54,9 +54,8 @@ pub struct Gateway {
     limiter: Arc<Limiter>,
     pub(crate) json_memory: JsonMemory,
     clock: Arc<dyn Clock>,
-    shards: Arc<[ShardId]>,
     /// One log entry encoder per shard. One is enough, because a shard's deliveries arrive one at a time.
-    pub(super) scratch: Box<[Mutex<EntryEncoder>]>,
+    pub(super) scratch: PerShard<Mutex<EntryEncoder>>,
     pub(super) schedulers: ShardSchedulers,
     pub(super) registry: Registry,
     pub(super) metrics: GatewayMetrics,
@@ -88,11 +87,11 @@ impl Gateway {
         http: &HttpLimits,
         clock: Arc<dyn Clock>,
     ) -> Arc<Gateway> {
-        let (shards, workers) = (core.shards(), Handle::current().metrics().num_workers());
+        let workers = Handle::current().metrics().num_workers();
         Arc::new_cyclic(|me| Gateway {
             id: GatewayId(rand::random()),
-            scratch: shards.iter().map(|_| Mutex::default()).collect(),
-            schedulers: ShardSchedulers::new(shards.len()),
+            scratch: PerShard::default(),
+            schedulers: ShardSchedulers::default(),
             registry: Registry::new(&limits, rand::random()),
             limiter: Limiter::new(abuse, Arc::clone(&limits), workers),
             json_memory: JsonMemory::new(http.body_bytes.bytes()),
@@ -111,7 +110,6 @@ impl Gateway {
             tokens,
             limits,
             clock,
-            shards,
         })
     }
 
@@ -141,15 +139,18 @@ impl Gateway {
     }
 
     /// Asks `devices` to reconnect elsewhere. Closes each once its requests are answered, or after `limit`.
-    pub(crate) async fn send_devices_away(mut devices: Vec<Arc<Connection>>, limit: Duration) {
-        let deadline = tokio::time::Instant::now() + limit;
-        let within_ms = (devices.len() as u64).clamp(LEAVE_WITHIN_MS, RECONNECT_WITHIN_MS);
-        announce_drain(&devices, "this node is cut off from its cluster, or behind it", within_ms);
-        while !devices.is_empty() {
-            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
-            let is_over = tokio::time::Instant::now() >= deadline;
-            devices.extract_if(.., |device| is_over || device.requests() == 0).for_each(|device| device.close(None));
-        }
+    pub(crate) async fn send_devices_away(devices: Vec<Arc<Connection>>, limit: Duration) {
+        drain_devices(devices, "this node is cut off from its cluster, or behind it", limit).await;
+    }
+
+    /// Asks those of `devices` to reconnect whose shard table is out of date in a way that concerns them.
+    pub(super) fn drain_outdated(&self, mut devices: Vec<Arc<Connection>>) {
+        let table = self.core.shard_table();
+        let must_leave = |shared: &mut SharedState| {
+            !shared.draining && shared.feed.as_ref().is_some_and(|feed| feed.is_outdated(&table))
+        };
+        devices.retain(|device| device.update(must_leave) == Some(true));
+        self.spawn(drain_devices(devices, "a shard was split", ANSWER_WITHIN));
     }
 
     /// The connections of users, including those that have not signed in yet.
@@ -191,6 +192,19 @@ impl Gateway {
     /// Current number of connections.
     pub fn connections(&self) -> usize {
         self.registry.len()
+    }
+}
+
+/// Asks `devices` to reconnect. The returned future closes each once its requests are answered, or after `limit`.
+fn drain_devices(mut devices: Vec<Arc<Connection>>, reason: &'static str, limit: Duration) -> impl Future<Output = ()> {
+    let deadline = tokio::time::Instant::now() + limit;
+    announce_drain(&devices, reason, (devices.len() as u64).clamp(LEAVE_WITHIN_MS, RECONNECT_WITHIN_MS));
+    async move {
+        while !devices.is_empty() {
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+            let is_over = tokio::time::Instant::now() >= deadline;
+            devices.extract_if(.., |device| is_over || device.requests() == 0).for_each(|device| device.close(None));
+        }
     }
 }
 
@@ -247,16 +261,6 @@ impl Gateway {
 
     pub(crate) fn history(&self) -> HistoryId {
         self.core.history()
-    }
-
-    /// The shard ids, sorted by their shard number ("slot") in the client protocol.
-    pub(crate) fn shards(&self) -> Arc<[ShardId]> {
-        Arc::clone(&self.shards)
-    }
-
-    /// Returns a shard's index in the shard list, given its number in the client protocol.
-    pub(crate) fn slot(&self, number: u32) -> Option<usize> {
-        self.shards.binary_search_by_key(&number, |shard| convert::slot(*shard)).ok()
     }
 
     /// Whether the gateway is draining, that is, closing its connections gracefully in order to stop.

@@ -59,7 +59,7 @@ fn records_of_catch_up(node: &Node, user: UserId, interval_ms: u64) -> Vec<u64> 
     let guard = node.components.gateway.enter().unwrap();
     let (gateway, connection) = (guard.gateway(), guard.connection());
     connection.sign_in(ConnectionIdentity { user, attached: true, bodies: true });
-    let feed = Feed::new(connection.id(), gateway.shards(), &[LogIndex(0)], Bounds::new(gateway.limits()));
+    let feed = Feed::at_positions(connection.id(), &[LogIndex(0)], Bounds::new(gateway.limits()));
     connection.update(|shared| shared.feed = Some(Box::new(feed)));
     with_paused_clock(async {
         tokio::spawn(catch_up::run(gateway.clone(), connection.clone()));

@@ -53,7 +53,7 @@ pub enum Event {
     /// The server has been refusing every message for some time, for the given reason. The session keeps resending the
     /// messages automatically.
     Stalled(Refusal),
-    /// The server is about to stop.
+    /// The server is about to close the connection, for example because it is stopping or has split a shard.
     Draining {
         /// A human-readable reason.
         reason: String,

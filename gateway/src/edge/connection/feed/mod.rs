@@ -33,18 +33,23 @@
 //! A connection follows either all shards, or only those on which its user has conversations ([`places`]). It ignores
 //! the entries and resets of other shards.
 //!
+//! A connection keeps the shard table of its `hello`, so it never follows first a shard and then its child. A client ties
+//! a conversation to one slot per connection, and would store the child's step past a record that it still lacks. A
+//! connection that needs a newer table is closed instead ([`Feed::is_outdated`]).
+//!
 //! Nothing here waits or reads a clock. Output goes into a buffer that the driver writes to the socket.
 
 use self::own_records::UnacknowledgedOwnRecords;
 use self::places::PlaceTracking;
 use self::positions::ConversationPositions;
-use self::shards::{DeliveryStage, FollowedShards, ShardContent, ShardFeedState};
+use self::shards::{DeliveryStage, FollowedShards, ShardContent, ShardFeedState, shard_in};
 use crate::backend::RecordSpan;
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use fanout::Limits;
 use logstore::id::{ConnectionId, LogIndex, ShardId};
+use sequencer::ShardTable;
 
 mod held;
 mod interest;
@@ -110,8 +115,9 @@ impl Bounds {
 /// Tracks, shard by shard, what has been delivered to one connection that receives live messages.
 pub struct Feed {
     connection: ConnectionId,
-    /// All shards of the cluster. A slot is an index into this list.
-    shards: Arc<[ShardId]>,
+    table: Arc<ShardTable>,
+    /// Whether the user has a conversation on a shard that is newer than `table`.
+    has_unknown_place: bool,
     slots: FollowedShards,
     /// `None` if the connection follows all shards.
     places: Option<PlaceTracking>,
@@ -136,18 +142,26 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// Creates the delivery state of a connection that follows all shards. `cursors` holds the client's sync position
-    /// (a log index) for each. The caller must immediately start catching the connection up from those positions.
-    pub fn new(connection: ConnectionId, shards: Arc<[ShardId]>, cursors: &[LogIndex], bounds: Bounds) -> Feed {
-        debug_assert_eq!(shards.len(), cursors.len());
-        let slots = cursors.iter().enumerate().map(|(slot, taken)| ShardFeedState::new(slot, *taken));
-        Feed { slots: FollowedShards::new(slots), ..Feed::without_shards(connection, shards, bounds) }
+    /// Creates the delivery state of a connection that follows all live shards. The caller must immediately start
+    /// catching the connection up.
+    pub fn new(connection: ConnectionId, table: Arc<ShardTable>, cursor: &ClientCursor, bounds: Bounds) -> Feed {
+        let mut slots = Vec::with_capacity(table.live_count().into());
+        slots.extend(table.live().map(|shard| ShardFeedState::new(shard, cursor.position(&table, shard))));
+        Feed { slots: FollowedShards::new(slots), ..Feed::without_shards(connection, table, bounds) }
     }
 
-    fn without_shards(connection: ConnectionId, shards: Arc<[ShardId]>, bounds: Bounds) -> Feed {
+    /// Like [`Feed::new`], with one shard for each position.
+    #[cfg(test)]
+    pub fn at_positions(connection: ConnectionId, positions: &[LogIndex], bounds: Bounds) -> Feed {
+        let cursor = ClientCursor::new(positions.iter().copied().enumerate().collect());
+        Feed::new(connection, Arc::new(ShardTable::even(positions.len() as u16)), &cursor, bounds)
+    }
+
+    fn without_shards(connection: ConnectionId, table: Arc<ShardTable>, bounds: Bounds) -> Feed {
         Feed {
             connection,
-            shards,
+            table,
+            has_unknown_place: false,
             slots: FollowedShards::new([]),
             places: None,
             has_sparse_cursor: false,
@@ -248,11 +262,11 @@ impl Feed {
     /// sync cursor was held back until that response, and can now advance past those messages.
     pub fn on_send_answered(&mut self, number: SendNumber, out: &mut BytesMut) {
         self.interest.write_heads(out);
-        let (slots, shards) = (&self.slots, &self.shards);
+        let slots = &self.slots;
         self.own.answered(number, |slot, below| {
             let taken = slots[slot].taken;
             let start = frame::begin(out, FLAG_PUSH, Operation::Deliver.number(), 0);
-            put_cursor_update(out, shards[slot], below.map_or(taken, |below| taken.min(below)));
+            put_cursor_update(out, shard_in(slot), below.map_or(taken, |below| taken.min(below)));
             frame::finish(out, start);
         });
     }
@@ -317,20 +331,26 @@ impl Feed {
         self.slots.get(slot).is_some_and(ShardFeedState::is_live)
     }
 
+    /// Whether the client must reconnect, because it needs a shard that this connection's table lacks. `current` is the
+    /// gateway's table.
+    pub fn is_outdated(&self, current: &ShardTable) -> bool {
+        let mut retired_since = current.splits().iter().skip(self.table.splits().len());
+        self.has_unknown_place || retired_since.any(|parent| self.slots.get(parent.0.into()).is_some())
+    }
+
     /// The shards to which the connection may have subscribed.
     pub fn followed_shards(&self) -> Box<[ShardId]> {
-        self.slots.iter().map(|shard| self.shards[shard.slot()]).collect()
+        self.slots.iter().map(|shard| shard_in(shard.slot())).collect()
     }
 
     /// Handles new sources for `shards`, each given by its slot and whether its source can resume delivery. Returns the
     /// positions in `shards` on which the connection resumes, because it was caught up. It resubscribes to the others.
-    pub fn change_sources(&mut self, shards: impl Iterator<Item = (Option<usize>, bool)>) -> (Vec<usize>, FollowUp) {
+    pub fn change_sources(&mut self, shards: impl Iterator<Item = (usize, bool)>) -> (Vec<usize>, FollowUp) {
         let (mut resumed, mut then) = (Vec::new(), FollowUp::Nothing);
         for (at, (slot, can_resume)) in shards.enumerate() {
-            match slot {
-                Some(slot) if can_resume && self.is_live(slot) => resumed.push(at),
-                Some(slot) => then = then.or(self.reset(slot)),
-                None => {}
+            match can_resume && self.is_live(slot) {
+                true => resumed.push(at),
+                false => then = then.or(self.reset(slot)),
             }
         }
         (resumed, then)
@@ -392,7 +412,7 @@ impl Feed {
                 self.interest.write_heads(out);
                 start = frame::begin(out, FLAG_PUSH, Operation::Deliver.number(), 0);
             }
-            put_cursor_update(out, self.shards[slot], step);
+            put_cursor_update(out, shard_in(slot), step);
         }
         finish_frame_or_drop_if_empty(out, start);
         then

@@ -15,14 +15,18 @@
 //!   messages, but does not lose them.
 //! - The client's position in a shard moves only by that shard's responses and entries. For a shard that the connection
 //!   does not follow, a `caught_up` frame repeats the position that the client sent.
+//! - A retired place stands for its live descendants. A place that is newer than the connection's table ends the
+//!   connection.
+//! - The client's position in a shard is the highest of its steps for that shard and its ancestors.
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use logstore::id::{ConnectionId, LogIndex, ShardId};
+use sequencer::ShardTable;
 
 use super::round::put_caught_up;
-use super::shards::{FollowedShards, ShardContent, ShardFeedState};
+use super::shards::{FollowedShards, ShardContent, ShardFeedState, shard_in};
 use super::{Bounds, Feed, FollowUp, PendingSubscription};
 
 /// The positions of a client's sync cursor, by slot. A slot without a position is at the beginning of its log.
@@ -37,9 +41,15 @@ impl ClientCursor {
         ClientCursor(steps)
     }
 
-    /// The client's position in one shard's log.
-    pub fn position(&self, slot: usize) -> LogIndex {
-        self.0.binary_search_by_key(&slot, |(slot, _)| *slot).map_or(LogIndex(0), |found| self.0[found].1)
+    /// The client's position in one shard's log. A child continues the log of its parent.
+    pub fn position(&self, table: &ShardTable, shard: ShardId) -> LogIndex {
+        table.ancestors(shard).map(|ancestor| self.step(ancestor)).fold(self.step(shard), LogIndex::max)
+    }
+
+    fn step(&self, shard: ShardId) -> LogIndex {
+        self.0
+            .binary_search_by_key(&usize::from(shard.0), |(slot, _)| *slot)
+            .map_or(LogIndex(0), |found| self.0[found].1)
     }
 }
 
@@ -55,19 +65,19 @@ impl Feed {
     /// The caller must immediately start catching the connection up.
     pub fn starting_at_home(
         connection: ConnectionId,
-        shards: Arc<[ShardId]>,
-        home_slot: usize,
+        table: Arc<ShardTable>,
+        home: ShardId,
         cursor: ClientCursor,
         bounds: Bounds,
     ) -> Feed {
-        let slots = FollowedShards::new([ShardFeedState::new(home_slot, cursor.position(home_slot))]);
-        let places = Some(PlaceTracking { home_slot, cursor: Some(cursor) });
-        Feed { slots, places, ..Feed::without_shards(connection, shards, bounds) }
+        let slots = FollowedShards::new([ShardFeedState::new(home, cursor.position(&table, home))]);
+        let places = Some(PlaceTracking { home_slot: home.0.into(), cursor: Some(cursor) });
+        Feed { slots, places, ..Feed::without_shards(connection, table, bounds) }
     }
 
-    /// Omits the `caught_up` frames of shards on which the client has nothing, as the capability `sparse_cursor` allows.
-    pub fn use_sparse_cursor(&mut self) {
-        self.has_sparse_cursor = true;
+    /// Omits the `caught_up` frames of shards on which the client has nothing, if it has the capability `sparse_cursor`.
+    pub fn with_sparse_cursor(self, has_sparse_cursor: bool) -> Feed {
+        Feed { has_sparse_cursor, ..self }
     }
 
     /// Whether the connection learns its user's places from this shard. A subscription to that shard needs the full
@@ -82,14 +92,12 @@ impl Feed {
         if !self.reads_places_from(subscription.slot) {
             return;
         }
-        let shards = Arc::clone(&self.shards);
-        let slots = places.unwrap_or(&shards[..]).iter().filter_map(|shard| shards.binary_search(shard).ok());
-        for slot in slots {
-            self.follow(slot);
+        match places {
+            Some(places) => places.iter().for_each(|place| _ = self.follow_place(*place)),
+            None => Arc::clone(&self.table).live().for_each(|shard| _ = self.follow(shard)),
         }
         self.slots.shrink_to_fit();
-        let first_cursor = self.places.as_mut().and_then(|tracking| tracking.cursor.take());
-        if let Some(cursor) = first_cursor.filter(|_| !self.has_sparse_cursor) {
+        if let Some(cursor) = self.places.as_mut().and_then(|tracking| tracking.cursor.take()) {
             self.report_unfollowed_shards(&cursor, out);
         }
         if places.is_none() {
@@ -99,27 +107,42 @@ impl Feed {
 
     /// Handles the home shard's live notice that the user has got a first conversation on the shard in `slot`.
     pub fn add_place(&mut self, slot: usize) -> FollowUp {
-        if self.follow(slot) { self.request_catch_up() } else { FollowUp::Nothing }
+        if self.follow_place(shard_in(slot)) { self.request_catch_up() } else { FollowUp::Nothing }
     }
 
-    /// Starts following a shard. Returns `false` if the connection follows it already.
-    fn follow(&mut self, slot: usize) -> bool {
-        let shard = match self.places.as_ref().and_then(|places| places.cursor.as_ref()) {
-            Some(cursor) => ShardFeedState::new(slot, cursor.position(slot)),
+    /// Follows the shards that hold a place's conversations now. Returns whether the catch-up task has new work.
+    fn follow_place(&mut self, place: ShardId) -> bool {
+        if place.0 >= self.table.issued() {
+            self.has_unknown_place = true;
+            return true;
+        }
+        match self.table.children(place) {
+            Some(children) => children.map(|child| self.follow_place(child)).contains(&true),
+            None => self.follow(place),
+        }
+    }
+
+    /// Starts following a live shard. Returns `false` if the connection follows it already.
+    fn follow(&mut self, shard: ShardId) -> bool {
+        let state = match self.places.as_ref().and_then(|places| places.cursor.as_ref()) {
+            Some(cursor) => ShardFeedState::new(shard, cursor.position(&self.table, shard)),
             None => {
-                let mut shard = ShardFeedState::new(slot, LogIndex(0));
-                shard.content = ShardContent::NewPlace;
-                shard
+                let mut state = ShardFeedState::new(shard, LogIndex(0));
+                state.content = ShardContent::NewPlace;
+                state
             }
         };
-        self.slots.add(shard)
+        self.slots.add(state)
     }
 
-    /// Writes a `caught_up` frame for each shard that the connection does not follow, because a client without the
-    /// capability `sparse_cursor` may wait for one from every shard.
-    fn report_unfollowed_shards(&self, cursor: &ClientCursor, out: &mut BytesMut) {
-        for (slot, shard) in self.shards.iter().enumerate().filter(|(slot, _)| self.slots.get(*slot).is_none()) {
-            put_caught_up(out, *shard, cursor.position(slot), false);
+    /// Writes a `caught_up` frame for each shard that the connection does not follow, retired ones included, because a
+    /// client without the capability `sparse_cursor` may wait for one from every slot.
+    pub fn report_unfollowed_shards(&self, cursor: &ClientCursor, out: &mut BytesMut) {
+        if self.has_sparse_cursor {
+            return;
+        }
+        for shard in (0..self.table.issued()).map(ShardId).filter(|shard| self.slots.get(shard.0.into()).is_none()) {
+            put_caught_up(out, shard, cursor.step(shard), false);
         }
     }
 }

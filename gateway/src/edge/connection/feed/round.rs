@@ -15,7 +15,7 @@ use logstore::id::{LogIndex, ShardId};
 use prost::Message;
 use sequencer::Record;
 
-use super::shards::{DeliveryStage, ShardContent, ShardFeedState};
+use super::shards::{DeliveryStage, ShardContent, ShardFeedState, shard_in};
 use super::{Feed, finish_frame_or_drop_if_empty};
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
@@ -42,7 +42,7 @@ pub enum Pace {
 /// A pending subscription to a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PendingSubscription {
-    /// The shard's index in the gateway's list of shards.
+    /// The shard's id, as an index.
     pub slot: usize,
     /// The shard's id.
     pub shard: ShardId,
@@ -120,7 +120,7 @@ impl Feed {
         of_shard.stage = DeliveryStage::Holding(Box::default());
         Some(PendingSubscription {
             slot,
-            shard: self.shards[slot],
+            shard: shard_in(slot),
             round: of_shard.round,
             taken: of_shard.taken,
             is_new_place: of_shard.content == ShardContent::NewPlace,
@@ -312,7 +312,7 @@ impl Feed {
     fn write_caught_up_frame(&mut self, subscription: PendingSubscription, out: &mut BytesMut) {
         self.interest.write_heads(out);
         // Shards usually catch up in ascending order, so a search from the end stops at once.
-        let all = self.slots.iter().rev().all(ShardFeedState::is_live);
+        let all = !self.has_unknown_place && self.slots.iter().rev().all(ShardFeedState::is_live);
         self.has_caught_up |= all;
         let shard = &self.slots[subscription.slot];
         if !self.has_sparse_cursor || shard.content == ShardContent::Conversations {

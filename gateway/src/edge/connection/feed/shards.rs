@@ -1,13 +1,17 @@
 //! The shards that a connection follows, each with its delivery state.
 //!
-//! A shard is identified by its slot: its index in the gateway's list of all shards. Invariant: shards are only ever
-//! added, so the slot of a subscription or of a pending send stays valid.
+//! A shard is identified by its slot, which is its id as an index. Invariant: shards are only ever added,
+//! so the slot of a subscription or of a pending send stays valid.
 
 use std::ops::{Index, IndexMut};
 
-use logstore::id::LogIndex;
+use logstore::id::{LogIndex, ShardId};
 
 use super::held::BufferedLiveEntries;
+
+pub(super) fn shard_in(slot: usize) -> ShardId {
+    ShardId(slot as u16)
+}
 
 /// Where a shard stands in the switch from catch-up to live delivery.
 pub(super) enum DeliveryStage {
@@ -42,9 +46,9 @@ pub(super) enum ShardContent {
 
 impl ShardFeedState {
     /// Creates the state of a shard that has to be caught up from the client's position `taken`.
-    pub(super) fn new(slot: usize, taken: LogIndex) -> ShardFeedState {
+    pub(super) fn new(shard: ShardId, taken: LogIndex) -> ShardFeedState {
         ShardFeedState {
-            slot: u16::try_from(slot).expect("a slot is below the number of shards, whose ids have 16 bits"),
+            slot: shard.0,
             taken,
             reached: LogIndex(0),
             stage: DeliveryStage::Wanted,
@@ -107,7 +111,7 @@ impl FollowedShards {
 
     /// The shard's position in the list, or the position at which it would be inserted.
     fn position(&self, slot: usize) -> Result<usize, usize> {
-        // On a connection that follows all shards, the position equals the slot.
+        // On a connection that follows all shards, the position equals the slot until a shard splits.
         if self.0.get(slot).is_some_and(|shard| shard.slot() == slot) {
             return Ok(slot);
         }

@@ -325,3 +325,21 @@ fn a_new_epoch_returns_unsettled_messages_to_the_client() {
 fn stored_at_seq(seq: u64) -> Stored {
     Stored { seq: SeqId(seq), server_msg_id: ServerMsgId(0), time: TimeMs(0), duplicate: false }
 }
+
+#[test]
+fn a_conversation_that_is_never_idle_gets_the_whole_timeout_for_each_failure() {
+    let mut world = Simulation::default();
+    world.send(&[1]);
+    for _ in 0..2 {
+        world.deliver_batch(BatchFault::Lost);
+        world.deliver_response(0);
+        world.run_resend(0);
+        world.send(&[1]);
+        world.now = Some(world.now() + RESEND_TIMEOUT);
+        world.deliver_batch(BatchFault::Taken);
+        world.deliver_response(0);
+    }
+    world.run_until_idle();
+    world.check_invariants();
+    assert_eq!(world.count_refused(), 0);
+}

@@ -17,6 +17,7 @@ mod model;
 mod order;
 mod places;
 mod round;
+mod split;
 
 const THIS_CONNECTION: ConnectionId = ConnectionId(77);
 const OTHER_CONNECTION: ConnectionId = ConnectionId(78);
@@ -40,9 +41,8 @@ struct TestClient {
 
 impl TestClient {
     fn new(cursors: &[u64]) -> TestClient {
-        let shards = (0..cursors.len() as u16).map(ShardId).collect();
         let cursors: Vec<_> = cursors.iter().copied().map(LogIndex).collect();
-        TestClient { feed: Feed::new(THIS_CONNECTION, shards, &cursors, BOUNDS), out: BytesMut::new() }
+        TestClient { feed: Feed::at_positions(THIS_CONNECTION, &cursors, BOUNDS), out: BytesMut::new() }
     }
 
     /// Creates a client that receives live messages from one shard, and is caught up to the log index `told`.
@@ -391,7 +391,7 @@ fn a_live_connection_resumes_at_another_core_if_the_watermark_is_known() {
         client.answer_subscription(subscription, 7, &[], &[]);
     }
     assert!(client.start_subscriptions().is_empty());
-    let resumable = |shards: [bool; 2]| (0..).map(Some).zip(shards);
+    let resumable = |shards: [bool; 2]| (0..).zip(shards);
     assert_eq!(client.feed.change_sources(resumable([true, false])), (vec![0], FollowUp::CatchUp));
     assert_eq!(client.deliver_entry(0, 7, &[(1, 3)]), FollowUp::Nothing);
     assert_eq!(client.deliver_entry(0, 8, &[(1, 4)]), FollowUp::Nothing);

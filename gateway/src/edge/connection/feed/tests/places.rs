@@ -9,12 +9,13 @@ impl TestClient {
     /// Creates a client that follows only its home shard so far. `steps` are the positions in its cursor.
     fn at_home(steps: &[(usize, u64)]) -> TestClient {
         let cursor = ClientCursor::new(steps.iter().map(|&(slot, index)| (slot, LogIndex(index))).collect());
-        let feed = Feed::starting_at_home(THIS_CONNECTION, (0..SHARDS).map(ShardId).collect(), HOME, cursor, BOUNDS);
+        let feed =
+            Feed::starting_at_home(THIS_CONNECTION, ShardTable::even(SHARDS).into(), shard_in(HOME), cursor, BOUNDS);
         TestClient { feed, out: BytesMut::new() }
     }
 
-    fn with_sparse_cursor(mut self) -> TestClient {
-        self.feed.use_sparse_cursor();
+    pub(super) fn with_sparse_cursor(mut self) -> TestClient {
+        self.feed = self.feed.with_sparse_cursor(true);
         self
     }
 
@@ -29,13 +30,13 @@ impl TestClient {
     }
 
     /// Starts a round, which must subscribe to exactly this shard.
-    fn only_subscription(&mut self, slot: usize) -> PendingSubscription {
+    pub(super) fn only_subscription(&mut self, slot: usize) -> PendingSubscription {
         let subscriptions = self.start_subscriptions();
         assert_eq!(subscriptions.iter().map(|subscription| subscription.slot).collect::<Vec<_>>(), [slot]);
         subscriptions[0]
     }
 
-    fn answer_at_home(&mut self, subscription: PendingSubscription, as_of: u64, places: Option<&[u16]>) {
+    pub(super) fn answer_at_home(&mut self, subscription: PendingSubscription, as_of: u64, places: Option<&[u16]>) {
         let places: Option<Vec<ShardId>> = places.map(|places| places.iter().copied().map(ShardId).collect());
         self.feed.follow_places(subscription, places.as_deref(), &mut self.out);
         self.answer_subscription(subscription, as_of, &[], &[]);

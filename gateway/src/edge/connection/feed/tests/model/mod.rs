@@ -2,12 +2,15 @@
 //! lose no record, and that each of them is needed. The search is breadth-first, so each trace is a shortest one.
 //!
 //! The traces are repeated against the real code in `../places.rs`, in `sequencer/state/tests/it/state/place_index.rs` and in
-//! `gateway/tests/it/place_index.rs`. The bounds are small: one device, two shards and two records.
+//! `gateway/tests/it/place_index.rs`. The bounds are small: one device, two shards and two records. `split` adds a split.
 
+mod split;
 mod world;
 
 use std::collections::VecDeque;
 use std::collections::hash_map::{Entry, HashMap};
+use std::fmt::Debug;
+use std::hash::Hash;
 
 use world::{Step, Violation, World};
 
@@ -36,19 +39,31 @@ pub enum Rule {
 /// Visits every state that is reachable with at most `faults` faults, for clients with and without a sparse cursor.
 /// Returns the number of states, or the first violation with the steps that lead to it.
 fn search(faults: u8, broken: Option<Rule>) -> Result<usize, (Violation, String)> {
-    let mut queue = VecDeque::from([World::new(faults, false), World::new(faults, true)]);
-    let mut predecessors: HashMap<World, Option<(World, Step)>> = queue.iter().map(|world| (*world, None)).collect();
-    let steps = Step::all();
+    let steps: Vec<_> = Step::all().into_iter().map(|step| (step, step.is_fault())).collect();
+    let starts = [World::new(faults, false), World::new(faults, true)];
+    explore(&starts, &steps, |world, step| world.after(step, broken), World::violation)
+}
+
+/// The search of any model. Each step is paired with whether it is a fault.
+fn explore<W: Copy + Eq + Hash, S: Copy + Debug>(
+    starts: &[W],
+    steps: &[(S, bool)],
+    after: impl Fn(W, S) -> Option<W>,
+    violation: impl Fn(&W, bool) -> Option<Violation>,
+) -> Result<usize, (Violation, String)> {
+    let mut queue: VecDeque<W> = starts.iter().copied().collect();
+    let mut predecessors: HashMap<W, Option<(W, S)>> = queue.iter().map(|world| (*world, None)).collect();
     while let Some(world) = queue.pop_front() {
         let mut is_quiescent = true;
-        for (step, next) in steps.iter().filter_map(|step| Some((*step, world.after(*step, broken)?))) {
-            is_quiescent &= step.is_fault();
+        for &(step, is_fault) in steps {
+            let Some(next) = after(world, step) else { continue };
+            is_quiescent &= is_fault;
             if let Entry::Vacant(unseen) = predecessors.entry(next) {
                 unseen.insert(Some((world, step)));
                 queue.push_back(next);
             }
         }
-        if let Some(violation) = world.violation(is_quiescent) {
+        if let Some(violation) = violation(&world, is_quiescent) {
             let trace = std::iter::successors(predecessors[&world], |(earlier, _)| predecessors[earlier]);
             let mut trace: Vec<String> = trace.map(|(_, step)| format!("{step:?}")).collect();
             trace.reverse();

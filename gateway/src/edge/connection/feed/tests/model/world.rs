@@ -315,11 +315,11 @@ fn records_between(after: u8, upto: u8) -> u8 {
     [JOIN, MESSAGE].into_iter().filter(|index| after < *index && *index <= upto).map(|index| 1 << index).sum()
 }
 
-fn require(condition: bool) -> Option<()> {
+pub fn require(condition: bool) -> Option<()> {
     condition.then_some(())
 }
 
-fn set_once(flag: &mut bool) -> Option<()> {
+pub fn set_once(flag: &mut bool) -> Option<()> {
     require(!std::mem::replace(flag, true))
 }
 
