@@ -127,7 +127,8 @@ impl ClusterFile {
     }
 
     /// The cluster's shards at the time when the node in `dir` founded or joined it.
-    pub(super) fn table(&self, dir: &Path) -> Result<ShardTable, DataDirError> {
+    #[doc(hidden)]
+    pub fn table(&self, dir: &Path) -> Result<ShardTable, DataDirError> {
         splits_file::read(dir, self.cluster, self.shards)
     }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use skein_test_support::has_programs;
 
-use crate::support::manual::Operator;
+use crate::support::manual::{Operator, commands_of};
 use crate::support::minio;
 
 const PAGE: &str = include_str!("../../../docs/operations/backup.md");
@@ -47,7 +47,12 @@ fn backups_in_an_s3_store_share_segments_and_restore_to_a_point_in_time() {
     }
     start_single_node(&mut operator);
     let save = "skein backup save s3://backups/skein --data-dir skein-data";
-    operator.run(save);
+    // The node may not call this store without TLS, so the command uploads the files.
+    let first = operator.run(save);
+    assert!(
+        first.contains("relaying") && first.contains("plain_http_hosts") && !first.contains("Signature"),
+        "{first}"
+    );
     operator.send("skein-data", "one");
     let media = operator.upload("skein-data", "quack");
     let second = operator.json(save).remove(0);
@@ -70,7 +75,8 @@ fn backups_in_an_s3_store_share_segments_and_restore_to_a_point_in_time() {
     operator.kill_node("skein-data");
     let at = UNIX_EPOCH + Duration::from_millis(second["points_to_ms"].as_u64().unwrap());
     let at = humantime::format_rfc3339_millis(at);
-    operator.run(&format!("skein backup restore s3://backups/skein --data-dir earlier --at {at}"));
+    let commands = commands_of(PAGE, &["Restore to a point in time"]).replace("./backup/saves", "s3://backups/skein");
+    operator.run(&commands.replace("2026-11-23T12:00:00Z", &at.to_string()));
     for (dir, texts) in [("restored", &["one", "two"][..]), ("earlier", &["one"][..])] {
         operator.run(&format!("cp -a skein-data/keys {dir}/; skein server --config skein.toml --data-dir {dir} &"));
         wait_for_single_node(&mut operator, dir);
@@ -109,7 +115,7 @@ fn a_cluster_is_backed_up_while_a_node_leaves_and_restored_to_three_nodes() {
 
     operator.follow(PAGE, &["A cluster", "Restore to a cluster"]);
     operator.wait_for_three_voters();
-    assert_eq!(operator.download("data-3", &media), "quack", "node 1 serves the files of the former node 3");
+    assert_eq!(operator.download("data-3", &media), "quack", "the files of the former node 3 are served");
     operator.send("data-3", "three");
     assert_eq!(operator.texts("data-2"), ["one", "two", "three"]);
     (1..=3).for_each(|node| operator.kill_node(&format!("data-{node}")));

@@ -5,44 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
+use crate::support::small_disk::SmallDisk;
 use crate::support::test_node::{CommandOutput, TestNode};
 
 /// The size of the disk.
 const DISK_MIB: usize = 40;
 /// The size of the file that fills the disk temporarily.
 const FILLER_MIB: usize = 16;
-
-/// A mounted tmpfs.
-pub struct SmallDisk {
-    path: PathBuf,
-}
-
-impl SmallDisk {
-    /// Returns `None` if mounting is not permitted.
-    pub fn mount(path: &Path) -> Option<SmallDisk> {
-        std::fs::create_dir(path).unwrap();
-        let size = format!("size={DISK_MIB}m");
-        let mount =
-            Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(path).stderr(Stdio::null()).status();
-        mount.is_ok_and(|status| status.success()).then(|| SmallDisk { path: path.to_owned() })
-    }
-
-    pub fn fill(&self, mib: usize) {
-        std::fs::write(self.path.join("filler"), vec![1; mib << 20]).unwrap();
-    }
-
-    fn remove_filler_file(&self) {
-        std::fs::remove_file(self.path.join("filler")).unwrap();
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.path).status();
-    }
-}
 
 /// Every file below a directory with its bytes.
 fn read_all_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -66,7 +36,7 @@ fn assert_one_line_error(answer: &CommandOutput, words: &[&str]) {
 #[test]
 fn a_full_disk_refuses_writes_serves_reads_and_recovers_automatically() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(&dir.path().join("disk")) else {
+    let Some(disk) = SmallDisk::mount(&dir.path().join("disk"), DISK_MIB) else {
         eprintln!("skipped: this user may not mount a tmpfs");
         return;
     };
@@ -121,7 +91,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers_automatically() {
 #[test]
 fn a_backup_or_restore_without_room_leaves_everything_as_it_was() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(disk) = SmallDisk::mount(&dir.path().join("disk")) else {
+    let Some(disk) = SmallDisk::mount(&dir.path().join("disk"), DISK_MIB) else {
         eprintln!("skipped: this user may not mount a tmpfs");
         return;
     };

@@ -21,6 +21,7 @@ mod bots;
 mod call;
 mod chat;
 mod cluster_backup;
+mod cluster_restore;
 mod conversation_settings;
 #[cfg(target_os = "linux")]
 mod demo;

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use clap::Args as ClapArgs;
-use gateway::node::{convert_to_cluster, found_cluster, found_placed_cluster};
+use gateway::node::{StartError, convert_to_cluster, found_cluster, found_placed_cluster};
 use serde::Serialize;
 
 use crate::cli::config::SourceArgs;
@@ -78,7 +78,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
         cluster: format!("{:032x}", plan.cluster.0),
         address,
         nodes,
-        shards: plan.shards,
+        shards: plan.table(&config.data_dir).map_err(StartError::from)?.live_count(),
         data_dir: config.data_dir.display().to_string(),
     })
 }

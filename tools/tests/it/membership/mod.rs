@@ -5,7 +5,7 @@ mod files;
 pub mod load;
 mod placement;
 mod resize;
-mod shard_count;
+pub mod shard_count;
 
 use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;

@@ -11,7 +11,7 @@ use crate::support::three_nodes::get_json;
 const TWO_CORES: &str = "--set=process.workers=2";
 const TEN_CORES: &str = "--set=process.workers=10";
 
-fn empty_cluster() -> Cluster {
+pub fn empty_cluster() -> Cluster {
     Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()))
 }
 
@@ -31,7 +31,7 @@ fn founder_config(cluster: &mut Cluster) -> String {
 }
 
 /// Runs `skein cluster init`, and returns the number of shards that it reports.
-fn init(cluster: &mut Cluster, more: &[&str]) -> Value {
+pub fn init(cluster: &mut Cluster, more: &[&str]) -> Value {
     let config = founder_config(cluster);
     let args = [&["cluster", "init", "--dev", "-o", "json", "--config", &config], more].concat();
     cluster.env.run(&args).done().json()[0]["shards"].take()

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
 use super::{live_shards, split, start};
-use crate::full_disk::SmallDisk;
 use crate::membership::cluster::Cluster;
 use crate::membership::load::Load;
 use crate::released_data::{assert_every_node_answers, start_cluster_fixture, unpack};
 use crate::support::manual::Operator;
+use crate::support::small_disk::SmallDisk;
 
 const PAGE: &str = include_str!("../../../../docs/operations/growing.md");
 
@@ -66,7 +66,7 @@ fn a_split_is_refused_until_the_cluster_is_upgraded_and_has_a_replica_count() {
 #[test]
 fn a_split_is_refused_if_a_node_lacks_the_disk_space() {
     let mut cluster = start(1);
-    let Some(disk) = SmallDisk::mount(&cluster.data(4)) else {
+    let Some(disk) = SmallDisk::mount(&cluster.data(4), 40) else {
         return eprintln!("skipped: this user may not mount a tmpfs");
     };
     cluster.join(4, 1);

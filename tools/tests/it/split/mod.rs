@@ -1,6 +1,7 @@
 //! Splits of shards, on real processes.
 
 mod commands;
+mod restore;
 
 use crate::membership::cluster::Cluster;
 

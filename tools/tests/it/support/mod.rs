@@ -8,5 +8,6 @@ pub mod placement;
 pub mod ports;
 pub mod process;
 pub mod search;
+pub mod small_disk;
 pub mod test_node;
 pub mod three_nodes;
