@@ -151,6 +151,11 @@ impl Group {
         })
     }
 
+    /// Lets a replica that has never run vote at once, because it cannot have granted a lease.
+    pub(crate) fn without_voting_delay(self) -> Group {
+        Group { votes_from: None, ..self }
+    }
+
     /// Initializes the Raft group with these voters, unless it already has members. Every node of a new group may call
     /// this, with the same voters. Does nothing unless this replica is one of the group's original replicas. Without
     /// that check, a founding node that has rejoined with a new replica would start a second Raft group.

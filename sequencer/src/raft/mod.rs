@@ -13,6 +13,7 @@ pub(crate) mod application;
 pub(crate) mod catch_up;
 pub(crate) mod change;
 pub(crate) mod checkpoint;
+mod child;
 pub(crate) mod clock;
 pub(crate) mod commit_notices;
 pub(crate) mod group;

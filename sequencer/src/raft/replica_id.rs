@@ -4,12 +4,12 @@
 //!
 //! - A replica id names one log. The generation is stored with the replica's vote before Raft starts, so the id and the
 //!   log are kept or lost together.
-//! - Only [`create_replica`] creates a replica of a generation above 0. Raft traffic never does: each message names its
+//! - Only this module creates a replica of a generation above 0. Raft traffic never does: each message names its
 //!   target replica, and a node that does not run that replica refuses the message.
 //! - A replica of a generation above 0 belongs to a Raft group that exists already, and never founds one.
 //! - After a tombstone, only a replica of a higher generation can be created, so a deleted replica never returns.
 
-use logstore::id::{NodeId, ReplicaId, ShardId};
+use logstore::id::{NodeId, ReplicaId, ShardId, Term};
 use logstore::{Journal, ShardLog, Vote};
 
 use crate::raft::log_store::run_until_durable;
@@ -24,11 +24,21 @@ use crate::{Error, Result};
 /// replica is never reported as created. Only its peers can tell whether it existed before (see
 /// [`super::lost_entries`]).
 pub(crate) async fn create_replica(journal: &Journal, shard: ShardId, id: ReplicaId) -> Result<bool> {
+    create_replica_in_term(journal, shard, id, Term(0)).await
+}
+
+/// Like [`create_replica`], for a replica whose segments are in place and end in `term`.
+pub(crate) async fn create_replica_in_term(
+    journal: &Journal,
+    shard: ShardId,
+    id: ReplicaId,
+    term: Term,
+) -> Result<bool> {
     check_not_deleted(journal, shard, id)?;
     if id.generation() == 0 || stored_replica_id(journal, shard, id.node()).is_some() {
         return check_log_belongs_to_replica(journal, shard, id).map(|()| false);
     }
-    let vote = Vote(StoredVote { vote: RaftVote::new(0, id.0), owed: None, generation: id.generation() }.encode());
+    let vote = Vote(StoredVote { vote: RaftVote::new(term.0, id.0), owed: None, generation: id.generation() }.encode());
     let saved = run_until_durable(|done| journal.save_vote(shard, vote, done)).await;
     saved.map(|()| true).map_err(|error| Error::Raft { shard, what: format!("cannot create replica {id}: {error}") })
 }

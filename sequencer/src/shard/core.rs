@@ -25,7 +25,7 @@ use crate::shard::maintenance::repair::ReplicaRepairState;
 use crate::shard::prefetch::RowPrefetcher;
 use crate::shard::read::tally::SenderCountCache;
 use crate::shard::sealing::{PendingSeal, SealingTracker};
-use crate::state::ShardState;
+use crate::state::{ShardState, SharedWindow};
 use crate::store::SealedRows;
 #[cfg(test)]
 use crate::store::StateSource;
@@ -189,6 +189,11 @@ impl ShardCore {
     /// The highest index that a reader may learn from this shard. Elections still add entries after `Retire`.
     pub(crate) fn last_served(&self) -> LogIndex {
         LogIndex(self.retired_at.get().map_or(u64::MAX, |index| index.0 - 1))
+    }
+
+    /// See [`ShardState::share_window`].
+    pub(crate) fn share_window(&self) -> SharedWindow {
+        self.state.write().0.share_window()
     }
 
     /// Checks the state right after a seal, which may have been the shard's last.

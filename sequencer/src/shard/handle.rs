@@ -101,7 +101,7 @@ impl Shard {
         self.core.is_retired()
     }
 
-    fn check_not_retired(&self) -> Result<()> {
+    pub(super) fn check_not_retired(&self) -> Result<()> {
         if self.is_retired() { Err(Error::Retired { shard: self.id() }) } else { Ok(()) }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use logstore::id::{NodeId, ShardId};
+use logstore::id::{NodeId, ShardId, UserId};
 
 use super::clients::{Client, ClientStats, make_groups};
 use super::cluster::Cluster;
@@ -46,6 +46,8 @@ pub(crate) struct Operator {
     next_fault_at: Duration,
     is_writing: Arc<AtomicBool>,
     clients: Vec<Task<ClientStats>>,
+    /// The users whose accounts must exist in the end.
+    pub(crate) claimed: Vec<UserId>,
 }
 
 /// The totals of a run.
@@ -69,7 +71,16 @@ impl Operator {
     pub(super) fn of(cluster: Cluster, faults: Faults) -> Operator {
         runtime::spawn(cluster.open.clone().check_invariants_periodically());
         let (is_writing, next_fault_at) = (Arc::new(AtomicBool::new(true)), Simulation::elapsed());
-        Operator { cluster, faults, injected: 0, step: (0, 0, 0), next_fault_at, is_writing, clients: Vec::new() }
+        Operator {
+            cluster,
+            faults,
+            injected: 0,
+            step: (0, 0, 0),
+            next_fault_at,
+            is_writing,
+            clients: Vec::new(),
+            claimed: Vec::new(),
+        }
     }
 
     /// Creates the groups, and starts `count` clients that write to them.
@@ -81,7 +92,7 @@ impl Operator {
         }
     }
 
-    async fn upgrade(&mut self) {
+    pub(crate) async fn upgrade(&mut self) {
         loop {
             if let Some(node) = self.cluster.open.any()
                 && let Some(id) = node.membership.as_ref().map(|membership| membership.replica().node())
@@ -272,7 +283,7 @@ impl Operator {
             let written = runtime::within(STAGE_TIMEOUT, client.done()).await.flatten();
             messages += written.unwrap_or_else(|| panic!("a client is stuck; {}", self.describe())).stored;
         }
-        let nodes = self.cluster.check_final_state(&[]).await;
+        let nodes = self.cluster.check_final_state(&self.claimed).await;
         (RunTotals { messages, faults: self.injected, ended: Simulation::elapsed() }, nodes)
     }
 

@@ -260,11 +260,16 @@ async fn run_node(node: NodeId, voters: Vec<NodeId>, parts: MachineState, net: A
     Simulation::cut_power(Machine(node.0));
 }
 
+/// Whether a disk has reached the write at which [`FaultyDisk::power_off_after`] cuts its power.
+pub(crate) fn has_lost_power(disk: &FaultyDisk) -> bool {
+    disk.handle().list("none").is_err()
+}
+
 fn open_node_journal(parts: &MachineState, failed: Arc<Notify>) -> Result<Journal, String> {
     let options = JournalOptions { file_bytes: 256 << 10, reserve_files: 1, ..JournalOptions::default() };
-    let is_rotten = parts.is_rotten;
+    let (is_rotten, disk) = (parts.is_rotten, parts.disk.clone());
     let on_fatal = move |error: &logstore::Error| {
-        assert!(is_rotten, "{error}");
+        assert!(is_rotten || has_lost_power(&disk), "{error}");
         failed.notify_one();
     };
     try_open_journal(&parts.disk, options, Box::new(on_fatal)).map_err(|error| error.to_string())

@@ -148,8 +148,11 @@ impl Members {
         if self.running.lock().is_empty() {
             return;
         }
-        let mut checker = self.checker.lock();
-        self.all_shards().into_iter().for_each(|shard| checker.observe_shard(shard, &net.groups(shard)));
+        for map in self.running.lock().values().filter_map(|(membership, _)| membership.last_applied_cluster_map()) {
+            self.checker.lock().observe_splits(&map);
+        }
+        let (shards, mut checker) = (self.all_shards(), self.checker.lock());
+        shards.into_iter().for_each(|shard| checker.observe_shard(shard, &net.groups(shard)));
         for (node, (membership, _)) in self.running.lock().iter() {
             let journal = membership.hosted_replicas().journal();
             for shard in journal.deleted_shards() {
@@ -168,7 +171,11 @@ impl Members {
     }
 
     fn all_shards(&self) -> Vec<ShardId> {
-        (0..self.layout.lock().shards).map(ShardId).chain([ShardId::META]).collect()
+        (0..self.layout.lock().shards)
+            .map(ShardId)
+            .chain(self.checker.lock().children())
+            .chain([ShardId::META])
+            .collect()
     }
 
     pub(super) fn unregister(&self, node: NodeId) {
@@ -187,7 +194,7 @@ impl Members {
 
 /// The number of changes that the shards' plans have had. Not all of them raise the map's version.
 pub(super) fn plan_revisions(map: &ClusterMap) -> u64 {
-    (0..map.shard_count()).filter_map(|shard| map.placement.plan(ShardId(shard))).map(|plan| plan.revision).sum()
+    map.placement.plans.iter().map(|plan| plan.revision).sum()
 }
 
 /// Runs a node until it has been removed from the cluster.

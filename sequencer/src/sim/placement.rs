@@ -141,7 +141,16 @@ impl Operator {
         self.wait_until_settled().await;
         let (totals, nodes) = self.stop_clients_and_check().await;
         let map = self.cluster.newest_map().unwrap();
-        for shard in (0..map.shard_count()).map(ShardId) {
+        let table = map.shard_table();
+        for shard in
+            self.cluster.all_shards().into_iter().filter(|shard| *shard != ShardId::META && !table.is_live(*shard))
+        {
+            assert!(
+                !nodes.iter().any(|node| self.cluster.stores_anything_of(node, shard)),
+                "a node kept shard {shard}"
+            );
+        }
+        for shard in table.live() {
             let (holders, groups) = (map.nodes_of(shard), self.cluster.net.groups(shard));
             let zones: Vec<&str> =
                 holders.iter().map(|node| map.zone_of(*node)).filter(|zone| !zone.is_empty()).collect();
@@ -174,7 +183,7 @@ impl Cluster {
         let runs_its_replicas = |id: &NodeId| {
             let served = self.open.get(*id).map(|node| node.local_replicas().iter().map(|shard| shard.id()).collect());
             let is_running = |shard: &ShardId| self.net.groups(*shard).iter().any(|group| group.node() == *id);
-            let running: Vec<ShardId> = (0..map.shard_count()).map(ShardId).filter(is_running).collect();
+            let running: Vec<ShardId> = (0..map.shard_table().issued()).map(ShardId).filter(is_running).collect();
             running == map.shards_on(*id) && served == Some(running)
         };
         self.nodes().iter().all(runs_its_replicas)
@@ -182,8 +191,11 @@ impl Cluster {
 }
 
 fn is_at_rest(map: &ClusterMap) -> bool {
-    let has_no_retired = (0..map.shard_count()).all(|shard| map.retired_of(ShardId(shard)).is_empty());
-    has_no_retired && map.moves_in_progress() == 0 && map.moving_shards().next().is_none()
+    let has_no_retired = (0..map.shard_table().issued()).all(|shard| map.retired_of(ShardId(shard)).is_empty());
+    has_no_retired
+        && map.splits().waiting.is_empty()
+        && map.moves_in_progress() == 0
+        && map.moving_shards().next().is_none()
 }
 
 fn node_id(node: &Sequencer) -> NodeId {

@@ -92,7 +92,8 @@ impl RunningNodes {
         }
         // A replica that began with another replica's segments lacks the earlier entries.
         entries.sort_by_key(|(_, entry)| (entry.applied.shard, entry.applied.index));
-        entries.iter().for_each(|(node, entry)| seen.invariants.observe_entry(*node, entry));
+        let founders = self.members.layout.lock().shards;
+        entries.iter().for_each(|(node, entry)| seen.invariants.observe_entry(*node, entry, founders));
         seen.invariants.check_pending_acks();
     }
 

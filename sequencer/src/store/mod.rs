@@ -9,6 +9,8 @@ pub(crate) mod delta;
 #[doc(hidden)]
 pub mod filter;
 mod sealed;
+#[doc(hidden)]
+pub mod staging;
 
 pub use crate::state::engine::prefetch::{LoadJob, Loaded, Prefetch};
 pub use crate::state::engine::row::Row;

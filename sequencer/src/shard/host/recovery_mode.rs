@@ -20,10 +20,9 @@ use crate::shard::proposer::Proposer;
 use crate::shard::sealing::{CompactionPolicy, SalvagedShard};
 use crate::shard::{SequencerOptions, Shard, sealing};
 use crate::store::SealedRows;
+use crate::store::staging::{SEGMENTS_DIR, Staging};
 use crate::{Error, Result, ShardScale, SystemClock, runtime};
 
-/// The directory of segment files.
-const SEGMENTS_DIR: &str = "segments";
 /// Bytes of log entries that are read and applied per batch.
 const REPLAY_BATCH_BYTES: usize = 4 << 20;
 
@@ -68,7 +67,9 @@ impl RecoveryModeShardOpener {
     fn stored_shard_ids(&self) -> Result<BTreeSet<ShardId>> {
         let unreadable = |source| logstore::Error::Io { operation: "list", path: SEGMENTS_DIR.to_owned(), source };
         let dirs = self.disk.list_dirs(SEGMENTS_DIR).map_err(unreadable)?;
-        let sealed = dirs.iter().filter_map(|name| name.parse().ok()).map(ShardId);
+        let staged = Staging::all_on(&self.disk)?;
+        let sealed =
+            dirs.iter().filter_map(|name| name.parse().ok()).map(ShardId).filter(|shard| !staged.contains(shard));
         Ok(self.journal.shards().into_iter().chain(sealed).filter(|shard| *shard != ShardId::META).collect())
     }
 

@@ -1,6 +1,7 @@
 //! The queries behind the methods of a [`ShardHandle`]. They share one query kind.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -58,6 +59,8 @@ pub(super) enum BuiltinQuery {
     Seal,
     Probe,
     HandOver(NodeId),
+    /// Asks for the number of the last seal that the replica has copied for its children.
+    CopiedUpto,
 }
 
 /// The response to [`BuiltinQuery::History`].
@@ -85,6 +88,16 @@ impl ShardHandle {
         query: &BuiltinQuery,
     ) -> BoxFuture<'a, Result<Bytes>> {
         self.query_with(freshness, BUILTIN_KIND, encode(query))
+    }
+
+    /// The number of the last seal that the replica on `node` has copied for its children. `None` unless it serves.
+    pub(crate) async fn copied_upto_on(&self, node: NodeId) -> Option<u64> {
+        decode(&self.query_on(node, BUILTIN_KIND, encode(&BuiltinQuery::CopiedUpto)).await.ok()?).ok()
+    }
+
+    /// Whether a replica serves on `node`.
+    pub(crate) async fn serves_on(&self, node: NodeId) -> bool {
+        self.query_on(node, BUILTIN_KIND, encode(&BuiltinQuery::Nothing)).await.is_ok()
     }
 
     pub(super) fn malformed_response(&self, wrong: Malformed) -> Error {
@@ -124,6 +137,7 @@ impl BuiltinQuery {
             BuiltinQuery::PlaceOf { conversation, sender, id } => {
                 encode(&shard.place_of(MessageName { conversation, sender, id }).await?)
             }
+            BuiltinQuery::CopiedUpto => encode(&shard.core.sealing().copied_upto.load(Ordering::Acquire)),
             BuiltinQuery::Status => encode(&shard.status()),
             BuiltinQuery::Seal => encode(&shard.seal().await?),
             BuiltinQuery::Probe => encode(&(shard.probe().await?.as_micros() as u64)),

@@ -21,6 +21,9 @@ layouts! {
         11 => BuiltinQuery::Probe;
         12 => BuiltinQuery::HandOver(to);
     }
+    since NINTH {
+        13 => BuiltinQuery::CopiedUpto;
+    }
 }
 
 layout!(Record { head, body: SizedBytes });

@@ -23,6 +23,7 @@
 //!   of recent entries can therefore resume from the second-to-last `Seal` command.
 
 mod build;
+mod child_copy;
 pub(super) mod compaction;
 mod erasure;
 mod failure;
@@ -53,6 +54,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::Error;
 use crate::raft::checkpoint::Checkpoint;
 
+pub(crate) use child_copy::ChildCopy;
 pub(crate) use compaction::task::run as run_merges;
 pub(crate) use compaction::trigger::{CompactionPolicy, compact_plans, run as propose_merges};
 pub use erasure::PendingReplica;
@@ -62,7 +64,7 @@ pub(crate) use permit::BuildPermits;
 pub(crate) use rate_limit::RateLimiter;
 pub(crate) use repaired::{publish_repaired_segment, rewrite_manifest_if_corrupt};
 pub(crate) use replay::ReplayedShard;
-pub(crate) use restore::{RestoredShard, restore};
+pub(crate) use restore::{RestoredShard, restore, restore_new_child};
 pub(crate) use salvage::{SalvagedShard, salvage_shard};
 pub(crate) use task::{SealingOptions, run};
 pub(crate) use trigger::{SealPolicy, run as propose_seals};
@@ -93,6 +95,8 @@ pub(crate) struct SealingTracker {
     awaited: AtomicUsize,
     /// The index of the shard's last log entry that the journal has synced to disk.
     synced: AtomicU64,
+    /// While the shard is about to retire, the number of the last seal that is copied for its children. Otherwise 0.
+    pub(crate) copied_upto: AtomicU64,
     /// Notified when a `Seal` command queues entries to be written to a segment, or when a retry of that write is
     /// requested. Only one task may wait on it.
     frozen: Notify,
@@ -154,6 +158,7 @@ impl SealingTracker {
             building: RwLock::new(()),
             awaited: AtomicUsize::new(0),
             synced: AtomicU64::new(0),
+            copied_upto: AtomicU64::new(0),
             frozen,
             published,
             dropping: Mutex::default(),

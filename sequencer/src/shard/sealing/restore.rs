@@ -15,7 +15,7 @@ use logstore::{Journal, Manifest, SegmentSet, ShardLog};
 use super::state_store;
 use crate::raft::checkpoint::Checkpoint;
 use crate::shard::read::history;
-use crate::state::{Key, Rebuild, ShardState};
+use crate::state::{Key, Rebuild, ShardState, SharedWindow};
 use crate::store::SealedRows;
 use crate::{Error, Result};
 
@@ -45,9 +45,20 @@ pub(crate) fn restore(
         // Keep partly received segments: an empty replica may have been receiving them from its leader, and will resume
         // that transfer.
         log_removed_leftovers(&sealed.remove_leftovers_except_arriving()?);
-        return load_state(journal.disk(), shard, sealed, store_memory_bytes);
+        return load_state(journal.disk(), shard, sealed, store_memory_bytes, None);
     }
     load_shard(journal.disk(), shard, sealed, store_memory_bytes)
+}
+
+/// Like [`restore`], for a child of a split that this process has just created. It takes its parent's dedup `window`.
+pub(crate) fn restore_new_child(
+    disk: &Arc<dyn Disk>,
+    shard: ShardId,
+    cache: &Arc<BlockCache>,
+    store_memory_bytes: usize,
+    window: SharedWindow,
+) -> Result<RestoredShard> {
+    load_state(disk, shard, SegmentSet::open(disk, shard, cache)?, store_memory_bytes, Some(window))
 }
 
 /// Removes any files left over from a crash, and loads the shard's state from its segments and its state store.
@@ -58,7 +69,7 @@ pub(super) fn load_shard(
     store_memory_bytes: usize,
 ) -> Result<RestoredShard> {
     log_removed_leftovers(&sealed.remove_leftovers()?);
-    load_state(disk, shard, sealed, store_memory_bytes)
+    load_state(disk, shard, sealed, store_memory_bytes, None)
 }
 
 fn log_removed_leftovers(paths: &[String]) {
@@ -70,6 +81,7 @@ fn load_state(
     shard: ShardId,
     sealed: SegmentSet,
     store_memory_bytes: usize,
+    window: Option<SharedWindow>,
 ) -> Result<RestoredShard> {
     let checkpoint = sealed.manifest().checkpoint().map(|sealed| {
         Checkpoint::decode(&sealed.state).ok_or_else(|| Error::Raft {
@@ -84,9 +96,14 @@ fn load_state(
         Ok(store) => store.into_iter().for_each(|store| rows.set_store(Arc::new(store))),
         Err(error) => warn_store_unreadable(shard, &error),
     }
-    let state = match checkpoint {
-        Some(_) => load_sealed_state(shard, &sealed, &rows)?,
-        None => ShardState::above(shard, rows.clone()),
+    let state = match (&checkpoint, window) {
+        (Some(_), Some(window)) => {
+            let mut state = load_state_without_window(shard, &rows)?;
+            state.inherit_window(window);
+            state
+        }
+        (Some(_), None) => load_sealed_state(shard, &sealed, &rows)?,
+        (None, _) => ShardState::above(shard, rows.clone()),
     };
     Ok(RestoredShard { state, sealed, rows, checkpoint })
 }
@@ -112,11 +129,17 @@ fn check_journal_continues_segments(shard: ShardId, manifest: &Manifest, log: &S
 /// Loads the state as of the end of the newest segment. Rows that always stay in memory are read now, and all other
 /// rows on demand.
 pub(super) fn load_sealed_state(shard: ShardId, sealed: &SegmentSet, rows: &Arc<SealedRows>) -> Result<ShardState> {
+    let mut state = load_state_without_window(shard, rows)?;
+    restore_dedup_window(&mut state, sealed)?;
+    Ok(state)
+}
+
+fn load_state_without_window(shard: ShardId, rows: &Arc<SealedRows>) -> Result<ShardState> {
     let mut rebuild = Rebuild::new(shard);
     for prefix in Key::IN_MEMORY_KEY_PREFIXES {
         add_rows_with_prefix(&mut rebuild, rows, &prefix)?;
     }
-    let mut state = match rebuild.finish_above(rows.clone())? {
+    Ok(match rebuild.finish_above(rows.clone())? {
         Some(state) => state,
         None => {
             tracing::info!(
@@ -128,9 +151,7 @@ pub(super) fn load_sealed_state(shard: ShardId, sealed: &SegmentSet, rows: &Arc<
             state.set_on_disk_state_source(rows.clone());
             state
         }
-    };
-    restore_dedup_window(&mut state, sealed)?;
-    Ok(state)
+    })
 }
 
 /// Loads a shard's state with every row in memory. The window of recent message ids, used for deduplication, is left

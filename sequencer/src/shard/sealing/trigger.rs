@@ -43,11 +43,11 @@ pub(crate) struct SealPolicy {
     pub(crate) age_ms: u64,
 }
 
-/// Proposes a `Seal` command for one shard whenever one is due, until the shard stops.
+/// Proposes a `Seal` command for one shard whenever one is due, until the shard stops or retires.
 pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
     let mut current = shard.read(|state, _| Generation { number: state.generation(), began: state.time() });
     let mut log_time = LogTimeMonitor::default();
-    while !shard.core.is_stopped() {
+    while !shard.core.is_stopped() && !shard.is_retired() {
         log_time.check(&shard).await;
         let (number, now, record_bytes) =
             shard.read(|state, _| (state.generation(), state.time(), state.unsealed_bytes()));

@@ -43,7 +43,10 @@ impl EffectsArriveOnce {
     pub(crate) fn check_node(&self, node: &Arc<Sequencer>) {
         let local = |shard: &ShardId| node.handle(*shard).unwrap().local();
         for ((from, to), stream) in &self.pairs {
-            let sent = local(from).map(|shard| shard.read(|state, _| state.last_effect_for(*to)));
+            // The last effects for a retired shard went to its children.
+            let sent = local(from)
+                .filter(|_| node.shard_table().is_live(*to))
+                .map(|shard| shard.read(|state, _| state.last_effect_for(*to)));
             let arrived =
                 local(to).map(|shard| shard.read(|state, _| state.inbox(*from).map_or(0, |inbox| inbox.last)));
             let known = stream.applied.len() as u64;

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
 
+use crate::cluster::ClusterMap;
 use crate::raft::change::MembershipView;
 use crate::raft::group::Group;
 
@@ -32,12 +33,30 @@ struct ShardHistory {
     reached: BTreeMap<ReplicaId, LogIndex>,
     /// The replicas whose logs no longer exist.
     gone: BTreeSet<ReplicaId>,
+    is_child: bool,
+    /// Whether the shard has been split, and the split has ended. All its replicas may then be deleted.
+    is_unneeded: bool,
 }
 
 impl MembershipChecker {
     /// Records that a node creates its replicas in an empty journal.
     pub(crate) fn observe_creation(&mut self, replica: ReplicaId) {
         assert!(self.created.insert(replica), "replica id {replica:?} is used for a second log");
+    }
+
+    /// Records the splits in a node's cluster map.
+    pub(crate) fn observe_splits(&mut self, map: &ClusterMap) {
+        for child in map.shard_table().founders()..map.planned_shard_table().issued() {
+            self.shards.entry(ShardId(child)).or_default().is_child = true;
+        }
+        for parent in map.splits().retired.iter().filter(|parent| map.replicas_of(**parent).is_empty()) {
+            self.shards.entry(*parent).or_default().is_unneeded = true;
+        }
+    }
+
+    /// The children of past and planned splits.
+    pub(crate) fn children(&self) -> Vec<ShardId> {
+        self.shards.iter().filter(|(_, history)| history.is_child).map(|(shard, _)| *shard).collect()
     }
 
     /// Checks the running replicas of one shard.
@@ -60,7 +79,10 @@ impl MembershipChecker {
     pub(crate) fn observe_deletion(&self, node: NodeId) {
         for (shard, history) in &self.shards {
             let is_member = history.committed.as_ref().is_some_and(|view| view.replica_on(node).is_some());
-            assert!(!is_member, "node {node} deletes its replica of shard {shard} before its removal is committed");
+            assert!(
+                !is_member || history.is_unneeded,
+                "node {node} deletes its replica of shard {shard} before its removal is committed"
+            );
         }
     }
 
@@ -68,7 +90,10 @@ impl MembershipChecker {
     pub(crate) fn observe_tombstone(&mut self, shard: ShardId, replica: ReplicaId) {
         let history = self.shards.entry(shard).or_default();
         let is_member = history.committed.as_ref().is_some_and(|view| view.contains(replica));
-        assert!(!is_member, "{replica:?} of shard {shard} is deleted before its removal is committed");
+        assert!(
+            !is_member || history.is_unneeded,
+            "{replica:?} of shard {shard} is deleted before its removal is committed"
+        );
         history.gone.insert(replica);
     }
 
@@ -88,8 +113,8 @@ impl MembershipChecker {
 
 impl ShardHistory {
     fn observe_membership(&mut self, shard: ShardId, view: MembershipView) {
-        // The founders vote from the start.
-        for voter in view.voter_sets.iter().flatten().filter(|voter| voter.generation() > 0) {
+        // The founders, and the first replicas of a child, vote from the start.
+        for voter in view.voter_sets.iter().flatten().filter(|voter| voter.generation() > u32::from(self.is_child)) {
             let needed = self.added_at.get(voter).copied().unwrap_or(LogIndex(1));
             let reached = self.reached.get(voter).copied().unwrap_or_default();
             assert!(

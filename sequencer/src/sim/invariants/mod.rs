@@ -49,8 +49,9 @@ pub(crate) struct Invariants {
 
 impl Invariants {
     /// Observes an entry applied by a node. Each node applies entries in order, and repeats some after a power loss.
-    pub(crate) fn observe_entry(&mut self, node: NodeId, entry: &Arc<TailBatch>) {
-        if !self.one_order.is_first_apply_of_entry(node, entry) {
+    /// `founders` is the number of shards with which the cluster began.
+    pub(crate) fn observe_entry(&mut self, node: NodeId, entry: &Arc<TailBatch>, founders: u16) {
+        if !self.one_order.is_first_apply_of_entry(node, entry, founders) {
             return;
         }
         self.monotonic_time.observe_entry(entry);

@@ -380,7 +380,11 @@ fn deleting_a_replica_before_its_removal_is_committed_is_detected() {
 }
 
 /// Checks that `scenario` passes, and that with the injected bug it fails with a message that contains `expected`.
-fn assert_detected<F: Future<Output = ()> + 'static>(plant: InjectedBug, expected: &str, scenario: fn() -> F) {
+pub(super) fn assert_detected<F: Future<Output = ()> + 'static>(
+    plant: InjectedBug,
+    expected: &str,
+    scenario: fn() -> F,
+) {
     let run = |plant: Option<InjectedBug>| {
         let simulation = std::thread::spawn(move || {
             PLANTED.set(plant);

@@ -15,4 +15,5 @@ mod replica_changes;
 mod shutdown;
 mod single_voter;
 mod snapshots;
+mod split;
 mod three_voters;

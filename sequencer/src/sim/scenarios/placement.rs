@@ -233,7 +233,7 @@ fn the_same_seed_gives_a_move_the_same_history() {
     assert_eq!(run(7), run(7));
 }
 
-async fn execute(operator: &Operator, shard: ShardId, command: Command) {
+pub(super) async fn execute(operator: &Operator, shard: ShardId, command: Command) {
     let outcome =
         execute_with_retries(&operator.cluster.open, |node| node.handle(shard).unwrap().clone(), command).await;
     assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");

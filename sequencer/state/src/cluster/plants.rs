@@ -12,6 +12,12 @@ pub enum InjectedBug {
     /// Injected bug: a node is removed from the cluster map, and deletes its data, while its replicas are still members
     /// of the shards.
     DeleteBeforeRemovalCommits,
+    /// A shard retires although one of its voters has not confirmed its copy.
+    RetireWithoutAllVoters,
+    /// A node stores the vote of a split's child before the child's manifest.
+    VoteBeforeChildFiles,
+    /// A retired shard is deleted before all shards have the new table and all its nodes have its children.
+    DeleteParentEarly,
 }
 
 thread_local! {

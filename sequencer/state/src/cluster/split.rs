@@ -199,3 +199,55 @@ fn why_not_split(table: &ShardTable, shard: ShardId) -> ChangeRefused {
         Some(_) => ChangeRefused::NoShardIdsLeft,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::join::ClusterNode;
+    use super::super::{FoundingPlacement, placement};
+    use super::*;
+
+    const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+    /// Two shards, both to be split, and then one child of each.
+    fn queued() -> ClusterMap {
+        let nodes = NODES.map(|node| ClusterNode { node, address: String::new(), key: 0 });
+        let founding = FoundingPlacement::new(3, NODES.map(|node| (node, String::new())).into()).unwrap();
+        placement::found_with(&nodes, 2, Some(&founding)).queue_splits(&[0, 1, 2, 5].map(ShardId)).unwrap()
+    }
+
+    fn prepared_on(nodes: &[NodeId]) -> ClusterMap {
+        nodes.iter().fold(queued(), |map, node| map.with_prepared(1, ReplicaId::from(*node)))
+    }
+
+    fn queue(map: &ClusterMap) -> Vec<(u16, SplitStage)> {
+        map.splits().waiting.iter().map(|split| (split.parent.0, split.stage)).collect()
+    }
+
+    #[test]
+    fn a_parent_may_retire_only_when_all_its_voters_are_prepared() {
+        assert_eq!(queue(&prepared_on(&NODES[..2]).with_retiring(1))[0].1, SplitStage::Copying);
+        assert_eq!(queue(&prepared_on(&NODES).with_retiring(1))[0].1, SplitStage::Retiring);
+    }
+
+    #[test]
+    fn cancelling_a_split_drops_those_of_its_children_and_renames_the_later_ones() {
+        let map = queued().cancel_splits(Some(ShardId(0))).unwrap();
+        assert_eq!(queue(&map), [(1, SplitStage::Copying), (3, SplitStage::Copying)]);
+        assert_eq!(map.planned_shard_table().range(ShardId(3)), queued().planned_shard_table().range(ShardId(5)));
+        assert_eq!(map.cancel_splits(Some(ShardId(0))), Err(ChangeRefused::NotSplitting(ShardId(0))));
+    }
+
+    #[test]
+    fn a_split_that_may_have_retired_its_parent_is_cancelled_only_by_the_parents_log() {
+        let map = prepared_on(&NODES).with_retiring(1).cancel_splits(None).unwrap();
+        assert_eq!(queue(&map), [(0, SplitStage::Cancelling)]);
+        assert_eq!(queue(&map.with_attempt_cancelled(1)), []);
+        let retired = map.with_retired(ShardId(0), &NODES);
+        assert_eq!(queue(&retired.cancel_splits(None).unwrap()), [(0, SplitStage::Finishing)]);
+        assert_eq!(retired.shards_on(NodeId(1)), [1, 2, 3].map(ShardId));
+        assert_eq!(
+            retired.with_split_ended(1).queue_splits(&[ShardId(0)]),
+            Err(ChangeRefused::AlreadySplit(ShardId(0)))
+        );
+    }
+}

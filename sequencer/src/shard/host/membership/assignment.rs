@@ -44,8 +44,9 @@ pub(super) struct Assignments {
     is_following: bool,
     /// The replicas that this process has created and not opened yet.
     pub(super) created: BTreeSet<(ShardId, ReplicaId)>,
-    /// The shards whose replica of generation 0 is lost, and may not be created again.
-    lost: BTreeSet<ShardId>,
+    /// The shards whose replica of generation 0 is lost, and may not be created again, and the children of a split that
+    /// this node was not prepared for.
+    pub(super) lost: BTreeSet<ShardId>,
     /// When each leaving replica stopped taking readers.
     withdrawn_at: BTreeMap<ShardId, Instant>,
 }

@@ -14,6 +14,8 @@
 //! | `load` | every node | Measures the load by which shards are placed |
 //! | `claims` | every node | Claims ids for new replicas, and confirms the deletion of retired ones |
 //! | `mover` | each shard's leader | Changes the shard's Raft membership until it matches the plan |
+//! | `children` | each node of a shard that is split | Copies the shard, and creates its children once it has retired |
+//! | `splitter` | that shard's leader | Retires the shard, and tells the other shards and the map |
 //!
 //! Invariants:
 //!
@@ -21,6 +23,7 @@
 //! - Data shards never wait for the meta shard. Without its quorum, they keep their current members.
 
 mod assignment;
+mod children;
 mod claims;
 mod controller;
 mod following;
@@ -31,6 +34,7 @@ mod mover;
 mod placer;
 mod reporter;
 mod requests;
+mod splitter;
 mod storage;
 
 use std::sync::{Arc, OnceLock};
@@ -137,7 +141,12 @@ impl Membership {
     async fn run(&self, opener: &Arc<ShardOpener>, may_have_lost_log: bool, stopped: oneshot::Receiver<()>) {
         let mut meta = None;
         // These tasks do not wait for the meta shard, because a node may restart while that shard has no quorum.
-        let local = join3(self.run_assigned_replicas(opener), self.manage_replica_storage(), self.follow_routes());
+        let local = join4(
+            self.make_children(opener),
+            self.run_assigned_replicas(opener),
+            self.manage_replica_storage(),
+            self.follow_routes(),
+        );
         tokio::select! {
             biased;
             _ = stopped => {}
@@ -159,7 +168,11 @@ impl Membership {
                 return self.replicas.changed().notify_waiters();
             }
         };
-        let movers = join(self.sync_raft_group_with_cluster_map(&meta, &meta), self.run_data_shard_movers(&meta));
+        let movers = join3(
+            self.split_shards(&meta),
+            self.sync_raft_group_with_cluster_map(&meta, &meta),
+            self.run_data_shard_movers(&meta),
+        );
         let map = join4(
             self.initialize_cluster_map(opener, &meta),
             self.run_cluster_map_publish_loop(&meta),

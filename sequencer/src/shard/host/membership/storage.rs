@@ -9,6 +9,7 @@
 //! Invariants:
 //!
 //! - A replica is created only under an id that this process has just claimed, so a replica id names one log.
+//!   `children` keeps the same promise for the first replicas of a split's children.
 //! - A replica is deleted only if the map has retired it, or if a linearizable read of the map shows that its retirement
 //!   was confirmed earlier. A map that merely lacks the replica may be old.
 //! - A deletion is confirmed only when no file holds the replica's data, because erasures wait for that confirmation.
@@ -112,6 +113,9 @@ impl Membership {
     }
 
     async fn claim_and_create_replica(&self, shard: ShardId) {
+        if self.creates_from_parent(shard).await {
+            return;
+        }
         let Some(replica) = self.claim_replica(shard).await else { return };
         let mark_as_new = || {
             self.assignments.lock().created.insert((shard, replica));

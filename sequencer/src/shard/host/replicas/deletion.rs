@@ -31,6 +31,7 @@ impl HostedReplicas {
             return Ok(true);
         }
         let Some(_slot) = self.reserve(shard, replica) else { return Ok(false) };
+        self.inheritances.lock().remove(&(shard, replica));
         let is_buried = self.journal.tombstone(shard).is_some_and(|deleted| deleted >= replica.generation());
         if !is_buried && stored().is_none_or(|stored| stored == replica) {
             let written = run_until_durable(|done| self.journal.delete_shard(shard, replica.generation(), done)).await;
@@ -71,7 +72,8 @@ impl HostedReplicas {
         Ok(removed?)
     }
 
-    fn reserve(&self, shard: ShardId, replica: ReplicaId) -> Option<ReservedSlot<'_>> {
+    /// Takes a shard's slot in order to write its files. `None` if the slot is taken.
+    pub(in crate::shard::host) fn reserve(&self, shard: ShardId, replica: ReplicaId) -> Option<ReservedSlot<'_>> {
         let mut slots = self.slots.lock();
         if slots.contains_key(&shard) {
             return None;
@@ -82,7 +84,7 @@ impl HostedReplicas {
 }
 
 /// Keeps a shard's replica from being opened, until this is dropped.
-struct ReservedSlot<'a> {
+pub(in crate::shard::host) struct ReservedSlot<'a> {
     replicas: &'a HostedReplicas,
     shard: ShardId,
 }

@@ -182,6 +182,9 @@ impl ShardOpener {
         }
         self.register(replica);
         replica.group.initialize(founders).await?;
+        if replica.campaigns {
+            replica.group.campaign().await;
+        }
         replica.group.wait_until_recovered().await?;
         self.start_proposer_and_segment_writers(replica);
         if request.is_placed {

@@ -34,7 +34,7 @@ use crate::shard::Shard;
 use crate::shard::route::ShardRouter;
 
 pub(super) use lifecycle::OpenRequest;
-use running::RunningReplica;
+use running::{Inheritance, RunningReplica};
 
 /// The replicas that share this node's journal.
 pub(crate) struct HostedReplicas {
@@ -49,6 +49,8 @@ pub(crate) struct HostedReplicas {
     /// Loaded replicas wait for this semaphore to be closed before they answer their peers. It has no permits.
     peer_gate: Semaphore,
     is_stopping: AtomicBool,
+    /// For the children of a split that this process has created and not loaded yet.
+    pub(super) inheritances: Mutex<BTreeMap<(ShardId, ReplicaId), Inheritance>>,
     /// Held while entries are wiped from the journal's files.
     wipe_lock: tokio::sync::Mutex<()>,
 }
@@ -86,6 +88,7 @@ impl HostedReplicas {
             changed: Notify::new(),
             peer_gate: Semaphore::new(0),
             is_stopping: AtomicBool::new(false),
+            inheritances: Mutex::default(),
             wipe_lock: tokio::sync::Mutex::default(),
         })
     }

@@ -17,6 +17,7 @@ use crate::shard::proposer::{Proposer, ProposerLimits, ProposerTask};
 use crate::shard::route::ShardRouter;
 use crate::shard::sealing::{self, CompactionPause, CompactionPolicy, RestoredShard, SealPolicy};
 use crate::shard::{SequencerOptions, Shard, outbox};
+use crate::state::SharedWindow;
 use crate::{Result, ShardScale};
 
 /// The ratio of the size of a shard's row cache to the size of the redb page cache of its state store. The page cache
@@ -33,6 +34,14 @@ pub(in crate::shard::host) struct RunningReplica {
     proposers: Vec<Task<()>>,
     /// The tasks that end once the shard's state machine has stopped.
     others: Vec<Task<()>>,
+    /// Whether the replica stands for election as soon as it answers its peers.
+    pub(super) campaigns: bool,
+}
+
+/// The head start that a child of a split gets from its parent's replica in the same process.
+pub(in crate::shard::host) struct Inheritance {
+    pub(in crate::shard::host) window: SharedWindow,
+    pub(in crate::shard::host) parent_leads: bool,
 }
 
 impl ShardOpener {
@@ -48,27 +57,42 @@ impl ShardOpener {
 
     /// Reads a replica's segments, replays its log and starts its Raft group.
     pub(super) async fn load_replica(&self, shard: ShardId, id: ReplicaId) -> Result<RunningReplica> {
+        let shards = self.replicas.router().map_or(self.options.shards, |router| router.table().live_count());
         let options = CoreOptions {
             row_cache_bytes: (self.options.row_cache_bytes / self.expected_replica_count()) as usize,
             tail_bytes: self.options.tail_bytes,
             seal_bytes: self.options.seal_bytes,
-            scale: ShardScale::for_shards(self.options.shards.into()),
+            scale: ShardScale::for_shards(shards.into()),
         };
         let store_bytes = options.row_cache_bytes / ROW_CACHE_TO_PAGE_CACHE_RATIO;
-        let restored = self.maintenance.restore(shard, self.cache.clone(), store_bytes).await;
+        let inheritance = self.replicas.inheritances.lock().remove(&(shard, id));
+        let (window, campaigns) = inheritance.map(|inherited| (inherited.window, inherited.parent_leads)).unzip();
+        let restored = self.restore(shard, store_bytes, window).await;
         let RestoredShard { state, sealed, rows, checkpoint } = restored?;
         let mut core = ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options);
         core.read_threads = self.read_threads.clone();
         let core = Arc::new(core);
         let repairs = self.maintenance.watch(&core);
         match Group::start(id, self.journal.clone(), core.clone(), checkpoint, self.others.peers(shard)).await {
-            Ok(group) => Ok(self.assemble(core, group, repairs)),
+            Ok(group) => Ok(match campaigns {
+                Some(campaigns) => {
+                    RunningReplica { campaigns, ..self.assemble(core, group.without_voting_delay(), repairs) }
+                }
+                None => self.assemble(core, group, repairs),
+            }),
             Err(error) => {
                 core.stop();
                 repairs.done().await;
                 Err(error)
             }
         }
+    }
+
+    async fn restore(&self, shard: ShardId, store_bytes: usize, window: Option<SharedWindow>) -> Result<RestoredShard> {
+        let (disk, cache) = (self.journal.disk().clone(), self.cache.clone());
+        let Some(window) = window else { return self.maintenance.restore(shard, cache, store_bytes).await };
+        let restored = runtime::blocking(move || sealing::restore_new_child(&disk, shard, &cache, store_bytes, window));
+        restored.await.map_err(|_| logstore::Error::Cancelled)?
     }
 
     fn assemble(&self, core: Arc<ShardCore>, group: Group, repairs: Task<()>) -> RunningReplica {
@@ -97,7 +121,14 @@ impl ShardOpener {
             keeps_sealed,
             damage: Vec::new(),
         };
-        RunningReplica { shard: Arc::new(shard), group, endpoint, proposers: Vec::new(), others: vec![repairs] }
+        RunningReplica {
+            shard: Arc::new(shard),
+            group,
+            endpoint,
+            proposers: Vec::new(),
+            others: vec![repairs],
+            campaigns: false,
+        }
     }
 
     /// Registers a replica's Raft group, so that requests from peers reach it and it receives timer ticks.

@@ -69,9 +69,11 @@ pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
     }
 }
 
-/// Returns the next range of segments that is due to be merged, if any.
+/// Returns the next range of segments that is due to be merged, if any. A retired shard leaves its merges to its children.
 fn next_due_merge(shard: &Shard) -> Option<MergedSpan> {
-    shard.read(|state, records| merge::next_runnable_merge(state.layout(), records.sealed().manifest()))
+    shard
+        .read(|state, records| merge::next_runnable_merge(state.layout(), records.sealed().manifest()))
+        .filter(|_| !shard.is_retired())
 }
 
 async fn merge_segment_range(shard: &Arc<Shard>, options: &SealingOptions, span: MergedSpan) -> CompactionStepResult {

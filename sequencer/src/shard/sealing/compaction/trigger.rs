@@ -56,7 +56,7 @@ pub(crate) async fn run(shard: Arc<Shard>, when: CompactionPolicy) {
         if shard.core.is_stopped() {
             return;
         }
-        if shard.leads() {
+        if shard.leads() && !shard.is_retired() {
             for command in next_compaction_commands(&shard, &mut rewrites, &when).await {
                 propose_compaction(&shard, command).await;
             }

@@ -4,7 +4,7 @@
 //! Invariant: the `Erased` command is proposed only if all replicas confirm within the same polling round. Every node
 //! polls its peers, so that any node can list the pending replicas, but only leaders propose. One call to a node covers
 //! all its shards. Learners must confirm too. A replica that is leaving stays pending until its node has deleted
-//! it and wiped its journal, or is removed.
+//! it and wiped its journal, or is removed. So do the replicas of the shards from which this one was split.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,14 +27,23 @@ pub(super) async fn confirm_erasures_once(
 ) {
     let are_holders_current = match meta {
         Some(meta) => look_up_data_holders(shards, meta).await,
-        None => true,
+        // Only the cluster map knows whether the parent of a replica that a split has created is deleted.
+        None => !shards.iter().any(|shard| may_be_new_child(shard)),
     };
     if let Some(transport) = transport {
         let nodes = other_nodes_that_may_hold_data(shards).into_iter();
         join_all(nodes.map(|node| query_node_erasure_progress(shards, transport, node))).await;
     }
     if are_holders_current {
-        join_all(shards.iter().filter(|shard| shard.leads()).map(|shard| complete_confirmed_erasures(shard))).await;
+        let map = meta.and_then(|meta| meta.read(|state, _| state.cluster_map().cloned()));
+        let awaits_ancestor = |shard: &Shard| map.as_ref().is_some_and(|map| map.has_undeleted_ancestor(shard.id()));
+        join_all(
+            shards
+                .iter()
+                .filter(|shard| shard.leads() && !awaits_ancestor(shard))
+                .map(|shard| complete_confirmed_erasures(shard)),
+        )
+        .await;
     }
 }
 
@@ -52,6 +61,10 @@ async fn look_up_data_holders(shards: &[Arc<Shard>], meta: &Shard) -> bool {
         shard.core.sealing().erasure().set_data_holders(replicas.map(|replica| replica.node()).collect());
     }
     is_current
+}
+
+fn may_be_new_child(shard: &Shard) -> bool {
+    shard.is_replicated() && shard.read(|state, _| state.shard_table().parent(shard.id()).is_some())
 }
 
 fn other_nodes_that_may_hold_data(shards: &[Arc<Shard>]) -> BTreeSet<NodeId> {

@@ -65,8 +65,9 @@ impl Wipe<'_> {
     /// returns true.
     async fn seal_until(&self, holds: impl Fn() -> bool) -> Result<()> {
         loop {
-            let running = self.replicas.running_with_meta();
-            // A replica that does not run yet cannot release its entries, so more segments would not help.
+            let mut running = self.replicas.running_with_meta();
+            running.retain(|shard| !shard.is_retired());
+            // A replica that is retired or does not run yet cannot release its entries, so more segments would not help.
             let is_running = |id: &ShardId| running.iter().any(|shard| shard.id() == *id);
             if self.journal().oldest_file_pinned_by().iter().all(|id| *id == ShardId::META || is_running(id)) {
                 seal_twice(&running).await?;

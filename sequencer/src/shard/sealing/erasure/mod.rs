@@ -89,6 +89,8 @@ async fn run_erasure_search_and_confirm_once(
 }
 
 fn shards_with_pending_erasures(mut shards: Vec<Arc<Shard>>) -> Vec<Arc<Shard>> {
+    // The children of a retired shard carry on its erasures.
+    shards.retain(|shard| !shard.is_retired());
     shards.retain(|shard| !shard.is_stopped() && shard.read(|state, _| !state.erasures().list().is_empty()));
     shards
 }
@@ -116,8 +118,9 @@ async fn execute_on_shard(shard: &Shard, command: Command) -> Result<Outcome> {
     shard.execute(command).await.map_err(|why| Error::Refused { shard: shard.id(), why })
 }
 
-/// Sleeps for one polling interval. Fails if the shard has stopped.
+/// Sleeps for one polling interval. Fails if the shard has stopped or retired.
 async fn sleep_poll_interval(shard: &Shard) -> Result<()> {
+    shard.check_not_retired()?;
     if shard.core.is_stopped() {
         return Err(node_stopping_error(shard));
     }

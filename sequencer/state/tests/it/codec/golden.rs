@@ -11,6 +11,7 @@ use logstore::id::{
     BodyHash, Bucket, ClientMsgId, ConnectionId, ConversationId, HistoryId, LogIndex, MediaId, NodeId, Ordinal,
     SegmentOrdinal, SeqId, ServerMsgId, ShardId, TimeMs, UserId,
 };
+use skein_state::SplitStep;
 use skein_state::cluster::{Change, MediaDisposition, NodeState, ReplicaRole};
 use skein_state::state::engine::row::Row;
 use skein_state::state::{
@@ -139,6 +140,7 @@ fn every_command_requires_its_expected_format_level() {
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
+            154 | 230..=232 => Level::NINTH,
             210..=213 | 215 => Level::EIGHTH,
             10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::ExternalIdChanged { .. })) => {
                 Level::EIGHTH
@@ -176,6 +178,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         backend_cases,
         cluster_map_cases,
         metadata_copy_cases,
+        split_cases,
         group_edit_cases,
         extra_and_pin_cases,
         member_cases,
@@ -432,6 +435,31 @@ fn placement_cases() -> [GoldenCase; 2] {
     let update = le![map, settings, 1u32, 0u16, target, 1u32, 0u16, plan];
     [(152, update), (153, le![0u16, plan])]
         .map(|(kind, fields)| (Batch::decode(&encode_entry(kind, &fields)).unwrap().commands.remove(0), kind, fields))
+}
+
+fn split_cases() -> Vec<GoldenCase> {
+    let map = le![9u64, 2u16, 0u32, 0u32, false, 8u64, 0u32, 0u32, 0u32, 0u32, false, 0u32, 0u32, 0u32, 0u32];
+    let splits = le![1u32, 1u16, 1u32, 7u64, 3u16, 2u8, 1u32, 5u64, 7u64, true];
+    let row = Row::decode(&Key::ClusterMap, &le![4u8, map, splits]).unwrap();
+    assert_eq!(row.encode(), le![4u8, map, splits]);
+    let Row::ClusterMap(stored) = row else { panic!("{row:?}") };
+    assert_eq!(Vec::from_iter(stored.planned_shard_table().live()), [0, 2, 4, 5].map(ShardId));
+    let update = Batch::decode(&encode_entry(154, &le![map, splits])).unwrap().commands.remove(0);
+    let delivered = skein_state::row::InboxRow { incarnation: 3, last: 4 };
+    vec![
+        (update, 154, le![map, splits]),
+        (
+            Command::Split(SplitStep::Retire { number: 7, epoch: 2, nodes: vec![NodeId(5)] }),
+            230,
+            le![7u64, 2u64, 1u32, 5u64],
+        ),
+        (Command::Split(SplitStep::Cancel { number: 7 }), 231, le![7u64]),
+        (
+            Command::Split(SplitStep::SetTable { epoch: 2, parent: ShardId(1), delivered }),
+            232,
+            le![2u64, 1u16, 3u64, 4u64],
+        ),
+    ]
 }
 
 fn metadata_copy_cases() -> Vec<GoldenCase> {

@@ -39,3 +39,4 @@ mod removals;
 mod rows;
 mod sends;
 mod sessions;
+mod splits;
