@@ -27,6 +27,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod all_shards;
 mod compat;
 pub mod device_limits;
 mod exact_number;
@@ -34,6 +35,7 @@ pub mod extras;
 pub mod issuers;
 pub mod media_store;
 mod outbound;
+mod outcome;
 mod outgoing;
 mod place_index;
 pub mod push;

@@ -135,6 +135,8 @@ pub use shard::{
     ShardStatus, Startup, UploadPart,
 };
 #[doc(hidden)]
+pub use shard::{BucketOwner, SplitError};
+#[doc(hidden)]
 pub use shard_scale::ShardScale;
 pub use skein_model::{
     BanChange, FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks,

@@ -3,6 +3,9 @@
 //! ```text
 //!   each shard's leader:       Off ──▶ Filling ──reports its members, waits for their home shards──▶ Filled
 //!   the first shard's leader:  all shards are Filled ──▶ sets every shard to InUse, its own last
+//!
+//!   a child's leader:          Refilling ──reports its members, waits for their home shards──▶ InUse
+//!   the first shard's leader:  all shards are InUse ──▶ sends ForgetParents to every shard, its own last
 //! ```
 //!
 //! Invariants:
@@ -14,11 +17,12 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
-use logstore::id::ShardId;
-use sequencer::state::{PlaceIndexStage, StateView};
-use sequencer::{Command, Level, Outcome, PlaceIndexStep, ProposalError, Sequencer, Shard, ShardHandle};
+use futures::{FutureExt, StreamExt, stream};
+use sequencer::state::{EffectWait, PlaceIndexStage};
+use sequencer::{Command, Level, PlaceIndexStep, ProposalError, Sequencer, Shard, ShardHandle};
 
+use crate::outcome::accepted;
+use crate::scheduling::concurrent::try_concurrently;
 use crate::{RequestError, yield_now};
 
 /// How often a node checks whether it has work to do on the index.
@@ -45,10 +49,12 @@ pub(crate) async fn build_place_index(sequencer: Weak<Sequencer>) {
     }
 }
 
-/// Takes the next steps on the shards that this node leads. Returns whether any of them was not using the index yet.
+/// Takes the next steps on the shards that this node leads. Returns whether any of them had work left.
 async fn work_on_led_shards(sequencer: &Sequencer) -> bool {
     let mut unfinished = sequencer.local_replicas();
-    unfinished.retain(|shard| shard.leads() && stage_of(shard) < PlaceIndexStage::InUse);
+    unfinished.retain(|shard| {
+        shard.leads() && (stage_of(shard) != PlaceIndexStage::InUse || has_parents_to_forget(sequencer, shard))
+    });
     let is_busy = !unfinished.is_empty();
     let work = |shard: Arc<Shard>| async move {
         if let Err(error) = work_on_shard(sequencer, &shard).await {
@@ -67,12 +73,18 @@ async fn work_on_shard(sequencer: &Sequencer, shard: &Shard) -> Result<(), Reque
         report_members(shard).await?;
         accepted(shard.execute(advance_to(PlaceIndexStage::Filled)).await)?;
     }
-    match sequencer.handles() {
-        [first, others @ ..] if first.id() == shard.id() && stage_of(shard) == PlaceIndexStage::Filled => {
-            put_to_use_if_filled(first, others).await
-        }
-        _ => Ok(()),
+    if stage_of(shard) == PlaceIndexStage::Refilling {
+        report_members(shard).await?;
+        accepted(shard.execute(advance_to(PlaceIndexStage::InUse)).await)?;
     }
+    if sequencer.metadata_shard().id() == shard.id() { coordinate(sequencer, shard).await } else { Ok(()) }
+}
+
+/// Whether `shard` is the first shard, and the index has not caught up with every split.
+fn has_parents_to_forget(sequencer: &Sequencer, shard: &Shard) -> bool {
+    let splits = sequencer.shard_table().splits().len();
+    sequencer.metadata_shard().id() == shard.id()
+        && shard.look_in_memory(|state, _| usize::from(state.indexed_splits()) < splits) == Some(true)
 }
 
 /// Reports every user who has a member row on the shard, and waits until their home shards have recorded that.
@@ -98,36 +110,50 @@ async fn report_members(shard: &Shard) -> Result<(), RequestError> {
 /// long as this node leads the shard, because starting the scan over would only queue more.
 async fn wait_for_queued_effects(shard: &Shard) -> Result<(), RequestError> {
     shard.read_barrier().await?;
-    let queued: Vec<(ShardId, u64)> =
-        shard.read(|state, _| state.outbox_targets().into_iter().map(|to| (to, state.last_effect_for(to))).collect());
-    let are_applied =
-        |state: &StateView<'_>| queued.iter().all(|&(to, last)| state.has_carried(to, last)).then_some(());
-    while shard.wait_for(IDLE_CHECK_INTERVAL, &are_applied).await.is_none() {
-        if !shard.leads() || shard.is_stopped() {
+    let mut wait = shard.read(|state, _| EffectWait::begin(state, None));
+    while shard.wait_for(IDLE_CHECK_INTERVAL, |state| wait.is_over(state).then_some(())).await.is_none() {
+        if !shard.leads() || shard.is_stopped() || shard.is_retired() {
             return Err(ProposalError::NotLeading.into());
         }
     }
     Ok(())
 }
 
-/// Puts the index to use if all shards have filled it. The first shard comes last, so that its leader repeats this until
-/// every other shard is done.
-async fn put_to_use_if_filled(first: &ShardHandle, others: &[Arc<ShardHandle>]) -> Result<(), RequestError> {
-    let mut filled = Vec::new();
-    for shard in others {
-        match shard.look(|state| state.place_index()).await? {
-            PlaceIndexStage::Filled => filled.push(Arc::clone(shard)),
-            PlaceIndexStage::InUse => {}
-            _ => return Ok(()),
-        }
+/// Takes the step that needs all shards of one table, if they are ready. The first shard comes last, so that its leader
+/// repeats this until every other shard is done. No command is passed on to a child, which has yet to report.
+async fn coordinate(sequencer: &Sequencer, first: &Shard) -> Result<(), RequestError> {
+    let (table, mut others) = (sequencer.shard_table(), Vec::new());
+    for id in table.live() {
+        let Some(shard) = sequencer.handle(id).filter(|_| id != first.id()) else { continue };
+        others.push((&**shard, shard.look(|state| state.place_index()).await?));
     }
-    let put_to_use =
-        |shard: Arc<ShardHandle>| async move { accepted(shard.execute(advance_to(PlaceIndexStage::InUse)).await) };
-    let results: Vec<_> = stream::iter(filled).map(put_to_use).buffer_unordered(CONCURRENT_SHARDS).collect().await;
-    results.into_iter().collect::<Result<(), RequestError>>()?;
-    accepted(first.execute(advance_to(PlaceIndexStage::InUse)).await)?;
-    tracing::info!("the place index is complete: connections now subscribe only to their users' shards");
+    match stage_of(first) {
+        PlaceIndexStage::Filled if others.iter().all(|(_, stage)| *stage >= PlaceIndexStage::Filled) => {
+            others.retain(|(_, stage)| *stage == PlaceIndexStage::Filled);
+            execute_on_all(first, &others, advance_to(PlaceIndexStage::InUse)).await?;
+            tracing::info!("the place index is complete: connections now subscribe only to their users' shards");
+        }
+        PlaceIndexStage::InUse
+            if has_parents_to_forget(sequencer, first)
+                && others.iter().all(|(_, stage)| *stage == PlaceIndexStage::InUse) =>
+        {
+            let splits = table.splits().len() as u16;
+            execute_on_all(first, &others, Command::PlaceIndex(PlaceIndexStep::ForgetParents { splits })).await?;
+            tracing::info!(splits, "the place index has caught up with the splits");
+        }
+        _ => {}
+    }
     Ok(())
+}
+
+async fn execute_on_all(
+    first: &Shard,
+    others: &[(&ShardHandle, PlaceIndexStage)],
+    command: Command,
+) -> Result<(), RequestError> {
+    let commands: Vec<_> = others.iter().map(|(shard, _)| shard.execute(command.clone()).map(accepted)).collect();
+    try_concurrently(commands).await?;
+    accepted(first.execute(command).await).map(drop)
 }
 
 fn stage_of(shard: &Shard) -> PlaceIndexStage {
@@ -136,12 +162,4 @@ fn stage_of(shard: &Shard) -> PlaceIndexStage {
 
 fn advance_to(stage: PlaceIndexStage) -> Command {
     Command::PlaceIndex(PlaceIndexStep::Advance(stage))
-}
-
-/// Turns the state machine's refusal of a command into an error.
-fn accepted(outcome: Result<Outcome, ProposalError>) -> Result<(), RequestError> {
-    match outcome? {
-        Outcome::Refused(refusal) => Err(refusal.into()),
-        _ => Ok(()),
-    }
 }

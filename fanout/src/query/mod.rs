@@ -18,10 +18,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
-use logstore::id::ShardId;
+use logstore::id::{ConversationId, ShardId};
 use prost::Message;
-use sequencer::{Sequencer, Shard, ShardHandle};
+use sequencer::{Sequencer, Shard, ShardHandle, SplitError};
 
+use crate::all_shards::live_shards;
 use crate::scheduling::concurrent::run_concurrently;
 use crate::{Code, RequestError};
 
@@ -93,6 +94,33 @@ pub(crate) async fn ask<Q: Query>(
         Some(replica) => query.answer(context, &replica).await,
         None => decode(Q::KIND, shard.query(Q::KIND as u8, query.encode_to_vec().into()).await?),
     }
+}
+
+/// Runs a query on the shard that owns a conversation, or on its child after a split.
+pub(crate) async fn ask_owner<Q: Query<Context = Sequencer> + Clone>(
+    sequencer: &Arc<Sequencer>,
+    conversation: ConversationId,
+    query: Q,
+) -> Result<Q::Reply, RequestError> {
+    sequencer.across_splits(|| ask(sequencer, sequencer.handle_of(conversation), query.clone())).await
+}
+
+/// Runs a query on every live shard of one table. Fails if any of them fails.
+pub(crate) async fn ask_all<Q: Query<Context = Sequencer> + Clone>(
+    sequencer: &Arc<Sequencer>,
+    query: Q,
+) -> Result<Vec<(ShardId, Q::Reply)>, RequestError> {
+    let ask_live_shards = || async {
+        let replies = ask_each(sequencer, sequencer, for_shards(live_shards(sequencer), &query)).await;
+        replies.into_iter().map(|(shard, reply)| Ok((shard, reply?))).collect()
+    };
+    sequencer.across_splits(ask_live_shards).await
+}
+
+/// Fails if `result` says that a shard has been split. A read that does without the shards that fail uses this, so that it
+/// is repeated with the children instead.
+pub(crate) fn check_not_retired<T>(result: &Result<T, RequestError>) -> Result<(), RequestError> {
+    result.as_ref().err().filter(|fault| fault.is_retired()).cloned().map_or(Ok(()), Err)
 }
 
 /// Runs one query on each of several shards, concurrently.

@@ -19,6 +19,7 @@ use prost::Message;
 use sequencer::state::{Person, StateView};
 use sequencer::{Sequencer, Shard, ShardHandle};
 
+use crate::RequestError;
 use crate::query::{self, Answer, Query, QueryKind};
 
 /// How long live delivery waits for block lists from other nodes. A shard's deliveries wait for these reads, and must
@@ -94,6 +95,17 @@ async fn load_from_homes(
     may_read_disk: bool,
     remote_timeout: Option<Duration>,
 ) -> HashMap<UserId, BlockedUsers> {
+    let load = || load_from_live_shards(sequencer, users, may_read_disk, remote_timeout);
+    sequencer.across_splits(load).await.unwrap_or_default()
+}
+
+/// Fails only if a shard has been split.
+async fn load_from_live_shards(
+    sequencer: &Sequencer,
+    users: &[UserId],
+    may_read_disk: bool,
+    remote_timeout: Option<Duration>,
+) -> Result<HashMap<UserId, BlockedUsers>, RequestError> {
     let mut homes: HashMap<ShardId, (&ShardHandle, Vec<UserId>)> = HashMap::new();
     for &user in users {
         let home = account_shard(sequencer, user);
@@ -102,7 +114,10 @@ async fn load_from_homes(
     let (mut local, mut remote) = (Vec::new(), Vec::new());
     for (home, users) in homes.into_values() {
         match query::usable_replica(home) {
-            Some(replica) => local.push(async move { load_from_replica(&replica, &users, may_read_disk).await }),
+            Some(replica) => local.push(async move {
+                let found = load_from_replica(&replica, &users, may_read_disk).await;
+                replica.check_not_retired().map(|()| found)
+            }),
             None => {
                 remote.push((home.id(), ReadBlocks { users: users.iter().map(|user| user.0).collect(), may_read_disk }))
             }
@@ -116,14 +131,18 @@ async fn load_from_homes(
         }
     };
     let (local, replies) = join(join_all(local), replies).await;
-    let mut blocks: HashMap<UserId, BlockedUsers> = local.into_iter().flatten().collect();
+    let mut blocks = HashMap::new();
+    for found in local {
+        blocks.extend(found?);
+    }
     for (shard, reply) in replies {
+        query::check_not_retired(&reply)?;
         match reply {
             Ok(reply) => blocks.extend(reply.lists.into_iter().map(|(user, list)| (UserId(user), list.into()))),
             Err(error) => tracing::debug!(%shard, %error, "cannot read the blocked users of accounts on another node"),
         }
     }
-    blocks
+    Ok(blocks)
 }
 
 async fn load_from_replica(home: &Shard, users: &[UserId], may_read_disk: bool) -> Vec<(UserId, BlockedUsers)> {

@@ -4,7 +4,7 @@
 //! fit in their row.
 
 use logstore::id::{ConversationId, SeqId, UserId};
-use sequencer::ShardHandle;
+use sequencer::BucketOwner;
 use sequencer::state::{MemberRow, PersonalRow, SeqPage, StateView};
 
 use crate::read::visibility::VisibleRecords;
@@ -64,7 +64,7 @@ impl HiddenNearby {
     /// Reads the hidden records on both sides of the start of `wanted`, because an edit in the page may belong to an
     /// earlier message.
     pub async fn read(
-        shard: &ShardHandle,
+        shard: BucketOwner<'_>,
         (conversation, user): (ConversationId, UserId),
         wanted: &VisibleRecords,
         newest_first: bool,

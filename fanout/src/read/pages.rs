@@ -7,7 +7,7 @@ use std::future::Future;
 
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::StateView;
-use sequencer::{Record, Result, Shard, ShardHandle};
+use sequencer::{BucketOwner, Record, Result, Shard};
 
 use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
 
@@ -121,7 +121,7 @@ impl RecordSource for Shard {
     }
 }
 
-impl RecordSource for ShardHandle {
+impl RecordSource for BucketOwner<'_> {
     async fn records(
         &self,
         conversation: ConversationId,
@@ -147,7 +147,7 @@ impl RecordSource for ShardHandle {
     }
 
     fn now(&self) -> TimeMs {
-        ShardHandle::now(self)
+        BucketOwner::now(*self)
     }
 }
 

@@ -12,10 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use logstore::id::{ClientMsgId, SeqId, TimeMs};
 use sequencer::state::{AuditLog, SignalBody};
-use sequencer::{BackendStep, Command, Level, Outcome, Record, ShardHandle};
+use sequencer::{BackendStep, BucketOwner, Command, Level, Outcome, Record};
 use tokio::sync::Semaphore;
 
-use super::{ServiceContext, catch_up};
+use super::ServiceContext;
 use crate::RequestError;
 
 /// How long a request waits for its audit log entry to be stored.
@@ -51,12 +51,12 @@ impl Audit {
     /// Starts storing an audit log entry under the unique id `request`. The returned future waits briefly for the entry
     /// to be durable, and may be dropped without losing the entry.
     pub fn append(&self, request: ClientMsgId, entry: Bytes) -> impl Future<Output = ()> + use<> {
-        let (shard, is_read_only) = (Arc::clone(self.shard()), self.core.sequencer.is_read_only());
+        let (core, is_read_only) = (Arc::clone(&self.core), self.core.sequencer.is_read_only());
         let place = Arc::clone(&self.pending).try_acquire_owned();
         let storing = tokio::spawn(async move {
             let result = match &place {
                 _ if is_read_only => "read_only",
-                Ok(_) => store(&shard, Command::Backend(Box::new(BackendStep::Audit { request, entry }))).await,
+                Ok(_) => store(&core, Command::Backend(Box::new(BackendStep::Audit { request, entry }))).await,
                 Err(_) => "dropped",
             };
             metrics::counter!("skein_audit_entries_total", "result" => result).increment(1);
@@ -72,7 +72,7 @@ impl Audit {
     /// Waits briefly until this node has applied every audit log entry that has been stored. Returns `false` if it did
     /// not catch up in time.
     pub async fn catch_up(&self) -> bool {
-        catch_up::catch_up(vec![self.shard()]).await.is_empty()
+        self.core.has_caught_up(self.shard().id()).await
     }
 
     /// Reads up to `count` entries whose numbers are below `before`, newest first.
@@ -89,23 +89,24 @@ impl Audit {
         Ok(records.iter().rev().filter_map(decode_audit_entry).collect())
     }
 
-    fn shard(&self) -> &Arc<ShardHandle> {
+    fn shard(&self) -> BucketOwner<'_> {
         self.core.shard_of(AuditLog::conversation())
     }
 }
 
 /// Proposes an audit entry, retrying until it is stored or can no longer be stored. Returns the metrics label for the
 /// result.
-async fn store(shard: &Arc<ShardHandle>, command: Command) -> &'static str {
+async fn store(core: &ServiceContext, command: Command) -> &'static str {
+    let shard = core.shard_of(AuditLog::conversation());
     // Check the format level first: the leader may run an older release, which must not be sent a command that it
     // cannot decode.
     if shard.level() < Level::FIFTH {
-        catch_up::catch_up(vec![shard]).await;
+        core.has_caught_up(shard.id()).await;
     }
     if shard.level() < Level::FIFTH {
         return "needs_upgrade";
     }
-    while !shard.is_stopping() && !shard.is_stopped() {
+    while !shard.handle().is_stopping() && !shard.handle().is_stopped() {
         match shard.execute(command.clone()).await {
             Ok(Outcome::Refused(refusal)) => {
                 tracing::error!(?refusal, "the audit log refused an entry");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use logstore::id::{ClientMsgId, TimeMs, UserId};
+use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
 use sequencer::state::{Bot, BotKey, StateView};
 use sequencer::{BotStep, Command};
 
@@ -181,7 +181,7 @@ impl Bots {
     async fn assign_owner(&self, owner: UserId, bot: UserId) -> Result<(), RequestError> {
         let most = u32::try_from(self.bots_per_user_max()).unwrap_or(u32::MAX);
         self.execute_bot_command(BotStep::Own { owner, bot, most }).await?;
-        self.core.wait_for_effects(self.core.home_shard_of(owner), &[self.core.home_shard_of(bot).id()]).await
+        self.core.wait_for_effects(ConversationId::system(owner), &[ConversationId::system(bot)]).await
     }
 
     async fn execute_bot_command(&self, step: BotStep) -> Result<(), RequestError> {

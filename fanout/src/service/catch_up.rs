@@ -4,12 +4,10 @@
 //! with local state. In contrast, a read of the caller's own data fails if no leader answers.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use logstore::id::{ConversationId, ShardId, UserId};
-use sequencer::ShardHandle;
 
 use super::{ServiceContext, Services, is_user_id};
 
@@ -23,14 +21,16 @@ impl Services {
     /// Waits briefly until this node has applied every write that was acknowledged before the call. If a shard's leader
     /// does not answer, this node's replica of that shard may remain stale.
     pub async fn catch_up(&self) {
-        catch_up(self.removals.core().sequencer.handles().iter().collect()).await;
+        let core = self.removals.core();
+        core.catch_up(core.all_shards()).await;
     }
 
     /// Like [`Services::catch_up`], but waits only for the shards that hold the accounts of `users`.
     pub async fn catch_up_on(&self, users: &[UserId]) {
         let users = users.iter().copied().filter(|user| is_user_id(*user));
         let homes = self.removals.core().group_by_shard(users, |user| ConversationId::system(*user));
-        catch_up(homes.into_iter().map(|(shard, _)| shard).collect()).await;
+        let homes = homes.into_iter().map(|(shard, _)| shard.id()).collect();
+        self.removals.core().catch_up(homes).await;
     }
 }
 
@@ -38,7 +38,7 @@ impl ServiceContext {
     /// The shards on which the user may have conversations, in ascending order. They include every conversation that
     /// was acknowledged before the call: if the user's home shard cannot confirm that, all shards are returned.
     pub(super) async fn current_shards_of_user(&self, user: UserId) -> Vec<ShardId> {
-        if !self.sequencer.uses_place_index() || !catch_up(vec![self.home_shard_of(user)]).await.is_empty() {
+        if !self.sequencer.uses_place_index() || !self.has_caught_up(self.home_shard_of(user).id()).await {
             return self.all_shards();
         }
         crate::shards_of_user(&self.sequencer, user).await.unwrap_or_else(|error| {
@@ -46,18 +46,19 @@ impl ServiceContext {
             self.all_shards()
         })
     }
-}
 
-/// Waits briefly for the replicas of `shards` to apply everything that has been committed. Returns the shards
-/// that did not catch up in time.
-pub(super) async fn catch_up(mut shards: Vec<&Arc<ShardHandle>>) -> BTreeSet<ShardId> {
-    shards.retain(|shard| shard.is_replicated());
-    let waits: Vec<_> = shards.iter().map(|shard| has_caught_up(shard)).collect();
-    let results = join_all(waits).await;
-    shards.iter().zip(results).filter(|(_, is_current)| !is_current).map(|(shard, _)| shard.id()).collect()
-}
+    /// Waits briefly for the replicas of `shards` to apply everything that has been committed. Returns the shards
+    /// that did not catch up in time.
+    pub(super) async fn catch_up(&self, mut shards: Vec<ShardId>) -> BTreeSet<ShardId> {
+        shards.retain(|shard| self.shard(*shard).is_replicated());
+        let waits: Vec<_> = shards.iter().map(|shard| self.has_caught_up(*shard)).collect();
+        let results = join_all(waits).await;
+        shards.into_iter().zip(results).filter(|(_, is_current)| !is_current).map(|(shard, _)| shard).collect()
+    }
 
-async fn has_caught_up(shard: &ShardHandle) -> bool {
-    let limit = if shard.is_current() { CATCH_UP_TIMEOUT } else { CATCH_UP_TIMEOUT_WITHOUT_LEADER };
-    matches!(tokio::time::timeout(limit, shard.read_barrier()).await, Ok(Ok(())))
+    /// Like `catch_up`, for one shard. If the shard has been split, its children catch up.
+    pub(super) async fn has_caught_up(&self, shard: ShardId) -> bool {
+        let limit = if self.shard(shard).is_current() { CATCH_UP_TIMEOUT } else { CATCH_UP_TIMEOUT_WITHOUT_LEADER };
+        matches!(tokio::time::timeout(limit, self.sequencer.read_barrier_across_splits(shard)).await, Ok(Ok(())))
+    }
 }

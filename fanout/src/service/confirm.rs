@@ -1,7 +1,7 @@
 //! Rechecks request rejections against up-to-date state, because this replica may lag behind the leader.
 //!
 //! A validation check that passes costs nothing extra. A check that fails with a permanent error is run again after a
-//! linearizable read ([`ShardHandle::read_barrier`]), and the second result is final. If no leader confirms the read, the response
+//! linearizable read ([`BucketOwner::read_barrier`]), and the second result is final. If no leader confirms the read, the response
 //! is `unavailable`, which clients retry.
 //!
 //! Invariants:
@@ -13,13 +13,12 @@
 //! - A shard with a single replica is always up to date, so requests to it never wait for a recheck.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use logstore::id::ShardId;
 use parking_lot::Mutex;
-use sequencer::ShardHandle;
+use sequencer::BucketOwner;
 use sequencer::state::StateView;
 use tokio::time::Instant;
 
@@ -54,7 +53,7 @@ impl ServiceContext {
     /// fails too.
     pub(super) async fn check_locally_then_linearizably<T, F>(
         &self,
-        shard: &Arc<ShardHandle>,
+        shard: BucketOwner<'_>,
         check: impl Fn() -> F,
     ) -> Result<T, RequestError>
     where
@@ -72,7 +71,7 @@ impl ServiceContext {
     /// state if it fails with a permanent error.
     pub(super) async fn check_state_with_fresh_retry<T>(
         &self,
-        shard: &Arc<ShardHandle>,
+        shard: BucketOwner<'_>,
         look: impl Fn(&StateView<'_>) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
         self.check_locally_then_linearizably(shard, || async { shard.look(&look).await? }).await
@@ -82,7 +81,7 @@ impl ServiceContext {
     /// leader and looks again.
     pub(super) async fn find_with_retry_after_catch_up<T>(
         &self,
-        shard: &Arc<ShardHandle>,
+        shard: BucketOwner<'_>,
         mut look: impl FnMut(&StateView<'_>) -> Option<T>,
     ) -> Result<Option<T>, RequestError> {
         let found = shard.look(&mut look).await?;
@@ -94,26 +93,24 @@ impl ServiceContext {
     }
 
     /// Waits until these shards have caught up with their leaders. Fails if any of them cannot.
-    pub(super) async fn catch_up_shards(&self, shards: Vec<&Arc<ShardHandle>>) -> Result<(), RequestError> {
+    pub(super) async fn catch_up_shards(&self, shards: Vec<BucketOwner<'_>>) -> Result<(), RequestError> {
+        let shards = shards.into_iter().map(BucketOwner::id).collect();
         self.catch_up_each_shard(shards).await.into_values().next().map_or(Ok(()), Err)
     }
 
     /// Like `catch_up_shards`, but returns a separate error for each shard that failed, so that a batch request can
     /// fail only the affected items. `shards` may contain duplicates.
-    pub(super) async fn catch_up_each_shard(
-        &self,
-        mut shards: Vec<&Arc<ShardHandle>>,
-    ) -> BTreeMap<ShardId, RequestError> {
-        shards.retain(|shard| shard.is_replicated());
+    pub(super) async fn catch_up_each_shard(&self, mut shards: Vec<ShardId>) -> BTreeMap<ShardId, RequestError> {
+        shards.retain(|shard| self.shard(*shard).is_replicated());
         if shards.is_empty() {
             return BTreeMap::new();
         }
-        shards.sort_unstable_by_key(|shard| shard.id());
-        shards.dedup_by_key(|shard| shard.id());
+        shards.sort_unstable();
+        shards.dedup();
         tokio::time::sleep_until(self.confirmations.schedule_batched_recheck(Instant::now())).await;
-        let reads: Vec<_> = shards.iter().map(|shard| shard.read_barrier()).collect();
+        let reads: Vec<_> = shards.iter().map(|shard| self.sequencer.read_barrier_across_splits(*shard)).collect();
         let results = join_all(reads).await;
-        shards.iter().zip(results).filter_map(|(shard, result)| Some((shard.id(), result.err()?.into()))).collect()
+        shards.iter().zip(results).filter_map(|(shard, result)| Some((*shard, result.err()?.into()))).collect()
     }
 }
 

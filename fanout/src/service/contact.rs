@@ -18,8 +18,8 @@ use super::media::avatar;
 use super::tags::{TagFilter, normalize_tags};
 use super::text_check::TextField;
 use super::{ServiceContext, check_request_id, is_user_id, name, no_such_user};
+use crate::all_shards::on_all_shards;
 use crate::read::summary::peer_of;
-use crate::scheduling::concurrent::try_concurrently;
 use crate::{Code, RequestError};
 
 /// The service for relationships between users.
@@ -164,15 +164,15 @@ impl Relations {
                 })
                 .await?;
         }
-        let (low, high) = (self.core.home_shard_of(user.min(peer)), self.core.home_shard_of(user.max(peer)));
+        let (low, high) = (ConversationId::system(user.min(peer)), ConversationId::system(user.max(peer)));
         let step = Command::People(Box::new(People::Befriend { user, peer, step }));
-        let done = self.core.execute(low, step).await;
+        let done = self.core.execute(self.core.shard_of(low), step).await;
         done.map_err(|fault| if fault.code == Code::BadRange { no_friend_request_error() } else { fault })?;
-        let direct = self.core.shard_of(ConversationId::direct(user, peer)).id();
-        self.core.wait_for_effects(low, &[high.id(), direct]).await?;
+        let direct = ConversationId::direct(user, peer);
+        self.core.wait_for_effects(low, &[high, direct]).await?;
         // If the peer has reached a limit, the peer's shard rejects the change. This call also waits for that rejection
         // to arrive.
-        self.core.wait_for_effects(high, &[low.id(), direct]).await?;
+        self.core.wait_for_effects(high, &[low, direct]).await?;
         self.read_contact(user, peer).await
     }
 
@@ -218,8 +218,8 @@ impl Relations {
             return Err(no_such_user());
         }
         self.core.propose_user_change(user, People::SetContact { user, peer, change }).await?;
-        let direct = self.core.shard_of(ConversationId::direct(user, peer)).id();
-        self.core.wait_for_effects(self.core.home_shard_of(user), &[direct]).await?;
+        let direct = ConversationId::direct(user, peer);
+        self.core.wait_for_effects(ConversationId::system(user), &[direct]).await?;
         self.read_contact(user, peer).await
     }
 
@@ -349,21 +349,20 @@ impl Relations {
 /// conversation that is being opened: one that has received the old permissions but is not yet listed among the user's
 /// conversations. It waits twice, because opening a 1:1 takes two cross-shard hops.
 pub(super) async fn refresh_write_permissions(core: &ServiceContext, user: UserId) -> Result<(), RequestError> {
-    core.wait_for_all_effects(core.all_shards()).await?;
-    core.wait_for_all_effects(core.all_shards()).await?;
+    core.wait_for_all_effects().await?;
+    core.wait_for_all_effects().await?;
     let home = core.home_shard_of(user);
     let begun = home.look(|state| state.unfinished().begun_at(ConversationId::system(user))).await?;
     // Read every shard, because the place index may lag and a conversation that is missed would keep old permissions.
     let peers_of_user = |state: &StateView<'_>| direct_conversation_peers(state, user);
-    let reads: Vec<_> = core.sequencer.handles().iter().map(|shard| shard.read_linearizable(peers_of_user)).collect();
-    let peers = try_concurrently(reads).await?.concat();
+    let peers = on_all_shards(&core.sequencer, |shard| shard.read_linearizable(peers_of_user)).await?.concat();
     for peers in peers.chunks(PERMISSION_UPDATES_PER_COMMAND) {
         core.propose_user_change(user, People::Grant { user, peers: peers.to_vec() }).await?;
     }
     if let Some(upto) = begun {
         core.propose_user_change(user, People::Granted { user, upto }).await?;
     }
-    core.wait_for_all_effects(vec![home.id()]).await
+    core.wait_for_all_effects_of(ConversationId::system(user)).await
 }
 
 /// Returns the users with whom `user` has a 1:1 conversation.

@@ -7,6 +7,10 @@
 //!
 //! The services reach every shard through its [`ShardHandle`], so a request gets the same answer on a node that has no
 //! replica of the shard. Background jobs work on the replicas that this node leads.
+//!
+//! A shard may be split between any two steps of a request. A step about one conversation or user goes through a
+//! `BucketOwner`, which repeats it at the child. A step that groups items by shard, or visits all shards, runs in
+//! `Sequencer::across_splits`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -14,9 +18,11 @@ use std::time::Duration;
 
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, ShardId, UserId};
 use sequencer::state::{ReportLog, SYSTEM_USER, StateView};
-use sequencer::{Clock, Command, Outcome, People, Sequencer, ShardHandle, SystemClock};
+use sequencer::{BucketOwner, Clock, Command, Outcome, People, Sequencer, ShardHandle, SystemClock};
 
+use crate::all_shards::live_shards;
 use crate::outbound::before_send::BeforeSend;
+use crate::outcome::accepted;
 use crate::scheduling::concurrent::try_concurrently;
 use crate::tail::Tails;
 use crate::{Code, Limits, RequestError, query};
@@ -232,28 +238,22 @@ struct ServiceContext {
 }
 
 impl ServiceContext {
-    fn shard_of(&self, conversation: ConversationId) -> &Arc<ShardHandle> {
-        self.sequencer.handle_of(conversation)
+    fn shard_of(&self, conversation: ConversationId) -> BucketOwner<'_> {
+        self.sequencer.owner_of(conversation)
     }
 
-    /// The shard with an id that a replica or the place index has supplied.
+    /// The shard with an id from this node's shard table.
     fn shard(&self, id: ShardId) -> &Arc<ShardHandle> {
         self.sequencer.handle(id).expect("every data shard has a handle")
     }
 
-    /// The ids of all data shards.
+    /// The ids of the live data shards.
     fn all_shards(&self) -> Vec<ShardId> {
-        self.sequencer.handles().iter().map(|shard| shard.id()).collect()
-    }
-
-    /// Reads every shard's state with `look`, concurrently. Returns the results in order of shard id.
-    async fn look_at_all_shards<T>(&self, look: impl Fn(&StateView<'_>) -> T) -> Result<Vec<T>, RequestError> {
-        let reads: Vec<_> = self.sequencer.handles().iter().map(|shard| shard.look(&look)).collect();
-        Ok(try_concurrently(reads).await?)
+        live_shards(&self.sequencer)
     }
 
     /// A user's home shard, which holds their account.
-    fn home_shard_of(&self, user: UserId) -> &Arc<ShardHandle> {
+    fn home_shard_of(&self, user: UserId) -> BucketOwner<'_> {
         self.shard_of(ConversationId::system(user))
     }
 
@@ -289,14 +289,17 @@ impl ServiceContext {
         home: impl Fn(&T) -> ConversationId,
         is_so: impl Fn(&StateView<'_>, T) -> bool,
     ) -> Result<Vec<T>, RequestError> {
-        let (groups, is_so) = (self.group_by_shard(all, home), &is_so);
-        let mut reads = Vec::with_capacity(groups.len());
-        for (shard, here) in &groups {
-            reads.push(shard.read_linearizable(move |state| {
-                here.iter().copied().filter(|one| is_so(state, *one)).collect::<Vec<_>>()
-            }));
-        }
-        Ok(try_concurrently(reads).await?.into_iter().flatten().collect())
+        let (all, is_so) = (Vec::from_iter(all), &is_so);
+        let read_shards = || {
+            let mut reads = Vec::new();
+            for (shard, here) in self.group_by_shard(all.clone(), &home) {
+                reads.push(shard.read_linearizable(move |state| {
+                    here.iter().copied().filter(|one| is_so(state, *one)).collect::<Vec<_>>()
+                }));
+            }
+            try_concurrently(reads)
+        };
+        Ok(self.sequencer.across_splits(read_shards).await?.into_iter().flatten().collect())
     }
 
     /// Calls `map` for each item on its shard, reading the shards concurrently. Returns the results in the order of
@@ -307,16 +310,20 @@ impl ServiceContext {
         home: impl Fn(&I) -> ConversationId,
         map: impl Fn(&StateView<'_>, &I) -> T,
     ) -> Result<Vec<T>, RequestError> {
-        let (groups, map) = (self.group_by_shard(0..items.len(), |position| home(&items[*position])), &map);
-        let mut reads = Vec::with_capacity(groups.len());
-        for (shard, positions) in &groups {
-            for positions in positions.chunks(ITEMS_PER_READ) {
-                reads.push(shard.look(move |state| {
-                    positions.iter().map(|&position| (position, map(state, &items[position]))).collect::<Vec<_>>()
-                }));
+        let map = &map;
+        let read_shards = || {
+            let mut reads = Vec::new();
+            for (shard, positions) in self.group_by_shard(0..items.len(), |position| home(&items[*position])) {
+                for positions in positions.chunks(ITEMS_PER_READ).map(<[usize]>::to_vec) {
+                    reads.push(shard.look(move |state| {
+                        positions.iter().map(|&position| (position, map(state, &items[position]))).collect::<Vec<_>>()
+                    }));
+                }
             }
-        }
-        let mut results: Vec<(usize, T)> = try_concurrently(reads).await?.into_iter().flatten().collect();
+            try_concurrently(reads)
+        };
+        let mut results: Vec<(usize, T)> =
+            self.sequencer.across_splits(read_shards).await?.into_iter().flatten().collect();
         results.sort_unstable_by_key(|(position, _)| *position);
         Ok(results.into_iter().map(|(_, result)| result).collect())
     }
@@ -329,7 +336,8 @@ impl ServiceContext {
         map: impl Fn(&StateView<'_>, &I) -> T,
     ) -> Result<Vec<T>, RequestError> {
         let shards = self.group_by_shard(0..items.len(), |position| home(&items[*position]));
-        let barriers: Vec<_> = shards.iter().map(|(shard, _)| shard.read_barrier()).collect();
+        let barriers: Vec<_> =
+            shards.iter().map(|(shard, _)| self.sequencer.read_barrier_across_splits(shard.id())).collect();
         try_concurrently(barriers).await?;
         self.map_on_shards(items, home, map).await
     }
@@ -364,19 +372,15 @@ impl ServiceContext {
     ) -> Vec<(&Arc<ShardHandle>, Vec<T>)> {
         let mut places: BTreeMap<ShardId, (&Arc<ShardHandle>, Vec<T>)> = BTreeMap::new();
         for one in all {
-            let shard = self.shard_of(home(&one));
+            let shard = self.sequencer.handle_of(home(&one));
             places.entry(shard.id()).or_insert_with(|| (shard, Vec::new())).1.push(one);
         }
         places.into_values().collect()
     }
 
     /// Proposes one command and waits for its outcome. A refusal by the state machine is returned as an error.
-    async fn execute(&self, shard: &ShardHandle, command: Command) -> Result<Outcome, RequestError> {
-        match shard.execute(command).await {
-            Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
-            Ok(outcome) => Ok(outcome),
-            Err(capacity) => Err(capacity.into()),
-        }
+    async fn execute(&self, shard: BucketOwner<'_>, command: Command) -> Result<Outcome, RequestError> {
+        accepted(shard.execute(command).await)
     }
 
     /// Generates a UUIDv7, for a command that no client has given an id.

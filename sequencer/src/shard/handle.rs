@@ -101,7 +101,9 @@ impl Shard {
         self.core.is_retired()
     }
 
-    pub(super) fn check_not_retired(&self) -> Result<()> {
+    /// Fails if this replica knows that the shard has been split.
+    #[doc(hidden)]
+    pub fn check_not_retired(&self) -> Result<()> {
         if self.is_retired() { Err(Error::Retired { shard: self.id() }) } else { Ok(()) }
     }
 

@@ -52,7 +52,7 @@ pub use memory::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 pub use proposer::Pause;
 pub use read::account_scan::AccountIds;
 pub use read::member_scan::MemberScan;
-pub use route::{ReplicaTasks, ShardHandle};
+pub use route::{BucketOwner, ReplicaTasks, ShardHandle, SplitError};
 pub use sealing::PendingReplica;
 pub(crate) use sealing::ReplayedShard;
 pub use sealing::compaction::manual::CompactPlan;

@@ -14,7 +14,7 @@ use crate::support::three_nodes::ThreeNodes;
 const CREATE_KEY: &[&str] = &["service-key", "create", "shop", "--scope", "act-as,users,groups,moderation,system"];
 
 /// Calls an operation over HTTP, optionally acting as a user, and returns the JSON response.
-fn post(http: &str, key: &str, act_as: Option<&str>, operation: &str, body: Value) -> Value {
+pub fn post(http: &str, key: &str, act_as: Option<&str>, operation: &str, body: Value) -> Value {
     let (body, act_as) = (body.to_string(), act_as.map_or(String::new(), |user| format!("Skein-Act-As: {user}\r\n")));
     let headers = format!("Host: x\r\nConnection: close\r\nAuthorization: Bearer {key}\r\n{act_as}");
     let request = format!("POST /v1/{operation} HTTP/1.1\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());
@@ -35,21 +35,21 @@ pub fn call(http: &str, key: &str, act_as: Option<&str>, operation: &str, body: 
 }
 
 /// Creates a key with the CLI, which prints nothing but the key.
-fn create_key(node: &TestNode) -> String {
+pub fn create_key(node: &TestNode) -> String {
     let data = node.data();
     let key = node.run(&[CREATE_KEY, &["--data-dir", data.to_str().unwrap()]].concat()).done().stdout_text();
     assert!(key.starts_with("sksvc_") && !key.contains(char::is_whitespace), "{key}");
     key
 }
 
-fn wait_for_broadcasts(http: &str, key: &str) {
+pub fn wait_for_broadcasts(http: &str, key: &str) {
     wait_for_blocking("the broadcasts to finish", || {
         let list = call(http, key, None, "system.broadcasts", json!({}));
         list["broadcasts"].as_array().unwrap().iter().all(|broadcast| broadcast["done"] == true)
     });
 }
 
-fn count_system_messages(http: &str, key: &str, user: &str) -> usize {
+pub fn count_system_messages(http: &str, key: &str, user: &str) -> usize {
     let log = call(http, key, Some(user), "signal.list", json!({"all": true}));
     log["records"].as_array().unwrap().iter().filter(|record| record["sender"] == "0").count()
 }

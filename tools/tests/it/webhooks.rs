@@ -22,10 +22,10 @@ use crate::support::three_nodes::Server;
 const SECRET: &[u8] = b"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n";
 
 /// The receiver's state, which survives its restarts.
-struct ReceiverState {
+pub struct ReceiverState {
     tls: Arc<ServerConfig>,
     told: mpsc::Sender<(String, Value)>,
-    status: AtomicU16,
+    pub status: AtomicU16,
     /// Builds the response body for a request. If it returns `None`, the receiver never responds.
     says: Mutex<fn(&Value) -> Option<String>>,
     /// If set, the next request is received but not answered.
@@ -34,16 +34,16 @@ struct ReceiverState {
 }
 
 /// A webhook receiver that can be killed and restarted.
-struct Receiver {
+pub struct Receiver {
     address: SocketAddr,
-    ca_file: PathBuf,
-    answering: Arc<ReceiverState>,
-    told: mpsc::Receiver<(String, Value)>,
+    pub ca_file: PathBuf,
+    pub answering: Arc<ReceiverState>,
+    pub told: mpsc::Receiver<(String, Value)>,
     life: Option<(Arc<AtomicBool>, JoinHandle<()>)>,
 }
 
 impl Receiver {
-    fn start(dir: &Path) -> Receiver {
+    pub fn start(dir: &Path) -> Receiver {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let ca_file = dir.join("receiver.pem");
         std::fs::write(&ca_file, made.cert.pem()).unwrap();
@@ -61,7 +61,7 @@ impl Receiver {
         receiver
     }
 
-    fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("https://{}/told", self.address)
     }
 
@@ -95,7 +95,7 @@ impl Receiver {
     }
 
     /// Waits for the next request, and returns its webhook id and body.
-    fn next(&self) -> (String, Value) {
+    pub fn next(&self) -> (String, Value) {
         self.told.recv_timeout(TIMEOUT).expect("nothing is told")
     }
 
@@ -177,7 +177,7 @@ fn start_node_and_receiver(more: impl FnOnce(&Path, &Receiver) -> Vec<String>) -
 }
 
 /// The settings that point a configuration section at the receiver.
-fn receiver_config_args(section: &str, (dir, receiver): (&Path, &Receiver), more: &[(&str, &str)]) -> Vec<String> {
+pub fn receiver_config_args(section: &str, (dir, receiver): (&Path, &Receiver), more: &[(&str, &str)]) -> Vec<String> {
     let secret = dir.join("secret");
     std::fs::write(&secret, SECRET).unwrap();
     std::fs::set_permissions(&secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
@@ -191,7 +191,7 @@ fn receiver_config_args(section: &str, (dir, receiver): (&Path, &Receiver), more
     more.chain(known).flat_map(set).collect()
 }
 
-fn run_webhook_command(env: &TestNode, args: &[&str]) -> CommandOutput {
+pub fn run_webhook_command(env: &TestNode, args: &[&str]) -> CommandOutput {
     let data = env.data();
     env.run_with_input(&[&["webhook"], args, &["--data-dir", data.to_str().unwrap(), "-o", "json"]].concat(), SECRET)
 }

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Invariants: every record after a follower's stored log position is delivered at least once, in order within a
-//! conversation. All records up to that position have been processed, whichever node led the shard at the time.
+//! conversation. All records up to that position have been processed, whichever node led the shard at the time. Both
+//! children of a split continue from their parent's position.
 
 mod catch_up;
 
@@ -15,10 +16,10 @@ use std::sync::Arc;
 
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::Follower;
-use sequencer::{Command, Follow, Outcome, Record, Sequencer, Shard, ShardHandle, TailBatch, TailReader, TailStep};
+use sequencer::{Command, Follow, Record, Shard, ShardHandle, TailBatch, TailReader, TailStep};
 
 use crate::RequestError;
-use crate::scheduling::concurrent::try_concurrently;
+use crate::outcome::accepted;
 use catch_up::CatchUp;
 
 /// A batch of records, and the log position that the follower has reached after processing them.
@@ -156,36 +157,27 @@ pub(crate) fn is_moved_or_removed(shard: &Shard, name: &str, begun: LogIndex) ->
     shard.read(|state, _| state.follower(name)).is_none_or(|follower| follower.begun != begun)
 }
 
-/// What one shard stores about a log follower.
-pub(crate) struct FollowerOnShard<'a> {
-    pub shard: &'a ShardHandle,
-    /// The follower's position, or `None` if the shard has no such follower.
-    pub position: Option<LogIndex>,
-    /// The shard's last applied entry, which is where a new follower starts.
-    pub applied: LogIndex,
+/// A log follower's position on a shard, or `None` if the shard has no such follower.
+pub(crate) async fn position(shard: &ShardHandle, name: &str) -> Result<Option<LogIndex>, RequestError> {
+    Ok(shard.look(|state| state.follower(name)).await?.map(|follower| follower.upto))
 }
 
-/// Looks up a log follower on every shard of the cluster.
-pub(crate) async fn find_on_all_shards<'a>(
-    sequencer: &'a Sequencer,
-    name: &str,
-) -> Result<Vec<FollowerOnShard<'a>>, RequestError> {
-    let reads: Vec<_> = sequencer.handles().iter().map(|shard| find(shard, name)).collect();
-    try_concurrently(reads).await
+/// Creates a log follower at the shard's last applied entry, or moves an existing follower there.
+pub(crate) async fn create(shard: &ShardHandle, name: &str) -> Result<(), RequestError> {
+    let applied = shard.look(|state| state.applied()).await?;
+    set_position(shard, name, applied).await
 }
 
-async fn find<'a>(shard: &'a ShardHandle, name: &str) -> Result<FollowerOnShard<'a>, RequestError> {
+/// Like [`create`], but leaves an existing follower where it is.
+pub(crate) async fn create_if_absent(shard: &ShardHandle, name: &str) -> Result<(), RequestError> {
     let (follower, applied) = shard.look(|state| (state.follower(name), state.applied())).await?;
-    Ok(FollowerOnShard { shard, position: follower.map(|follower| follower.upto), applied })
+    if follower.is_some() { Ok(()) } else { set_position(shard, name, applied).await }
 }
 
 /// Creates a log follower at log index `after`, or moves an existing follower there, even if that rewinds it.
 pub(crate) async fn set_position(shard: &ShardHandle, name: &str, after: LogIndex) -> Result<(), RequestError> {
     let from = Follow::From { name: name.to_owned(), after: Some(after) };
-    match shard.execute(Command::Follow(from)).await? {
-        Outcome::Refused(refusal) => Err(refusal.into()),
-        _ => Ok(()),
-    }
+    accepted(shard.execute(Command::Follow(from)).await).map(drop)
 }
 
 /// Removes a log consumer (follower) and its stored position.

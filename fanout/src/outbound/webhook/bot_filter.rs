@@ -14,17 +14,17 @@ use hashbrown::HashSet;
 use logstore::RecordKind;
 use logstore::id::{ConversationId, ConversationName, Ordinal, UserId};
 use sequencer::state::{MembershipBody, StateView, changed_by};
-use sequencer::{Record, Shard, ShardHandle};
+use sequencer::{Record, Sequencer, Shard};
 
 use crate::RequestError;
 use crate::read::changes::strip_content;
 use crate::read::unwritten::is_shown_to;
 
-/// A bot's user id, and the shard that holds its account and so knows whether the bot is active.
+/// A bot's account, which says whether the bot is active.
 #[derive(Clone)]
 pub(super) struct BotAccount {
     pub bot: UserId,
-    pub home: Arc<ShardHandle>,
+    pub sequencer: Arc<Sequencer>,
 }
 
 /// A bot's event filter for one shard.
@@ -38,7 +38,7 @@ impl BotAccount {
     /// Whether the bot may currently receive events.
     pub async fn is_active(&self) -> Result<bool, RequestError> {
         let is_active = |state: &StateView<'_>| state.user(self.bot).is_some_and(|row| row.acts_as_bot());
-        Ok(self.home.look(is_active).await?)
+        Ok(self.sequencer.owner_of(ConversationId::system(self.bot)).look(is_active).await?)
     }
 
     /// Builds the bot's event filter for a shard. The filter is valid for all records that the shard has applied so

@@ -26,12 +26,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use futures::future::{BoxFuture, Either};
+use futures::future::BoxFuture;
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, LogIndex, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::state::{Followers, StateView};
-use sequencer::{Record, ReplicaTasks, Sequencer};
+use sequencer::{Record, ReplicaTasks, Sequencer, ShardHandle};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
@@ -40,14 +40,14 @@ use tokio::task::JoinHandle;
 pub use self::WebhookEvent as Told;
 pub use position::Position;
 
-use crate::outbound::follower::{self, FollowerOnShard};
+use crate::all_shards::on_all_shards;
+use crate::outbound::follower;
 use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::http::signed::Webhook;
 use crate::outbound::settings::{NAME_BYTES_MAX, is_valid_name};
 use crate::scheduling::concurrent::try_concurrently;
 use crate::tail::Presence;
 use crate::{Code, RequestError, query};
-use bot_filter::BotAccount;
 use disabled::DisabledFlag;
 use presence_changes::PresenceChanges;
 use sender::HookSender;
@@ -219,8 +219,11 @@ impl Hooks {
 
     /// Returns a hook's log position on each shard. The receiver has accepted all events up to that position.
     pub async fn positions(&self, name: &str) -> Result<Vec<(ShardId, LogIndex)>, RequestError> {
-        let found = follower::find_on_all_shards(&self.sequencer, &follower(name)).await?;
-        Ok(found.into_iter().filter_map(|found| Some((found.shard.id(), found.position?))).collect())
+        let name = &follower(name);
+        let found = on_all_shards(&self.sequencer, |shard| async move {
+            follower::position(shard, name).await.map(|position| Some(shard.id()).zip(position))
+        });
+        Ok(found.await?.into_iter().flatten().collect())
     }
 
     /// Like [`Hooks::positions`], but only for the shards that have a replica on this node.
@@ -295,20 +298,8 @@ impl Hooks {
     async fn store_hook(&self, hook: Hook, wants_reports: bool) -> Result<(), RequestError> {
         let name = follower(&hook.name);
         let is_new = self.sequencer.current_facts().await?.get(&name).is_none();
-        let mut changes = Vec::new();
-        for FollowerOnShard { shard, position, applied } in follower::find_on_all_shards(&self.sequencer, &name).await?
-        {
-            match hook.wanted.includes_events_from_shard_logs() || wants_reports {
-                // A removed webhook with this name may have left its log position on this shard, if the shard was
-                // unreachable during the removal. A new webhook must not resume from that position.
-                true if is_new || position.is_none() => {
-                    changes.push(Either::Left(follower::set_position(shard, &name, applied)));
-                }
-                false if position.is_some() => changes.push(Either::Right(follower::remove(shard, &name))),
-                _ => {}
-            }
-        }
-        try_concurrently(changes).await?;
+        let follows_logs = hook.wanted.includes_events_from_shard_logs() || wants_reports;
+        on_all_shards(&self.sequencer, |shard| update_follower(shard, &name, follows_logs, is_new)).await?;
         self.sequencer.tell(&name, Some(&hook.to_metadata_value(wants_reports))).await?;
         DisabledFlag::of(&self.sequencer, &hook).clear().await?;
         // Start the webhook's delivery tasks now, so that events right after this call returns are reported. Other
@@ -323,8 +314,7 @@ impl Hooks {
         let name = follower(name);
         self.sequencer.tell(&name, None).await?;
         DisabledFlag::of(&self.sequencer, &hook).clear().await?;
-        let removals: Vec<_> = self.sequencer.handles().iter().map(|shard| follower::remove(shard, &name)).collect();
-        try_concurrently(removals).await.map(drop)
+        on_all_shards(&self.sequencer, |shard| follower::remove(shard, &name)).await.map(drop)
     }
 
     /// Redelivers all events from the log position `from` onwards, and enables the webhook.
@@ -336,13 +326,17 @@ impl Hooks {
                 format!("webhook {name:?} receives only presence events, which are not stored and cannot be replayed"),
             ));
         }
+        self.sequencer.across_splits(|| self.rewind(name, from)).await?;
+        DisabledFlag::of(&self.sequencer, &hook).clear().await
+    }
+
+    async fn rewind(&self, name: &str, from: Position) -> Result<(), RequestError> {
         let (name, mut rewinds) = (follower(name), Vec::new());
         for (shard, after) in from.replay_starts(&self.sequencer).await? {
             let unknown = || RequestError::new(Code::BadField, "position: there is no such shard");
             rewinds.push(follower::set_position(self.sequencer.handle(shard).ok_or_else(unknown)?, &name, after));
         }
-        try_concurrently(rewinds).await?;
-        DisabledFlag::of(&self.sequencer, &hook).clear().await
+        try_concurrently(rewinds).await.map(drop)
     }
 
     /// Whether any hook subscribes to presence.
@@ -452,19 +446,7 @@ impl Hooks {
 
     fn start_delivery_tasks(&self, hook: &Hook, wants_reports: bool) -> Result<RunningHook, String> {
         let receiver = self.create_receiver_client(hook)?;
-        let (outside, clock) = (Arc::clone(&self.outside), self.sequencer.clock());
-        let home = |bot| Arc::clone(self.sequencer.handle_of(ConversationId::system(bot)));
-        let listener = hook.bot().map(|bot| BotAccount { bot, home: home(bot) });
-        let disabled = DisabledFlag::of(&self.sequencer, hook);
-        let sending = HookSender::new(
-            (hook, wants_reports),
-            disabled,
-            listener,
-            receiver,
-            outside,
-            clock,
-            self.sequencer.shard_scale(),
-        );
+        let sending = HookSender::new(&self.sequencer, (hook, wants_reports), receiver, Arc::clone(&self.outside));
         let presence_changes = Arc::new(PresenceChanges::new(hook.wanted));
         let presence = tokio::spawn(Arc::clone(&sending).deliver_presence(Arc::clone(&presence_changes)));
         let follow = move |shard| Arc::clone(&sending).follow(shard);
@@ -503,6 +485,23 @@ impl Hook {
         let has = |word| wanted.split(',').any(|one| one == word);
         let wanted = Wanted { messages: has("messages"), groups: has("groups"), presence: has("presence") };
         Some(Hook { name: name.into(), url: url.into(), secret: secret.into(), wanted })
+    }
+}
+
+/// Makes a shard store a log position for a webhook exactly if the webhook follows the logs.
+async fn update_follower(
+    shard: &ShardHandle,
+    name: &str,
+    follows_logs: bool,
+    is_new: bool,
+) -> Result<(), RequestError> {
+    match follows_logs {
+        // A removed webhook with this name may have left its log position on this shard, if the shard was unreachable
+        // during the removal. A new webhook must not resume from that position.
+        true if is_new => follower::create(shard, name).await,
+        true => follower::create_if_absent(shard, name).await,
+        false if follower::position(shard, name).await?.is_some() => follower::remove(shard, name).await,
+        false => Ok(()),
     }
 }
 

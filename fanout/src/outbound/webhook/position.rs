@@ -16,7 +16,7 @@ use crate::query::{self, Answer, Query, QueryKind};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Position {
     /// The position of an event that was delivered earlier: its shard and log index. Several events may share a
-    /// position. Only this shard is replayed.
+    /// position. Only this shard is replayed, or its descendants if it has been split. They keep its log indexes.
     At(ShardId, LogIndex),
     /// A point in time. The replay starts at the last segment boundary before that time, so it also includes some older
     /// events.
@@ -29,14 +29,17 @@ impl Position {
         self,
         sequencer: &Arc<Sequencer>,
     ) -> Result<Vec<(ShardId, LogIndex)>, RequestError> {
-        let time = match self {
-            Position::At(shard, index) => return Ok(vec![(shard, LogIndex(index.0.saturating_sub(1)))]),
-            Position::Since(time) => time,
-        };
-        let shards: Vec<ShardId> = sequencer.handles().iter().map(|shard| shard.id()).collect();
-        let queries = query::for_shards(shards, &FindReplayStart { since: time.0 });
-        let replies = query::ask_each(sequencer, sequencer, queries).await;
-        replies.into_iter().map(|(shard, index)| Ok((shard, LogIndex(index?)))).collect()
+        match self {
+            Position::At(shard, index) => {
+                let table = sequencer.shard_table();
+                let shards = if table.is_retired(shard) { table.live_descendants(shard) } else { vec![shard] };
+                Ok(shards.into_iter().map(|shard| (shard, LogIndex(index.0.saturating_sub(1)))).collect())
+            }
+            Position::Since(time) => {
+                let starts = query::ask_all(sequencer, FindReplayStart { since: time.0 }).await?;
+                Ok(starts.into_iter().map(|(shard, index)| (shard, LogIndex(index))).collect())
+            }
+        }
     }
 }
 

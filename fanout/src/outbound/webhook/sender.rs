@@ -21,7 +21,7 @@ use futures::stream::FuturesUnordered;
 use logstore::RecordKind;
 use logstore::id::{ConversationName, LogIndex, TimeMs};
 use sequencer::state::ReportLog;
-use sequencer::{Clock, Record, Shard, ShardScale};
+use sequencer::{Record, Sequencer, Shard};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -38,7 +38,7 @@ use crate::read::quotes::strip_stale_quotes_in_shard;
 
 /// Interval for checking that this node still leads the shard, and for storing the webhook's log position.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum requests in flight for one webhook and shard. [`ShardScale`] multiplies it.
+/// Maximum requests in flight for one webhook and shard. [`sequencer::ShardScale`] multiplies it.
 const REQUESTS_IN_FLIGHT_MAX: usize = 1;
 /// The first retry delay.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
@@ -56,8 +56,7 @@ pub(super) struct HookSender {
     listener: Option<BotAccount>,
     receiver: Arc<dyn Post>,
     outside: Arc<dyn Outside>,
-    clock: Arc<dyn Clock>,
-    scale: ShardScale,
+    sequencer: Arc<Sequencer>,
 }
 
 /// One period of delivery from a shard. It ends with a change of leader, a replay or an error.
@@ -95,24 +94,20 @@ impl Drop for LagReset<'_> {
 
 impl HookSender {
     pub fn new(
+        sequencer: &Arc<Sequencer>,
         (hook, wants_reports): (&Hook, bool),
-        disabled: DisabledFlag,
-        listener: Option<BotAccount>,
         receiver: Arc<dyn Post>,
         outside: Arc<dyn Outside>,
-        clock: Arc<dyn Clock>,
-        scale: ShardScale,
     ) -> Arc<HookSender> {
         Arc::new(HookSender {
             name: hook.name.clone(),
             wanted: hook.wanted,
             wants_reports,
-            disabled,
-            listener,
+            disabled: DisabledFlag::of(sequencer, hook),
+            listener: hook.bot().map(|bot| BotAccount { bot, sequencer: Arc::clone(sequencer) }),
             receiver,
             outside,
-            clock,
-            scale,
+            sequencer: Arc::clone(sequencer),
         })
     }
 
@@ -166,7 +161,8 @@ impl HookSender {
         requests: &mut Requests<'a>,
     ) -> Result<(), RequestError> {
         let shard = period.shard;
-        let mut partitions = Partitions::new(self.scale.apply(REQUESTS_IN_FLIGHT_MAX), reader.begins_after());
+        let mut partitions =
+            Partitions::new(self.sequencer.shard_scale().apply(REQUESTS_IN_FLIGHT_MAX), reader.begins_after());
         // Store the webhook's log position periodically. Storing it after every request would cost one log entry per
         // request.
         let mut look = tokio::time::interval(POLL_INTERVAL);
@@ -300,7 +296,7 @@ impl HookSender {
     pub async fn deliver_presence(self: Arc<Self>, presence_changes: Arc<PresenceChanges>) {
         loop {
             let presences = presence_changes.take().await;
-            let body = self.outside.presences(&self.name, &presences, self.clock.now());
+            let body = self.outside.presences(&self.name, &presences, self.sequencer.clock().now());
             let mut failures = FailedAttempts::default();
             for _ in 0..PRESENCE_ATTEMPTS_MAX {
                 if self.disabled.is_set() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 use sequencer::state::{PhcMark, SessionRow, StateView, claimed, name_home};
-use sequencer::{AccountSeed, Command, Level, Outcome, People, Refusal, ShardHandle};
+use sequencer::{AccountSeed, BucketOwner, Command, Level, Outcome, People, Refusal};
 use skein_input::foreign_hash::is_foreign_hash;
 
 use super::import::accounts;
@@ -273,7 +273,7 @@ impl Accounts {
     }
 
     /// Returns the shards that may store the row that reserves this account name.
-    fn shards_holding_name(&self, name: &str) -> Vec<&Arc<ShardHandle>> {
+    fn shards_holding_name(&self, name: &str) -> Vec<BucketOwner<'_>> {
         name_lookup_keys(name, &self.core.limits).iter().map(|claim| self.shard_owning_name(claim)).collect()
     }
 
@@ -372,7 +372,7 @@ impl Accounts {
         TimeMs(now.0 + SessionRow::LIFETIME_MS)
     }
 
-    fn shard_owning_name(&self, claim: &str) -> &Arc<ShardHandle> {
+    fn shard_owning_name(&self, claim: &str) -> BucketOwner<'_> {
         self.core.shard_of(name_home(claim))
     }
 

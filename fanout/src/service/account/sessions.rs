@@ -59,7 +59,7 @@ impl Accounts {
         let home = self.core.home_shard_of(check.user);
         match self.judge(&check).await? {
             Verdict::SignedOut => return Err(session_ended_error()),
-            Verdict::SignedIn { is_use_due: true, keeps_device } if self.tracks_use() && home.is_current() => {
+            Verdict::SignedIn { is_use_due: true, keeps_device } if self.tracks_use() && home.handle().is_current() => {
                 let check =
                     if keeps_device { SessionCheck { device: SessionDevice::default(), ..check } } else { check };
                 if let Some(write) = self.begin_use(check) {

@@ -3,7 +3,7 @@
 //! Invariants:
 //!
 //! - The job keeps nothing in memory. Each shard's leader reads the shard's replicated position and proposes the next
-//!   batch, so the job continues after a crash or a leader change.
+//!   batch, so the job continues after a crash or a leader change. After a split, both children continue from it.
 //! - The state machine skips users whom the broadcast has already reached, so repeating a batch is harmless.
 //! - A node has one batch in flight at a time, which leaves room in the logs for other traffic.
 
@@ -11,11 +11,13 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use logstore::id::{ClientMsgId, UserId};
-use sequencer::state::{Broadcast, BroadcastPosition};
-use sequencer::{BackendStep, Command, Shard};
+use sequencer::state::{Broadcast, BroadcastPosition, StateView};
+use sequencer::{BackendStep, Command, Shard, SplitError};
 
 use super::{Backend, check_text};
-use crate::service::{ServiceContext, catch_up, check_request_id, timeout};
+use crate::all_shards::on_all_shards;
+use crate::outcome::accepted;
+use crate::service::{ServiceContext, check_request_id, timeout};
 use crate::{Code, RequestError};
 
 /// How long the job waits after finding nothing to send, or failing to send.
@@ -65,8 +67,9 @@ impl Backend {
     /// Lists the newest broadcasts, oldest first.
     pub async fn list_broadcasts(&self) -> Result<Vec<BroadcastStatus>, RequestError> {
         let metadata = self.core.sequencer.current_facts().await?;
-        catch_up::catch_up(self.core.sequencer.handles().iter().collect()).await;
-        let positions = self.core.look_at_all_shards(|state| state.facts().broadcast_position()).await?;
+        self.core.catch_up(self.core.all_shards()).await;
+        let position = |state: &StateView<'_>| state.facts().broadcast_position();
+        let positions = on_all_shards(&self.core.sequencer, |shard| shard.look(position)).await?;
         let status = |broadcast: Broadcast| {
             let shards_done = positions.iter().filter(|position| **position >= broadcast.end()).count();
             BroadcastStatus { broadcast, shards: positions.len(), shards_done }
@@ -98,27 +101,23 @@ async fn send_one_batch_per_shard(core: &ServiceContext) -> bool {
         let unfinished = broadcasts.iter().find(|broadcast| position < broadcast.end());
         let Some(broadcast) = unfinished.filter(|_| shard.leads()) else { continue };
         let after = if position.broadcast == broadcast.id { position.user } else { UserId(0) };
-        match send_batch(core, &shard, broadcast, after).await {
+        match send_batch(&shard, broadcast, after).await {
             Ok(()) => has_sent = true,
+            Err(fault) if fault.is_retired() => {}
             Err(fault) => tracing::warn!(shard = shard.id().0, %fault, "cannot continue a broadcast; will retry"),
         }
     }
     has_sent
 }
 
-async fn send_batch(
-    core: &ServiceContext,
-    shard: &Shard,
-    broadcast: &Broadcast,
-    after: UserId,
-) -> Result<(), RequestError> {
+async fn send_batch(shard: &Shard, broadcast: &Broadcast, after: UserId) -> Result<(), RequestError> {
     // Wait until this replica has applied all committed entries, because a new leader may not have applied the entries
     // that created the newest accounts yet.
     shard.read_barrier().await?;
     let page = shard.accounts_after(after, USERS_PER_BATCH).await?;
     let (text, is_last) = (broadcast.text.clone(), page.next_after.is_none());
     let step = BackendStep::ContinueBroadcast { broadcast: broadcast.id, text, users: page.users, is_last };
-    core.execute(core.shard(shard.id()), Command::Backend(Box::new(step))).await.map(drop)
+    accepted(shard.execute(Command::Backend(Box::new(step))).await).map(drop)
 }
 
 fn broadcast_position_of(shard: &Shard) -> BroadcastPosition {

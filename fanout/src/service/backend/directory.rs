@@ -6,8 +6,8 @@ use sequencer::state::StateView;
 use super::users::summarize_account;
 use super::{Backend, UserSummary};
 use crate::RequestError;
-use crate::scheduling::concurrent::try_concurrently;
-use crate::service::{catch_up, is_user_id, no_such_user};
+use crate::all_shards::on_all_shards;
+use crate::service::{is_user_id, no_such_user};
 
 /// A group, as an operator sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,10 +36,8 @@ impl Backend {
         after: ConversationId,
         limit: usize,
     ) -> Result<(Vec<GroupSummary>, Option<ConversationId>), RequestError> {
-        let shards = self.core.sequencer.handles();
-        catch_up::catch_up(shards.iter().collect()).await;
-        let scans: Vec<_> = shards.iter().map(|shard| shard.groups_after(after, limit + 1)).collect();
-        let mut ids = try_concurrently(scans).await?.concat();
+        self.core.catch_up(self.core.all_shards()).await;
+        let mut ids = on_all_shards(&self.core.sequencer, |shard| shard.groups_after(after, limit + 1)).await?.concat();
         ids.sort_unstable();
         let has_more = ids.len() > limit;
         ids.truncate(limit);
@@ -54,7 +52,7 @@ impl Backend {
             return Err(no_such_user());
         }
         let (home, now) = (self.core.home_shard_of(user), self.core.clock.now());
-        catch_up::catch_up(vec![home]).await;
+        self.core.has_caught_up(home.id()).await;
         let inspect = |state: &StateView<'_>| {
             let open = state.user(user)?.sessions.iter().filter(|session| session.expires > now);
             let sessions: Vec<_> = open.map(|session| (session.session, session.expires)).collect();

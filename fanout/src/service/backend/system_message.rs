@@ -7,7 +7,7 @@ use bytes::Bytes;
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConnectionId, ConversationId, ConversationName, SeqId};
 use sequencer::state::{SYSTEM_SIGNAL_NAME, SYSTEM_USER};
-use sequencer::{Command, Level, Outcome, People, Refusal, Send, ShardHandle};
+use sequencer::{BucketOwner, Command, Level, Outcome, People, Refusal, Send};
 
 use super::{Backend, check_text};
 use crate::service::account::unexpected_outcome_error;
@@ -60,7 +60,7 @@ fn build_command(to: ConversationId, text: Bytes, request: ClientMsgId) -> Resul
 
 /// Checks that the shard's format level is high enough for system messages. Otherwise the shard itself would refuse
 /// them with a misleading error.
-async fn check_format_level(shard: &ShardHandle) -> Result<(), RequestError> {
+async fn check_format_level(shard: BucketOwner<'_>) -> Result<(), RequestError> {
     if shard.level() < Level::FOURTH {
         shard.read_barrier().await?;
     }

@@ -8,8 +8,8 @@ use sequencer::AccountIds;
 use sequencer::state::{AccountStatus, StateView};
 
 use super::Backend;
-use crate::scheduling::concurrent::try_concurrently;
-use crate::service::{Named, Services, catch_up, is_user_id, no_such_user};
+use crate::all_shards::on_all_shards;
+use crate::service::{Named, Services, is_user_id, no_such_user};
 use crate::text::fold_name;
 use crate::{Code, RequestError};
 
@@ -88,10 +88,9 @@ impl Backend {
     /// Returns the lowest account ids in the whole cluster that are greater than `after`. Reads at most `per_shard` ids
     /// from each shard.
     async fn account_ids_after(&self, after: UserId, per_shard: usize) -> Result<AccountIds, RequestError> {
-        let shards = self.core.sequencer.handles();
-        catch_up::catch_up(shards.iter().collect()).await;
-        let scans: Vec<_> = shards.iter().map(|shard| shard.accounts_after(after, per_shard)).collect();
-        Ok(try_concurrently(scans).await?.into_iter().fold(AccountIds::default(), AccountIds::merge))
+        self.core.catch_up(self.core.all_shards()).await;
+        let scans = on_all_shards(&self.core.sequencer, |shard| shard.accounts_after(after, per_shard)).await?;
+        Ok(scans.into_iter().fold(AccountIds::default(), AccountIds::merge))
     }
 }
 

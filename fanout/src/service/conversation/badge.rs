@@ -68,6 +68,7 @@ async fn count_on_replica(core: &ServiceContext, shard: &Shard, user: UserId) ->
     let mut badge = 0;
     for (id, is_muted, unread) in rows.await? {
         let UnreadCounts { messages, mentions } = unread.count_with_blocks(user, id, shard, &core.sequencer).await;
+        shard.check_not_retired()?;
         badge += if is_muted { mentions } else { messages };
         if badge >= BADGE_MAX {
             return Ok(BADGE_MAX);

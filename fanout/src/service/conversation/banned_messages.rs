@@ -94,7 +94,7 @@ impl Removals {
         let mut removed = RemovedMessages::default();
         let Some(since) = wanted.since.values().min() else { return Ok(removed) };
         let oldest = SeqId(wanted.last.0.saturating_sub(SEARCHED_RECORDS_MAX).max(1));
-        let mut from = find_first_record_since(&**shard, group, (oldest, wanted.last), *since).await?;
+        let mut from = find_first_record_since(&shard, group, (oldest, wanted.last), *since).await?;
         while from <= wanted.last && !removed.has_more {
             let mut records = shard.history(group, from, wanted.last, RECORDS_PER_READ, BYTES_PER_READ).await?;
             let Some(last) = records.last() else { break };

@@ -17,8 +17,9 @@ use sequencer::{Command, PendingReplica, Sequencer, Shard};
 
 use super::removal::Removals;
 use crate::RequestError;
+use crate::all_shards::on_all_shards;
+use crate::outcome::accepted;
 use crate::query::{self, Answer, Query, QueryKind};
-use crate::scheduling::concurrent::try_concurrently;
 use crate::service::{ServiceContext, is_user_id, no_such_user};
 
 /// The names of the cleanup steps, as [`Shard::erasing_waits_for`] returns them.
@@ -66,8 +67,7 @@ impl Removals {
     pub async fn pending_erasures_of(&self, user: UserId) -> Result<Vec<PendingErasure>, RequestError> {
         // A follower that has not applied the erase command yet would list no pending erasures, and the caller would
         // conclude that the erasure is complete.
-        let barriers: Vec<_> = self.core().sequencer.handles().iter().map(|shard| shard.read_barrier()).collect();
-        try_concurrently(barriers).await?;
+        on_all_shards(&self.core().sequencer, |shard| shard.read_barrier()).await?;
         let mut pending = self.pending_erasures().await?;
         pending.retain(|pending| pending.status.erasure.user == user);
         Ok(pending)
@@ -75,11 +75,9 @@ impl Removals {
 
     /// Returns the erasures that are still in progress on any shard of the cluster.
     pub async fn pending_erasures(&self) -> Result<Vec<PendingErasure>, RequestError> {
-        let sequencer = &self.core().sequencer;
-        let queries = query::for_shards(self.core().all_shards(), &ListErasures {});
         let mut pending = Vec::new();
-        for (shard, reply) in query::ask_each(sequencer, sequencer, queries).await {
-            pending.extend(reply?.erasures.into_iter().map(|erasure| erasure.into_pending(shard)));
+        for (shard, reply) in query::ask_all(&self.core().sequencer, ListErasures {}).await? {
+            pending.extend(reply.erasures.into_iter().map(|erasure| erasure.into_pending(shard)));
         }
         Ok(pending)
     }
@@ -98,9 +96,7 @@ impl Removals {
 
 /// Makes every shard hide this user's messages from all readers.
 pub(in crate::service) async fn erase_on_all_shards(core: &ServiceContext, user: UserId) -> Result<(), RequestError> {
-    let shards = core.sequencer.handles();
-    let commands: Vec<_> = shards.iter().map(|shard| core.execute(shard, Command::Erase { user })).collect();
-    try_concurrently(commands).await.map(drop)
+    on_all_shards(&core.sequencer, |shard| shard.execute(Command::Erase { user }).map(accepted)).await.map(drop)
 }
 
 fn erasures_of(shard: &Shard) -> Vec<ErasureStatus> {

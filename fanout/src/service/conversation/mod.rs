@@ -57,7 +57,7 @@ impl Conversations {
         let id = ConversationId::direct(user, peer);
         self.core.shard_of(id).read_barrier().await?;
         direct::add_to_openers_conversation_list(&self.core, user, peer).await?;
-        let summary = summaries::read_one(&self.core, user, id).await?;
+        let summary = self.core.sequencer.across_splits(|| summaries::read_one(&self.core, user, id)).await?;
         summary.ok_or_else(no_such_conversation)
     }
 
@@ -75,11 +75,13 @@ impl Conversations {
         let limit = if limit == 0 { PAGE_SIZE_DEFAULT.min(most) } else { limit.min(most) };
         let after = SortKey::decode(after)?;
         let request = PageRequest { user, with_left, after, count: limit + 1 };
-        let (mut places, mut missing) = order::page(&self.core, request).await;
+        let (mut places, mut missing) = self.core.sequencer.across_splits(|| order::page(&self.core, request)).await?;
         let mut next_after = (places.len() > limit).then(|| places[limit - 1].encode());
         places.truncate(limit);
         let conversations: Vec<ConversationId> = places.iter().map(|key| key.conversation).collect();
-        let mut items = summaries::read_all(&self.core, user, &conversations, &mut missing).await;
+        let read_summaries = || summaries::read_all(&self.core, user, &conversations);
+        let (mut items, failed) = self.core.sequencer.across_splits(read_summaries).await?;
+        missing.extend(failed);
         if let Some(last) = last_of_full_page(items.iter().map(|item| item.hidden.len())) {
             items.truncate(last + 1);
             next_after = places.iter().find(|key| key.conversation == items[last].conversation).map(|key| key.encode());
@@ -90,7 +92,7 @@ impl Conversations {
     /// Computes the user's badge: unread messages in unmuted conversations, plus unread mentions in muted ones.
     /// Conversations omitted from the list do not count. Capped at 999.
     pub async fn badge(&self, user: UserId) -> Result<u32, RequestError> {
-        badge::count(&self.core, user).await
+        self.core.sequencer.across_splits(|| badge::count(&self.core, user)).await
     }
 
     /// Whether to send the user's typing indicator to the other members: the user may write, and the conversation is

@@ -18,8 +18,8 @@ use logstore::Records;
 use logstore::id::{ConversationId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use prost::Message;
-use sequencer::Shard;
 use sequencer::state::{MemberRow, StateView};
+use sequencer::{ProposalError, Shard};
 
 use super::SortKey;
 use crate::RequestError;
@@ -28,7 +28,6 @@ use crate::read::newest::SortTimeSearch;
 use crate::read::summary;
 use crate::read::unwritten::is_shown;
 use crate::service::ServiceContext;
-use crate::service::catch_up::catch_up;
 
 /// Maximum number of cached conversation sort times. That many take about 4 MiB.
 const CACHED_SORT_TIMES_MAX: usize = 50_000;
@@ -49,14 +48,20 @@ pub(super) struct PageRequest {
 }
 
 /// Returns the sort keys of a page in descending order, and the failed or stale shards that may hold more of them.
-pub(super) async fn page(core: &ServiceContext, request: PageRequest) -> (Vec<SortKey>, BTreeSet<ShardId>) {
+/// Fails only if a shard has been split.
+pub(super) async fn page(
+    core: &ServiceContext,
+    request: PageRequest,
+) -> Result<(Vec<SortKey>, BTreeSet<ShardId>), RequestError> {
     let shards = core.current_shards_of_user(request.user).await;
     let (local, remote) = query::split_local(&core.sequencer, &shards);
     let local: Vec<&Shard> = local.iter().map(Arc::as_ref).collect();
     let queries = query::for_shards(remote, &ListSortKeys::from(request));
-    let ((mut keys, mut missing), replies) =
+    let (local, replies) =
         join(page_of_replicas(core, &local, request), query::ask_remote(&core.sequencer, queries)).await;
+    let (mut keys, mut missing) = local?;
     for (shard, reply) in replies {
+        query::check_not_retired(&reply)?;
         if !reply.as_ref().is_ok_and(|reply| reply.is_current) {
             missing.insert(shard);
         }
@@ -64,7 +69,7 @@ pub(super) async fn page(core: &ServiceContext, request: PageRequest) -> (Vec<So
     }
     keys.sort_unstable_by(|one, other| other.cmp(one));
     keys.truncate(request.count);
-    (keys, missing)
+    Ok((keys, missing))
 }
 
 /// Like [`page`], for the user's conversations on some of this node's replicas.
@@ -72,11 +77,14 @@ async fn page_of_replicas(
     core: &ServiceContext,
     replicas: &[&Shard],
     PageRequest { user, with_left, after, count }: PageRequest,
-) -> (Vec<SortKey>, BTreeSet<ShardId>) {
-    let handles: Vec<_> = replicas.iter().map(|shard| core.shard(shard.id())).collect();
-    let (mut candidates, mut missing) = (Vec::new(), catch_up(handles).await);
+) -> Result<(Vec<SortKey>, BTreeSet<ShardId>), RequestError> {
+    let ids = replicas.iter().map(|shard| shard.id()).collect();
+    let (mut candidates, mut missing) = (Vec::new(), core.catch_up(ids).await);
     for shard in replicas {
         let found = shard.look(|state, held| conversation_sort_keys_in_shard(state, held, user, with_left)).await;
+        if shard.is_retired() || core.sequencer.shard_table().is_retired(shard.id()) {
+            return Err(ProposalError::Retired.into());
+        }
         if found.is_err() || !shard.is_current() {
             missing.insert(shard.id());
         }
@@ -85,7 +93,7 @@ async fn page_of_replicas(
             Err(error) => tracing::error!(%error, "cannot read a shard's conversations; omitting them from the list"),
         }
     }
-    (core.list_order.highest_keys(core, candidates, after, count).await, missing)
+    Ok((core.list_order.highest_keys(core, candidates, after, count).await, missing))
 }
 
 fn conversation_sort_keys_in_shard(
@@ -150,7 +158,7 @@ impl ListSortKeys {
     async fn list(self, core: &ServiceContext, shard: &Shard) -> Result<SortKeys, RequestError> {
         let (user, after, count) = (UserId(self.user), SortKey::decode(&self.after)?, self.count as usize);
         let request = PageRequest { user, with_left: self.with_left, after, count };
-        let (keys, missing) = page_of_replicas(core, &[shard], request).await;
+        let (keys, missing) = page_of_replicas(core, &[shard], request).await?;
         Ok(SortKeys { keys: keys.into_iter().map(SortKey::encode).collect(), is_current: missing.is_empty() })
     }
 }
@@ -190,7 +198,7 @@ impl ListOrder {
         if cached.is_some() {
             return cached;
         }
-        let time = search.run(&**core.shard_of(search.conversation)).await?;
+        let time = search.run(&core.shard_of(search.conversation)).await?;
         let mut times = self.times.lock();
         if times.len() >= CACHED_SORT_TIMES_MAX {
             times.clear();

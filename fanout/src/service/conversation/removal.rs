@@ -198,7 +198,7 @@ impl Removals {
         if before <= floor.before.max(SeqId(1)) {
             return Ok(TrimDone { before: floor.before, messages: 0 });
         }
-        let (ordinal, time) = last_trimmed_ordinal_and_time(&**shard, conversation, before).await?;
+        let (ordinal, time) = last_trimmed_ordinal_and_time(&shard, conversation, before).await?;
         match self.core.execute(shard, Command::Trim { conversation, before, ordinal, time }).await? {
             Outcome::Done => Ok(TrimDone { before, messages: ordinal.0.saturating_sub(floor.ordinal.0) }),
             other => Err(unexpected_outcome_error(&other)),
@@ -214,7 +214,7 @@ impl Removals {
 
     /// Reads a record, and fails unless it is a message (a record that counts as unread).
     async fn read_message_record(&self, conversation: ConversationId, seq: SeqId) -> Result<Record, RequestError> {
-        let record = read_record(&**self.core.shard_of(conversation), conversation, seq).await?;
+        let record = read_record(&self.core.shard_of(conversation), conversation, seq).await?;
         if record.head.kind.is_countable() {
             return Ok(record);
         }

@@ -100,6 +100,10 @@ impl Removals {
     /// If this node has a replica of every shard, a run without `force` covers only the shards that it leads. Every
     /// other run covers all shards.
     pub async fn sweep(&self, force: bool, until: Instant) -> Result<Vec<Swept>, RequestError> {
+        self.core().sequencer.across_splits(|| self.sweep_live_shards(force, until)).await
+    }
+
+    async fn sweep_live_shards(&self, force: bool, until: Instant) -> Result<Vec<Swept>, RequestError> {
         let (core, default) = (self.core(), self.default_retention());
         let (mut local, remote) = query::split_local(&core.sequencer, &core.all_shards());
         local.retain(|shard| force || !remote.is_empty() || shard.leads());

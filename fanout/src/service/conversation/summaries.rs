@@ -3,7 +3,6 @@
 //! Invariant: a summary is built on a replica of its shard, because previews and unread counts take several reads of
 //! the conversation's records.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -12,7 +11,7 @@ use hashbrown::HashMap;
 use logstore::Lifetime;
 use logstore::id::{ConversationId, ShardId, UserId};
 use prost::Message;
-use sequencer::{Record, Shard, ShardHandle};
+use sequencer::{BucketOwner, Record, Shard};
 
 use crate::RequestError;
 use crate::query::wire::{Id128, WireError};
@@ -32,7 +31,7 @@ pub(super) async fn read_one(
     user: UserId,
     id: ConversationId,
 ) -> Result<Option<ConversationSummary>, RequestError> {
-    let shard = core.shard_of(id);
+    let shard = core.sequencer.handle_of(id);
     let Summaries { mut found, error } = query::ask(core, shard, ReadSummaries::new(user, &[id])).await?;
     match error {
         Some(error) => Err(error.into()),
@@ -40,13 +39,13 @@ pub(super) async fn read_one(
     }
 }
 
-/// Reads the summaries of `conversations`, in that order. If one cannot be read, its shard is added to `missing`.
+/// Reads the summaries of `conversations`, in that order. Also returns the shards of those that cannot be read.
+/// Fails only if a shard has been split.
 pub(super) async fn read_all(
     core: &ServiceContext,
     user: UserId,
     conversations: &[ConversationId],
-    missing: &mut BTreeSet<ShardId>,
-) -> Vec<ConversationSummary> {
+) -> Result<(Vec<ConversationSummary>, Vec<ShardId>), RequestError> {
     let (mut local, mut remote) = (Vec::new(), Vec::new());
     let by_shard = core.group_by_shard(conversations.to_vec(), |id| *id);
     for (shard, ids) in by_shard {
@@ -55,24 +54,24 @@ pub(super) async fn read_all(
             None => remote.push((shard.id(), ReadSummaries::new(user, &ids))),
         }
     }
-    let mut summaries = Vec::with_capacity(conversations.len());
+    let (mut summaries, mut results) = (Vec::with_capacity(conversations.len()), Vec::new());
     let read_local = async {
         for (replica, ids) in local {
-            if read_on_replica(core, &replica, user, &ids, &mut summaries).await.is_err() {
-                missing.insert(replica.id());
-            }
+            results.push((replica.id(), read_on_replica(core, &replica, user, &ids, &mut summaries).await));
         }
     };
     let ((), replies) = join(read_local, query::ask_remote(&core.sequencer, remote)).await;
     for (shard, reply) in replies {
-        if !reply.as_ref().is_ok_and(|reply| reply.error.is_none()) {
-            missing.insert(shard);
-        }
-        summaries.extend(reply.unwrap_or_default().found.into_iter().map(|summary| summary.into_summary(shard)));
+        let result = reply.and_then(|Summaries { found, error }| {
+            summaries.extend(found.into_iter().map(|summary| summary.into_summary(shard)));
+            error.map_or(Ok(()), |error| Err(error.into()))
+        });
+        results.push((shard, result));
     }
+    results.iter().try_for_each(|(_, result)| query::check_not_retired(result))?;
     let positions: HashMap<ConversationId, usize> = conversations.iter().copied().zip(0..).collect();
     summaries.sort_by_cached_key(|summary| positions.get(&summary.conversation).copied());
-    summaries
+    Ok((summaries, results.into_iter().filter_map(|(shard, result)| result.is_err().then_some(shard)).collect()))
 }
 
 /// Reads the summaries of some of a user's conversations on one shard.
@@ -154,19 +153,21 @@ async fn read_summary(
     summary.last = preview.await?.map(Box::new);
     UnreadCounts { messages: summary.unread, mentions: summary.mentions } =
         unread.count_with_blocks(user, id, shard, &core.sequencer).await;
+    // A count that cannot read its records falls back on an estimate.
+    shard.check_not_retired()?;
     Ok(Some(summary))
 }
 
 /// Reads the record to show as a conversation's preview. A corrupt record is omitted, so that one conversation cannot
 /// fail the whole list.
 async fn read_preview_or_skip(
-    shard: &ShardHandle,
+    shard: BucketOwner<'_>,
     id: ConversationId,
     (user, is_member): (UserId, bool),
     (visible, lifetimes): (VisibleRecords, &[Lifetime]),
 ) -> Result<Option<Record>, RequestError> {
     let newest =
-        async { read_preview(shard, id, &exclude_expired(shard, id, lifetimes, visible).await?, is_member).await };
+        async { read_preview(&shard, id, &exclude_expired(&shard, id, lifetimes, visible).await?, is_member).await };
     match newest.await {
         Err(error) if error.is_damage() => {
             tracing::error!(%error, "cannot read a conversation's newest record; listing the conversation without it");

@@ -14,15 +14,13 @@ use logstore::id::{ConversationId, LogIndex, SeqId, ShardId, UserId};
 use logstore::{BodyPlace, RecordHead};
 use prost::Message;
 use sequencer::state::{AccountStatus, ConversationRow, MemberRow, StateView};
-use sequencer::{Sequencer, Shard, ShardHandle};
+use sequencer::{BucketOwner, Sequencer, Shard};
 
 use self::findings::{AccountFacts, MessageFacts, UserFacts};
 pub use self::findings::{Finding, MessageState, Recipient};
 use super::push::mention_all::may_notify_everyone;
 use super::push::worker::PUSH_FOLLOWER_NAME;
-use super::{
-    ServiceContext, Services, catch_up, is_user_id, no_such_conversation, no_such_user, parse_conversation_id,
-};
+use super::{ServiceContext, Services, is_user_id, no_such_conversation, no_such_user, parse_conversation_id};
 use crate::query::{self, Answer, Query, QueryKind};
 use crate::read::blocks::BlockedUsers;
 use crate::tail::Presence;
@@ -112,12 +110,14 @@ impl Services {
         }
         let core = self.removals.core();
         let shard = core.shard_of(conversation);
-        let is_stale = !catch_up::catch_up(vec![shard]).await.is_empty();
+        let is_stale = !core.has_caught_up(shard.id()).await;
         let view = shard.look(|state| view_conversation(state, conversation, seq, users)).await??;
         let message = message_facts(core, shard, conversation, &view, self.devices.has_providers()).await?;
         let (head, sender) = (message.head, message.sender());
         let segment = match head {
-            Some(head) => query::ask(&core.sequencer, shard, FindSegment { index: head.index.0 }).await?.path,
+            Some(head) => {
+                query::ask_owner(&core.sequencer, conversation, FindSegment { index: head.index.0 }).await?.path
+            }
             None => None,
         };
         let account = core.home_shard_of(sender).look(|state| account_facts(state, sender, sender)).await?;
@@ -184,7 +184,7 @@ fn view_conversation(
 
 async fn message_facts(
     core: &ServiceContext,
-    shard: &ShardHandle,
+    shard: BucketOwner<'_>,
     conversation: ConversationId,
     view: &ConversationView,
     has_providers: bool,
@@ -223,7 +223,7 @@ async fn message_facts(
 }
 
 /// Finds the segment file that holds the records of a log entry.
-#[derive(Message)]
+#[derive(Clone, Message)]
 pub(super) struct FindSegment {
     #[prost(uint64, tag = "1")]
     index: u64,

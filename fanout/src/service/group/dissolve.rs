@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use sequencer::state::StateView;
-use sequencer::{Command, GroupChange, GroupEdited, Outcome, Refusal, ShardHandle};
+use sequencer::{BucketOwner, Command, GroupChange, GroupEdited, Outcome, Refusal};
 
 use super::{Groups, current_members_after, server_request_id};
 use crate::service::account::unexpected_outcome_error;
@@ -23,8 +23,8 @@ impl Groups {
         request: ClientMsgId,
     ) -> Result<SeqId, RequestError> {
         let seq = self.edit(actor, group, GroupEdited::Dissolved, request).await?;
-        let shard = Arc::clone(self.core.shard_of(group));
-        let emptied = tokio::spawn(async move { finish_dissolution(&shard, group).await }).await;
+        let core = Arc::clone(&self.core);
+        let emptied = tokio::spawn(async move { finish_dissolution(core.shard_of(group), group).await }).await;
         emptied.map_err(|error| RequestError::new(Code::Internal, error.to_string()))??;
         Ok(seq)
     }
@@ -44,7 +44,7 @@ struct RemovalBatch {
 
 /// Removes the members of a dissolved group. Does nothing to any other group.
 pub(in crate::service) async fn finish_dissolution(
-    shard: &ShardHandle,
+    shard: BucketOwner<'_>,
     group: ConversationId,
 ) -> Result<(), RequestError> {
     let mut after = Some(UserId(0));

@@ -6,7 +6,8 @@ use sequencer::{Command, GroupChange, ShardHandle};
 
 use super::quota::current_groups_of_user;
 use super::{Groups, server_request_id};
-use crate::scheduling::concurrent::try_concurrently;
+use crate::all_shards::on_all_shards;
+use crate::outcome::accepted;
 use crate::{Code, RequestError};
 
 impl Groups {
@@ -14,15 +15,13 @@ impl Groups {
     /// becomes empty.
     pub(in crate::service) async fn leave_all_groups(&self, user: UserId) -> Result<(), RequestError> {
         // Visit every shard, because the place index may lag and a group that is missed would keep the user.
-        let shards = self.core.sequencer.handles();
-        let leaves: Vec<_> = shards.iter().map(|shard| self.leave_groups_on_shard(shard, user)).collect();
-        try_concurrently(leaves).await.map(drop)
+        on_all_shards(&self.core.sequencer, |shard| self.leave_groups_on_shard(shard, user)).await.map(drop)
     }
 
     async fn leave_groups_on_shard(&self, shard: &ShardHandle, user: UserId) -> Result<(), RequestError> {
         // Advance the shard's log time (the latest timestamp in its log), which does not change while the shard is
         // idle. The request ids below are derived from that time and must differ from earlier ids.
-        self.core.execute(shard, Command::Probe).await?;
+        accepted(shard.execute(Command::Probe).await)?;
         self.withdraw_invitations(shard, user).await?;
         let leaves = shard.look(|state| changes_to_leave_groups(state, user)).await?;
         for leave in leaves {

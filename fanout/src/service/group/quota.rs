@@ -54,6 +54,12 @@ impl Groups {
         mut users: Vec<UserId>,
         is_linearizable: bool,
     ) -> Result<Vec<UserId>, RequestError> {
+        let totals = self.core.sequencer.across_splits(|| self.count_groups(&users, is_linearizable)).await?;
+        users.retain(|user| totals.get(&user.0).copied().unwrap_or(0) >= self.core.limits.user_groups);
+        Ok(users)
+    }
+
+    async fn count_groups(&self, users: &[UserId], is_linearizable: bool) -> Result<BTreeMap<u64, u64>, RequestError> {
         let sequencer = &self.core.sequencer;
         let lookups: Vec<_> = users.iter().map(|user| crate::shards_of_user(sequencer, *user)).collect();
         let shards_of_users = try_concurrently(lookups).await?;
@@ -68,8 +74,7 @@ impl Groups {
         for reply in query::ask_each(sequencer, sequencer, Vec::from_iter(queries)).await.into_values() {
             reply?.groups_by_user.into_iter().for_each(|(user, groups)| *totals.entry(user).or_default() += groups);
         }
-        users.retain(|user| totals.get(&user.0).copied().unwrap_or(0) >= self.core.limits.user_groups);
-        Ok(users)
+        Ok(totals)
     }
 }
 

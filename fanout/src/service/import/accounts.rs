@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use logstore::id::{ClientMsgId, ConversationId, ShardId, UserId};
 use sequencer::state::{StateView, claimed, name_home};
-use sequencer::{AccountSeed, Command, Outcome, Proposal, ProposalError, ProposalResult, ShardHandle};
+use sequencer::{AccountSeed, BucketOwner, Command, Outcome, Proposal, ProposalError, ProposalResult, ShardHandle};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::RequestError;
-use crate::scheduling::concurrent::run_concurrently;
+use crate::scheduling::concurrent::{run_concurrently, try_concurrently};
 use crate::service::account::lookup::{find_accounts_by_name_keys, find_by_name, name_lookup_keys};
 use crate::service::account::password;
 use crate::service::account::skeleton::{is_same_name, lookalike_keys_to_claim};
@@ -40,6 +40,11 @@ impl NameClaim {
     fn name_key(&self) -> &str {
         claimed(&self.name, &self.looks)
     }
+
+    /// The conversation whose bucket stores the claim.
+    fn home(&self) -> ConversationId {
+        name_home(self.name_key())
+    }
 }
 
 /// Creates accounts from (name, password hash in PHC format or empty string) pairs. For a name that already exists,
@@ -55,7 +60,7 @@ pub(in crate::service) async fn import_accounts(
         match validate_account(core, &name, &phc) {
             Ok(name) => {
                 let claim = NameClaim { position, looks: lookalike_keys_to_claim(&name, level), name, phc };
-                claims.entry(core.shard_of(name_home(claim.name_key())).id()).or_default().push(claim);
+                claims.entry(core.shard_of(claim.home()).id()).or_default().push(claim);
                 answers.push(Err(timeout("creating the account")));
             }
             Err(fault) => answers.push(Err(fault)),
@@ -97,14 +102,14 @@ async fn import_on_shard(
         let results = reply.await.unwrap_or_default();
         for (at, claim) in wanted.by_ref().take(CLAIMS_PER_PROPOSAL).enumerate() {
             let first = results.get(at).cloned().unwrap_or(Err(ProposalError::NotLeading));
-            let user = resolve_claim(&shard, &claim, first, deadline).await;
+            let user = resolve_claim(core.shard_of(claim.home()), &claim, first, deadline).await;
             users.push((claim, user));
         }
     }
-    wait_until_accounts_created(&core, &shard, &users).await;
+    wait_until_accounts_created(&core, &users).await;
     let mut checks = Vec::with_capacity(users.len());
     for (claim, user) in &users {
-        checks.push(check_account_created(&core, &shard, claim, user.clone()));
+        checks.push(check_account_created(&core, claim, user.clone()));
     }
     let checked = run_concurrently(checks).await;
     answers.extend(users.iter().map(|(claim, _)| claim.position).zip(checked));
@@ -160,12 +165,13 @@ fn propose_commands(shard: &ShardHandle, commands: Vec<Command>) -> oneshot::Rec
 
 /// Returns the final outcome of reserving an imported account's name, retrying while the shard's queue is full.
 async fn resolve_claim(
-    shard: &ShardHandle,
+    shard: BucketOwner<'_>,
     claim: &NameClaim,
     first: Result<Outcome, ProposalError>,
     deadline: Instant,
 ) -> Result<UserId, RequestError> {
-    let mut result = first;
+    let mut result =
+        if first == Err(ProposalError::Retired) { shard.execute(claim_command(claim)).await } else { first };
     while is_backpressure(&result) && Instant::now() < deadline {
         tokio::time::sleep(ProposalError::QueueFull.retry_after()).await;
         result = shard.execute(claim_command(claim)).await;
@@ -191,41 +197,48 @@ fn is_backpressure(result: &Result<Outcome, ProposalError>) -> bool {
 
 /// Waits until every user name reservation is confirmed and every imported account exists on its shard. A timeout is
 /// not an error here, because [`check_account_created`] checks each account afterwards.
-async fn wait_until_accounts_created(core: &ServiceContext, shard: &ShardHandle, users: &[ClaimWithResult]) {
+async fn wait_until_accounts_created(core: &ServiceContext, users: &[ClaimWithResult]) {
     let claimed: Vec<(&NameClaim, UserId)> =
         users.iter().filter_map(|(claim, user)| Some((claim, *user.as_ref().ok()?))).collect();
-    for some in claimed.chunks(CLAIMS_PER_PROPOSAL) {
-        // Count instead of stopping at the first unconfirmed name, so that one round trip to a remote shard loads all
-        // the rows.
-        let are_confirmed = |state: &StateView<'_>| {
-            let confirmed =
-                some.iter().filter(|(claim, _)| state.name(claim.name_key()).is_some_and(|row| row.confirmed));
-            (confirmed.count() == some.len()).then_some(())
-        };
-        if shard.wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, are_confirmed).await.is_none() {
-            return;
+    let _ = core.sequencer.across_splits(|| wait_on_live_shards(core, &claimed)).await;
+}
+
+async fn wait_on_live_shards(core: &ServiceContext, claimed: &[(&NameClaim, UserId)]) -> sequencer::Result<()> {
+    let by_shard = core.group_by_shard(claimed, |(claim, _)| claim.home());
+    for (shard, claimed) in by_shard {
+        for some in claimed.chunks(CLAIMS_PER_PROPOSAL) {
+            // Count instead of stopping at the first unconfirmed name, so that one round trip to a remote shard loads all
+            // the rows.
+            let are_confirmed = |state: &StateView<'_>| {
+                let confirmed =
+                    some.iter().filter(|(claim, _)| state.name(claim.name_key()).is_some_and(|row| row.confirmed));
+                (confirmed.count() == some.len()).then_some(())
+            };
+            if shard.wait_unless_retired(CROSS_SHARD_EFFECTS_TIMEOUT, are_confirmed).await?.is_none() {
+                return Ok(());
+            }
         }
     }
     let created: Vec<UserId> = claimed.iter().map(|(_, user)| *user).collect();
     let mut waits = Vec::new();
     for (home, users) in core.group_by_shard(created, |user| ConversationId::system(*user)) {
-        waits.push(home.wait_for(CROSS_SHARD_EFFECTS_TIMEOUT, move |state| {
+        waits.push(home.wait_unless_retired(CROSS_SHARD_EFFECTS_TIMEOUT, move |state| {
             (users.iter().filter_map(|user| state.user(*user)).count() == users.len()).then_some(())
         }));
     }
-    run_concurrently(waits).await;
+    try_concurrently(waits).await.map(drop)
 }
 
 /// Checks that the account for which a name was reserved exists and has that name. If a competing registration reserved
 /// the name first, the stored name may differ.
 async fn check_account_created(
     core: &ServiceContext,
-    shard: &ShardHandle,
     claim: &NameClaim,
     user: Result<UserId, RequestError>,
 ) -> Result<UserId, RequestError> {
     let user = user?;
-    let confirmed = shard.look(|state| state.name(claim.name_key()).is_some_and(|row| row.confirmed)).await?;
+    let confirmed =
+        core.shard_of(claim.home()).look(|state| state.name(claim.name_key()).is_some_and(|row| row.confirmed)).await?;
     let is_it =
         |state: &StateView<'_>| state.user(user).map(|row| row.is_there() && is_same_name(&row.name, &claim.name));
     let is_it = core.home_shard_of(user).look(is_it).await?;

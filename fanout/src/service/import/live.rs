@@ -2,19 +2,22 @@
 //! conversations already exist.
 //!
 //! Invariants: the import steps for a shard are proposed in order, and a retry resumes at the first step that was not
-//! accepted. Import steps are idempotent.
+//! accepted, at the children if the shard has been split. Import steps are idempotent.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logstore::id::{ConversationId, SeqId, UserId};
+use futures::future::join_all;
+use logstore::id::{ConversationId, SeqId, ShardId, UserId};
 use sequencer::state::{Importing, StateView, name_home};
-use sequencer::{Command, Import, Outcome, Proposal, ProposalError, ProposalResult, ShardHandle};
+use sequencer::{Command, Import, Proposal, ProposalError, ProposalResult, ShardHandle, ShardTable, SplitError};
 use skein_input::foreign_hash::is_foreign_hash;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::RequestError;
+use crate::outcome::accepted;
 use crate::service::ServiceContext;
 use crate::service::account::password::check_imported_hash;
 
@@ -57,39 +60,46 @@ impl Imports {
 
     /// Applies import steps, in order within each shard. Returns one result per step.
     pub async fn take(&self, steps: Vec<Import>) -> Vec<Result<(), RequestError>> {
-        // For each import step: whether any shard accepted it, or the error that a shard returned for it.
-        let mut answers: Vec<Result<bool, RequestError>> = vec![Ok(false); steps.len()];
         if let Err(fault) = steps.iter().try_for_each(|step| self.check_password_hash(step)) {
             // Later steps refer to the account, so none is applied.
             return vec![Err(fault); steps.len()];
         }
-        let shards = self.core.sequencer.handles();
-        let mut of_shards: Vec<Vec<(usize, Import)>> = shards.iter().map(|_| Vec::new()).collect();
-        for (position, step) in steps.into_iter().enumerate() {
-            let owner = step.place().map(|place| self.core.shard_of(place).id());
-            for (shard, of_it) in shards.iter().zip(&mut of_shards) {
-                if owner.is_none_or(|owner| owner == shard.id()) {
-                    of_it.push((position, step.clone()));
-                }
+        let (sequencer, mut answers) = (&self.core.sequencer, vec![Ok(()); steps.len()]);
+        let mut left: Vec<(usize, Import)> = steps.into_iter().enumerate().collect();
+        loop {
+            let table = sequencer.shard_table();
+            for (position, fault) in self.propose_steps(table, &left).await {
+                answers[position] = Err(fault);
+            }
+            left.retain(|(position, _)| answers[*position].as_ref().is_err_and(SplitError::is_retired));
+            if left.is_empty() || !sequencer.has_table_after(table.epoch(), true).await {
+                return answers;
+            }
+            left.iter().for_each(|(position, _)| answers[*position] = Ok(()));
+        }
+    }
+
+    /// Proposes numbered steps to their shards in `table`. Returns the steps that failed on any shard.
+    async fn propose_steps(&self, table: &ShardTable, steps: &[(usize, Import)]) -> Vec<(usize, RequestError)> {
+        let mut by_shard = BTreeMap::<ShardId, Vec<(usize, Import)>>::new();
+        for (position, step) in steps {
+            let mut add_to = |shard| by_shard.entry(shard).or_default().push((*position, step.clone()));
+            match step.place() {
+                Some(place) => add_to(table.owner(place.bucket())),
+                None => table.live().for_each(add_to),
             }
         }
         let deadline = Instant::now() + QUEUE_WAIT;
-        let runs = shards.iter().zip(of_shards).filter(|(_, steps)| !steps.is_empty());
-        let tasks: Vec<_> = runs
-            .map(|(shard, steps)| tokio::spawn(propose_steps_with_retry(Arc::clone(shard), steps, deadline)))
+        let runs: Vec<_> = by_shard
+            .into_iter()
+            .map(|(shard, steps)| propose_steps_with_retry(self.core.shard(shard), steps, deadline))
             .collect();
-        for task in tasks {
-            match task.await {
-                Ok(done) => done.into_iter().for_each(|(position, answer)| {
-                    if answers[position].as_ref().is_ok_and(|taken| !taken) || answer.is_err() {
-                        answers[position] = answer.map(|()| true);
-                    }
-                }),
-                Err(error) => tracing::error!(%error, "an import task failed"),
-            }
-        }
-        let unknown = || crate::service::timeout("applying part of the import");
-        answers.into_iter().map(|answer| answer?.then_some(()).ok_or_else(unknown)).collect()
+        join_all(runs)
+            .await
+            .into_iter()
+            .flatten()
+            .filter_map(|(position, answer)| Some((position, answer.err()?)))
+            .collect()
     }
 
     /// Checks a bcrypt or PBKDF2 hash. Other hashes come from a Skein cluster, and are imported as it stored them.
@@ -138,17 +148,17 @@ fn find_conversation(state: &StateView<'_>, conversation: ConversationId) -> Opt
 
 /// Proposes the import commands for one shard, retrying until each is accepted or refused, or the deadline passes.
 async fn propose_steps_with_retry(
-    shard: Arc<ShardHandle>,
+    shard: &ShardHandle,
     mut steps: Vec<(usize, Import)>,
     deadline: Instant,
 ) -> Vec<(usize, Result<(), RequestError>)> {
     let mut answers = Vec::with_capacity(steps.len());
     loop {
         let commands = steps.iter().map(|(_, step)| Command::Import(Box::new(step.clone()))).collect();
-        let results = propose_commands(&shard, commands).await;
+        let results = propose_commands(shard, commands).await;
         let taken = results.iter().take(steps.len()).take_while(|result| result.is_ok()).count();
         for ((position, _), result) in steps.drain(..taken).zip(&results) {
-            answers.push((position, to_request_result(result.clone())));
+            answers.push((position, accepted(result.clone()).map(drop)));
         }
         if steps.is_empty() {
             return answers;
@@ -160,14 +170,6 @@ async fn propose_steps_with_retry(
             return answers;
         }
         tokio::time::sleep(why.retry_after()).await;
-    }
-}
-
-fn to_request_result(result: Result<Outcome, ProposalError>) -> Result<(), RequestError> {
-    match result {
-        Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
-        Ok(_) => Ok(()),
-        Err(capacity) => Err(capacity.into()),
     }
 }
 

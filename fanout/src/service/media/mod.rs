@@ -163,7 +163,7 @@ impl Media {
     pub async fn uploaded(&self, media: MediaId) -> Result<(), RequestError> {
         let store = &self.policy()?.store;
         self.record_upload(media, store.place()).await?;
-        let shard = self.core.sequencer.handle_of_media(media);
+        let shard = self.core.sequencer.owner_of_media(media);
         let is_here = shard.look(|state| state.media(media).is_none_or(|row| store.holds(row.place))).await?;
         if is_here { Ok(()) } else { store.remove(media).await.map_err(store_error) }
     }
@@ -332,12 +332,12 @@ async fn undeleted_media_row(core: &ServiceContext, media: MediaId) -> Result<Op
 
 /// Returns the row of a file that exists and is not being deleted.
 async fn stored_media_row(core: &ServiceContext, media: MediaId) -> Result<Option<MediaRow>, RequestError> {
-    let shard = core.sequencer.handle_of_media(media);
+    let shard = core.sequencer.owner_of_media(media);
     Ok(shard.read_linearizable(|state| state.media(media).filter(|row| row.is_there()).cloned()).await?)
 }
 
 async fn propose_media_step(core: &ServiceContext, step: MediaStep) -> Result<(), RequestError> {
-    let shard = core.sequencer.handle_of_media(step.media());
+    let shard = core.sequencer.owner_of_media(step.media());
     match shard.execute(Command::Media(Box::new(step))).await? {
         Outcome::Refused(Refusal::NoSuchRecord) => Err(no_such_media()),
         Outcome::Refused(refusal) => Err(refusal.into()),

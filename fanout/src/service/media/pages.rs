@@ -140,17 +140,20 @@ impl Media {
 
     /// The conversations that a user belongs to or has left.
     async fn conversations_of(&self, user: UserId) -> Result<HashSet<ConversationId>, RequestError> {
-        let mut reads = Vec::new();
-        for shard in self.core.current_shards_of_user(user).await {
-            let list = move |state: &StateView<'_>| state.places_of(user).into_vec();
-            reads.push(self.core.shard(shard).read_linearizable(list));
-        }
-        Ok(try_concurrently(reads).await?.into_iter().flatten().collect())
+        let read_shards = || async {
+            let mut reads = Vec::new();
+            for shard in self.core.current_shards_of_user(user).await {
+                let list = move |state: &StateView<'_>| state.places_of(user).into_vec();
+                reads.push(self.core.shard(shard).read_linearizable(list));
+            }
+            try_concurrently(reads).await
+        };
+        Ok(self.core.sequencer.across_splits(read_shards).await?.into_iter().flatten().collect())
     }
 
     async fn can_read_message_in_page(&self, search: &Search, page: u32) -> Result<bool, RequestError> {
         let (user, media) = (search.user, search.media);
-        let shard = self.core.sequencer.handle_of_media(media);
+        let shard = self.core.sequencer.owner_of_media(media);
         let MediaPage { mut messages } =
             shard.look(|state| state.media_page(media, page).cloned()).await?.unwrap_or_default();
         if let Some(conversations) = &search.conversations {
@@ -162,7 +165,7 @@ impl Media {
 
     /// Makes room in a file's row by moving its sent messages to a page. Does nothing below format level 8.
     pub(super) async fn make_room_for_reference(&self, media: MediaId) -> Result<(), RequestError> {
-        let shard = self.core.sequencer.handle_of_media(media);
+        let shard = self.core.sequencer.owner_of_media(media);
         let row =
             shard.read_linearizable(|state| Some(state.media(media)?.pages).filter(|_| state.level() >= Level::EIGHTH));
         let Some(page) = row.await? else { return Ok(()) };

@@ -7,6 +7,7 @@
 //! - Media is marked as abandoned in the log before any of its bytes are removed. The shard's leader decides that, and
 //!   the node that holds the bytes removes them. That node need not have a replica of the shard.
 //! - Media rows are examined in small batches. If a sweep runs out of time, the next sweep continues where it stopped.
+//!   The children of a split start from the beginning, in the next sweep.
 //! - One failure does not stop the rest of the sweep.
 //! - The sweep skips media created since the shard last wrote a segment file.
 
@@ -85,6 +86,7 @@ impl Media {
     pub async fn sweep(self: &Arc<Self>, until: Instant) -> MediaSwept {
         let mut swept = MediaSwept::default();
         let shards = self.core.sequencer.handles();
+        self.sweeps.lock().retain(|shard, _| self.core.sequencer.shard_table().is_live(*shard));
         for (shard, left) in shards.iter().zip((1..=shards.len() as u32).rev()) {
             let now = Instant::now();
             let share = until.saturating_duration_since(now) / left;
@@ -241,7 +243,7 @@ impl Media {
     /// Deletes a file's bytes if the file is marked for deletion. A signed upload URL could recreate the file, so later
     /// garbage collection runs check it again for as long as such a URL may be valid.
     async fn remove(&self, media: MediaId) -> Result<bool, RequestError> {
-        let shard = self.core.sequencer.handle_of_media(media);
+        let shard = self.core.sequencer.owner_of_media(media);
         shard.read_barrier().await?;
         let look = shard.look(|state| (state.media(media).cloned(), state.confirmed_time()));
         let (Some(row), now) = look.await? else { return Ok(false) };

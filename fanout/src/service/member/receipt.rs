@@ -11,6 +11,7 @@
 //!   leader is back.
 //! - Each shard has one batch of cursor updates in flight. The pause after a batch grows with its size, up to a second,
 //!   so the more receipts arrive, the more of them are merged.
+//! - The updates that wait in the buffer of a retired shard are stored on its children.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use hashbrown::HashMap;
 use logstore::id::{ConversationId, Ordinal, SeqId, ShardId, UserId};
 use parking_lot::Mutex;
 use sequencer::state::StateView;
-use sequencer::{Command, CursorMove, CursorMoved, Proposal, ProposalError, ShardHandle, ShardScale};
+use sequencer::{Command, CursorMove, CursorMoved, ProposalError, ShardHandle, ShardScale, ShardTable};
 use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -57,8 +58,8 @@ pub struct Receipts {
 
 struct ReceiptsInner {
     core: Arc<ServiceContext>,
-    /// One buffer for each shard of the cluster, in order of shard id.
-    buffers: Vec<(ShardId, Arc<CursorBuffer>)>,
+    /// The buffers by shard id. Those of a split's children are created on first use.
+    buffers: Box<[OnceLock<Arc<CursorBuffer>>]>,
     tails: OnceLock<Arc<Tails>>,
     badges: OnceLock<Arc<Mutex<BadgeTracker>>>,
 }
@@ -66,6 +67,7 @@ struct ReceiptsInner {
 /// One shard's pending updates of delivered and read positions (cursors), and the notifications that wake the task that
 /// stores them.
 struct CursorBuffer {
+    shard: ShardId,
     pending: Mutex<PendingCursors>,
     /// Notified when a cursor update is buffered.
     filled: Notify,
@@ -84,7 +86,7 @@ struct PendingCursors {
 
 /// The updates of one request that have passed validation and advance a cursor.
 pub struct CheckedRequest<'a> {
-    service: &'a ReceiptsInner,
+    service: &'a Arc<ReceiptsInner>,
     user: UserId,
     updates: SmallVec<[Update; 1]>,
 }
@@ -104,12 +106,11 @@ impl Receipts {
     /// Starts the tasks that replicate receipts through the Raft log. They end when the last `Receipts` handle is
     /// dropped.
     pub(in crate::service) fn start(core: Arc<ServiceContext>) -> Receipts {
-        let scale = core.sequencer.shard_scale();
-        let buffers = core.sequencer.handles().iter().map(|shard| (shard.id(), CursorBuffer::new(scale))).collect();
+        let buffers =
+            (0..ShardTable::IDS_MAX.max(core.sequencer.shard_table().issued())).map(|_| OnceLock::new()).collect();
         let inner = Arc::new(ReceiptsInner { core, buffers, tails: OnceLock::new(), badges: OnceLock::new() });
-        for (position, (_, buffer)) in inner.buffers.iter().enumerate() {
-            tokio::spawn(run_replication_loop(Arc::downgrade(&inner), position, Arc::clone(buffer)));
-            tokio::spawn(expire_waiters(Arc::downgrade(&inner), position));
+        for shard in inner.core.all_shards() {
+            inner.buffer_of(shard);
         }
         Receipts { inner }
     }
@@ -151,7 +152,7 @@ impl Receipts {
             if seq == SeqId(0) || parse_conversation_id(conversation).is_err() {
                 return None;
             }
-            let shard = self.inner.core.shard_of(conversation);
+            let shard = self.inner.core.sequencer.handle_of(conversation);
             if let Some(checked) = receipt_check::check_in_memory(shard, user, (conversation, seq), which)?.ok()? {
                 updates.push(Update { position, shard: shard.id(), conversation, checked });
             }
@@ -203,7 +204,12 @@ impl CheckedRequest<'_> {
 
 impl ReceiptsInner {
     /// Validates and stores a request's updates. Returns those that failed, in request order.
-    async fn check_and_store(&self, user: UserId, moves: &[(ConversationId, SeqId)], which: CursorKind) -> Refusals {
+    async fn check_and_store(
+        self: &Arc<Self>,
+        user: UserId,
+        moves: &[(ConversationId, SeqId)],
+        which: CursorKind,
+    ) -> Refusals {
         let (mut updates, mut refused) = (SmallVec::new(), Vec::new());
         let results = receipt_check::check_updates(&self.core, user, moves, which).await;
         for ((position, &(conversation, _)), result) in (0..).zip(moves).zip(results) {
@@ -220,25 +226,31 @@ impl ReceiptsInner {
         refused
     }
 
-    fn buffer_of(&self, shard: ShardId) -> &CursorBuffer {
-        let found = self.buffers.binary_search_by_key(&shard, |(id, _)| *id);
-        &self.buffers[found.expect("every shard must have a buffer of receipt cursors")].1
+    /// A shard's buffer. The first call starts the tasks that serve it.
+    fn buffer_of(self: &Arc<Self>, shard: ShardId) -> &CursorBuffer {
+        self.buffers[usize::from(shard.0)].get_or_init(|| {
+            let buffer = CursorBuffer::new(shard, self.core.sequencer.shard_scale());
+            tokio::spawn(run_replication_loop(Arc::downgrade(self), Arc::clone(&buffer)));
+            tokio::spawn(expire_waiters(Arc::downgrade(self), Arc::downgrade(&buffer)));
+            buffer
+        })
     }
 
     async fn flush(&self) {
-        let batches: Vec<_> = self.core.sequencer.handles().iter().map(|shard| self.store_batch(shard)).collect();
+        let batches: Vec<_> =
+            self.buffers.iter().filter_map(OnceLock::get).map(|buffer| self.store_batch(buffer)).collect();
         run_concurrently(batches).await;
     }
 
     /// Stores a shard's pending receipt cursors (how far members have received and read) as one batch, and returns how
     /// long to wait before the next batch. Cursors that the shard cannot accept now are kept for the next batch.
-    async fn store_batch(&self, shard: &ShardHandle) -> Duration {
-        let pending = &self.buffer_of(shard.id()).pending;
+    async fn store_batch(&self, buffer: &CursorBuffer) -> Duration {
+        let (sequencer, shard, pending) = (&self.core.sequencer, self.core.shard(buffer.shard), &buffer.pending);
         let (cursors, batch) = pending.lock().take_batch();
         let mut stored = Ok(());
         for chunk in cursors.chunks(CURSOR_UPDATES_PER_COMMAND) {
             if stored.is_ok() {
-                stored = self.store(shard, chunk).await;
+                stored = sequencer.across_splits(|| self.store_on_owners(shard, chunk)).await;
             }
             if let Err(error) = stored {
                 tracing::debug!(shard = %shard.id(), ?error, "cannot store receipt cursor updates; will retry");
@@ -251,16 +263,32 @@ impl ReceiptsInner {
         };
         let waiters = pending.lock().waiters.take_batch(batch);
         waiters.into_iter().for_each(|waiter| waiter.complete(&outcome));
-        stored.map_or(BATCH_PAUSE_MAX, |()| pause_after_batch(cursors.len(), self.buffers.len()))
+        stored.map_or(BATCH_PAUSE_MAX, |()| pause_after_batch(cursors.len(), sequencer.handles().len()))
+    }
+
+    /// Stores the cursors that were buffered for `shard` there, or on its descendants.
+    async fn store_on_owners(
+        &self,
+        shard: &ShardHandle,
+        cursors: &[(MemberKey, BufferedCursors)],
+    ) -> Result<(), ProposalError> {
+        if self.core.sequencer.shard_table().is_live(shard.id()) {
+            return self.store(shard, cursors).await;
+        }
+        let groups = self.core.group_by_shard(cursors.to_vec(), |((conversation, _), _)| *conversation);
+        for (owner, cursors) in groups {
+            self.store(owner, &cursors).await?;
+        }
+        Ok(())
     }
 
     async fn store(&self, shard: &ShardHandle, cursors: &[(MemberKey, BufferedCursors)]) -> Result<(), ProposalError> {
         self.mark_badges_stale(shard, cursors).await;
         let mut moves = Vec::with_capacity(cursors.len());
         for &(reader, noted) in cursors {
-            moves.push(build_cursor_update(shard, reader, noted).await);
+            moves.push(build_cursor_update(&self.core, reader, noted).await);
         }
-        propose_cursor_moves(shard, moves).await
+        shard.execute(Command::MoveCursors(moves)).await.map(drop)
     }
 
     /// Marks users' badges (the unread counts on their phones) as stale if they have read messages that triggered, or
@@ -282,16 +310,15 @@ impl ReceiptsInner {
     }
 }
 
-/// Stores one shard's buffered delivered and read positions in batches, until the services are dropped. `position` is
-/// the shard's index in the list of shards.
-async fn run_replication_loop(inner: Weak<ReceiptsInner>, position: usize, buffer: Arc<CursorBuffer>) {
+/// Stores one shard's buffered delivered and read positions in batches, until the services are dropped.
+async fn run_replication_loop(inner: Weak<ReceiptsInner>, buffer: Arc<CursorBuffer>) {
     loop {
         let _ = tokio::time::timeout(BATCH_PAUSE_MAX, buffer.filled.notified()).await;
         let Some(inner) = inner.upgrade() else { return };
         if buffer.pending.lock().cursors.is_empty() {
             continue;
         }
-        let pause = inner.store_batch(&inner.core.sequencer.handles()[position]).await;
+        let pause = inner.store_batch(&buffer).await;
         drop(inner);
         let _ = tokio::time::timeout(pause, buffer.crowded.notified()).await;
     }
@@ -305,20 +332,21 @@ fn pause_after_batch(moves: usize, shards: usize) -> Duration {
         .clamp(BATCH_PAUSE_MIN, BATCH_PAUSE_MAX)
 }
 
-/// Answers the updates that a shard has not stored in time, until the services are dropped. `position` is the shard's
-/// index in the list of shards.
-async fn expire_waiters(inner: Weak<ReceiptsInner>, position: usize) {
-    while let Some(deadline) = inner.upgrade().map(|inner| expire_overdue_waiters(&inner, position)) {
+/// Answers the updates that a shard has not stored in time, until the services are dropped.
+async fn expire_waiters(inner: Weak<ReceiptsInner>, buffer: Weak<CursorBuffer>) {
+    while let Some(deadline) =
+        inner.upgrade().zip(buffer.upgrade()).map(|(inner, buffer)| expire_overdue_waiters(&inner, &buffer))
+    {
         tokio::time::sleep_until(deadline).await;
     }
 }
 
 /// Returns the earliest time at which another update can be overdue.
-fn expire_overdue_waiters(inner: &ReceiptsInner, position: usize) -> Instant {
-    let (pending, now) = (&inner.buffers[position].1.pending, Instant::now());
+fn expire_overdue_waiters(inner: &ReceiptsInner, buffer: &CursorBuffer) -> Instant {
+    let (pending, now) = (&buffer.pending, Instant::now());
     let overdue = pending.lock().waiters.take_overdue(now);
     if !overdue.is_empty() {
-        let is_kept = has_lost_leader(&inner.core.sequencer.handles()[position]);
+        let is_kept = has_lost_leader(inner.core.shard(buffer.shard));
         let outcome = if is_kept { Ok(()) } else { Err(timeout("storing the receipt")) };
         overdue.into_iter().for_each(|waiter| waiter.complete(&outcome));
     }
@@ -331,38 +359,26 @@ fn has_lost_leader(shard: &ShardHandle) -> bool {
     shard.local().is_some_and(|replica| !replica.is_current() && !replica.is_stopping() && !replica.is_stopped())
 }
 
-async fn propose_cursor_moves(shard: &ShardHandle, moves: Vec<CursorMove>) -> Result<(), ProposalError> {
-    let (done, reply) = oneshot::channel();
-    let proposal = Proposal {
-        commands: vec![Command::MoveCursors(moves)],
-        pipeline: Vec::new(),
-        reply: Box::new(move |results| drop(done.send(results))),
-    };
-    shard.propose(proposal);
-    let results = reply.await.map_err(|_| ProposalError::NotLeading)?;
-    results.into_iter().next().unwrap_or(Err(ProposalError::NotLeading)).map(drop)
-}
-
 /// Builds the update to propose from a member's buffered delivered and read positions. The read position is left out if
 /// its record cannot be loaded right now. The device will report that position again.
 async fn build_cursor_update(
-    shard: &ShardHandle,
+    core: &ServiceContext,
     (conversation, user): MemberKey,
     noted: BufferedCursors,
 ) -> CursorMove {
     let ordinal = match noted.read_ordinal {
         Some(ordinal) => Some(ordinal),
         None if noted.read == SeqId(0) => Some(Ordinal(0)),
-        None => ordinal_at(shard, conversation, noted.read).await,
+        None => ordinal_at(&core.shard_of(conversation), conversation, noted.read).await,
     };
     let read = if ordinal.is_some() { noted.read } else { SeqId(0) };
     CursorMove { conversation, user, delivered: noted.delivered, read, read_ordinal: ordinal.unwrap_or_default() }
 }
 
 impl CursorBuffer {
-    fn new(scale: ShardScale) -> Arc<CursorBuffer> {
+    fn new(shard: ShardId, scale: ShardScale) -> Arc<CursorBuffer> {
         let pending = Mutex::new(PendingCursors { scale, ..PendingCursors::default() });
-        Arc::new(CursorBuffer { pending, filled: Notify::new(), crowded: Notify::new() })
+        Arc::new(CursorBuffer { shard, pending, filled: Notify::new(), crowded: Notify::new() })
     }
 
     /// Buffers a request's updates for this shard. Returns the delivered cursors that the other members must be told.

@@ -10,7 +10,7 @@ use logstore::Records;
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
 use prost::Message;
 use sequencer::state::StateView;
-use sequencer::{Refusal, Sequencer, Shard, ShardHandle};
+use sequencer::{Refusal, Sequencer, Shard, ShardHandle, SplitError};
 use smallvec::SmallVec;
 
 use crate::query::wire::{Id128, WireError};
@@ -75,10 +75,12 @@ pub(super) async fn check_updates(
     let check = RequestCheck { core, user, moves, which };
     check.run(&positions, &mut results).await;
     positions.retain(|at| results[*at].as_ref().is_err_and(needs_confirmation));
-    let shards: Vec<_> = positions.iter().map(|&at| core.shard_of(moves[at].0)).collect();
+    let table = core.sequencer.shard_table();
+    let shard_at = |at: usize| table.owner(moves[at].0.bucket());
+    let shards = positions.iter().map(|&at| shard_at(at)).collect();
     let failed = core.catch_up_each_shard(shards).await;
     positions.retain(|at| {
-        let Some(fault) = failed.get(&core.shard_of(moves[*at].0).id()) else { return true };
+        let Some(fault) = failed.get(&shard_at(*at)) else { return true };
         results[*at] = Err(fault.clone());
         false
     });
@@ -120,11 +122,23 @@ struct RequestCheck<'a> {
 }
 
 impl RequestCheck<'_> {
-    /// Checks the receipts at `positions` once, and stores each result at the same position in `results`.
+    /// Checks the receipts at `positions`, and stores each result at the same position in `results`.
     async fn run(&self, positions: &[usize], results: &mut [CheckResult]) {
+        let sequencer = &self.core.sequencer;
+        loop {
+            let epoch = sequencer.shard_table().epoch();
+            self.run_once(positions, results).await;
+            let has_met_retired = positions.iter().any(|&at| results[at].as_ref().is_err_and(SplitError::is_retired));
+            if !has_met_retired || !sequencer.has_table_after(epoch, true).await {
+                return;
+            }
+        }
+    }
+
+    async fn run_once(&self, positions: &[usize], results: &mut [CheckResult]) {
         let mut remote = Vec::new();
         for &at in positions {
-            match query::usable_replica(self.core.shard_of(self.moves[at].0)) {
+            match query::usable_replica(self.core.sequencer.handle_of(self.moves[at].0)) {
                 Some(replica) => results[at] = check_on_replica(&replica, self.user, self.moves[at], self.which).await,
                 None => remote.push(at),
             }

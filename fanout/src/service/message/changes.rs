@@ -154,7 +154,7 @@ impl Messages {
             } else {
                 self.read_edited_version(conversation, place).await?
             };
-            strip_stale_quotes(&**self.core.shard_of(conversation), version.as_mut_slice(), upkeep.as_deref()).await?;
+            strip_stale_quotes(&self.core.shard_of(conversation), version.as_mut_slice(), upkeep.as_deref()).await?;
             bytes += version.as_ref().map_or(0, |version| version.body.len());
             versions.extend(version);
         }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use logstore::RecordKind;
 use logstore::id::{ConnectionId, ConversationId, ConversationName, SeqId, UserId};
-use sequencer::{Record, ShardHandle, Stored};
+use sequencer::{BucketOwner, Record, Stored};
 
 use super::conversation::direct::OpenDirectCache;
 use super::media::Media;
@@ -142,7 +142,7 @@ pub(super) async fn unedited_history(
         None => PageCandidates { records: wanted, next_from: None },
         Some(upkeep) => {
             let HistoryQuery { conversation, newest_first, .. } = query;
-            let search = LastingChangeSearch { source: &**shard, conversation, upkeep, newest_first };
+            let search = LastingChangeSearch { source: &shard, conversation, upkeep, newest_first };
             Box::pin(search.run(wanted, &visible)).await?
         }
     };
@@ -166,9 +166,9 @@ async fn read_page(
     let shard = core.shard_of(query.conversation);
     let mut budget = ReadBudget { records: page_record_limit(&core.limits, query.limit), bytes: PAGE_BYTES };
     let mut records = if query.newest_first {
-        read_newest_records(&**shard, query.conversation, wanted, &mut budget).await?
+        read_newest_records(&shard, query.conversation, wanted, &mut budget).await?
     } else {
-        read_oldest_first(&**shard, query.conversation, wanted, &mut budget).await?
+        read_oldest_first(&shard, query.conversation, wanted, &mut budget).await?
     };
     strip_changes_to_hidden_messages(&mut records, visible);
     Ok(records)
@@ -202,7 +202,7 @@ fn page_record_limit(limits: &Limits, asked: usize) -> usize {
 
 /// Applies edits to a page's messages. Records that no longer fit are left for the next page.
 pub(super) async fn apply_edits_to_history_page(
-    shard: &ShardHandle,
+    shard: BucketOwner<'_>,
     conversation: ConversationId,
     reader: UserId,
     records: &mut Vec<Record>,
@@ -212,7 +212,7 @@ pub(super) async fn apply_edits_to_history_page(
     }
     let page: &[Record] = records;
     let known = shard.look(|state| ChangeSet::look(state, conversation, reader, page)).await?;
-    Ok(known.fold(shard, conversation, records, PAGE_BYTES).await?)
+    Ok(known.fold(&shard, conversation, records, PAGE_BYTES).await?)
 }
 
 /// Validates a message without consulting any state. Call it before assigning the message its position `n` in the

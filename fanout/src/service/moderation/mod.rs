@@ -18,11 +18,10 @@ mod removal;
 mod signals;
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use logstore::id::{ConversationId, SeqId};
 use sequencer::state::ReportLog;
-use sequencer::{Command, Level, ModerationStep, Outcome, Record, Refusal, ShardHandle};
+use sequencer::{BucketOwner, Command, Level, ModerationStep, Outcome, Record, Refusal};
 
 use super::{ServiceContext, Services};
 use crate::{Code, RequestError};
@@ -57,7 +56,7 @@ impl Services {
 }
 
 impl<'a> Moderation<'a> {
-    fn queue_shard(self) -> &'a Arc<ShardHandle> {
+    fn queue_shard(self) -> BucketOwner<'a> {
         self.core.shard_of(ReportLog::conversation())
     }
 

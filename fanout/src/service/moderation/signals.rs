@@ -38,8 +38,8 @@ impl Moderation<'_> {
         let users = self.possible_recipients(group).await?;
         for batch in users.chunks(USERS_PER_BATCH) {
             // The newest signals may still be on their way from the group's shard.
-            let homes: BTreeSet<_> = batch.iter().map(|user| self.core.home_shard_of(*user).id()).collect();
-            self.core.wait_for_effects(self.core.shard_of(group), &Vec::from_iter(homes)).await?;
+            let homes: Vec<_> = batch.iter().map(|user| ConversationId::system(*user)).collect();
+            self.core.wait_for_effects(group, &homes).await?;
             let recalls: Vec<_> = batch.iter().map(|user| self.recall_group_signals_of(*user, group, only)).collect();
             try_concurrently(recalls).await?;
         }

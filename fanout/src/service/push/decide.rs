@@ -189,7 +189,7 @@ impl PushDecider {
     async fn sender_display_name(&self, record: &Record) -> Result<String, RequestError> {
         let (conversation, sender) = (record.head.conversation, record.head.sender);
         let here = |state: &StateView<'_>| Some(state.member(conversation, sender)?.nickname().to_owned());
-        let nickname = self.sequencer.handle_of(conversation).look(here).await?;
+        let nickname = self.sequencer.owner_of(conversation).look(here).await?;
         if let Some(nickname) = nickname.filter(|nickname| !nickname.is_empty()) {
             return Ok(nickname);
         }

@@ -9,7 +9,7 @@ use sequencer::{Command, Token, TokenChange, TokenOf};
 
 use crate::outbound::push::Providers;
 use crate::service::push::worker;
-use crate::service::{ServiceContext, catch_up, is_user_id, no_such_user};
+use crate::service::{ServiceContext, is_user_id, no_such_user};
 use crate::{Code, RequestError};
 
 /// The push token service.
@@ -81,7 +81,7 @@ impl Devices {
 
     /// Whether one of the devices in `listed` has been signed out since, or on a node that the list lagged behind.
     pub(super) async fn has_lost_any(&self, user: UserId, listed: &[PushToken]) -> Result<bool, RequestError> {
-        catch_up::catch_up(vec![self.core.home_shard_of(user)]).await;
+        self.core.has_caught_up(self.core.home_shard_of(user).id()).await;
         let current = self.list(user).await?;
         Ok(listed.iter().any(|token| !current.contains(token)))
     }

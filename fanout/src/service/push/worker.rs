@@ -33,11 +33,11 @@ use super::mention_all::MemberScans;
 use super::policy::SkipReason;
 use super::queue::PendingPush;
 use super::{audience, badge_update};
+use crate::all_shards::on_all_shards;
 use crate::outbound::follower;
 use crate::outbound::follower::{LogBatch, LogReader};
 use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::push::{Notification, Providers, PushTarget};
-use crate::scheduling::concurrent::try_concurrently;
 use crate::service::Services;
 use crate::tail::{Presence, Tails};
 use crate::{Limits, RequestError};
@@ -98,11 +98,7 @@ impl Default for PushOptions {
 /// Registers the push worker as a log follower (a consumer with a stored position) on every shard where it is not one
 /// yet. Until the first device is registered, the log is not read for notifications.
 pub(crate) async fn register_log_followers(sequencer: &Sequencer) -> Result<(), RequestError> {
-    let mut found = follower::find_on_all_shards(sequencer, PUSH_FOLLOWER_NAME).await?;
-    found.retain(|found| found.position.is_none());
-    let creations: Vec<_> =
-        found.iter().map(|found| follower::set_position(found.shard, PUSH_FOLLOWER_NAME, found.applied)).collect();
-    try_concurrently(creations).await.map(drop)
+    on_all_shards(sequencer, |shard| follower::create_if_absent(shard, PUSH_FOLLOWER_NAME)).await.map(drop)
 }
 
 fn has_push_follower(shard: &Shard) -> bool {
@@ -124,12 +120,11 @@ pub fn start(
     }
     let (clock, sequencer) = (sequencer.clock(), Arc::clone(sequencer));
     let scale = sequencer.shard_scale();
-    let in_flight_max = scale.apply(CONCURRENT_PUSHES_MAX);
     let badges = Arc::new(Mutex::new(BadgeTracker::new(badge_users_max(&limits, scale))));
     let bulk_max = (limits.push_requests / BULK_REQUESTS_DIVISOR).clamp(1, CONCURRENT_PUSHES_MAX as u64) as usize;
     let (bulk_permits, backoff) = (Semaphore::new(bulk_max), Mutex::default());
     let decider = PushDecider { services, sequencer: Arc::clone(&sequencer), there, clock, limits };
-    let pushes = Arc::new(PushContext { decider, providers, backoff, badges, in_flight_max, bulk_max, bulk_permits });
+    let pushes = Arc::new(PushContext { decider, providers, backoff, badges, bulk_max, bulk_permits });
     if pushes.providers.names().into_iter().any(|name| pushes.providers.supports_badge(name)) {
         pushes.decider.services.receipts.set_badge_tracker(Arc::clone(&pushes.badges));
         tokio::spawn(badge_update::run_badge_updates(Arc::clone(&pushes)));
@@ -150,9 +145,8 @@ pub(super) struct PushContext {
     pub(super) providers: Providers,
     backoff: Mutex<Backoff>,
     pub(super) badges: Arc<Mutex<BadgeTracker>>,
-    /// Maximum number of notifications that one worker evaluates or sends concurrently.
-    in_flight_max: usize,
-    /// The same limit for mentions of everyone in large groups. `bulk_permits` applies it to all workers together.
+    /// Maximum concurrent notifications for mentions of everyone in large groups. `bulk_permits` applies it to all
+    /// workers together.
     bulk_max: usize,
     bulk_permits: Semaphore,
 }
@@ -205,7 +199,8 @@ struct LeaderPushWorker<'a> {
 impl<'a> LeaderPushWorker<'a> {
     fn new(shard: &'a Arc<Shard>, pushes: &'a Arc<PushContext>, reader: LogReader) -> LeaderPushWorker<'a> {
         let read = reader.begins_after();
-        let (ordinary, bulk) = (Lane::new(pushes.in_flight_max), Lane::new(pushes.bulk_max));
+        let in_flight_max = pushes.decider.sequencer.shard_scale().apply(CONCURRENT_PUSHES_MAX);
+        let (ordinary, bulk) = (Lane::new(in_flight_max), Lane::new(pushes.bulk_max));
         let (scans, page, woken) = (MemberScans::new(), FuturesUnordered::new(), Vec::new());
         LeaderPushWorker { shard, pushes, reader, read, ordinary, bulk, scans, page, woken }
     }
@@ -483,7 +478,7 @@ impl PushContext {
     async fn drop_token(&self, notice: &Notification, since: TimeMs) {
         let token = Token { provider: notice.target.provider.clone(), token: notice.target.token.clone() };
         let which = TokenOf::Gone { token, upto: since };
-        let home = self.decider.sequencer.handle_of(ConversationId::system(notice.user));
+        let home = self.decider.sequencer.owner_of(ConversationId::system(notice.user));
         let drop = Command::Token(Box::new(TokenChange::Drop { user: notice.user, which }));
         let (provider, user) = (&notice.target.provider, notice.user.0);
         match home.execute(drop).await {

@@ -45,7 +45,7 @@ type Answer = Result<BytesMut, RequestError>;
 /// Waits until reads on this node include every acknowledged change to the user's account. Fails if the shard that stores
 /// the account has no reachable leader.
 async fn wait_for_account_read_barrier(core: &LocalCore, user: UserId) -> Result<(), RequestError> {
-    Ok(core.sequencer().handle_of(ConversationId::system(user)).read_barrier().await?)
+    Ok(core.sequencer().owner_of(ConversationId::system(user)).read_barrier().await?)
 }
 
 /// Answers a request synchronously if possible. This runs on the connection's task, so such requests are answered in

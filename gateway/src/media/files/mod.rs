@@ -94,7 +94,7 @@ impl Files {
     /// Reads a file's row. Only an upload in progress needs the newest one, because only its place can change.
     async fn row(&self, media: MediaId) -> Result<Option<MediaRow>, RequestError> {
         let sequencer = self.sequencer()?;
-        let shard = sequencer.handle_of_media(media);
+        let shard = sequencer.owner_of_media(media);
         match shard.look(|state| state.media(media).cloned()).await? {
             Some(row) if row.is_uploaded || !row.is_there() => Ok(Some(row)),
             _ => Ok(shard.read_linearizable(|state| state.media(media).cloned()).await?),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use logstore::id::Bucket;
 
-use crate::shard::{Sequencer, ShardHandle};
+use crate::shard::{BucketOwner, Sequencer, ShardHandle};
 use crate::state::{ClusterMetadata, StateView, VersionedMetadata};
 use crate::{Command, Error, Outcome, ProposalError, Result};
 
@@ -16,7 +16,7 @@ impl Sequencer {
     /// Sets a named item of cluster metadata, which every node can read. `None` deletes it. Setting an unchanged value
     /// writes nothing. Names begin with their subject: `node/1`, `gateway/...`.
     pub async fn tell(&self, name: &str, value: Option<&str>) -> Result<()> {
-        let shard = self.metadata_shard();
+        let shard = self.metadata_owner();
         if shard.look(|state| state.facts().get(name) == value).await? {
             return Ok(());
         }
@@ -40,7 +40,7 @@ impl Sequencer {
     /// The cluster metadata, including every change that was acknowledged before this call. Afterwards,
     /// [`Sequencer::facts`] is at least as new.
     pub async fn current_facts(&self) -> Result<ClusterMetadata> {
-        let current = self.metadata_shard().read_linearizable(read_metadata).await?;
+        let current = self.metadata_owner().read_linearizable(read_metadata).await?;
         self.record_metadata(current.clone());
         Ok(current.items)
     }
@@ -48,8 +48,8 @@ impl Sequencer {
     /// Proposes a command that changes the cluster metadata, and waits for its outcome. [`Sequencer::facts`] then shows
     /// the change, unless the first shard became unreachable right after it.
     pub async fn execute_on_metadata_shard(&self, command: Command) -> std::result::Result<Outcome, ProposalError> {
-        let outcome = self.metadata_shard().execute(command).await?;
-        if let Ok(changed) = self.metadata_shard().look(read_metadata).await {
+        let outcome = self.metadata_owner().execute(command).await?;
+        if let Ok(changed) = self.metadata_owner().look(read_metadata).await {
             self.record_metadata(changed);
         }
         Ok(outcome)
@@ -64,7 +64,11 @@ impl Sequencer {
     /// The first shard, which is the owner of bucket 0.
     #[doc(hidden)]
     pub fn metadata_shard(&self) -> &Arc<ShardHandle> {
-        self.router.handle_of_bucket(Bucket(0))
+        self.metadata_owner().handle()
+    }
+
+    fn metadata_owner(&self) -> BucketOwner<'_> {
+        self.owner_of_bucket(Bucket(0))
     }
 }
 

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `handle`, `reads` | The public [`ShardHandle`] |
 //! | `table` | Which shard owns each bucket, as shards are split |
+//! | `owner`, `retry` | Repeats a step at the children of a shard that has been split |
 //! | `directory` | What this node knows about a shard's replicas on other nodes |
 //! | `proposals` | Forwards proposals without a local replica |
 //! | `query` | Sends queries, and fails over between replicas |
@@ -29,9 +30,11 @@ mod directory;
 mod handle;
 mod layouts;
 mod local;
+mod owner;
 mod proposals;
 mod query;
 mod reads;
+mod retry;
 mod serve;
 mod table;
 #[cfg(test)]
@@ -45,7 +48,9 @@ use tokio::sync::Semaphore;
 pub use handle::ShardHandle;
 use local::LocalReplicas;
 pub use local::ReplicaTasks;
+pub use owner::BucketOwner;
 use proposals::RemoteConnections;
+pub use retry::SplitError;
 use serve::QueryHandlers;
 use table::Routes;
 

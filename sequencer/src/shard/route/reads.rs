@@ -79,6 +79,20 @@ impl ShardHandle {
         runtime::within(left, Box::pin(self.poll_remotely(&mut look))).await.flatten()
     }
 
+    /// Like [`ShardHandle::wait_for`], but fails if the wait ends because the shard has been split.
+    #[doc(hidden)]
+    pub async fn wait_unless_retired<T>(
+        &self,
+        limit: Duration,
+        look: impl FnMut(&StateView<'_>) -> Option<T> + Send,
+    ) -> Result<Option<T>> {
+        let local = self.local();
+        let found = self.wait_for(limit, look).await;
+        let is_retired =
+            || local.is_some_and(|shard| shard.is_retired()) || self.context.table_if_retired(self.id()).is_some();
+        if found.is_none() && is_retired() { Err(Error::Retired { shard: self.id() }) } else { Ok(found) }
+    }
+
     /// See [`Shard::history`](crate::Shard::history).
     pub async fn history(
         &self,

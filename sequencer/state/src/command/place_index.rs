@@ -13,6 +13,10 @@ pub enum PlaceIndexStep {
     Advance(PlaceIndexStage),
     /// Tells the home shards of these users that each of them has a member row on this shard.
     Backfill(Vec<UserId>),
+    /// Makes readers ignore the parents of the cluster's first `splits` splits. Every shard that was live after those has
+    /// reported its members.
+    #[doc(hidden)]
+    ForgetParents { splits: u16 },
 }
 
 layouts! {
@@ -20,5 +24,8 @@ layouts! {
     since SIXTH {
         167 => PlaceIndexStep::Advance(stage);
         168 => PlaceIndexStep::Backfill(users);
+    }
+    since NINTH {
+        169 => PlaceIndexStep::ForgetParents { splits };
     }
 }

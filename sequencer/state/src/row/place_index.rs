@@ -29,7 +29,8 @@ impl UserShardsRow {
     }
 }
 
-/// One shard's progress in building the place index. A shard passes through the stages in this order.
+/// One shard's progress in building the place index. A shard passes through the stages in this order,
+/// up to `InUse`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum PlaceIndexStage {
@@ -42,16 +43,35 @@ pub enum PlaceIndexStage {
     Filled,
     /// Every shard has reached `Filled`, so readers may rely on the index rows that this shard stores.
     InUse,
+    /// Like `InUse`, in a child of a split whose members may still be listed only under its parent. A job is reporting
+    /// them, and then returns the shard to `InUse`.
+    #[doc(hidden)]
+    Refilling,
 }
 
 impl PlaceIndexStage {
     /// All stages, in the order of their stored numbers, which start at 0.
-    pub(super) const ALL: [PlaceIndexStage; 4] =
-        [PlaceIndexStage::Off, PlaceIndexStage::Filling, PlaceIndexStage::Filled, PlaceIndexStage::InUse];
+    pub(super) const ALL: [PlaceIndexStage; 5] = [
+        PlaceIndexStage::Off,
+        PlaceIndexStage::Filling,
+        PlaceIndexStage::Filled,
+        PlaceIndexStage::InUse,
+        PlaceIndexStage::Refilling,
+    ];
 
     /// Whether this stage comes directly after `previous`.
     pub(crate) fn follows(self, previous: PlaceIndexStage) -> bool {
-        self as u8 == previous as u8 + 1
+        use PlaceIndexStage::{Filled, Filling, InUse, Off, Refilling};
+        matches!((previous, self), (Off, Filling) | (Filling, Filled) | (Filled | Refilling, InUse))
+    }
+
+    /// The stage at which the children of a split start. They have not reported any member under their own ids.
+    pub(crate) fn of_child(self) -> PlaceIndexStage {
+        match self {
+            PlaceIndexStage::Off => PlaceIndexStage::Off,
+            PlaceIndexStage::Filling | PlaceIndexStage::Filled => PlaceIndexStage::Filling,
+            PlaceIndexStage::InUse | PlaceIndexStage::Refilling => PlaceIndexStage::Refilling,
+        }
     }
 }
 

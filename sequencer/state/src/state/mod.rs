@@ -95,6 +95,8 @@ use engine::dedup::Dedup;
 pub use engine::dedup::inherited::SharedWindow;
 pub use engine::effect::OutboxRow;
 #[doc(hidden)]
+pub use engine::effect_wait::EffectWait;
+#[doc(hidden)]
 pub use engine::excerpt::{ExcerptRequest, StateExcerpt};
 pub use engine::frozen::FrozenGeneration;
 use engine::frozen::NonTableStateSnapshot;

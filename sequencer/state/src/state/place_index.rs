@@ -15,10 +15,12 @@
 //! - A replica answers from the index only once it has applied `InUse`. That command follows the backfilled rows in the
 //!   same log, so a lagging replica cannot present a half-filled index as complete.
 //! - A new history (a restore or a recovery) may have lost effects, so it turns the index off until it is filled again.
+//! - A retired shard stands for all its live descendants, and a row implies the ancestors of its home shard. So the index
+//!   stays complete through a split. `ForgetParents` makes it exact again; it too follows the reports in the same log.
 
 use logstore::id::{ConversationId, ShardId, UserId};
 
-use crate::row::{Key, PlaceIndexStage, UserShardsRow};
+use crate::row::{Key, PlaceIndexStage, ShardTable, UserShardsRow};
 use crate::state::ShardState;
 use crate::{Applied, Effect, Outcome, PlaceIndexStep, Refusal};
 
@@ -36,12 +38,26 @@ impl ShardState {
         match step {
             PlaceIndexStep::Advance(stage) if stage.follows(self.own.place_index) => self.own.place_index = stage,
             PlaceIndexStep::Advance(_) => {}
+            PlaceIndexStep::ForgetParents { splits } => self.own.splits.indexed = self.own.splits.indexed.max(splits),
             PlaceIndexStep::Backfill(users) => {
                 self.check_room_for_places(&users)?;
                 self.report_places(users, out);
             }
         }
         Ok(Outcome::Done)
+    }
+
+    /// Replaces the retired shards among the places of a user of this shard. Ids that are newer than `table` are kept.
+    pub(in crate::state) fn resolve_places(&self, mut places: Vec<ShardId>, table: &ShardTable) -> Vec<ShardId> {
+        let unindexed = table.splits().get(usize::from(self.own.splits.indexed)..).unwrap_or_default();
+        places.extend(table.ancestors(self.own.shard));
+        let parents = places.iter().filter(|shard| unindexed.contains(shard));
+        let descendants: Vec<ShardId> = parents.flat_map(|parent| table.live_descendants(*parent)).collect();
+        places.retain(|shard| !table.is_retired(*shard));
+        places.extend(descendants);
+        places.sort_unstable();
+        places.dedup();
+        places
     }
 
     /// Checks that the outboxes have room for the `Placed` effects that new member rows of `users` would cause.

@@ -30,21 +30,23 @@ pub struct Cluster {
     gateway: Option<Server>,
     /// Whether the machines are divided among three zones, in turn.
     has_zones: bool,
+    server_args: Vec<String>,
 }
 
 impl Cluster {
     /// Bootstraps three nodes, and starts a gateway whose only seed is node 1.
     pub fn start() -> Cluster {
-        Cluster::bootstrap(2, false)
+        Cluster::bootstrap(2, false, Vec::new())
     }
 
     /// Like `start`, with machines 1 and 4 in one zone, 2 and 5 in a second, and 3 and 6 in a third.
     pub fn start_in_zones(shards: u16) -> Cluster {
-        Cluster::bootstrap(shards, true)
+        Cluster::bootstrap(shards, true, Vec::new())
     }
 
-    fn bootstrap(shards: u16, has_zones: bool) -> Cluster {
-        let mut cluster = Cluster { has_zones, ..Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap())) };
+    pub fn bootstrap(shards: u16, has_zones: bool, server_args: Vec<String>) -> Cluster {
+        let mut cluster =
+            Cluster { has_zones, server_args, ..Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap())) };
         let plan = ClusterFile::plan(shards, &[1, 2, 3].map(|node| cluster.machine(node).peers));
         (1..=3).for_each(|node| plan.found(&cluster.data(node), NodeId(node), true, "now").unwrap());
         cluster.start_founders();
@@ -54,7 +56,14 @@ impl Cluster {
     /// A cluster that runs nothing yet. The nodes' directories are `node-N` in the data directory of `env`.
     pub fn in_env(env: TestNode) -> Cluster {
         gateway::node::create_dev_keys(&env.data()).unwrap();
-        Cluster { env, machines: BTreeMap::new(), running: BTreeMap::new(), gateway: None, has_zones: false }
+        Cluster {
+            env,
+            machines: BTreeMap::new(),
+            running: BTreeMap::new(),
+            gateway: None,
+            has_zones: false,
+            server_args: Vec::new(),
+        }
     }
 
     /// Starts nodes 1 to 3 and the gateway, and waits until they are ready.
@@ -100,7 +109,7 @@ impl Cluster {
             command.args(["--set", &setting]);
         }
         command.args(self.has_zones.then(|| format!("--set=cluster.zone=zone-{}", (node - 1) % 3 + 1)));
-        command.arg("--data-dir").arg(self.data(node)).args(more).env_remove("SKEIN_SERVER");
+        command.arg("--data-dir").arg(self.data(node)).args(&self.server_args).args(more).env_remove("SKEIN_SERVER");
         command
     }
 

@@ -1,13 +1,21 @@
 //! Splits of shards, on real processes.
 
+mod api;
 mod commands;
+mod requests;
 mod restore;
+mod services;
 
 use crate::membership::cluster::Cluster;
 
 /// Starts three nodes with a replica count of 3, and the standalone gateway that `Cluster::env` addresses.
 pub fn start(shards: u16) -> Cluster {
-    let cluster = Cluster::start_in_zones(shards);
+    start_with(shards, Vec::new())
+}
+
+/// Like `start`, with more arguments for every node.
+pub fn start_with(shards: u16, server_args: Vec<String>) -> Cluster {
+    let cluster = Cluster::bootstrap(shards, true, server_args);
     cluster.wait_for_members(&[1, 2, 3]);
     cluster.command("set-replicas 3").done();
     cluster

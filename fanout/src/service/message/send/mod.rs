@@ -107,6 +107,10 @@ impl Sender {
     /// Sends a message that the server created on the sender's behalf. It is not ordered with any connection's
     /// messages, so it waits for none of them and none wait for it.
     pub async fn send_on_behalf(self: &Arc<Self>, sender: UserId, message: Outgoing) -> SendOutcome {
+        self.core.sequencer.across_splits(|| self.send_unordered(sender, message.clone())).await
+    }
+
+    async fn send_unordered(self: &Arc<Self>, sender: UserId, message: Outgoing) -> SendOutcome {
         let (answer, answered) = oneshot::channel();
         let done = Box::new(move |mut outcomes: Vec<SendOutcome>| drop(answer.send(outcomes.pop())));
         let (origin, messages, over, hashes) = (ConnectionId(0), vec![message], SmallVec::new(), Vec::new());
@@ -223,13 +227,15 @@ impl Sender {
     fn propose(&self, request: SendRequest) {
         let SendRequest { sender, origin, messages, hashes, done, .. } = request;
         let Some((first, rest)) = messages.split_first() else { return done(Vec::new()) };
-        let shard = self.core.shard_of(first.conversation);
-        if rest.iter().all(|message| self.core.shard_of(message.conversation).id() == shard.id()) {
+        let table = self.core.sequencer.shard_table();
+        let shard = table.owner(first.conversation.bucket());
+        if rest.iter().all(|message| table.owner(message.conversation.bucket()) == shard) {
             let reply = |results: ProposalResult| done(results.into_iter().map(to_send_outcome).collect());
-            return shard.propose(SendCommands::of_all((sender, origin), messages, &hashes).into_proposal(reply));
+            let sends = SendCommands::of_all((sender, origin), messages, &hashes);
+            return self.core.shard(shard).propose(sends.into_proposal(reply));
         }
         let count = messages.len();
-        let batches = split_by_shard((sender, origin), messages, &hashes, |to| self.core.shard_of(to).id());
+        let batches = split_by_shard((sender, origin), messages, &hashes, |to| table.owner(to.bucket()));
         let answer = Arc::new(Gathering::new(count, batches.len(), done));
         for ShardBatch { shard, sends, positions } in batches {
             let answer = Arc::clone(&answer);

@@ -28,8 +28,16 @@ impl Field for PlaceIndexStage {
 
     fn read_from(f: &mut Fields<'_>) -> Result<PlaceIndexStage, Malformed> {
         match PlaceIndexStage::ALL.get(usize::from(f.u8()?)) {
-            Some(stage) => Ok(*stage),
-            None => f.expected("a place index stage from 0 to 3"),
+            Some(stage) if *stage != PlaceIndexStage::Refilling => Ok(*stage),
+            _ => f.expected("a place index stage from 0 to 3"),
         }
+    }
+}
+
+impl PlaceIndexStage {
+    /// Reads the stage in a shard's row. Unlike that in a command, it may be `Refilling`.
+    pub(crate) fn read_from_row(f: &mut Fields<'_>) -> Result<PlaceIndexStage, Malformed> {
+        let stage = PlaceIndexStage::ALL.get(usize::from(f.u8()?)).copied();
+        stage.map_or_else(|| f.expected("a place index stage from 0 to 4"), Ok)
     }
 }

@@ -139,6 +139,7 @@ impl OwnRow {
     pub fn for_child(&self, child: ShardId, table: &ShardTable) -> OwnRow {
         let mut row = OwnRow { shard: child, splits: SplitState::default(), ..self.clone() };
         row.set_shard_table(table);
+        (row.place_index, row.splits.indexed) = (self.place_index.of_child(), self.splits.indexed);
         row.unfinished = self.unfinished.filtered(|conversation| row.owns(conversation.bucket()));
         row
     }

@@ -15,15 +15,17 @@ pub struct SplitState {
     pub(crate) cancelled_upto: u64,
     /// The nodes on which this shard's children start. Empty until it is retired.
     pub(crate) child_nodes: Vec<NodeId>,
+    /// How many of the cluster's first splits the place index has caught up with.
+    pub(crate) indexed: u16,
 }
 
-layout!(SplitState { parents, cancelled_upto, child_nodes });
+layout!(SplitState { parents, cancelled_upto, child_nodes, indexed });
 
 /// The default adds nothing to the hash, so that earlier releases compute the same state digest.
 impl Hash for SplitState {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         if *self != SplitState::default() {
-            (&self.parents, self.cancelled_upto, &self.child_nodes).hash(hasher);
+            (&self.parents, self.cancelled_upto, &self.child_nodes, self.indexed).hash(hasher);
         }
     }
 }

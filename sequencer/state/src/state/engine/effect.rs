@@ -169,7 +169,7 @@ impl ShardState {
             return Err(Refusal::NotAllowed);
         }
         (self.own.history, self.own.incarnation) = (Some(history), incarnation);
-        self.own.place_index = PlaceIndexStage::Off;
+        (self.own.place_index, self.own.splits.indexed) = (PlaceIndexStage::Off, 0);
         // The new cluster numbers its splits from the beginning.
         self.own.splits.cancelled_upto = 0;
         let known: Vec<(ShardId, InboxRow)> = self.inboxes.iter().map(|(from, row)| (*from, *row)).collect();

@@ -205,7 +205,7 @@ impl ShardState {
     /// The shard's own row, without the parts that grow with the number of shards or segments.
     fn shard_row_for_excerpt(&self) -> ShardRow {
         let mut own = self.own.clone();
-        (own.table, own.layout) = (Vec::new(), Layout::default());
+        (own.table, own.splits.parents, own.layout) = (Vec::new(), Vec::new(), Layout::default());
         ShardRow { applied: self.applied, generation: self.generation() - 1, own, floor: None, window: Vec::new() }
     }
 }

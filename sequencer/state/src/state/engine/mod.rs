@@ -6,6 +6,7 @@
 //! | `keys` | The rows that a command touches, which are known before it is applied |
 //! | `dedup` | The recently accepted message ids |
 //! | `effect` | Outboxes and inboxes, which apply each cross-shard message once and in order |
+//! | `effect_wait` | When the effects that a shard has queued are in force |
 //! | `memory`, `source` | Which rows are in memory, and the interface to those that are only in files |
 //! | `view`, `view_rows`, `member_index` | Reads of a state whose rows may be in files; the index of memberships |
 //! | `excerpt` | The rows that a replica sends to a reader on another node |
@@ -18,6 +19,7 @@ pub(super) mod apply;
 pub(super) mod dedup;
 mod digest;
 pub(super) mod effect;
+pub(super) mod effect_wait;
 pub(super) mod excerpt;
 pub(super) mod frozen;
 pub(super) mod keys;

@@ -22,7 +22,7 @@ use super::member_index::direct_conversation_users;
 use crate::row::{
     Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, ExternalIdRow, InboxRow, Key, MediaPage,
     MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey,
-    ReportRow, Role, SYSTEM_USER, SeqPage, UploadsRow, UserRow, UserShardsRow,
+    ReportRow, Role, SYSTEM_USER, SeqPage, ShardTable, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -133,7 +133,7 @@ pub struct MembersAfter {
 /// A read view of the applied state, together with the rows loaded from disk for this read. Data that always stays in
 /// memory is accessed through `Deref` to the state.
 pub struct StateView<'a> {
-    state: &'a ShardState,
+    pub(super) state: &'a ShardState,
     brought: &'a Brought,
     missing: RefCell<Missing>,
     /// `None` for a local replica. For an excerpt of a remote shard, the shards for which it has undelivered effects.
@@ -389,8 +389,30 @@ impl<'a> StateView<'a> {
 
     /// The shards on which a user has or had a conversation, according to the place index, in ascending order. The list
     /// always includes this shard. `None` unless this shard stores the user's account and the index is in use.
+    /// After a split it is also `None` for a remote shard, whose view lacks the shard table.
     pub fn indexed_shards(&self, user: UserId) -> Option<Vec<ShardId>> {
-        if self.place_index() != PlaceIndexStage::InUse || !self.owns(ConversationId::system(user)) {
+        match self.state.own.table_epoch {
+            0 | 1 => self.listed_shards(user),
+            _ if self.is_remote() => None,
+            _ => self.indexed_shards_in(user, &self.state.shard_table()),
+        }
+    }
+
+    /// Like [`StateView::indexed_shards`], for a reader's `table` that includes this shard. Each id is live in that table,
+    /// or newer than it.
+    #[doc(hidden)]
+    pub fn indexed_shards_in(&self, user: UserId, table: &ShardTable) -> Option<Vec<ShardId>> {
+        Some(self.state.resolve_places(self.listed_shards(user)?, table))
+    }
+
+    /// The number of splits that the place index has caught up with.
+    #[doc(hidden)]
+    pub fn indexed_splits(&self) -> u16 {
+        self.state.own.splits.indexed
+    }
+
+    fn listed_shards(&self, user: UserId) -> Option<Vec<ShardId>> {
+        if self.place_index() < PlaceIndexStage::InUse || !self.owns(ConversationId::system(user)) {
             if !self.is_complete() {
                 // The view of a remote shard does not know the stage yet. Fetch the row in the same round trip.
                 self.user_shards(user);

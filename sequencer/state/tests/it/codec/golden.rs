@@ -146,6 +146,7 @@ fn every_command_requires_its_expected_format_level() {
                 Level::EIGHTH
             }
             152 | 153 | 161 | 167 | 168 => Level::SIXTH,
+            169 => Level::NINTH,
             170..=172 => Level::EIGHTH,
             190..=192 => Level::EIGHTH,
             200..=206 => Level::EIGHTH,
@@ -474,6 +475,7 @@ fn place_index_cases() -> Vec<GoldenCase> {
         (PlaceIndexStep::Advance(PlaceIndexStage::Filled), 167, le![2u8]),
         (PlaceIndexStep::Advance(PlaceIndexStage::InUse), 167, le![3u8]),
         (PlaceIndexStep::Backfill(vec![ANN]), 168, le![1u32, 102u64]),
+        (PlaceIndexStep::ForgetParents { splits: 3 }, 169, le![3u16]),
     ];
     steps.map(|(step, kind, fields)| (Command::PlaceIndex(step), kind, fields)).into()
 }

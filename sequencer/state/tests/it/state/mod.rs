@@ -39,4 +39,5 @@ mod removals;
 mod rows;
 mod sends;
 mod sessions;
+mod split_readers;
 mod splits;

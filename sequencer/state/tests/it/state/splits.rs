@@ -117,7 +117,7 @@ fn child_of(mut parent: Log, child: ShardId, rows: &mut Rows) -> Log {
     Log { state, ..parent }
 }
 
-fn two_shards() -> Cluster {
+pub fn two_shards() -> Cluster {
     let table = ShardTable::even(2);
     let start = |shard| {
         let mut log = Log { state: ShardState::new(shard), now: START_MS, entries: Vec::new() };
@@ -128,11 +128,11 @@ fn two_shards() -> Cluster {
     Cluster { logs: table.live().map(start).collect() }
 }
 
-fn group_of(table: &ShardTable, shard: ShardId) -> u64 {
+pub fn group_of(table: &ShardTable, shard: ShardId) -> u64 {
     (1..1000).find(|number| table.owner(ConversationId::group(*number).bucket()) == shard).unwrap()
 }
 
-fn retire(number: u64, epoch: u64) -> Command {
+pub fn retire(number: u64, epoch: u64) -> Command {
     Command::Split(SplitStep::Retire { number, epoch, nodes: vec![NodeId(1)] })
 }
 

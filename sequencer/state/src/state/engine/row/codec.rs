@@ -14,7 +14,7 @@ use crate::row::codec::value::{
     read_version, value,
 };
 use crate::row::codec::{StateRow, put_message_lifetimes, read_lifetimes};
-use crate::row::{Key, ShardRow};
+use crate::row::{Key, PlaceIndexStage, ShardRow};
 use crate::{Effect, Level};
 
 /// Encodes one page of an outbox's effects (cross-shard messages) as a row value.
@@ -115,7 +115,7 @@ impl Row {
                 let mut row = ShardRow::decode(version, &mut f)?;
                 row.own.level = level;
                 if level >= Level::SIXTH {
-                    row.own.place_index = f.field()?;
+                    row.own.place_index = PlaceIndexStage::read_from_row(&mut f)?;
                 }
                 if level >= Level::SEVENTH {
                     row.own.clock = StateRow::read(&mut f)?;

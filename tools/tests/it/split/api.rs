@@ -1,0 +1,77 @@
+//! An HTTP client for the tests of services. It repeats nothing, so a temporary refusal fails the test.
+
+use serde_json::{Value, json};
+
+use crate::backend_api::{create_key, post};
+use crate::membership::cluster::Cluster;
+
+/// A service key, and the node that it calls.
+#[derive(Clone)]
+pub struct Api {
+    pub http: String,
+    pub key: String,
+}
+
+/// An account that the key acts as.
+pub struct User<'a> {
+    api: &'a Api,
+    pub name: String,
+    pub id: Value,
+}
+
+impl Api {
+    pub fn new(cluster: &Cluster, node: u64) -> Api {
+        Api { http: cluster.machines[&node].http.clone(), key: create_key(&cluster.env) }
+    }
+
+    pub fn call(&self, operation: &str, body: Value) -> Value {
+        succeeded(operation, post(&self.http, &self.key, None, operation, body))
+    }
+
+    pub fn create_user(&self, name: String) -> User<'_> {
+        User { api: self, id: self.call("user.create", json!({"name": name}))["user"].take(), name }
+    }
+}
+
+impl User<'_> {
+    pub fn call(&self, operation: &str, body: Value) -> Value {
+        succeeded(operation, self.try_call(operation, body))
+    }
+
+    fn try_call(&self, operation: &str, body: Value) -> Value {
+        post(&self.api.http, &self.api.key, Some(&self.name), operation, body)
+    }
+
+    pub fn open(&self, peer: &User<'_>) -> Value {
+        self.call("conversation.open", json!({"user": peer.id}))["conversation"].take()
+    }
+
+    /// Sends a text, and returns its seq_id.
+    pub fn send(&self, conversation: &Value, text: &str) -> u64 {
+        self.call("message.send", message(conversation, text))["seq_ids"][0].as_u64().unwrap()
+    }
+
+    pub fn assert_cannot_send(&self, conversation: &Value) {
+        let reply = self.try_call("message.send", message(conversation, "refused"));
+        let error = &reply["refusals"][0]["error"];
+        assert!(error["name"] == "not_allowed" || error["name"] == "not_member", "{reply}");
+    }
+
+    /// A conversation's row in the user's list.
+    pub fn listed(&self, conversation: &Value) -> Value {
+        let list = self.call("conversation.list", json!({}));
+        let row = list["conversations"].as_array().unwrap().iter().find(|row| row["conversation"] == *conversation);
+        row.unwrap_or_else(|| panic!("{conversation} is not in {list}")).clone()
+    }
+}
+
+/// A request that sends one text under a new id.
+pub fn message(conversation: &Value, text: &str) -> Value {
+    let id = uuid::Uuid::now_v7().to_string();
+    json!({"messages": [{"conversation": conversation, "client_msg_id": id, "content": text}]})
+}
+
+fn succeeded(operation: &str, reply: Value) -> Value {
+    assert!(reply["error"].is_null() && reply["refusals"][0].is_null(), "{operation}: {reply}");
+    reply
+}
