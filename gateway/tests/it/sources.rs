@@ -1,5 +1,6 @@
 //! Live delivery where no node stores every shard. Clients of nodes and of a standalone gateway stay connected, and
-//! receive every message once and in order, while replicas move and nodes stop.
+//! receive every message once and in order, while replicas move and nodes stop. A split closes only the connections that
+//! it concerns.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,9 +14,11 @@ use gateway::config::{Config, Size, Span};
 use gateway::node::{Node, create_dev_keys};
 use gateway::wire::operation::Operation;
 use gateway::wire::{convert, proto};
-use logstore::id::{NodeId, ShardId};
+use logstore::id::{ConversationId, NodeId, ShardId, UserId};
 use prost::Message;
 use sequencer::cluster::FoundingPlacement;
+use sequencer::cluster::growth::SplitRequest;
+use sequencer::state::PlaceIndexStage;
 use skein_test_support::{reserve_port, wait_for};
 use tokio::net::TcpStream;
 
@@ -55,6 +58,7 @@ pub async fn start_cluster(dir: &Path, nodes: usize, replicas: Option<u8>) -> (V
 /// Ann, who writes in one group on each shard, and Ben, who reads them with one device at each of several servers.
 struct Chat {
     ann: Raw,
+    ann_token: String,
     ben: proto::Tokens,
     groups: Vec<Bytes>,
     readers: Vec<Reader>,
@@ -71,7 +75,8 @@ struct Reader {
 impl Chat {
     async fn begin(node: &Node, servers: &[SocketAddr]) -> Chat {
         let (ann, ben) = (register(node, "ann").await, register(node, "ben").await);
-        let (mut ann, _) = Raw::attached(node, &ann.access_token, None).await;
+        let ann_token = ann.access_token;
+        let (mut ann, _) = Raw::attached(node, &ann_token, None).await;
         let direct = open(&mut ann, "ben").await;
         ann.send_texts(&direct, &["now I may watch your presence"]).await;
         let mut groups = vec![Bytes::new(); SHARDS.into()];
@@ -80,22 +85,26 @@ impl Chat {
             let shard = node.sequencer().handle_of(convert::conversation_id(&group).unwrap()).id();
             groups[usize::from(shard.0)] = group;
         }
-        let mut chat = Chat { ann, ben, heads: vec![0; groups.len()], groups, readers: Vec::new() };
+        let mut chat = Chat { ann, ann_token, ben, heads: vec![0; groups.len()], groups, readers: Vec::new() };
+        chat.connect_readers(servers).await;
+        chat
+    }
+
+    async fn connect_readers(&mut self, servers: &[SocketAddr]) {
         for server in servers {
             let hello = proto::Hello {
                 attach: true,
                 bodies: true,
                 device: server.to_string(),
-                ..hello(&chat.ben.access_token)
+                ..hello(&self.ben.access_token)
             };
             let (raw, told) = Raw::over(TcpStream::connect(server).await.unwrap()).attach_as(hello).await;
             let head = |group: &Bytes| {
                 told.records.iter().filter(|one| one.conversation == *group).map(|one| one.seq_id).max()
             };
-            let heads = chat.groups.iter().map(|group| head(group).unwrap_or(0)).collect();
-            chat.readers.push(Reader { raw, heads });
+            let heads = self.groups.iter().map(|group| head(group).unwrap_or(0)).collect();
+            self.readers.push(Reader { raw, heads });
         }
-        chat
     }
 
     /// Sends one message to each group, and checks that every reader receives them without a gap or a repeat.
@@ -242,6 +251,56 @@ async fn clients_stay_connected_when_the_replica_count_is_lowered_and_older_gate
     assert!(refusal.message().contains("upgrade the gateway"), "{refusal}");
     gateway.drain().await;
     join_all(nodes.into_iter().map(Node::drain)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_split_on_another_node_drains_only_its_followers_and_shuts_out_older_gateways() {
+    let dir = tempfile::tempdir().unwrap();
+    let (nodes, _ports) = start_cluster(dir.path(), 2, Some(1)).await;
+    let (sequencer, core) = (nodes[0].sequencer(), nodes[0].gateways_addr().unwrap());
+    let gateway = gateway_of(vec![core]).await;
+    let servers = [nodes[0].client_addr(), gateway.client_addr()];
+    let mut chat = Chat::begin(&nodes[0], &servers).await;
+    let cat = register(&nodes[0], "cat").await;
+    let home = sequencer.handle_of(ConversationId::system(UserId(cat.user)));
+    let is_indexed =
+        async || home.look(|state| state.place_index()).await.is_ok_and(|stage| stage == PlaceIndexStage::InUse);
+    wait_for("the place index", is_indexed).await;
+    let (mut bystander, _) = Raw::attached(&nodes[0], &cat.access_token, None).await;
+
+    let parent =
+        sequencer.handles().iter().find(|shard| shard.local().is_none() && shard.id() != home.id()).unwrap().id();
+    let begin = async || sequencer.split_shards(SplitRequest::Shards(vec![parent]), false).await.is_ok();
+    wait_for("the split to have begun", begin).await;
+    for mut reader in chat.readers.drain(..) {
+        expect_drain_for_split(&mut reader.raw).await;
+    }
+    chat.ann = Raw::attached(&nodes[0], &chat.ann_token, None).await.0;
+    chat.connect_readers(&servers).await;
+    chat.watch_ben().await;
+    chat.exchange().await;
+    chat.expect_all_devices().await;
+    chat.expect_watch_to_work().await;
+
+    bystander.call::<proto::DeviceList>(Operation::ListDevices, &proto::ListDevices::default()).await.unwrap();
+    let is_on_child = |group: &Bytes| sequencer.handle_of(convert::conversation_id(group).unwrap()).id().0 >= SHARDS;
+    while !is_on_child(&create_group(&mut chat.ann, "club", &[cat.user]).await) {}
+    expect_drain_for_split(&mut bystander).await;
+
+    ScriptedGateway::follow_without_splits(core).await.sent_away().await;
+    let refusal = greet_as_older_gateway(core).await.unwrap_err();
+    assert!(refusal.message().contains("too old to follow splits"), "{refusal}");
+    gateway.drain().await;
+    join_all(nodes.into_iter().map(Node::drain)).await;
+}
+
+async fn expect_drain_for_split(raw: &mut Raw) {
+    let mut push = raw.push().await;
+    while push.header.operation != Operation::Drain.number() {
+        push = raw.push().await;
+    }
+    assert_eq!(proto::Drain::decode(push.body).unwrap().reason, "a shard was split");
+    while raw.frame().await.is_some() {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

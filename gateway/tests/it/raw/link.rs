@@ -32,7 +32,13 @@ impl ScriptedGateway {
 
     /// Follows a core node as a gateway of format level 5 does, whose clients connect to `listen`.
     pub async fn follow_as_older_gateway(core: SocketAddr, listen: &str) -> ScriptedGateway {
-        let report = Follow { listen: listen.into(), known_level: 5 };
+        let report = Follow { listen: listen.into(), known_level: 5, uses_sources: false };
+        ScriptedGateway::follow_with_reports(core, vec![report.encode_to_vec()]).await
+    }
+
+    /// Follows a core node as a gateway does that uses sources, but cannot replace its shard table.
+    pub async fn follow_without_splits(core: SocketAddr) -> ScriptedGateway {
+        let report = Follow { listen: String::new(), known_level: 8, uses_sources: true };
         ScriptedGateway::follow_with_reports(core, vec![report.encode_to_vec()]).await
     }
 
@@ -58,12 +64,21 @@ impl ScriptedGateway {
 
     /// Waits until the core node asks to close client connections. Returns the error code and the connection ids.
     pub async fn closed(&mut self) -> (Option<Code>, Vec<u64>) {
+        let close = self.next_news(|news| news.close).await;
+        (Code::from_number(close.why.unwrap().code), close.connections)
+    }
+
+    /// Waits until the core node asks this gateway to leave.
+    pub async fn sent_away(&mut self) {
+        self.next_news(|news| news.leaving.then_some(())).await;
+    }
+
+    async fn next_news<T>(&mut self, select: impl Fn(News) -> Option<T>) -> T {
         loop {
             let told =
                 within_timeout("a delivery on the link", self.told.message()).await.unwrap().expect("it is followed");
-            let mut news = Told::decode(&told[..]).unwrap().news.into_iter();
-            if let Some(close) = news.find_map(|news| news.close) {
-                return (Code::from_number(close.why.unwrap().code), close.connections);
+            if let Some(found) = Told::decode(&told[..]).unwrap().news.into_iter().find_map(&select) {
+                return found;
             }
         }
     }
@@ -103,6 +118,8 @@ struct Follow {
     listen: String,
     #[prost(uint32, tag = "6")]
     known_level: u32,
+    #[prost(bool, tag = "20")]
+    uses_sources: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -253,6 +270,8 @@ pub struct Told {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct News {
+    #[prost(bool, tag = "4")]
+    pub leaving: bool,
     #[prost(message, optional, tag = "9")]
     pub close: Option<Close>,
 }

@@ -1,6 +1,7 @@
 //! Splits of shards, on real processes.
 
 mod api;
+mod clients;
 mod commands;
 mod requests;
 mod restore;
