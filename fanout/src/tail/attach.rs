@@ -13,7 +13,7 @@ use logstore::id::{Bucket, ConversationId, ConversationName, LogIndex, SeqId, Sh
 use logstore::{Records, SegmentSet};
 use parking_lot::Mutex;
 use sequencer::state::{ConversationRow, MemberRow, StateView, Upkeep};
-use sequencer::{Record, Sequencer, Shard};
+use sequencer::{Record, Sequencer, Shard, ShardTable};
 
 use super::hub::{Generation, Hub};
 use super::{Attachment, Subscription};
@@ -83,6 +83,7 @@ impl SubscriptionSnapshot {
     /// cursor. If some of the required state is not in memory, does nothing and returns `None`.
     pub fn set(
         shard: ShardId,
+        table: &ShardTable,
         state: &StateView<'_>,
         held: &Records,
         hub: &Mutex<Hub>,
@@ -106,7 +107,7 @@ impl SubscriptionSnapshot {
             let missed = announcement.bodies.then(|| Backlog::from_log_cursor(held, (id, row), member, cursor));
             rest.push(RowDetails { visible, unread, missed, changed_at: summary::last_visible_change(row, member) });
         }
-        let places = state.indexed_shards(user);
+        let places = state.indexed_shards_in(user, table);
         if !state.is_complete() {
             return None;
         }

@@ -339,7 +339,16 @@ impl Tails {
         tail.wait_for_replica(announcement.cursor, CATCH_UP_WAIT).await?;
         prefetch_subscription_state(&tail.shard, announcement).await;
         let fence = tail.shard.look(|state, unsealed| {
-            SubscriptionSnapshot::set(shard, state, unsealed, &tail.hub, announcement, self.limits.attach_records)
+            let table = tail.sequencer.shard_table();
+            SubscriptionSnapshot::set(
+                shard,
+                table,
+                state,
+                unsealed,
+                &tail.hub,
+                announcement,
+                self.limits.attach_records,
+            )
         });
         let gone = || {
             RequestError::later(
@@ -353,9 +362,7 @@ impl Tails {
         let generation = fence.generation;
         let attachment = fence.read(&*tail.shard).await?;
         // Some of those reads hide their errors, and a retired shard refuses them.
-        if tail.shard.is_retired() {
-            return Err(sequencer::Error::Retired { shard }.into());
-        }
+        tail.shard.check_not_retired()?;
         if tail.hub.lock().is_current(generation) {
             return Ok(attachment);
         }

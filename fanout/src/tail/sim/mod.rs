@@ -244,7 +244,8 @@ impl World {
         let announcement = self.subscription_for(device, connection);
         let mut brought = Brought::default();
         let look = StateView::new(&self.state, &mut brought);
-        let fence = SubscriptionSnapshot::set(SHARD, &look, &self.unsealed, &self.hub, announcement, u64::MAX);
+        let table = self.state.shard_table();
+        let fence = SubscriptionSnapshot::set(SHARD, &table, &look, &self.unsealed, &self.hub, announcement, u64::MAX);
         let fence =
             fence.expect("the model keeps all state in memory, so the subscription's snapshot can always be taken");
         let stage = SubscriptionState::Pending { fence: Some(fence), held: Vec::new() };
