@@ -23,7 +23,7 @@ use fanout::service::{Named, unknown_external_id};
 use fanout::{Code, RequestError};
 use futures::future::join_all;
 use logstore::id::UserId;
-use sequencer::ShardHandle;
+use sequencer::{Sequencer, ShardHandle};
 use skein_protocol::limits::MINT_NAMES_MAX;
 
 use super::conversation::no_such_user;
@@ -116,21 +116,24 @@ async fn accounts_to_mint_for(core: &LocalCore, request: &proto::MintTokens) -> 
 /// Lists every shard. One that this node lacks is described by another node's replica.
 pub(super) async fn list_shards(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let (request, sequencer): (proto::ListShards, _) = (parse(body)?, core.sequencer());
-    let mut shards = replica_queries::STATUS.ask_each(sequencer, sequencer.handles(), request).await?;
-    for (info, handle) in shards.iter_mut().zip(sequencer.handles()) {
+    let mut shards = replica_queries::STATUS.ask_all(sequencer, request).await?;
+    for info in &mut shards {
         // The field says whether the node that answers the request leads the shard.
-        info.leading &= handle.local().is_some();
+        info.leading &= core.shard_by_number(info.shard).is_ok_and(|handle| handle.local().is_some());
     }
     Ok(encode(&proto::ShardList { shards }))
 }
 
 pub(super) async fn seal_shards(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let request: proto::SealShards = parse(body)?;
+    if request.shards.is_empty() {
+        return Ok(encode(&proto::SealedShards { shards: replica_queries::SEAL.ask_all(core.sequencer(), ()).await? }));
+    }
     for &number in &request.shards {
         core.shard_by_number(number)?;
     }
     let mut shards = core.sequencer().handles().to_vec();
-    shards.retain(|shard| request.shards.is_empty() || request.shards.contains(&convert::slot(shard.id())));
+    shards.retain(|shard| request.shards.contains(&convert::slot(shard.id())));
     Ok(encode(&proto::SealedShards { shards: replica_queries::SEAL.ask_each(core.sequencer(), &shards, ()).await? }))
 }
 
@@ -138,7 +141,11 @@ pub(super) async fn seal_shards(core: &LocalCore, _: Caller, body: Bytes) -> Ans
 /// the latency of an isolated send. A passive probe writes nothing to idle shards, and gives the recent sync time instead.
 pub(super) async fn probe(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::Probe { passive } = parse(body)?;
-    let (sequencer, shards) = (core.sequencer(), core.sequencer().handles());
+    core.sequencer().across_splits(|| probe_live_shards(core.sequencer(), passive)).await
+}
+
+async fn probe_live_shards(sequencer: &Sequencer, passive: bool) -> Answer {
+    let shards = sequencer.handles();
     let took = join_all(shards.iter().map(|shard| probe_shard(shard, passive))).await;
     let took_us = took.into_iter().collect::<Result<Vec<u64>, RequestError>>()?;
     let infos = replica_queries::STATUS.ask_each(sequencer, shards, proto::ListShards::default()).await?;

@@ -50,9 +50,14 @@ where
     Q: Message + Default + Clone + 'static,
     A: Message + Default + 'static,
 {
+    /// Asks one replica of every live shard, and starts again if one is split meanwhile.
+    pub(super) async fn ask_all(&self, sequencer: &Sequencer, request: Q) -> Result<Vec<A>, RequestError> {
+        sequencer.across_splits(|| self.ask_each(sequencer, sequencer.handles(), request.clone())).await
+    }
+
     /// Asks one replica of each shard. The answers are in order of shard id.
     pub(super) async fn ask_each(
-        self,
+        &self,
         sequencer: &Sequencer,
         shards: &[Arc<ShardHandle>],
         request: Q,

@@ -26,6 +26,6 @@ pub(crate) async fn sweep(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 
 pub(crate) async fn compact(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let (request, sequencer): (proto::Compact, _) = (parse(body)?, core.sequencer());
-    let answers = replica_queries::COMPACT.ask_each(sequencer, sequencer.handles(), request).await?;
+    let answers = replica_queries::COMPACT.ask_all(sequencer, request).await?;
     Ok(encode(&proto::CompactPlans { plans: answers.into_iter().flat_map(|answer| answer.plans).collect() }))
 }
