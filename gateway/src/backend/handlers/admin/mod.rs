@@ -23,7 +23,7 @@ use fanout::service::{Named, unknown_external_id};
 use fanout::{Code, RequestError};
 use futures::future::join_all;
 use logstore::id::UserId;
-use sequencer::{Sequencer, ShardHandle};
+use sequencer::{ProposalError, Sequencer, ShardHandle};
 use skein_protocol::limits::MINT_NAMES_MAX;
 
 use super::conversation::no_such_user;
@@ -168,7 +168,8 @@ async fn probe_shard(shard: &ShardHandle, is_passive: bool) -> Result<u64, Reque
     let took = if is_passive { shard.check_progress().await } else { shard.probe().await };
     let took = took.map_err(|error| {
         let (mut error, name) = (RequestError::from(error), format!("shard {}", shard.id()));
-        if !error.message.contains(&name) {
+        // `across_splits` recognizes a retired shard only by the unchanged error.
+        if !error.message.contains(&name) && error != RequestError::from(ProposalError::Retired) {
             error.message = format!("{name}: {}", error.message);
         }
         error
