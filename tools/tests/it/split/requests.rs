@@ -1,29 +1,35 @@
 //! Requests that are under way during splits, on a node with every shard and on a node with none.
 
-use serde_json::json;
+use std::collections::BTreeSet;
+use std::sync::mpsc;
+use std::thread::Scope;
 
-use super::api::{Api, message};
+use gateway::config::Sources;
+use gateway::node::Node;
+use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
+use sequencer::Import;
+use sequencer::state::NameRow;
+use serde_json::json;
+use skein_test_support::wait_for;
+
+use super::api::{Api, User, message};
 use crate::backend_api::{count_system_messages, wait_for_broadcasts};
+use crate::membership::cluster::Cluster;
 
 #[test]
 fn no_request_fails_or_is_left_half_done_while_shards_are_split() {
-    let mut cluster = super::start(2);
-    cluster.join(4, 1);
-    cluster.wait_until_ready(4);
+    let (mut cluster, runtime) = (super::start(2), tokio::runtime::Runtime::new().unwrap());
+    let node = runtime.block_on(join_in_process(&mut cluster));
     let local = Api::new(&cluster, 1);
-    let remote = Api { http: cluster.machine(4).http, ..local.clone() };
-    let audience: Vec<_> = (0..8).map(|number| local.create_user(format!("listener-{number}"))).collect();
+    let remote = Api { http: node.http_addr().to_string(), ..local.clone() };
+    let users: Vec<_> = (0..8).map(|number| local.create_user(format!("listener-{number}"))).collect();
+    users.chunks(2).for_each(|pair| _ = pair[0].open(&pair[1]));
     std::thread::scope(|scope| {
-        // The clients stop when their senders are dropped, also if a split fails.
-        let mut running = Vec::new();
-        for (node, api) in [&local, &remote].into_iter().enumerate() {
-            for (kind, round) in [direct_chat, group_chat, account_deletion].into_iter().enumerate() {
-                let (sender, stop) = std::sync::mpsc::channel::<()>();
-                running.push(sender);
-                let is_running = move |_: &u32| stop.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty);
-                scope.spawn(move || {
-                    (0..).take_while(is_running).for_each(|n| round(api, &format!("{node}-{kind}-{n}")))
-                });
+        let mut clients = vec![repeat(scope, |round| runtime.block_on(imports(&node, round)))];
+        for api in [&local, &remote] {
+            for scenario in [direct_chat, group_chat, account_deletion] {
+                let client = clients.len();
+                clients.push(repeat(scope, move |round| scenario(api, &format!("{client}-{round}"))));
             }
         }
         // Shard 0 stores the metadata, and so does its child, shard 2.
@@ -33,10 +39,65 @@ fn no_request_fails_or_is_left_half_done_while_shards_are_split() {
         }
     });
     assert_eq!(super::live_shards(&cluster), [3, 4, 5, 6, 7]);
+    assert!(node.sequencer().local_replicas().is_empty());
     wait_for_broadcasts(&remote.http, &remote.key);
-    for user in audience {
+    for (number, user) in users.iter().enumerate() {
         assert_eq!(count_system_messages(&local.http, &local.key, &user.name), 3, "{}", user.name);
+        runtime.block_on(wait_for_exact_places(&node, user, &users[number ^ 1]));
     }
+    runtime.block_on(node.drain());
+}
+
+/// Adds a node that runs in this process, so that the test can call its services.
+async fn join_in_process(cluster: &mut Cluster) -> Node {
+    let (machine, keys) = (cluster.machine(4), cluster.env.data().join("keys"));
+    let settings = [
+        ("data_dir", cluster.data(4).display().to_string()),
+        ("listen", machine.clients),
+        ("http", machine.http),
+        ("core.listen", machine.gateways),
+        ("cluster.listen", machine.peers),
+        ("cluster.join", cluster.machine(1).peers),
+        ("cluster.zone", "zone-1".to_owned()),
+        ("auth.token_key_file", keys.join("token.pem").display().to_string()),
+        ("auth.admin_key_file", keys.join("admin.pem").display().to_string()),
+        ("journal.file_bytes", "4MiB".to_owned()),
+    ];
+    let flags = settings.map(|(key, value)| (key.to_owned(), value)).into();
+    let sources = Sources { dev: true, file: None, environment: Vec::new(), flags };
+    Node::start(gateway::config::load(&sources).unwrap()).await.unwrap()
+}
+
+/// Runs numbered rounds on a thread until the result is dropped.
+fn repeat<'scope>(scope: &'scope Scope<'scope, '_>, round: impl Fn(u64) + Send + 'scope) -> mpsc::Sender<()> {
+    let (running, stop) = mpsc::channel();
+    scope.spawn(move || (0..).take_while(|_| stop.try_recv() == Err(mpsc::TryRecvError::Empty)).for_each(round));
+    running
+}
+
+/// Waits until the place index lists only the shards of a user's account and of their one conversation.
+async fn wait_for_exact_places(node: &Node, user: &User<'_>, peer: &User<'_>) {
+    let [user, peer] = [user, peer].map(|user| UserId(user.id.as_str().unwrap().parse().unwrap()));
+    let conversations = [ConversationId::system(user), ConversationId::direct(user, peer)];
+    let expected = BTreeSet::from(conversations.map(|id| node.sequencer().handle_of(id).id()));
+    let is_exact = async || {
+        let listed = BTreeSet::from_iter(fanout::shards_of_user(node.sequencer(), user).await.unwrap());
+        assert!(listed.is_superset(&expected), "{listed:?} lacks one of {expected:?}");
+        listed == expected
+    };
+    wait_for("the place index to forget the parents", is_exact).await;
+}
+
+/// Both kinds of import group their items by shard.
+async fn imports(node: &Node, round: u64) {
+    let (services, names) = (node.services(), |kind: &'static str| (0..6).map(move |n| format!("{kind}-{round}-{n}")));
+    let created = services.accounts.import(names("imported").map(|name| (name, String::new())).collect()).await;
+    let users: Vec<UserId> = created.into_iter().map(Result::unwrap).collect();
+    let row = |user| NameRow { user, request: ClientMsgId(1), confirmed: true, claimed: TimeMs(1) };
+    let steps = names("alias").zip(&users).map(|(name, user)| Import::Name { name, row: row(*user) });
+    services.imports.take(steps.collect()).await.into_iter().for_each(Result::unwrap);
+    let found = services.imports.look(&users, &Vec::from_iter(names("alias")), &[]).await.unwrap();
+    assert_eq!((found.users.len(), found.names.len()), (users.len(), users.len()));
 }
 
 fn direct_chat(api: &Api, tag: &str) {
@@ -79,5 +140,6 @@ fn account_deletion(api: &Api, tag: &str) {
     api.call("user.delete", json!({"user": ben.id}));
     ann.assert_cannot_send(&chat);
     assert_eq!(ann.call("group.members", json!({"conversation": group}))["members"].as_array().unwrap().len(), 1);
-    assert_eq!(api.call("user.list", json!({"query": ann.name}))["users"][0]["user"], ann.id);
+    let before = ann.id.as_str().unwrap().parse::<u64>().unwrap() - 1;
+    assert_eq!(api.call("user.list", json!({"after": before.to_string(), "limit": 1}))["users"][0]["user"], ann.id);
 }
