@@ -284,16 +284,30 @@ fn every_copy_of_a_users_text_is_erased_and_restoring_an_older_backup_brings_non
     env.start();
     scenario.assert_remaining_locations(&env, &[TEXTS_THAT_SURVIVE_ERASURE]);
 
-    env.stop();
-    env.data_at(&env.path("restored"));
-    env.admin(&["backup", "restore", backups.to_str().unwrap(), "--save", "1"]);
-    env.admin(&["log", "verify"]);
-    assert_eq!(
-        scenario.locations_found_in_files(&env.data()),
-        TEXTS_THAT_SURVIVE_ERASURE.iter().copied().collect(),
-        "before the first start"
-    );
-    env.start();
+    for (name, shards) in [("restored", &[][..]), ("resharded", &["--shards", "3"])] {
+        env.stop();
+        env.data_at(&env.path(name));
+        env.admin(&[&["backup", "restore", backups.to_str().unwrap(), "--save", "1"], shards].concat());
+        env.admin(&["log", "verify"]);
+        assert_eq!(
+            scenario.locations_found_in_files(&env.data()),
+            TEXTS_THAT_SURVIVE_ERASURE.iter().copied().collect(),
+            "before the first start"
+        );
+        env.start();
+        USERS.iter().for_each(|name| env.sign_in(name));
+        scenario.assert_remaining_locations(&env, &[TEXTS_THAT_SURVIVE_ERASURE]);
+    }
+}
+
+#[test]
+fn a_change_of_the_shard_count_completes_an_erasure_that_was_in_progress() {
+    let mut env = TestNode::new();
+    let scenario = Scenario::write(&env);
+    env.admin(&["user", "erase", "erin", "--no-wait"]);
+    env.save(&env.path("backups"));
+    crate::reshard::restart_with_shards(&mut env, 2);
+    assert!(env.admin(&["user", "erase", "--status"]).is_empty());
     USERS.iter().for_each(|name| env.sign_in(name));
     scenario.assert_remaining_locations(&env, &[TEXTS_THAT_SURVIVE_ERASURE]);
 }

@@ -66,6 +66,7 @@ mod removal;
 mod repair;
 mod replay_survives_kill;
 mod reports;
+mod reshard;
 mod server;
 mod sessions;
 mod shard_access;

@@ -38,6 +38,18 @@ macro_rules! fixture_tests {
             }
 
             #[test]
+            fn backups_restore_to_other_shard_counts_that_give_the_same_answers() {
+                super::assert_backups_reshard($name, "node", &["1"]);
+                super::assert_backups_reshard($name, "cluster", &["4"]);
+            }
+
+            #[test]
+            #[ignore = "starts many nodes with 128 shards; .ci/nightly runs it"]
+            fn backups_restore_to_every_shard_count() {
+                super::FIXTURE_LAYOUTS.iter().for_each(|layout| super::assert_backups_reshard($name, layout, &["1", "4", "128"]));
+            }
+
+            #[test]
             fn released_exports_round_trip_through_import_and_export() {
                 super::FIXTURE_LAYOUTS.iter().for_each(|layout| super::assert_fixture_exports_can_be_imported(super::unpack($name, layout).path()));
             }
@@ -189,6 +201,26 @@ fn assert_backups_restore(fixture: &Path) {
     for at in [&[][..], &["--at", &moment]] {
         let mut env = unstarted_node();
         env.admin(&[&["backup", "restore", backups.to_str().unwrap()], at].concat());
+        env.start();
+        assert_exports(&env, &fixture.join("saved.jsonl"));
+        assert_recorded_responses(&env, fixture, WRITE_ROUNDS_IN_BACKUPS, &[]);
+    }
+}
+
+#[test]
+fn backups_of_placed_shards_restore_to_other_shard_counts() {
+    assert_backups_reshard("v8-full", "placed", &["1", "4", "128"]);
+}
+
+/// Restores a fixture's backups with each of these shard counts, the second one to a point in time.
+fn assert_backups_reshard(name: &str, layout: &str, counts: &[&str]) {
+    let fixture = unpack(name, layout);
+    let fixture = fixture.path();
+    let (backups, moment) = (fixture.join("backups"), std::fs::read_to_string(fixture.join("moment.txt")).unwrap());
+    for (place, count) in counts.iter().enumerate() {
+        let (mut env, at) = (unstarted_node(), if place == 1 { &["--at", &moment][..] } else { &[] });
+        env.admin(&[&["backup", "restore", backups.to_str().unwrap(), "--shards", count], at].concat());
+        env.admin(&["log", "verify", "--deep"]);
         env.start();
         assert_exports(&env, &fixture.join("saved.jsonl"));
         assert_recorded_responses(&env, fixture, WRITE_ROUNDS_IN_BACKUPS, &[]);

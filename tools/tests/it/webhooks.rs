@@ -247,6 +247,32 @@ fn a_webhook_gets_every_event_in_order_despite_kills_and_can_be_replayed() {
     assert!(all_records_arrived_in_order(&receiver.events_until(&group, 40), 40));
 }
 
+#[test]
+fn a_webhook_that_is_behind_gets_only_what_it_missed_after_a_change_of_the_shard_count() {
+    let (mut env, mut receiver) = start_node_and_receiver(|_, _| Vec::new());
+    env.sign_in("alice");
+    let create =
+        |name| json_string(&env.run(&["group", "create", name, "-o", "json"]).done().json()[0]["conversation"]);
+    let mut groups = ["a", "b", "c", "d", "e", "f"].map(create);
+    receiver.kill();
+    run_webhook_command(&env, &["set", "archive", &receiver.url(), "--events", "messages,groups", "--secret-stdin"])
+        .done();
+    groups.iter().for_each(|group| drop(env.run(&["send", "--group", group, "missed"]).done()));
+    env.save(&env.path("backups"));
+    env.stop();
+    receiver.open();
+    crate::reshard::restart_with_shards(&mut env, 1);
+    let mut told = Vec::new();
+    while told.len() < groups.len() {
+        for event in receiver.next().1["events"].as_array().unwrap() {
+            told.push((json_string(&event["record"]["conversation"]), event["record"]["seq_id"].as_u64().unwrap()));
+        }
+    }
+    told.sort();
+    groups.sort();
+    assert_eq!(told, groups.map(|group| (group, 2)));
+}
+
 /// Starts a node whose log the test reads.
 fn start_node_with_captured_log(env: &mut TestNode, receiver: &Receiver) -> Server {
     let mut command = env.skein(&["server", "--dev", "--http", "127.0.0.1:0", "--listen", &env.listen]);

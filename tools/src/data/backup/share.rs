@@ -95,7 +95,7 @@ impl ShareWriter<'_> {
             return Ok(Snapshot { disk: store.disk(), sets: sets.clone(), log_time, cut_lower: 0 });
         };
         // A replay reads rows at random, which is slow in a bucket. So first copy the files that this node needs anyway.
-        for set in sets.iter().filter(|set| self.lacks(set.manifest().shard())) {
+        for set in sets.iter().filter(|set| !self.source.changes_shards && self.lacks(set.manifest().shard())) {
             set.manifest().segments().iter().try_for_each(|info| self.copy_segment(&*store.disk(), info))?;
         }
         moment.replay(store, sets, self.dir, &self.dir.join(REPLAY_DIR))
@@ -107,6 +107,7 @@ impl ShareWriter<'_> {
     }
 
     fn write_shards(&self, snapshot: &Snapshot) -> anyhow::Result<Vec<Planted>> {
+        let resharding = self.source.plan_resharding(&snapshot.sets)?;
         let mismatches = causality::check(&snapshot.sets)?;
         warn_about_inconsistent_snapshot(&mismatches);
         let incarnation = own_rows(&snapshot.sets)?.iter().map(|own| own.incarnation).max().unwrap_or(0) + 1;
@@ -114,10 +115,14 @@ impl ShareWriter<'_> {
         let switch = Switch { history: self.share.history, incarnation, media_holder };
         let (progress, mut planted) = (Progress::begin("restored", self.share.shards.len() as u64), Vec::new());
         for (&shard, voters) in &self.share.shards {
-            if self.lacks(shard) {
-                self.install(&self.copy_shard(snapshot, shard)?)?;
-                let own: Vec<_> = mismatches.iter().copied().filter(|mismatch| mismatch.target == shard).collect();
-                causality::repair(&self.disk, &own)?;
+            match &resharding {
+                _ if !self.lacks(shard) => {}
+                Some(plan) => self.install(&plan.write(&self.disk, shard, |set| self.source.erasures(set))?)?,
+                None => {
+                    self.install(&self.copy_shard(snapshot, shard)?)?;
+                    let own: Vec<_> = mismatches.iter().copied().filter(|mismatch| mismatch.target == shard).collect();
+                    causality::repair(&self.disk, &own)?;
+                }
             }
             planted.push(switch.apply(&self.disk, shard, voters)?);
             tracing::info!(shard = shard.0, "restored {} of {} shards", planted.len(), self.share.shards.len());
@@ -132,7 +137,7 @@ impl ShareWriter<'_> {
         let set = snapshot.sets.iter().find(|set| set.manifest().shard() == shard);
         let set = set.with_context(|| format!("the backup has no data for shard {shard}"))?;
         self.keep_only(shard, set.manifest().segments())?;
-        let erased = self.source.known.erasures_for_shard(self.source.save.history_id()?, set)?;
+        let erased = self.source.erasures(set)?;
         let rewritten = if erased.is_empty() { Vec::new() } else { erased_again::rewrite(&self.disk, set, &erased)? };
         // The manifest records which segments the state store includes. The restored directory has no state store yet.
         let manifest = set.manifest().absorbed(SegmentOrdinal(0))?;

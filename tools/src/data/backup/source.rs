@@ -8,6 +8,8 @@ use anyhow::{Context, ensure};
 use clap::Args as ClapArgs;
 use logstore::SegmentSet;
 use logstore::id::TimeMs;
+use sequencer::erased_again::Erased;
+use sequencer::restore::reshard::Resharding;
 use sequencer::restore::sealed_metadata_of;
 use sequencer::state::OwnRow;
 use sequencer::{Level, ShardTable};
@@ -26,6 +28,9 @@ pub(super) struct Selection {
     /// Restore everything up to this log time, and nothing later; UTC unless it has an offset
     #[arg(long, value_name = "TIME", value_parser = crate::common::args::time)]
     at: Option<SystemTime>,
+    /// Divide the data into this many shards, from 1 to 4096 [default: the shards of the backup]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    shards: Option<u16>,
 }
 
 /// A backup that is about to be restored.
@@ -38,6 +43,8 @@ pub(super) struct Source {
     pub(super) known: KnownErasures,
     /// The shards after the restore.
     pub(super) table: ShardTable,
+    /// Whether they differ from the shards of the backup.
+    pub(super) changes_shards: bool,
     pub(super) level: Level,
 }
 
@@ -55,14 +62,33 @@ impl Source {
         let table = rows.first().context("the backup has no shards")?.shard_table();
         ensure!(table.live().eq(rows.iter().map(|own| own.shard)), "backup {} does not hold every shard", save.save);
         let level = rows.iter().map(|own| own.level).max().unwrap_or_default();
-        Ok(Source { store, save, sets, moment, known, table, level })
+        let new_table = selection.shards.map(ShardTable::even).filter(|new| *new != table);
+        let (changes_shards, table) = (new_table.is_some(), new_table.unwrap_or(table));
+        let source = Source { store, save, sets, moment, known, table, changes_shards, level };
+        if source.moment.is_none() {
+            source.plan_resharding(&source.sets)?;
+        }
+        Ok(source)
+    }
+
+    /// Plans how the snapshot `sets` is divided, unless it keeps its shards.
+    pub(super) fn plan_resharding(&self, sets: &[Arc<SegmentSet>]) -> anyhow::Result<Option<Resharding>> {
+        let plan = self.changes_shards.then(|| Resharding::plan(sets, self.table.clone())).transpose();
+        plan.with_context(|| {
+            format!("cannot restore backup {} with --shards {}", self.save.save, self.table.live_count())
+        })
+    }
+
+    /// What must be erased from one shard of the snapshot.
+    pub(super) fn erasures(&self, set: &SegmentSet) -> anyhow::Result<Erased> {
+        self.known.erasures_for_shard(self.save.history_id()?, set)
     }
 
     /// Names everything on which the restored data depends. Copies of a backup directory have the same description.
     pub(super) fn describe(&self) -> anyhow::Result<String> {
         let (Save { save, made, .. }, erased) = (&self.save, self.known.by_user());
         let mut hasher = blake3::Hasher::new();
-        hasher.update(&serde_json::to_vec(&self.save)?);
+        hasher.update(&serde_json::to_vec(&self.save)?).update(&[u8::from(self.changes_shards)]);
         for (user, asked) in &erased {
             hasher.update(&user.0.to_le_bytes()).update(&asked.0.to_le_bytes());
         }

@@ -6,6 +6,7 @@ mod commands;
 mod requests;
 mod restore;
 mod services;
+mod stored_data;
 
 use crate::membership::cluster::Cluster;
 
