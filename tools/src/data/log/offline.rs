@@ -15,9 +15,10 @@ use logstore::io::{self, Disk};
 use logstore::segment::BlockCache;
 use logstore::{Journal, JournalInspection, JournalOptions, SegmentSet};
 use sequencer::Level;
-use sequencer::restore::stored_cluster_map;
+use sequencer::restore::{sealed_metadata_of, stored_cluster_map};
 use sequencer::state::Key;
 use sequencer::store::Row;
+use sequencer::store::staging::Staging;
 
 use crate::common::exit::Failure;
 
@@ -67,7 +68,7 @@ impl OfflineDataDir {
 
     /// Lists the shards that have segment files.
     pub fn shards(&self) -> Result<Vec<ShardId>, Failure> {
-        shards(&*self.disk)
+        shards(&self.disk)
     }
 
     /// Opens a shard's segments, and verifies that they match the shard's manifest.
@@ -75,9 +76,12 @@ impl OfflineDataDir {
         Ok(SegmentSet::open(&self.disk, shard, &self.cache)?)
     }
 
-    /// Opens the segments of all shards.
+    /// Opens the segments of all shards, except those of a split shard whose two children are here.
     pub fn open_all_segment_sets(&self) -> Result<Vec<SegmentSet>, Failure> {
-        self.shards()?.into_iter().map(|shard| self.sealed(shard)).collect()
+        let mut sets = self.shards()?.into_iter().map(|shard| self.sealed(shard)).collect::<Result<Vec<_>, _>>()?;
+        let parents: Vec<ShardId> = sets.iter().filter_map(|set| ancestors(set).first().copied()).collect();
+        sets.retain(|set| parents.iter().filter(|parent| **parent == set.manifest().shard()).count() < 2);
+        Ok(sets)
     }
 
     /// Opens the journal for inspection.
@@ -103,14 +107,20 @@ fn count_shards_if_placed(disk: &Arc<dyn Disk>, identity: &Identity) -> Option<(
     }
     let (journal, _) = Journal::open_around_damage(disk.clone(), JournalOptions::default()).ok()?;
     let map = stored_cluster_map(&journal).filter(|map| map.replica_count().is_some())?;
-    let stored = journal.shards().into_iter().filter(|shard| *shard != ShardId::META).count();
-    Some((stored, map.shard_count().into()))
+    let table = map.shard_table();
+    let stored = journal.shards().into_iter().filter(|shard| table.is_live(*shard)).count();
+    Some((stored, table.live_count().into()))
 }
 
-/// Lists the shards that have a segment directory.
-pub fn shards(disk: &dyn Disk) -> Result<Vec<ShardId>, Failure> {
-    let names = disk.list_dirs(SEGMENTS_DIR).context("cannot list segments/")?;
-    Ok(names.iter().filter_map(|name| name.parse().ok()).map(ShardId).collect())
+/// Lists the shards that have a segment directory, except the children that a split is still copying.
+pub fn shards(disk: &Arc<dyn Disk>) -> Result<Vec<ShardId>, Failure> {
+    let (names, staged) = (disk.list_dirs(SEGMENTS_DIR).context("cannot list segments/")?, Staging::all_on(disk)?);
+    Ok(names.iter().filter_map(|name| name.parse().ok()).map(ShardId).filter(|shard| !staged.contains(shard)).collect())
+}
+
+/// The shards from which this one was split, its parent first.
+pub fn ancestors(set: &SegmentSet) -> Vec<ShardId> {
+    sealed_metadata_of(set).map_or_else(Vec::new, |own| own.shard_table().ancestors(own.shard).collect())
 }
 
 /// Looks up a user by name among the accounts stored in segment files.

@@ -68,7 +68,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     let _lock = DataDir::lock(path, &lock_owner())?;
     let (disk, cache) = (io::real(path), Arc::new(BlockCache::new(BLOCK_CACHE_BYTES)));
     let mut rows = Vec::new();
-    for shard in shards(&*disk)? {
+    for shard in shards(&disk)? {
         let set = SegmentSet::open(&disk, shard, &cache)?;
         rows.extend(rebuild_state_store(&disk, shard, &set)?);
     }

@@ -128,7 +128,9 @@ pub fn visit(
     sealed: &[SegmentSet],
     mut show: impl FnMut(UnsealedMessage<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let upto: HashMap<ShardId, LogIndex> = sealed.iter().filter_map(last_entry_in_segments).collect();
+    // All messages of a split shard are in the segments of its children.
+    let retired = sealed.iter().flat_map(super::offline::ancestors).map(|shard| (shard, LogIndex(u64::MAX)));
+    let upto: HashMap<ShardId, LogIndex> = retired.chain(sealed.iter().filter_map(last_entry_in_segments)).collect();
     let mut shown = HashSet::new();
     let journal = offline.journal()?;
     for file in journal.files() {

@@ -11,6 +11,7 @@ use logstore::id::{LogIndex, ShardId};
 use logstore::segment::{Segment, SegmentInfo, shard_dir};
 use logstore::{Error, JournalFileRole, Manifest, SegmentSet, ShardLog};
 use sequencer::state::Rebuild;
+use sequencer::store::staging::Staging;
 use serde::Serialize;
 
 mod store;
@@ -60,6 +61,10 @@ pub fn run(args: Args, printer: &mut Printer) -> Result<(), Failure> {
     let mut sealed = Vec::new();
     for shard in offline.shards()? {
         sealed.push((shard, check.verify_shard(shard)?));
+    }
+    for child in Staging::all_on(&offline.disk)? {
+        check.report_ok(VERDICT_UNUSED, shard_dir(child), "copies for a split that has not finished".into());
+        sealed.push((child, None));
     }
     check.report_orphaned_stores(&sealed)?;
     check.verify_journal(&sealed)?;
