@@ -138,6 +138,7 @@ enum DirectoryLock {
 struct PreparedNode {
     config: Config,
     identity: Identity,
+    plan: MemoryPlan,
     level: NodeLevel,
     lock: DirectoryLock,
     keys: NodeKeys,
@@ -345,6 +346,7 @@ impl PreparedNode {
         let http_addr = http_server.addr;
         let clock = Arc::new(SystemClock);
         Ok(PreparedNode {
+            plan: plan.clone(),
             level: level::directory_level_handle(&config.data_dir, &identity),
             config,
             identity,

@@ -72,6 +72,8 @@ pub struct MemoryPlan {
     explicit: BTreeSet<&'static str>,
     /// The configuration with the defaults for its number of shards, before its sizes are lowered to fit the budget.
     config: Config,
+    /// The configuration without those defaults.
+    unscaled: Config,
 }
 
 impl MemoryPlan {
@@ -91,7 +93,8 @@ impl MemoryPlan {
         };
         let mut explicit = changed_keys(config);
         explicit.extend(derived_keys().filter(|key| config.explicit_defaults.contains(*key)));
-        MemoryPlan { budget, source, system, explicit, config: config.clone() }.with_scaled_defaults()
+        MemoryPlan { budget, source, system, explicit, config: config.clone(), unscaled: config.clone() }
+            .with_scaled_defaults()
     }
 
     /// The total memory budget.

@@ -6,6 +6,8 @@
 use sequencer::ShardScale;
 
 use super::{MemoryPlan, TAIL_BYTES_KEY};
+use crate::config::Config;
+use crate::config::shard_count::DEFAULT_SHARDS_MAX;
 
 const QUEUE_COMMANDS_KEY: &str = "sequencer.queue_commands_max";
 const QUEUE_BYTES_KEY: &str = "sequencer.queue_bytes_max";
@@ -17,6 +19,12 @@ pub(super) const SCALED_KEYS: [&str; 5] =
     [QUEUE_COMMANDS_KEY, QUEUE_BYTES_KEY, TAIL_BYTES_KEY, UNSEALED_BYTES_KEY, PUSH_WAITING_KEY];
 
 impl MemoryPlan {
+    /// The plan with the same budget, once splits have led to `shards` shards.
+    pub(crate) fn after_splits(&self, shards: u16) -> MemoryPlan {
+        let shards = shards.min(DEFAULT_SHARDS_MAX).max(self.config.shards);
+        MemoryPlan { config: Config { shards, ..self.unscaled.clone() }, ..self.clone() }.with_scaled_defaults()
+    }
+
     pub(super) fn with_scaled_defaults(mut self) -> MemoryPlan {
         let shards = self.config.shards.max(1);
         let scale = |key| match self.explicit.contains(key) {
@@ -42,7 +50,6 @@ mod tests {
 
     use super::super::tests::plan_with_settings;
     use super::*;
-    use crate::config::Config;
 
     /// The values of [`SCALED_KEYS`].
     fn values(Config { sequencer, limits, .. }: Config) -> [u64; 5] {
@@ -66,6 +73,12 @@ mod tests {
             );
             assert_eq!(plan.shard_memory_budget().tail, CacheLimit::AtMost(factor * (16 << 20)));
         }
+    }
+
+    #[test]
+    fn splits_keep_the_totals() {
+        let [before, after] = ["4", "16"].map(|shards| plan_with_settings(&[("shards", shards)]));
+        assert_eq!(values(before.after_splits(16).effective()), values(after.effective()));
     }
 
     #[test]

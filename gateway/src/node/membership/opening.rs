@@ -130,6 +130,9 @@ impl PreparedNode {
         options.zone = self.config.cluster.zone.clone();
         options.founding = member.file.founding_placement(&self.config.data_dir)?;
         options.table = Some(member.file.table(&self.config.data_dir)?);
+        let (plan, identity) = (self.plan.clone(), self.identity.clone());
+        options.options_for_count =
+            Some(Box::new(move |shards| sequencer_options(&plan.after_splits(shards).effective(), &identity)));
         options.rebuild_after = self.config.cluster.rebuild_after.0;
         Ok(options)
     }

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 
 use super::bucket_table::ShardLayout;
 use super::membership::{MemberIdentity, Membership};
-use super::opening::{RemoteReplicas, ShardOpener, StartupGuard};
+use super::opening::{OptionsForCount, RemoteReplicas, ShardOpener, StartupGuard};
 use super::peers::PeerConnections;
 use super::startup::StartupStage;
 use crate::cluster::{ClusterMap, FoundingPlacement, REBUILD_AFTER};
@@ -72,6 +72,9 @@ pub struct MemberOptions {
     /// ones.
     #[doc(hidden)]
     pub table: Option<ShardTable>,
+    /// Sizes the queues of the children of a split. With `None`, each is as large as its parent's.
+    #[doc(hidden)]
+    pub options_for_count: Option<Box<OptionsForCount>>,
 }
 
 impl MemberOptions {
@@ -91,6 +94,7 @@ impl MemberOptions {
             founding: None,
             rebuild_after: REBUILD_AFTER,
             table: None,
+            options_for_count: None,
         }
     }
 }
@@ -138,6 +142,7 @@ async fn connect_and_open(
         founding,
         rebuild_after,
         table,
+        options_for_count,
     } = member;
     peering.tls.as_ref().map_or(Ok(()), |tls| tls.check_own(peering.node))?;
     let (cluster, founders) = (peering.cluster, peering.nodes.iter().map(|founder| founder.node).collect());
@@ -161,8 +166,9 @@ async fn connect_and_open(
     tonic.start_peer_status_exchange(others.replicas.clone());
     let identity =
         MemberIdentity { cluster, replica: replica?, level, peers, new_address, common, zone, founding, rebuild_after };
-    let opener =
+    let mut opener =
         ShardOpener::begin(options, None, others, journal, clock)?.reporting_to(&startup).with_initial_table(table);
+    opener.options_for_count = options_for_count;
     let membership = Membership::new(identity, &opener);
     let admits = Arc::downgrade(&membership);
     questions

@@ -55,9 +55,13 @@ impl RemoteReplicas {
     }
 }
 
+/// Returns the options that a node would have in a cluster with this many shards.
+pub(super) type OptionsForCount = dyn Fn(u16) -> SequencerOptions + Send + Sync;
+
 /// Opens a node's shard replicas, and owns the resources that they share.
 pub(crate) struct ShardOpener {
     pub(super) options: SequencerOptions,
+    pub(super) options_for_count: Option<Box<OptionsForCount>>,
     /// If the shards were restored from a backup, the backup's history id. A history id identifies one timeline of a
     /// cluster's data, and a restore starts a new one.
     restored_from: Option<HistoryId>,
@@ -115,6 +119,7 @@ impl ShardOpener {
         Ok(ShardOpener {
             sealing: SealingOptions { turns: BuildPermits::new(), bytes_per_second: options.seal_bytes_per_second },
             read_threads: Arc::default(),
+            options_for_count: None,
             initial_table: ShardTable::even(options.shards),
             founding_voters: Vec::new(),
             expected_replicas: Mutex::new((replicas.stored().len() as u64).max(u64::from(options.shards))),
@@ -225,7 +230,7 @@ impl ShardOpener {
             node,
             transport: transport.clone(),
             clock: self.clock.clone(),
-            limits: self.forward_limits(),
+            limits: forward_limits(&self.options),
         };
         let router = self.begin_serving(|serving| {
             let router = ShardRouter::new(options, layout.table(), serving);
@@ -303,14 +308,14 @@ impl ShardOpener {
         *self.expected_replicas.lock() = count as u64;
     }
 
-    pub(super) fn forward_limits(&self) -> ForwardLimits {
-        ForwardLimits { commands_max: self.options.queue_commands_max, bytes_max: self.options.queue_bytes_max }
-    }
-
     /// Returns the shard layout stored in the running replicas, or the layout of a new cluster. A crash during bootstrap
     /// can leave some shards uninitialized; they are then initialized with the same layout as the others.
     pub(super) fn shard_layout(&self) -> ShardLayout {
         let found = self.replicas.running().iter().find_map(|shard| ShardLayout::from_shard_state(&shard.core));
         found.unwrap_or_else(|| ShardLayout::with_table(self.options.history, self.initial_table.clone()))
     }
+}
+
+pub(super) fn forward_limits(options: &SequencerOptions) -> ForwardLimits {
+    ForwardLimits { commands_max: options.queue_commands_max, bytes_max: options.queue_bytes_max }
 }

@@ -12,12 +12,12 @@ use crate::raft::group::Group;
 use crate::runtime::{self, Task};
 use crate::shard::core::{CoreOptions, ShardCore};
 use crate::shard::forward::{Forwarder, LeaderEndpoint};
-use crate::shard::host::opening::ShardOpener;
+use crate::shard::host::opening::{ShardOpener, forward_limits};
 use crate::shard::proposer::{Proposer, ProposerLimits, ProposerTask};
 use crate::shard::route::ShardRouter;
 use crate::shard::sealing::{self, CompactionPause, CompactionPolicy, RestoredShard, SealPolicy};
 use crate::shard::{SequencerOptions, Shard, outbox};
-use crate::state::SharedWindow;
+use crate::state::{ShardState, SharedWindow};
 use crate::{Result, ShardScale};
 
 /// The ratio of the size of a shard's row cache to the size of the redb page cache of its state store. The page cache
@@ -57,18 +57,15 @@ impl ShardOpener {
 
     /// Reads a replica's segments, replays its log and starts its Raft group.
     pub(super) async fn load_replica(&self, shard: ShardId, id: ReplicaId) -> Result<RunningReplica> {
-        let shards = self.replicas.router().map_or(self.options.shards, |router| router.table().live_count());
-        let options = CoreOptions {
-            row_cache_bytes: (self.options.row_cache_bytes / self.expected_replica_count()) as usize,
-            tail_bytes: self.options.tail_bytes,
-            seal_bytes: self.options.seal_bytes,
-            scale: ShardScale::for_shards(shards.into()),
-        };
-        let store_bytes = options.row_cache_bytes / ROW_CACHE_TO_PAGE_CACHE_RATIO;
+        let row_cache_bytes = (self.options.row_cache_bytes / self.expected_replica_count()) as usize;
+        let store_bytes = row_cache_bytes / ROW_CACHE_TO_PAGE_CACHE_RATIO;
         let inheritance = self.replicas.inheritances.lock().remove(&(shard, id));
         let (window, campaigns) = inheritance.map(|inherited| (inherited.window, inherited.parent_leads)).unzip();
         let restored = self.restore(shard, store_bytes, window).await;
         let RestoredShard { state, sealed, rows, checkpoint } = restored?;
+        let own = self.options_of(&state);
+        let scale = ShardScale::for_shards(own.shards.into());
+        let options = CoreOptions { row_cache_bytes, tail_bytes: own.tail_bytes, seal_bytes: own.seal_bytes, scale };
         let mut core = ShardCore::from_segments(state, sealed, rows, checkpoint.clone(), options);
         core.read_threads = self.read_threads.clone();
         let core = Arc::new(core);
@@ -76,9 +73,9 @@ impl ShardOpener {
         match Group::start(id, self.journal.clone(), core.clone(), checkpoint, self.others.peers(shard)).await {
             Ok(group) => Ok(match campaigns {
                 Some(campaigns) => {
-                    RunningReplica { campaigns, ..self.assemble(core, group.without_voting_delay(), repairs) }
+                    RunningReplica { campaigns, ..self.assemble(&own, core, group.without_voting_delay(), repairs) }
                 }
-                None => self.assemble(core, group, repairs),
+                None => self.assemble(&own, core, group, repairs),
             }),
             Err(error) => {
                 core.stop();
@@ -95,18 +92,37 @@ impl ShardOpener {
         restored.await.map_err(|_| logstore::Error::Cancelled)?
     }
 
-    fn assemble(&self, core: Arc<ShardCore>, group: Group, repairs: Task<()>) -> RunningReplica {
+    /// The options of a shard. A child of a split has those of a cluster whose shards are all as small as it is, so that
+    /// splits do not multiply the node's queues.
+    fn options_of(&self, state: &ShardState) -> SequencerOptions {
+        let (shard, known) =
+            (state.shard(), self.replicas.router().map_or(&self.initial_table, |router| &**router.table()));
+        let splits = known.ancestors(shard).count().max(state.shard_table().ancestors(shard).count());
+        let shards = known.founders().saturating_mul(2u16.saturating_pow(splits as u32));
+        match &self.options_for_count {
+            Some(options_for) if splits > 0 => SequencerOptions { shards, ..options_for(shards) },
+            _ => self.options.clone(),
+        }
+    }
+
+    fn assemble(
+        &self,
+        own: &SequencerOptions,
+        core: Arc<ShardCore>,
+        group: Group,
+        repairs: Task<()>,
+    ) -> RunningReplica {
         let limits = ProposerLimits {
             entry_bytes_max: self.options.entry_bytes_max,
             entries_in_flight: self.options.entries_in_flight.max(1),
-            queue_commands_max: self.options.queue_commands_max,
-            queue_bytes_max: self.options.queue_bytes_max,
-            unsealed_bytes_max: self.options.unsealed_bytes_max,
+            queue_commands_max: own.queue_commands_max,
+            queue_bytes_max: own.queue_bytes_max,
+            unsealed_bytes_max: own.unsealed_bytes_max,
         };
         let proposer = Proposer::new(limits, group.queued_command_count().clone());
         let forwarding = self.others.transport.clone().map(|transport| {
             let endpoint = LeaderEndpoint::new(core.clone(), group.clone(), proposer.clone());
-            (endpoint.clone(), Forwarder::new(endpoint, transport, self.forward_limits()))
+            (endpoint.clone(), Forwarder::new(endpoint, transport, forward_limits(own)))
         });
         let (endpoint, forward) = forwarding.unzip();
         let SequencerOptions { merge_inputs, drop_within, keeps_sealed, .. } = self.options;
