@@ -73,6 +73,13 @@ impl NewDataDir {
         self.mark(purpose)
     }
 
+    /// Undoes [`NewDataDir::start_over`], if nothing has been written since.
+    pub(super) fn abandon(&self) -> Result<(), DataDirError> {
+        let (journal, mark) = (self.path().join("journal"), self.marker_path());
+        volume::clear(&journal).map_err(io("remove", &journal))?;
+        std::fs::remove_file(&mark).map_err(io("remove", &mark))
+    }
+
     /// Writes the marker, and syncs the directory.
     fn mark(&self, purpose: &str) -> Result<(), DataDirError> {
         let path = self.marker_path();

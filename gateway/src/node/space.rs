@@ -12,7 +12,10 @@ pub(super) fn require_disk_space_for_new_node(config: &Config) -> Result<(), Sta
         // If the file system does not report its free space, skip the check and let the node start.
         return Ok(());
     };
-    let available = disk.f_bavail.saturating_mul(disk.f_frsize);
+    // A restore has already created some journal files.
+    let created = std::fs::read_dir(config.data_dir.join("journal")).into_iter().flatten();
+    let created: u64 = created.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
+    let available = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(created);
     if available >= needed {
         return Ok(());
     }

@@ -132,6 +132,9 @@ impl NodeIdAllocator {
         let mut founders = self.0.founders.lock();
         let (mut next, mut placement) = founders.clone();
         match &self.0.policy {
+            FounderPolicy::SameKeys(_) if !next.is_complete() && is_restoring(who) => {
+                return Err(Status::failed_precondition("the first node was not started with --restore"));
+            }
             FounderPolicy::SameKeys(common) if !next.is_complete() && who.common != *common => {
                 let what = "the joining node's token keys differ from the first node's: copy the keys/ directory from that node";
                 return Err(Status::failed_precondition(what));
@@ -196,6 +199,11 @@ impl FoundingServer {
     pub async fn stop(self) {
         self.answering.stop().await;
     }
+}
+
+/// Whether a node restores a backup, which it then names after the fingerprint of its keys.
+pub(crate) fn is_restoring(who: &JoinRequest) -> bool {
+    who.common.contains('\n')
 }
 
 pub(super) fn status_of(error: JoinError) -> Status {

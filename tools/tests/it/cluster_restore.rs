@@ -234,7 +234,8 @@ fn nodes_with_other_options_are_refused_until_they_are_corrected() {
     let mut cluster = restore.finish();
     cluster.env.sign_in("alice");
     cluster.env.send("new");
-    cluster.assert_start_refused(4, &words(&of_others), "refused to admit this node");
+    cluster.assert_start_refused(4, &words(&of_others), "join it without --restore");
+    assert_eq!(std::fs::read_dir(cluster.data(4)).unwrap().count(), 1, "only the lock file is left");
     cluster.kill(1);
     cluster.spawn(1, &words(&of_first));
     cluster.running[&1].wait_for_line("already restored");

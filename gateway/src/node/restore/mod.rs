@@ -41,7 +41,7 @@ use crate::config::{Config, MemoryPlan};
 use crate::edge::http::Readiness;
 
 const SAME_OPTIONS: &str =
-    "start every node with --restore, the same backup, keys and release, and the same --save, --at and --shards";
+    "the nodes of a restore need the same backup, keys and release, and the same --save, --at and --shards";
 
 /// A hash of the contents of each restored replica.
 pub type ShardDigests = BTreeMap<ShardId, String>;
@@ -176,10 +176,15 @@ impl Founder<'_> {
     }
 
     async fn follow(&self) -> Result<(Founders, u128), StartError> {
+        let is_first_attempt = self.dir.purpose().is_none();
         self.begin_or_continue("--join")?;
         let (key, _) = bootstrap::load_or_create_join_key(self.dir.path())?;
-        let admitted = self.ask_for_founders(key, self.terms.application()).await?;
-        let digests = self.write_share(&admitted, key).await?;
+        let admitted = self.ask_for_founders(key, self.terms.application()).await;
+        if admitted.is_err() && is_first_attempt {
+            bootstrap::remove_bootstrap_files(self.dir.path())?;
+            self.dir.abandon()?;
+        }
+        let digests = self.write_share(&admitted?, key).await?;
         let founders = self.ask_for_founders(key, self.terms.report(&digests)).await?;
         Ok((founders, key))
     }

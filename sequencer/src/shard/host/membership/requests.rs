@@ -15,7 +15,7 @@ use super::meta::{current_map, peer_list};
 use crate::cluster::{
     Change, ChangeProgress, ChangeRefused, ClusterHealth, ClusterMap, admission, change, obstacle, redundancy,
 };
-use crate::rpc::{Admission, JoinCall, JoinError};
+use crate::rpc::{Admission, JoinCall, JoinError, is_restoring};
 use crate::shard::{Sequencer, Shard};
 use crate::{Command, Level, MapStep, NodeHealth, Outcome, PeerList, runtime};
 
@@ -114,6 +114,9 @@ impl Membership {
             return self.check_knows_founding_placement().map(|()| admission);
         }
         let meta = self.meta_shard_for_changes().await.map_err(join_error)?;
+        if is_restoring(&call.request) {
+            return Err(JoinError::Refused("the cluster already runs: join it without --restore".into()));
+        }
         if call.request.common != self.identity.common {
             let why = "the joining node's token keys differ from the cluster's: copy the keys/ directory from a member";
             return Err(JoinError::Refused(why.into()));
