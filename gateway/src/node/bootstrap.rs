@@ -341,7 +341,7 @@ pub(super) fn own_address(config: &Config) -> Result<String, StartError> {
 }
 
 /// Rejects a data directory that already contains data or a node identity.
-fn require_unused_directory(lock: &DataDir) -> Result<(), StartError> {
+pub(super) fn require_unused_directory(lock: &DataDir) -> Result<(), StartError> {
     let dir = lock.path();
     let what = match lock.known_identity()? {
         Some(_) if ClusterFile::read(dir)?.is_some() => "belongs to a cluster node",

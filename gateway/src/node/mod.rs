@@ -98,6 +98,8 @@ pub use bootstrap::{found_cluster, found_placed_cluster};
 pub use error::StartError;
 pub use keys::{ConfiguredFilesReport, check_files, create_dev_keys, create_keys, inspect_files};
 pub use lost_majority::Survivor;
+#[doc(hidden)]
+pub use lost_majority::{ClusterRecovery, wait_for_recovery};
 pub use membership::{convert_to_cluster, is_removed_directory};
 pub use peer_address::peer_address_mismatch;
 pub use providers::{open_provider, open_providers};

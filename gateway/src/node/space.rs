@@ -1,27 +1,35 @@
 //! The free space check for a new node. It runs before any data is written, and reports the required and available
 //! sizes.
 
+use std::path::Path;
+
 use super::error::StartError;
 use crate::config::{Config, Size};
 
 /// Checks that there is disk space for the active journal file and its reserve. A node that already has data may start
 /// with less, to serve reads.
 pub(super) fn require_disk_space_for_new_node(config: &Config) -> Result<(), StartError> {
-    let needed = config.journal.file_bytes.0.saturating_mul(1 + config.journal.reserve_files as u64);
-    let Ok(disk) = rustix::fs::statvfs(&config.data_dir) else {
-        // If the file system does not report its free space, skip the check and let the node start.
-        return Ok(());
-    };
+    let needed = journal_bytes(config);
     // A restore has already created some journal files.
     let created = std::fs::read_dir(config.data_dir.join("journal")).into_iter().flatten();
     let created: u64 = created.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
-    let available = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(created);
+    let available = available_bytes(&config.data_dir).saturating_add(created);
     if available >= needed {
         return Ok(());
     }
     let (dir, needed, available) = (config.data_dir.display(), Size(needed), Size(available >> 20 << 20));
     let what = format!("the disk of {dir} has {available} free, but a new node needs {needed} for journal files");
     Err(StartError::new(what, "free some space on that disk, or use another --data-dir"))
+}
+
+/// The space for the active journal file and its reserve.
+pub(super) fn journal_bytes(config: &Config) -> u64 {
+    config.journal.file_bytes.0.saturating_mul(1 + config.journal.reserve_files as u64)
+}
+
+/// The free space on the disk of `dir`. Unlimited if the file system does not report it, so that checks pass.
+pub(super) fn available_bytes(dir: &Path) -> u64 {
+    rustix::fs::statvfs(dir).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 #[cfg(test)]

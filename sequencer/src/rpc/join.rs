@@ -296,10 +296,10 @@ pub(super) async fn call_as_non_member(
     request: Request<Bytes>,
     timeout: Duration,
 ) -> std::result::Result<Option<Response<Bytes>>, JoinError> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host.trim_matches(['[', ']']));
+    let host = host_of(address);
     let name = ServerName::try_from(host.to_string())
         .map_err(|_| JoinError::Refused(format!("{host:?} is not a valid host name or IP address")))?;
-    let channel = connect(address, host, tls).map_err(|error| JoinError::Refused(error.to_string()))?;
+    let channel = endpoint(address, host, tls).map_err(|error| JoinError::Refused(error.to_string()))?.connect_lazy();
     let answered = tokio::time::timeout(timeout, send(channel, path, request)).await;
     match answered.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer to the join request"))) {
         Ok(answer) => Ok(Some(answer)),
@@ -312,12 +312,21 @@ pub(super) async fn call_as_non_member(
     }
 }
 
-fn connect(address: &str, host: &str, tls: Option<&PeerTls>) -> std::result::Result<Channel, tonic::transport::Error> {
+pub(super) fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host.trim_matches(['[', ']']))
+}
+
+/// With TLS, the certificate at `address` must be valid for `host`.
+pub(super) fn endpoint(
+    address: &str,
+    host: &str,
+    tls: Option<&PeerTls>,
+) -> std::result::Result<Endpoint, tonic::transport::Error> {
     let endpoint = match tls {
         Some(tls) => Endpoint::from_shared(format!("https://{address}"))?.tls_config(tls.calling_name(host))?,
         None => Endpoint::from_shared(format!("http://{address}"))?,
     };
-    Ok(endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy())
+    Ok(endpoint.connect_timeout(CONNECT_TIMEOUT))
 }
 
 async fn send(

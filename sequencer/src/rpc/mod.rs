@@ -40,6 +40,7 @@ mod peer_list;
 mod proposals;
 mod raw;
 mod reachability;
+pub(crate) mod recovery;
 mod replicas;
 mod replication;
 mod requests;

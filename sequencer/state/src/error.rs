@@ -163,6 +163,13 @@ pub enum Error {
         /// The number of missing shards.
         count: usize,
     },
+    /// A recovery from a lost majority cannot go on.
+    #[doc(hidden)]
+    #[error("{what}")]
+    Recovery {
+        /// The cause.
+        what: String,
+    },
     /// No local shard owns this hash bucket, because some of the cluster's shards are missing from this node's journal.
     #[error("no shard on this node owns bucket {0} (a hash range of conversations and users)")]
     NoOwner(Bucket),

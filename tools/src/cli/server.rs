@@ -58,6 +58,9 @@ pub struct Args {
     join: Vec<String>,
     #[command(flatten)]
     restore: RestoreArgs,
+    /// After a lost majority: wait for `skein cluster recover --nodes`, and then start
+    #[arg(long, conflicts_with_all = ["restore", "read_around_damage"])]
+    recover: bool,
     /// Read-only recovery: serve the intact parts of a corrupt data directory without changing it
     #[arg(long)]
     read_around_damage: bool,
@@ -112,10 +115,16 @@ pub fn run(mut args: Args) -> Outcome {
         runtime.shutdown_background();
         return Err(failure);
     }
+    let start = match (args.recover, args.read_around_damage) {
+        (true, _) => Start::AfterRecovery,
+        (_, true) => Start::AroundDamage,
+        _ => Start::Normal,
+    };
     runtime.block_on(async {
         let hangups = SighupListener::listen(args.sources, config.clone(), level)?;
         match config.has_role(RoleName::Core) {
-            true => serve(config, args.read_around_damage, hangups).await,
+            true => serve(config, start, hangups).await,
+            false if args.recover => Err(Failure::Usage("a standalone gateway has no data to --recover".into())),
             false => serve_standalone_gateway(config, hangups).await,
         }
     })?;
@@ -168,15 +177,15 @@ async fn restore_until_signal(config: &Config, role: Role, backup: &Backup) -> O
     }
 }
 
-async fn serve(config: Config, around_damage: bool, hangups: SighupListener) -> Result<(), Failure> {
+async fn serve(config: Config, start: Start, hangups: SighupListener) -> Result<(), Failure> {
     let mut signals = ShutdownSignals::new()?;
     let node = tokio::select! {
-        node = start_node(config.clone(), around_damage) => node?,
+        node = start_node(config.clone(), start) => node?,
         // Exit at once on a signal. No connection has been accepted yet, so there is nothing to drain.
         () = signals.next() => return Ok(()),
     };
     tokio::spawn(hangups.serve(node.reloader()));
-    let describe = if around_damage { read_only_start_message } else { start_message };
+    let describe = if start == Start::AroundDamage { read_only_start_message } else { start_message };
     print_start_message(&describe(&node, &config), &config);
     systemd::report_ready();
     let is_removed = tokio::select! {
@@ -227,8 +236,18 @@ fn log_draining(config: &Config) {
     tracing::info!("draining: {first}refusing new connections and finishing requests in progress");
 }
 
-async fn start_node(config: Config, around_damage: bool) -> Result<Node, StartError> {
-    if around_damage { Node::start_around_damage(config).await } else { Node::start(config).await }
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Start {
+    Normal,
+    AroundDamage,
+    AfterRecovery,
+}
+
+async fn start_node(config: Config, start: Start) -> Result<Node, StartError> {
+    if start == Start::AfterRecovery {
+        gateway::node::wait_for_recovery(&config).await?;
+    }
+    if start == Start::AroundDamage { Node::start_around_damage(config).await } else { Node::start(config).await }
 }
 
 struct ShutdownSignals {

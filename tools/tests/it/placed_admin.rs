@@ -149,7 +149,7 @@ fn two_survivors_recover_every_shard(operator: &mut Operator) {
     assert_fails(operator, &format!("{rehearse} --with data-3"), "was already given");
 
     let before = snapshot(&operator.path("data-6"));
-    let commands = commands_of(LOST_MAJORITY_PAGE, &["Combine several survivors"]);
+    let commands = commands_of(LOST_MAJORITY_PAGE, &["Recover onto one node"]);
     operator.run(&format!("exec <<< 'keep only node 3'\n{commands}"));
     assert!(snapshot(&operator.path("data-6")) == before, "the other survivor's directory is only read");
     operator.wait_for_node(3);

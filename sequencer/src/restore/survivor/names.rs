@@ -9,92 +9,85 @@
 //! - Memory use does not grow with the number of accounts, and an interrupted call can be repeated.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use logstore::id::{ClientMsgId, ConversationId, ShardId, TimeMs, UserId};
-use logstore::io::Disk;
+use logstore::id::{ClientMsgId, ConversationId, NodeId, ShardId, TimeMs, UserId};
 
-use crate::restore::new_history::{NewHistory, open_segments, shard_metadata, visit_table};
-use crate::shard::ReplayedShard;
-use crate::state::{ExternalIdRow, Key, NameRow, OwnRow, StateSource, name_home};
-use crate::store::{Row, SealedRows};
-use crate::{Command, Effect, Error, Result};
+use super::local::decode_row;
+use super::shards::Shards;
+use super::step::{Encoded, Pending, Rows, Step, decode, in_parallel};
+use crate::Result;
+use crate::state::{ExternalIdRow, Key, NameRow, name_home};
+use crate::store::Row;
 
 /// Corrections are written to segments once there are this many.
 const CORRECTIONS_MAX: usize = 100_000;
 
-/// Corrects the names of the shards that were `recovered` on `disk`, and records the new ends of their logs. `keys_of`
-/// returns the keys under which an account's name is looked up.
-#[doc(hidden)]
-pub fn reconcile_names(
-    disk: &Arc<dyn Disk>,
-    recovered: &mut NewHistory,
-    keys_of: fn(&str) -> Vec<String>,
-) -> Result<()> {
-    let shards: Vec<ShardId> = recovered.planted.iter().map(|planted| planted.shard).collect();
-    let Some(first) = shards.first() else { return Ok(()) };
-    let open = |shard: &ShardId| Ok((*shard, SealedRows::new(open_segments(disk, *shard)?, 0)));
-    let (rows, layout) = (shards.iter().map(open).collect::<Result<_>>()?, shard_metadata(disk, *first)?);
-    let mut names = Names { disk, recovered, layout, rows, keys_of, corrections: BTreeMap::new() };
-    shards.iter().try_for_each(|shard| names.finish_registrations(*shard))?;
+/// Returns the keys under which an account's name is looked up.
+pub(super) type NameKeys = fn(&str) -> Vec<String>;
+
+/// Corrects the names of all shards. A key that an external id gets back counts as claimed at `time`.
+pub(super) fn reconcile(shards: &Shards<'_>, keys_of: NameKeys, time: TimeMs) -> Result<()> {
+    let mut names = Names { shards, keys_of, time, corrections: BTreeMap::new() };
+    shards.table.live().try_for_each(|shard| names.finish_registrations(shard))?;
     // Free the names first, because an account may need one of them.
     let checks: [(Key, Check<'_>); 3] = [
-        (Key::Name(String::new()), Names::check_name),
-        (Key::User(UserId(0)), Names::check_account),
-        (Key::ExternalId(UserId(0)), Names::check_external_id),
+        (Key::Name(String::new()), Names::check_names),
+        (Key::User(UserId(0)), Names::check_accounts),
+        (Key::ExternalId(UserId(0)), Names::check_external_ids),
     ];
     for (table, check) in checks {
-        shards.iter().try_for_each(|shard| names.check_table(*shard, &table, check))?;
+        shards.table.live().try_for_each(|shard| names.check_table(shard, table.encode()[0], check))?;
         names.store_corrections()?;
     }
     Ok(())
 }
 
-type Check<'a> = fn(&mut Names<'a>, (Key, Row)) -> Result<()>;
+/// Checks one page of a table. It loads the rows that the page refers to together, since they may be on other nodes.
+type Check<'a> = fn(&mut Names<'a>, Vec<(Key, Row)>) -> Result<()>;
 
 struct Names<'a> {
-    disk: &'a Arc<dyn Disk>,
-    recovered: &'a mut NewHistory,
-    /// One shard's metadata, for its table of hash buckets.
-    layout: OwnRow,
-    rows: BTreeMap<ShardId, SealedRows>,
-    keys_of: fn(&str) -> Vec<String>,
+    shards: &'a Shards<'a>,
+    keys_of: NameKeys,
+    time: TimeMs,
     corrections: BTreeMap<String, NameRow>,
 }
 
 impl<'a> Names<'a> {
-    /// Applies the effects of registrations that wait in the outboxes of `from`, and the effects before them. When the
+    /// Applies the effects of registrations that wait in the outboxes of `shard`, and the effects before them. When the
     /// node delivers them again, they are duplicates.
-    fn finish_registrations(&mut self, from: ShardId) -> Result<()> {
-        let outboxes: Vec<_> = ReplayedShard::open(self.disk, from)?.read_state(|state| {
-            state.outbox_targets().into_iter().filter_map(|to| Some((to, state.outbox(to, usize::MAX)?))).collect()
-        });
-        let registers = |effect: &Effect| matches!(effect, Effect::CreateAccount { .. } | Effect::HoldName { .. });
-        for (to, (incarnation, first, effects)) in outboxes {
-            let Some(last) = effects.iter().rposition(registers) else { continue };
-            let mut target = ReplayedShard::open(self.disk, to)?;
-            let applied = target.read_state(|state| state.inbox(from)).map_or(0, |inbox| inbox.last);
-            if first + last as u64 > applied {
-                for (first, effect) in (first..).zip(effects).take(last + 1) {
-                    target.execute(&Command::Effects { from, incarnation, first, effects: vec![effect] })?;
-                }
-                self.seal(to, target)?;
-            }
+    fn finish_registrations(&self, shard: ShardId) -> Result<()> {
+        let next = |after| decode::<Option<Pending>>(&self.shards.run(shard, Step::Registrations { shard, after })?);
+        let mut after = None;
+        while let Some(pending) = next(after)? {
+            after = Some(pending.to);
+            self.shards.run(pending.to, Step::Deliver(pending))?;
         }
         Ok(())
     }
 
-    fn check_table(&mut self, shard: ShardId, table: &Key, check: Check<'a>) -> Result<()> {
-        visit_table(open_segments(self.disk, shard)?, table, |row| {
-            check(self, row)?;
-            if self.corrections.len() >= CORRECTIONS_MAX { self.store_corrections() } else { Ok(()) }
-        })
+    fn check_table(&mut self, shard: ShardId, table: u8, check: Check<'a>) -> Result<()> {
+        let mut after = None;
+        loop {
+            let rows: Rows;
+            (rows, after) = decode(&self.shards.run(shard, Step::Scan { shard, table, after })?)?;
+            check(self, rows.iter().map(decode_row).collect::<Result<_>>()?)?;
+            if self.corrections.len() >= CORRECTIONS_MAX {
+                self.store_corrections()?;
+            }
+            if after.is_none() {
+                return Ok(());
+            }
+        }
     }
 
-    fn check_name(&mut self, row: (Key, Row)) -> Result<()> {
-        let (Key::Name(key), Row::Name(row)) = row else { return Ok(()) };
-        let is_held = row.confirmed || row.claimed > TimeMs(0);
-        if is_held && self.load(ConversationId::system(row.user), &Key::User(row.user))?.is_none() {
+    fn check_names(&mut self, page: Vec<(Key, Row)>) -> Result<()> {
+        let held = Vec::from_iter(page.into_iter().filter_map(|row| match row {
+            (Key::Name(key), Row::Name(row)) if row.confirmed || row.claimed > TimeMs(0) => Some((key, row)),
+            _ => None,
+        }));
+        let accounts =
+            self.load(held.iter().map(|(_, row)| (ConversationId::system(row.user), Key::User(row.user))))?;
+        for (key, row) in held.into_iter().filter(|(_, row)| !accounts.contains_key(&Key::User(row.user))) {
             // A claim that has expired, and that no retry of the lost registration matches.
             let request = ClientMsgId(!row.request.0);
             self.corrections.insert(key, NameRow { request, confirmed: false, claimed: TimeMs(0), ..row });
@@ -102,68 +95,71 @@ impl<'a> Names<'a> {
         Ok(())
     }
 
-    fn check_account(&mut self, row: (Key, Row)) -> Result<()> {
-        let (Key::User(user), Row::User(account)) = row else { return Ok(()) };
-        for key in (self.keys_of)(&account.name).into_iter().filter(|_| account.is_there()) {
-            let request = match self.load(name_home(&key), &Key::Name(key.clone()))? {
-                Some(Row::Name(row)) if row.confirmed && row.user == user => break,
-                Some(Row::Name(row)) if row.confirmed => continue,
-                Some(Row::Name(row)) if row.user == user => row.request,
-                _ => ClientMsgId(user.0.into()),
-            };
-            self.corrections.insert(key, NameRow { user, request, confirmed: true, claimed: account.created });
+    fn check_accounts(&mut self, page: Vec<(Key, Row)>) -> Result<()> {
+        let accounts = Vec::from_iter(page.into_iter().filter_map(|row| match row {
+            (Key::User(user), Row::User(row)) if row.is_there() => Some((user, row.created, (self.keys_of)(&row.name))),
+            _ => None,
+        }));
+        let names = self.load_names(accounts.iter().flat_map(|(.., keys)| keys))?;
+        for (user, claimed, keys) in accounts {
+            for key in keys {
+                let request = match names.get(&key) {
+                    Some(row) if row.confirmed && row.user == user => break,
+                    Some(row) if row.confirmed => continue,
+                    Some(row) if row.user == user => row.request,
+                    _ => ClientMsgId(user.0.into()),
+                };
+                self.corrections.insert(key, NameRow { user, request, confirmed: true, claimed });
+            }
         }
         Ok(())
     }
 
-    fn check_external_id(&mut self, row: (Key, Row)) -> Result<()> {
-        let (Key::ExternalId(user), Row::ExternalId(ExternalIdRow { id })) = row else { return Ok(()) };
-        let key = ExternalIdRow::name_key(&id);
-        if !id.is_empty() && !self.names_account_with_id(&key, &id)? {
-            let row = NameRow { user, request: ClientMsgId(0), confirmed: true, claimed: self.layout.time };
-            self.corrections.insert(key, row);
+    /// The key of an external id must lead to an account that has this id.
+    fn check_external_ids(&mut self, page: Vec<(Key, Row)>) -> Result<()> {
+        let ids = Vec::from_iter(page.into_iter().filter_map(|row| match row {
+            (Key::ExternalId(user), Row::ExternalId(ExternalIdRow { id })) if !id.is_empty() => {
+                Some((ExternalIdRow::name_key(&id), user, id))
+            }
+            _ => None,
+        }));
+        let names = self.load_names(ids.iter().map(|(key, ..)| key))?;
+        let held =
+            self.load(names.values().map(|row| (ConversationId::system(row.user), Key::ExternalId(row.user))))?;
+        for (key, user, id) in ids {
+            let found = names.get(&key).and_then(|row| held.get(&Key::ExternalId(row.user)));
+            if !matches!(found, Some(Row::ExternalId(row)) if row.id == id) {
+                let row = NameRow { user, request: ClientMsgId(0), confirmed: true, claimed: self.time };
+                self.corrections.insert(key, row);
+            }
         }
         Ok(())
     }
 
-    /// Whether the `key` of the external id `id` leads to an account that has this id.
-    fn names_account_with_id(&self, key: &str, id: &str) -> Result<bool> {
-        let Some(Row::Name(NameRow { user, .. })) = self.load(name_home(key), &Key::Name(key.to_owned()))? else {
-            return Ok(false);
-        };
-        let held = self.load(ConversationId::system(user), &Key::ExternalId(user))?;
-        Ok(matches!(held, Some(Row::ExternalId(row)) if row.id == id))
+    fn load_names<'k>(&self, keys: impl Iterator<Item = &'k String>) -> Result<BTreeMap<String, NameRow>> {
+        let name = |row| if let (Key::Name(key), Row::Name(row)) = row { Some((key, row)) } else { None };
+        Ok(self.load(keys.map(|key| (name_home(key), Key::Name(key.clone()))))?.into_iter().filter_map(name).collect())
     }
 
-    /// Reads a row from the shard that owns `home`.
-    fn load(&self, home: ConversationId, key: &Key) -> Result<Option<Row>> {
-        let shard = self.shard_of(home);
-        let rows = self.rows.get(&shard).ok_or(Error::NoSuchShard(shard))?;
-        rows.load(key).map_err(|source| Error::SealedState { shard, source })
-    }
-
-    fn shard_of(&self, home: ConversationId) -> ShardId {
-        self.layout.shard_of(home.bucket()).expect("the table of a shard with a history covers every bucket")
+    /// Reads each row from the shard that owns the conversation beside its key.
+    fn load(&self, keys: impl Iterator<Item = (ConversationId, Key)>) -> Result<BTreeMap<Key, Row>> {
+        let mut by_node = BTreeMap::<NodeId, Vec<_>>::new();
+        for (home, key) in keys {
+            let shard = self.shards.table.owner(home.bucket());
+            by_node.entry(self.shards.node_of(shard)?).or_default().push((shard, Encoded(key.encode().into())));
+        }
+        let found =
+            in_parallel(by_node, |(node, keys)| decode::<Rows>(&self.shards.sites[&node].run(Step::Load(keys))?))?;
+        found.iter().flatten().map(decode_row).collect()
     }
 
     fn store_corrections(&mut self) -> Result<()> {
-        let mut by_shard = BTreeMap::<ShardId, Vec<_>>::new();
+        let mut by_shard = BTreeMap::<ShardId, Rows>::new();
         for (key, row) in std::mem::take(&mut self.corrections) {
-            by_shard.entry(self.shard_of(name_home(&key))).or_default().push((key, row));
+            let rows = by_shard.entry(self.shards.table.owner(name_home(&key).bucket())).or_default();
+            rows.push((Encoded(Key::Name(key).encode().into()), Encoded(Row::Name(row).encode().into())));
         }
-        for (shard, corrections) in by_shard {
-            let mut replica = ReplayedShard::open(self.disk, shard)?;
-            replica.change_state(|state| corrections.into_iter().for_each(|(key, row)| state.overwrite_name(key, row)));
-            replica.execute(&Command::Probe)?;
-            self.seal(shard, replica)?;
-        }
-        Ok(())
-    }
-
-    fn seal(&mut self, shard: ShardId, replica: ReplayedShard) -> Result<()> {
-        let planted = self.recovered.planted.iter_mut().find(|planted| planted.shard == shard);
-        planted.ok_or(Error::NoSuchShard(shard))?.sealed = replica.seal()?;
-        self.rows.insert(shard, SealedRows::new(open_segments(self.disk, shard)?, 0));
-        Ok(())
+        let store = |(shard, rows)| self.shards.run(shard, Step::OverwriteNames { shard, rows }).map(drop);
+        by_shard.into_iter().try_for_each(store)
     }
 }

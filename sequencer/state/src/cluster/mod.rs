@@ -23,7 +23,7 @@
 //!
 //! | Module | Decides |
 //! |---|---|
-//! | `founding` | The placement of a new cluster |
+//! | `founding`, `refounding` | The placement of a new cluster, and of a recovered one |
 //! | `targets`, `balancer`, `load` | The nodes that should hold and lead each shard |
 //! | `schedule` | Which moves run now, and which nodes are silent |
 //! | `shard_plan` | The roles of a shard's replicas at each step of a move |
@@ -66,6 +66,7 @@ pub mod plants;
 mod progress;
 #[doc(hidden)]
 pub mod redundancy;
+mod refounding;
 mod refusal;
 mod report;
 #[doc(hidden)]

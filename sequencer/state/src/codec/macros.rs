@@ -22,7 +22,7 @@ macro_rules! layout {
                     $(Format::write(format_of!($($format)?), &self.$field, out);)*
                 }
 
-                fn read_from(f: &mut Fields<'_>) -> Result<Self, Malformed> {
+                fn read_from(f: &mut Fields<'_>) -> ::std::result::Result<Self, Malformed> {
                     Ok(Self { $($field: Format::read(format_of!($($format)?), f)?),* })
                 }
 
@@ -86,7 +86,7 @@ macro_rules! layouts {
                 }
 
                 #[allow(unused_variables)]
-                fn read_layout(tag: u8, f: &mut Fields<'_>) -> Result<Option<Self>, Malformed> {
+                fn read_layout(tag: u8, f: &mut Fields<'_>) -> ::std::result::Result<Option<Self>, Malformed> {
                     match tag {
                         $($($tag => {
                             $($(let $field = Format::read(format_of!($($format)?), f)?;)*)?
@@ -120,7 +120,7 @@ macro_rules! layouts {
                     self.write_layout(out);
                 }
 
-                fn read_from(f: &mut Fields<'_>) -> Result<Self, Malformed> {
+                fn read_from(f: &mut Fields<'_>) -> ::std::result::Result<Self, Malformed> {
                     Self::read_layout(f.u8()?, f)?.map_or_else(|| f.expected($unknown), Ok)
                 }
 

@@ -158,12 +158,12 @@ Examples:
 After the upgrade, older releases refuse the data and there is no rollback. If the upgrade is interrupted, run
 it again. The exit code is 3 if it is refused. See docs/operations/upgrade.md for all steps.")]
     Upgrade(upgrade::Args),
-    /// Last resort after a lost majority: make one stopped node a new cluster, which may lose acknowledged data
+    /// Last resort after a lost majority: make the survivors a new cluster, which may lose acknowledged data
     #[command(after_help = "\
 Examples:
-  skein cluster recover --config skein.toml --dry-run  # on each surviving node, to find the newest logs
-  skein cluster recover --config skein.toml            # on that node only
-  skein cluster recover --config skein.toml --with /mnt/data-4 --with /mnt/data-5  # if no node has every shard
+  skein server --config skein.toml --recover  # on each survivor, and on an empty node for each lost one
+  skein cluster recover --config skein.toml --nodes 10.0.0.1:7402,10.0.0.2:7402,10.0.0.3:7402
+  skein cluster recover --config skein.toml --with /mnt/data-4  # instead: put all shards on this stopped node
 
 The command states what may be lost, and asks for a typed confirmation. If it is interrupted, run it again.
 See docs/operations/lost-majority.md for all steps.")]

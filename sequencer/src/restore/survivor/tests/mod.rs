@@ -1,18 +1,29 @@
 //! Recoveries of a node whose two shards' logs end at different moments, in the middle of a membership change.
 
-use logstore::id::{ClientMsgId, ConversationId, ReplicaId, Term};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use logstore::id::{
+    ClientMsgId, ConversationId, HistoryId, LogId, LogIndex, NodeId, ReplicaId, ShardId, Term, TimeMs, UserId,
+};
+use logstore::io::Disk;
 use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::{Entry, EntryKind, Journal, JournalOptions};
 use openraft::BasicNode;
 
+use super::local::may_lack_erasure;
 use super::*;
 use crate::raft::membership::encode_membership;
 use crate::raft::types::RaftMembership;
 use crate::restore::bootstrap::{self, NewShards, wait_until_durable};
+use crate::restore::new_history::{self, open_all_segments, open_segments};
+use crate::restore::{causality, erasure};
 use crate::shard::ReplayedShard;
-use crate::state::{Key, StateSource, name_home};
+use crate::state::{ErasedRow, Key, StateSource, name_home};
 use crate::store::{Row, SealedRows};
 use crate::{AccountSeed, Batch, Command, Effect, Error};
+
+mod in_place;
 
 const SURVIVOR: NodeId = NodeId(2);
 const NEW_HISTORY: HistoryId = HistoryId(8);

@@ -1,22 +1,27 @@
-//! Runs the procedure of `docs/operations/lost-majority.md` as written, on a cluster that has lost two of three nodes.
+//! Recovers a cluster that has lost two of three nodes onto its survivor alone.
 
 use skein_test_support::wait_for_blocking;
 
-use crate::support::manual::{Operator, commands_of};
+use super::assert_fails;
+use crate::support::manual::Operator;
 use crate::support::search::{found_in_files, secret};
 use crate::support::test_node::snapshot;
 
-const PAGE: &str = include_str!("../../../docs/operations/lost-majority.md");
+const DRY_RUN: &str = "skein cluster recover --config node-2.toml --dry-run";
+const START_SURVIVOR: &str = "
+mkdir -p -m 700 data-2/media
+for n in 1 3; do [ ! -d data-$n/media/kept ] || cp -a data-$n/media/kept data-2/media/; done
+skein server --config node-2.toml &";
+const ADD_NODES: &str = "
+for n in 1 3; do
+  mv data-$n data-$n.old && mkdir -m 700 data-$n && cp -a data-2/keys data-$n/
+  skein server --config node-$n.toml --join 127.0.0.1:7522 &
+done";
 const CONFIRMATION: &str = "keep only node 2";
 
-/// The manual's recovery command, with `typed` as the operator's answer.
+/// The recovery command, with `typed` as the operator's answer.
 fn recover(typed: &str) -> String {
-    format!("exec <<< '{typed}'\n{}", commands_of(PAGE, &["Recover"]))
-}
-
-fn assert_fails(operator: &mut Operator, commands: &str, cause: &str) {
-    let (has_succeeded, output) = operator.try_run(commands);
-    assert!(!has_succeeded && output.contains(cause), "{commands}\n{output}");
+    format!("exec <<< '{typed}'\nskein cluster recover --config node-2.toml")
 }
 
 #[test]
@@ -27,11 +32,11 @@ fn one_survivor_becomes_a_new_cluster_that_others_join_and_old_nodes_cannot_ente
     assert_eq!(operator.texts("data-2"), ["one"]);
     assert_fails(&mut operator, &recover(CONFIRMATION), "is in use");
     ["data-2", "data-3"].into_iter().for_each(|dir| operator.kill_node(dir));
-    assert!(operator.follow(PAGE, &["Choose a survivor"]).contains("WARNING: node 1 seems to be running"));
+    assert!(operator.run(DRY_RUN).contains("WARNING: node 1 seems to be running"));
     operator.kill_node("data-1");
 
     let before = snapshot(&operator.path("data-2"));
-    let rehearsal = operator.follow(PAGE, &["Choose a survivor"]);
+    let rehearsal = operator.run(DRY_RUN);
     assert!(rehearsal.contains("1,2,3") && rehearsal.contains("even if it was acknowledged"), "{rehearsal}");
     assert!(!rehearsal.contains("WARNING"), "{rehearsal}");
     assert_fails(&mut operator, &recover("yes"), "nothing was changed");
@@ -45,10 +50,10 @@ fn one_survivor_becomes_a_new_cluster_that_others_join_and_old_nodes_cannot_ente
     assert!(operator.run(&recover("")).contains("is now the only node"));
     assert!(operator.run(&recover(CONFIRMATION)).contains("nothing to recover"));
 
-    operator.follow(PAGE, &["Start the survivor"]);
+    operator.run(START_SURVIVOR);
     operator.wait_for_node(2);
     assert_fails(&mut operator, "skein server --config node-1.toml", "cluster");
-    operator.follow(PAGE, &["Add nodes"]);
+    operator.run(ADD_NODES);
     operator.wait_for_three_voters();
     assert_eq!(operator.download("data-1", &media), "quack");
     operator.kill_node("data-2");
@@ -81,7 +86,7 @@ fn a_survivor_whose_logs_end_at_different_moments_repeats_erasures_and_delivers_
     let output = operator.run(&recover(CONFIRMATION));
     assert!(output.contains("- Skipped") && output.contains("is repeated on every shard"), "{output}");
 
-    operator.follow(PAGE, &["Start the survivor"]);
+    operator.run(START_SURVIVOR);
     operator.wait_for_node(2);
     operator.create_users("data-2", late);
     late.iter().for_each(|name| drop(operator.run(&format!("skein token mint {name} --data-dir data-2"))));
