@@ -224,7 +224,8 @@ impl Operator {
 
     /// Cuts the power of the node that is being changed, of a shard's leader, or of all nodes.
     async fn kill_a_participant(&mut self, subject: NodeId) {
-        let shards = self.cluster.all_shards();
+        let splitting = self.cluster.newest_map().and_then(|map| Some(map.splits().waiting.first()?.parent));
+        let shards = splitting.map_or_else(|| self.cluster.all_shards(), |parent| vec![parent, ShardId::META]);
         let mut victims = match Simulation::draw() as usize % (shards.len() + 2) {
             0 => self.cluster.nodes().to_vec(),
             1 => vec![subject],
