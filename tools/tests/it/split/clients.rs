@@ -49,6 +49,8 @@ fn clients_miss_nothing_through_two_splits_whether_connected_or_offline() {
             reader.control().watch_presence(&[alice_id]).unwrap();
             let ends = SENDERS * traffic.groups.len();
             readers.push(tokio::spawn(async move { (read_to_the_end(&mut reader, ends).await, reader) }));
+        }
+        for server in &servers {
             senders.push(tokio::spawn(traffic.clone().send_without_retries(server.clone())));
             senders.push(tokio::spawn(traffic.clone().send_in(caught_up_session(server, &traffic.token).await)));
         }
