@@ -19,6 +19,7 @@ use crate::{Clock, Command, Error, Freshness, Level, Outcome, Proposal, Proposal
 /// One data shard of the cluster. It uses this node's replica if there is one, and otherwise those of other nodes.
 pub struct ShardHandle {
     id: ShardId,
+    created: Instant,
     local: ArcSwapOption<Shard>,
     pub(super) directory: Arc<ReplicaDirectory>,
     pub(super) proposals: Arc<RemoteProposer>,
@@ -33,12 +34,25 @@ impl ShardHandle {
             directory.set_nodes(vec![context.options.node]);
         }
         let proposals = RemoteProposer::new(id, directory.clone(), context.clone());
-        Arc::new(ShardHandle { id, local: ArcSwapOption::new(local), directory, proposals, context: context.clone() })
+        Arc::new(ShardHandle {
+            id,
+            created: Instant::runtime_now(),
+            local: ArcSwapOption::new(local),
+            directory,
+            proposals,
+            context: context.clone(),
+        })
     }
 
     /// The shard's id.
     pub fn id(&self) -> ShardId {
         self.id
+    }
+
+    /// How long ago this process learned that the shard exists.
+    #[doc(hidden)]
+    pub fn known_for(&self) -> Duration {
+        Instant::runtime_now() - self.created
     }
 
     /// This node's replica of the shard, if one serves now.

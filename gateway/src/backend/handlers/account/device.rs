@@ -18,6 +18,9 @@ use crate::wire::body::{encode, parse};
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
+/// How long devices take to come back after a split: the pause, and the spread of their reconnects.
+const RECONNECT_AFTER_SPLIT: Duration = Duration::from_secs(4);
+
 pub(crate) async fn list(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::ListDevices = parse(body)?;
     let user = target_user(caller, request.user)?;
@@ -74,6 +77,7 @@ pub(crate) async fn close(core: &LocalCore, caller: Caller, body: Bytes) -> Answ
         request.connection = caller.connection.0;
     }
     let user = UserId(request.user);
+    wait_for_devices_after_split(core, user).await;
     let connected = cluster_devices(core, user).await.into_iter();
     let (closing, staying): (Vec<Device>, Vec<Device>) = connected
         .map(|device| convert::device_of(device, GatewayId(0)))
@@ -85,6 +89,14 @@ pub(crate) async fn close(core: &LocalCore, caller: Caller, body: Bytes) -> Answ
     let names = names_to_sign_out(&request, &closing, &staying);
     core.services().accounts.sign_out_devices(user, &names, spared).await?;
     Ok(encode(&proto::ClosedDevices { closed }))
+}
+
+/// A split of the user's home shard disconnects their devices, which must not let them escape being signed out.
+async fn wait_for_devices_after_split(core: &LocalCore, user: UserId) {
+    let home = core.sequencer().handle_of(ConversationId::system(user));
+    if core.sequencer().shard_table().parent(home.id()).is_some() {
+        tokio::time::sleep(RECONNECT_AFTER_SPLIT.saturating_sub(home.known_for())).await;
+    }
 }
 
 /// The devices that a request leaves without a connection. A device that the request names need not be connected.
