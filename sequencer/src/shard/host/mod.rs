@@ -190,8 +190,8 @@ impl Sequencer {
 
     /// The replicas that served on this node when this method was first called, in order of shard id.
     ///
-    /// This method and the next four suit only a node that has a replica of every shard. [`Sequencer::handles`] works on
-    /// any node.
+    /// This method and the next four suit only a node that has a replica of every shard, while no shard is split.
+    /// [`Sequencer::handles`] works on any node.
     pub fn shards(&self) -> &[Arc<Shard>] {
         self.pinned_replicas.get_or_init(|| self.local_replicas())
     }

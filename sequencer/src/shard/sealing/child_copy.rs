@@ -62,13 +62,17 @@ impl ChildCopy {
         options: &SealingOptions,
         pauses_compaction: bool,
     ) -> Result<bool> {
+        let core = self.parent.core.clone();
+        let should_continue = move || {
+            !core.is_stopped() && core.sealing().awaited.load(Ordering::Acquire) <= usize::from(pauses_compaction)
+        };
+        // The first count reads much and writes nothing, so it must not keep other shards from sealing.
+        let (counted, should_count) = (set.clone(), should_continue.clone());
+        self.run_blocking(move |copy| copy.progress.lock().census.advance(&counted, &should_count)).await?;
         let turn = (!pauses_compaction).then(|| options.turns.acquire_preemptible_permit());
         let mut turn = OptionFuture::from(turn).await.flatten();
         let (set, mut pacer) = (set.clone(), RateLimiter::new(options.bytes_per_second));
         self.run_blocking(move |copy| {
-            let core = &copy.parent.core;
-            let pauses = || core.sealing().awaited.load(Ordering::Acquire);
-            let should_continue = || !core.is_stopped() && pauses() <= usize::from(pauses_compaction);
             let mut pace = |bytes| {
                 turn.iter_mut().for_each(|turn| turn.yield_to_waiters());
                 pacer.spend(bytes);

@@ -51,8 +51,12 @@ pub(crate) async fn run(shard: Arc<Shard>, options: SealingOptions) {
             runtime::sleep(SYNC_POLL_INTERVAL).await;
             continue;
         }
-        let Some(turn) = options.turns.take().await else { return };
-        let made = seal_on_blocking_thread(&shard, &frozen, options.bytes_per_second).await;
+        // Senders wait for the last segment of a retired shard, so it waits for no other shard's.
+        let (turn, bytes_per_second) = match shard.is_retired() {
+            true => (None, u64::MAX),
+            false => (options.turns.take().await, options.bytes_per_second),
+        };
+        let made = seal_on_blocking_thread(&shard, &frozen, bytes_per_second).await;
         drop(turn);
         match made {
             Ok(()) => finish_seal(&shard, sealing, frozen.generation).await,

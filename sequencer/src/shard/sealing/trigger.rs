@@ -43,12 +43,14 @@ pub(crate) struct SealPolicy {
     pub(crate) age_ms: u64,
 }
 
-/// Proposes a `Seal` command for one shard whenever one is due, until the shard stops or retires.
+/// Proposes a `Seal` command for one shard whenever one is due, until the shard stops.
 pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
     let mut current = shard.read(|state, _| Generation { number: state.generation(), began: state.time() });
     let mut log_time = LogTimeMonitor::default();
-    while !shard.core.is_stopped() && !shard.is_retired() {
-        log_time.check(&shard).await;
+    while !shard.core.is_stopped() {
+        if !shard.is_retired() {
+            log_time.check(&shard).await;
+        }
         let (number, now, record_bytes) =
             shard.read(|state, _| (state.generation(), state.time(), state.unsealed_bytes()));
         // Use the current time for the meta shard (which holds the cluster map), because its log time does not advance
@@ -61,7 +63,7 @@ pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
         let holds_back = shard.journal.is_held_back_by(shard.id());
         let is_stuck = shard.core.sealing().is_stuck();
         let weight = SealInputs { entry_bytes: shard.core.generation_bytes(), record_bytes, holds_back, is_stuck };
-        if shard.leads() && is_seal_due(current, now, weight, when) {
+        if shard.leads() && !shard.is_retired() && is_seal_due(current, now, weight, when) {
             propose_seal(&shard, number).await;
         } else {
             let _ =

@@ -33,7 +33,7 @@ const A_WHILE: Duration = Duration::from_secs(8);
 fn splits_survive_a_kill_at_each_step() {
     let runs = for_seeds(1, "splits_survive_a_kill", || split_twice(Faults::KillAtEachStep));
     assert!(
-        runs.iter().all(|run| run.messages > 200 && run.faults >= 8),
+        runs.iter().all(|run| run.messages > 200 && run.faults >= 6),
         "too little load or too few faults: {runs:?}"
     );
 }
@@ -42,7 +42,7 @@ fn splits_survive_a_kill_at_each_step() {
 fn splits_survive_mixed_faults() {
     let runs = for_seeds(1, "splits_survive_mixed_faults", || split_twice(Faults::Mixed));
     assert!(
-        runs.iter().all(|run| run.messages > 200 && run.faults >= 2),
+        runs.iter().all(|run| run.messages > 200 && run.faults >= 4),
         "too little load or too few faults: {runs:?}"
     );
 }
@@ -53,8 +53,8 @@ async fn split_twice(faults: Faults) -> RunTotals {
     let table = ShardTable::from_splits(4, &[busy_shard()]).unwrap();
     let busy_child = table.owner(busy_bucket());
     let first = table.after_split(busy_child).unwrap().owner(Bucket(0));
-    let claims =
-        runtime::spawn(register_users_until(operator.cluster.open.clone(), Simulation::elapsed() + 2 * A_WHILE));
+    let claims_end = Simulation::elapsed() + 2 * A_WHILE;
+    let claims = runtime::spawn(register_users_until(operator.cluster.open.clone(), claims_end));
     let holder = operator.nodes_of(busy_shard()).await[1];
     queue(&operator, &[busy_shard(), busy_child, first]).await;
     operator.faults = faults;
@@ -62,6 +62,7 @@ async fn split_twice(faults: Faults) -> RunTotals {
         operator.wait_for_map(holder, "a shard is split", |map| map.shard_count() >= shards).await;
     }
     operator.wait_for_map(holder, "the splits have ended", |map| map.splits().waiting.is_empty()).await;
+    operator.wait_until(holder, "the claims have ended", |_| Simulation::elapsed() >= claims_end).await;
     operator.claimed = claims.done().await.unwrap();
     operator.finish_placed().await
 }

@@ -12,8 +12,8 @@
 //! - Copies are discarded only according to a cluster map that is at least as new as this process.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -33,6 +33,7 @@ use crate::shard::Shard;
 use crate::shard::host::opening::ShardOpener;
 use crate::shard::host::replicas::running::Inheritance;
 use crate::shard::sealing::{ChildCopy, CompactionPause, SealingOptions};
+use crate::state::SharedWindow;
 use crate::store::staging::Staging;
 use crate::{Error, Result, ShardTable, runtime};
 
@@ -54,6 +55,8 @@ struct LocalSplit<'a> {
     has_prepared: bool,
     /// Held while the parent is about to retire, so that no large segment appears that would need copying.
     pause: Option<CompactionPause>,
+    /// The retired parent's dedup window.
+    window: OnceLock<SharedWindow>,
 }
 
 impl Membership {
@@ -153,6 +156,7 @@ impl Membership {
             copied: None,
             has_prepared: false,
             pause: None,
+            window: OnceLock::new(),
         };
         while !parent.is_stopped() && !split.children.is_empty() {
             let mut published = pin!(parent.core.sealing().segments_published_notifier().notified());
@@ -289,7 +293,7 @@ impl LocalSplit<'_> {
         // An older marker may have come back with an old copy of the data directory. The child then asks its peers.
         if self.has_prepared {
             assignments.lock().created.insert((child.id, replica));
-            let window = self.parent.core.share_window();
+            let window = self.window.get_or_init(|| self.parent.core.share_window()).clone();
             replicas
                 .inheritances
                 .lock()

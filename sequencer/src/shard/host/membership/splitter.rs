@@ -39,6 +39,8 @@ const UNSEALED_BYTES_MAX: u64 = 1 << 20;
 const SEALS_MAX: usize = 8;
 /// How long an attempt waits for a replica that does not answer. The parent serves meanwhile, but does not compact.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The same for a replica that answers, but has not copied the latest seal.
+const COPY_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The delay after a failed attempt, which may have cost senders a hold.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the followers of a retired parent leave the remaining steps to its leader.
@@ -130,13 +132,17 @@ impl Splitter<'_> {
 
     async fn until_copied(&self, node: NodeId, seal: u64) -> Result<(), String> {
         let handle = self.router.handle(self.parent.id()).ok_or("this node does not know the shard")?;
-        let mut answered_at = Instant::runtime_now();
+        let began = Instant::runtime_now();
+        let mut answered_at = began;
         loop {
             if !self.membership.placed_map().is_some_and(|map| self.is_first_in(&map) && map.is_prepared(self.split)) {
                 return Err("it was cancelled, or the shard must move first".to_owned());
             }
             match handle.copied_upto_on(node).await {
                 Some(copied) if copied >= seal => return Ok(()),
+                Some(_) if answered_at - began >= COPY_WAIT_MAX => {
+                    return Err(format!("node {node} is slow to copy it"));
+                }
                 Some(_) => answered_at = Instant::runtime_now(),
                 None if is_planted(InjectedBug::RetireWithoutAllVoters) => return Ok(()),
                 None if Instant::runtime_now() - answered_at < SILENCE_MAX => {}
