@@ -16,7 +16,7 @@ fn snapshot(fill: impl FnOnce(&mut [ReplayedShard; 2])) -> Vec<Arc<SegmentSet>> 
     for shard in &mut shards {
         let table = ShardTable::even(2).ranges();
         shard.execute(&Command::Init { history: HistoryId(1), incarnation: 1, table_epoch: 1, table }).unwrap();
-        shard.execute(&Command::Level(Level::NEWEST)).unwrap();
+        (2..=Level::NEWEST.0).for_each(|level| shard.execute(&Command::Level(Level(level))).unwrap());
     }
     fill(&mut shards);
     for shard in shards {

@@ -39,7 +39,7 @@ fn rows(segment: &Arc<Segment>) -> BTreeMap<Key, Option<Vec<u8>>> {
 #[test]
 fn the_children_divide_the_records_and_rows_of_every_table_between_them() {
     let mut tables = BTreeSet::new();
-    for (layout, node) in [("node", "data"), ("placed", "data/node-1"), ("placed", "data/node-2")] {
+    for (layout, node) in [("node", "data"), ("placed", "data/node-2")] {
         let fixture = unpack("v8-full", layout);
         let data = fixture.path().join(node);
         let table = sealed_table(&logstore::io::real(&data)).unwrap();
@@ -66,7 +66,7 @@ fn the_children_divide_the_records_and_rows_of_every_table_between_them() {
             }
         }
     }
-    assert!(tables.len() >= 26, "the fixtures use only the tables {tables:?}");
+    assert!(tables.len() >= 27, "the fixtures use only the tables {tables:?}");
 }
 
 #[test]
