@@ -67,6 +67,7 @@ fixture_tests! {
     level_6 = "v6-full";
     level_7 = "v7-full";
     level_8 = "v8-full";
+    level_9 = "v9-full";
 }
 
 #[test]
@@ -82,6 +83,23 @@ fn a_cluster_of_level_7_keeps_its_placement_and_gives_the_same_answers() {
 #[test]
 fn a_cluster_of_level_8_keeps_its_placement_and_gives_the_same_answers() {
     assert_placed_fixture_opens("v8-full");
+}
+
+#[test]
+fn a_cluster_of_level_9_finishes_its_split_and_gives_the_same_answers() {
+    let fixture = unpack("v9-full", "placed");
+    let mut cluster = start_fixture_with(fixture.path(), &["-n", "4", "--replicas", "3", "--plain"]);
+    let status = cluster.env.admin(&["cluster", "status", "--wait"]).remove(0);
+    let shards: Vec<_> = status["shards"].as_array().unwrap().iter().map(|row| row["shard"].clone()).collect();
+    assert_eq!(shards, [3, 4, 5, 6, 7]);
+    assert_every_node_answers(&mut cluster, fixture.path());
+}
+
+#[test]
+fn backups_and_exports_of_split_shards_of_level_9_give_the_same_answers() {
+    let fixture = unpack("v9-full", "placed");
+    assert_backups_restore(fixture.path());
+    assert_fixture_exports_can_be_imported(fixture.path());
 }
 
 fn assert_placed_fixture_opens(name: &str) {
