@@ -9,7 +9,6 @@ from link import Lane
 from waiting import NotYet, eventually
 from world import World
 
-from .server import split_shards
 from .syntax import IN_CONVERSATION, expand, step
 
 FILE_TYPE = "application/pdf"
@@ -52,7 +51,7 @@ def send_messages(world: World, user: str, texts: str, name: str | None) -> None
 @step(r"every shard splits while (\w+) sends (.+?)" + IN_CONVERSATION)
 def send_during_splits(world: World, user: str, texts: str, name: str | None) -> None:
     with ThreadPoolExecutor(1) as pool:
-        splits = pool.submit(split_shards, world)
+        splits = pool.submit(world.cluster.administer, "split", "--all", "--wait")
         for text in expand(texts):
             send_messages(world, user, text, name)
             wait([splits], SEND_INTERVAL_SECONDS)

@@ -34,9 +34,9 @@ def pause_node(world: World, action: str, number: str) -> None:
     world.node(number).set_paused(action == "pause")
 
 
-@step(r"split every shard")
-def split_shards(world: World) -> None:
-    world.cluster.administer("split", "--all", "--wait")
+@step(r"set the replica count to (\d+)")
+def set_replicas(world: World, count: str) -> None:
+    world.cluster.administer("set-replicas", count, "--wait")
 
 
 @step(r"back up")
