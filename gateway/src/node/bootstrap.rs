@@ -154,7 +154,6 @@ pub(super) async fn wait_for_cluster_of_data_dir(
         }
         return Ok(file.map(ClusterMemberSetup::of));
     }
-    lock.require_finished()?;
     let (founding, is_joining) =
         (ClusterFile::read_bootstrap_file(&dir.join(FOUNDING_FILE))?, dir.join(JOINING_FILE).exists());
     let (joined, key) = match founding {

@@ -197,7 +197,10 @@ impl Node {
         // for a node that will not start.
         match lock.known_identity()? {
             Some(identity) => require_matching_dev_mode(&config, &identity)?,
-            None => space::require_disk_space_for_new_node(&MemoryPlan::of(&config).effective())?,
+            None => {
+                lock.require_finished()?;
+                space::require_disk_space_for_new_node(&MemoryPlan::of(&config).effective())?;
+            }
         }
         checks::warn_if_exposed(&config);
         // Open the push providers and token issuers now, so that invalid credentials are reported at startup and not at

@@ -23,8 +23,9 @@ const UNFINISHED_MARKER_TEXT: &str =
     "An import or a restore into this directory was interrupted: run it again, or remove the directory.\n";
 /// The subdirectories that an import or a restore creates.
 const CREATED_DIRS: [&str; 3] = ["journal", "segments", "store"];
-/// The files of a restore onto a cluster that would mislead a later attempt.
-const CREATED_FILES: [&str; 2] = ["founding.toml", "cluster.toml"];
+/// The files of a restore onto a cluster that would mislead a later attempt. Other data needs another key, or a
+/// cluster that has compared the earlier data would accept it.
+const CREATED_FILES: [&str; 3] = ["founding.toml", "joining.toml", "cluster.toml"];
 const MARKER_BYTES_MAX: u64 = 64 << 10;
 
 /// A data directory under construction.

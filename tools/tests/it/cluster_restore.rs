@@ -229,6 +229,13 @@ fn nodes_with_other_options_are_refused_until_they_are_corrected() {
     restore.cluster.running[&2].wait_for_line(SHARE_IS_RESTORED);
     restore.cluster.kill(2);
     restore.assert_refused(2, "--save 1", "holds an unfinished restore of save 2");
+    std::fs::remove_dir_all(restore.cluster.data(2).join("segments")).unwrap();
+    let key_file = restore.cluster.data(2).join("joining.toml");
+    let key = std::fs::read(&key_file).unwrap();
+    restore.assert_refused(2, "--save 1", "the first node restores save 2");
+    assert_ne!(std::fs::read(key_file).unwrap(), key, "other data must not use the key of the reported data");
+    restore.start(2);
+    restore.cluster.running[&2].wait_for_line(SHARE_IS_RESTORED);
 
     let [of_first, of_others] = [1, 2].map(|node| restore.options_of(node));
     let mut cluster = restore.finish();
@@ -237,6 +244,7 @@ fn nodes_with_other_options_are_refused_until_they_are_corrected() {
     cluster.assert_start_refused(4, &words(&of_others), "join it without --restore");
     assert_eq!(std::fs::read_dir(cluster.data(4)).unwrap().count(), 1, "only the lock file is left");
     cluster.kill(1);
+    cluster.assert_start_refused(1, &words(&format!("{of_first} --save 1")), "is not empty");
     cluster.spawn(1, &words(&of_first));
     cluster.running[&1].wait_for_line("already restored");
     cluster.wait_for_members(&[1, 2, 3]);

@@ -32,7 +32,7 @@ use super::bootstrap::{self, FOUNDING_FILE, own_address};
 use super::certificates::Certificates;
 use super::checks::check;
 use super::cluster_file::{Bootstrap, ClusterFile};
-use super::data_dir::{Identity, known_identity, owner_of_this_process};
+use super::data_dir::{Identity, io, known_identity, owner_of_this_process, write_synced};
 use super::error::StartError;
 use super::join_request::{JOIN_RETRY_INTERVAL, JoinClient};
 use super::new_data_dir::NewDataDir;
@@ -40,6 +40,9 @@ use super::{keys, space};
 use crate::config::{Config, MemoryPlan};
 use crate::edge::http::Readiness;
 
+/// Records the command that restored a directory, so that a restart with the same command is not refused.
+const RECEIPT_FILE: &str = "skein.restored";
+const RECEIPT_BYTES_MAX: u64 = 64 << 10;
 const SAME_OPTIONS: &str =
     "the nodes of a restore need the same backup, keys and release, and the same --save, --at and --shards";
 
@@ -51,6 +54,8 @@ type Founders = (Register, Option<FoundingPlacement>);
 
 /// The data with which a cluster is founded.
 pub struct Backup {
+    /// The location and the options, as the operator gave them.
+    pub request: String,
     /// One line that names everything on which the restored data depends.
     pub description: String,
     pub history: HistoryId,
@@ -100,10 +105,15 @@ impl Share {
     }
 }
 
-/// Returns the time at which a restore made `dir` the directory of a cluster node, if one did.
-pub fn finished_at(dir: &Path) -> Result<Option<String>, StartError> {
-    let restored = known_identity(dir)?.filter(|identity| identity.restored_from.is_some() && identity.key.is_some());
+/// Returns the time at which `dir` was restored, if that was done with the same [`Backup::request`].
+pub fn finished_at(dir: &Path, request: &str) -> Result<Option<String>, StartError> {
+    let stored = skein_input::read_file(&dir.join(RECEIPT_FILE), RECEIPT_BYTES_MAX).ok();
+    let restored = known_identity(dir)?.filter(|identity| stored == Some(receipt(identity.history, request)));
     Ok(restored.map(|identity| identity.created))
+}
+
+fn receipt(history: HistoryId, request: &str) -> String {
+    format!("{:032x} {request}\n", history.0)
 }
 
 /// Restores this node's share of `backup`. Returns once all founders have done so, and the node can start.
@@ -247,6 +257,8 @@ impl Founder<'_> {
         placement.map_or(Ok(()), |placement| file.write_placement(dir, &placement))?;
         file.write_table(dir, &self.backup.table)?;
         file.write(dir)?;
+        let path = dir.join(RECEIPT_FILE);
+        write_synced(&path, receipt(file.cluster, &self.backup.request).as_bytes()).map_err(io("write", &path))?;
         let (history, dev, restored_from) = (file.cluster, self.config.dev, Some(self.backup.history));
         self.dir.finish_as(Identity { node, history, dev, created: self.now, restored_from, key: Some(key), level })?;
         Ok(())

@@ -47,7 +47,9 @@ impl RollCall {
 
     /// Checks another founder's request, and records the report in it.
     pub(super) fn answer(&self, founders: &Register, request: &JoinRequest) -> Result<(), JoinError> {
-        let Some(digests) = self.check_terms(&request.common).map_err(JoinError::Refused)? else { return Ok(()) };
+        let Some(digests) = self.check_terms(&request.common).map_err(JoinError::Refused)? else {
+            return check_address(founders, request);
+        };
         if founders.node(request.key).is_none() {
             return Err(JoinError::Refused("the restore has started over: run this node's command again".into()));
         }
@@ -95,6 +97,18 @@ impl RollCall {
             Some(theirs) if theirs != ours => Err(format!("the first node restores {ours}, but this node {theirs}")),
             Some(_) => Ok(lines.next()),
         }
+    }
+}
+
+/// A new directory replaces the one at its address only once all founders have joined. Before that, two nodes with one
+/// address would replace each other forever.
+fn check_address(founders: &Register, request: &JoinRequest) -> Result<(), JoinError> {
+    match founders.nodes.iter().find(|one| one.address == request.address && one.key != request.key) {
+        Some(other) if !founders.is_complete() => Err(JoinError::Unreachable(format!(
+            "node {} has joined from {} too; waiting for the remaining nodes before replacing it",
+            other.node, other.address
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -36,7 +36,8 @@ impl RestoreArgs {
             return (self.selection == Selection::default()).then_some(None).ok_or_else(stray);
         };
         let role = self.role(config).map_err(|why| Failure::Usage(why.into()))?;
-        if let Some(time) = restore::finished_at(&config.data_dir)? {
+        let request = self.selection.with_location(path);
+        if let Some(time) = restore::finished_at(&config.data_dir, &request)? {
             let dir = config.data_dir.display();
             eprintln!("skein: warning: --restore is ignored, because {dir} was already restored at {time}");
             return Ok(None);
@@ -46,7 +47,7 @@ impl RestoreArgs {
             let with = if source.save.dev { "with" } else { "without" };
             return Err(Failure::Usage(format!("the backup was made {with} --dev, so restore it {with} --dev")));
         }
-        Ok(Some((role, backup_of(source, config)?)))
+        Ok(Some((role, backup_of(source, request, config)?)))
     }
 
     fn role(&self, config: &Config) -> Result<Role, &'static str> {
@@ -61,9 +62,10 @@ impl RestoreArgs {
     }
 }
 
-fn backup_of(source: Source, config: &Config) -> anyhow::Result<Backup> {
+fn backup_of(source: Source, request: String, config: &Config) -> anyhow::Result<Backup> {
     let (dir, media_dir) = (config.data_dir.clone(), media_dir_of(config));
     Ok(Backup {
+        request,
         description: source.describe()?,
         history: source.save.history_id()?,
         level: source.level,

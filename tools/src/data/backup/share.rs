@@ -97,6 +97,7 @@ impl ShareWriter<'_> {
         // A replay reads rows at random, which is slow in a bucket. So first copy the files that this node needs anyway.
         for set in sets.iter().filter(|set| !self.source.changes_shards && self.lacks(set.manifest().shard())) {
             set.manifest().segments().iter().try_for_each(|info| self.copy_segment(&*store.disk(), info))?;
+            self.verify(set.manifest())?;
         }
         moment.replay(store, sets, self.dir, &self.dir.join(REPLAY_DIR))
     }
@@ -163,13 +164,18 @@ impl ShareWriter<'_> {
         copied.with_context(|| format!("cannot copy {store}/{path} to {}", to.display()))
     }
 
-    /// Verifies a shard's segments, and stores its manifest. If they are damaged, the next attempt copies them again.
     fn install(&self, manifest: &Manifest) -> anyhow::Result<()> {
-        if let Err(damage) = SegmentSet::of(&self.disk, manifest.clone(), &self.cache).and_then(|set| set.verify()) {
-            self.keep_only(manifest.shard(), &[])?;
-            return Err(damage.into());
-        }
+        self.verify(manifest)?;
         Ok(manifest.store(&*self.disk)?)
+    }
+
+    /// Verifies a shard's segments. If they are damaged, removes them, so that the next attempt copies them again.
+    fn verify(&self, manifest: &Manifest) -> anyhow::Result<()> {
+        let verified = SegmentSet::of(&self.disk, manifest.clone(), &self.cache).and_then(|set| set.verify());
+        if verified.is_err() {
+            self.keep_only(manifest.shard(), &[])?;
+        }
+        Ok(verified?)
     }
 
     /// Removes a shard's files, except for the segments `kept`.

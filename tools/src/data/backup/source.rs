@@ -48,11 +48,26 @@ pub(super) struct Source {
     pub(super) level: Level,
 }
 
+impl Selection {
+    /// Formats these options after the location of the backups.
+    pub(super) fn with_location(&self, path: &Path) -> String {
+        let options = [
+            self.save.map(|save| format!(" --save {save}")),
+            self.time().map(|at| format!(" --at {}", crate::common::time::log_time(at))),
+            self.shards.map(|shards| format!(" --shards {shards}")),
+        ];
+        format!("{}{}", path.display(), options.into_iter().flatten().collect::<String>())
+    }
+
+    fn time(&self) -> Option<TimeMs> {
+        self.at.map(|at| TimeMs(at.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)))
+    }
+}
+
 impl Source {
     pub(super) fn open(path: &Path, selection: &Selection) -> anyhow::Result<Source> {
-        let at = selection.at.map(|at| at.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64));
         let store = Store::open(path)?;
-        let moment = at.map(|at| RestorePoint::find_verified_restore_point(&store, TimeMs(at))).transpose()?;
+        let moment = selection.time().map(|at| RestorePoint::find_verified_restore_point(&store, at)).transpose()?;
         let save = match &moment {
             Some(moment) => moment.base_backup().clone(),
             None => super::choose(&store, selection.save)?,
