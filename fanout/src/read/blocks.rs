@@ -25,6 +25,8 @@ use crate::query::{self, Answer, Query, QueryKind};
 /// How long live delivery waits for block lists from other nodes. A shard's deliveries wait for these reads, and must
 /// not stall because another shard is unreachable.
 const LIVE_REMOTE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long after a split live delivery waits for the children to open, so that blocks also hold during the pause.
+const CHILD_OPENING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The users that one user has blocked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,7 +113,7 @@ async fn load_from_live_shards(
         let home = account_shard(sequencer, user);
         homes.entry(home.id()).or_insert_with(|| (home, Vec::new())).1.push(user);
     }
-    let (mut local, mut remote) = (Vec::new(), Vec::new());
+    let (mut local, mut remote, mut opening) = (Vec::new(), Vec::new(), Duration::ZERO);
     for (home, users) in homes.into_values() {
         match query::usable_replica(home) {
             Some(replica) => local.push(async move {
@@ -119,6 +121,9 @@ async fn load_from_live_shards(
                 replica.check_not_retired().map(|()| found)
             }),
             None => {
+                if sequencer.shard_table().parent(home.id()).is_some() {
+                    opening = opening.max(CHILD_OPENING_TIMEOUT.saturating_sub(home.known_for()));
+                }
                 remote.push((home.id(), ReadBlocks { users: users.iter().map(|user| user.0).collect(), may_read_disk }))
             }
         }
@@ -126,7 +131,7 @@ async fn load_from_live_shards(
     let replies = async move {
         let replies = query::ask_remote(sequencer, remote);
         match remote_timeout {
-            Some(limit) => tokio::time::timeout(limit, replies).await.unwrap_or_default(),
+            Some(limit) => tokio::time::timeout(limit + opening, replies).await.unwrap_or_default(),
             None => replies.await,
         }
     };
