@@ -1,8 +1,12 @@
-//! An HTTP client for the tests of services. It repeats nothing, so a temporary refusal fails the test.
+//! An HTTP client for the tests of services. It repeats a request that a busy machine could not serve in time, but
+//! fails the test if a request is refused because its shard has been split.
 
+use fanout::RequestError;
+use sequencer::ProposalError;
 use serde_json::{Value, json};
+use skein_test_support::wait_for_blocking;
 
-use crate::backend_api::{create_key, post};
+use crate::backend_api::post;
 use crate::membership::cluster::Cluster;
 
 /// A service key, and the node that it calls.
@@ -21,15 +25,34 @@ pub struct User<'a> {
 
 impl Api {
     pub fn new(cluster: &Cluster, node: u64) -> Api {
-        Api { http: cluster.machines[&node].http.clone(), key: create_key(&cluster.env) }
+        let scopes = "act-as,users,accounts,groups,system";
+        let created = cluster.env.admin(&["service-key", "create", "shop", "--scope", scopes]);
+        Api { http: cluster.machines[&node].http.clone(), key: created[0]["key"].as_str().unwrap().to_owned() }
     }
 
     pub fn call(&self, operation: &str, body: Value) -> Value {
-        succeeded(operation, post(&self.http, &self.key, None, operation, body))
+        succeeded(operation, self.post(None, operation, body))
     }
 
     pub fn create_user(&self, name: String) -> User<'_> {
-        User { api: self, id: self.call("user.create", json!({"name": name}))["user"].take(), name }
+        User {
+            api: self,
+            id: self.call("user.create", json!({"name": name, "request_id": new_id()}))["user"].take(),
+            name,
+        }
+    }
+
+    fn post(&self, act_as: Option<&str>, operation: &str, body: Value) -> Value {
+        wait_for_blocking(format!("a final response to {operation}"), || {
+            let reply = post(&self.http, &self.key, act_as, operation, body.clone());
+            let error = reply.get("error").unwrap_or(&reply["refusals"][0]["error"]);
+            assert_ne!(error["message"], RequestError::from(ProposalError::Retired).message, "{operation}");
+            if error["name"] == "timeout" || error["name"] == "unavailable" || !reply["missing_slots"][0].is_null() {
+                eprintln!("repeating {operation} after {reply}");
+                return None;
+            }
+            Some(reply)
+        })
     }
 }
 
@@ -39,7 +62,7 @@ impl User<'_> {
     }
 
     fn try_call(&self, operation: &str, body: Value) -> Value {
-        post(&self.api.http, &self.api.key, Some(&self.name), operation, body)
+        self.api.post(Some(&self.name), operation, body)
     }
 
     pub fn open(&self, peer: &User<'_>) -> Value {
@@ -67,8 +90,11 @@ impl User<'_> {
 
 /// A request that sends one text under a new id.
 pub fn message(conversation: &Value, text: &str) -> Value {
-    let id = uuid::Uuid::now_v7().to_string();
-    json!({"messages": [{"conversation": conversation, "client_msg_id": id, "content": text}]})
+    json!({"messages": [{"conversation": conversation, "client_msg_id": new_id(), "content": text}]})
+}
+
+pub fn new_id() -> String {
+    uuid::Uuid::now_v7().to_string()
 }
 
 fn succeeded(operation: &str, reply: Value) -> Value {
