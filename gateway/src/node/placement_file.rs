@@ -1,18 +1,21 @@
 //! `placement.toml`: the replica count and the zones with which a cluster was founded. Only the founders of a cluster
-//! with a replica count have it. They compute from it which shards each of them creates.
+//! with a replica count have it. They compute from it which shards each of them creates. After a recovery from a
+//! lost majority, `voters.toml` says that instead. It is a separate file because older releases refuse unknown keys.
 //!
-//! Invariants: the file is written before the node's identity file. A file that belongs to another cluster is ignored.
+//! Invariants: the files are written before the node's identity file. A file that belongs to another cluster is ignored.
 
 use std::path::Path;
 
 use logstore::id::{HistoryId, NodeId, ShardId};
 use sequencer::cluster::FoundingPlacement;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::data_dir::{DataDirError, write_synced};
 
 pub(super) const PLACEMENT_FILE: &str = "placement.toml";
-/// Maximum size of the file, far above what the largest cluster needs.
+const VOTERS_FILE: &str = "voters.toml";
+/// Maximum size of either file, far above what the largest cluster needs.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
@@ -21,8 +24,12 @@ struct StoredPlacement {
     cluster: String,
     replicas: u8,
     nodes: Vec<StoredZone>,
-    /// The first voters of the shards, if they do not follow from the zones.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct VotersFile {
+    cluster: String,
     shards: Vec<StoredVoters>,
 }
 
@@ -44,12 +51,8 @@ struct StoredZone {
 /// that have yet to join.
 pub(super) fn read(dir: &Path, cluster: HistoryId, missing: usize) -> Result<Option<FoundingPlacement>, DataDirError> {
     let path = dir.join(PLACEMENT_FILE);
-    let text = match skein_input::read_file(&path, FILE_BYTES_MAX) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        text => text.map_err(super::data_dir::io("read", &path))?,
-    };
+    let Some(stored) = parse::<StoredPlacement>(&path)? else { return Ok(None) };
     let invalid = |why: String| DataDirError::BadIdentity { path: path.clone(), why };
-    let stored: StoredPlacement = toml::from_str(&text).map_err(|error| invalid(error.message().to_owned()))?;
     if stored.cluster != format!("{:032x}", cluster.0) {
         return Ok(None);
     }
@@ -57,24 +60,39 @@ pub(super) fn read(dir: &Path, cluster: HistoryId, missing: usize) -> Result<Opt
     let mut placement =
         FoundingPlacement::awaiting(stored.replicas, zones, missing).map_err(|why| invalid(why.to_string()))?;
     let chosen = |one: StoredVoters| (ShardId(one.shard), one.voters.into_iter().map(NodeId).collect());
-    placement.chosen = stored.shards.into_iter().map(chosen).collect();
+    let voters = parse::<VotersFile>(&dir.join(VOTERS_FILE))?.filter(|file| file.cluster == stored.cluster);
+    placement.chosen = voters.into_iter().flat_map(|file| file.shards).map(chosen).collect();
     Ok(Some(placement))
 }
 
 /// Durably writes the placement with which `cluster` is founded.
 pub(super) fn write(dir: &Path, cluster: HistoryId, placement: &FoundingPlacement) -> std::io::Result<()> {
     let nodes = placement.zones.iter().map(|(node, zone)| StoredZone { node: node.0, zone: zone.clone() }).collect();
-    let numbers = |voters: &[NodeId]| voters.iter().map(|node| node.0).collect();
-    let shards = placement
-        .chosen
-        .iter()
-        .map(|(shard, voters)| StoredVoters { shard: shard.0, voters: numbers(voters) })
-        .collect();
-    let stored =
-        StoredPlacement { cluster: format!("{:032x}", cluster.0), replicas: placement.replicas, nodes, shards };
+    let stored = StoredPlacement { cluster: format!("{:032x}", cluster.0), replicas: placement.replicas, nodes };
+    if !placement.chosen.is_empty() {
+        write_voters(dir, stored.cluster.clone(), placement)?;
+    }
     let body = toml::to_string(&stored).map_err(std::io::Error::other)?;
     let text = format!("# How the cluster was founded. `skein cluster placement` shows it today. Do not edit.\n{body}");
     write_synced(&dir.join(PLACEMENT_FILE), text.as_bytes())
+}
+
+fn write_voters(dir: &Path, cluster: String, placement: &FoundingPlacement) -> std::io::Result<()> {
+    let numbers = |voters: &[NodeId]| voters.iter().map(|node| node.0).collect();
+    let shards =
+        placement.chosen.iter().map(|(shard, voters)| StoredVoters { shard: shard.0, voters: numbers(voters) });
+    let body = toml::to_string(&VotersFile { cluster, shards: shards.collect() }).map_err(std::io::Error::other)?;
+    write_synced(&dir.join(VOTERS_FILE), format!("# The first voters of each shard. Do not edit.\n{body}").as_bytes())
+}
+
+fn parse<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DataDirError> {
+    let text = match skein_input::read_file(path, FILE_BYTES_MAX) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        text => text.map_err(super::data_dir::io("read", path))?,
+    };
+    toml::from_str(&text)
+        .map(Some)
+        .map_err(|error| DataDirError::BadIdentity { path: path.into(), why: error.message().to_owned() })
 }
 
 #[cfg(test)]

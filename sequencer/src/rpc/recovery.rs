@@ -30,6 +30,8 @@ use super::join::{endpoint, host_of};
 use super::raw::RawCodec;
 use super::{CONNECTION_WINDOW_BYTES, JoinError, KEEP_ALIVE_INTERVAL, PeerTls, STREAM_WINDOW_BYTES, diagnosis};
 
+/// The refusal of a node that has started as usual.
+pub(crate) const NODE_IS_RUNNING: &str = "the node is running, and does not wait for a recovery";
 const RECOVERY_PATH: &str = "/skein.Peer/Recover";
 const SECRET_HEADER: &str = "skein-recovery-bin";
 /// The largest messages are a full outbox, and the list of all erased users at 16 bytes each.
@@ -126,7 +128,7 @@ impl RecoveryClient {
     async fn explain(&self, status: Status) -> JoinError {
         let message = status.message().to_owned();
         match status.code() {
-            Code::Unimplemented => JoinError::Refused("the node is running, and does not wait for a recovery".into()),
+            Code::Unimplemented => JoinError::Refused(NODE_IS_RUNNING.into()),
             Code::FailedPrecondition | Code::PermissionDenied => JoinError::Refused(message),
             _ => diagnosis::diagnose_refusal(&self.address, self.name.clone(), self.port.tls.as_ref())
                 .await

@@ -24,14 +24,15 @@ pub struct ClusterRecovery {
 }
 
 impl ClusterRecovery {
-    /// Connects to the nodes of the new cluster. Changes nothing.
-    pub fn connect(config: &Config, addresses: &[String]) -> Result<ClusterRecovery, StartError> {
+    /// Connects to the nodes of the new cluster. With `start_over`, ignores an interrupted recovery. Changes nothing.
+    pub fn connect(config: &Config, addresses: &[String], start_over: bool) -> Result<ClusterRecovery, StartError> {
         if addresses.len() > PLACED_NODES_MAX {
             return Err(StartError::new(format!("a cluster has at most {PLACED_NODES_MAX} nodes"), UNCHANGED));
         }
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|error| StartError::new(format!("cannot start a thread: {error}"), UNCHANGED))?;
-        let recovery = Recovery::connect(&recovery_port(config, runtime.handle().clone())?, addresses);
+        let connect = if start_over { Recovery::start_over } else { Recovery::connect };
+        let recovery = connect(&recovery_port(config, runtime.handle().clone())?, addresses);
         let remedy = "--nodes must list the cluster address of each node, and each must run `skein server --recover`";
         Ok(ClusterRecovery {
             recovery: recovery.map_err(|error| StartError::new(error.to_string(), remedy))?,

@@ -83,10 +83,12 @@ impl Survivor {
     /// repaired. Reads from disk.
     pub fn inspect(&self) -> Result<SurvivorReport, StartError> {
         let dir = &self.config.data_dir;
-        survivor::inspect_with(&logstore::io::read_only(dir), &disks_of(&self.others)).map_err(|error| {
-            let what = format!("cannot recover from {}: {error}", dir.display());
-            StartError::new(what, "nothing was changed")
-        })
+        survivor::inspect_node(self.identity().node, &logstore::io::read_only(dir), &disks_of(&self.others)).map_err(
+            |error| {
+                let what = format!("cannot recover from {}: {error}", dir.display());
+                StartError::new(what, "nothing was changed")
+            },
+        )
     }
 
     /// Makes this node the only node of a new cluster, with the same node id. Any data that only the lost nodes had is

@@ -32,7 +32,7 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use one_node::reconcile_names;
 pub use one_node::{inspect, inspect_with, recover, recover_with};
+#[doc(hidden)]
+pub use one_node::{inspect_node, reconcile_names};
 pub use report::{LogEnd, SurvivorReport};

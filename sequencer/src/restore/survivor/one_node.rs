@@ -29,9 +29,15 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> Result<SurvivorReport> {
 
 /// Like [`inspect`], for [`recover_with`].
 pub fn inspect_with(disk: &Arc<dyn Disk>, others: &[(NodeId, Arc<dyn Disk>)]) -> Result<SurvivorReport> {
-    let directories = open_directories(LocalSite::rehearsing(disk), others);
+    inspect_node(OWN, disk, others)
+}
+
+/// Like [`inspect_with`]. Knowing that `disk` belongs to `node`, it can tell which shards have kept their majority.
+#[doc(hidden)]
+pub fn inspect_node(node: NodeId, disk: &Arc<dyn Disk>, others: &[(NodeId, Arc<dyn Disk>)]) -> Result<SurvivorReport> {
+    let directories = open_directories(node, LocalSite::rehearsing(disk), others);
     let surveys = report::survey(&sites_of(&directories))?;
-    report::rehearse(sites_of(&directories), &Remains::new(&surveys, Some(OWN))?, Some(OWN))
+    report::rehearse(sites_of(&directories), &Remains::new(&surveys, Some(node))?, Some(node))
 }
 
 /// Assigns the new history id (data timeline) `history` to all data shards on `disk`, with `node` as their only voter.
@@ -63,7 +69,8 @@ pub fn reconcile_names(
     keys_of: fn(&str) -> Vec<String>,
 ) -> Result<()> {
     let Some(first) = recovered.planted.first() else { return Ok(()) };
-    let (own, directories) = (shard_metadata(disk, first.shard)?, open_directories(LocalSite::new(disk.clone()), &[]));
+    let (own, directories) =
+        (shard_metadata(disk, first.shard)?, open_directories(OWN, LocalSite::new(disk.clone()), &[]));
     let table = own.shard_table();
     let source = |shard| Source { shard, node: OWN, stored_as: shard, delivered: Vec::new() };
     let sources: Vec<Source> = table.live().map(source).collect();
@@ -75,7 +82,7 @@ pub fn reconcile_names(
 
 /// Leaves exactly the live shards on `disk`, with all splits and erasures carried out.
 fn gather(disk: &Arc<dyn Disk>, others: &[(NodeId, Arc<dyn Disk>)]) -> Result<()> {
-    let directories = open_directories(LocalSite::new(disk.clone()), others);
+    let directories = open_directories(OWN, LocalSite::new(disk.clone()), others);
     let surveys = report::survey(&sites_of(&directories))?;
     let remains = Remains::new(&surveys, Some(OWN))?;
     let (table, sources) = (&remains.table, remains.sources()?);
@@ -91,8 +98,8 @@ fn gather(disk: &Arc<dyn Disk>, others: &[(NodeId, Arc<dyn Disk>)]) -> Result<()
     gathered.repeat_erasures().map(drop)
 }
 
-fn open_directories(own: LocalSite, others: &[(NodeId, Arc<dyn Disk>)]) -> BTreeMap<NodeId, LocalSite> {
-    others.iter().map(|(node, disk)| (*node, LocalSite::rehearsing(disk))).chain([(OWN, own)]).collect()
+fn open_directories(node: NodeId, own: LocalSite, others: &[(NodeId, Arc<dyn Disk>)]) -> BTreeMap<NodeId, LocalSite> {
+    others.iter().map(|(node, disk)| (*node, LocalSite::rehearsing(disk))).chain([(node, own)]).collect()
 }
 
 fn sites_of(directories: &BTreeMap<NodeId, LocalSite>) -> Sites<'_> {

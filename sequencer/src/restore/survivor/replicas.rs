@@ -9,9 +9,10 @@ use logstore::id::{ReplicaId, ShardId};
 use logstore::io::Disk;
 use logstore::{Journal, JournalOptions};
 
-use super::files::{shards_with_segments, stored_manifest};
+use super::files::shards_with_segments;
 use super::survey::{MapSummary, Replica, Survey};
 use crate::raft::membership::StoredVote;
+use crate::restore::new_history::open_segments;
 use crate::shard::{ReplayedShard, stored_cluster_map};
 use crate::state::ShardState;
 use crate::store::staging::Staging;
@@ -34,7 +35,7 @@ impl StoredReplicas {
         Ok(StoredReplicas { disk, journal, damage: damage.found.iter().map(ToString::to_string).collect() })
     }
 
-    /// Applies every log in memory, and describes where it ends.
+    /// Verifies every replica, applies its log in memory, and describes where it ends.
     pub(super) fn survey(&self) -> Result<Survey> {
         let map = stored_cluster_map(&self.journal).map(|map| MapSummary {
             version: map.version(),
@@ -67,7 +68,12 @@ impl StoredReplicas {
         let ids = |config: Option<&BTreeSet<u64>>| config.into_iter().flatten().copied().map(ReplicaId).collect();
         let vote = StoredVote::of(&self.journal.shard_log(shard));
         let generation = vote.filter(|vote| vote.owed.is_none() && self.damage.is_empty()).map(|vote| vote.generation);
-        let bytes = stored_manifest(&scratch, shard)?.segments().iter().map(|info| info.file_bytes).sum();
+        let set = open_segments(&scratch, shard)?;
+        let corruption = match set.verify().map_err(Error::from) {
+            Err(error) if !error.is_damage() => return Err(error),
+            verified => verified.err().map(|error| error.to_string()),
+        };
+        let bytes = set.manifest().segments().iter().map(|info| info.file_bytes).sum();
         Ok(replica.read_state(|state| {
             state.history().map(|_| Replica {
                 shard,
@@ -78,6 +84,7 @@ impl StoredReplicas {
                 table: state.shard_table(),
                 incarnation: state.incarnation(),
                 bytes,
+                corruption,
                 final_inboxes: is_retired(state).then(|| inbox_positions(state)),
             })
         }))

@@ -28,6 +28,9 @@ pub struct SurvivorReport {
     /// The number of effects that are skipped because they wait for a split shard whose final state is lost.
     #[doc(hidden)]
     pub skipped_at_splits: u64,
+    /// Descriptions of the corrupt blocks in replicas that are used for want of an intact one.
+    #[doc(hidden)]
+    pub corrupt_sources: Vec<String>,
 }
 
 /// The end of one shard's log on a surviving node.
@@ -63,11 +66,16 @@ pub(super) fn rehearse(sites: Sites<'_>, remains: &Remains<'_>, own: Option<Node
     let shards = Shards { sites, table: &remains.table, sources: &sources, is_dry_run: true };
     shards.seal()?;
     let skipped_at_splits = shards.finish_splits()?;
-    let (mut damage, mut unreadable) = (Vec::new(), Vec::new());
+    let (mut damage, mut unreadable, mut corrupt_sources) = (Vec::new(), Vec::new(), Vec::new());
     for (node, survey) in remains.surveys {
         let place = if Some(*node) == own { String::new() } else { format!("node {node}: ") };
         damage.extend(survey.damage.iter().map(|what| format!("{place}{what}")));
         unreadable.extend(survey.unreadable.iter().map(|(shard, what)| format!("{place}shard {shard}: {what}")));
+        for (shard, what) in survey.replicas.iter().filter_map(|one| Some((one.shard, one.corruption.as_ref()?))) {
+            let is_used = sources.iter().any(|source| (source.node, source.stored_as) == (*node, shard));
+            let list = if is_used { &mut corrupt_sources } else { &mut unreadable };
+            list.push(format!("{place}shard {shard}: {what}"));
+        }
     }
     Ok(SurvivorReport {
         logs: sources.iter().map(|source| log_end(remains, source, own)).collect(),
@@ -76,6 +84,7 @@ pub(super) fn rehearse(sites: Sites<'_>, remains: &Remains<'_>, own: Option<Node
         damage,
         unreadable,
         skipped_at_splits,
+        corrupt_sources,
     })
 }
 

@@ -72,7 +72,7 @@ impl Shards<'_> {
         Ok(find_mismatches(&mailboxes.into_iter().collect()))
     }
 
-    /// Must end before any shard starts the new history, because that changes its incarnation.
+    /// All shards must have the same incarnation.
     pub(super) fn repair_inboxes(&self) -> Result<()> {
         let mismatches = self.mismatches()?;
         let repair = |site: &dyn Site, &Source { shard, .. }: &Source| {

@@ -4,6 +4,7 @@
 //!
 //! - Of two logs, the one whose last entry has the higher term, or else the higher index, is newer. As in a Raft
 //!   election, it has every committed entry that the other has.
+//! - A replica with a corrupt block is used only if no intact one is left, because it replaces the others.
 //! - A split counts if the newest log of any shard knows of it. A shard without a replica is then made from its nearest
 //!   ancestor that has one.
 
@@ -47,6 +48,8 @@ pub(super) struct Replica {
     pub(super) incarnation: u64,
     /// The size of its segments.
     pub(super) bytes: u64,
+    /// Describes a corrupt block in its segments that did not keep the log from being applied.
+    pub(super) corruption: Option<String>,
     /// If the shard is retired, the last effect that it applied from each sender.
     pub(super) final_inboxes: Option<Vec<(ShardId, u64)>>,
 }
@@ -65,7 +68,7 @@ pub(super) struct Source {
 
 layout!(Survey { replicas, unreadable, damage, map });
 layout!(MapSummary { version, replica_count, meta_voters });
-layout!(Replica { shard, last, time, voters, generation, table, incarnation, bytes, final_inboxes });
+layout!(Replica { shard, last, time, voters, generation, table, incarnation, bytes, corruption, final_inboxes });
 layout!(Source { shard, node, stored_as, delivered });
 list_items!(Replica, Source);
 
@@ -85,7 +88,8 @@ impl<'a> Remains<'a> {
             survey.replicas.iter().for_each(|one| replicas.entry(one.shard).or_default().push((*node, one)));
         }
         let rank = |(node, one): &(NodeId, &Replica)| {
-            std::cmp::Reverse((one.last.0, one.last.2, Some(*node) == favourite, one.voting_nodes().contains(node)))
+            let preference = (Some(*node) == favourite, one.voting_nodes().contains(node));
+            std::cmp::Reverse((one.corruption.is_none(), one.log_order(), preference))
         };
         replicas.values_mut().for_each(|of_shard| of_shard.sort_by_key(rank));
         let newest = || replicas.values().map(|of_shard| of_shard[0]);
@@ -125,11 +129,13 @@ impl<'a> Remains<'a> {
     /// Whether a majority of the shard's voters has survived. Its newest log then has everything acknowledged.
     pub(super) fn has_majority(&self, shard: ShardId) -> bool {
         let replicas = self.replicas_of(shard);
+        let Some((_, best)) = replicas.first() else { return false };
         let has_survived = |voter: &&ReplicaId| {
-            replicas.iter().any(|(node, one)| (*node, one.generation) == (voter.node(), Some(voter.generation())))
+            let mut covered = replicas.iter().filter(|(_, one)| one.log_order() <= best.log_order());
+            covered.any(|(node, one)| (*node, one.generation) == (voter.node(), Some(voter.generation())))
         };
         let is_majority = |voters: &[ReplicaId]| voters.iter().filter(has_survived).count() * 2 > voters.len();
-        replicas.first().is_some_and(|(_, newest)| is_majority(&newest.voters.0) && is_majority(&newest.voters.1))
+        is_majority(&best.voters.0) && is_majority(&best.voters.1)
     }
 
     /// The newest cluster map that any node has.
@@ -152,6 +158,10 @@ impl<'a> Remains<'a> {
 impl Replica {
     pub(super) fn last_entry(&self) -> LogId {
         LogId { term: Term(self.last.0), leader: self.last.1, index: self.last.2 }
+    }
+
+    fn log_order(&self) -> (u64, LogIndex) {
+        (self.last.0, self.last.2)
     }
 
     pub(super) fn voting_nodes(&self) -> BTreeSet<NodeId> {

@@ -30,6 +30,9 @@ pub struct Args {
     /// cluster of one, and must be stopped.
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',', conflicts_with = "with")]
     nodes: Vec<String>,
+    /// Replace the plan of an interrupted recovery, because one of its nodes is lost
+    #[arg(long, requires = "nodes")]
+    start_over: bool,
     /// Show where each shard's log ends and what may be lost, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -107,7 +110,7 @@ fn in_place(args: &Args, config: &Config, printer: &mut Printer) -> Outcome {
     if let Some(address) = addresses.iter().find(|address| !has_port(address)) {
         return Err(Failure::Usage(format!("--nodes takes addresses such as 10.0.0.1:7402, not {address:?}")));
     }
-    let recovery = ClusterRecovery::connect(config, &addresses)?;
+    let recovery = ClusterRecovery::connect(config, &addresses, args.start_over)?;
     if let Some(plan) = recovery.interrupted() {
         if args.dry_run {
             return Err(anyhow!("the recovery of these nodes has begun; to continue it, leave out --dry-run").into());
@@ -239,6 +242,11 @@ fn describe_repairs(report: &SurvivorReport) -> Vec<String> {
     lines.extend(report.unreadable.iter().map(|what| {
         format!("- A corrupt replica is not used, although it may be the newest: {}", escape_controls(what))
     }));
+    lines.extend(
+        report.corrupt_sources.iter().map(|what| {
+            format!("- No intact replica is left, so some data stays unreadable: {}", escape_controls(what))
+        }),
+    );
     lines.extend(report.mismatches.iter().map(|mismatch| {
         format!("- Skipped, so that some registrations, friend requests or invitations stay half done: {mismatch}")
     }));

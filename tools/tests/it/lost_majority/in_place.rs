@@ -128,13 +128,19 @@ fn a_split_and_an_erasure_that_one_shard_knows_of_are_completed() {
     operator.run("cp -a data-2/. data-9/");
     assert!(!found_in_files(&operator.path("data-2"), &[&text]).is_empty());
 
-    start_waiting(&mut operator, &[2, 4, 5]);
+    start_waiting(&mut operator, &[2, 4, 5, 6]);
     assert_fails(&mut operator, &recover(&[2, 4]), "at least 3 nodes");
+    // Node 6 cannot finish, so node 5 takes its place.
+    operator.run("mkdir data-6/cluster.toml.new");
     let onto_one_node = "skein cluster recover --config node-9.toml";
-    for command in [recover(&[2, 4, 5]).as_str(), onto_one_node] {
-        let output = operator.run(&format!("{command} <<< 'keep only node 2'"));
+    for command in [recover(&[2, 4, 6]).as_str(), onto_one_node] {
+        let (has_succeeded, output) = operator.try_run(&format!("{command} <<< 'keep only node 2'"));
+        assert_eq!(has_succeeded, command == onto_one_node, "{output}");
         assert!(output.contains("Shard 4 has no replica") && output.contains("is repeated on every shard"), "{output}");
     }
+    kill(&operator, &[6]);
+    assert_fails(&mut operator, &recover(&[2, 4, 5]), "add --start-over");
+    operator.run(&format!("{} --start-over <<< 'keep only nodes 2,4'", recover(&[2, 4, 5])));
     operator.run("skein server --config node-9.toml &");
     for node in [4, 9] {
         operator.wait_for_node(node);

@@ -12,16 +12,20 @@ use crate::restore::survivor::report::{self, SurvivorReport};
 use crate::restore::survivor::shards::Shards;
 use crate::restore::survivor::step::{Site, Sites, Step, decode, failure, in_parallel};
 use crate::restore::survivor::survey::Remains;
+use crate::rpc::recovery::NODE_IS_RUNNING;
 use crate::{JoinError, Result};
 
 /// A node that was started just before the coordinator gets this many chances to answer.
 const GREETINGS_MAX: u32 = 40;
 const GREETING_INTERVAL: Duration = Duration::from_millis(250);
+const START_OVER: &str = "(to go on with other nodes, add --start-over)";
 
 /// The nodes that wait for a recovery.
 pub struct Recovery {
     nodes: BTreeMap<NodeId, WaitingNode>,
     interrupted: Option<Progress>,
+    /// The interrupted plan that a new one is to replace.
+    abandoned: Option<Plan>,
 }
 
 /// The result of a dry run.
@@ -45,12 +49,8 @@ struct WaitingNode {
 impl Recovery {
     /// Asks the nodes at `addresses` who they are. Changes nothing.
     pub fn connect(network: &dyn Network, addresses: &[String]) -> Result<Recovery> {
-        let session = rand::random();
-        let answers = in_parallel(addresses, |address| {
-            WaitingNode::greet(Remote { address: address.clone(), link: network.link(address, None)?, session })
-        })?;
-        let stored = answers.iter().flatten().filter_map(|node| node.progress.as_ref());
-        let interrupted = stored.max_by_key(|progress| progress.stage).cloned();
+        let answers = greet_all(network, addresses)?;
+        let interrupted = furthest(answers.iter().flatten());
         // Nodes that were released before the interruption are running, and refuse.
         let is_installed = interrupted.as_ref().is_some_and(|Progress { stage, plan, .. }| {
             *stage == Stage::Installed && plan.members.len() == addresses.len()
@@ -59,13 +59,25 @@ impl Recovery {
         require_distinct_addresses(&nodes)?;
         let ids = match &interrupted {
             Some(progress) => nodes.iter().map(|node| node.id_in(progress)).collect::<Result<_>>()?,
-            None => new_ids(&nodes)?,
+            None => new_ids(&nodes, None)?,
         };
-        let recovery = Recovery { nodes: ids.into_iter().zip(nodes).collect(), interrupted };
+        let recovery = Recovery { nodes: ids.into_iter().zip(nodes).collect(), interrupted, abandoned: None };
         if !is_installed {
             recovery.require_all_members()?;
         }
         Ok(recovery)
+    }
+
+    /// Like [`Recovery::connect`], but does not continue an interrupted recovery. The next plan replaces it.
+    pub fn start_over(network: &dyn Network, addresses: &[String]) -> Result<Recovery> {
+        let mut nodes: Vec<WaitingNode> = greet_all(network, addresses)?.into_iter().collect::<Result<_>>()?;
+        require_distinct_addresses(&nodes)?;
+        let abandoned = furthest(nodes.iter()).map(|progress| progress.plan);
+        if let Some(plan) = &abandoned {
+            nodes.iter_mut().for_each(|node| node.count_as_survivor_of(plan));
+        }
+        let ids = new_ids(&nodes, abandoned.as_ref())?;
+        Ok(Recovery { nodes: ids.into_iter().zip(nodes).collect(), interrupted: None, abandoned })
     }
 
     /// The plan of the recovery that these nodes have begun, if any.
@@ -83,7 +95,9 @@ impl Recovery {
         let remains = Remains::new(&surveys, None)?;
         let plan = self.plan(former_history, history, &remains)?;
         self.require_space(&plan, &remains)?;
-        let report = report::rehearse(sites, &remains, None)?;
+        let mut report = report::rehearse(sites, &remains, None)?;
+        // The abandoned plan may have replaced the voters.
+        report.logs.iter_mut().for_each(|log| log.has_majority &= self.abandoned.is_none());
         let has_survived = |node: &NodeId| surveys.contains_key(node);
         let is_majority = |nodes: &[NodeId]| nodes.iter().filter(|node| has_survived(node)).count() * 2 > nodes.len();
         let is_needed = report.logs.iter().any(|log| !log.has_majority)
@@ -110,12 +124,10 @@ impl Recovery {
                     shards.seal().and_then(|()| shards.finish_splits()).map(|_| Stage::Sealed)?
                 }
                 Stage::Sealed => {
-                    announce("repeating erasures and repairing inboxes");
-                    shards.repeat_erasures().and_then(|_| shards.repair_inboxes()).map(|()| Stage::Repaired)?
-                }
-                Stage::Repaired => {
-                    announce("starting the new history and checking account names");
+                    announce("starting the new history, and making the shards agree");
+                    shards.repeat_erasures()?;
                     begin_history(&shards, plan)?;
+                    shards.repair_inboxes()?;
                     names::reconcile(&shards, keys_of, plan.time).map(|()| Stage::Switched)?
                 }
                 Stage::Switched => {
@@ -149,6 +161,7 @@ impl Recovery {
             replicas,
             voters: plan::place(&members, replicas, &sources, remains)?,
             members,
+            attempt: self.abandoned.as_ref().map_or(0, |plan| plan.attempt + 1),
             incarnation: newest().map(|replica| replica.incarnation).max().unwrap_or(0) + 1,
             time: newest().map(|replica| replica.time).max().unwrap_or_default(),
             sources,
@@ -170,7 +183,7 @@ impl Recovery {
         members.find(|member| !self.nodes.contains_key(&member.node)).map_or(
             Ok(()),
             |Member { node, address, .. }| {
-                Err(failure(format!("the interrupted recovery also needs node {node} at {address}")))
+                Err(failure(format!("the interrupted recovery also needs node {node} at {address} {START_OVER}")))
             },
         )
     }
@@ -198,7 +211,7 @@ impl Recovery {
 }
 
 impl WaitingNode {
-    /// The inner error is the node's refusal.
+    /// The inner error says that the node is running.
     fn greet(remote: Remote) -> Result<Result<WaitingNode>> {
         let mut answer = remote.try_call(Request::Describe);
         for _ in 1..GREETINGS_MAX {
@@ -208,8 +221,19 @@ impl WaitingNode {
         }
         match answer {
             Ok(answer) => decode(&answer).map(|(about, progress)| Ok(WaitingNode { remote, about, progress })),
-            Err(refusal @ JoinError::Refused(_)) => Ok(Err(remote.blame(refusal))),
-            Err(silence) => Err(remote.blame(silence)),
+            Err(error) if error == JoinError::Refused(NODE_IS_RUNNING.into()) => Ok(Err(remote.blame(error))),
+            Err(error) => Err(remote.blame(error)),
+        }
+    }
+
+    /// A node that has taken part in an `abandoned` plan may have replicas, whatever its identity file says by now.
+    fn count_as_survivor_of(&mut self, abandoned: &Plan) {
+        let about = &mut self.about;
+        if let Some(Progress { node, plan, .. }) = &self.progress {
+            (about.node, about.history) = (Some(*node), Some(plan.former_history));
+            (about.level, about.founding_replicas) = (plan.level, plan.replicas);
+        } else if about.history == Some(abandoned.history) {
+            about.history = Some(abandoned.former_history);
         }
     }
 
@@ -220,11 +244,12 @@ impl WaitingNode {
 
     /// This node's id in an interrupted recovery. An empty node can take the place of one that is no shard's source.
     fn id_in(&self, Progress { plan, stage, .. }: &Progress) -> Result<NodeId> {
-        let refusal = |why| failure(format!("{} {why}", self.remote.address));
+        let refusal = |why| failure(format!("{} {why} {START_OVER}", self.remote.address));
         let member = plan.members.iter().find(|member| member.address == self.about.address);
         let member = member.filter(|member| self.about.node.is_none_or(|node| node == member.node));
         let node = member.ok_or_else(|| refusal("is not a node of the interrupted recovery"))?.node;
         let fits = match (&self.progress, self.about.history) {
+            (Some(own), _) if own.plan.attempt < plan.attempt => *stage == Stage::Planned && own.node == node,
             (Some(own), _) => own.plan == *plan && own.node == node,
             (None, history) if *stage == Stage::Installed => history == Some(plan.history),
             (None, Some(history)) => history == plan.former_history && *stage == Stage::Planned,
@@ -243,8 +268,20 @@ fn begin_history(shards: &Shards<'_>, plan: &Plan) -> Result<()> {
     switched.map(drop)
 }
 
-fn new_ids(nodes: &[WaitingNode]) -> Result<Vec<NodeId>> {
+fn greet_all(network: &dyn Network, addresses: &[String]) -> Result<Vec<Result<WaitingNode>>> {
+    let session = rand::random();
+    in_parallel(addresses, |address| {
+        WaitingNode::greet(Remote { address: address.clone(), link: network.link(address, None)?, session })
+    })
+}
+
+fn furthest<'a>(nodes: impl Iterator<Item = &'a WaitingNode>) -> Option<Progress> {
+    nodes.filter_map(|node| node.progress.as_ref()).max_by_key(|progress| progress.rank()).cloned()
+}
+
+fn new_ids(nodes: &[WaitingNode], abandoned: Option<&Plan>) -> Result<Vec<NodeId>> {
     let known = nodes.iter().flat_map(|node| &node.about.peers).map(|(node, _)| *node);
+    let known = known.chain(abandoned.into_iter().flat_map(|plan| &plan.members).map(|member| member.node));
     let wanted: Vec<_> = nodes.iter().map(|node| (node.about.node, node.remote.address.as_str())).collect();
     plan::assign_ids(&wanted, known.max().unwrap_or_default())
 }

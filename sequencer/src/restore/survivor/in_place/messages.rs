@@ -60,7 +60,6 @@ pub(super) struct Progress {
 pub(super) enum Stage {
     Planned,
     Sealed,
-    Repaired,
     Switched,
     Installed,
 }
@@ -71,7 +70,7 @@ pub(super) enum Request {
     Describe,
     /// Makes the node refuse all other sessions.
     Claim,
-    /// Runs a step. Until the node has stored a plan, the step changes only its memory.
+    /// Runs a step. Until the session has stored a plan, the step changes only its memory.
     Run(Step),
     Store(Progress),
     /// Copies the node's shards from their sources.
@@ -87,9 +86,8 @@ layouts! {
     since FIRST {
         1 => Stage::Planned;
         2 => Stage::Sealed;
-        3 => Stage::Repaired;
-        4 => Stage::Switched;
-        5 => Stage::Installed;
+        3 => Stage::Switched;
+        4 => Stage::Installed;
     }
 }
 layouts! {
@@ -102,6 +100,13 @@ layouts! {
         5 => Request::Copy;
         6 => Request::Install;
         7 => Request::Release;
+    }
+}
+
+impl Progress {
+    /// Grows with every stage, and with every new plan.
+    pub(super) fn rank(&self) -> (u32, Stage) {
+        (self.plan.attempt, self.stage)
     }
 }
 

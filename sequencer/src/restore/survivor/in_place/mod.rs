@@ -4,8 +4,7 @@
 //! stage      reached when
 //! Planned    the operator has confirmed the plan
 //! Sealed     each shard's newest log is in segments, on the node that had it, and all splits are finished
-//! Repaired   erasures and inboxes agree
-//! Switched   the new history has begun, and names and accounts agree
+//! Switched   the new history has begun, and erasures, inboxes, names and accounts agree
 //! Installed  every voter has copied the segments that it lacked, and is a founder of the new cluster
 //! ```
 //!
@@ -14,6 +13,7 @@
 //! - No replica changes until every node has stored the plan. A node with a stored plan does not serve.
 //! - A stage is stored on every node before work on the next begins, so the highest stored stage says where to resume.
 //! - No node is released until all have stored `Installed`.
+//! - At every stage, each replica is a valid state of its shard. So if a node is lost, a new plan can start from them.
 //! - A node obeys only the coordinator that claimed it last.
 
 mod coordinator;

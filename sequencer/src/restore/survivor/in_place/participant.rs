@@ -42,7 +42,8 @@ pub struct Participant {
 
 struct Session {
     number: u64,
-    rehearsal: LocalSite,
+    /// `None` once the session has stored a plan.
+    rehearsal: Option<LocalSite>,
 }
 
 impl Participant {
@@ -64,17 +65,16 @@ impl Participant {
         match request {
             Request::Describe => Ok(encode(&(self.host.describe()?, self.progress.lock().as_deref().cloned()))),
             Request::Claim => {
-                *self.session.lock() = Some(Session { number, rehearsal: LocalSite::rehearsing(&self.disk) });
+                *self.session.lock() = Some(Session { number, rehearsal: Some(LocalSite::rehearsing(&self.disk)) });
                 Ok(Bytes::new())
             }
             // These do not wait for their turn, because two nodes may be copying from each other.
             Request::Run(step @ (Step::Manifest(_) | Step::Read { .. })) => {
                 self.reached(Stage::Switched).and_then(|_| self.site.run(step))
             }
-            Request::Run(step) => self.in_session(number, |session| match self.reached(Stage::Planned) {
-                Ok(_) => self.site.run(step),
-                Err(_) => session.rehearsal.run(step),
-            }),
+            Request::Run(step) => {
+                self.in_session(number, |session| session.rehearsal.as_ref().unwrap_or(&self.site).run(step))
+            }
             Request::Store(progress) => self.in_session(number, |session| self.store(session, progress)).map(done),
             Request::Copy => self.in_session(number, |_| self.copy(number)).map(done),
             Request::Install => self.in_session(number, |_| self.install()).map(done),
@@ -96,12 +96,13 @@ impl Participant {
     }
 
     fn store(&self, session: &mut Session, progress: Progress) -> Result<()> {
-        if self.progress.lock().as_ref().is_some_and(|old| old.plan != progress.plan || old.stage > progress.stage) {
+        let is_rival = |old: &Plan| old.attempt == progress.plan.attempt && *old != progress.plan;
+        if self.progress.lock().as_ref().is_some_and(|old| old.rank() > progress.rank() || is_rival(&old.plan)) {
             return Err(failure("another `skein cluster recover` has changed the node"));
         }
-        session.rehearsal = LocalSite::rehearsing(&self.disk);
         self.site.close();
         self.host.store(&encode(&progress))?;
+        session.rehearsal = None;
         tracing::info!(stage = ?progress.stage, "recovering");
         *self.progress.lock() = Some(Arc::new(progress));
         Ok(())
@@ -109,19 +110,22 @@ impl Participant {
 
     fn copy(&self, session: u64) -> Result<()> {
         let Progress { node, plan, .. } = &*self.reached(Stage::Switched)?;
-        files::keep_only(&self.disk, &plan.share_of(*node).map(|source| source.shard).collect::<Vec<_>>())?;
+        let share: Vec<_> = plan.share_of(*node).map(|source| source.shard).collect();
+        // A split shard stays until its descendants have arrived, in case their source is lost meanwhile.
+        files::keep_only(&self.disk, &[&share[..], plan.table.splits()].concat())?;
         for source in plan.share_of(*node).filter(|source| source.node != *node) {
             tracing::info!(shard = source.shard.0, from = source.node.0, "copying the segments that this node lacks");
             let address = plan.member(source.node)?.address.clone();
             let link = self.network.link(&address, Some(source.node))?;
             files::copy_shard(&Remote { address, link, session }, &self.disk, source.shard)?;
         }
-        Ok(())
+        files::keep_only(&self.disk, &share)
     }
 
     fn install(&self) -> Result<()> {
         let Progress { node, plan, .. } = &*self.reached(Stage::Switched)?;
         let shards = plan.share_of(*node).map(|source| files::end_of_segments(&self.disk, source.shard));
+        self.site.close();
         self.host.install(plan, *node, &shards.collect::<Result<Vec<_>>>()?)
     }
 

@@ -30,6 +30,8 @@ pub struct Plan {
     pub members: Vec<Member>,
     /// The voters of each live shard, with the preferred leader first.
     pub voters: Vec<(ShardId, Vec<NodeId>)>,
+    /// The number of plans that were begun and abandoned before this one.
+    pub(super) attempt: u32,
     pub(super) incarnation: u64,
     /// The latest log time of any shard.
     pub(super) time: TimeMs,
@@ -51,7 +53,7 @@ pub struct Member {
     pub is_survivor: bool,
 }
 
-layout!(Plan { former_history, history, level, table, replicas, members, voters, incarnation, time, sources });
+layout!(Plan { former_history, history, level, table, replicas, members, voters, attempt, incarnation, time, sources });
 layout!(Member { node, address, zone, key, is_survivor });
 list_items!(Member);
 

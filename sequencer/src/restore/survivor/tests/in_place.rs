@@ -263,3 +263,36 @@ fn a_rival_coordinator_a_full_disk_and_a_foreign_node_are_refused_before_anythin
     assert_eq!(nodes.disks.each_ref().map(FaultyDisk::steps), steps);
     assert!(nodes.files.iter().all(|files| files.lock().progress.is_none()));
 }
+
+#[test]
+fn a_recovery_starts_over_after_losing_a_source_at_any_stage() {
+    let [parent, _] = survivors(true);
+    let survivors = [parent, disk_with_replicas(&SHARDS, Term(2), 0)];
+    for requests in (0..).step_by(3) {
+        let nodes = Nodes::new(&survivors);
+        if nodes.recover(requests).is_ok() || nodes.files.iter().any(|files| files.lock().is_released) {
+            return;
+        }
+        let running = nodes.start(i64::MAX);
+        let recovery = Recovery::start_over(&Arc::downgrade(&running), &["1", "2"].map(String::from)).unwrap();
+        let plan = recovery.propose(HistoryId(9)).unwrap_or_else(|error| panic!("after {requests}: {error}")).plan;
+        carry_out(&recovery, &plan).unwrap();
+        let (disk, live) = (nodes.disks[2].handle(), Vec::from_iter(plan.table.live()));
+        assert_eq!(causality::check(&open_all_segments(&disk, &live).unwrap()).unwrap(), []);
+        for own in live.iter().map(|shard| new_history::shard_metadata(&disk, *shard).unwrap()) {
+            assert_eq!((own.history, &own.shard_table()), (Some(HistoryId(9)), &plan.table));
+        }
+    }
+}
+
+#[test]
+fn a_corrupt_replica_never_replaces_an_intact_one() {
+    let nodes = Nodes::new(&[1, 0].map(|blanks| disk_with_replicas(&SHARDS, Term(2), blanks)));
+    let newer = nodes.disks[0].handle();
+    let oldest = stored_manifest(&newer, SHARDS[1]).unwrap().segments()[0].clone();
+    newer.open(&oldest.path()).unwrap().write_at(&[0xa5; 8], oldest.file_bytes / 4).unwrap();
+    let report = connect(&nodes.start(i64::MAX)).unwrap().propose(NEW_HISTORY).unwrap().report;
+    assert_eq!((report.logs[1].taken_from, report.unreadable.len()), (Some(NodeId(4)), 1));
+    nodes.recover(i64::MAX).unwrap();
+    nodes.disks.iter().for_each(|disk| open_segments(&disk.handle(), SHARDS[1]).unwrap().verify().unwrap());
+}
