@@ -4,7 +4,6 @@ use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
 use super::{live_shards, split, start};
-use crate::membership::cluster::Cluster;
 use crate::membership::load::Load;
 use crate::released_data::{assert_every_node_answers, start_cluster_fixture, unpack};
 use crate::support::manual::Operator;
@@ -78,11 +77,11 @@ fn a_split_is_refused_if_a_node_lacks_the_disk_space() {
     assert_eq!(live_shards(&cluster), [0]);
 }
 
+/// The sender neither retries nor reconnects. `.ci/run` grows a larger cluster under `skein torture`.
 #[test]
-fn no_send_fails_while_four_shards_on_three_nodes_become_sixteen_on_six() {
-    let mut cluster = Cluster::start_in_zones(4);
-    cluster.wait_for_members(&[1, 2, 3]);
-    let load = Load::start_across_splits(&cluster.env, 16);
+fn no_send_fails_while_one_shard_on_three_nodes_becomes_four_on_six() {
+    let mut cluster = start(1);
+    let load = Load::start_across_splits(&cluster.env, 4);
     for node in 4..=6 {
         cluster.join(node, 1);
         cluster.wait_until_ready(node);
@@ -91,17 +90,12 @@ fn no_send_fails_while_four_shards_on_three_nodes_become_sixteen_on_six() {
     assert!(cluster.command("rebalance --dry-run").done().stderr_text().contains("have outgrown the shards"));
 
     // The command returns at once, so the cluster must rebalance by itself.
-    cluster.command("rebalance --split --shards 16").done();
-    for shards in 5..=16 {
-        wait_for_blocking(format!("{shards} shards"), || {
-            cluster.run("status")["shards"].as_array().unwrap().len() >= shards
-        });
-    }
-    assert_eq!(live_shards(&cluster), Vec::from_iter(12..28));
+    cluster.command("rebalance --split --shards 4").done();
+    assert_eq!(live_shards(&cluster), [3, 4, 5, 6]);
     wait_for_blocking("every node to have its share", || {
-        column(&cluster.command("placement").json(), "replicas") == json!([8, 8, 8, 8, 8, 8])
+        column(&cluster.command("placement").json(), "replicas") == json!([2, 2, 2, 2, 2, 2])
     });
-    assert!(load.finish().len() > 16);
+    assert!(load.finish().len() > 4);
 }
 
 #[test]
