@@ -21,7 +21,7 @@ export class Cluster {
     const command = ["dev", "cluster", "--replicas=3", "--shards=1", "--plain", "-o=json", "--data-dir", directory];
     const supervisor = spawn(BINARY, command, { stdio: ["ignore", "pipe", "ignore"] });
     for await (const line of createInterface(supervisor.stdout))
-      return new Cluster(supervisor, directory, JSON.parse(line) as Cluster["node"]);
+      return new Cluster(supervisor, directory, (JSON.parse(line) as [Cluster["node"]])[0]);
     throw new Error("the cluster stopped before it was ready");
   }
 
