@@ -192,11 +192,11 @@ fn assert_node_fixture_opens(fixture: &Path) {
     env.admin(&["log", "verify", "--deep"]);
 }
 
-pub fn start_cluster_fixture(fixture: &Path) -> DevCluster {
+fn start_cluster_fixture(fixture: &Path) -> DevCluster {
     start_fixture_with(fixture, &["-n", "3", "--plain"])
 }
 
-fn start_fixture_with(fixture: &Path, dev_cluster_args: &[&str]) -> DevCluster {
+pub fn start_fixture_with(fixture: &Path, dev_cluster_args: &[&str]) -> DevCluster {
     let mut env = unstarted_node();
     env.data_at(&fixture.join("data"));
     move_to_free_ports(&env.data());

@@ -5,7 +5,7 @@ use skein_test_support::wait_for_blocking;
 
 use super::{live_shards, split, start};
 use crate::membership::load::Load;
-use crate::released_data::{assert_every_node_answers, start_cluster_fixture, unpack};
+use crate::released_data::{assert_every_node_answers, start_fixture_with, unpack};
 use crate::support::manual::Operator;
 use crate::support::small_disk::SmallDisk;
 
@@ -46,18 +46,14 @@ fn a_split_names_the_node_that_it_waits_for_and_can_be_cancelled() {
 }
 
 #[test]
-fn a_split_is_refused_until_the_cluster_is_upgraded_and_has_a_replica_count() {
-    let fixture = unpack("v8-full", "cluster");
-    let mut cluster = start_cluster_fixture(fixture.path());
-    let assert_refused = |why: &str| {
-        let data = cluster.env.data();
-        let answer = cluster.env.run(&["cluster", "split", "0", "--data-dir", data.to_str().unwrap()]).ended_with(3);
-        assert!(answer.stderr_text().contains(why), "{answer}");
-    };
-    assert_refused("needs format level 9");
+fn data_of_level_8_is_split_only_after_its_upgrade_and_gives_the_same_answers() {
+    let fixture = unpack("v8-full", "placed");
+    let mut cluster = start_fixture_with(fixture.path(), &["-n", "4", "--replicas", "3", "--plain"]);
+    let data = cluster.env.data();
+    let answer = cluster.env.run(&["cluster", "split", "0", "--data-dir", data.to_str().unwrap()]).ended_with(3);
+    assert!(answer.stderr_text().contains("needs format level 9"), "{answer}");
     cluster.env.admin(&["cluster", "upgrade"]);
-    assert_refused("first run `skein cluster set-replicas`");
-    cluster.env.admin(&["cluster", "rebalance", "--split", "--shards=4", "--wait"]);
+    cluster.env.admin(&["cluster", "split", "--all", "--wait"]);
     assert_eq!(column(&cluster.env.admin(&["shard", "seal", "--all"]), "shard"), json!([2, 3, 4, 5]));
     assert_every_node_answers(&mut cluster, fixture.path());
 }
@@ -107,6 +103,8 @@ fn the_manual_grows_a_default_cluster_with_one_command() {
     operator.wait_for_three_voters();
     operator.create_users("data-1", &["alice", "bob"]);
     operator.send("data-1", "one");
+    let (has_split, refusal) = operator.try_run("skein cluster split 0 --data-dir data-1");
+    assert!(!has_split && refusal.contains("every node holds every shard"), "{refusal}");
 
     operator.follow(PAGE, &["Add nodes"]);
     assert_eq!(
