@@ -98,7 +98,10 @@ fn a_cluster_of_level_9_finishes_its_split_and_gives_the_same_answers() {
 #[test]
 fn backups_and_exports_of_split_shards_of_level_9_give_the_same_answers() {
     let fixture = unpack("v9-full", "placed");
+    // The backups were saved after the first split, and the answers recorded after the third.
+    expect_slots_of(&ShardTable::even(2).after_split(logstore::id::ShardId(0)).unwrap(), fixture.path());
     assert_backups_restore(fixture.path());
+    expect_slots_of(&ShardTable::even(2), fixture.path());
     assert_fixture_exports_can_be_imported(fixture.path());
 }
 
