@@ -497,7 +497,7 @@ mod tests {
 
     #[test]
     fn few_shards_buffer_as_many_cursors_as_64() {
-        let buffer = CursorBuffer::new(ShardScale::for_shards(32));
+        let buffer = CursorBuffer::new(ShardId(0), ShardScale::for_shards(32));
         let fits =
             |user: &u64| buffer.pending.lock().buffer_update((MEMBER_KEY.0, UserId(*user)), delivered(1)).is_ok();
         assert_eq!((1..1 << 20).take_while(fits).count(), 2 * PENDING_CURSORS_MAX);
