@@ -28,6 +28,7 @@ use crate::cluster::ClusterMap;
 use crate::raft::replica_id::stored_replica_id;
 use crate::runtime::{self, Instant};
 use crate::shard::sealing::wipe_deleted_entries;
+use crate::{Error, ProposalError};
 
 /// The journal is wiped once no replica has been deleted for this long. A wipe makes every local replica write two
 /// segments, so one wipe should cover many deletions.
@@ -146,6 +147,8 @@ impl Membership {
         }
         match wipe_deleted_entries(&self.replicas).await {
             Ok(()) => deletions.lock().extend(unwiped.into_iter().map(|(replica, _)| (replica, None))),
+            // The next split has retired a shard that the wipe was sealing. The next attempt leaves it out.
+            Err(Error::Retired { .. } | Error::Refused { why: ProposalError::Retired, .. }) => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot wipe the entries of deleted replicas from the journal; will retry");
                 runtime::sleep(FAILURE_DELAY).await;
