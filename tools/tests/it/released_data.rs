@@ -251,7 +251,7 @@ fn assert_backups_reshard(name: &str, layout: &str, counts: &[&str]) {
 }
 
 /// Changes the answers of an unpacked fixture, so that each conversation's slot is its shard in `table`.
-fn expect_slots_of(table: &ShardTable, fixture: &Path) {
+pub fn expect_slots_of(table: &ShardTable, fixture: &Path) {
     let path = fixture.join("answers.jsonl");
     let mut checks = json_lines(&std::fs::read_to_string(&path).unwrap());
     let lists = checks.iter_mut().filter_map(|check| check.pointer_mut("/answer/conversations")?.as_array_mut());

@@ -1,11 +1,13 @@
 //! `skein cluster split` and `rebalance --split`: refusals, obstacles, cancellation, and growth under load.
 
+use logstore::id::ShardId;
+use sequencer::ShardTable;
 use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
 use super::{live_shards, split, start};
 use crate::membership::load::Load;
-use crate::released_data::{assert_every_node_answers, start_fixture_with, unpack};
+use crate::released_data::{assert_every_node_answers, expect_slots_of, start_fixture_with, unpack};
 use crate::support::manual::Operator;
 use crate::support::small_disk::SmallDisk;
 
@@ -55,6 +57,8 @@ fn data_of_level_8_is_split_only_after_its_upgrade_and_gives_the_same_answers() 
     cluster.env.admin(&["cluster", "upgrade"]);
     cluster.env.admin(&["cluster", "split", "--all", "--wait"]);
     assert_eq!(column(&cluster.env.admin(&["shard", "seal", "--all"]), "shard"), json!([2, 3, 4, 5]));
+    let table = ShardTable::even(2).after_split(ShardId(0)).unwrap().after_split(ShardId(1)).unwrap();
+    expect_slots_of(&table, fixture.path());
     assert_every_node_answers(&mut cluster, fixture.path());
 }
 
