@@ -28,8 +28,10 @@ impl Level {
     pub const EIGHTH: Level = Level(8);
     /// The format level at which shards can be split.
     pub const NINTH: Level = Level(9);
+    /// The format level that adds streaming replies, and imports into existing conversations.
+    pub const TENTH: Level = Level(10);
     /// The highest format level that this build reads and writes.
-    pub const NEWEST: Level = Level::NINTH;
+    pub const NEWEST: Level = Level::TENTH;
 
     /// Whether this build supports this format level.
     pub fn is_known(self) -> bool {
@@ -82,6 +84,11 @@ impl Level {
                 "apps can store their own data on groups, members and messages, and pin messages in a 1:1",
             ],
             Level::NINTH => &["shards can be split while the cluster serves"],
+            Level::TENTH => &[
+                "bots and backends can stream a reply",
+                "an import can add to conversations that already have messages",
+                "the search index is kept across restarts",
+            ],
             _ => &[],
         }
     }
