@@ -135,7 +135,7 @@ pub use shard::{
     ShardStatus, Startup, UploadPart,
 };
 #[doc(hidden)]
-pub use shard::{BucketOwner, SplitError};
+pub use shard::{BucketOwner, SearchFilesLease, SplitError};
 #[doc(hidden)]
 pub use shard_scale::ShardScale;
 pub use skein_model::{

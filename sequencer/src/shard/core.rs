@@ -25,6 +25,7 @@ use crate::shard::maintenance::repair::ReplicaRepairState;
 use crate::shard::prefetch::RowPrefetcher;
 use crate::shard::read::tally::SenderCountCache;
 use crate::shard::sealing::{PendingSeal, SealingTracker};
+use crate::shard::search_files::SearchFiles;
 use crate::state::{ShardState, SharedWindow};
 use crate::store::SealedRows;
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub(crate) struct ShardCore {
     scale: ShardScale,
     /// The threads for reads of history, which the running replicas of a node share.
     pub(super) read_threads: Arc<ReadThreads>,
+    pub(super) search_files: SearchFiles,
     applied: AtomicU64,
     /// The index of the `Retire` command, once the state includes it.
     retired_at: OnceLock<LogIndex>,
@@ -134,6 +136,7 @@ impl ShardCore {
             tallies: SenderCountCache::new(scale, row_cache_bytes),
             scale,
             read_threads: Arc::default(),
+            search_files: SearchFiles::default(),
             applied: AtomicU64::new(applied.0),
             retired_at: OnceLock::new(),
             applied_at: Mutex::new(runtime::Instant::runtime_now()),

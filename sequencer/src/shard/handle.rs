@@ -204,7 +204,20 @@ impl Shard {
         records_max: usize,
         bytes_max: usize,
     ) -> Result<Vec<Record>> {
-        let wanted = history::HistoryRequest { conversation, from, to, records_max, bytes_max, now: self.now() };
+        self.history_at(self.now(), conversation, (from, to), records_max, bytes_max).await
+    }
+
+    /// Like [`Shard::history`], but hides only the messages that had expired by the time `now`.
+    #[doc(hidden)]
+    pub async fn history_at(
+        &self,
+        now: TimeMs,
+        conversation: ConversationId,
+        (from, to): (SeqId, SeqId),
+        records_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<Record>> {
+        let wanted = history::HistoryRequest { conversation, from, to, records_max, bytes_max, now };
         let read = history::read(&self.core, &self.journal, wanted).await;
         self.check_not_retired()?;
         read.map_err(|error| error.of_read(self.id(), conversation))

@@ -30,6 +30,7 @@ mod proposer;
 mod read;
 pub(crate) mod route;
 mod sealing;
+mod search_files;
 #[cfg(test)]
 mod tests;
 
@@ -56,6 +57,7 @@ pub use route::{BucketOwner, ReplicaTasks, ShardHandle, SplitError};
 pub use sealing::PendingReplica;
 pub(crate) use sealing::ReplayedShard;
 pub use sealing::compaction::manual::CompactPlan;
+pub use search_files::SearchFilesLease;
 
 /// Configuration of a node's shards.
 #[derive(Clone, Debug)]

@@ -19,6 +19,7 @@ use logstore::segment::shard_dir;
 use super::{HostedReplicas, Slot, Stage};
 use crate::raft::log_store::run_until_durable;
 use crate::raft::replica_id::{create_replica, stored_replica_id};
+use crate::shard::search_files::{SearchFiles, SearchFilesLease};
 use crate::store::cache::StateCache;
 use crate::{Error, Result, runtime};
 
@@ -95,8 +96,13 @@ impl Drop for ReservedSlot<'_> {
     }
 }
 
-/// Durably removes a shard's manifest, segments and state store.
+/// Durably removes a shard's search index, manifest, segments and state store.
 fn remove_files(disk: &dyn Disk, shard: ShardId) -> logstore::Result<()> {
+    let dir = SearchFilesLease::DIRECTORY;
+    let index = SearchFiles::list(disk, shard).map_err(|source| io_error("list", dir, source))?;
+    if !index.is_empty() {
+        remove_from_directory(disk, dir, index.into_iter())?;
+    }
     let dir = shard_dir(shard);
     let names = disk.list(&dir).map_err(|source| io_error("list", &dir, source))?;
     remove_from_directory(disk, &dir, names.iter().map(|name| format!("{dir}/{name}")))?;

@@ -203,6 +203,7 @@ impl ShardOpener {
         self.others.replicas.unregister(shard.id());
         group.stop().await;
         group.wait_for_segment_receiver().await;
+        shard.core.search_files.until_lease_returned().await;
         // Beginning a pause waits for an installation of segments, or a repair of the manifest, that is under way.
         drop(CompactionPause::begin(&shard.core).await);
     }

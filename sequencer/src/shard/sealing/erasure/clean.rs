@@ -1,13 +1,14 @@
 //! Removes erased data from this node's files. Leaders and followers do the same.
 //!
 //! Invariant: a replica counts as free of erased data only once all of these are verified: no segment in the manifest
-//! holds an erased body, no obsolete segment file or state store from before the erasure remains, and every journal
-//! file from before the erasure has been zeroed.
+//! holds an erased body, no obsolete segment file or state store from before the erasure remains, the search index has
+//! dropped the words, and every journal file from before the erasure has been zeroed.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
 use logstore::SegmentSet;
+use logstore::id::LogIndex;
 use logstore::segment::shard_dir;
 
 use super::{ReplicaWithErasedData, copies, execute_on_shard, journal, run_blocking, seal_upto, sleep_poll_interval};
@@ -15,6 +16,7 @@ use crate::shard::Shard;
 use crate::shard::host::replicas::HostedReplicas;
 use crate::shard::sealing::compaction::{merge, redactions, rewrites};
 use crate::shard::sealing::state_store;
+use crate::shard::search_files::{SearchFiles, SearchFilesLease};
 use crate::store::cache::StateCache;
 use crate::{Command, Error, Result};
 
@@ -50,6 +52,10 @@ async fn rewrite_files_for_erasure(replicas: &HostedReplicas, unclean: &[Replica
         wait_for_rewrites(shard).await?;
         wait_for_obsolete_file_deletion(shard).await?;
         delete_state_store_if_redacted(shard).await?;
+    }
+    enter("search");
+    for ReplicaWithErasedData { shard, upto } in unclean {
+        wait_for_search_index(shard, *upto).await?;
     }
     enter("journal");
     journal::wipe_erased_entries(replicas, unclean).await
@@ -99,6 +105,21 @@ async fn files_not_in_manifest(shard: &Shard) -> Result<BTreeSet<String>> {
         Ok(files.map(|name| format!("{dir}/{name}")).filter(|path| !listed.contains(path)).collect())
     })
     .await
+}
+
+/// Waits until the search index has dropped the words that were erased up to log index `upto`, or does not exist. An
+/// index that is created later cannot read those words any more.
+async fn wait_for_search_index(shard: &Shard, upto: LogIndex) -> Result<()> {
+    while shard.core.search_files.clean_upto() < upto {
+        let (disk, id) = (shard.journal.disk().clone(), shard.id());
+        let failed =
+            |source| logstore::Error::Io { operation: "list", path: SearchFilesLease::DIRECTORY.into(), source };
+        if run_blocking(shard, move || Ok(SearchFiles::list(&*disk, id).map_err(failed)?)).await?.is_empty() {
+            break;
+        }
+        sleep_poll_interval(shard).await?;
+    }
+    Ok(())
 }
 
 /// Deletes the state store if rows were redacted, because its pages, including free ones, hold their old versions. The
