@@ -37,6 +37,8 @@ mod member;
 mod message;
 mod presence;
 mod report;
+#[doc(hidden)]
+pub mod search;
 
 #[doc(hidden)]
 pub use compat::*;

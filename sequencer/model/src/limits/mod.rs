@@ -105,6 +105,9 @@ limits! {
     user_signals: 50, "signals a second", "rate_limited";
     /// Maximum number of reports that one user may file in an hour, in the whole cluster.
     user_reports: 30, "reports an hour", "rate_limited";
+    /// Rate limit, per user, on pages of search results. Counted on each node, or for the whole cluster if it has a
+    /// replica count.
+    user_searches: 20, "searches a second", "rate_limited";
     /// Maximum size of a contact's remark, and of a friend request's greeting.
     greeting_bytes: 512, "bytes", "too_long";
     /// Maximum total size of the text fields in a user's profile.

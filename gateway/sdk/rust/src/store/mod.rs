@@ -13,7 +13,6 @@ mod changed;
 mod client;
 mod error;
 mod file_directory;
-mod fold;
 mod tables;
 
 pub use attachment::{Attachment, NewFile, NewThumbnail, THUMBNAIL_BYTES_MAX, Thumbnail, pair_thumbnails};

@@ -9,18 +9,18 @@
 //! query     mee 北京             match    "mee"* "北 京"
 //! ```
 //!
-//! Messages and queries are folded and split here. FTS5 only separates the result at its spaces.
+//! Messages and queries are folded and split by the same code as on the server. FTS5 only separates the result at its
+//! spaces.
 //!
 //! Invariant: only letters, digits and marks of a query reach FTS5, so no query is a syntax error.
 
 use rusqlite::Connection as Database;
 use skein_ids::ConversationId;
-use unicode_normalization::char::is_combining_mark;
+use skein_model::search::{TextRun, split_into_runs};
 
 use super::codec::decode_record;
 use super::{Store, StoreError};
 use crate::Record;
-use crate::store::fold::fold_text;
 
 /// A separator token, added after each run of single-character tokens (such as Chinese text). It keeps a phrase from
 /// matching across punctuation. It is a Unicode private-use character, because FTS5 indexes those and no query can
@@ -72,19 +72,10 @@ pub(super) fn index_all_messages(database: &Database) -> Result<(), StoreError> 
     Ok(())
 }
 
-/// A sequence of consecutive letters, digits and their marks in a text, as split up for search.
-enum TextRun {
-    /// One word in a writing system that separates words with spaces, such as Latin.
-    Word(String),
-    /// Text in a script that does not separate words with spaces. It is searched by character, so a space is inserted
-    /// between its characters.
-    Characters(String),
-}
-
 fn build_index_tokens(text: &str) -> String {
     let tokens = split_into_runs(text).into_iter().map(|run| match run {
-        TextRun::Word(word) => word,
-        TextRun::Characters(characters) => format!("{characters} {PHRASE_BOUNDARY_MARKER}"),
+        TextRun::Word(word, _) => word,
+        TextRun::Characters(characters, _) => format!("{} {PHRASE_BOUNDARY_MARKER}", with_spaces(&characters)),
     });
     tokens.collect::<Vec<_>>().join(" ")
 }
@@ -92,42 +83,12 @@ fn build_index_tokens(text: &str) -> String {
 fn build_match_expression(query: &str) -> String {
     let query: String = query.chars().take(QUERY_CHARS_MAX).collect();
     let phrases = split_into_runs(&query).into_iter().map(|run| match run {
-        TextRun::Word(word) => format!("\"{word}\"*"),
-        TextRun::Characters(characters) => format!("\"{characters}\""),
+        TextRun::Word(word, _) => format!("\"{word}\"*"),
+        TextRun::Characters(characters, _) => format!("\"{}\"", with_spaces(&characters)),
     });
     phrases.collect::<Vec<_>>().join(" ")
 }
 
-fn split_into_runs(text: &str) -> Vec<TextRun> {
-    let mut runs = Vec::new();
-    let mut is_in_run = false;
-    for character in fold_text(text).chars() {
-        let is_mark = is_combining_mark(character);
-        let is_kept = if is_mark { is_in_run } else { character.is_alphanumeric() };
-        match (runs.last_mut().filter(|_| is_in_run), is_searched_by_character(character)) {
-            _ if !is_kept => {}
-            (Some(TextRun::Word(word)), by_character) if is_mark || !by_character => word.push(character),
-            (Some(TextRun::Characters(characters)), by_character) if is_mark || by_character => {
-                characters.extend([' ', character]);
-            }
-            (_, false) => runs.push(TextRun::Word(character.into())),
-            (_, true) => runs.push(TextRun::Characters(character.into())),
-        }
-        is_in_run = is_kept;
-    }
-    runs
-}
-
-/// Whether text is searched character by character in this character's writing system, because that system does not
-/// separate all words with spaces.
-fn is_searched_by_character(character: char) -> bool {
-    matches!(character,
-        '\u{0e00}'..='\u{0eff}'         // Thai, Lao
-        | '\u{1000}'..='\u{109f}'       // Myanmar
-        | '\u{1780}'..='\u{17ff}'       // Khmer
-        | '\u{3005}'..='\u{9fff}'       // Kana, Bopomofo, Han
-        | '\u{ac00}'..='\u{d7af}'       // Hangul
-        | '\u{f900}'..='\u{faff}'       // Han compatibility forms
-        | '\u{20000}'..='\u{3ffff}'     // Rare Han
-    )
+fn with_spaces(characters: &[char]) -> String {
+    characters.iter().flat_map(|&character| [' ', character]).skip(1).collect()
 }

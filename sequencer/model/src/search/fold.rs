@@ -5,10 +5,37 @@
 //!
 //! Stored search indexes hold folded text, so a change to these rules needs a migration that rebuilds them.
 
+use std::ops::Range;
+
 use unicode_normalization::UnicodeNormalization;
+use unicode_normalization::char::is_combining_mark;
+
+/// Calls `visit` with each character of the folded `text`, and the bytes of `text` that it stems from.
+pub(super) fn for_each_folded(text: &str, mut visit: impl FnMut(char, Range<usize>)) {
+    let mut characters = text.char_indices().peekable();
+    while let Some((start, first)) = characters.next() {
+        while characters.next_if(|(_, next)| joins_previous(*next)).is_some() {}
+        let bytes = start..characters.peek().map_or(text.len(), |(end, _)| *end);
+        if is_ascii_or_han(first) && bytes.len() == first.len_utf8() {
+            visit(first.to_ascii_lowercase(), bytes);
+        } else {
+            fold_text(&text[bytes.clone()]).chars().for_each(|folded| visit(folded, bytes.clone()));
+        }
+    }
+}
+
+fn is_ascii_or_han(character: char) -> bool {
+    character.is_ascii() || matches!(character, '\u{4e00}'..='\u{9fff}')
+}
+
+/// Whether a character must be folded together with the one before it: a mark, or the rest of a Hangul syllable.
+fn joins_previous(character: char) -> bool {
+    let joins = |first| is_combining_mark(first) || is_ignored(first) || matches!(first, '\u{1160}'..='\u{11ff}');
+    !is_ascii_or_han(character) && character.nfkd().next().is_some_and(joins)
+}
 
 /// Returns `text` without case, accents and character width.
-pub(super) fn fold_text(text: &str) -> String {
+fn fold_text(text: &str) -> String {
     let (mut unaccented, mut previous) = (String::with_capacity(text.len()), ' ');
     for character in text.nfkd() {
         if !is_ignored(character) || is_distinct_letter(previous, character) {
@@ -62,6 +89,19 @@ fn plain_letter(letter: char) -> char {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn folding_in_pieces_gives_the_folded_text() {
+        let alphabet: Vec<char> =
+            "aZ ßΣİиｶﾞか北ㄱㅏ하ﬁ㍿ำ\u{11a8}\u{301}\u{306}\u{338}=\u{3099}\u{200d}\u{9c7}\u{9be}".chars().collect();
+        let size = alphabet.len();
+        for number in 0..size.pow(3) {
+            let text: String = (0..3).map(|place| alphabet[number / size.pow(place) % size]).collect();
+            let mut folded = String::new();
+            for_each_folded(&text, |character, _| folded.push(character));
+            assert_eq!(folded, fold_text(&text), "{text:?}");
+        }
+    }
 
     #[test]
     fn case_and_accents_are_ignored_in_every_script_but_not_the_marks_that_make_another_word() {
