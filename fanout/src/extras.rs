@@ -97,6 +97,7 @@ mod tests {
             reply_to: quote(1, 512),
             media: vec![1; MEDIA_MAX],
             extra: "x".repeat(EXTRA_BYTES_MAX),
+            stream: 0,
         };
         assert_eq!(code(good.clone()), None);
         assert_eq!(code(Extras { extra: "x".repeat(EXTRA_BYTES_MAX + 1), ..good.clone() }), Some(Code::TooLong));

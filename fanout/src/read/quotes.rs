@@ -138,6 +138,7 @@ mod tests {
             reply_to,
             media: vec![9],
             extra: "{}".into(),
+            stream: 0,
         }
     }
 

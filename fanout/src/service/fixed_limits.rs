@@ -2,7 +2,7 @@
 
 use sequencer::state::{
     Ban, Bot, Broadcast, Changed, Contact, Erasures, ExternalIdRow, GroupSettings, InGroup, MEMBERS_MAX, MemberRow,
-    OutboxRow, Person, PersonalRow, PushTokensRow, Report, ServiceKey, UNREAD_SIGNALS_FOR_FRIENDS_MAX,
+    OpenStreams, OutboxRow, Person, PersonalRow, PushTokensRow, Report, ServiceKey, UNREAD_SIGNALS_FOR_FRIENDS_MAX,
     UNREAD_SIGNALS_MAX, Unfinished, Upkeep, UserRow,
 };
 
@@ -76,6 +76,8 @@ const _: () = assert_match_published_limits(&[
     ("erasures", Erasures::MAX),
     ("shard_effects", OutboxRow::EFFECTS_MAX),
     ("shard_unfinished", Unfinished::MAX),
+    ("shard_streams", OpenStreams::MAX),
+    ("writer_streams", OpenStreams::PER_WRITER_MAX),
     ("page_members", group::PAGE_MEMBERS_MAX),
     ("page_readers", readers::PAGE_SIZE_MAX),
     ("page_reactors", changes::REACTING_USERS_PER_PAGE_MAX),

@@ -144,6 +144,28 @@ operations! {
             limits page_reactors,
             frame_bounds ListReactors.reaction,
             handler message::changes::reactors;
+        /// Starts a text message whose content follows in pieces. Only a bot, or a backend that acts as a user, may
+        /// write a stream. See `docs/protocol/streams.md`.
+        OpenStream = 370, "message.stream_open", OpenStream => OpenedStream, User, Repeats,
+            refuses Forbidden NoSuchUser NoSuchConversation NotMember NotAllowed TooLong TooMany IdempotencyConflict
+                ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode NoSuchMedia NotUploaded
+                Declined Unchecked RateLimited,
+            limits shard_streams writer_streams extras_bytes preview_bytes message_mentions message_media
+                message_extra_bytes media_messages conversation_messages shard_effects;
+        /// Adds a piece to an open stream, and pushes it to the message's readers without storing it.
+        AppendToStream = 371, "message.stream_append", StreamPiece => StreamLength, User, Repeats,
+            refuses Forbidden NoSuchConversation NotAllowed TooLong BadRange IdempotencyConflict,
+            limits text_bytes[StreamPiece.text] stream_idle_seconds stream_seconds;
+        /// Ends a stream, and stores its first `offset` bytes followed by `text` as the message's content.
+        FinishStream = 372, "message.stream_finish", StreamPiece => EditReply, User, Repeats,
+            refuses Forbidden NoSuchConversation NotAllowed TooLong BadRange Declined Unchecked,
+            limits text_bytes;
+        /// Ends a stream as interrupted, and stores the text so far.
+        AbortStream = 373, "message.stream_abort", StreamRef => EditReply, User, Repeats,
+            refuses Forbidden NoSuchConversation NotAllowed BadRange Declined Unchecked;
+        /// Returns a streamed message's state, and its text so far.
+        GetStream = 374, "message.stream_get", StreamRef => StreamText, User, Reads,
+            refuses NoSuchConversation NotAllowed BadRange;
         Delivered = 30, "receipt.delivered", Cursors => CursorsReply, User, Repeats,
             refuses NoSuchConversation NotMember TooMany CursorAhead,
             limits cursor_moves[Cursors.moves],
@@ -850,5 +872,7 @@ operations! {
         /// The newest seq_id of each conversation for which the client is not sent the messages themselves. It needs an
         /// interest.
         Heads = 210, "push.heads", Heads;
+        /// A piece of a streamed message. It needs a `hello` with `attach`.
+        StreamHint = 211, "push.stream", StreamPiece;
     }
 }

@@ -285,6 +285,7 @@ fn any_extras() -> impl Strategy<Value = Extras> {
             reply_to,
             media,
             extra,
+            stream: 0,
         },
     )
 }

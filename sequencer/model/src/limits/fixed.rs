@@ -71,6 +71,8 @@ impl Limits {
         Limit::fixed("erasures", 1024, "users", "limit_reached"),
         Limit::fixed("shard_effects", 100_000, "effects", "limit_reached"),
         Limit::fixed("shard_unfinished", 1024, "changes", "limit_reached"),
+        Limit::fixed("shard_streams", 1024, "open streams", "limit_reached"),
+        Limit::fixed("writer_streams", 256, "open streams on a shard", "limit_reached"),
         Limit::fixed("page_members", 1000, "members", AT_PAGE_LIMIT_TEXT),
         Limit::fixed("page_readers", 1000, "members", AT_PAGE_LIMIT_TEXT),
         Limit::fixed("page_reactors", 500, "members", AT_PAGE_LIMIT_TEXT),

@@ -61,6 +61,10 @@ limits! {
     text_bytes: 16384, "bytes", "too_long";
     /// How long after sending a message may be edited. 0 means no limit.
     edit_seconds: 172800, "seconds", "not_allowed";
+    /// How long a streamed message stays open without an append.
+    stream_idle_seconds: 30, "seconds", "the stream is interrupted";
+    /// How long a streamed message stays open at most.
+    stream_seconds: 3600, "seconds", "the stream is interrupted";
     /// Longest reaction. The default fits a family emoji.
     reaction_bytes: 64, "bytes", "too_long";
     /// Maximum number of messages in one send request.

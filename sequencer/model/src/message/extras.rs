@@ -39,6 +39,10 @@ pub struct Extras {
     /// Application-defined data, which the server does not interpret.
     #[prost(string, tag = "9")]
     pub extra: String,
+    /// The state of a streamed message: [`Extras::STREAM_OPEN`], [`Extras::STREAM_FINISHED`] or
+    /// [`Extras::STREAM_INTERRUPTED`]. The server sets it. It is 0 for any other message.
+    #[prost(uint32, tag = "10")]
+    pub stream: u32,
 }
 
 /// A view of [`Extras`] (a message's optional metadata) that has only the media field. Decoding into it skips the other
@@ -47,6 +51,13 @@ pub struct Extras {
 struct ExtrasMediaField {
     #[prost(fixed64, repeated, tag = "6")]
     media: Vec<u64>,
+}
+
+/// A view of [`Extras`] that has only the stream's state.
+#[derive(Clone, PartialEq, Eq, Message)]
+struct ExtrasStreamField {
+    #[prost(uint32, tag = "10")]
+    stream: u32,
 }
 
 /// A quoted message, as shown in a reply to it. It matches `Quote` in the client protocol.
@@ -76,6 +87,19 @@ pub const MEDIA_MAX: usize = 30;
 pub const EXTRA_BYTES_MAX: usize = 1024;
 
 impl Extras {
+    /// The message's text is still arriving in pieces, and its content is a placeholder.
+    pub const STREAM_OPEN: u32 = 1;
+    /// The writer has completed the message's text.
+    pub const STREAM_FINISHED: u32 = 2;
+    /// The stream ended before the message's text was complete.
+    pub const STREAM_INTERRUPTED: u32 = 3;
+
+    /// Returns the field `stream` of a stored message body, without allocating.
+    #[inline]
+    pub fn stream_of(kind: RecordKind, body: &[u8]) -> u32 {
+        ExtrasStreamField::decode(split(kind, body).0).map_or(0, |extras| extras.stream)
+    }
+
     /// Whether the message has no extras (metadata such as mentions), that is, whether no field is set.
     #[inline]
     pub fn is_empty(&self) -> bool {

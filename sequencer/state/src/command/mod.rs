@@ -67,7 +67,7 @@ pub use split::SplitStep;
 
 use crate::Level;
 use crate::codec::{AlwaysSome, ImpliedValue, NonDefaultFormat, Tagged, layouts};
-use crate::row::PhcMark;
+use crate::row::{MessageName, PhcMark};
 use batch::SendFormatPlaceholder;
 
 /// A requested change to a shard's state. Each log entry holds a batch of commands.
@@ -267,6 +267,12 @@ pub enum Command {
     React(Box<React>),
     /// Publishes the reaction counts of a message in a large group.
     CountReactions(CountReactions),
+    /// Lists a message that is about to be sent as an open stream. It appends no record.
+    #[doc(hidden)]
+    BeginStream(MessageName),
+    /// Removes a message from the list of open streams. It appends no record.
+    #[doc(hidden)]
+    EndStream(MessageName),
     /// Removes the bodies of all messages that a user sent in this shard before this command.
     Erase {
         /// The user.
@@ -381,6 +387,10 @@ layouts! {
     }
     since EIGHTH {
         180 => Command::GroupCreateWithExtra { group, creator, request, name, members, extra };
+    }
+    since TENTH {
+        250 => Command::BeginStream(message);
+        251 => Command::EndStream(message);
     }
     nested Backend(Box<BackendStep>);
     nested Bot(Box<BotStep>);

@@ -235,7 +235,7 @@ pub struct UploadTerms {
 }
 
 /// Identifies a message by its conversation, sender and client message id, which are known before it has a seq_id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MessageName {
     /// The conversation to which the message is sent.
     pub conversation: ConversationId,

@@ -74,6 +74,8 @@ pub use shard::mailbox::{InboxRow, OutboxHead};
 pub use shard::metadata::ClusterMetadata;
 pub use shard::own::OwnRow;
 #[doc(hidden)]
+pub use shard::streams::OpenStreams;
+#[doc(hidden)]
 pub use shard::table::ShardTable;
 pub use shard::trimmed::Trimmed;
 pub use shard::unfinished::{Begun, Unfinished};

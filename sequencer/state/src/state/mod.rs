@@ -85,7 +85,7 @@ pub use crate::row::{
     ReportSubject, ReportedContent,
 };
 #[doc(hidden)]
-pub use crate::row::{DailyCount, MediaPage, PagedSeqs, SeqPage};
+pub use crate::row::{DailyCount, MediaPage, OpenStreams, PagedSeqs, SeqPage};
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]
 pub use account::redaction::{greeting_author, redacted_rows, text_hash};

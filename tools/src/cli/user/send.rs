@@ -175,6 +175,7 @@ async fn build_message_extras(args: &Args, connection: &Connection) -> Result<Ex
         preview: if args.media.is_empty() { String::new() } else { args.text.join(" ") },
         media: args.media.clone(),
         extra: args.extra.clone().unwrap_or_default(),
+        ..Extras::default()
     })
 }
 

@@ -100,6 +100,9 @@ impl StateRow for ShardRow {
         if self.own.level >= crate::Level::NINTH {
             out.field(&self.own.splits);
         }
+        if self.own.level >= crate::Level::TENTH {
+            out.field(&self.own.streams);
+        }
     }
 
     fn has_version_2_fields(&self) -> bool {

@@ -9,6 +9,7 @@ pub(super) mod mailbox;
 pub(super) mod metadata;
 pub(super) mod own;
 pub(super) mod split;
+pub(super) mod streams;
 pub(super) mod table;
 pub(super) mod trimmed;
 pub(super) mod unfinished;

@@ -7,7 +7,7 @@ use logstore::id::{BodyHash, Bucket, HistoryId, NodeId, SeqId, ServerMsgId, Shar
 
 use super::split::SplitState;
 use crate::Level;
-use crate::row::{ClockHistory, Erasures, Layout, PlaceIndexStage, ShardTable, Trimmed, Unfinished};
+use crate::row::{ClockHistory, Erasures, Layout, OpenStreams, PlaceIndexStage, ShardTable, Trimmed, Unfinished};
 
 /// The state that describes a shard itself, such as its buckets, log time and id counters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -45,6 +45,9 @@ pub struct OwnRow {
     pub trimmed: Trimmed,
     /// The operations that take several commands and have started but not yet finished.
     pub unfinished: Unfinished,
+    /// The streamed messages that may still be open.
+    #[doc(hidden)]
+    pub streams: OpenStreams,
     /// The storage format version (level) that the shard uses.
     pub level: Level,
     /// The shard's progress in building the place index, which lists the shards on which each user has a conversation.
@@ -82,6 +85,7 @@ impl OwnRow {
             erasures: Erasures::default(),
             trimmed: Trimmed::default(),
             unfinished: Unfinished::default(),
+            streams: OpenStreams::default(),
             level: Level::FIRST,
             place_index: PlaceIndexStage::Off,
             splits: SplitState::default(),
@@ -141,6 +145,7 @@ impl OwnRow {
         row.set_shard_table(table);
         (row.place_index, row.splits.indexed) = (self.place_index.of_child(), self.splits.indexed);
         row.unfinished = self.unfinished.filtered(|conversation| row.owns(conversation.bucket()));
+        row.streams = self.streams.list().iter().copied().filter(|open| row.owns(open.conversation.bucket())).collect();
         row
     }
 

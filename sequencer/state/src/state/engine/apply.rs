@@ -171,6 +171,8 @@ impl ShardState {
             Command::Edit(edit) => self.edit_message(&edit, offset, out),
             Command::React(react) => self.react(&react, offset, out),
             Command::CountReactions(count) => self.count_reactions(&count, offset, out),
+            Command::BeginStream(message) => self.begin_stream(message),
+            Command::EndStream(message) => self.end_stream(message),
             Command::Erase { user } => self.begin_user_erasure(user, out.index),
             Command::Erased { user, upto } => Ok(self.finish_user_erasure(user, upto)),
             Command::Redact(step) => Ok(self.redact(*step, out.index)),

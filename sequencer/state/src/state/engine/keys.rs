@@ -139,6 +139,8 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         | Command::Probe
         | Command::PlaceIndex(_)
         | Command::Split(_)
+        | Command::BeginStream(_)
+        | Command::EndStream(_)
         | Command::Tell { .. }
         | Command::Map(_)
         | Command::CopyMetadata { .. }

@@ -10,3 +10,4 @@ mod paged;
 pub(super) mod removal;
 pub(super) mod send;
 pub(super) mod signal;
+mod stream;

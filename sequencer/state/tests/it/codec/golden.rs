@@ -147,6 +147,7 @@ fn every_command_requires_its_expected_format_level() {
             }
             152 | 153 | 161 | 167 | 168 => Level::SIXTH,
             169 => Level::NINTH,
+            250 | 251 => Level::TENTH,
             170..=172 => Level::EIGHTH,
             190..=192 => Level::EIGHTH,
             200..=206 => Level::EIGHTH,
@@ -180,6 +181,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         cluster_map_cases,
         metadata_copy_cases,
         split_cases,
+        stream_cases,
         group_edit_cases,
         extra_and_pin_cases,
         member_cases,
@@ -461,6 +463,12 @@ fn split_cases() -> Vec<GoldenCase> {
             le![2u64, 1u16, 3u64, 4u64],
         ),
     ]
+}
+
+fn stream_cases() -> Vec<GoldenCase> {
+    let message = skein_state::MessageName { conversation: CHAT, sender: ANN, id: REQUEST };
+    let fields = || le![101u128, 102u64, 104u128];
+    vec![(Command::BeginStream(message), 250, fields()), (Command::EndStream(message), 251, fields())]
 }
 
 fn metadata_copy_cases() -> Vec<GoldenCase> {

@@ -126,6 +126,9 @@ impl Row {
                         return f.expected("a possible sequence of splits");
                     }
                 }
+                if level >= Level::TENTH {
+                    row.own.streams = f.field()?;
+                }
                 Row::Shard(Box::new(row))
             }
             Key::Erased(_) => Row::Erased(StateRow::decode(version, &mut f)?),
