@@ -29,10 +29,13 @@ pub(crate) fn validate_extras(extras: &[u8]) -> Option<RequestError> {
     if extras.is_empty() || extras.len() > EXTRAS_BYTES_MAX {
         return too_long("extras", EXTRAS_BYTES_MAX);
     }
-    let Ok(Extras { preview, mentions, reply_to, media, extra, .. }) = Extras::decode(extras) else {
+    let Ok(Extras { preview, mentions, reply_to, media, extra, stream, .. }) = Extras::decode(extras) else {
         return Some(RequestError::new(Code::BadBody, "the message's extras cannot be decoded"));
     };
     match reply_to {
+        _ if stream == Extras::STREAM_OPEN => {
+            Some(RequestError::new(Code::BadField, "stream: only message.stream_open opens a stream"))
+        }
         _ if preview.len() > PREVIEW_BYTES_MAX => too_long("preview", PREVIEW_BYTES_MAX),
         _ if extra.len() > EXTRA_BYTES_MAX => too_long("extra", EXTRA_BYTES_MAX),
         _ if mentions.len() > MENTIONS_MAX => Some(RequestError::new(

@@ -18,9 +18,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
-use logstore::id::{ConversationId, ShardId};
+use logstore::id::{ConversationId, NodeId, ShardId};
 use prost::Message;
-use sequencer::{Sequencer, Shard, ShardHandle, SplitError};
+use sequencer::{Freshness, Sequencer, Shard, ShardHandle, SplitError};
 
 use crate::all_shards::live_shards;
 use crate::scheduling::concurrent::run_concurrently;
@@ -44,6 +44,9 @@ pub(crate) enum QueryKind {
     SegmentOfEntry = 41,
     ReplayStart = 42,
     Blocks = 43,
+    AppendPiece = 50,
+    RelayPiece = 51,
+    StreamText = 52,
 }
 
 /// A request to one shard, and the code that answers it.
@@ -103,6 +106,22 @@ pub(crate) async fn ask_owner<Q: Query<Context = Sequencer> + Clone>(
     query: Q,
 ) -> Result<Q::Reply, RequestError> {
     sequencer.across_splits(|| ask(sequencer, sequencer.handle_of(conversation), query.clone())).await
+}
+
+/// Like [`ask_owner`], on that shard's leader.
+pub(crate) async fn ask_leader<Q: Query>(
+    sequencer: &Sequencer,
+    conversation: ConversationId,
+    query: Q,
+) -> Result<Q::Reply, RequestError> {
+    let request = Bytes::from(query.encode_to_vec());
+    let ask = || sequencer.handle_of(conversation).query_with(Freshness::Leader, Q::KIND as u8, request.clone());
+    decode(Q::KIND, sequencer.across_splits(ask).await?)
+}
+
+/// Runs a query on the replica of one node, once that has applied everything that this node has.
+pub(crate) async fn ask_node<Q: Query>(shard: &ShardHandle, node: NodeId, query: Q) -> Result<Q::Reply, RequestError> {
+    decode(Q::KIND, shard.query_on(node, Q::KIND as u8, query.encode_to_vec().into()).await?)
 }
 
 /// Runs a query on every live shard of one table. Fails if any of them fails.

@@ -20,6 +20,7 @@ use skein_model::{Changes, ReactionCount};
 
 use crate::read::pages::RecordSource;
 use crate::read::quotes::strip_stale_quotes;
+use crate::read::streams::{ended_streams, mark_interrupted};
 use crate::read::visibility::VisibleRecords;
 
 /// The edits and reactions of a set of messages, read from one consistent view of the shard's state.
@@ -29,6 +30,8 @@ pub(crate) struct ChangeSet {
     messages: Vec<VisibleChanges>,
     /// Records which of the conversation's messages have been removed.
     upkeep: Option<Arc<Upkeep>>,
+    /// The streamed messages that are no longer open. One without a visible edit is shown as interrupted.
+    ended_streams: Vec<SeqId>,
 }
 
 /// The edits and reactions of one message that are visible to the reader.
@@ -44,9 +47,10 @@ impl ChangeSet {
     /// Looks up the edits and reactions of these messages. Reads only the state rows of these messages, not a whole
     /// range, since a million other messages may lie between them.
     pub fn look(state: &StateView<'_>, conversation: ConversationId, reader: UserId, records: &[Record]) -> ChangeSet {
+        let ended_streams = ended_streams(state, reader, records);
         let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
         let (Some(upkeep), Some(member)) = (upkeep, state.reader(conversation, reader)) else {
-            return ChangeSet::default();
+            return ChangeSet { ended_streams, ..ChangeSet::default() };
         };
         let messages = records.iter().filter(|record| record.head.kind.is_countable()).map(|record| record.head.seq);
         let mut messages: Vec<SeqId> = messages.filter(|seq| upkeep.may_have_changed(*seq)).collect();
@@ -61,7 +65,7 @@ impl ChangeSet {
                 VisibleChanges::load_message_changes_for_reader(state, conversation, (reader, member), changed)
             })
             .collect();
-        ChangeSet { messages, upkeep: Some(upkeep) }
+        ChangeSet { messages, upkeep: Some(upkeep), ended_streams }
     }
 
     /// Replaces each message's content with its newest edit, removes quotes of removed messages, and returns each
@@ -78,6 +82,9 @@ impl ChangeSet {
         for record in records.iter_mut() {
             if bytes >= bytes_max {
                 break;
+            }
+            if self.ended_streams.contains(&record.head.seq) {
+                mark_interrupted(record);
             }
             if let Some(seen) = self.changes_for_message(record) {
                 let said = seen.apply_changes_to_message(source, conversation, record).await?;

@@ -18,6 +18,7 @@ pub(crate) mod lasting_changes;
 pub(crate) mod newest;
 pub(crate) mod pages;
 pub(crate) mod quotes;
+pub(crate) mod streams;
 pub(crate) mod summary;
 pub(crate) mod unread;
 pub(crate) mod unwritten;

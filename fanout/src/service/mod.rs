@@ -48,6 +48,7 @@ mod name;
 pub(crate) mod push;
 mod rate_limit;
 mod recovery;
+mod stream;
 mod tags;
 mod text_check;
 
@@ -91,6 +92,8 @@ pub use rate_limit::limits_conversation_rate;
 #[doc(hidden)]
 pub use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus};
 #[doc(hidden)]
+pub use stream::Streams;
+#[doc(hidden)]
 pub use {conversation::banned_messages::RemovedMessages, group::BansPage};
 
 use conversation::direct::OpenDirectCache;
@@ -124,6 +127,9 @@ pub struct Services {
     pub imports: Imports,
     /// Delivery and read receipts.
     pub receipts: Receipts,
+    /// Streamed messages.
+    #[doc(hidden)]
+    pub streams: Arc<Streams>,
 }
 
 impl Services {
@@ -165,6 +171,7 @@ impl Services {
         let opens = Arc::new(OpenDirectCache::new());
         let media = Arc::new(Media::new(Arc::clone(&core)));
         let messages = Messages::new(Arc::clone(&core), Arc::clone(&opens), Arc::clone(&media));
+        let removals = || Removals::new(Arc::clone(&core), Arc::clone(&media), Arc::clone(&messages.sender));
         Services {
             accounts: Accounts::new(Arc::clone(&core), hashing_bytes),
             audit: Audit::new(Arc::clone(&core)),
@@ -174,7 +181,8 @@ impl Services {
             devices: Devices::new(Arc::clone(&core)),
             groups: Groups::new(Arc::clone(&core)),
             relations: Relations::new(Arc::clone(&core)),
-            removals: Removals::new(Arc::clone(&core), Arc::clone(&media), Arc::clone(&messages.sender)),
+            removals: removals(),
+            streams: Streams::start(Arc::clone(&core), Arc::clone(&messages.sender), removals()),
             messages,
             media,
             imports: Imports::new(Arc::clone(&core)),

@@ -203,10 +203,22 @@ impl Hub {
 
     /// The connections of a conversation's members, by gateway.
     pub fn listeners(&mut self, conversation: ConversationId) -> SmallVec<[(GatewayId, Vec<ConnectionId>); 1]> {
+        self.readers_of(conversation, SeqId(u64::MAX))
+    }
+
+    /// The connections of the members who can see the record `seq`, by gateway.
+    pub(super) fn readers_of(
+        &mut self,
+        conversation: ConversationId,
+        seq: SeqId,
+    ) -> SmallVec<[(GatewayId, Vec<ConnectionId>); 1]> {
         let mut listeners = ByGateway::<Vec<_>>::default();
-        self.audience.for_each_member_connection(conversation, |listener| {
+        let large_group = self.audience.for_each_recipient(conversation, seq, |listener| {
             listeners.get_or_insert_with(listener.gateway, Vec::new).push(listener.connection);
         });
+        for (gateway, subscribers) in large_group {
+            listeners.get_or_insert_with(gateway, Vec::new).extend_from_slice(subscribers.connections());
+        }
         listeners.into_list()
     }
 

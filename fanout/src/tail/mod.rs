@@ -30,6 +30,7 @@ mod hub;
 mod idle_subscribers;
 mod large_group;
 mod membership_filter;
+mod pieces;
 mod prefetch_map;
 mod presence;
 mod privacy;
@@ -52,6 +53,8 @@ pub use hub::{Deliveries, Generation, Hub, ReceiptsOut};
 #[doc(hidden)]
 pub use large_group::LargeGroupSubscribers as Crowd;
 pub use large_group::LargeGroupSubscribers;
+#[doc(hidden)]
+pub use pieces::StreamPiece;
 /// The former name of [`PresenceStatus`].
 #[doc(hidden)]
 pub use presence::PresenceStatus as Standing;
@@ -199,6 +202,9 @@ pub enum Hint {
     Presence(Presence),
     /// The connections must close, for the given reason. Unlike the other variants, this event is never dropped.
     Leave(RequestError),
+    /// A piece of a streamed message.
+    #[doc(hidden)]
+    Piece(StreamPiece),
 }
 
 /// Live delivery for the replicas on this node. Follows each replica's recently applied entries (its tail) and sends

@@ -151,21 +151,26 @@ operations! {
                 ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode NoSuchMedia NotUploaded
                 Declined Unchecked RateLimited,
             limits shard_streams writer_streams extras_bytes preview_bytes message_mentions message_media
-                message_extra_bytes media_messages conversation_messages shard_effects;
+                message_extra_bytes media_messages conversation_messages shard_effects,
+            handler message::stream::open;
         /// Adds a piece to an open stream, and pushes it to the message's readers without storing it.
         AppendToStream = 371, "message.stream_append", StreamPiece => StreamLength, User, Repeats,
             refuses Forbidden NoSuchConversation NotAllowed TooLong BadRange IdempotencyConflict,
-            limits text_bytes[StreamPiece.text] stream_idle_seconds stream_seconds;
+            limits text_bytes[StreamPiece.text] stream_idle_seconds stream_seconds,
+            handler message::stream::append;
         /// Ends a stream, and stores its first `offset` bytes followed by `text` as the message's content.
         FinishStream = 372, "message.stream_finish", StreamPiece => EditReply, User, Repeats,
             refuses Forbidden NoSuchConversation NotAllowed TooLong BadRange Declined Unchecked,
-            limits text_bytes;
+            limits text_bytes,
+            handler message::stream::finish;
         /// Ends a stream as interrupted, and stores the text so far.
         AbortStream = 373, "message.stream_abort", StreamRef => EditReply, User, Repeats,
-            refuses Forbidden NoSuchConversation NotAllowed BadRange Declined Unchecked;
+            refuses Forbidden NoSuchConversation NotAllowed BadRange Declined Unchecked,
+            handler message::stream::abort;
         /// Returns a streamed message's state, and its text so far.
         GetStream = 374, "message.stream_get", StreamRef => StreamText, User, Reads,
-            refuses NoSuchConversation NotAllowed BadRange;
+            refuses NoSuchConversation NotAllowed BadRange,
+            handler message::stream::get;
         Delivered = 30, "receipt.delivered", Cursors => CursorsReply, User, Repeats,
             refuses NoSuchConversation NotMember TooMany CursorAhead,
             limits cursor_moves[Cursors.moves],

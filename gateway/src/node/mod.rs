@@ -471,6 +471,7 @@ impl PreparedNode {
         let services = Arc::new(Services::with_hashing_memory(sequencer.clone(), limits.clone(), hashing_bytes));
         let tails = Tails::start(sequencer.clone(), limits.clone());
         services.pass_receipts_to(tails.clone());
+        services.streams.push_pieces_to(&tails);
         if let Some(before) = before_send::open(config, clock.clone(), credentials)? {
             services.ask_first(before);
         }

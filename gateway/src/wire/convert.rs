@@ -252,8 +252,21 @@ pub fn hint(hint: &Hint) -> Result<(Operation, BytesMut), &RequestError> {
         Hint::Presence(one) => {
             Ok((Operation::PresenceHint, encode(&proto::Presences { presences: vec![presence(one)] })))
         }
+        Hint::Piece(piece) => {
+            let (conversation, text) = (id_bytes(piece.conversation.0), piece.text.clone());
+            let piece = proto::StreamPiece { conversation, seq_id: piece.seq.0, offset: piece.offset as u32, text };
+            Ok((Operation::StreamHint, encode(&piece)))
+        }
         Hint::Leave(why) => Err(why),
     }
+}
+
+/// Returns the conversation of an encoded hint, if the hint is a piece of a streamed message.
+pub(crate) fn conversation_of_piece(operation: Operation, body: &[u8]) -> Option<ConversationId> {
+    if operation != Operation::StreamHint {
+        return None;
+    }
+    conversation_id(&<proto::StreamRef as prost::Message>::decode(body).ok()?.conversation).ok()
 }
 
 /// Converts a connected device to its protobuf message.

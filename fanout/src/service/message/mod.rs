@@ -103,7 +103,11 @@ impl Messages {
 }
 
 /// See [`Messages::history`].
-async fn history(core: &ServiceContext, reader: UserId, query: HistoryQuery) -> Result<HistoryPage, RequestError> {
+pub(super) async fn history(
+    core: &ServiceContext,
+    reader: UserId,
+    query: HistoryQuery,
+) -> Result<HistoryPage, RequestError> {
     let mut page = unedited_history(core, reader, query).await?;
     let shard = core.shard_of(query.conversation);
     let seqs: Vec<SeqId> = page.records.iter().map(|record| record.head.seq).collect();

@@ -16,6 +16,7 @@ use sequencer::{Record, Shard};
 use super::mention_all::{MentionOfAll, may_notify_everyone};
 use super::policy::{self, MemberPushFacts};
 use super::queue::PendingPush;
+use crate::read::streams::completed_message;
 use crate::{Extras, RequestError};
 
 /// The number of members examined each time the shard's state is locked for reading.
@@ -24,7 +25,7 @@ const MEMBERS_PER_READ: usize = 500;
 /// A message and the users it mentions.
 #[derive(Clone)]
 pub(super) struct MessageWithMentions {
-    /// The record, without its body.
+    /// The record that completes the message, without its body.
     record: Record,
     named: Vec<u64>,
     mentions_all: bool,
@@ -57,9 +58,10 @@ pub(super) async fn pending_pushes(
     let mut heard: HashMap<ConversationId, Vec<MessageWithMentions>> = HashMap::new();
     for record in records {
         let is_there = record.head.body != BodyPlace::Removed && record.head.time >= since;
-        if record.head.kind.is_countable() && is_there {
-            let Extras { mentions: named, mentions_all, .. } = Extras::of(record.head.kind, &record.body);
-            let record = Record { head: record.head, body: Bytes::new() };
+        let head = record.head;
+        if is_there && let Some(message) = completed_message(record) {
+            let Extras { mentions: named, mentions_all, .. } = Extras::of(message.head.kind, &message.body);
+            let record = Record { head, body: Bytes::new() };
             heard.entry(record.head.conversation).or_default().push(MessageWithMentions {
                 record,
                 named,

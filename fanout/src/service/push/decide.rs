@@ -3,7 +3,7 @@
 //!
 //! Invariant: every condition is checked again when the notification is due. No notification is sent if the message has
 //! since been read, hidden or recalled, or the user has muted or left the conversation or blocked the sender. An edited
-//! message is shown in its current form.
+//! message is shown in its current form. A streamed message counts from the record that ends its stream.
 
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ use super::worker::WhoIsThere;
 use crate::outbound::push::{Notification, PushTarget};
 use crate::read::blocks::BlockedUsers;
 use crate::read::changes::ChangeSet;
+use crate::read::streams::completed_message;
 use crate::service::Services;
 use crate::{Code, Extras, Limits, RequestError};
 
@@ -97,7 +98,7 @@ impl PushDecider {
         let presence = self.there.presence(call.place.0).await;
         let now = self.clock.now();
         let moment = PushRecipientState {
-            seq: message.record.head.seq,
+            seq: call.seq,
             reached,
             standing: presence.standing,
             gone_ms: now.0.saturating_sub(presence.last_seen.0),
@@ -125,9 +126,8 @@ impl PushDecider {
     ) -> Result<Result<MessageToNotify, SkipReason>, RequestError> {
         let (user, conversation) = call.place;
         let oldest = oldest_searched(call).max(reached.next());
-        let mut records =
-            shard.history(conversation, oldest, call.seq, SEARCHED_MESSAGES_MAX as usize, usize::MAX).await?;
-        records.retain(|record| record.head.kind.is_countable());
+        let records = shard.history(conversation, oldest, call.seq, SEARCHED_MESSAGES_MAX as usize, usize::MAX).await?;
+        let mut records: Vec<Record> = records.into_iter().filter_map(completed_message).collect();
         with_edits_applied(shard, call.place, &mut records).await?;
         records.retain(|record| record.head.body != BodyPlace::Removed);
         let why = if records.is_empty() { SkipReason::Removed } else { SkipReason::NotHis };

@@ -93,10 +93,13 @@ impl GatewayHandle for Gateway {
     }
 
     fn push_hint(&self, operation: Operation, body: &[u8], connections: &[ConnectionId]) {
+        let streamed_in = convert::conversation_of_piece(operation, body);
         let slab = self.registry.read();
         for connection in connections.iter().filter_map(|id| slab.get(*id)) {
             connection.update(|shared| {
-                if shared.feed.as_ref().is_some_and(|feed| feed.accepts_hints(&shared.out)) {
+                let feed =
+                    shared.feed.as_ref().filter(|feed| streamed_in.is_none_or(|chat| feed.wants_messages_of(chat)));
+                if feed.is_some_and(|feed| feed.accepts_hints(&shared.out)) {
                     frame::encode_with(&mut shared.out, FLAG_PUSH, operation.number(), 0, |out| {
                         out.extend_from_slice(body);
                     });

@@ -10,8 +10,8 @@ use crate::backend::handlers::paging::encode_page;
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
-use fanout::RequestError;
 use fanout::service::HistoryPage;
+use fanout::{Extras, RequestError};
 
 fn parse_message_ref(conversation: &Bytes, seq_id: u64) -> Result<(ConversationId, SeqId), RequestError> {
     Ok((convert::conversation_id(conversation)?, SeqId(seq_id)))
@@ -21,8 +21,9 @@ pub(crate) async fn edit(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
     let request: proto::EditMessage = parse(body)?;
     let (message, id) =
         (parse_message_ref(&request.conversation, request.seq_id)?, convert::request_id(&request.request_id)?);
-    let extras =
-        request.extras.filter(|extras| !extras.is_empty()).map_or_else(Bytes::new, |e| e.encode_to_vec().into());
+    // A client may send back the extras that it has read, but only the end of a stream sets the stream's state.
+    let extras = request.extras.map(|extras| Extras { stream: 0, ..extras });
+    let extras = extras.filter(|extras| !extras.is_empty()).map_or_else(Bytes::new, |e| e.encode_to_vec().into());
     let (new, keeps_extra) = ((extras, request.content), !request.remove_extra);
     let told = core.services().messages.edit_with(caller.user, message, id, new, keeps_extra).await?;
     Ok(encode(&proto::EditReply { seq_id: told.0 }))

@@ -5,6 +5,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod signal;
+pub(crate) mod stream;
 
 use bytes::Bytes;
 use fanout::service::Forward;

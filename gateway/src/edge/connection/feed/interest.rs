@@ -58,7 +58,7 @@ impl Interest {
     }
 
     /// Whether the client wants only this conversation's latest seq_id, and not its message bodies.
-    fn wants_only_latest_seq_id(&self, conversation: ConversationId) -> bool {
+    pub fn wants_only_latest_seq_id(&self, conversation: ConversationId) -> bool {
         self.is_passive != (!self.except.is_empty() && self.except.contains(&conversation))
     }
 

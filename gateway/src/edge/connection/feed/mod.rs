@@ -48,7 +48,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use fanout::Limits;
-use logstore::id::{ConnectionId, LogIndex, ShardId};
+use logstore::id::{ConnectionId, ConversationId, LogIndex, ShardId};
 use sequencer::ShardTable;
 
 mod held;
@@ -294,6 +294,11 @@ impl Feed {
     /// Whether best-effort pushes that are not stored in the log, such as typing indicators, may be queued.
     pub fn accepts_hints(&self, out: &BytesMut) -> bool {
         !self.lagging && out.len() < self.bounds.outbound_bytes
+    }
+
+    /// Whether the client's interest includes a conversation.
+    pub fn wants_messages_of(&self, conversation: ConversationId) -> bool {
+        !self.interest.wants_only_latest_seq_id(conversation)
     }
 
     /// Whether to queue the user's own read and delivery receipts for this connection. Other users' receipts may be

@@ -1,0 +1,48 @@
+//! The records of streamed messages, as readers see them.
+//!
+//! Invariant: a message is read back as open only while its reader can still get the record that ends it. That is not so
+//! for a former member, or after the message was exported in mid-stream and imported.
+
+use logstore::id::{SeqId, UserId};
+use logstore::{RecordHead, RecordKind};
+use prost::Message;
+use sequencer::state::{EditBody, MemberRow, StateView};
+use sequencer::{MessageName, Record};
+
+use crate::{Extras, extras};
+
+/// The name under which a shard lists a message's stream.
+pub(crate) fn name_of(Record { head, .. }: &Record) -> MessageName {
+    MessageName { conversation: head.conversation, sender: head.sender, id: head.client_msg_id }
+}
+
+/// Whether a record is the message that opened a stream, without any edit applied.
+pub(crate) fn is_placeholder(Record { head, body }: &Record) -> bool {
+    head.kind.has_extras() && Extras::stream_of(head.kind, body) == Extras::STREAM_OPEN
+}
+
+/// Returns the seq_ids of the placeholders among `records` whose streams have ended for `reader`.
+pub(super) fn ended_streams(state: &StateView<'_>, reader: UserId, records: &[Record]) -> Vec<SeqId> {
+    let is_open = |record: &Record| {
+        let is_member = state.reader(record.head.conversation, reader).is_some_and(MemberRow::is_active);
+        is_member && state.open_streams().contains(name_of(record))
+    };
+    records.iter().filter(|record| is_placeholder(record) && !is_open(record)).map(|record| record.head.seq).collect()
+}
+
+/// Marks a placeholder as interrupted.
+pub(super) fn mark_interrupted(Record { head, body }: &mut Record) {
+    let marked = Extras { stream: Extras::STREAM_INTERRUPTED, ..Extras::of(head.kind, body) };
+    *body = extras::join(&marked.encode_to_vec(), extras::split(head.kind, body).1);
+}
+
+/// Returns the message that a record completes, if any. A streamed message is completed by the edit that ends its
+/// stream, and any other message by its own record.
+pub(crate) fn completed_message(record: Record) -> Option<Record> {
+    if record.head.kind != RecordKind::EDIT {
+        return (record.head.kind.is_countable() && !is_placeholder(&record)).then_some(record);
+    }
+    let EditBody { seq, kind, content } = EditBody::decode(&record.body)?;
+    let ends_stream = Extras::stream_of(kind, content) != 0;
+    ends_stream.then(|| Record { head: RecordHead { seq, kind, ..record.head }, body: record.body.slice_ref(content) })
+}

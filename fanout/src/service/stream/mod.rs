@@ -1,0 +1,180 @@
+//! Streamed messages: texts that readers see while they are being written.
+//!
+//! ```text
+//!   open     list the stream, send a placeholder           the log
+//!   append   keep the piece, push it to the readers        the memory of the shard's replicas (`relay`, `texts`)
+//!   finish   edit the placeholder, unlist the stream       the log (`end`)
+//! ```
+//!
+//! Invariants:
+//!
+//! - A stream is open while its shard lists it, and its message has been neither edited nor removed. Every request
+//!   checks that with a linearizable read, so text that is left in memory is never served.
+//! - No text reaches the log without passing the pre-send hook.
+//! - The shard's leader ends every listed stream that gets no append (`sweep`).
+
+mod end;
+mod relay;
+mod stored;
+mod sweep;
+mod texts;
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use bytes::Bytes;
+use logstore::RecordKind;
+use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
+use prost::Message;
+use sequencer::state::OpenStreams;
+use sequencer::{Command, MessageName};
+
+use super::message::changes::{as_message, no_such_message};
+use super::message::history;
+use super::message::send::Sender;
+use super::{HistoryQuery, Outgoing, Removals, ServiceContext, check_message};
+use crate::read::streams::name_of;
+use crate::tail::{StreamPiece, Tails};
+use crate::{Code, Extras, RequestError, extras};
+use stored::{Phase, StoredStream, ended_error, text_of};
+use texts::StreamTexts;
+
+/// The content of a streamed message that has no stored text. Clients that do not know streams show it.
+const PLACEHOLDER: &str = "…";
+
+/// The service for streamed messages.
+pub struct Streams {
+    core: Arc<ServiceContext>,
+    sender: Arc<Sender>,
+    removals: Removals,
+    texts: StreamTexts,
+    tails: OnceLock<Weak<Tails>>,
+}
+
+impl Streams {
+    pub(super) fn start(core: Arc<ServiceContext>, sender: Arc<Sender>, removals: Removals) -> Arc<Streams> {
+        let streams =
+            Arc::new(Streams { core, sender, removals, texts: StreamTexts::default(), tails: OnceLock::new() });
+        relay::serve(&streams);
+        tokio::spawn(sweep::end_abandoned_streams(Arc::downgrade(&streams)));
+        streams
+    }
+
+    /// Makes this node push pieces to its subscribers. Only the first call has an effect.
+    pub fn push_pieces_to(&self, tails: &Arc<Tails>) {
+        self.tails.get_or_init(|| Arc::downgrade(tails));
+    }
+
+    /// Opens a stream, and returns its message's seq_id.
+    pub async fn open(&self, name: MessageName, extras: Extras) -> Result<SeqId, RequestError> {
+        let placeholder =
+            |stream| text_message(name.conversation, name.id, &Extras { stream, ..extras.clone() }, PLACEHOLDER);
+        if let Some(fault) = check_message(&self.core.limits, name.sender, &placeholder(0)) {
+            return Err(fault);
+        }
+        // A retry must not reopen a stream that has ended.
+        let is_new = self.core.shard_of(name.conversation).place_of(name).await?.is_none();
+        if is_new {
+            self.sender.check_rate(name.conversation).await?;
+            self.list(name).await?;
+        }
+        let sent = self.sender.send_on_behalf(name.sender, placeholder(Extras::STREAM_OPEN)).await;
+        if is_new && sent.as_ref().is_err_and(|fault| !may_be_stored(fault)) {
+            self.unlist(name).await;
+        }
+        Ok(sent?.seq)
+    }
+
+    /// Ends a stream with its first `last.offset` bytes followed by `last.text`. Returns the edit record's seq_id.
+    pub async fn finish(&self, writer: UserId, last: StreamPiece) -> Result<SeqId, RequestError> {
+        self.check_length(&last)?;
+        if last.end() == 0 {
+            let why = "the final text is empty: give the whole text, or the length of the appended text as offset";
+            return Err(RequestError::new(Code::BadField, why));
+        }
+        let stream = StoredStream::read(&self.core, writer, last.conversation, last.seq).await?;
+        match &stream.phase {
+            Phase::Open => {}
+            Phase::Edited { edit, state: Extras::STREAM_FINISHED, text }
+                if text.get(last.offset..) == Some(&last.text) =>
+            {
+                return Ok(*edit);
+            }
+            ended => return Err(ended_error(ended)),
+        }
+        let appended = if last.offset > 0 { self.text_at_leader(stream.name()).await? } else { String::new() };
+        let text = [texts::prefix(&appended, last.offset)?, &last.text].concat();
+        self.end(&stream, Extras::STREAM_FINISHED, &text).await
+    }
+
+    /// Ends a stream as interrupted, with the text so far. Returns the edit record's seq_id.
+    pub async fn abort(&self, writer: UserId, conversation: ConversationId, seq: SeqId) -> Result<SeqId, RequestError> {
+        let stream = StoredStream::read(&self.core, writer, conversation, seq).await?;
+        match &stream.phase {
+            Phase::Open => {
+                self.end(&stream, Extras::STREAM_INTERRUPTED, &self.text_at_leader(stream.name()).await?).await
+            }
+            Phase::Edited { edit, state: Extras::STREAM_INTERRUPTED, .. } => Ok(*edit),
+            ended => Err(ended_error(ended)),
+        }
+    }
+
+    /// Returns a stream's state, as in [`Extras::stream`], and its text. Any other text message counts as finished.
+    pub async fn get(
+        &self,
+        reader: UserId,
+        conversation: ConversationId,
+        seq: SeqId,
+    ) -> Result<(u32, String), RequestError> {
+        let query = HistoryQuery { conversation, from: seq, to: seq, limit: 1, newest_first: false };
+        let found = history(&self.core, reader, query).await?.records.pop().filter(|record| record.head.seq == seq);
+        let message = as_message(found.ok_or_else(|| no_such_message(seq))?)?;
+        let kind = message.head.kind;
+        if kind.plain() != RecordKind::TEXT {
+            return Err(RequestError::new(Code::NotAllowed, "that message is not a text"));
+        }
+        Ok(match Extras::stream_of(kind, &message.body) {
+            Extras::STREAM_OPEN => (Extras::STREAM_OPEN, self.text_at_leader(name_of(&message)).await?),
+            Extras::STREAM_INTERRUPTED => (Extras::STREAM_INTERRUPTED, text_of(kind, &message.body)),
+            _ => (Extras::STREAM_FINISHED, text_of(kind, &message.body)),
+        })
+    }
+
+    fn check_length(&self, piece: &StreamPiece) -> Result<(), RequestError> {
+        let most = self.core.limits.text_bytes;
+        if piece.end() as u64 > most {
+            return Err(RequestError::new(Code::TooLong, format!("the message is too long: at most {most} bytes")));
+        }
+        Ok(())
+    }
+
+    async fn list(&self, name: MessageName) -> Result<(), RequestError> {
+        match self.core.execute(self.core.shard_of(name.conversation), Command::BeginStream(name)).await {
+            Err(fault) if fault.code == Code::LimitReached => {
+                let (all, own) = (OpenStreams::MAX, OpenStreams::PER_WRITER_MAX);
+                let why = format!("too many open streams: a shard has at most {all}, and {own} of one writer");
+                Err(RequestError::new(fault.code, why))
+            }
+            listed => listed.map(drop),
+        }
+    }
+
+    /// Removes a stream from its shard's list. If that fails, the sweep does it later.
+    async fn unlist(&self, name: MessageName) {
+        if let Err(fault) = self.core.execute(self.core.shard_of(name.conversation), Command::EndStream(name)).await {
+            tracing::debug!(conversation = %name.conversation, %fault, "cannot unlist an ended stream; will retry");
+        }
+    }
+}
+
+/// Whether a send that failed with `fault` may have left a message with its id in the log.
+fn may_be_stored(fault: &RequestError) -> bool {
+    matches!(fault.code, Code::Timeout | Code::Unavailable | Code::Draining | Code::IdempotencyConflict)
+}
+
+fn text_message(conversation: ConversationId, client_msg_id: ClientMsgId, extras: &Extras, text: &str) -> Outgoing {
+    let (kind, body) = match extras.is_empty() {
+        true => (RecordKind::TEXT, Bytes::copy_from_slice(text.as_bytes())),
+        false => (RecordKind::TEXT.with_extras(), extras::join(&extras.encode_to_vec(), text.as_bytes())),
+    };
+    Outgoing { conversation, client_msg_id, kind, body, epoch: 0, n: 0 }
+}
