@@ -62,6 +62,12 @@ impl<R: BufRead> Lines<R> {
         Ok(false)
     }
 
+    /// Moves to the next line even if it is blank, as within a quoted cell. Returns `false` at the end of the input.
+    #[doc(hidden)]
+    pub fn advance_keeping_blank(&mut self) -> io::Result<bool> {
+        self.read_line()
+    }
+
     /// The current line.
     pub fn line(&self) -> &[u8] {
         without_bom(&self.line)
