@@ -83,9 +83,7 @@ impl Relations {
     /// Sets a user's profile.
     pub async fn set_profile(&self, user: UserId, profile: Profile) -> Result<(), RequestError> {
         check_text_length("a profile", profile.len(), self.core.limits.profile_bytes)?;
-        if !name::is_safe_to_display(&profile.nickname) {
-            return Err(RequestError::new(Code::BadField, "nickname: must not contain invisible characters"));
-        }
+        name::check_profile_nickname(&profile.nickname)?;
         if !is_user_id(user) {
             return Err(no_such_user());
         }

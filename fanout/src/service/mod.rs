@@ -48,6 +48,8 @@ mod name;
 pub(crate) mod push;
 mod rate_limit;
 mod recovery;
+#[doc(hidden)]
+pub mod rules;
 mod stream;
 mod tags;
 mod text_check;

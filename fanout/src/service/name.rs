@@ -1,4 +1,4 @@
-//! Validation of account names, group titles, nicknames and file names.
+//! Validation of account names, group titles, nicknames and reactions.
 //!
 //! Invariants: a name has no invisible characters beyond those that its spelling needs, and an account name does not
 //! mix scripts that look alike. Whether a whole name can be mistaken for another is decided by comparing their Unicode
@@ -18,7 +18,7 @@ pub(super) fn normalize_name(name: &str, limits: &Limits) -> String {
 }
 
 /// Normalizes and validates an account name.
-pub(super) fn normalize_account_name(name: &str, limits: &Limits) -> Result<String, RequestError> {
+pub fn normalize_account_name(name: &str, limits: &Limits) -> Result<String, RequestError> {
     let name = normalize_name(name, limits);
     check_account_name(&name, limits).map(|()| name)
 }
@@ -79,7 +79,7 @@ pub(super) fn check_nickname(nickname: &str) -> Result<(), RequestError> {
 }
 
 /// Validates a group title.
-pub(super) fn check_title(title: &str, limits: &Limits) -> Result<(), RequestError> {
+pub fn check_title(title: &str, limits: &Limits) -> Result<(), RequestError> {
     match () {
         () if title.trim().is_empty() => Err(RequestError::new(Code::BadName, "a group needs a name")),
         () if title.len() as u64 > limits.title_bytes => Err(RequestError::new(
@@ -90,6 +90,29 @@ pub(super) fn check_title(title: &str, limits: &Limits) -> Result<(), RequestErr
             Err(RequestError::new(Code::BadName, "a group name cannot contain invisible characters"))
         }
         () => Ok(()),
+    }
+}
+
+/// Validates the nickname in a user's profile.
+pub fn check_profile_nickname(nickname: &str) -> Result<(), RequestError> {
+    if !is_safe_to_display(nickname) {
+        return Err(RequestError::new(Code::BadField, "nickname: must not contain invisible characters"));
+    }
+    Ok(())
+}
+
+/// Normalizes and validates a reaction.
+pub fn normalize_reaction(text: &str, limits: &Limits) -> Result<String, RequestError> {
+    let most = limits.reaction_bytes;
+    let text: String = text.nfc().collect();
+    match () {
+        () if text.len() as u64 > most => {
+            Err(RequestError::new(Code::TooLong, format!("the reaction is too long: at most {most} bytes")))
+        }
+        () if text.trim().is_empty() || text.chars().any(char::is_control) => {
+            Err(RequestError::new(Code::BadField, "reaction: must be an emoji or a short word"))
+        }
+        () => Ok(text),
     }
 }
 

@@ -239,7 +239,7 @@ const IMPORTED_MEMORY_KIB_MAX: u32 = 64 << 10;
 const IMPORTED_PASSES_MAX: u32 = 8;
 
 /// Checks the password hash of an imported account. It is empty if the account has no password.
-pub(in crate::service) fn check_imported_hash(phc: &str, level: Level) -> Result<(), RequestError> {
+pub fn check_imported_hash(phc: &str, level: Level) -> Result<(), RequestError> {
     if is_foreign_hash(phc) {
         check_foreign_hash(phc).map_err(|why| RequestError::new(Code::BadField, why))?;
         // A node of an older release could not verify it.

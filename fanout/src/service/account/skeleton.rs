@@ -79,7 +79,7 @@ pub fn name_keys(name: &str) -> Vec<String> {
 /// The state machine enforces uniqueness only for the first key, so all nodes must choose the same first key. Older
 /// builds choose the skeleton of the lowercased name. From cluster format level 3 those builds can no longer run, so
 /// the first key is then the skeleton of the case-folded name.
-pub(in crate::service) fn lookalike_keys_to_claim(name: &str, level: Level) -> Vec<String> {
+pub fn lookalike_keys_to_claim(name: &str, level: Level) -> Vec<String> {
     let skeletons_of = |spelling: &str| match confusable_skeletons(spelling) {
         skeletons if skeletons.is_empty() => vec![spelling.to_owned()],
         skeletons => skeletons,

@@ -20,7 +20,7 @@ pub(in crate::service) const NAME_BYTES_MAX: usize = NAME_CHARS_MAX * 4;
 const UNKNOWN_TYPE: &str = "application/octet-stream";
 
 /// Checks an upload's metadata against the allowed `types` and the size limit, and normalizes its type.
-pub(super) fn validate(about: MediaAbout, types: &[String], bytes_max: u64) -> Result<MediaAbout, RequestError> {
+pub fn validate(about: MediaAbout, types: &[String], bytes_max: u64) -> Result<MediaAbout, RequestError> {
     check_size(&about, bytes_max)?;
     let mime = normalize_type(&about.mime).ok_or_else(|| {
         bad_field(format!("type: not a media type such as image/png, of at most {MIME_BYTES_MAX} bytes"))

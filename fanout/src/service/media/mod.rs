@@ -17,7 +17,7 @@
 //!   also read its earlier versions.
 
 pub(super) mod avatar;
-mod metadata;
+pub(super) mod metadata;
 mod pages;
 mod reported;
 mod send;

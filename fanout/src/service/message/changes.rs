@@ -13,6 +13,7 @@ use crate::read::changes::edits_seen_by;
 use crate::read::quotes::strip_stale_quotes;
 use crate::read::visibility::VisibleRecords;
 use crate::service::account::unexpected_outcome_error;
+use crate::service::name::normalize_reaction;
 use crate::service::text_check::TextField;
 use crate::service::{
     Messages, Outgoing, ServiceContext, check_message, check_request_id, is_uuid_v7, no_such_conversation,
@@ -108,7 +109,7 @@ impl Messages {
         text: &str,
         is_added: bool,
     ) -> Result<SeqId, RequestError> {
-        let text = self.normalize_reaction(text)?;
+        let text = normalize_reaction(text, &self.core.limits)?;
         check_request_id(request)?;
         let change = MessageName { conversation, sender: user, id: request };
         if let Err(fault) = self.read_visible_message(user, conversation, seq).await {
@@ -265,20 +266,6 @@ impl Messages {
             ));
         }
         Ok(if end == TimeMs(0) { until } else { until.min(end) })
-    }
-
-    fn normalize_reaction(&self, text: &str) -> Result<String, RequestError> {
-        let most = self.core.limits.reaction_bytes;
-        let text: String = text.nfc().collect();
-        match () {
-            () if text.len() as u64 > most => {
-                Err(RequestError::new(Code::TooLong, format!("the reaction is too long: at most {most} bytes")))
-            }
-            () if text.trim().is_empty() || text.chars().any(char::is_control) => {
-                Err(RequestError::new(Code::BadField, "reaction: must be an emoji or a short word"))
-            }
-            () => Ok(text),
-        }
     }
 
     pub(in crate::service) async fn change(
