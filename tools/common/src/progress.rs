@@ -12,10 +12,19 @@ pub struct Progress {
 impl Progress {
     /// Starts a bar of `steps` units, such as bytes, records or files.
     pub fn begin(what: &'static str, steps: u64) -> Progress {
+        Progress::with_template(what, steps, "{msg:>10} {wide_bar} {percent:>3} % {eta}")
+    }
+
+    /// Starts a count of bytes whose total is unknown, as in a pipe.
+    pub fn count_bytes(what: &'static str) -> Progress {
+        Progress::with_template(what, 0, "{msg:>10} {bytes}")
+    }
+
+    fn with_template(what: &'static str, steps: u64, template: &str) -> Progress {
         if !std::io::stderr().is_terminal() {
             return Progress { bar: ProgressBar::hidden() };
         }
-        let style = ProgressStyle::with_template("{msg:>10} {wide_bar} {percent:>3} % {eta}");
+        let style = ProgressStyle::with_template(template);
         let bar = ProgressBar::new(steps).with_message(what);
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
         Progress { bar }
