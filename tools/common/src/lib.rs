@@ -16,6 +16,7 @@ pub mod exit;
 pub mod ids;
 pub mod log_escape;
 mod log_writer;
+pub mod mime;
 pub mod open_files;
 pub mod optimization;
 pub mod output;
