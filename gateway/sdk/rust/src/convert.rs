@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use skein_ids::{ClientMsgId, ConversationId, RecordKind, ShardId, UserId};
+use skein_model::Extras;
 use skein_protocol::proto;
 
 use crate::{Error, Refusal};
@@ -15,6 +16,11 @@ pub(crate) fn conversation_id_to_wire(conversation: ConversationId) -> Bytes {
 
 pub(crate) fn request_id_to_wire(request: ClientMsgId) -> Bytes {
     Bytes::copy_from_slice(&request.0.to_be_bytes())
+}
+
+/// Leaves out the stream state, which only the server sets, so that a received message's extras can be sent again.
+pub(crate) fn extras_to_wire(extras: &Extras) -> Option<Extras> {
+    (!extras.is_empty()).then(|| Extras { stream: 0, ..extras.clone() })
 }
 
 pub(crate) fn user_ids_to_wire(users: &[UserId]) -> Vec<u64> {

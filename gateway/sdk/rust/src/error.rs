@@ -106,6 +106,11 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// Creates the refusal of a request that the client does not send, because the server would refuse it.
+    pub(crate) fn local(code: Code, message: String) -> Refusal {
+        Refusal { number: code.number(), message, retry_after: Duration::ZERO }
+    }
+
     /// The error code, if this client knows it.
     pub fn code(&self) -> Option<Code> {
         Code::from_number(self.number)

@@ -10,6 +10,7 @@
 //! | [`SessionControl`] | Suspends and resumes a session, reports network changes to it, and watches presence |
 //! | [`Progress`] | A session's position, to persist across restarts |
 //! | [`TokenSource`] | Supplies a session with fresh access tokens. [`RefreshingTokens`] does so for a signed-in user |
+//! | [`StreamWriter`] | Writes a bot's message piece by piece. Readers get [`Event::Stream`] |
 //! | [`Transfers`] | Uploads and downloads media over HTTP |
 //! | [`ipconf`] | Finds a gateway, if the server is given as a URL |
 //! | [`Inbox`], [`Outbox`] | A session's receive and send logic without I/O, for building other drivers |
@@ -63,7 +64,7 @@
 //! # }
 //! ```
 //!
-//! `examples/echo_bot` is a complete bot.
+//! `examples/echo_bot` is a complete bot, and `examples/stream_bot` streams a program's output.
 //!
 //! # Features
 //!
@@ -82,6 +83,7 @@ mod request;
 mod session;
 #[cfg(feature = "sqlite")]
 pub mod store;
+mod stream_writer;
 mod tls;
 mod tokens;
 mod transfer;
@@ -103,11 +105,13 @@ pub use request::{ConnectedDevice, ReaderPage, SessionInfo, SignOut, SignalPage}
 pub use request::{ContentPlace, Report, ReportDetails, ReportList, ReportQuery, ReportedItem};
 #[cfg(feature = "admin")]
 pub use request::{ExportFile, ExportShard, Exported, IMPORT_BYTES_MAX, ImportLook, ImportPlace, LogFormat};
+pub use request::{SearchHit, SearchPage, SearchQuery};
 pub use request::{ShardSplit, SplitAction};
 pub use session::{
     Backlog, Batch, BatchLimits, Event, Fill, Inbox, Outbox, Progress, PushObserver, Session, SessionControl,
     SessionOptions, SessionSender, Settled, StillBehind, Ticket, TokenSource,
 };
+pub use stream_writer::StreamWriter;
 pub use tls::Tls;
 pub use tokens::RefreshingTokens;
 pub use transfer::{DownloadError, TransferProgress, Transfers, sha256_of};
@@ -115,7 +119,7 @@ pub use types::{
     Conversation, HistoryPage, HistoryQuery, Membership, MessageChange, Outgoing, Recalled, Receipt, Record,
     SendOutcome, Step, Stored, Tokens, User,
 };
-pub use types::{Head, Interest, Signal, SignalKind};
+pub use types::{Head, Interest, Signal, SignalKind, StreamPiece, StreamSnapshot, StreamState};
 
 // Re-export the types from Skein's other crates that this API uses, so that a program needs no other Skein dependency.
 pub use skein_ids::{

@@ -97,6 +97,7 @@ struct ConnectionState {
     stop: CancellationToken,
     in_flight: Arc<Semaphore>,
     frame_bytes_max: AtomicUsize,
+    text_bytes_max: AtomicUsize,
     /// Idle time after which the writer task sends a ping. Until the `hello` handshake completes it is 0, which
     /// disables pings.
     heartbeat_ms: AtomicU64,
@@ -178,6 +179,7 @@ impl Connection {
             stop: CancellationToken::new(),
             in_flight: Arc::new(Semaphore::new(options.requests_in_flight_max.max(1))),
             frame_bytes_max: AtomicUsize::new(frame::CLIENT_FRAME_BYTES_MAX),
+            text_bytes_max: AtomicUsize::new(frame::CLIENT_FRAME_BYTES_MAX),
             heartbeat_ms: AtomicU64::new(0),
             request_timeout: options.request_timeout,
             last_arrival: Mutex::new(Instant::now()),
@@ -241,12 +243,18 @@ impl Connection {
         self.handle.shared.closed_error()
     }
 
-    /// Applies the frame size limit and heartbeat interval from the server's `hello` reply.
+    /// The server's limit on the size of a message's text.
+    pub(crate) fn text_bytes_max(&self) -> usize {
+        self.handle.shared.text_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Applies the size limits and heartbeat interval from the server's `hello` reply.
     fn apply_limits(&self, hello: &proto::HelloReply) {
         let shared = &self.handle.shared;
         if hello.frame_bytes_max as usize > HEADER_BYTES {
             shared.frame_bytes_max.store(hello.frame_bytes_max as usize, Ordering::Relaxed);
         }
+        shared.text_bytes_max.store(hello.text_bytes_max as usize, Ordering::Relaxed);
         shared.heartbeat_ms.store(hello.heartbeat_ms, Ordering::Relaxed);
         shared.wake_writer.notify_one();
     }

@@ -13,7 +13,7 @@ use skein_protocol::proto;
 use tokio::sync::mpsc;
 
 use crate::convert::{decode_conversation_id, try_convert_all};
-use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Step};
+use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Step, StreamPiece};
 
 /// A frame that the server sent without a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +80,8 @@ pub enum Push {
     },
     /// The newest records of conversations that the connection's [`Interest`](crate::Interest) does not include.
     Heads(Vec<Head>),
+    /// A piece of a streamed message.
+    Stream(StreamPiece),
 }
 
 /// A connection's pushes, in order. Yields `None` once the connection has closed.
@@ -125,6 +127,7 @@ pub(super) fn decode_push(frame: Frame) -> Result<Option<Push>, Error> {
             Push::Typing { conversation: decode_conversation_id(&typing.conversation)?, user: UserId(typing.user) }
         }
         Operation::Heads => Push::Heads(try_convert_all(decode_body::<proto::Heads>(body)?.heads)?),
+        Operation::StreamHint => Push::Stream(decode_body::<proto::StreamPiece>(body)?.try_into()?),
         Operation::Drain => drain_from_wire(decode_body(body)?),
         Operation::Closing => Push::Closing(decode_body::<proto::Error>(body)?.into()),
         _ => return Ok(None),

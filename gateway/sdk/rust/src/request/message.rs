@@ -6,7 +6,7 @@ use skein_model::Extras;
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 
-use crate::convert::{conversation_id_to_wire, request_id_to_wire};
+use crate::convert::{conversation_id_to_wire, extras_to_wire, request_id_to_wire};
 use crate::{Connection, Error, HistoryPage, Outgoing, Refusal, Reply, SendOutcome, Stored};
 
 /// A user and their reactions to a message.
@@ -91,7 +91,7 @@ impl Connection {
             seq_id: seq.0,
             request_id: request_id_to_wire(request),
             content,
-            extras: (!extras.is_empty()).then_some(extras),
+            extras: extras_to_wire(&extras),
             remove_extra,
         };
         Ok(SeqId(self.call::<proto::EditReply>(Operation::EditMessage, &body).await?.seq_id))

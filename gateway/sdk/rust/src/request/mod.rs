@@ -25,9 +25,11 @@ mod placement;
 mod presence;
 mod profile;
 mod push;
+mod search;
 mod session;
 mod shard;
 mod signal;
+mod stream;
 mod webhook;
 
 pub use account::{BegunErasure, Erasure, PendingNode};
@@ -51,6 +53,7 @@ pub use moderation::{ContentPlace, Report, ReportDetails, ReportList, ReportQuer
 pub use placement::{NodeShare, PlacementAction, ShardPlacement, ShardSplit, SplitAction};
 pub use profile::{Profile, avatar_media};
 pub use push::WokenDevice;
+pub use search::{SearchHit, SearchPage, SearchQuery};
 pub use session::{ConnectedDevice, SessionInfo, SignOut};
 pub use shard::{CompactPlan, Probe, SealedShard, Shard};
 pub use signal::SignalPage;

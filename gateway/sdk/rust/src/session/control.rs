@@ -3,14 +3,16 @@
 //! Invariant: a call only changes the session's [`Settings`]. So it never waits, works with or without a connection,
 //! and holds for every later connection.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use skein_ids::{ConversationId, UserId};
+use skein_ids::{ConversationId, SeqId, UserId};
 use skein_model::Code;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::SessionOptions;
+use super::streams::{FOLLOWED_STREAMS_MAX, StreamId};
 use crate::{Error, Interest, Refusal};
 
 /// A suspended session stays connected this long even with nothing to send. It is enough for the requests that the
@@ -39,6 +41,8 @@ pub(super) struct Settings {
     pub watched: Vec<UserId>,
     /// Increases whenever `watched` is set.
     pub watch_calls: u64,
+    /// The streams that the session has yet to start following.
+    streams_to_follow: BTreeSet<StreamId>,
     suspend_grace: Duration,
 }
 
@@ -111,13 +115,23 @@ impl SessionControl {
     pub fn watch_presence(&self, users: &[UserId]) -> Result<(), Error> {
         if users.len() > WATCHED_USERS_MAX {
             let message = format!("cannot watch {} users: the limit is {WATCHED_USERS_MAX}", users.len());
-            return Err(Refusal { number: Code::TooMany.number(), message, retry_after: Duration::ZERO }.into());
+            return Err(Refusal::local(Code::TooMany, message).into());
         }
         self.settings.send_modify(|settings| {
             settings.watched = users.to_vec();
             settings.watch_calls += 1;
         });
         Ok(())
+    }
+
+    /// Asks for the [`Event::Stream`](crate::Event::Stream)s of open messages that this session has not delivered: those
+    /// that were read from history, or received before a restart. A session follows up to 256 streams at a time.
+    pub fn follow_streams(&self, messages: &[(ConversationId, SeqId)]) {
+        self.settings.send_if_modified(|settings| {
+            let room = FOLLOWED_STREAMS_MAX - settings.streams_to_follow.len();
+            settings.streams_to_follow.extend(messages.iter().take(room));
+            !messages.is_empty()
+        });
     }
 
     /// Whether the session has been suspended and not resumed since.
@@ -129,6 +143,16 @@ impl SessionControl {
     #[cfg(feature = "sqlite")]
     pub(crate) fn interest(&self) -> Interest {
         self.read(|settings| settings.interest.clone())
+    }
+
+    /// Takes the streams that [`SessionControl::follow_streams`] has named since the last call.
+    pub(super) fn take_streams_to_follow(&self) -> BTreeSet<StreamId> {
+        let mut taken = BTreeSet::new();
+        self.settings.send_if_modified(|settings| {
+            taken = std::mem::take(&mut settings.streams_to_follow);
+            false
+        });
+        taken
     }
 
     /// Subscribes to the settings. Waiting for a change cannot fail while this handle exists.

@@ -9,7 +9,7 @@ use skein_ids::{ConversationId, SeqId, UserId};
 use skein_model::Presence;
 use skein_protocol::proto;
 
-use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Signal, Step, User};
+use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Signal, Step, StreamSnapshot, User};
 
 /// An event that a session delivers to the application.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,6 +74,9 @@ pub enum Event {
     /// The session is offline after [`SessionControl::suspend`](crate::SessionControl::suspend), and makes no
     /// connection until it is resumed.
     Suspended,
+    /// A streamed message has grown or ended. The message's [`Event::Record`] came earlier, with a placeholder as its
+    /// text. The last of these events has the final state, even if no record of the end reaches this user.
+    Stream(StreamSnapshot),
 }
 
 /// The application's position in a session's events. Persist it across process restarts.

@@ -25,14 +25,16 @@ mod outbox;
 mod pacer;
 mod renewal;
 mod stall;
+mod streams;
 mod subscriptions;
 
 pub use control::SessionControl;
-#[cfg(feature = "sqlite")]
 pub(crate) use driver::is_retryable;
 pub use event::{Event, Progress};
 pub use inbox::{Backlog, Fill, Inbox, StillBehind};
 pub use outbox::{Batch, BatchLimits, Outbox, Settled};
+#[cfg(feature = "sqlite")]
+pub(crate) use streams::FOLLOWED_STREAMS_MAX;
 
 /// Maximum number of event batches that the application has not consumed. Beyond this, the session stops reading.
 const QUEUED_EVENT_BATCHES_MAX: usize = 64;
@@ -332,6 +334,11 @@ impl SessionSender {
     /// Returns the current connection and its clock, or `None` while disconnected.
     pub(crate) fn current_connection(&self) -> Option<(Connection, MessageClock)> {
         self.current.borrow().as_ref().map(|current| (current.connection.clone(), current.clock))
+    }
+
+    /// Whether the session has ended for good.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.commands.is_closed()
     }
 
     /// The signed-in user.

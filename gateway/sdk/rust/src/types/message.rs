@@ -6,7 +6,7 @@ use skein_ids::{ClientMsgId, ConversationId, RecordKind, SeqId, ServerMsgId, Tim
 use skein_model::Extras;
 use skein_protocol::proto;
 
-use crate::convert::{conversation_id_to_wire, request_id_to_wire};
+use crate::convert::{conversation_id_to_wire, extras_to_wire, request_id_to_wire};
 use crate::{MessageClock, Refusal};
 
 /// A message to send.
@@ -31,7 +31,7 @@ impl Outgoing {
             client_msg_id: request_id_to_wire(self.client_msg_id),
             kind: u32::from(self.kind.0),
             content: self.content.clone(),
-            extras: (!self.extras.is_empty()).then(|| self.extras.clone()),
+            extras: extras_to_wire(&self.extras),
         }
     }
 }

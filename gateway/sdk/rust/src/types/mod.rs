@@ -10,6 +10,7 @@ mod member;
 mod message;
 mod record;
 mod signal;
+mod stream;
 
 pub use account::{Tokens, User};
 pub use conversation::Conversation;
@@ -19,3 +20,4 @@ pub use member::Receipt;
 pub use message::{Outgoing, SendOutcome, Stored};
 pub use record::{HistoryPage, HistoryQuery, Membership, MessageChange, Recalled, Record};
 pub use signal::{Signal, SignalKind};
+pub use stream::{StreamPiece, StreamSnapshot, StreamState};

@@ -77,7 +77,7 @@ impl Record {
             removed: false,
             recalled: None,
             group: None,
-            extras: message.extras.clone(),
+            extras: Extras { stream: 0, ..message.extras.clone() },
             change: None,
             changes: Changes::default(),
             expires_at: TimeMs(0),

@@ -9,7 +9,7 @@ use gateway::node::Node;
 use skein_client::store::{Client, Page, Store, StoreError, Update, Updates};
 use skein_client::{
     ClientMsgId, Connection, ConversationId, Event, Greeting, MessageClock, Options, Outgoing, Record, SeqId,
-    SessionOptions, Tokens,
+    SessionOptions, StreamState, Tokens, UserId,
 };
 use skein_test_support::{reserve_port, wait_for, within_timeout};
 use tempfile::TempDir;
@@ -68,6 +68,15 @@ impl Server {
         (alice, chat)
     }
 
+    /// Creates a bot of Alice's, and opens her conversation with it.
+    pub async fn create_bot(&self) -> TestBot {
+        let owner = self.connect("alice").await;
+        let user = owner.create_bot("assistant", new_id()).await.unwrap().user;
+        let (_, key) = owner.add_bot_key(user, "test", &["read".into(), "send".into()]).await.unwrap();
+        let chat = owner.open_direct(user).await.unwrap().conversation;
+        TestBot { user, key, owner, chat }
+    }
+
     pub fn store_path(&self, name: &str) -> PathBuf {
         self.dir.path().join(format!("{name}.sqlite"))
     }
@@ -109,6 +118,13 @@ impl Server {
         device.wait_for_update(|update| matches!(update, Update::Event(Event::Offline { .. }))).await;
         device
     }
+}
+
+pub struct TestBot {
+    pub user: UserId,
+    pub key: String,
+    pub owner: Connection,
+    pub chat: ConversationId,
 }
 
 pub struct Device {
@@ -153,6 +169,18 @@ impl Device {
 
     pub async fn wait_for_record(&mut self, conversation: ConversationId, seq: SeqId) {
         self.wait_until(|store| store.progress().unwrap().last(conversation) >= seq).await;
+    }
+
+    /// Waits until the store shows a streamed message with this state and text.
+    pub async fn wait_for_stream(&mut self, (chat, seq): (ConversationId, SeqId), state: StreamState, text: &str) {
+        loop {
+            let shown = self.store.message(chat, seq).unwrap();
+            let shown = shown.as_ref().and_then(|message| message.stream_state().zip(message.text()));
+            if shown == Some((state, text)) {
+                return;
+            }
+            within_timeout(&format!("{shown:?} to become {state:?} {text:?}"), self.updates.next()).await.unwrap();
+        }
     }
 
     pub fn texts(&self, conversation: ConversationId) -> Vec<String> {

@@ -14,6 +14,8 @@ mod renewal;
 mod search;
 mod sign_out;
 mod store_file;
+mod stream_bot;
+mod streams;
 mod sync;
 
 /// The allocator of the `skein` binary. Some versions of glibc do not reuse the aligned 19 MiB of a password hash.

@@ -1,7 +1,8 @@
 //! Tests which messages the search index finds, and when messages are removed from it.
 
 use skein_client::store::Update;
-use skein_client::{Extras, GroupEdited, Quote, SeqId};
+use skein_client::{Extras, GroupEdited, Quote, SearchQuery, SeqId};
+use skein_test_support::wait_for;
 
 use crate::harness::{Server, new_id, new_text, post, post_messages, texts_of};
 
@@ -123,6 +124,32 @@ async fn expired_messages_leave_the_store_and_its_index_while_offline() {
     assert_eq!(bob.texts(chat), ["permanent"]);
     assert_eq!(bob.store.conversation(chat).unwrap().unwrap().unread, 0);
     server.wait_until_files_hold("bob", &["permanent"], &["fleeting"]).await;
+    bob.stop().await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_server_finds_messages_that_the_store_lacks_page_by_page() {
+    let server = Server::start().await;
+    let (alice, chat) = server.open_chat().await;
+    post(&alice, chat, &["🦆 Café", "CAFE", "a cafe"]).await;
+    for _ in 0..4 {
+        post(&alice, chat, &["filler"; 50]).await;
+    }
+    let bob = server.start_device("bob").await;
+    assert_eq!(bob.search("cafe"), [""; 0]);
+    let mut query = SearchQuery::new("cafe");
+    (query.conversation, query.limit) = (Some(chat), 2);
+    let first = wait_for("a full page", async || {
+        let page = bob.client.search_server(&query).await.unwrap();
+        if page.hits.len() == 2 && page.missing_slots.is_empty() { Ok(page) } else { Err(format!("{page:?}")) }
+    })
+    .await;
+    query.after = first.next_after;
+    let last = bob.client.search_server(&query).await.unwrap();
+    let matched = first.hits.iter().chain(&last.hits).map(|hit| &hit.record.text().unwrap()[hit.ranges[0].clone()]);
+    assert_eq!((matched.collect(), last.next_after), (vec!["cafe", "CAFE", "Café"], None));
+    assert_eq!(bob.store.display_name(last.hits[0].record.sender).unwrap(), "alice");
     bob.stop().await;
     server.stop().await;
 }

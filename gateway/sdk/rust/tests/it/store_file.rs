@@ -13,9 +13,9 @@ fn a_file_that_is_not_a_store_of_this_release_is_refused_and_left_alone() {
     std::fs::write(&text, "some notes\n".repeat(100)).unwrap();
     rusqlite::Connection::open(&foreign).unwrap().execute_batch("CREATE TABLE recipes (name)").unwrap();
     drop(Store::open(&newer).unwrap());
-    rusqlite::Connection::open(&newer).unwrap().execute_batch("PRAGMA user_version = 3").unwrap();
+    rusqlite::Connection::open(&newer).unwrap().execute_batch("PRAGMA user_version = 99").unwrap();
 
-    for (path, reason) in [(text, "not a database"), (foreign, "another application"), (newer, "has version 3")] {
+    for (path, reason) in [(text, "not a database"), (foreign, "another application"), (newer, "has version 99")] {
         let before = std::fs::read(&path).unwrap();
         let message = Store::open(&path).err().unwrap().to_string();
         assert!(message.contains(reason) && message.contains(path.to_str().unwrap()), "{message}");

@@ -17,10 +17,12 @@ use super::inbox::{Fill, Inbox};
 use super::outbox::{BatchLimits, Outbox};
 use super::pacer::{PacedRead, Pacer, wire_bytes};
 use super::stall::StallDetector;
+use super::streams::{StreamId, Streams};
 use super::{CurrentConnection, OutcomeSender, PushObserver, SessionOptions, TokenSource};
 use crate::connection::Dialer;
 use crate::{
-    Connection, Error, Event, HistoryPage, HistoryQuery, Outgoing, Push, Pushes, Record, Refusal, SendOutcome, Welcome,
+    Connection, Error, Event, HistoryPage, HistoryQuery, Outgoing, Push, Pushes, Record, Refusal, SendOutcome,
+    StreamSnapshot, Welcome,
 };
 
 mod link;
@@ -43,6 +45,7 @@ pub(super) struct Driver {
     tokens: Arc<dyn TokenSource>,
     inbox: Inbox,
     outbox: Outbox<OutcomeSender>,
+    streams: Streams,
     pacer: Pacer,
     channels: DriverChannels,
     control: SessionControl,
@@ -81,12 +84,14 @@ type PendingReplies<T> = FuturesUnordered<Pin<Box<dyn Future<Output = T> + Send>
 struct InFlightRequests {
     sends: PendingReplies<(u64, Result<Vec<SendOutcome>, Error>)>,
     fills: PendingReplies<(Fill, PacedRead, Result<HistoryPage, Error>)>,
+    stream_reads: PendingReplies<(StreamId, Result<StreamSnapshot, Error>)>,
 }
 
 /// An input to the event loop of a connected session.
 enum DriverInput {
     Acked(u64, Result<Vec<SendOutcome>, Error>),
     Read(Fill, PacedRead, Result<HistoryPage, Error>),
+    StreamRead(StreamId, Result<StreamSnapshot, Error>),
     Watched(Vec<Presence>),
     SettingsChanged,
     Pushed(Push),
@@ -117,6 +122,7 @@ impl Driver {
         let mut driver = Driver {
             inbox: Inbox::new(options.backlog, &options.progress, options.held_max),
             outbox: Outbox::default(),
+            streams: Streams::default(),
             pacer: Pacer::default(),
             server: server.to_owned(),
             dialer: Dialer::default(),
@@ -159,10 +165,13 @@ impl Driver {
     }
 
     fn handle_disconnect(&mut self, mut in_flight: InFlightRequests) {
+        let observed = self.out.len();
         // Keep the pages that arrived just before the end. An error would only end the connection again.
         while let Some(Some((fill, read, answer))) = in_flight.fills.next().now_or_never() {
             let _ = self.handle_history_page(fill, read, answer);
         }
+        self.track_streams(observed, false);
+        self.streams.disconnected();
         let now_ms = self.now_ms();
         self.channels.current.send_replace(None);
         self.outbox.disconnected();
@@ -196,7 +205,11 @@ impl Driver {
             if let Some(refusal) = device_eviction_error(&action) {
                 return DisconnectReason::Fatal(Error::Refused(refusal));
             }
-            if let Err(error) = self.handle_input(action, &mut established, &mut reconnect_delay) {
+            let (observed, is_live) =
+                (self.out.len(), self.inbox.is_caught_up() && matches!(action, DriverInput::Pushed(_)));
+            let handled = self.handle_input(action, &mut established, &mut reconnect_delay);
+            self.track_streams(observed, is_live);
+            if let Err(error) = handled {
                 return DisconnectReason::Lost(error, reconnect_delay);
             }
         }
@@ -233,6 +246,9 @@ impl Driver {
             Some((fill, read, answer)) = in_flight.fills.next(), if !in_flight.fills.is_empty() => {
                 DriverInput::Read(fill, read, answer)
             }
+            Some((id, answer)) = in_flight.stream_reads.next(), if !in_flight.stream_reads.is_empty() => {
+                DriverInput::StreamRead(id, answer)
+            }
             Some(presences) = established.presences.recv(), if self.out.is_empty() => DriverInput::Watched(presences),
             _ = self.settings_changes.changed() => DriverInput::SettingsChanged,
             push = established.pushes.next(), if self.out.is_empty() => match push {
@@ -253,6 +269,7 @@ impl Driver {
         match action {
             DriverInput::Acked(batch, answer) => return self.handle_ack(batch, answer, &established.welcome),
             DriverInput::Read(fill, read, answer) => return self.handle_history_page(fill, read, answer),
+            DriverInput::StreamRead(id, answer) => self.handle_stream_read(id, answer),
             DriverInput::Watched(presences) => self.out.extend(presences.into_iter().map(Event::Presence)),
             DriverInput::SettingsChanged => self.read_settings(),
             DriverInput::Pushed(push) => self.handle_push(push, established, reconnect_delay),
@@ -290,6 +307,12 @@ impl Driver {
             let read = self.pacer.begin(fill.to.0.saturating_sub(fill.from.0) as usize + 1, now_ms);
             let query = history_query(fill, read.limit);
             in_flight.fills.push(Box::pin(async move { (fill, read, connection.history(query).await) }));
+        }
+        while self.out.is_empty()
+            && let Some(id) = self.streams.take_read(now_ms)
+        {
+            let connection = established.connection.clone();
+            in_flight.stream_reads.push(Box::pin(async move { (id, connection.read_stream(id).await) }));
         }
         Ok(())
     }
@@ -358,6 +381,24 @@ impl Driver {
         Ok(())
     }
 
+    fn handle_stream_read(&mut self, id: StreamId, answer: Result<StreamSnapshot, Error>) {
+        let now_ms = self.now_ms();
+        match answer {
+            Ok(snapshot) => self.streams.answered(&snapshot, now_ms, &mut self.out),
+            Err(Error::Refused(refusal)) if means_message_is_inaccessible(&refusal) => {
+                self.streams.removed(id, &mut self.out)
+            }
+            Err(_) => self.streams.unanswered(id, now_ms),
+        }
+    }
+
+    /// Starts and ends streams according to the waiting events after the first `observed`.
+    fn track_streams(&mut self, observed: usize, is_live: bool) {
+        let (now_ms, mut snapshots) = (self.now_ms(), Vec::new());
+        self.out[observed..].iter().for_each(|event| self.streams.observe(event, is_live, now_ms, &mut snapshots));
+        self.out.append(&mut snapshots);
+    }
+
     fn handle_push(&mut self, push: Push, established: &mut EstablishedConnection, reconnect_delay: &mut Duration) {
         let now_ms = self.now_ms();
         self.channels.observer.pushed(&push);
@@ -379,6 +420,7 @@ impl Driver {
                 out.extend(watched.into_iter().chain(changed).map(Event::Presence));
             }
             Push::Heads(heads) => self.inbox.heads(heads, now_ms, out),
+            Push::Stream(piece) => self.streams.pushed(piece, now_ms, out),
             // `Closing` is reported when the connection ends. A session never requests `Accepted` pushes.
             Push::Closing(_) | Push::Accepted { .. } => {}
         }
@@ -388,12 +430,14 @@ impl Driver {
         let now_ms = self.now_ms();
         self.settings = self.settings_changes.borrow_and_update().clone();
         self.inbox.select(self.settings.interest.clone(), self.settings.preferred, now_ms);
+        self.control.take_streams_to_follow().into_iter().for_each(|id| self.streams.follow(id, now_ms));
     }
 
-    /// The next timer deadline of the inbox, the outbox or a suspension.
+    /// The next timer deadline of the inbox, the outbox, a stream or a suspension.
     fn next_timer_deadline(&self) -> Option<Instant> {
         let read_due_ms = self.inbox.next_due_ms().filter(|_| self.may_read_history());
-        let due_ms = read_due_ms.into_iter().chain(self.outbox.next_due_ms()).min();
+        let stream_due_ms = self.streams.next_due_ms().filter(|_| self.out.is_empty());
+        let due_ms = read_due_ms.into_iter().chain(stream_due_ms).chain(self.outbox.next_due_ms()).min();
         let due = due_ms.map(|due_ms| self.started + Duration::from_millis(due_ms));
         due.into_iter().chain(self.closing_time()).min()
     }
@@ -449,16 +493,17 @@ fn history_query(fill: Fill, limit: u32) -> HistoryQuery {
 }
 
 fn frame_too_large_refusal(bytes: usize, limit: usize) -> Refusal {
-    Refusal {
-        number: Code::TooLong.number(),
-        message: format!("a frame of {bytes} bytes exceeds the server's limit of {limit}"),
-        retry_after: Duration::ZERO,
-    }
+    Refusal::local(Code::TooLong, format!("a frame of {bytes} bytes exceeds the server's limit of {limit}"))
 }
 
 /// Whether the server's refusal of a history read means that this user may see none of the conversation.
 fn means_history_is_inaccessible(refusal: &Refusal) -> bool {
     matches!(refusal.code(), Some(Code::NoSuchConversation | Code::NotMember))
+}
+
+/// Whether the server's refusal of a stream read means that the message is gone, at least for this user.
+fn means_message_is_inaccessible(refusal: &Refusal) -> bool {
+    means_history_is_inaccessible(refusal) || matches!(refusal.code(), Some(Code::BadRange | Code::NotAllowed))
 }
 
 /// Whether the same request may succeed later. An internal server error says nothing about whether the data exists.

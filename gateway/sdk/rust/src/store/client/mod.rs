@@ -13,15 +13,15 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use skein_ids::{ConversationId, SeqId, UserId};
-use skein_model::Code;
+use skein_model::{Code, Extras};
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{QueueId, Store, StoreError};
 use crate::session::is_retryable;
 use crate::{
-    Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SessionControl, SessionOptions, SessionSender, Tls,
-    TokenSource, Transfers,
+    Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SessionControl, SessionOptions, SessionSender,
+    StreamWriter, Tls, TokenSource, Transfers,
 };
 
 mod contacts;
@@ -31,6 +31,7 @@ mod lifecycle;
 mod members;
 mod receive;
 mod refresh;
+mod search;
 mod send;
 mod sign_out;
 mod updates;
@@ -137,6 +138,12 @@ impl Client {
     pub async fn send_text(&self, conversation: ConversationId, text: &str) -> Result<QueueId, StoreError> {
         let clock = self.shared.with_store(Store::clock).await?;
         self.send(Outgoing::text(conversation, text, clock)).await
+    }
+
+    /// Starts a streamed message, like [`SessionSender::open_stream`]. It is not queued, so it needs a connection.
+    pub async fn open_stream(&self, conversation: ConversationId, extras: Extras) -> Result<StreamWriter, StoreError> {
+        let link = self.shared.link.borrow().clone().ok_or(StoreError::Offline)?;
+        Ok(link.sender.open_stream(conversation, extras).await?)
     }
 
     /// Queues a message that the server refused for sending again, as a new message. Returns `None` if `id` does not

@@ -53,6 +53,9 @@ impl Worker {
         events: &[Event],
         sender: &SessionSender,
     ) -> Result<(), StoreError> {
+        if events.iter().all(|event| matches!(event, Event::Stream(_))) {
+            return Ok(());
+        }
         if events.iter().any(may_change_contacts) {
             self.shared.are_contacts_stale.store(true, Ordering::Relaxed);
         }

@@ -40,6 +40,7 @@ impl Worker {
     /// Sends the pending requests that refresh locally stored data from the server, and returns how long to pause
     /// afterwards. Only errors from the local store are returned to the caller.
     async fn run_round(&self, connection: &Connection) -> Result<Duration, StoreError> {
+        self.shared.control.follow_streams(&self.shared.with_store(Store::open_streams).await?);
         let is_caught_up = self.shared.is_caught_up.load(Ordering::Relaxed);
         let mut results = Vec::from([
             self.refresh_profiles(connection, is_caught_up).await,

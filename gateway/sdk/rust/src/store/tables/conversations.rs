@@ -123,7 +123,8 @@ impl Tables<'_> {
     /// Adds the preview and the current unread counts to a conversation's state.
     fn summarize(&self, row: ConversationRow) -> Result<Conversation, StoreError> {
         let (unread, mentions) = self.count_unread(&row)?;
-        Ok(Conversation { unread, mentions, last: self.find_preview(row.state.conversation)?, ..row.state })
+        let last = self.find_preview(row.state.conversation)?.map(|message| self.with_streamed_text(message));
+        Ok(Conversation { unread, mentions, last, ..row.state })
     }
 
     /// Counts a conversation's unread messages, and those among them that mention the user.

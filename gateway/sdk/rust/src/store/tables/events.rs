@@ -31,6 +31,7 @@ impl Tables<'_> {
             Event::Row(state) => self.apply_state(state),
             Event::Head(head) => self.apply_head(head),
             Event::Receipt(receipt) => self.apply_receipt(receipt),
+            Event::Stream(snapshot) => self.apply_stream(snapshot),
             Event::Told(step) => self.advance_cursor(*step),
             Event::Reset { history, keep } => self.discard_data_lost_in_server_restore(history, keep),
             Event::Online { user, history } => self.set_store_owner(user, history),
@@ -126,6 +127,7 @@ impl Tables<'_> {
         self.execute("DELETE FROM member_lists", [])?;
         self.execute("DELETE FROM contacts", [])?;
         self.execute("UPDATE account SET contacts_as_of = 0", [])?;
+        self.streams.lock().retain(|(conversation, seq), _| forks.get(conversation).is_some_and(|fork| fork >= seq));
         self.changed().everything = true;
         self.execute("UPDATE profiles SET read_at = 0", [])
     }

@@ -8,7 +8,7 @@ use super::codec::{decode_record, encode_record};
 use super::conversation_row::ConversationRow;
 use super::search::index_message;
 use super::{Store, StoreError, Tables};
-use crate::{Conversation, HistoryPage, Record};
+use crate::{Conversation, HistoryPage, Record, StreamState};
 
 /// The largest seq_id that SQLite can compare.
 const SEQ_ID_MAX: u64 = i64::MAX as u64;
@@ -32,18 +32,23 @@ impl Store {
     ///
     /// The result contains messages, membership changes and group changes. Edits, reactions and recalls are not
     /// separate records in it. Instead, each message has its newest content and reactions, and a recalled message has
-    /// `removed` set.
+    /// `removed` set. An open stream has its text so far.
     pub fn messages(&self, conversation: ConversationId, page: Page, limit: u32) -> Result<Vec<Record>, StoreError> {
-        self.read(|tables| match page {
-            Page::Newest => tables.messages_before(conversation, SeqId(SEQ_ID_MAX), limit),
-            Page::Before(seq) => tables.messages_before(conversation, seq, limit),
-            Page::After(seq) => tables.messages_after(conversation, seq, limit),
+        self.read(|tables| {
+            let stored = match page {
+                Page::Newest => tables.messages_before(conversation, SeqId(SEQ_ID_MAX), limit),
+                Page::Before(seq) => tables.messages_before(conversation, seq, limit),
+                Page::After(seq) => tables.messages_after(conversation, seq, limit),
+            };
+            Ok(stored?.into_iter().map(|message| tables.with_streamed_text(message)).collect())
         })
     }
 
     /// Returns one stored message.
     pub fn message(&self, conversation: ConversationId, seq: SeqId) -> Result<Option<Record>, StoreError> {
-        self.read(|tables| tables.find_message(conversation, seq))
+        self.read(|tables| {
+            Ok(tables.find_message(conversation, seq)?.map(|message| tables.with_streamed_text(message)))
+        })
     }
 
     /// Whether [`Client::load_older`](crate::store::Client::load_older) may find messages before the stored history.
@@ -127,11 +132,11 @@ impl Tables<'_> {
     pub(super) fn save_message(&self, message: &Record) -> Result<(), StoreError> {
         let id = self.database.query_row(
             "INSERT INTO messages (conversation, seq_id, sent_at, expires_at, quoted_seq_id, is_countable, \
-                 is_incoming, mentions_user, is_changed, wire) \
-             VALUES (?1, ?2, ?3, nullif(?4, 0), ?5, ?6, ?7, ?8, ?9, ?10) \
+                 is_incoming, mentions_user, is_changed, wire, is_streaming) \
+             VALUES (?1, ?2, ?3, nullif(?4, 0), ?5, ?6, ?7, ?8, ?9, ?10, ?11) \
              ON CONFLICT (conversation, seq_id) DO UPDATE \
              SET expires_at = nullif(?4, 0), quoted_seq_id = ?5, is_incoming = ?7, mentions_user = ?8, \
-                 is_changed = is_changed OR ?9, wire = ?10 \
+                 is_changed = is_changed OR ?9, wire = ?10, is_streaming = ?11 \
              RETURNING id",
             params![
                 message.conversation.to_bytes(),
@@ -145,6 +150,7 @@ impl Tables<'_> {
                 message.extras.calls(self.user),
                 message.removed || message.changes != Changes::default(),
                 encode_record(message),
+                message.stream_state() == Some(StreamState::Open),
             ],
             |row| row.get::<_, i64>(0),
         )?;
@@ -193,7 +199,7 @@ impl Tables<'_> {
     }
 
     /// Notes a change to a history, which can also change the conversation's preview and unread counts.
-    fn note_message_change(&self, conversation: ConversationId) {
+    pub(super) fn note_message_change(&self, conversation: ConversationId) {
         let mut changed = self.changed();
         changed.timelines.insert(conversation);
         changed.conversations.insert(conversation);

@@ -10,6 +10,7 @@
 //! - Once the store has been emptied, no client that began before can write to it.
 
 use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -17,12 +18,12 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use rusqlite::{Connection as Database, OptionalExtension, Params, Row, TransactionBehavior};
-use skein_ids::{TimeMs, UserId};
+use skein_ids::{ConversationId, SeqId, TimeMs, UserId};
 
 use super::StoreError;
 use super::changed::{ChangeWatcher, Changed};
 use super::file_directory::FileDirectory;
-use crate::private_file;
+use crate::{StreamSnapshot, private_file};
 
 mod account;
 mod codec;
@@ -38,6 +39,7 @@ mod receipts;
 mod schema;
 mod scrub;
 mod search;
+mod streams;
 mod verify;
 
 pub(super) use files::PendingUpload;
@@ -64,15 +66,20 @@ pub struct Store {
 struct OpenStore {
     database: Mutex<Database>,
     files: FileDirectory,
+    streams: OpenStreams,
     watchers: Mutex<Vec<Weak<ChangeWatcher>>>,
     /// SQLite's `data_version` at the last transaction. It changes when another process commits.
     data_version: AtomicI64,
 }
 
+/// The latest snapshot of each open stream.
+type OpenStreams = Mutex<BTreeMap<(ConversationId, SeqId), StreamSnapshot>>;
+
 /// Access to the local store's SQLite tables within one transaction.
 struct Tables<'a> {
     database: &'a Database,
     files: &'a FileDirectory,
+    streams: &'a OpenStreams,
     /// The user whose data this store holds. 0 until the client has connected for the first time.
     user: UserId,
     /// The time at which the transaction began, on the server's clock.
@@ -110,7 +117,13 @@ impl Store {
         schema::create_or_migrate(&mut database)?;
         database.execute_batch("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")?;
         let database = Mutex::new(database);
-        let open = OpenStore { database, files, watchers: Mutex::default(), data_version: AtomicI64::new(0) };
+        let open = OpenStore {
+            database,
+            files,
+            streams: Mutex::default(),
+            watchers: Mutex::default(),
+            data_version: AtomicI64::new(0),
+        };
         let store = Store { open: Arc::new(open), fence: None };
         store.remove_expired()?;
         store.delete_unused_files()?;
@@ -179,7 +192,8 @@ impl Store {
             is_fenced_off = *fence.get_or_init(|| generation) != generation;
         }
         let now = clock.server_time(SystemTime::now());
-        Ok(Tables { database, files: &self.open.files, user, now, is_fenced_off, changed: RefCell::default() })
+        let OpenStore { files, streams, .. } = &*self.open;
+        Ok(Tables { database, files, streams, user, now, is_fenced_off, changed: RefCell::default() })
     }
 }
 

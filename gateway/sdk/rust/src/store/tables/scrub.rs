@@ -77,6 +77,7 @@ impl Tables<'_> {
         schema::create(self.database)?;
         self.execute("UPDATE account SET generation = ?1 + 1, removals = ?2 + 1", counters)?;
         self.files.remove().map_err(|error| StoreError::of_file(self.files.path(), &error))?;
+        self.streams.lock().clear();
         self.changed().everything = true;
         Ok(true)
     }
