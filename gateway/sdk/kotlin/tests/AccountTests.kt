@@ -126,7 +126,7 @@ val accountTests = listOf(
     },
 )
 
-private fun providerOf(fetch: () -> String) = object : TokenProvider {
+fun providerOf(fetch: () -> String) = object : TokenProvider {
     override suspend fun fetchToken() = fetch()
 }
 

@@ -1,13 +1,15 @@
-// The conversation list, timelines, receipts and search.
+// The conversation list, timelines, receipts, search and streams.
 
 package skein.tests
 
+import kotlinx.coroutines.delay
 import kotlinx.coroutines.flow.filterIsInstance
 import kotlinx.coroutines.flow.first
 import kotlinx.coroutines.flow.mapNotNull
 import skein.ClientEvent
 import skein.DeliveryStatus
 import skein.MessageReaction
+import skein.MessageStreamState
 import skein.OutgoingMessage
 import skein.SkeinClient
 import skein.eventFlow
@@ -16,6 +18,7 @@ import skein.liveTimeline
 import kotlin.test.assertEquals
 import kotlin.test.assertFalse
 import kotlin.test.assertNotNull
+import kotlin.test.assertNull
 import kotlin.test.assertTrue
 
 val messageTests = listOf(
@@ -114,5 +117,37 @@ val messageTests = listOf(
         assertEquals(listOf("Meet at the Café"), lin.search("cafe mee").map { it.text })
         assertEquals(listOf("明天北京见"), lin.search("北京", chat).map { it.text })
         assertEquals(emptyList(), lin.search("京北"))
+    },
+    Test("the server's search has pages, filters and ranges that index a string") {
+        val (ada, lin, chat) = newChat()
+        listOf("🦆 北京 Café", "another cafe").forEach { ada.sendText(chat, it) }
+        while (lin.searchServer("cafe", chat).hits.size < 2) delay(100)
+        val first = lin.searchServer("cafe", chat, limit = 1)
+        assertEquals(listOf("another cafe"), first.hits.map { it.message.text })
+        val hit = lin.searchServer("cafe", chat, after = first.nextAfter).hits.single()
+        assertEquals(listOf("Café"), hit.ranges.map { hit.message.text.substring(it.start, it.end) })
+        assertTrue(lin.searchServer("cafe", chat, sender = lin.id).hits.isEmpty())
+        assertInvalid("sinceMs") { lin.searchServer("cafe", sinceMs = -1L) }
+    },
+    Test("a timeline shows a bot's stream as it grows and ends") {
+        val ada = newUser()
+        val botId = ada.callJson("bot.create", """{"name": "${newName()}"}""").get("user").asString
+        val key = ada.callJson("bot.key", """{"bot": "$botId", "name": "test", "scopes": ["read", "send"]}""")
+        val bot = online(SkeinClient.withTokenProvider(options(), providerOf { key.get("api_key").asString }))
+        val chat = ada.openDirect(botId)
+        val timeline = watch(ada.liveTimeline(chat).snapshots)
+        assertRefused("forbidden") { ada.openStream(chat) }
+
+        val writer = bot.openStream(chat)
+        writer.append("明天")
+        timeline.awaitMessage { it.text == "明天" && it.stream == MessageStreamState.WRITING }
+        writer.append("见 👋")
+        writer.finish()
+        val finished = timeline.awaitMessage { it.stream == MessageStreamState.FINISHED }
+        assertEquals(writer.seq() to "明天见 👋", finished.seq to finished.text)
+        assertNull(finished.editedAtMs)
+
+        bot.openStream(chat).use { it.append("half") }
+        timeline.awaitMessage { it.text == "half" && it.stream == MessageStreamState.INTERRUPTED }
     },
 )

@@ -14,8 +14,10 @@ mod presence;
 mod profiles;
 mod push;
 mod reports;
+mod search;
 mod send;
 mod sign_in;
+mod streams;
 #[cfg(test)]
 mod tests;
 

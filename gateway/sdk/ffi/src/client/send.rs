@@ -149,7 +149,7 @@ fn check_content(draft: &OutgoingMessage) -> Result<(), SkeinError> {
     }
 }
 
-fn quote(view: &View<'_>, conversation: ConversationId, seq: i64) -> Result<Quote, SkeinError> {
+pub(super) fn quote(view: &View<'_>, conversation: ConversationId, seq: i64) -> Result<Quote, SkeinError> {
     let original = view.require_record((conversation, parse_seq(seq)?))?;
     Ok(Quote { seq_id: original.seq_id.0, sender: original.sender.0, preview: preview_of(&original) })
 }

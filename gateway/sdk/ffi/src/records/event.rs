@@ -13,6 +13,7 @@ pub enum ClientEvent {
     MessageReceived {
         message: ChatMessage,
     },
+    /// A message was edited, or its stream has ended.
     MessageEdited {
         conversation: String,
         seq: i64,

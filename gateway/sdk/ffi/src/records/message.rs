@@ -1,6 +1,6 @@
 //! Messages, received and to be sent.
 
-use skein_client::{ReactionCount, ReaderPage, RecordKind, Refusal};
+use skein_client::{ReactionCount, ReaderPage, RecordKind, Refusal, StreamState};
 
 use super::{FileProgress, GroupNotice, OutgoingFile, PendingFile, UserSummary, signed_count, to_strings};
 
@@ -49,6 +49,19 @@ pub struct ChatMessage {
     pub pending_files: Vec<PendingFile>,
     /// The progress of all of those files together.
     pub upload: Option<FileProgress>,
+    /// Null unless the message was streamed.
+    #[uniffi(default = None)]
+    pub stream: Option<MessageStreamState>,
+}
+
+/// The state of a message whose text arrives in pieces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, uniffi::Enum)]
+pub enum MessageStreamState {
+    /// The message has the text so far, or "…" before the first piece.
+    Writing,
+    Finished,
+    /// The stream ended before the text was complete.
+    Interrupted,
 }
 
 /// The kind of a message's content.
@@ -189,6 +202,16 @@ impl From<RecordKind> for MessageKind {
             RecordKind::MERGED => MessageKind::Merged,
             RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED => MessageKind::Notice,
             _ => sendable.unwrap_or(MessageKind::Unknown),
+        }
+    }
+}
+
+impl From<StreamState> for MessageStreamState {
+    fn from(state: StreamState) -> MessageStreamState {
+        match state {
+            StreamState::Open => MessageStreamState::Writing,
+            StreamState::Finished => MessageStreamState::Finished,
+            _ => MessageStreamState::Interrupted,
         }
     }
 }

@@ -8,6 +8,7 @@ mod file;
 mod group;
 mod message;
 mod people;
+mod search;
 mod state;
 
 pub use conversation::{ConversationList, ConversationSummary, TimelineSnapshot};
@@ -15,10 +16,11 @@ pub use event::{ClientEvent, UserSignalPage};
 pub use file::{FileAttachment, FileProgress, OutgoingFile, PendingFile};
 pub use group::{GroupBanPage, GroupChanges, GroupDetails, GroupMember, GroupNotice, GroupRole};
 pub use message::{
-    ChatMessage, DeliveryStatus, MessageKind, MessageReaction, MessageReaders, OutgoingMessage, QuotedMessage,
-    SendRefusal,
+    ChatMessage, DeliveryStatus, MessageKind, MessageReaction, MessageReaders, MessageStreamState, OutgoingMessage,
+    QuotedMessage, SendRefusal,
 };
 pub use people::{ContactEntry, NamedUsers, UserPresence, UserProfile, UserSummary};
+pub use search::{MessageSearchHit, MessageSearchPage};
 pub use state::ConnectionState;
 
 use skein_client::{TimeMs, avatar_media};

@@ -8,8 +8,8 @@ use super::View;
 use crate::error::SkeinError;
 use crate::live::Topic;
 use crate::records::{
-    ChatMessage, DeliveryStatus, FileProgress, MessageKind, MessageReaction, PendingFile, QuotedMessage, SendRefusal,
-    optional_time, signed, to_strings,
+    ChatMessage, DeliveryStatus, FileProgress, MessageKind, MessageReaction, MessageStreamState, PendingFile,
+    QuotedMessage, SendRefusal, optional_time, signed, to_strings,
 };
 
 impl View<'_> {
@@ -76,7 +76,7 @@ impl View<'_> {
             media: to_strings(&extras.media),
             extra: extras.extra.clone(),
             reactions: record.changes.reactions.iter().cloned().map(MessageReaction::from).collect(),
-            edited_at_ms: optional_time(record.changes.edited_at),
+            edited_at_ms: optional_time(record.changes.edited_at).filter(|_| record.is_edited()),
             expires_at_ms: optional_time(record.expires_at),
             is_removed: record.removed,
             status: if is_own { self.delivery_status(record)? } else { DeliveryStatus::Sent },
@@ -84,6 +84,7 @@ impl View<'_> {
             refusal: None,
             pending_files: Vec::new(),
             upload: None,
+            stream: record.stream_state().map(MessageStreamState::from),
         })
     }
 

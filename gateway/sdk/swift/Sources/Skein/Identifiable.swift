@@ -12,3 +12,7 @@ extension ContactEntry: Identifiable {
 extension GroupMember: Identifiable {
     public var id: String { user.id }
 }
+
+extension MessageSearchHit: Identifiable {
+    public var id: String { message.id }
+}

@@ -27,8 +27,7 @@ final class ClientTests: XCTestCase {
         let name = try await owner.ownProfileUpdates().wait { _ in true }.name
         let reply = try await owner.call(
             operation: "account.login", json: #"{"name": "\#(name)", "password": "\#(password)"}"#)
-        let fields = try JSONSerialization.jsonObject(with: Data(reply.utf8)) as? [String: Any]
-        let provider = FlakyProvider(token: try XCTUnwrap(fields?["access_token"] as? String, reply))
+        let provider = FlakyProvider(token: try field("access_token", of: reply))
 
         var options = try newOptions()
         options.deviceName = "provided"
@@ -65,6 +64,34 @@ final class ClientTests: XCTestCase {
         try await ada.setPushToken(provider: "log", token: "00ff")
         let devices = try await ada.call(operation: "device.list")
         XCTAssert(devices.contains(#""log""#), devices)
+    }
+
+    func testABotStreamsAMessageThatTheServerThenFinds() async throws {
+        let ada = try await newClient()
+        let created = try await ada.call(operation: "bot.create", json: #"{"name": "\#(newName())"}"#)
+        let botId = try field("user", of: created)
+        let key = try await ada.call(
+            operation: "bot.key", json: #"{"bot": "\#(botId)", "name": "test", "scopes": ["read", "send"]}"#)
+        let provider = FlakyProvider(token: try field("api_key", of: key))
+        let bot = try await SkeinClient.withTokenProvider(options: newOptions(), provider: provider)
+        try await bot.waitUntilOnline()
+
+        let chat = try await ada.openDirect(user: botId)
+        let timeline = try ada.timelineUpdates(conversation: chat)
+        let writer = try await bot.openStream(conversation: chat)
+        try writer.append(text: "🚄 ")
+        try await timeline.wait { $0.messages.last?.text == "🚄 " && $0.messages.last?.stream == .writing }
+        try writer.append(text: "北京")
+        try await writer.finish()
+        try await timeline.wait { $0.messages.last?.stream == .finished }
+        try await bot.shutdown()
+
+        var hits: [MessageSearchHit] = []
+        for _ in 0..<600 where hits.isEmpty {
+            try await Task.sleep(nanoseconds: 100_000_000)
+            hits = try await ada.searchServer(query: "北京", conversation: chat).hits
+        }
+        XCTAssertEqual(hits.first?.ranges, [MatchedRange(start: 3, end: 5)])
     }
 
     func testAFileAndItsThumbnailComeBack() async throws {
@@ -108,6 +135,11 @@ final class ClientTests: XCTestCase {
             XCTAssert(reason.contains(argument), reason)
         }
     }
+}
+
+private func field(_ name: String, of json: String) throws -> String {
+    let fields = try JSONSerialization.jsonObject(with: Data(json.utf8)) as? [String: Any]
+    return try XCTUnwrap(fields?[name] as? String, json)
 }
 
 private final class MemoryStorage: TokenStorage, @unchecked Sendable {
