@@ -4,7 +4,7 @@
 //! characters, so that a message cannot control the terminal.
 
 use std::fmt::Write as _;
-use std::io::{self, BufWriter, Stdout, Write};
+use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
@@ -117,6 +117,17 @@ impl Printer {
     /// Prints a line of text or JSON. Control characters other than newlines and tabs are escaped.
     pub fn line(&mut self, line: &str) -> Result<(), Failure> {
         handle_stdout_error(writeln!(self.out, "{}", escape_output(line)))
+    }
+
+    /// Prints texts as one line, with their control characters escaped. A terminal shows the texts that are paired with
+    /// `true` in reverse video.
+    pub fn highlighted_line(&mut self, parts: &[(&str, bool)]) -> Result<(), Failure> {
+        let has_styles = self.out.get_ref().is_terminal() && std::env::var_os("TERM").is_none_or(|name| name != "dumb");
+        for &(text, is_highlighted) in parts {
+            let (on, off) = if has_styles && is_highlighted { ("\x1b[7m", "\x1b[27m") } else { ("", "") };
+            handle_stdout_error(write!(self.out, "{on}{}{off}", escape_value(text)))?;
+        }
+        self.line("")
     }
 
     /// Flushes stdout.

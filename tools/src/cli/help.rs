@@ -10,8 +10,8 @@ const COMMAND_GROUPS: [(&str, &str); 5] = [
     ("Run", "server config check debug demo dev completions man"),
     (
         "Chat",
-        "register login logout whoami session profiles send tail chat history conversations message media avatar group \
-         friend keep expire report device bot call",
+        "register login logout whoami session profiles send tail chat history search conversations message media \
+         avatar group friend keep expire report device bot call",
     ),
     ("Administer", "health cluster shard user token service-key conversation webhook push audit explain moderation"),
     ("Data", "backup export import log"),

@@ -3,6 +3,7 @@
 use clap::Args as ClapArgs;
 use gateway::client::HistoryQuery;
 use logstore::id::SeqId;
+use skein_client::{Connection, Record, StreamState};
 
 use super::identity::Identity;
 use super::record::{RecordRow, UserNameCache};
@@ -60,7 +61,8 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
             limit: left.min(RECORDS_PER_PAGE) as u32,
             newest_first: args.newest,
         };
-        let page = signed.connection.history(query).await?;
+        let mut page = signed.connection.history(query).await?;
+        fill_in_streams(&signed.connection, &mut page.records).await;
         names.fetch_for_records(&signed.connection, &page.records).await?;
         for record in &page.records {
             print_record(printer, &RecordRow::new(record, &names))?;
@@ -73,6 +75,15 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
         }
     }
     Ok(())
+}
+
+/// Gives open streams their text so far. One that cannot be read keeps its placeholder.
+async fn fill_in_streams(connection: &Connection, records: &mut [Record]) {
+    for message in records.iter_mut().filter(|record| record.stream_state() == Some(StreamState::Open)) {
+        if let Ok(snapshot) = connection.read_stream((message.conversation, message.seq_id)).await {
+            snapshot.apply_to(message);
+        }
+    }
 }
 
 fn print_record(printer: &mut Printer, row: &RecordRow) -> Result<(), Failure> {

@@ -27,9 +27,11 @@ mod member;
 mod message;
 mod record;
 mod report;
+mod search;
 mod send;
 mod session;
 mod stop;
+mod stream_lines;
 mod tail;
 mod target;
 
@@ -76,6 +78,8 @@ pub enum Command {
     Tail(tail::Args),
     /// Show a conversation's records
     History(history::Args),
+    /// Find messages by their words
+    Search(search::Args),
     /// List conversations, pinned ones first, then newest first
     Conversations(conversations::Args),
     /// Pin, mute, archive, hide or clear a conversation, or save a draft
@@ -146,6 +150,7 @@ pub fn run(command: Command, globals: &GlobalOptions) -> Outcome {
             Command::Send(args) => send::run(args, globals, &mut printer).await,
             Command::Tail(args) => tail::run(args, globals, &mut printer).await,
             Command::History(args) => history::run(args, globals, &mut printer).await,
+            Command::Search(args) => search::run(args, globals, &mut printer).await,
             Command::Conversations(args) => conversations::run(args, globals, &mut printer).await,
             Command::Keep(args) => member::run(args, globals).await,
             Command::Expire(args) => expire::run(args, globals).await,

@@ -12,9 +12,10 @@ use logstore::id::{ConversationId, SeqId};
 use tokio::time::{Instant, sleep_until};
 
 use super::identity::{Authenticated, Identity};
-use super::record::{UserNameCache, print};
+use super::record::{RecordRow, UserNameCache, print};
 use super::send::print_event;
 use super::stop::shutdown_signal;
+use super::stream_lines::StreamLines;
 use super::target::OptionalTarget;
 use crate::common::exit::Failure;
 use crate::common::output::{GlobalOptions, Printer};
@@ -36,7 +37,10 @@ Examples:
   SKEIN_TOKEN=$(skein token mint bob --data-dir ./skein-data) skein tail --new -o json
 
 With a saved profile, each record is shown once: the next run continues where the last one stopped. The first
-run, and any run with SKEIN_TOKEN, starts with the newest 200 records of each conversation.")]
+run, and any run with SKEIN_TOKEN, starts with the newest 200 records of each conversation.
+
+A streamed message is printed line by line as it grows. With -o json or -o plain it is two records: a placeholder,
+and an edit with the final text.")]
 pub struct Args {
     #[command(flatten)]
     target: OptionalTarget,
@@ -69,7 +73,15 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
     let shown =
         PrintedRecords { only, noted: if only.is_some() || args.new { saved } else { progress }, dirty_since: None };
     let side = SideConnection { identity: &identity, signed: Some(signed), delivered: HashMap::new() };
-    let mut tail = TailPrinter { args, printer, names: UserNameCache::default(), side, shown, count: 0 };
+    let mut tail = TailPrinter {
+        args,
+        printer,
+        names: UserNameCache::default(),
+        side,
+        shown,
+        streams: StreamLines::default(),
+        count: 0,
+    };
     let result = tokio::select! {
         result = tail.follow(&mut session) => result,
         () = shutdown_signal() => Ok(()),
@@ -128,6 +140,7 @@ struct TailPrinter<'a> {
     names: UserNameCache,
     side: SideConnection<'a>,
     shown: PrintedRecords,
+    streams: StreamLines,
     count: u64,
 }
 
@@ -137,6 +150,10 @@ impl TailPrinter<'_> {
             let due = self.shown.dirty_since.map(|since| since + SAVE_INTERVAL);
             let group = tokio::select! {
                 group = session.next_group() => group?,
+                () = self.streams.wait_until_overdue() => {
+                    self.streams.print_overdue(self.printer)?;
+                    continue;
+                }
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                     self.save_progress_and_send_receipts().await?;
                     continue;
@@ -160,9 +177,13 @@ impl TailPrinter<'_> {
             }
             print_event(event);
             if let Some(record) = self.shown.record_to_print(event) {
-                print(self.printer, record, &self.names)?;
+                if !self.streams.absorb(self.printer, record, || RecordRow::new(record, &self.names).tail_heading())? {
+                    print(self.printer, record, &self.names)?;
+                }
                 self.side.delivered.insert(record.conversation, record.seq_id);
                 self.count += 1;
+            } else if let Event::Stream(snapshot) = event {
+                self.streams.print(self.printer, snapshot)?;
             }
             self.shown.update_progress(event);
             is_over = self.args.limit == Some(self.count) || (self.args.once && *event == Event::CaughtUp);

@@ -1,7 +1,9 @@
-//! `skein chat` in a pseudo-terminal, against a real node.
+//! `skein chat`, and the other commands that show messages, in a pseudo-terminal, against a real node.
 
 mod full_screen;
 mod line_mode;
+mod search;
+mod streams;
 mod terminal;
 
 use crate::support::test_node::TestNode;

@@ -9,8 +9,9 @@ use logstore::RecordKind;
 use logstore::id::UserId;
 use prost::Message;
 use sequencer::state::SYSTEM_USER;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::Value;
+use skein_client::StreamState;
 
 use super::expire::{has_disappeared, lifetime};
 use super::message::forward::{self, ForwardedRow};
@@ -113,6 +114,9 @@ pub struct RecordRow {
     /// When the message expires.
     #[serde(skip_serializing_if = "String::is_empty")]
     expires_at: String,
+    /// The state of a streamed message, or the state in which this edit record leaves one.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_stream_state")]
+    stream: Option<StreamState>,
 }
 
 #[derive(Serialize)]
@@ -203,6 +207,24 @@ fn decode_signal(record: &Record) -> Option<proto::Signal> {
     proto::Signal::decode(&record.content[..]).ok()
 }
 
+fn serialize_stream_state<S: Serializer>(state: &Option<StreamState>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(match state {
+        Some(StreamState::Open) => "open",
+        Some(StreamState::Finished) => "finished",
+        _ => "interrupted",
+    })
+}
+
+/// Returns the label of a streamed message whose text is not complete.
+pub fn stream_label(state: StreamState) -> Option<&'static str> {
+    match state {
+        StreamState::Finished => None,
+        StreamState::Open => Some("(writing)"),
+        StreamState::Removed => Some("(removed)"),
+        _ => Some("(interrupted)"),
+    }
+}
+
 fn is_false(bit: &bool) -> bool {
     !*bit
 }
@@ -259,6 +281,7 @@ impl RecordRow {
             edited_at: log_time(record.changes.edited_at),
             reactions: record.changes.reactions.iter().map(ReactionRow::from).collect(),
             expires_at: log_time(record.expires_at),
+            stream: record.stream_state(),
         }
     }
 
@@ -281,6 +304,9 @@ impl RecordRow {
         }
         match (&self.text, &self.joined, &self.left) {
             (Some(text), _, _) => match self.changes {
+                Some(seq) if self.stream.is_some() => {
+                    format!("message {seq} ended as: {text}{}", self.changes_suffix())
+                }
                 Some(seq) => format!("message {seq} was edited to: {text}"),
                 None => format!("{text}{}", self.changes_suffix()),
             },
@@ -291,11 +317,11 @@ impl RecordRow {
         }
     }
 
-    /// Returns the text that is appended to a displayed message to show its edits and reactions.
+    /// Returns the text that is appended to a displayed message to show its stream state, edits and reactions.
     fn changes_suffix(&self) -> String {
-        let edited = if self.edits == 0 { "" } else { " (edited)" };
+        let label = self.stream.map_or((self.edits > 0).then_some("(edited)"), stream_label);
         let reactions = self.reactions.iter().map(|one| format!(" [{} {}]", one.reaction, one.count));
-        format!("{edited}{}", reactions.collect::<String>())
+        label.map(|label| format!(" {label}")).into_iter().chain(reactions).collect()
     }
 
     /// Formats a history line: seq_id, date, time, sender and content.
@@ -306,14 +332,31 @@ impl RecordRow {
 
     /// Formats a chat line: time, sender and content.
     pub fn chat_line(&self) -> String {
+        self.chat_heading() + &escape_controls(&self.display_text())
+    }
+
+    /// Formats the beginning of a search hit's line: conversation, seq_id, date, time, sender and any kind but text.
+    pub fn search_heading(&self) -> String {
+        let day = self.sent_at.get(..10).unwrap_or("");
+        let kind = if self.text.is_some() { String::new() } else { format!("({}) ", self.kind) };
+        format!("{} {:>6}  {day} {}{kind}", self.conversation, self.seq_id, self.chat_heading())
+    }
+
+    /// Formats the beginning of a line in output that mixes conversations: conversation, seq_id, time and sender.
+    pub fn tail_heading(&self) -> String {
+        format!("{} {:>6}  {}", self.conversation, self.seq_id, self.chat_heading())
+    }
+
+    /// Formats the beginning of a chat line: time and sender.
+    pub fn chat_heading(&self) -> String {
         let clock = self.sent_at.get(11..19).unwrap_or("");
         match self.kind.as_str() {
             "membership" | "recall" | "group" | "reacted" => {
-                format!("{clock}  * {}", escape_controls(&self.display_text()))
+                format!("{clock}  * ")
             }
             // The sender's name is empty only for system messages.
-            _ if self.sender.is_empty() => format!("{clock}  * {}", escape_controls(&self.display_text())),
-            _ => format!("{clock}  {}: {}", escape_controls(&self.sender), escape_controls(&self.display_text())),
+            _ if self.sender.is_empty() => format!("{clock}  * "),
+            _ => format!("{clock}  {}: ", escape_controls(&self.sender)),
         }
     }
 }
@@ -341,10 +384,7 @@ pub fn print(printer: &mut Printer, record: &Record, names: &UserNameCache) -> R
     }
     let row = RecordRow::new(record, names);
     match printer.format() {
-        Format::Table => {
-            let line = format!("{} {:>6}  {}", row.conversation, row.seq_id, row.chat_line());
-            printer.line(&line)
-        }
+        Format::Table => printer.line(&(row.tail_heading() + &escape_controls(&row.display_text()))),
         _ => printer.row(&row),
     }
 }

@@ -14,6 +14,7 @@ use crate::cli::user::identity::Identity;
 use crate::cli::user::record::{RecordRow, UserNameCache};
 use crate::cli::user::send::print_event;
 use crate::cli::user::stop::shutdown_signal;
+use crate::cli::user::stream_lines::StreamLines;
 use crate::cli::user::tail::{SideConnection, head_of};
 use crate::cli::user::target::Target;
 use crate::common::exit::Failure;
@@ -51,6 +52,7 @@ pub async fn run(target: Target, globals: &GlobalOptions, printer: &mut Printer)
         shows_own: !std::io::stdin().is_terminal(),
         typed: HashSet::new(),
         unsettled: VecDeque::new(),
+        streams: StreamLines::default(),
         tell_at: None,
     };
     let result = tokio::select! {
@@ -75,6 +77,7 @@ struct Chat<'a> {
     shows_own: bool,
     typed: HashSet<ClientMsgId>,
     unsettled: VecDeque<Ticket>,
+    streams: StreamLines,
     tell_at: Option<Instant>,
 }
 
@@ -100,6 +103,10 @@ impl Chat<'_> {
                         eprintln!("skein: not sent: {}", escape_controls(&refusal.to_string()));
                     }
                 }
+                () = self.streams.wait_until_overdue() => {
+                    self.hide_prompt()?;
+                    self.streams.print_overdue(self.printer)?;
+                }
                 () = sleep_until(tell_at.unwrap_or_else(Instant::now)), if tell_at.is_some() => {
                     self.send_read_receipts().await;
                 }
@@ -117,11 +124,21 @@ impl Chat<'_> {
         group.iter().for_each(print_event);
         let is_here = |record: &&Record| record.conversation == self.conversation;
         let records: Vec<Record> = group.iter().filter_map(record_of).filter(is_here).cloned().collect();
+        self.print_records(&records).await?;
+        for event in &group {
+            if let Event::Stream(snapshot) = event {
+                self.streams.print(self.printer, snapshot)?;
+            }
+        }
+        self.printer.flush()
+    }
+
+    async fn print_records(&mut self, records: &[Record]) -> Result<(), Failure> {
         if records.is_empty() {
             return Ok(());
         }
-        self.side.fetch_for_records(&mut self.names, &records).await?;
-        for record in &records {
+        self.side.fetch_for_records(&mut self.names, records).await?;
+        for record in records {
             let is_typed = self.typed.remove(&record.client_msg_id);
             if !is_typed || self.shows_own {
                 self.print_record(record)?;
@@ -129,7 +146,7 @@ impl Chat<'_> {
             self.side.delivered.insert(record.conversation, record.seq_id);
         }
         self.tell_at.get_or_insert(Instant::now() + RECEIPT_INTERVAL);
-        self.printer.flush()
+        Ok(())
     }
 
     fn hide_prompt(&mut self) -> std::io::Result<()> {
@@ -141,6 +158,9 @@ impl Chat<'_> {
             return Ok(());
         }
         let row = RecordRow::new(record, &self.names);
+        if self.streams.absorb(self.printer, record, || row.chat_heading())? {
+            return Ok(());
+        }
         match self.printer.format() {
             Format::Table => self.printer.line(&row.chat_line()),
             _ => self.printer.row(&row),

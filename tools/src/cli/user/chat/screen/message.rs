@@ -13,7 +13,7 @@ use skein_client::store::{QueuedMessage, Store, StoreError};
 
 use super::style::{self, ACCENT, ATTENTION, ERROR, MUTED, SELECTION_MARK};
 use crate::cli::user::chat::text::{measure, truncate, wrap};
-use crate::cli::user::record::{RecordRow, UserNameCache};
+use crate::cli::user::record::{RecordRow, UserNameCache, stream_label};
 
 /// Messages from one sender share a heading if they are sent within this time of the heading's first message.
 const SHARED_HEADING_WINDOW_MS: u64 = 5 * 60 * 1000;
@@ -192,7 +192,9 @@ impl<'a> RowWriter<'a> {
             false => Style::new(),
         };
         self.write_text(&content, style);
-        if record.changes.edits > 0 {
+        if let Some(label) = record.stream_state().and_then(stream_label) {
+            self.append_label(label, ATTENTION);
+        } else if record.is_edited() {
             self.append_label("(edited)", MUTED);
         }
         Ok(())
