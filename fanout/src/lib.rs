@@ -42,6 +42,7 @@ pub mod push;
 mod query;
 mod read;
 mod scheduling;
+mod search;
 pub mod service;
 pub mod tail;
 pub mod text;
@@ -55,4 +56,6 @@ pub use outbound::{before_send, webhook as hook};
 pub use place_index::shards_of_user;
 pub use scheduling::idle_pool::{hash_passwords_at_normal_priority, run_when_idle};
 pub use scheduling::yielding::yield_now;
+#[doc(hidden)]
+pub use search::{delete_search_indexes, text::MatchedRanges};
 pub use skein_model::{Changes, Code, Fault, Forwarded, ForwardedMessage, Limit, Limits, ReactionCount, RequestError};

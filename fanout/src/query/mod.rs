@@ -44,6 +44,7 @@ pub(crate) enum QueryKind {
     SegmentOfEntry = 41,
     ReplayStart = 42,
     Blocks = 43,
+    SearchCandidates = 44,
     AppendPiece = 50,
     RelayPiece = 51,
     StreamText = 52,

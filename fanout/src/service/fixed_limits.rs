@@ -9,9 +9,10 @@ use sequencer::state::{
 use super::conversation::banned_messages;
 use super::member::readers;
 use super::message::{changes, forward};
-use super::{backend, bot, contact, group, media};
+use super::{backend, bot, contact, group, media, search};
 use crate::outbound::settings;
 use crate::outbound::webhook;
+use crate::search::text;
 use crate::{Limits, extras};
 
 const _: () = assert_match_published_limits(&[
@@ -59,10 +60,10 @@ const _: () = assert_match_published_limits(&[
     ("service_keys", ServiceKey::MAX),
     ("service_key_name_bytes", settings::NAME_BYTES_MAX),
     ("user_query_bytes", backend::QUERY_BYTES_MAX),
-    ("search_query_bytes", 256),
-    ("search_query_words", 16),
-    ("search_records", 100),
-    ("search_scanned_records", 5000),
+    ("search_query_bytes", text::QUERY_BYTES_MAX),
+    ("search_query_words", text::QUERY_WORDS_MAX),
+    ("search_records", search::PAGE_HITS_MAX),
+    ("search_scanned_records", search::SCANNED_RECORDS_MAX),
     ("broadcasts", Broadcast::MAX),
     ("broadcast_bytes", Broadcast::TEXT_BYTES_MAX),
     ("report_text_bytes", Report::TEXT_BYTES_MAX),

@@ -50,6 +50,7 @@ mod rate_limit;
 mod recovery;
 #[doc(hidden)]
 pub mod rules;
+mod search;
 mod stream;
 mod tags;
 mod text_check;
@@ -92,6 +93,8 @@ pub use push::registration::Devices;
 #[doc(hidden)]
 pub use rate_limit::limits_conversation_rate;
 #[doc(hidden)]
+pub use search::{Search, SearchHit, SearchRequest};
+#[doc(hidden)]
 pub use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus};
 #[doc(hidden)]
 pub use stream::Streams;
@@ -129,6 +132,9 @@ pub struct Services {
     pub imports: Imports,
     /// Delivery and read receipts.
     pub receipts: Receipts,
+    /// Message search.
+    #[doc(hidden)]
+    pub search: Arc<Search>,
     /// Streamed messages.
     #[doc(hidden)]
     pub streams: Arc<Streams>,
@@ -188,6 +194,7 @@ impl Services {
             messages,
             media,
             imports: Imports::new(Arc::clone(&core)),
+            search: Search::new(Arc::clone(&core)),
             receipts: Receipts::start(core),
         }
     }

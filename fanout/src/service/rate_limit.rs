@@ -37,6 +37,7 @@ pub(super) enum Rate {
     ConversationMessages = 160,
     UserSignals = 161,
     UserGroupAdditions = 162,
+    UserSearches = 164,
 }
 
 /// The keys that are over their limit.

@@ -144,6 +144,12 @@ operations! {
             limits page_reactors,
             frame_bounds ListReactors.reaction,
             handler message::changes::reactors;
+        /// Finds the messages that contain every word of a query, newest first. See `docs/protocol/search.md`.
+        SearchMessages = 28, "message.search", SearchMessages => SearchReply, User, Reads,
+            refuses NoSuchConversation NotAllowed TooLong TooMany BadRange RateLimited,
+            limits search_query_bytes[SearchMessages.query] search_query_words search_records search_scanned_records
+                user_searches,
+            handler message::search::search;
         /// Starts a text message whose content follows in pieces. Only a bot, or a backend that acts as a user, may
         /// write a stream. See `docs/protocol/streams.md`.
         OpenStream = 370, "message.stream_open", OpenStream => OpenedStream, User, Repeats,

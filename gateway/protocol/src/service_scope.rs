@@ -21,7 +21,7 @@ pub enum ServiceScope {
     Tokens = 4,
     /// Manage any group.
     Groups = 8,
-    /// Read any conversation, with its messages' files and earlier versions, and recall its messages.
+    /// Read and search any conversation, with its messages' files and earlier versions, and recall its messages.
     Moderation = 16,
     /// Send system messages.
     System = 32,
@@ -172,7 +172,7 @@ impl Operation {
             | Op::RevokeLink
             | Op::SetLifetime
             | Op::DissolveGroup => ServiceScope::Groups,
-            Op::History | Op::ListVersions | Op::GetMedia | Op::Recall => ServiceScope::Moderation,
+            Op::History | Op::SearchMessages | Op::ListVersions | Op::GetMedia | Op::Recall => ServiceScope::Moderation,
             Op::SendSystemMessage | Op::BeginBroadcast | Op::ListBroadcasts => ServiceScope::System,
             Op::ListReports | Op::GetReport | Op::ResolveReport | Op::RemoveContent => ServiceScope::Reports,
             _ => return None,

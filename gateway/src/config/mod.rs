@@ -121,6 +121,10 @@ pub struct Config {
     pub sequencer: SequencerConfig,
     /// Message retention.
     pub retention: RetentionConfig,
+    /// Message search.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub search: SearchConfig,
     /// Media uploads.
     pub media: MediaConfig,
     /// Settings for signing keys, tokens and registration.
@@ -308,6 +312,16 @@ pub struct SequencerConfig {
     pub block_cache_bytes: Size,
 }
 
+/// The `[search]` configuration section.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SearchConfig {
+    /// Whether each replica keeps a search index.
+    pub enabled: bool,
+}
+
 /// The `[retention]` configuration section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -481,6 +495,7 @@ impl Default for Config {
                 row_cache_bytes: Size(256 << 20),
                 block_cache_bytes: Size(256 << 20),
             },
+            search: SearchConfig::default(),
             retention: RetentionConfig { days: 0, records: 0, every: Span(Duration::from_secs(3600)) },
             media: MediaConfig::default(),
             auth: AuthConfig {

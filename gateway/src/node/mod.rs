@@ -478,6 +478,7 @@ impl PreparedNode {
         let mut files = None;
         if !sequencer.is_read_only() {
             services.retain_by(config.retention.policy());
+            start_search(config, &services)?;
             let key = self.keys.media_urls.clone();
             files = media::start_media_store(config, key, node, sequencer, &services, &self.http_server)?;
         }
@@ -513,6 +514,18 @@ impl PreparedNode {
             count_connections: Default::default(),
         }))
     }
+}
+
+/// Starts the search indexes, or deletes them if search is off: erasures would not reach them.
+fn start_search(config: &Config, services: &Services) -> Result<(), StartError> {
+    let started = match config.search.enabled {
+        true => services.search.start_indexing(config.data_dir.clone(), config.sequencer.drop_within.0),
+        false => fanout::delete_search_indexes(&config.data_dir),
+    };
+    started.map_err(|error| {
+        let dir = config.data_dir.join(sequencer::SearchFilesLease::DIRECTORY);
+        StartError::new(format!("cannot use {}: {error}", dir.display()), "delete it; it holds only search indexes")
+    })
 }
 
 /// Creates the node's gateway, and starts the deliveries to it. In a cluster, they may come from other nodes.

@@ -22,7 +22,7 @@ pub use super::data_dir::new_history;
 const UNFINISHED_MARKER_TEXT: &str =
     "An import or a restore into this directory was interrupted: run it again, or remove the directory.\n";
 /// The subdirectories that an import or a restore creates.
-const CREATED_DIRS: [&str; 3] = ["journal", "segments", "store"];
+const CREATED_DIRS: [&str; 4] = ["journal", "segments", "store", "search"];
 /// The files of a restore onto a cluster that would mislead a later attempt. Other data needs another key, or a
 /// cluster that has compared the earlier data would accept it.
 const CREATED_FILES: [&str; 3] = ["founding.toml", "joining.toml", "cluster.toml"];

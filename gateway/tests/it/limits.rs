@@ -49,6 +49,7 @@ const TESTS_BY_LIMIT: &[(&str, &str, &str)] = &[
         "an_application_that_sends_too_many_signals_is_told_to_retry_after_a_second",
     ),
     ("user_reports", "gateway/tests/it/moderation.rs", "reports_reach_only_moderators_count_once_and_are_rate_limited"),
+    ("user_searches", "tools/tests/it/search/requests.rs", "searches_are_rate_limited_for_each_user"),
     ("greeting_bytes", "gateway/tests/it/contact.rs", "invalid_requests_are_refused_and_store_nothing"),
     ("profile_bytes", "gateway/tests/it/contact.rs", "invalid_requests_are_refused_and_store_nothing"),
     ("signal_bytes", "gateway/tests/it/contact.rs", "invalid_requests_are_refused_and_store_nothing"),

@@ -40,10 +40,6 @@ const IDLE_CPU_WAIT_MAX: Duration = Duration::from_millis(250);
 const THROTTLE_QUEUE_LEN_THRESHOLD: usize = 4;
 /// The sleep between hashes while the queue is long: about the duration of one hash.
 const SLEEP_BETWEEN_HASHES_WHEN_BUSY: Duration = Duration::from_millis(20);
-/// The `nice` value of the password hashing threads. When the CPUs are saturated, it gives each of them a ninth of the
-/// CPU time of a normal thread. A value of 19 would give them a seventieth, and every sign-in would time out.
-#[cfg(target_os = "linux")]
-const HASH_THREAD_NICE: i32 = 10;
 
 /// A dummy hash to verify against when the account has no password hash. It was made from a random, unknown password,
 /// with the current parameters (m = 19 MiB, t = 2, p = 1, which is OWASP's minimum and argon2's default).
@@ -210,14 +206,7 @@ fn hashing_failed_error() -> RequestError {
 
 /// A pool thread's loop. Runs until the pool is dropped.
 fn run_hashing_worker(queue: &Mutex<Receiver<HashJob>>, idle_thread: &IdlePriorityThread, memory: &Argon2BufferPool) {
-    // Lower this thread's priority, which Linux allows per thread. If that fails, password hashing competes with other
-    // work for the CPU.
-    #[cfg(target_os = "linux")]
-    if !crate::scheduling::idle_pool::keeps_normal_priority()
-        && let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), HASH_THREAD_NICE)
-    {
-        tracing::warn!(%error, "cannot lower the priority of password hashing; it may delay messages");
-    }
+    crate::scheduling::background::lower_thread_priority();
     loop {
         let (work, waiting) = {
             let mut queue = queue.lock();

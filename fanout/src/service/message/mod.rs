@@ -63,7 +63,7 @@ const PAGE_RECORDS_DEFAULT: usize = 50;
 
 /// The target size of a history page. It is a quarter of the largest frame that a client accepts, because the page's
 /// last record may take it over the target and must still fit in the frame.
-const PAGE_BYTES: usize = 256 << 10;
+pub(super) const PAGE_BYTES: usize = 256 << 10;
 
 /// The message service.
 pub struct Messages {

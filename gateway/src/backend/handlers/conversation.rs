@@ -59,7 +59,7 @@ pub(super) async fn list(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
 }
 
 /// Includes the ancestors of each shard, because a client may have stored a conversation's slot before a split.
-fn missing_slots(table: &ShardTable, missing: &BTreeSet<ShardId>) -> Vec<u32> {
+pub(super) fn missing_slots(table: &ShardTable, missing: &BTreeSet<ShardId>) -> Vec<u32> {
     let shards: BTreeSet<_> = missing.iter().flat_map(|shard| table.ancestors(*shard).chain([*shard])).collect();
     shards.into_iter().map(convert::slot).collect()
 }

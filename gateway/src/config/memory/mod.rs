@@ -27,6 +27,8 @@ const MIB: u64 = 1 << 20;
 const PROCESS_OVERHEAD_BYTES: u64 = 64 * MIB;
 /// Fixed memory cost of an active shard: its Raft group and its tables at their minimum sizes.
 const SHARD_OVERHEAD_BYTES: u64 = MIB;
+/// Memory cost of a shard's search index: its page cache and one transaction.
+const SEARCH_INDEX_BYTES: u64 = 2 * MIB;
 /// Minimum working memory that a budget must leave beyond the fixed costs.
 const WORKING_BYTES_MIN: u64 = 32 * MIB;
 /// The smallest memory budget at which huge pages are used. Huge pages round allocations up to 2 MiB, which wastes too
@@ -243,7 +245,8 @@ impl Config {
 
     fn fixed_overhead_bytes(&self) -> u64 {
         let shards = if self.has_role(RoleName::Core) { u64::from(self.shards_min()) } else { 0 };
-        PROCESS_OVERHEAD_BYTES + shards * SHARD_OVERHEAD_BYTES
+        let index_bytes = if self.search.enabled { SEARCH_INDEX_BYTES } else { 0 };
+        PROCESS_OVERHEAD_BYTES + shards * (SHARD_OVERHEAD_BYTES + index_bytes)
     }
 }
 

@@ -88,9 +88,10 @@ pub(super) fn require_cluster_node(config: &Config, identity: &Identity) -> Resu
     Ok(())
 }
 
-/// Removes the state stores, which may hold erased text. They are rebuilt from the segments.
+/// Removes the state stores and search indexes, which may hold erased text. They are rebuilt from the segments.
 pub(super) fn remove_state_stores(dir: &Path) -> Result<(), StartError> {
     clear(&dir.join("store"))?;
+    clear(&dir.join(sequencer::SearchFilesLease::DIRECTORY))?;
     Ok(sync_dir(dir)?)
 }
 

@@ -37,7 +37,7 @@ use super::data_dir::{io, write_synced};
 use super::error::StartError;
 
 /// The directories that hold a node's replicas.
-const REPLICA_DIRS: [&str; 3] = ["journal", "segments", "store"];
+const REPLICA_DIRS: [&str; 4] = ["journal", "segments", "store", "search"];
 /// Maximum size of the files that this module stores. The largest of them lists a few thousand node ids.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 

@@ -4,6 +4,7 @@
 //! Sending has its own path (`edge/driver/send.rs`).
 
 pub(crate) mod changes;
+pub(crate) mod search;
 pub(crate) mod signal;
 pub(crate) mod stream;
 

@@ -280,6 +280,8 @@ fn describe_outbound_metrics() {
         "Candidate notifications: pushed, or skipped as present (the user is active), reached (received on another \
          device), no_device, removed, old or not_his (no longer concerns the user)"
     );
+    describe_gauge!("skein_search_behind_seconds", "How long a search index has been behind its replica's log");
+    describe_counter!("skein_search_rebuilds_total", "Search indexes that were deleted to be rebuilt, as after damage");
     describe_gauge!("skein_push_waiting", "Notifications that are queued or were sent in the last few seconds");
     describe_gauge!(
         "skein_push_behind_entries",

@@ -6,8 +6,8 @@
 use prost_reflect::FieldDescriptor;
 
 /// The requests in which `conversation` is optional. All other requests that have this field require it.
-const REQUESTS_WITH_OPTIONAL_CONVERSATION: [&str; 6] =
-    ["CreateMedia", "GetMedia", "JoinGroup", "RemoveContent", "ReportUser", "SendSystemMessage"];
+const REQUESTS_WITH_OPTIONAL_CONVERSATION: [&str; 7] =
+    ["CreateMedia", "GetMedia", "JoinGroup", "RemoveContent", "ReportUser", "SearchMessages", "SendSystemMessage"];
 
 /// The required fields of each message, besides `conversation`.
 const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
@@ -72,6 +72,7 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("RevokeBotKey", &["bot", "key"]),
     ("RevokeLink", &["link_id"]),
     ("RevokeServiceKey", &["name"]),
+    ("SearchMessages", &["query"]),
     ("Send", &["messages"]),
     ("SendSignal", &["user", "name"]),
     ("SendSystemMessage", &["text"]),

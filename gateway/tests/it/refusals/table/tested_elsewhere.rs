@@ -284,6 +284,13 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "sequencer/state/tests/it/state/bans.rs",
         "bans_cannot_change_in_a_dissolved_or_importing_group_or_with_an_expired_id",
     ),
+    (
+        &[Code::RateLimited],
+        "message.search",
+        "a lower limit",
+        "tools/tests/it/search/requests.rs",
+        "searches_are_rate_limited_for_each_user",
+    ),
     (&[Code::RateLimited], "group.ban", "a lower limit", "fanout/tests/it/bans.rs", "bans_are_rate_limited"),
     (
         &[Code::PredecessorFailed],
