@@ -69,15 +69,15 @@ struct RunningNodes {
 }
 
 impl LocalNode {
-    /// Starts a node, in a temporary directory unless one is given. Uses the given ports if they are free.
+    /// Starts a node with search, in a temporary directory unless one is given. Uses the given ports if they are free.
     ///
     /// The node ends with the calling thread, even after `kill -9`, so that it does not keep its directory locked.
     pub fn start(data_dir: Option<&Path>, port: Option<u16>, http_port: Option<u16>) -> anyhow::Result<LocalNode> {
-        let arguments = [format!("--exit-with-parent={}", std::process::id())];
+        let arguments = [format!("--exit-with-parent={}", std::process::id()), "--set=search.enabled=true".into()];
         LocalNode::start_with(data_dir, port, http_port, &[], &arguments)
     }
 
-    /// Like `start`, with extra settings and arguments. The node may outlive the calling thread.
+    /// Like `start`, with the given settings and arguments instead. The node may outlive the calling thread.
     pub fn start_with(
         data_dir: Option<&Path>,
         port: Option<u16>,
