@@ -13,6 +13,7 @@ import { ErrorSchema } from "./generated/client_pb.js";
 import { operations } from "./generated/tables.js";
 import { type Operation, type Push, type Reply, type Request, decodePush } from "./operations.js";
 import type { OpenSocket, Socket } from "./platform/platform.js";
+import { decodeVerbatim } from "./platform/utf8.js";
 import { Alarm, monotonicMs } from "./timing.js";
 
 export const DEFAULT_TIMEOUT_MS = 10_000;
@@ -78,7 +79,7 @@ export class Connection {
   async call<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>> {
     const row = operations[operation];
     const body = await this.#exchange(row.number, toBinary(row.request, create(row.request, request as never)));
-    return fromBinary(row.reply, body) as Reply<O>;
+    return decodeVerbatim(row.reply, body) as Reply<O>;
   }
 
   close(reason: SkeinError = new SkeinError("closed", "the client closed the connection")): void {

@@ -1,8 +1,9 @@
 // The request and reply types of every operation, derived from the generated tables.
 
-import { type MessageInitShape, type MessageShape, create, fromBinary } from "@bufbuild/protobuf";
+import { type MessageInitShape, type MessageShape, create } from "@bufbuild/protobuf";
 import { checkType, toMessage } from "./arguments.js";
 import { operations, pushes } from "./generated/tables.js";
+import { decodeVerbatim } from "./platform/utf8.js";
 
 /** The name of an operation, such as `group.create`. */
 export type Operation = keyof typeof operations;
@@ -21,7 +22,7 @@ const pushNames = new Map<number, PushName>(
 /** Decodes a push, unless it is newer than this client. */
 export function decodePush(operation: number, body: Uint8Array): Push | undefined {
   const name = pushNames.get(operation);
-  return name && ({ name, body: fromBinary(pushes[name].body, body) } as Push);
+  return name && ({ name, body: decodeVerbatim(pushes[name].body, body) } as Push);
 }
 
 /** Checks an operation and a request from the app, and returns a copy of the request. */

@@ -1,6 +1,7 @@
 // The kinds of records, and what each means to a client.
 
 import type * as proto from "./generated/client_pb.js";
+import { toHex } from "./ids.js";
 import { decodeUtf8 } from "./platform/utf8.js";
 
 /** The values of `Record.kind`. */
@@ -27,6 +28,11 @@ export const Kind = {
 /** Whether a record is a message that someone sent, and not a change or a signal. */
 export function isMessage(record: { kind: number }): boolean {
   return record.kind < Kind.Membership;
+}
+
+/** Whether a record was imported from another system. It arrives like a new one, but calls for no alert or answer. */
+export function isImported({ clientMsgId }: proto.Record): boolean {
+  return /^ffff.{8}8/.test(toHex(clientMsgId));
 }
 
 /** Whether a record takes an ordinal and can be unread. */

@@ -23,6 +23,8 @@ const saveExample = (file: string) => writeFile(join(cwd, file), readExample(fil
 const packed = await run("npm", ["pack", "--ignore-scripts", "--silent", "--pack-destination", cwd]);
 await writeFile(join(cwd, "package.json"), "{}");
 await install(`./${packed.stdout.trim()}`);
+await saveExample("create-bot.mjs");
+const env = { ...process.env, BOT_KEY: (await run("node", ["create-bot.mjs"], { cwd })).stdout.trim() };
 
 test("the README's quickstart has at most 20 lines, and runs from the packed package", async () => {
   assert.ok(readExample("quickstart.mjs", node.url).split("\n").length <= 20);
@@ -32,8 +34,7 @@ test("the README's quickstart has at most 20 lines, and runs from the packed pac
 });
 
 test("the README's bot needs the SQLite driver, and answers each message once across a restart", async (context) => {
-  await Promise.all(["create-bot.mjs", "bot.mjs"].map(saveExample));
-  const env = { ...process.env, BOT_KEY: (await run("node", ["create-bot.mjs"], { cwd })).stdout.trim() };
+  await saveExample("bot.mjs");
   await assert.rejects(run("node", ["bot.mjs"], { cwd, env }), /run `npm install libsql`/);
   const { devDependencies } = JSON.parse(await readFile("package.json", "utf8")) as {
     devDependencies: { libsql: string };
@@ -52,4 +53,19 @@ test("the README's bot needs the SQLite driver, and answers each message once ac
   }
   const { records } = await carol.call("message.history", { conversation });
   assert.deepEqual(records.map(textOf), ["tea", "carol ordered tea", "milk", "carol ordered milk"]);
+});
+
+test("the README's search prints its matches", async () => {
+  const bob = await node.connect({ tokens: await login(node.url, { name: "bob", password: "bob-demo" }) });
+  await bob.send((await bob.call("conversation.open", { name: "alice" })).conversation, "à Zürich");
+  await saveExample("search.mjs");
+  assert.equal((await run("node", ["search.mjs", "zurich"], { cwd })).stdout, "à Zürich [ 'Zürich' ]\n");
+});
+
+test("the README's stream sends its input", async () => {
+  await saveExample("stream.mjs");
+  const running = run("node", ["stream.mjs"], { cwd, env });
+  running.child.stdin?.write("tea");
+  running.child.stdout?.once("data", () => running.child.stdin?.end(", milk"));
+  assert.match((await running).stdout, /^open: tea\n(.*\n)?finished: tea, milk\n$/);
 });

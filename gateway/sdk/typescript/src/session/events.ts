@@ -70,15 +70,17 @@ export class Emitter {
   }
 
   emit<E extends keyof SessionEvents>(event: E, value: SessionEvents[E]): void {
-    for (const listener of [...this.#listeners[event]]) {
-      try {
-        listener(value as never);
-      } catch (error) {
-        // As with `EventTarget`, the error is reported as uncaught and affects neither the session nor other listeners.
-        setTimeout(() => {
-          throw error;
-        });
-      }
-    }
+    for (const listener of [...this.#listeners[event]]) callListener(listener, value as never);
+  }
+}
+
+/** As with `EventTarget`, an error is reported as uncaught, and affects neither the session nor other listeners. */
+export function callListener<T>(listener: (value: T) => void, value: T): void {
+  try {
+    listener(value);
+  } catch (error) {
+    setTimeout(() => {
+      throw error;
+    });
   }
 }

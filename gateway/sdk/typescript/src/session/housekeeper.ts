@@ -8,6 +8,7 @@ import type * as proto from "../generated/client_pb.js";
 import { fromHex, toHex } from "../ids.js";
 import type { Commit, Replica } from "../replica/replica.js";
 import { reads } from "../replica/tables.js";
+import { endsStream } from "../stream/state.js";
 import { Alarm } from "../timing.js";
 import type { Peers } from "./peers.js";
 import { verifyNextPage } from "./verify.js";
@@ -50,7 +51,9 @@ export class Housekeeper {
     for (const [event, record] of effects) {
       if (event === "conversation") this.peers.rowChanged(record);
       if (event === "reset") this.#delivered.clear();
-      if (event === "message" && this.sendsDeliveryReceipts && record.sender !== this.replica.owner.user) {
+      // The push notification of a streamed message is sent unless a receipt covers the edit that ends it.
+      const needsReceipt = event === "message" || (event === "record" && endsStream(record));
+      if (needsReceipt && this.sendsDeliveryReceipts && record.sender !== this.replica.owner.user) {
         this.#delivered.set(toHex(record.conversation), record.seqId);
       }
     }

@@ -54,7 +54,10 @@ export function toDraft(conversation: Uint8Array, message: NewMessage): Draft {
     size: sizeOf(content),
     optional: files?.[index]?.optional ?? false,
   });
-  return { message: toMessage(proto.OutgoingSchema, init, "message"), files: contents.map(describe), contents };
+  const outgoing = toMessage(proto.OutgoingSchema, init, "message");
+  // The copy of a streamed message is an ordinary one.
+  delete outgoing.extras?.stream;
+  return { message: outgoing, files: contents.map(describe), contents };
 }
 
 export async function readContent(content: Content): Promise<Uint8Array> {

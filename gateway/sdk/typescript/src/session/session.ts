@@ -9,7 +9,7 @@
 // `closed`.
 
 import { clone } from "@bufbuild/protobuf";
-import { checkBytes, checkConversation, isSet, toUint64, wrongArgument } from "../arguments.js";
+import { checkBytes, checkConversation, checkType, isSet, toUint64, wrongArgument } from "../arguments.js";
 import { DEFAULT_TIMEOUT_MS } from "../connection.js";
 import { SkeinError } from "../error.js";
 import * as proto from "../generated/client_pb.js";
@@ -24,6 +24,9 @@ import type { PendingMessage } from "../replica/pending.js";
 import { type HistoryPage, type HistoryQuery, type SearchQuery, listRows, search } from "../replica/queries.js";
 import { type Commit, Replica } from "../replica/replica.js";
 import { EVERY_KEY, type Owner, type Span, cursors, profiles, receipts, rows, spans } from "../replica/tables.js";
+import { type SearchPage, type ServerSearchOptions, toSearchPage, toSearchRequest } from "../search.js";
+import type { StreamSnapshot } from "../stream/state.js";
+import { type StreamOptions, type StreamWriter, Writer } from "../stream/writer.js";
 import { Alarm, ServerClock } from "../timing.js";
 import { type DownloadOptions, Transfers, type UploadOptions, isBlob } from "../transfer.js";
 import { socketUrl } from "../url.js";
@@ -39,6 +42,7 @@ import type { NewMessage } from "./outgoing.js";
 import { Peers, findUnknownPeers } from "./peers.js";
 import { Receiver } from "./receiver.js";
 import { Sender } from "./sender.js";
+import { WatchedStreams } from "./streams.js";
 
 const DEFAULT_PENDING_MAX = 4096;
 const DEFAULT_PENDING_BYTES_MAX = 256 << 20;
@@ -62,7 +66,7 @@ export class Session {
   readonly #events = new Emitter();
   readonly #clock: ServerClock;
   readonly #expiry = new Alarm(() => void this.#replica.submit([{ type: "expire" }]));
-  /** Removes the listeners for the browser's network events. */
+  /** Removes the listeners for the browser's network events, and stops the stream writers. */
   readonly #closed = new Canceller();
   readonly #replica: Replica;
   readonly #credentials: Credentials;
@@ -71,10 +75,12 @@ export class Session {
   readonly #transfers: Transfers;
   readonly #sender: Sender;
   readonly #housekeeper: Housekeeper;
+  readonly #streams = new WatchedStreams(() => this.#link.connection);
   readonly #tabs: BroadcastChannel | undefined;
   /** The records of the messages whose removal from the offline queue is being committed, by pending id. */
   readonly #acked = new Map<number, proto.Record>();
   #status: Status = { state: "connecting" };
+  #textBytesMax = 0;
   #closing: Promise<void> | undefined;
 
   /** Opens a session. It resolves without waiting for the server, so it also works offline. */
@@ -179,6 +185,26 @@ export class Session {
     return this.#sender.enqueue(conversation, message);
   }
 
+  /** Starts a text message whose content follows in pieces. It needs a connection, and the session of a bot. */
+  async openStream(conversation: Uint8Array, options: StreamOptions = {}): Promise<StreamWriter> {
+    checkConversation(conversation);
+    checkType(options, "object", "`options`");
+    const { seqId, idleMs } = await this.call("message.stream_open", { conversation, extras: options.extras });
+    const limits = { idleMs: Number(idleMs), textBytes: this.#textBytesMax };
+    return new Writer(this.#link, conversation, seqId, limits, this.#closed);
+  }
+
+  /**
+   * Follows a message whose `streamStateOf` is `open`. The listener gets the whole text whenever that has grown, and
+   * a last time when the stream has ended. Returns a function that removes the listener.
+   */
+  watchStream(
+    message: { conversation: Uint8Array; seqId: bigint },
+    listener: (snapshot: StreamSnapshot) => void,
+  ): () => void {
+    return this.#streams.watch(message, listener);
+  }
+
   /** The offline queue, oldest first. */
   pending(): PendingMessage[] {
     return this.#sender.list();
@@ -220,6 +246,11 @@ export class Session {
   /** The stored messages whose text or preview contains `text`, newest first. Case, accents and width are ignored. */
   search(text: string, query: SearchQuery = {}): Promise<proto.Record[]> {
     return search(this.#replica.store, text, query);
+  }
+
+  /** Asks the server for a page of the messages that contain every word of `query`, from the user's whole history. */
+  async searchServer(query: string, options: ServerSearchOptions = {}): Promise<SearchPage> {
+    return toSearchPage(await this.call("message.search", toSearchRequest(query, options)));
   }
 
   /** Marks a conversation as read up to `seqId`, or entirely. The server is told as soon as it can be reached. */
@@ -295,6 +326,8 @@ export class Session {
         this.#receiver.connected(connection, hello);
         this.#sender.connected(connection, hello.batchMessagesMax);
         this.#housekeeper.connected(connection);
+        this.#streams.connected();
+        this.#textBytesMax = hello.textBytesMax;
         // The clock has just been corrected.
         this.#expiry.set(0);
         this.#setStatus({ state: "syncing" });
@@ -317,6 +350,7 @@ export class Session {
   #handlePush(push: Push): void {
     if (push.name === "push.typing") this.#emit("typing", push.body);
     else if (push.name === "push.presence") for (const user of push.body.presences) this.#emit("presence", user);
+    else if (push.name === "push.stream") this.#streams.pushed(push.body);
     else this.#receiver.pushed(push);
   }
 
@@ -339,6 +373,7 @@ export class Session {
     this.#expiry.set(nextExpiryMs === undefined || this.#closing ? undefined : nextExpiryMs - this.now());
     this.#housekeeper.committed(commit);
     for (const [event, value] of effects) this.#emit(event, value);
+    this.#streams.committed(effects);
     if (queueChanged) this.#announceQueue();
     if (!changes.some(({ type }) => type === "expire")) return;
     const ranges = effects.flatMap(([event, range]) => (event === "remove" ? [range] : []));
@@ -408,6 +443,7 @@ export class Session {
     const reason = error ?? new SkeinError("closed", "the session is closed");
     this.#link.stop(reason);
     this.#disconnectParts();
+    this.#streams.stop();
     this.#expiry.set();
     this.#closed.abort();
     this.#tabs?.close();
