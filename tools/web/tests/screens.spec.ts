@@ -66,7 +66,7 @@ for (const [size, options] of SIZES) {
     await bob.button("Close").click();
     await bob.button("Search in this chat").click();
     await page.keyboard.type("train");
-    await expect(page.getByText(/^Searched/)).toBeVisible();
+    await expect(page.getByText(/^Found/)).toBeVisible();
     await check("chat-search");
     await bob.button("Close").click();
 

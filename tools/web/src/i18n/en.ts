@@ -79,8 +79,16 @@ export const en = {
   searchPeople: "Search by name",
   peopleScope: "This searches your contacts, chats and groups. To find anyone else, add them by their whole username.",
   noResults: "Nothing found",
-  searchScope: "This searches the messages on this device. To search a chat's whole history, open the chat first.",
-  searched: (amount: number) => `Searched ${count(amount, "message")}`,
+  noResultsYet: "Nothing found in the newer messages",
+  foundMessages: (amount: number) => `Found ${count(amount, "message")}`,
+  foundMessagesSoFar: (amount: number) => `Found ${count(amount, "message")} so far`,
+  searchedWithoutIndex:
+    "This searches the messages on this device. To search a chat's whole history, open the chat first.",
+  searchedSymbols: "Emoji and symbols are found only in the messages on this device.",
+  searchedDevice: "Only the messages on this device were searched.",
+  searchIncomplete: "Some messages cannot be searched right now, so results may be missing.",
+  searchRateLimited: "Too many searches. Wait a moment.",
+  searchTooLong: "This search is too long. Use fewer words.",
   searchFurther: "Search older messages",
 
   // The timeline
@@ -105,6 +113,9 @@ export const en = {
   notSent: "Not sent",
   discard: "Discard",
   edited: "edited",
+  writing: "Writing…",
+  interrupted: "Interrupted",
+  interruptedText: (text: string) => `(Interrupted) ${text}`,
   forwarded: "Forwarded",
   recalledMessage: "This message was recalled",
   earlierMessage: "An earlier message",

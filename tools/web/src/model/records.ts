@@ -1,6 +1,6 @@
 // Pure questions about records and conversations.
 
-import { fromBinary, isMessage, Kind, proto, textOf } from "skein-client";
+import { fromBinary, isMessage, Kind, proto } from "skein-client";
 
 /** The sender of what a backend or an administrator does. No account has this id. */
 export const SYSTEM_USER = 0n;
@@ -46,11 +46,6 @@ export function readText({ kind, content, extras }: Content): string {
     }
   }
   return extras?.preview ?? "";
-}
-
-/** Returns the text that a search looks at. It includes the name of an attached file, which is its preview. */
-export function readSearchText(record: proto.Record): string {
-  return readText(record) || textOf(record);
 }
 
 /** Cuts a text to the size of a preview, between two characters. */

@@ -1,38 +1,156 @@
-// Searches one conversation's whole history. The server has no index, so this reads the history page by page.
+// One search for messages: on the server or, if the server cannot answer, among the messages on this device.
+//
+// Invariants: results that may be incomplete say so. A hit never shows a text that has been edited or removed since.
 
-import { isMessage, type proto, type Session } from "skein-client";
-import { containsText } from "../text/matches.ts";
-import { readSearchText } from "./records.ts";
+import { effect, signal } from "@preact/signals";
+import { applyChange, textOf, toHex, type proto, type RecordRange, type SearchHit, type Session } from "skein-client";
+import { hasCode } from "../errors.ts";
+import { findMatches } from "../text/matches.ts";
+import { isShown, readText } from "./records.ts";
+import { scheduleExpiry } from "./timeline.ts";
 
-const PAGE_RECORDS = 500;
-export const MATCHES_MAX = 200;
 /** A search starts once the user has stopped typing for this long. */
-export const SEARCH_DELAY_MS = 200;
+const START_DELAY_MS = 250;
+const PAGE_HITS = 20;
+/** Without an index, the server scans a part of the history for each request, and typing starts many searches. */
+const UNASKED_REQUESTS_MAX = 2;
 
-export interface SearchProgress {
-  /** Newest first, at most `MATCHES_MAX`. */
-  matches: proto.Record[];
-  searchedMessages: number;
-  /** Where the search continues; 0 before the first page, and undefined once it is complete. */
-  nextSeq?: bigint;
+export type Hit = Pick<SearchHit, "record" | "text" | "ranges">;
+
+/** A reason to search only this device. */
+export type Fallback = "offline" | "noIndex" | "noWords" | "failed";
+
+export interface SearchState {
+  /** Newest first. */
+  hits: Hit[];
+  running: boolean;
+  hasMore: boolean;
+  /** Whether the server has named a shard that it could not search. */
+  incomplete: boolean;
+  fallback?: Fallback;
+  error?: unknown;
 }
 
-export const SEARCH_START: SearchProgress = { matches: [], searchedMessages: 0, nextSeq: 0n };
+export class MessageSearch {
+  readonly state = signal<SearchState>({ hits: [], running: true, hasMore: false, incomplete: false });
+  private after?: Uint8Array;
+  /** The changes that arrived during a request, which its page may lack. */
+  private missed: ((hits: Hit[]) => Hit[])[] = [];
+  private stopped = false;
 
-export async function searchNextPage(
-  session: Session,
-  conversation: Uint8Array,
-  query: string,
-  progress: SearchProgress,
-): Promise<SearchProgress> {
-  const request = { conversation, fromSeq: progress.nextSeq, newestFirst: true, limit: PAGE_RECORDS };
-  const { records, nextFromSeq } = await session.call("message.history", request);
-  const messages = records.filter((record) => isMessage(record) && !record.removed);
-  const found = messages.filter((message) => containsText(readSearchText(message), query));
-  const matches = [...progress.matches, ...found].slice(0, MATCHES_MAX);
-  return {
-    matches,
-    searchedMessages: progress.searchedMessages + messages.length,
-    nextSeq: nextFromSeq === 0n || matches.length === MATCHES_MAX ? undefined : nextFromSeq,
+  constructor(
+    private readonly session: Session,
+    private readonly query: string,
+    private readonly conversation: Uint8Array | undefined,
+    offline: boolean,
+  ) {
+    if (offline) this.update({ fallback: "offline" });
+    else if (!/[\p{L}\p{N}]/u.test(query)) this.update({ fallback: "noWords" });
+  }
+
+  /** Returns a function that stops the search. */
+  start(): () => void {
+    const { session } = this;
+    const timer = setTimeout(() => void this.load(UNASKED_REQUESTS_MAX), START_DELAY_MS);
+    const removeExpired = () => this.change((hits) => hits.filter(({ record }) => isShown(record, session.now())));
+    const unsubscribers = [
+      session.on("record", (record) => this.applyRecord(record)),
+      session.on("remove", (range) => this.change((hits) => hits.filter((hit) => !isInRange(hit, range)))),
+      effect(() =>
+        scheduleExpiry(
+          this.state.value.hits.map((hit) => hit.record),
+          session.now(),
+          removeExpired,
+        ),
+      ),
+    ];
+    return () => {
+      this.stopped = true;
+      clearTimeout(timer);
+      for (const unsubscribe of unsubscribers) unsubscribe();
+    };
+  }
+
+  /** Goes on until there is another page of hits, or the history ends. */
+  loadMore(): void {
+    if (!this.state.peek().running) void this.load(Infinity);
+  }
+
+  private async load(requestsMax: number): Promise<void> {
+    const wanted = this.state.peek().hits.length + PAGE_HITS;
+    this.update({ running: true });
+    try {
+      if (!this.state.peek().fallback)
+        await this.searchServer(wanted, requestsMax).catch((error: unknown) => this.fallBack(error));
+      if (this.state.peek().fallback && !this.stopped) await this.searchDevice(wanted);
+    } catch (error) {
+      this.update({ error });
+    }
+    this.update({ running: false });
+  }
+
+  private async searchServer(wanted: number, requestsMax: number): Promise<void> {
+    const { session, query, conversation } = this;
+    for (let requests = 0; requests < requestsMax && !this.stopped; requests++) {
+      const page = await session.searchServer(query, { conversation, limit: PAGE_HITS, after: this.after });
+      const hits = [...this.state.peek().hits, ...this.applyMissed(page.hits)];
+      this.after = page.nextAfter;
+      this.update({ hits, hasMore: this.after !== undefined, error: undefined });
+      if (page.missingSlots.length > 0) this.update({ incomplete: true });
+      if (!this.after || hits.length >= wanted) return;
+    }
+  }
+
+  /** Turns to this device, unless the server has already returned a page. */
+  private fallBack(error: unknown): void {
+    if (this.after) this.update({ error });
+    else if (!this.conversation && hasCode(error, "not_allowed")) this.update({ fallback: "noIndex" });
+    else this.update({ fallback: "failed", error });
+  }
+
+  private async searchDevice(wanted: number): Promise<void> {
+    const records = await this.session.search(this.query, { conversation: this.conversation, limit: wanted + 1 });
+    const hits = records.slice(0, wanted).map((record) => markMatches(record, [this.query]));
+    this.update({ hits: this.applyMissed(hits), hasMore: records.length > wanted });
+  }
+
+  /** Drops a recalled hit. An edited one stays while one of the query's words is left. */
+  private applyRecord(change: proto.Record): void {
+    const seqId = (change.edited ?? change.recalled)?.seqId;
+    if (seqId === undefined) return;
+    const apply = (hit: Hit) => {
+      if (!isInRange(hit, { conversation: change.conversation, fromSeq: seqId, toSeq: seqId })) return hit;
+      const changed = markMatches(applyChange(hit.record, change, this.session.user.id), this.query.split(/\s+/));
+      return changed.ranges.length > 0 ? changed : [];
+    };
+    this.change((hits) => hits.flatMap(apply));
+  }
+
+  private change(change: (hits: Hit[]) => Hit[]): void {
+    const { hits, running } = this.state.peek();
+    if (running) this.missed.push(change);
+    this.update({ hits: change(hits) });
+  }
+
+  private applyMissed(hits: Hit[]): Hit[] {
+    return this.missed.splice(0).reduce((changed, change) => change(changed), hits);
+  }
+
+  private update(fields: Partial<SearchState>): void {
+    this.state.value = { ...this.state.peek(), ...fields };
+  }
+}
+
+/** Finds the terms in a message's text or caption, or else in its preview, which has the name of a file. */
+function markMatches(record: proto.Record, terms: string[]): Hit {
+  const markIn = (text: string) => {
+    const ranges = terms.flatMap((term) => findMatches(text, term)).sort((a, b) => a.start - b.start || a.end - b.end);
+    return { record, text, ranges };
   };
+  const hit = markIn(readText(record));
+  return hit.ranges.length > 0 ? hit : markIn(textOf(record));
+}
+
+function isInRange({ record }: Hit, { conversation, fromSeq, toSeq }: RecordRange): boolean {
+  return fromSeq <= record.seqId && record.seqId <= toSeq && toHex(record.conversation) === toHex(conversation);
 }

@@ -166,15 +166,19 @@ export class Timeline {
 
   /** Removes the next disappearing message on time, whether or not it is stored. Returns the timer's cancellation. */
   private scheduleExpiry(): () => void {
-    const expiries = (this.slice.value?.rows ?? []).map((row) => Number(row.expiresAtMs)).filter((atMs) => atMs > 0);
     const removeExpired = (slice: Slice) => ({
       ...slice,
       rows: slice.rows.filter((row) => isShown(row, this.session.now())),
     });
-    const delayMs = Math.min(TIMER_MS_MAX, Math.min(...expiries) - this.session.now());
-    const timer = setTimeout(() => this.change(removeExpired), delayMs);
-    return () => clearTimeout(timer);
+    return scheduleExpiry(this.slice.value?.rows ?? [], this.session.now(), () => this.change(removeExpired));
   }
+}
+
+/** Calls `onExpiry` when the first of the records expires. Returns the timer's cancellation. */
+export function scheduleExpiry(records: proto.Record[], nowMs: number, onExpiry: () => void): () => void {
+  const expiries = records.map((record) => Number(record.expiresAtMs)).filter((atMs) => atMs > 0);
+  const timer = setTimeout(onExpiry, Math.min(TIMER_MS_MAX, Math.min(...expiries) - nowMs));
+  return () => clearTimeout(timer);
 }
 
 function join(older: Slice, newer: Slice): Slice {

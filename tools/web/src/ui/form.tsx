@@ -7,6 +7,7 @@ import { useId, useLayoutEffect, useRef } from "preact/hooks";
 import { describeError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
 import { IconButton } from "./button.tsx";
+import { isComposing } from "./keyboard.ts";
 
 interface FormProps {
   onSubmit: (read: (field: string) => string) => Promise<unknown>;
@@ -121,11 +122,21 @@ export function SearchField({ label, text, id }: { label: string; text: Signal<s
         aria-label={label}
         placeholder={label}
         value={text.value}
+        onKeyDown={moveToResults}
         onInput={(event) => (text.value = event.currentTarget.value)}
       />
       {text.value && <IconButton icon={X} label={t().clearSearch} onClick={clear} />}
     </div>
   );
+}
+
+/** Lets ↓ move the focus to the first row of the list that follows a search field. */
+function moveToResults(event: KeyboardEvent): void {
+  if (event.key !== "ArrowDown" || event.altKey || isComposing(event)) return;
+  const list = (event.target as Element).closest(".search-field")?.nextElementSibling;
+  const row = list?.querySelector<HTMLElement>(".row:is(a, button)");
+  if (row) event.preventDefault();
+  row?.focus();
 }
 
 interface SegmentsProps<T extends string> {

@@ -2,7 +2,6 @@
 
 import type { ComponentChildren } from "preact";
 import { findLinks } from "../text/links.ts";
-import { findMatches } from "../text/matches.ts";
 import { findMentions } from "../text/mentions.ts";
 import { hasRightToLeft, type Span } from "../text/scripts.ts";
 import { findStyles, type Styled } from "../text/styles.ts";
@@ -17,18 +16,22 @@ export function RichText({ text, mentions }: { text: string; mentions: string[] 
   );
 }
 
-/** Shows the part of `text` around the first occurrence of `query`, with every occurrence marked. */
-export function Excerpt({ text, query }: { text: string; query: string }) {
-  const before = [...text.slice(0, findMatches(text, query)[0]?.start ?? 0)];
+/** Shows the part of `text` around the first of the `ranges`, and marks them. */
+export function Excerpt({ text, ranges }: { text: string; ranges: Span[] }) {
+  const before = [...text.slice(0, ranges[0]?.start ?? 0)];
   // The excerpt starts a little before the match, and with a whole word if the script has words.
   const skipped = before
     .slice(0, -12)
     .join("")
     .replace(/[\p{L}\p{M}\p{N}]{1,8}$/u, "");
-  const excerpt = (skipped && "…") + text.slice(skipped.length, skipped.length + 200);
+  const excerpt = text.slice(skipped.length, skipped.length + 200);
+  const marked = ranges
+    .map(({ start, end }) => ({ start: start - skipped.length, end: end - skipped.length }))
+    .filter(({ start }) => start < excerpt.length);
   return (
     <>
-      {renderSpans(excerpt, findMatches(excerpt, query), (match) => (
+      {skipped && "…"}
+      {renderSpans(excerpt, marked, (match) => (
         <mark>{match}</mark>
       ))}
     </>
@@ -76,7 +79,7 @@ function renderSpans<S extends Span>(
   for (const span of spans) {
     const start = Math.max(position, span.start);
     parts.push(renderRest(text.slice(position, start)), renderSpan(text.slice(start, span.end), span));
-    position = span.end;
+    position = Math.max(position, span.end);
   }
   return [...parts, renderRest(text.slice(position))];
 }

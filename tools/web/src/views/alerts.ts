@@ -1,7 +1,7 @@
 // Tells the user about new messages: in the page's title, to a screen reader, and with a system notification.
 
 import { effect, signal, untracked } from "@preact/signals";
-import { isMessage, toHex, type proto } from "skein-client";
+import { isImported, isMessage, streamStateOf, targetOf, toHex, type proto } from "skein-client";
 import { t } from "../i18n/index.ts";
 import type { Account } from "../model/account.ts";
 import { isMuted } from "../model/conversations.ts";
@@ -41,11 +41,13 @@ function watchMessages(account: Account): () => void {
   // What arrives while the app starts is old news.
   let started = false;
   const stopRecords = session.on("record", (record) => {
-    const message = unwrapSystemMessage(record);
+    const message = findNews(record);
     const isHere = (other: proto.Record) => toHex(other.conversation) === toHex(record.conversation);
     if (record.recalled) {
-      waiting.value = waiting.value.filter((other) => !isHere(other) || other.seqId !== record.recalled?.seqId);
-    } else if (started && isMessage(message) && !message.removed && message.sender !== me) {
+      waiting.value = waiting.value.filter(
+        (other) => !isHere(other) || (targetOf(other) ?? other.seqId) !== record.recalled?.seqId,
+      );
+    } else if (started && message && !message.removed && message.sender !== me) {
       if (isSilent(account, message) && !isWatched(message)) return;
       waiting.value = [...waiting.value.filter((other) => !isHere(other)), message].slice(-WAITING_MAX);
     }
@@ -66,10 +68,19 @@ function watchMessages(account: Account): () => void {
   };
 }
 
+/** Returns the message that a record alerts of. A stream alerts once, with the text of the edit that ends it. */
+function findNews(record: proto.Record): proto.Record | undefined {
+  if (streamStateOf(record)) return record.edited && { ...record, kind: record.edited.kind };
+  const message = unwrapSystemMessage(record);
+  return isMessage(message) && !isImported(message) ? message : undefined;
+}
+
 function alertOfMessage(account: Account, message: proto.Record): void {
   const conversation = toHex(message.conversation);
   const row = account.conversations.row(conversation)!;
-  const text = t().labelled(describeSender(account, message.sender), summarize(account, message));
+  const summary = summarize(account, message);
+  const marked = streamStateOf(message) === "interrupted" ? t().interruptedText(summary) : summary;
+  const text = t().labelled(describeSender(account, message.sender), marked);
   if (attentive.value && route.value.conversation === conversation) announce(text);
   if (isWatched(message) || isSilent(account, message) || message.seqId <= row.readSeq) return;
   notify(conversation, describeTitle(account, row), text).catch(console.debug);

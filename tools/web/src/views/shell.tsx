@@ -1,7 +1,8 @@
 // The frame of the signed-in app: the connection banner, the panes and the overlays.
 
+import { signal } from "@preact/signals";
 import { MessagesSquare, WifiOff } from "lucide-preact";
-import { useEffect } from "preact/hooks";
+import { useEffect, useMemo } from "preact/hooks";
 import { t } from "../i18n/index.ts";
 import { route } from "../route.ts";
 import { closeDialog, DialogHost } from "../ui/dialog.tsx";
@@ -55,6 +56,8 @@ function ConnectionBanner() {
 function OpenConversation() {
   const { conversations, connection, offline } = useAccount();
   const { conversation: id, panel } = route.value;
+  // On a narrow screen, opening a hit closes the search panel. The query is still there when the user returns.
+  const query = useMemo(() => signal(""), [id]);
   if (id === undefined) {
     return (
       <div class="pane welcome">
@@ -80,7 +83,7 @@ function OpenConversation() {
   return (
     <>
       <Chat key={id} row={row} />
-      {panel && <SidePanel key={id + panel} row={row} panel={panel} />}
+      {panel && <SidePanel key={id + panel} row={row} panel={panel} query={query} />}
     </>
   );
 }

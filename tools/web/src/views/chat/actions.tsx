@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { Copy, Forward, Pencil, Reply, SmilePlus, Trash2, Undo2 } from "lucide-preact";
-import { Kind, toHex, type proto } from "skein-client";
+import { Kind, streamStateOf, toHex, type proto } from "skein-client";
 import { isolate } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
 import type { Account } from "../../model/account.ts";
@@ -33,6 +33,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
   const active = row?.active ?? false;
   const moderates = row !== undefined && chat.isGroup && canManage(conversations.group(row));
   const isFromOtherUser = message.sender !== me && message.sender !== SYSTEM_USER;
+  const isGrowing = streamStateOf(message) === "open";
   const text = readText(message);
   const reactions = REACTIONS.map((emoji) => {
     return { emoji, label: t().reactWith(emoji), run: () => toggleReaction(account, message, emoji) };
@@ -56,7 +57,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
       active && { icon: Reply, label: t().reply, run: compose("reply") },
       text !== "" && isSecureContext && { icon: Copy, label: t().copy, run: copy },
       // A copy would outlive a disappearing message.
-      message.expiresAtMs === 0n && { icon: Forward, label: t().forward, run: forward },
+      message.expiresAtMs === 0n && !isGrowing && { icon: Forward, label: t().forward, run: forward },
       row !== undefined && conversations.canPin(row) && makePinAction(account, row, seqId),
       active && isEditable(message, me) && { icon: Pencil, label: t().edit, run: compose("edit") },
       isFromOtherUser && makeMessageReport(account, message),
@@ -68,7 +69,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
 }
 
 export function isEditable(message: proto.Record, me: bigint): boolean {
-  return message.sender === me && message.kind === Kind.Text && !message.removed;
+  return message.sender === me && message.kind === Kind.Text && !message.removed && streamStateOf(message) !== "open";
 }
 
 export function toggleReaction({ session }: Account, message: proto.Record, reaction: string): void {

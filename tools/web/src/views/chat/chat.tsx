@@ -54,6 +54,7 @@ function useChatState(row: proto.Conversation): ChatState {
     const request = requestedMessage.value;
     if (request?.conversation !== chat.id) return;
     requestedMessage.value = undefined;
+    chat.openedHit.value = request.seqId;
     chat.show(request.seqId, { highlight: true });
   });
   return chat;

@@ -3,7 +3,8 @@
 import { useComputed } from "@preact/signals";
 import { Check, CheckCheck, CircleAlert, Clock, Ellipsis, type LucideIcon } from "lucide-preact";
 import type { TargetedMouseEvent } from "preact";
-import { isMessage, type PendingMessage, type proto } from "skein-client";
+import { useEffect, useRef } from "preact/hooks";
+import { isMessage, type PendingMessage, type proto, type StreamState } from "skein-client";
 import { describeError } from "../../errors.ts";
 import { formatDay, formatTime, isSameDay } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
@@ -13,6 +14,7 @@ import { reportFailure } from "../../ui/toast.tsx";
 import { pickHue, UserAvatar } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
 import { describeSender, summarize } from "../describe.ts";
+import { useStream } from "../use-stream.ts";
 import { openMessageMenu, toggleReaction } from "./actions.tsx";
 import { MessageContent } from "./content.tsx";
 import type { ChatState } from "./state.ts";
@@ -51,7 +53,7 @@ export function TimelineRow({ chat, record, previous, startsUnread }: RowProps) 
       {startsDay && <p class="divider">{formatDay(timeMs)}</p>}
       {startsUnread && <p class="divider unread">{newMessages}</p>}
       {isMessage(record) ? (
-        <Message chat={chat} message={record} first={!continuesRun} />
+        <Message chat={chat} record={record} first={!continuesRun} />
       ) : (
         <p class="notice" data-seq={record.seqId} tabIndex={-1}>
           {summarize(account, record)}
@@ -61,8 +63,12 @@ export function TimelineRow({ chat, record, previous, startsUnread }: RowProps) 
   );
 }
 
-function Message({ chat, message, first }: { chat: ChatState; message: proto.Record; first: boolean }) {
+function Message({ chat, record, first }: { chat: ChatState; record: proto.Record; first: boolean }) {
   const account = useAccount();
+  const { message, state } = useStream(record);
+  const element = useHitFocus(chat, message.seqId);
+  // A stream ends with an edit.
+  const edited = !message.removed && (message.changes?.edits ?? 0) > 0 && state === undefined;
   const own = message.sender === account.me;
   const showsSender = chat.isGroup && !own;
   const highlighted = useComputed(() => chat.highlighted.value === message.seqId).value;
@@ -89,7 +95,13 @@ function Message({ chat, message, first }: { chat: ChatState; message: proto.Rec
   }
 
   return (
-    <article class={classes.filter(Boolean).join(" ")} data-seq={message.seqId} tabIndex={-1} onKeyDown={onKeyDown}>
+    <article
+      ref={element}
+      class={classes.filter(Boolean).join(" ")}
+      data-seq={message.seqId}
+      tabIndex={-1}
+      onKeyDown={onKeyDown}
+    >
       {showsSender && first && <UserAvatar user={message.sender} size="small" />}
       <span class="visually-hidden">{!(showsSender && first) && describeSender(account, message.sender)}</span>
       <div class="bubble" onContextMenu={onContextMenu}>
@@ -102,7 +114,8 @@ function Message({ chat, message, first }: { chat: ChatState; message: proto.Rec
           <MessageContent chat={chat} message={message} origin={message} />
         )}
         <span class="meta">
-          {!message.removed && (message.changes?.edits ?? 0) > 0 && <span>{t().edited}</span>}
+          {edited && <span>{t().edited}</span>}
+          <StreamMark state={state} />
           <time>{formatTime(Number(message.sentAtMs))}</time>
           {own && !message.removed && <DeliveryMark delivery={chat.receipts.delivery(message.seqId)} />}
         </span>
@@ -118,6 +131,36 @@ function Message({ chat, message, first }: { chat: ChatState; message: proto.Rec
         />
       )}
     </article>
+  );
+}
+
+/** Moves the focus to a search hit, unless the user can go on through the list of results beside it. */
+function useHitFocus({ openedHit }: ChatState, seqId: bigint) {
+  const element = useRef<HTMLElement>(null);
+  const opened = useComputed(() => openedHit.value === seqId).value;
+  useEffect(() => {
+    if (!opened) return;
+    openedHit.value = undefined;
+    if (!document.activeElement?.closest(".hit")?.checkVisibility()) element.current?.focus({ preventScroll: true });
+  }, [opened]);
+  return element;
+}
+
+function StreamMark({ state }: { state?: StreamState }) {
+  const { offline } = useAccount();
+  if (state === "interrupted") {
+    return (
+      <span class="stream-mark danger">
+        <CircleAlert size={13} />
+        {t().interrupted}
+      </span>
+    );
+  }
+  if (state !== "open") return null;
+  return offline.value ? (
+    <span>{t().waitingForConnection}</span>
+  ) : (
+    <span class="stream-mark writing">{t().writing}</span>
   );
 }
 

@@ -21,6 +21,8 @@ export class ChatState {
   readonly unreadAfter = signal<bigint>();
   /** The message that the user jumped to. */
   readonly highlighted = signal<bigint>();
+  /** The search hit that the user has opened, until its row has appeared. */
+  readonly openedHit = signal<bigint>();
   /** The message that the composer replies to or edits. */
   readonly subject = signal<{ action: "reply" | "edit"; message: proto.Record }>();
 

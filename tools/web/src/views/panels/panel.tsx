@@ -1,5 +1,6 @@
 // The pane beside a conversation. On a narrow screen it covers the conversation.
 
+import type { Signal } from "@preact/signals";
 import { X } from "lucide-preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { toHex, type proto } from "skein-client";
@@ -9,11 +10,13 @@ import { IconButton } from "../../ui/button.tsx";
 import { Details } from "./details.tsx";
 import { ChatSearch } from "./search.tsx";
 
-export function SidePanel({ row, panel }: { row: proto.Conversation; panel: Panel }) {
+export function SidePanel({ row, panel, query }: { row: proto.Conversation; panel: Panel; query: Signal<string> }) {
   const element = useRef<HTMLElement>(null);
   useLayoutEffect(() => {
     const opener = document.activeElement as HTMLElement | null;
-    (element.current?.querySelector<HTMLElement>("[type=search]") ?? element.current?.querySelector("button"))?.focus();
+    const field = element.current?.querySelector<HTMLInputElement>("[type=search]");
+    field?.select();
+    (field ?? element.current?.querySelector("button"))?.focus();
     // On a narrow screen, the opener can take the focus only once the panel no longer covers it.
     return () => queueMicrotask(() => document.activeElement === document.body && opener?.focus());
   }, []);
@@ -24,7 +27,7 @@ export function SidePanel({ row, panel }: { row: proto.Conversation; panel: Pane
         <h1>{title}</h1>
         <IconButton icon={X} label={t().close} onClick={() => navigate({ conversation: toHex(row.conversation) })} />
       </div>
-      {panel === "details" ? <Details row={row} /> : <ChatSearch conversation={row.conversation} />}
+      {panel === "details" ? <Details row={row} /> : <ChatSearch conversation={row.conversation} typed={query} />}
     </section>
   );
 }

@@ -2,27 +2,23 @@
 
 import { useSignal } from "@preact/signals";
 import { MessageCirclePlus, SquarePen, UsersRound } from "lucide-preact";
-import { useEffect } from "preact/hooks";
 import { toHex, type proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
 import { findAcquaintances } from "../../model/acquaintances.ts";
-import { SEARCH_DELAY_MS } from "../../model/search.ts";
 import { containsText } from "../../text/matches.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { openDialog } from "../../ui/dialog.tsx";
 import { SearchField } from "../../ui/form.tsx";
 import { moveFocus } from "../../ui/keyboard.ts";
 import { EmptyState, Section, Spinner, usePaging } from "../../ui/layout.tsx";
-import { reportFailure } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
 import { describeTitle } from "../describe.ts";
 import { FoundPeople } from "../person.tsx";
-import { SearchResult } from "../search-result.tsx";
+import { FoundMessages } from "../found-messages.tsx";
 import { ConversationRow } from "./conversation-row.tsx";
 import { NewChatDialog, NewGroupDialog } from "./new-chat.tsx";
 
 export const SEARCH_FIELD_ID = "search";
-const FOUND_MESSAGES_MAX = 50;
 
 export function Chats() {
   const typed = useSignal("");
@@ -77,17 +73,11 @@ function ConversationList({ rows }: { rows: proto.Conversation[] }) {
 function SearchResults({ query }: { query: string }) {
   const account = useAccount();
   const { conversations, people } = account;
-  const messages = useStoredMatches(query);
   const rows = conversations.list.value.filter((row) => {
     const username = row.peer === 0n ? "" : (people.profile(row.peer)?.name ?? "");
     return containsText(describeTitle(account, row), query) || containsText(username, query);
   });
   const users = findAcquaintances(account, query).filter((user) => !rows.some((row) => row.peer === user));
-  const renderMessage = (message: proto.Record) => {
-    const row = conversations.row(toHex(message.conversation));
-    const key = `${toHex(message.conversation)}/${message.seqId}`;
-    return row && <SearchResult key={key} message={message} title={describeTitle(account, row)} query={query} />;
-  };
   return (
     <>
       {rows.length > 0 && (
@@ -100,33 +90,7 @@ function SearchResults({ query }: { query: string }) {
           <FoundPeople users={users} />
         </Section>
       )}
-      {messages && messages.length > 0 && (
-        <Section title={t().messages}>
-          <ul>{messages.map(renderMessage)}</ul>
-        </Section>
-      )}
-      <p class="hint" role="status">
-        {rows.length + users.length === 0 && messages?.length === 0 && <strong>{t().noResults}</strong>}
-        {t().searchScope}
-      </p>
+      <FoundMessages query={query} hasOtherResults={rows.length + users.length > 0} />
     </>
   );
-}
-
-function useStoredMatches(query: string): proto.Record[] | undefined {
-  const { session } = useAccount();
-  const matches = useSignal<proto.Record[]>();
-  useEffect(() => {
-    let current = true;
-    const search = async () => {
-      const found = await session.search(query, { limit: FOUND_MESSAGES_MAX });
-      if (current) matches.value = found;
-    };
-    const timer = setTimeout(() => reportFailure(search()), SEARCH_DELAY_MS);
-    return () => {
-      current = false;
-      clearTimeout(timer);
-    };
-  }, [query]);
-  return matches.value;
 }

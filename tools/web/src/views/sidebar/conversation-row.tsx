@@ -10,6 +10,7 @@ import { Badge } from "../../ui/layout.tsx";
 import { ConversationAvatar } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
 import { describeSender, describeTitle, describeTyping, summarize } from "../describe.ts";
+import { useStream } from "../use-stream.ts";
 
 export function ConversationRow({ row }: { row: proto.Conversation }) {
   const account = useAccount();
@@ -64,13 +65,16 @@ function Preview({ row, open }: { row: proto.Conversation; open: boolean }) {
   return (
     <>
       {namesSender && <span class="truncate">{t().labelled(describeSender(account, last.sender), "")}</span>}
-      {isMessage(last) ? (
-        <PreviewText text={summarize(account, last)} />
-      ) : (
-        <span class="truncate">{summarize(account, last)}</span>
-      )}
+      {isMessage(last) ? <MessagePreview record={last} /> : <span class="truncate">{summarize(account, last)}</span>}
     </>
   );
+}
+
+function MessagePreview({ record }: { record: proto.Record }) {
+  const account = useAccount();
+  const { message, state } = useStream(record);
+  const text = summarize(account, message);
+  return <PreviewText text={state === "interrupted" ? t().interruptedText(text) : text} />;
 }
 
 /** It has its own direction, so that a right-to-left text is cut at its end. */
