@@ -20,6 +20,12 @@ const TESTS_BY_LIMIT: &[(&str, &str, &str)] = &[
         "an_invalid_message_is_refused_before_it_gets_a_position_in_the_send_order",
     ),
     ("edit_seconds", "fanout/tests/it/changes.rs", "a_message_can_be_edited_only_until_the_deadline"),
+    (
+        "stream_idle_seconds",
+        "tools/tests/it/streams/endings.rs",
+        "a_stream_without_appends_is_interrupted_with_its_text",
+    ),
+    ("stream_seconds", "tools/tests/it/streams/endings.rs", "appends_cannot_keep_a_stream_open_for_ever"),
     ("reaction_bytes", "fanout/tests/it/changes.rs", "a_reaction_must_be_short_and_needs_write_permission"),
     ("batch_messages", "fanout/tests/it/limits.rs", "each_limit_accepts_its_maximum_and_refuses_one_more"),
     ("recall_seconds", "fanout/tests/it/removals.rs", "senders_can_recall_until_the_deadline_and_admins_at_any_time"),

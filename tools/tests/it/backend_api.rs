@@ -35,7 +35,7 @@ pub fn call(http: &str, key: &str, act_as: Option<&str>, operation: &str, body: 
 }
 
 /// Creates a key with the CLI, which prints nothing but the key.
-fn create_key(node: &TestNode) -> String {
+pub fn create_key(node: &TestNode) -> String {
     let data = node.data();
     let key = node.run(&[CREATE_KEY, &["--data-dir", data.to_str().unwrap()]].concat()).done().stdout_text();
     assert!(key.starts_with("sksvc_") && !key.contains(char::is_whitespace), "{key}");

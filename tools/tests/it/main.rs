@@ -72,6 +72,7 @@ mod sessions;
 mod shard_access;
 mod split;
 mod standalone_gateways;
+mod streams;
 mod support;
 mod tls;
 mod torture;

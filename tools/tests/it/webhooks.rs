@@ -27,7 +27,7 @@ pub struct ReceiverState {
     told: mpsc::Sender<(String, Value)>,
     pub status: AtomicU16,
     /// Builds the response body for a request. If it returns `None`, the receiver never responds.
-    says: Mutex<fn(&Value) -> Option<String>>,
+    pub says: Mutex<fn(&Value) -> Option<String>>,
     /// If set, the next request is received but not answered.
     dies: AtomicBool,
     streams: Mutex<Vec<TcpStream>>,
@@ -168,7 +168,7 @@ fn json_string(value: &Value) -> String {
 }
 
 /// Starts a webhook receiver, and a node that trusts the receiver's TLS certificate.
-fn start_node_and_receiver(more: impl FnOnce(&Path, &Receiver) -> Vec<String>) -> (TestNode, Receiver) {
+pub fn start_node_and_receiver(more: impl FnOnce(&Path, &Receiver) -> Vec<String>) -> (TestNode, Receiver) {
     let dir = tempfile::tempdir().unwrap();
     let receiver = Receiver::start(dir.path());
     let args = more(dir.path(), &receiver);

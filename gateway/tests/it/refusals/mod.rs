@@ -87,7 +87,11 @@ impl Fixture {
         for (name, value) in self.names.iter().rev() {
             request = request.replace(name, value);
         }
-        let answer = post(node, operation, &self.tokens[by], serde_json::from_str(&request).unwrap()).await.json;
+        let credentials = match by.split_once(" as ") {
+            Some((key, user)) => format!("{}\r\nSkein-Act-As: {user}", self.tokens[key]),
+            None => self.tokens[by].clone(),
+        };
+        let answer = post(node, operation, &credentials, serde_json::from_str(&request).unwrap()).await.json;
         let inside = &answer["refusals"][0]["error"];
         match [&answer["error"], inside].iter().find_map(|error| error["code"].as_u64()) {
             Some(code) => Err(Code::from_number(code as u32).unwrap()),
@@ -200,6 +204,15 @@ const SETUP_REQUESTS: &[(&str, &str, &str, By, &str)] = &[
     ("$bot", "/user", "bot.create", "ada", r#"{"name": "helper"}"#),
     ("$sender", "/api_key", "bot.key", "ada", r#"{"bot": "$bot", "scopes": ["send"]}"#),
     ("$service_key", "/key", "service_key.create", "boss", r#"{"name": "shop", "scopes": ["act-as"]}"#),
+    ("$streaming", "/conversation", "group.create", "ben", r#"{"name": "streaming"}"#),
+    ("$complete", "/seq_id", "message.stream_open", "shop as ben", r#"{"conversation": "$streaming"}"#),
+    (
+        "",
+        "",
+        "message.stream_finish",
+        "shop as ben",
+        r#"{"conversation": "$streaming", "seq_id": $complete, "text": "done"}"#,
+    ),
     ("", "", "system.send", "boss", r#"{"user": "$gus", "text": "hello", "request_id": "$rang"}"#),
     ("", "", "system.broadcast", "boss", r#"{"text": "hello", "request_id": "$rang"}"#),
     ("", "", "user.set_external_id", "boss", r#"{"user": "$gus", "external_id": "Ab3X"}"#),

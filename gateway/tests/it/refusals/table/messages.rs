@@ -221,6 +221,62 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     (
+        "message.stream_open",
+        &[
+            ("ben", r#"{"conversation": "$group"}"#, Code::Forbidden),
+            ("shop as ben", r#"{"conversation": "$ben_and_nobody"}"#, Code::NoSuchUser),
+            ("shop as ben", r#"{"conversation": "$nowhere"}"#, Code::NoSuchConversation),
+            ("shop as eve", r#"{"conversation": "$group"}"#, Code::NotMember),
+            ("shop as ada", r#"{"conversation": "$eve_and_ada"}"#, Code::NotAllowed),
+            ("shop as ben", r#"{"conversation": "$group", "extras": {"preview": "$long"}}"#, Code::TooLong),
+            ("shop as ben", r#"{"conversation": "$group", "extras": {"mentions": $too_many_users}}"#, Code::TooMany),
+            ("shop as ben", r#"{"conversation": "$group", "client_msg_id": "$sent"}"#, Code::IdempotencyConflict),
+            ("shop as ben", r#"{"conversation": "$group", "client_msg_id": "$future"}"#, Code::ClockSkew),
+            ("shop as ben", r#"{"conversation": "$hushed"}"#, Code::Muted),
+            ("shop as ben", r#"{"conversation": "$news"}"#, Code::AdminsPost),
+            ("shop as ben", r#"{"conversation": "$unhurried"}"#, Code::SlowMode),
+            ("shop as ben", r#"{"conversation": "$group", "extras": {"media": ["77"]}}"#, Code::NoSuchMedia),
+            ("shop as ben", r#"{"conversation": "$group", "extras": {"media": ["$upload"]}}"#, Code::NotUploaded),
+        ],
+    ),
+    (
+        "message.stream_append",
+        &[
+            ("ben", r#"{"conversation": "$group"}"#, Code::Forbidden),
+            ("shop as eve", r#"{"conversation": "$group", "seq_id": $said}"#, Code::NoSuchConversation),
+            ("shop as ben", r#"{"conversation": "$group", "seq_id": $said}"#, Code::BadRange),
+            ("shop as ben", r#"{"conversation": "$streaming", "seq_id": $complete}"#, Code::NotAllowed),
+            ("shop as ben", r#"{"conversation": "$streaming", "text": "$long$long"}"#, Code::TooLong),
+        ],
+    ),
+    (
+        "message.stream_finish",
+        &[
+            ("ben", r#"{"conversation": "$group"}"#, Code::Forbidden),
+            ("shop as eve", r#"{"conversation": "$group", "seq_id": $said, "text": "?"}"#, Code::NoSuchConversation),
+            ("shop as ben", r#"{"conversation": "$group", "seq_id": $said, "text": "?"}"#, Code::BadRange),
+            ("shop as ben", r#"{"conversation": "$streaming", "seq_id": $complete, "text": "?"}"#, Code::NotAllowed),
+            ("shop as ben", r#"{"conversation": "$streaming", "text": "$long$long"}"#, Code::TooLong),
+        ],
+    ),
+    (
+        "message.stream_abort",
+        &[
+            ("ben", r#"{"conversation": "$group"}"#, Code::Forbidden),
+            ("shop as eve", r#"{"conversation": "$group", "seq_id": $said}"#, Code::NoSuchConversation),
+            ("shop as ben", r#"{"conversation": "$group", "seq_id": $said}"#, Code::BadRange),
+            ("shop as ben", r#"{"conversation": "$streaming", "seq_id": $complete}"#, Code::NotAllowed),
+        ],
+    ),
+    (
+        "message.stream_get",
+        &[
+            ("eve", r#"{"conversation": "$group", "seq_id": $said}"#, Code::NoSuchConversation),
+            ("ben", r#"{"conversation": "$group", "seq_id": 1}"#, Code::NotAllowed),
+            ("ben", r#"{"conversation": "$group", "seq_id": 99}"#, Code::BadRange),
+        ],
+    ),
+    (
         "receipt.delivered",
         &[
             ("ben", r#"{"moves": [{"conversation": "$group", "seq_id": 99}]}"#, Code::CursorAhead),

@@ -14,7 +14,8 @@ pub use tested_elsewhere::ELSEWHERE;
 /// member. Eve has blocked Ada, has left the group `$left`, and is a stranger to the other groups and users. Fay has
 /// asked to join `$asking` and withdrawn the request. The group `$full` has invited Fay, and Eve has asked to join it.
 /// Hal's account is disabled, and Ida's is deleted. `boss` is an administrator. Ada owns `$bot`, and `$sender` is that
-/// bot's API key with the `send` scope. `shop` is a service key with the `act-as` scope.
+/// bot's API key with the `send` scope. `shop` is a service key with the `act-as` scope, and `shop as ben` is
+/// that key acting as Ben.
 pub type By = &'static str;
 
 /// An operation and the requests that it must refuse. Each request is (caller, body, expected error code). Words that

@@ -215,7 +215,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::Expired],
-        "message.send message.forward",
+        "message.send message.forward message.stream_open",
         "an id from before what was trimmed since",
         "sequencer/state/tests/it/state/removals.rs",
         "a_retry_of_a_possibly_trimmed_message_is_permanently_refused_as_expired",
@@ -239,7 +239,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::Importing],
-        "message.send message.forward system.send group.create conversation.open",
+        "message.send message.forward message.stream_open system.send group.create conversation.open",
         "a conversation that is being imported",
         "sequencer/state/tests/it/state/imports.rs",
         "an_imported_conversation_is_invisible_until_complete_and_then_usable",
@@ -271,7 +271,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     (
         &[Code::Dissolved],
         "message.send message.forward message.edit message.react group.add group.set group.announce group.role \
-         group.transfer group.mute group.invite group.answer group.join group.approve group.pin \
+         group.transfer group.mute group.invite group.answer group.join group.approve group.pin message.stream_open \
          message.pin group.nickname group.member_extra group.link group.unlink conversation.expire moderation.remove",
         "members who are still being taken out",
         "sequencer/state/tests/it/state/group_edits.rs",
@@ -292,6 +292,27 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "searches_are_rate_limited_for_each_user",
     ),
     (&[Code::RateLimited], "group.ban", "a lower limit", "fanout/tests/it/bans.rs", "bans_are_rate_limited"),
+    (
+        &[Code::LimitReached],
+        "message.stream_open",
+        "256 open streams",
+        "sequencer/state/tests/it/state/streams.rs",
+        "open_streams_need_level_10_and_are_limited_per_writer_and_shard",
+    ),
+    (
+        &[Code::IdempotencyConflict],
+        "message.stream_append",
+        "a stream that is still open",
+        "tools/tests/it/streams/pieces.rs",
+        "every_request_can_be_repeated_and_a_wrong_one_changes_nothing",
+    ),
+    (
+        &[Code::Declined, Code::Unchecked],
+        "message.stream_open message.stream_finish message.stream_abort",
+        "a pre-send hook",
+        "tools/tests/it/streams/endings.rs",
+        "the_hook_judges_every_text_that_a_writer_stores",
+    ),
     (
         &[Code::PredecessorFailed],
         "message.send",
@@ -316,7 +337,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::RateLimited],
-        "message.send message.forward message.edit message.react",
+        "message.send message.forward message.stream_open message.edit message.react",
         "a lower limit",
         "gateway/tests/it/presence.rs",
         "a_rate_limited_conversation_refuses_for_a_second_and_others_continue",

@@ -41,3 +41,4 @@ mod sends;
 mod sessions;
 mod split_readers;
 mod splits;
+mod streams;

@@ -1,0 +1,6 @@
+//! Streamed messages, on real processes.
+
+mod endings;
+mod faults;
+mod pieces;
+mod support;
