@@ -67,6 +67,7 @@ mod repair;
 mod replay_survives_kill;
 mod reports;
 mod reshard;
+mod search;
 mod server;
 mod sessions;
 mod shard_access;

@@ -42,6 +42,12 @@ impl Api {
         }
     }
 
+    /// Returns an account that exists.
+    pub fn user(&self, name: &str) -> User<'_> {
+        let id = self.call("user.find", json!({"names": [name]}))["users"][0]["user"].take();
+        User { api: self, name: name.to_owned(), id }
+    }
+
     fn post(&self, act_as: Option<&str>, operation: &str, body: Value) -> Value {
         wait_for_blocking(format!("a final response to {operation}"), || {
             let reply = post(&self.http, &self.key, act_as, operation, body.clone());
@@ -61,7 +67,7 @@ impl User<'_> {
         succeeded(operation, self.try_call(operation, body))
     }
 
-    fn try_call(&self, operation: &str, body: Value) -> Value {
+    pub fn try_call(&self, operation: &str, body: Value) -> Value {
         self.api.post(Some(&self.name), operation, body)
     }
 

@@ -1,6 +1,6 @@
 //! Splits of shards, on real processes.
 
-mod api;
+pub mod api;
 mod clients;
 mod commands;
 mod requests;
