@@ -259,3 +259,11 @@ groups:
         annotations:
           summary: Push notifications are more than 10,000 log entries behind
           runbook: docs/operations/runbook.md#skeinpushbehind
+
+      - alert: SkeinSearchBehind
+        expr: max by (cluster, instance) (skein_search_behind_seconds) > 600
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A search index is more than ten minutes behind
+          runbook: docs/operations/runbook.md#skeinsearchbehind

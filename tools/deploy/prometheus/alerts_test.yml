@@ -472,3 +472,17 @@ tests:
             exp_annotations:
               summary: Push notifications are more than 10,000 log entries behind
               runbook: docs/operations/runbook.md#skeinpushbehind
+
+  - interval: 1m
+    input_series:
+      - series: 'skein_search_behind_seconds{job="skein",cluster="main",instance="a",shard="1"}'
+        values: 0+60x20
+    alert_rule_test:
+      - { alertname: SkeinSearchBehind, eval_time: 9m }
+      - alertname: SkeinSearchBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { cluster: main, instance: a, severity: warning }
+            exp_annotations:
+              summary: A search index is more than ten minutes behind
+              runbook: docs/operations/runbook.md#skeinsearchbehind
