@@ -58,6 +58,20 @@ pub struct RecordHead {
 }
 
 impl RecordHead {
+    /// The time to show to users. It is before `time` only for a record that was imported behind newer ones.
+    #[doc(hidden)]
+    #[inline]
+    pub fn sent_at(&self) -> TimeMs {
+        self.client_msg_id.import_parts().filter(|_| self.is_imported()).map_or(self.time, |(time, _)| time)
+    }
+
+    /// Whether the record was imported from another system. The ids in a system log can have any form.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_imported(&self) -> bool {
+        self.client_msg_id.is_imported() && !matches!(self.kind, RecordKind::SIGNAL | RecordKind::NOTE)
+    }
+
     /// Whether the record has expired by `now`.
     pub fn has_expired(&self, now: TimeMs) -> bool {
         self.expires != TimeMs(0) && self.expires <= now

@@ -105,7 +105,7 @@ pub use command::{
     TokenOf, Woken, encoded_len,
 };
 #[doc(hidden)]
-pub use command::{BanTerms, GroupBan, SplitStep};
+pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, SplitStep};
 #[doc(hidden)]
 pub use compat::*;
 pub use health::NodeHealth;

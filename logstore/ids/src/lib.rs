@@ -12,6 +12,7 @@
 //! ```
 
 mod id;
+mod imported;
 mod kind;
 
 pub use id::{

@@ -62,7 +62,8 @@ pub fn ancestors(newest: &Segment) -> Result<Vec<ShardId>> {
 }
 
 /// Returns each user's latest erasure that a shard's segments record. Reads files.
-pub(super) fn erasures_recorded_in_segments(set: &SegmentSet) -> Result<Erased> {
+#[doc(hidden)]
+pub fn erasures_recorded_in_segments(set: &SegmentSet) -> Result<Erased> {
     let mut recorded = Erased::new();
     for segment in set.segments() {
         recorded.extend(noted(segment)?);

@@ -36,7 +36,7 @@ pub use command::{
     TokenOf, Woken, encoded_len,
 };
 #[doc(hidden)]
-pub use command::{BanTerms, GroupBan, SplitStep};
+pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, SplitStep};
 pub use error::{Error, ProposalError, Result};
 pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
 pub use row::{MessageName, Token, UploadTerms};

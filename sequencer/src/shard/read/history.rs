@@ -25,7 +25,7 @@ use crate::shard::maintenance::repair::ReadRetry;
 use crate::shard::read::expired;
 use crate::shard::read::removed::RemovalFilter;
 use crate::state::{self, RecallBody, RecordHeaderFields, SignalBody};
-use crate::{Edit, Error, ImportedRecord, Result};
+use crate::{Edit, Error, ImportedRecord, PlainContent, Result};
 
 /// The number of journal entries read per batch. At the default entry size, a batch is at most 1 MiB.
 const ENTRIES_PER_BATCH: usize = 16;
@@ -305,7 +305,10 @@ fn decode_command_fields_at(payload: &Bytes, command_offset: u32) -> std::result
     if let Some((edit, body)) = batch::decode_edit_at(payload, command_offset)? {
         return Ok(edit_fields(&edit, body, command_offset));
     }
-    let send = batch::send_at(payload, command_offset)?;
+    let send = match batch::send_at(payload, command_offset) {
+        Ok(send) => send,
+        Err(not_a_send) => return plain_record_fields(payload, command_offset, None)?.ok_or(not_a_send),
+    };
     let offset = command_offset + batch::SEND_HEADER_LEN as u32;
     Ok(CommandFields {
         kind: send.kind,
@@ -337,6 +340,24 @@ fn imported_record_fields(record: ImportedRecord, command_offset: u32) -> Comman
     CommandFields { kind, sender, client_msg_id, body_hash, body, bytes: record.body.unwrap_or_default() }
 }
 
+/// Returns `None` if the command is not the record of a plain import.
+#[cold]
+fn plain_record_fields(
+    payload: &Bytes,
+    command_offset: u32,
+    made_body: Option<&Bytes>,
+) -> std::result::Result<Option<CommandFields>, Malformed> {
+    let Some(record) = batch::decode_plain_record_at(payload, command_offset)? else { return Ok(None) };
+    let (kind, offset) = (record.content.kind(), command_offset + batch::PLAIN_MESSAGE_HEADER_LEN as u32);
+    let (body, bytes) = match (record.content, made_body) {
+        (PlainContent::Message { body, .. }, _) => (BodyPlace::InEntry { offset, len: body.len() as u32 }, body),
+        (_, Some(made)) => (BodyPlace::Made, made.clone()),
+        (_, None) => return Ok(None),
+    };
+    let body_hash = crate::Send::hash_of(kind, &bytes);
+    Ok(Some(CommandFields { kind, sender: record.sender, client_msg_id: record.id, body_hash, body, bytes }))
+}
+
 /// Whether a generated body is a notification. The only other record in a system log is a moderator's recall of one,
 /// whose body is shorter than any notification's.
 fn is_system_notification(conversation: ConversationId, body: &[u8]) -> bool {
@@ -355,6 +376,9 @@ fn server_generated_record_fields(
     command_offset: u32,
     bytes: Bytes,
 ) -> std::result::Result<CommandFields, Malformed> {
+    if let Some(fields) = plain_record_fields(payload, command_offset, Some(&bytes))? {
+        return Ok(fields);
+    }
     let not_one = Malformed { offset: command_offset as usize, what: "a command that creates a record" };
     let command = batch::check(payload)?.find_map(|(offset, view)| match view {
         CommandView::Other(command) if offset == command_offset => Some(command),

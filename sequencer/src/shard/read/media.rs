@@ -35,7 +35,8 @@ impl Shard {
         if let Some((stored, _)) = held {
             return Ok(Some(stored.seq));
         }
-        let not_before = TimeMs(message_id_timestamp(id).0.saturating_sub(SKEW_MS));
+        let made = id.import_parts().map_or(message_id_timestamp(id), |(time, _)| time);
+        let not_before = TimeMs(made.0.saturating_sub(SKEW_MS));
         let found = self.read_segments(move |segments| segments.find_id(conversation, sender, id, not_before)).await;
         let found = found.map_err(|error| error.of_read(self.id(), conversation))?;
         Ok(found.map(|record| record.seq))

@@ -24,7 +24,7 @@ use bytes::{Bytes, BytesMut};
 use logstore::id::{BodyHash, ClientMsgId, ConnectionId, ConversationId, TimeMs, UserId};
 use logstore::{BodyPlace, RecordKind};
 
-use super::{Command, Edit, ImportedRecord, Send};
+use super::{Command, Edit, ImportedRecord, PlainRecord, Send};
 use crate::codec::{ByteCounter, Fields, Format, Malformed, Sink, Tagged};
 
 /// The version of the batch encoding without an idle time.
@@ -46,6 +46,9 @@ pub const EDIT_HEADER_LEN: usize = COMMAND_HEADER_LEN + 56;
 /// The number of bytes before an imported record's body, including the command header.
 #[doc(hidden)]
 pub const IMPORTED_RECORD_HEADER_LEN: usize = COMMAND_HEADER_LEN + 98;
+/// The number of bytes before the body of a message of a plain import, including the command header.
+#[doc(hidden)]
+pub const PLAIN_MESSAGE_HEADER_LEN: usize = COMMAND_HEADER_LEN + 58;
 
 /// Kind bytes of the commands that are looked up by their offset in an entry. They match the tags in the layouts of
 /// [`Command`].
@@ -215,6 +218,13 @@ pub fn decode_imported_record_at(payload: &Bytes, offset: u32) -> Result<Option<
     let begin = head.offset + IMPORTED_RECORD_HEADER_LEN;
     let body = record.body.is_some().then(|| payload.slice(begin..end));
     Ok(Some(ImportedRecord { body, ..record }))
+}
+
+/// Decodes the record of a plain import at `offset` in an entry's payload. `None` if the command is of another kind.
+#[doc(hidden)]
+pub fn decode_plain_record_at(payload: &[u8], offset: u32) -> Result<Option<PlainRecord>, Malformed> {
+    let (head, end) = CommandHeader::read(payload, offset as usize)?;
+    PlainRecord::read_layout(head.kind, &mut head.fields(&payload[..end]))
 }
 
 /// Validates a whole entry payload before any of its commands is applied. `Send` commands are only checked for length;

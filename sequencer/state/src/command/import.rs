@@ -15,10 +15,12 @@ use logstore::RecordKind;
 use logstore::id::{BodyHash, ClientMsgId, ConversationId, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
 use skein_model::ImportId;
 
+use super::plain_import::PlainStep;
 use crate::codec::{Field, Fields, ListItem, Malformed, RemainingBytes, Sink, layouts};
 use crate::row::codec::StateRow;
 use crate::row::{
-    Ban, Changed, ConversationRow, MemberRow, MessageKey, NameRow, Reactor, RelationRow, Report, ReportLog, UserRow,
+    Ban, Changed, Contact, ConversationRow, MemberRow, MessageKey, NameRow, Reactor, RelationRow, Report, ReportLog,
+    UserRow,
 };
 
 /// One of the commands that make up an import.
@@ -147,6 +149,12 @@ pub enum Import {
     /// Adds a report to the queue, under the next number. Does nothing if the queue already has it.
     #[doc(hidden)]
     Report(Box<Report>),
+    /// Imports a user's contact. Whatever they have set for `peer` in this cluster is kept.
+    #[doc(hidden)]
+    Contact { user: UserId, peer: UserId, contact: Contact },
+    /// A step of an import from another system.
+    #[doc(hidden)]
+    Plain(PlainStep),
 }
 
 layouts! {
@@ -168,7 +176,11 @@ layouts! {
         205 => Import::Report(report);
         213 => Import::ExternalId { user, id };
     }
+    since TENTH {
+        248 => Import::Contact { user, peer, contact };
+    }
     nested Record(ImportedRecord);
+    nested Plain(PlainStep);
 }
 
 /// An imported record, with all the ids and times that the exporting system assigned to it.
@@ -222,7 +234,7 @@ impl Import {
         Some(match self {
             Import::Ids { .. } => return None,
             Import::Account { user, .. } | Import::Relation { user, .. } => ConversationId::system(*user),
-            Import::ExternalId { user, .. } => ConversationId::system(*user),
+            Import::ExternalId { user, .. } | Import::Contact { user, .. } => ConversationId::system(*user),
             Import::Name { name, .. } => crate::row::name_home(name),
             Import::Begin { conversation, .. }
             | Import::Members { conversation, .. }
@@ -232,6 +244,7 @@ impl Import {
             | Import::End { conversation, .. }
             | Import::GiveUp { conversation, .. } => *conversation,
             Import::Record(record) => record.conversation,
+            Import::Plain(step) => step.place(),
             Import::Report(_) => ReportLog::conversation(),
         })
     }

@@ -34,6 +34,7 @@ mod member;
 mod message;
 mod moderation;
 mod place_index;
+mod plain_import;
 mod push;
 mod redaction;
 mod split;
@@ -60,6 +61,8 @@ pub use message::{CountReactions, Edit, React, Recall, Send};
 #[doc(hidden)]
 pub use moderation::ModerationStep;
 pub use place_index::PlaceIndexStep;
+#[doc(hidden)]
+pub use plain_import::{PlainContent, PlainRecord, PlainStep};
 pub use push::{TokenChange, TokenHeld, TokenOf};
 pub use redaction::Redaction;
 #[doc(hidden)]

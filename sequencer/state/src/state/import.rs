@@ -15,8 +15,8 @@ use super::message::send::UNSEALED_RECORD_OVERHEAD_BYTES;
 use super::{MEMBERS_MAX, SKEW_MS, ShardState, direct_conversation_users};
 use crate::command::batch::IMPORTED_RECORD_HEADER_LEN;
 use crate::row::{
-    Ban, ConversationRow, DirectRow, Floor, Importing, MemberRow, MessageKey, NameRow, RelationRow, Upkeep, UserRow,
-    is_valid_user_id,
+    Ban, Contact, ConversationRow, DirectRow, Floor, Importing, MemberRow, MessageKey, NameRow, RelationRow, Upkeep,
+    UserRow, is_valid_user_id,
 };
 use crate::{Applied, CommittedRecord, Import, ImportId, ImportedRecord, Outcome, Refusal, Stored};
 
@@ -69,7 +69,9 @@ impl ShardState {
             Import::ExternalId { user, .. } if self.user(user).is_some_and(|row| !row.is_there()) => {}
             Import::ExternalId { user, id } => self.set_external_id(user, id, false, out)?,
             Import::Name { name, row } => self.import_name(name, row)?,
-            Import::Relation { user, peer, row } => self.import_relation(user, peer, row)?,
+            Import::Relation { user, peer, row } => self.import_relation(user, peer, row, out)?,
+            Import::Contact { user, peer, contact } => self.import_contact(user, peer, contact, out)?,
+            Import::Plain(step) => self.apply_plain_step(step, offset, out)?,
             Import::Begin { conversation, import, row } => self.begin_import(conversation, import, row, out.index)?,
             Import::Members { conversation, import, members } => {
                 self.import_members(conversation, import, members, out.index)?;
@@ -146,13 +148,49 @@ impl ShardState {
         }
     }
 
-    fn import_relation(&mut self, user: UserId, peer: UserId, row: RelationRow) -> Result<(), Refusal> {
+    fn import_relation(
+        &mut self,
+        user: UserId,
+        peer: UserId,
+        row: RelationRow,
+        out: &mut Applied,
+    ) -> Result<(), Refusal> {
         if !is_valid_user_id(peer) || self.user(user).is_none() {
             return Err(Refusal::NoSuchUser);
+        }
+        // The conversation arrived with the permissions that it had elsewhere, but this account decides them here.
+        let resends = self.own.level >= crate::Level::TENTH;
+        if resends {
+            self.check_room(self.target(ConversationId::direct(user, peer))?)?;
         }
         if self.relation(user, peer).is_none() {
             self.relations.insert((user, peer), row);
         }
+        if resends {
+            self.resend_direct_write_permissions(user, peer, out);
+        }
+        Ok(())
+    }
+
+    fn import_contact(
+        &mut self,
+        user: UserId,
+        peer: UserId,
+        contact: Contact,
+        out: &mut Applied,
+    ) -> Result<(), Refusal> {
+        let changed_at = out.index;
+        let merged = match self.account(user)?.person().contacts.get(&peer) {
+            None => Contact { changed_at, ..contact },
+            // The user has only blocked or annotated the peer here. The peer gets the friendship, so the user must too.
+            Some(known) if known.since == TimeMs(0) && contact.since > TimeMs(0) => {
+                let Contact { friendship, since, greeting, .. } = contact;
+                Contact { friendship, since, greeting, changed_at, ..known.clone() }
+            }
+            Some(_) => return Ok(()),
+        };
+        self.import_into_contact(user, peer, out, |contact| *contact = merged)?;
+        self.force_next_segment_write();
         Ok(())
     }
 
@@ -285,7 +323,9 @@ impl ShardState {
         self.check_not_in_future(record.time)?;
         // Skip the timestamp check for a group's first record. Its id is that of the request that created the group,
         // not a message id.
-        if !(record.seq == SeqId(1) && record.kind == RecordKind::MEMBERSHIP) {
+        let is_creation = record.seq == SeqId(1) && record.kind == RecordKind::MEMBERSHIP;
+        let is_from_plain_import = record.client_msg_id.is_imported() && self.own.level >= crate::Level::TENTH;
+        if !is_creation && !is_from_plain_import {
             self.check_not_in_future(TimeMs((record.client_msg_id.0 >> 80) as u64))?;
         }
         let key = MessageKey { conversation: record.conversation, sender: record.sender, id: record.client_msg_id };
@@ -307,7 +347,7 @@ impl ShardState {
         let expires = row.expires(kind, seq, time);
         self.own.note_accepted(seq, server_msg_id, body_hash, kind.is_countable());
         let stored = Stored { seq, server_msg_id, time, duplicate: false };
-        self.dedup.insert(self.dedup.hash(key), key, &stored, body_hash);
+        self.dedup.remember(kind, key, &stored, body_hash);
         let len = record.body.as_ref().map_or(0, |body| body.len());
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES + len as u64;
         let in_entry = BodyPlace::InEntry { offset: offset + IMPORTED_RECORD_HEADER_LEN as u32, len: len as u32 };

@@ -40,6 +40,7 @@ mod message;
 mod metadata_copy;
 mod moderation;
 mod place_index;
+mod plain_import;
 mod push;
 mod split;
 

@@ -160,8 +160,8 @@ impl Keep {
     /// Builds the exported form of a conversation's `Upkeep` state: its trim point, recalled messages, retention,
     /// drafts and so on. Returns `None` if the state holds nothing but the progress of an import.
     fn from_row(row: &Upkeep) -> Option<Keep> {
-        let own = Upkeep { import: None, ..row.clone() };
-        if own.is_empty() && row.import.is_some() {
+        let own = Upkeep { import: None, last_imported_key: 0, ..row.clone() };
+        if own.is_empty() && own != *row {
             return None;
         }
         let Upkeep {
@@ -176,6 +176,7 @@ impl Keep {
             former_inviters,
             paged_recalls,
             beyond_limit: _,
+            last_imported_key: _,
         } = row;
         let Floor { before, ordinal, time, trimmed_at: _ } = floor;
         Some(Keep {
@@ -213,6 +214,7 @@ impl Keep {
             former_inviters,
             paged_recalls: self.paged_recalls.map(|range| range_to_row(range, changed_at)),
             beyond_limit: DailyCount::default(),
+            last_imported_key: 0,
         }
     }
 

@@ -9,7 +9,7 @@ use hashbrown::{HashMap, HashSet};
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, LogId, LogIndex, ServerMsgId, ShardId, TimeMs, UserId};
 use logstore::{EntryKind, SegmentSet};
-use sequencer::{Batch, Command, Edit, Import, ImportedRecord, Send};
+use sequencer::{Batch, Command, Edit, Import, ImportedRecord, PlainContent, PlainRecord, PlainStep, Send};
 
 use super::item::ItemRow;
 use super::offline::OfflineDataDir;
@@ -31,6 +31,8 @@ pub struct UnsealedMessage<'a> {
 pub enum Message<'a> {
     Sent(&'a Send),
     Imported(&'a ImportedRecord),
+    /// A message of a plain import, and its body.
+    Plain(&'a PlainRecord, &'a Bytes),
     Edited(&'a Edit),
 }
 
@@ -41,6 +43,9 @@ impl<'a> Message<'a> {
             Command::Send(send) => Some(Message::Sent(send)),
             Command::Import(step) => match step.as_ref() {
                 Import::Record(record) => Some(Message::Imported(record)),
+                Import::Plain(PlainStep::Record(
+                    record @ PlainRecord { content: PlainContent::Message { body, .. }, .. },
+                )) => Some(Message::Plain(record, body)),
                 _ => None,
             },
             Command::Edit(edit) => Some(Message::Edited(edit)),
@@ -52,6 +57,7 @@ impl<'a> Message<'a> {
         match self {
             Message::Sent(send) => send.conversation,
             Message::Imported(record) => record.conversation,
+            Message::Plain(record, _) => record.conversation,
             Message::Edited(edit) => edit.conversation,
         }
     }
@@ -60,6 +66,7 @@ impl<'a> Message<'a> {
         match self {
             Message::Sent(send) => send.sender,
             Message::Imported(record) => record.sender,
+            Message::Plain(record, _) => record.sender,
             Message::Edited(edit) => edit.actor,
         }
     }
@@ -68,6 +75,7 @@ impl<'a> Message<'a> {
         match self {
             Message::Sent(send) => send.client_msg_id,
             Message::Imported(record) => record.client_msg_id,
+            Message::Plain(record, _) => record.id,
             Message::Edited(edit) => edit.request,
         }
     }
@@ -76,7 +84,7 @@ impl<'a> Message<'a> {
     /// theirs when applied.
     pub fn server_msg_id(self) -> Option<ServerMsgId> {
         match self {
-            Message::Sent(_) | Message::Edited(_) => None,
+            Message::Sent(_) | Message::Plain(..) | Message::Edited(_) => None,
             Message::Imported(record) => Some(record.server_msg_id),
         }
     }
@@ -86,6 +94,7 @@ impl<'a> Message<'a> {
         match self {
             Message::Sent(send) => send.kind,
             Message::Imported(record) => record.kind,
+            Message::Plain(record, _) => record.content.kind(),
             Message::Edited(edit) => edit.kind,
         }
     }
@@ -95,6 +104,7 @@ impl<'a> Message<'a> {
         match self {
             Message::Sent(send) => Some(&send.body),
             Message::Imported(record) => record.body.as_ref(),
+            Message::Plain(_, body) => Some(body),
             Message::Edited(edit) => Some(&edit.content),
         }
     }
@@ -102,7 +112,7 @@ impl<'a> Message<'a> {
     /// Adds the message's fields to `fact`, which is one row of the command's output.
     pub fn add_fields(self, fact: ItemRow, hex: bool) -> ItemRow {
         let (place, edits) = match self {
-            Message::Sent(_) => (None, None),
+            Message::Sent(_) | Message::Plain(..) => (None, None),
             Message::Imported(record) => (Some(record), None),
             Message::Edited(edit) => (None, Some(edit.seq.0)),
         };

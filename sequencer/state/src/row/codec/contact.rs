@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use logstore::id::{LogIndex, TimeMs, UserId};
 
 use super::bot::{put_bots, read_bots};
-use crate::codec::{Fields, ImpliedValue, Malformed, Sink, Tagged, layout, layouts};
+use crate::codec::{Field, Fields, ImpliedValue, Malformed, Sink, Tagged, layout, layouts};
 use crate::row::{AccountStatus, Bots, Contact, Friendship, Person, Profile, WhoMayWrite, WhoSees};
 
 /// Flag in the privacy settings byte, above the bits for write policy and presence visibility. If it is set, the
@@ -30,17 +30,7 @@ pub(super) fn put_person(out: &mut impl Sink, person: &Person) {
     out.count(person.contacts.len());
     for (peer, contact) in &person.contacts {
         out.u64(peer.0);
-        let starred = if contact.is_starred { STARRED } else { 0 };
-        let tagged = if contact.tags.is_empty() { 0 } else { TAGGED };
-        out.u8(contact.friendship.tag() | starred | tagged);
-        out.bool(contact.is_blocked);
-        out.text(&contact.remark);
-        out.text(&contact.greeting);
-        out.u64(contact.since.0);
-        out.u64(contact.changed_at.0);
-        if tagged != 0 {
-            out.list(&contact.tags, |out, tag| out.text(tag));
-        }
+        put_contact(out, contact);
     }
     put_bots(out, &person.bots);
 }
@@ -73,6 +63,30 @@ impl Person {
         let person = read_person(&mut f)?;
         f.finish()?;
         Ok(person)
+    }
+}
+
+impl Field for Contact {
+    fn write_to(&self, out: &mut impl Sink) {
+        put_contact(out, self);
+    }
+
+    fn read_from(f: &mut Fields<'_>) -> Result<Contact, Malformed> {
+        read_contact(f)
+    }
+}
+
+fn put_contact(out: &mut impl Sink, contact: &Contact) {
+    let starred = if contact.is_starred { STARRED } else { 0 };
+    let tagged = if contact.tags.is_empty() { 0 } else { TAGGED };
+    out.u8(contact.friendship.tag() | starred | tagged);
+    out.bool(contact.is_blocked);
+    out.text(&contact.remark);
+    out.text(&contact.greeting);
+    out.u64(contact.since.0);
+    out.u64(contact.changed_at.0);
+    if tagged != 0 {
+        out.list(&contact.tags, |out, tag| out.text(tag));
     }
 }
 

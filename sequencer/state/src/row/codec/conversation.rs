@@ -35,6 +35,8 @@ const PART_FORMER_INVITERS: u8 = 12;
 /// Tags of the parts with which a row exceeds the limits of the format levels below 8.
 const PART_PAGED_RECALLS: u8 = 18;
 const PART_BEYOND_LIMIT: u8 = 19;
+/// The tag of the part that format level 10 adds.
+const PART_LAST_IMPORTED_KEY: u8 = 20;
 
 impl StateRow for ConversationRow {
     fn put(&self, out: &mut BytesMut) {
@@ -139,6 +141,10 @@ impl StateRow for ConversationRow {
         if let Some(upkeep) = &self.upkeep {
             put_fields_beyond_limits(out, upkeep);
         }
+        if self.last_imported_key() != 0 {
+            out.u8(PART_LAST_IMPORTED_KEY);
+            out.u64(self.last_imported_key());
+        }
         out.u8(0);
     }
 
@@ -183,6 +189,10 @@ impl StateRow for ConversationRow {
                 PART_BEYOND_LIMIT if self.has_version_2_fields() => {
                     self.optional_state_mut().beyond_limit = read_daily_count(f)?
                 }
+                PART_LAST_IMPORTED_KEY if self.has_version_2_fields() => match f.u64()? {
+                    0 => return f.expected("a key other than 0"),
+                    key => self.optional_state_mut().last_imported_key = key,
+                },
                 _ => return f.expected("a known tag for an optional part of a conversation row"),
             }
             before = part;

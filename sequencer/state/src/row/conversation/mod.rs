@@ -37,6 +37,9 @@ pub struct ConversationRow {
 impl ConversationRow {
     /// The lowest data format version (level) in which this row can be stored.
     pub(crate) fn level(&self) -> Level {
+        if self.last_imported_key() != 0 {
+            return Level::TENTH;
+        }
         let needs_level_8 = |settings: &Arc<GroupSettings>| {
             settings.extra.author().is_some() || (self.direct.is_some() && !settings.pins.is_empty())
         };
@@ -54,6 +57,12 @@ impl ConversationRow {
     #[doc(hidden)]
     pub fn paged_recalls(&self) -> Option<PagedSeqs> {
         self.upkeep.as_ref()?.paged_recalls
+    }
+
+    /// The key of the newest record that a plain import has added, or 0.
+    #[doc(hidden)]
+    pub fn last_imported_key(&self) -> u64 {
+        self.upkeep.as_ref().map_or(0, |upkeep| upkeep.last_imported_key)
     }
 
     /// See [`Upkeep::beyond_limit`].

@@ -47,6 +47,9 @@ pub struct Upkeep {
     /// other conversations. Only at format level 8 and above.
     #[doc(hidden)]
     pub beyond_limit: DailyCount,
+    /// The key of the newest record that a plain import has added, or 0. Only at format level 10 and above.
+    #[doc(hidden)]
+    pub last_imported_key: u64,
 }
 
 /// Fields added in later format levels are left out of the hash while they are unset. Rows written at earlier levels
@@ -65,6 +68,7 @@ impl Hash for Upkeep {
             former_inviters,
             paged_recalls,
             beyond_limit,
+            last_imported_key,
         } = self;
         (floor, recalled, retention, import, changed, lifetimes, drafts).hash(hasher);
         if self.has_level_3_fields() {
@@ -72,6 +76,9 @@ impl Hash for Upkeep {
         }
         if self.has_outgrown_level_7() {
             (paged_recalls, beyond_limit).hash(hasher);
+        }
+        if *last_imported_key != 0 {
+            last_imported_key.hash(hasher);
         }
     }
 }

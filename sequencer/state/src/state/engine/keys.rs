@@ -11,7 +11,7 @@ use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow, ReportKey, 
 use crate::state::claimed;
 use crate::{
     BackendStep, Command, Effect, Follow, GroupEdited, Import, MediaStep, ModerationStep, People, PersonalChange,
-    Redaction,
+    PlainContent, PlainRecord, PlainStep, Redaction,
 };
 
 /// Calls `touch` with the key of every state row that applying `command` may read or change.
@@ -247,7 +247,8 @@ fn keys_of_import(step: &Import, touch: &mut impl FnMut(Key)) {
         Import::Account { user, .. } => touch(Key::User(*user)),
         Import::ExternalId { user, .. } => keys_of_external_id(*user, touch),
         Import::Name { name, .. } => touch(Key::Name(name.clone())),
-        Import::Relation { user, peer, .. } => {
+        Import::Plain(step) => keys_of_plain_step(step, touch),
+        Import::Relation { user, peer, .. } | Import::Contact { user, peer, .. } => {
             touch(Key::User(*user));
             touch(Key::Relation(*user, *peer));
         }
@@ -283,6 +284,44 @@ fn keys_of_import(step: &Import, touch: &mut impl FnMut(Key)) {
         }
         Import::Record(record) => touch(Key::Conversation(record.conversation)),
         Import::Report(report) => [ReportKey::Queue, report.latest_key()].map(Key::Reports).into_iter().for_each(touch),
+    }
+}
+
+fn keys_of_plain_step(step: &PlainStep, touch: &mut impl FnMut(Key)) {
+    match *step {
+        PlainStep::Record(ref record) => keys_of_plain_record(record, touch),
+        PlainStep::Read { conversation, user, .. } => {
+            touch(Key::Conversation(conversation));
+            touch(Key::Member(conversation, user));
+        }
+        PlainStep::Open { user, peer } | PlainStep::Friend { user, peer, .. } | PlainStep::Block { user, peer } => {
+            touch(Key::User(user));
+            touch(Key::Relation(user, peer));
+        }
+        PlainStep::Nickname { user, .. } | PlainStep::Password { user, .. } => touch(Key::User(user)),
+        PlainStep::Upload { media, owner, .. } => {
+            touch(Key::User(owner));
+            touch(Key::Media(media));
+        }
+    }
+}
+
+fn keys_of_plain_record(record: &PlainRecord, touch: &mut impl FnMut(Key)) {
+    let PlainRecord { conversation, sender, .. } = *record;
+    touch(Key::Conversation(conversation));
+    match &record.content {
+        PlainContent::Message { .. } => {}
+        PlainContent::Reaction { to, .. } => {
+            keys_of_edit_or_reaction(conversation, sender, *to, touch);
+            touch(Key::Reactors(conversation, *to, ReactorsRow::part_of(sender)));
+        }
+        PlainContent::Create { users, .. } | PlainContent::Join { users, .. } => {
+            for user in users.iter().map(|(user, _)| *user).chain([sender]) {
+                touch(Key::Member(conversation, user));
+                touch(Key::Ban(conversation, user));
+            }
+        }
+        PlainContent::Leave => touch(Key::Member(conversation, sender)),
     }
 }
 

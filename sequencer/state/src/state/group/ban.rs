@@ -120,7 +120,7 @@ impl ShardState {
     }
 
     /// Refuses a way into the group if one of the users is banned from it.
-    pub(super) fn check_not_banned(&self, group: ConversationId, users: &[UserId]) -> Result<(), Refusal> {
+    pub(in crate::state) fn check_not_banned(&self, group: ConversationId, users: &[UserId]) -> Result<(), Refusal> {
         if users.iter().any(|user| self.ban_in_force(group, *user).is_some()) { Err(Refusal::Banned) } else { Ok(()) }
     }
 

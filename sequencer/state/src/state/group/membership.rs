@@ -196,7 +196,7 @@ impl ShardState {
     }
 
     /// Appends the record of a group membership change, and updates the state rows that the change affects.
-    pub(super) fn append_membership_record(
+    pub(in crate::state) fn append_membership_record(
         &mut self,
         key: &MessageKey,
         asked: BodyHash,
@@ -391,7 +391,7 @@ fn hasher_of_users(add: &[UserId], remove: &[UserId]) -> Xxh3 {
     hasher
 }
 
-fn empty_group(group: GroupRow, out: &Applied) -> ConversationRow {
+pub(in crate::state) fn empty_group(group: GroupRow, out: &Applied) -> ConversationRow {
     ConversationRow {
         last_seq: SeqId(0),
         last_ordinal: Ordinal(0),

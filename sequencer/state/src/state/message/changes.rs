@@ -225,6 +225,36 @@ impl ShardState {
         self.reactors.get_mut(&key).expect("the reactors row was just inserted if it was absent").put(reactor);
     }
 
+    /// Adds a reaction of a plain import, unless the user has it already. Returns the body of its record.
+    pub(in crate::state) fn import_reaction(
+        &mut self,
+        key: &MessageKey,
+        seq: SeqId,
+        text: &str,
+    ) -> Result<ReactedBody, Refusal> {
+        let MessageKey { conversation, sender: user, .. } = *key;
+        let row = self.conversation(conversation).ok_or(Refusal::NoSuchConversation)?;
+        if !(SeqId(1)..=row.last_seq).contains(&seq) || self.is_removed(conversation, row, seq) {
+            return Err(Refusal::NoSuchRecord);
+        }
+        let known = self.edit_and_reaction_state(conversation, seq);
+        let slot = |changed: &Changed| set_bit_indexes(changed.slots_of(text)).next().or(changed.free_reaction_index());
+        let slot = known.map_or(Some(0), slot).ok_or(Refusal::LimitReached)?;
+        let reactors = self.reactors.get(&user_reactions_row_key(conversation, seq, user));
+        let reactor = reactors.and_then(|row| row.get(user)).copied().unwrap_or(Reactor { user, ..Reactor::default() });
+        self.upsert_user_reactions(conversation, seq, Reactor { reactions: reactor.reactions | 1 << slot, ..reactor });
+        let changed = self.message_changes_mut(conversation, seq);
+        if !reactor.has(slot) {
+            changed.count(slot, text, true);
+        }
+        let text = changed.reactions.get(slot).map_or(text, |reaction| &reaction.text).to_owned();
+        Ok(ReactedBody {
+            seq,
+            change: Some(Reacted { text, is_added: true }),
+            counts: changed.counts().cloned().collect(),
+        })
+    }
+
     /// Imports messages' edit and reaction state.
     pub(in crate::state) fn import_edits_and_reactions(
         &mut self,

@@ -113,7 +113,7 @@ impl ShardState {
             made_body: Some(body),
         };
         let stored = append(&mut self.own, row, accept, out);
-        self.dedup.insert(self.dedup.hash(key), key, &stored, asked);
+        self.dedup.remember(kind, key, &stored, asked);
         stored
     }
 }

@@ -137,6 +137,7 @@ fn any_optional_conversation_state() -> impl Strategy<Value = Upkeep> {
                 first_name: former.0,
                 paged_recalls: None,
                 beyond_limit: Default::default(),
+                last_imported_key: 0,
                 former_inviters: former.1.into_iter().map(UserId).collect(),
                 drafts: drafts.into_iter().map(|(user, text)| (UserId(user), text.into())).collect(),
                 retention: retention.map(|[age_ms, records]| Retention { age_ms, records }),

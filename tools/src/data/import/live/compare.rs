@@ -226,7 +226,10 @@ impl<'a> ClusterComparer<'a> {
         self.plan.records_to_send += 1;
         let named = format!("record {} of conversation {}", record.seq, record.conversation);
         let is_creation = record.seq == 1 && RecordKind(record.kind) == RecordKind::MEMBERSHIP;
-        if !is_creation && (record.client_msg_id.0 >> 80) as u64 > self.ahead {
+        if !is_creation
+            && !logstore::id::ClientMsgId(record.client_msg_id.0).is_imported()
+            && (record.client_msg_id.0 >> 80) as u64 > self.ahead
+        {
             self.wrong.push(format!("{named}: the record's client_msg_id has a timestamp in the future"));
         }
         match steps::record(self.import, record, &Erased::new()) {

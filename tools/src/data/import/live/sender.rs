@@ -65,6 +65,8 @@ fn describe_step(step: &Import) -> String {
         Import::ExternalId { user, .. } => format!("the external id of account {user}"),
         Import::Name { name, row } => format!("name {name} of account {}", row.user),
         Import::Relation { user, peer, .. } => format!("relation of {user} to {peer}"),
+        Import::Contact { user, peer, .. } => format!("contact {peer} of account {user}"),
+        Import::Plain(step) => format!("a step for {}", step.place()),
         Import::Begin { conversation, .. } => format!("conversation {conversation}"),
         Import::Members { conversation, .. } => format!("members of conversation {conversation}"),
         Import::Changes { conversation, .. } => format!("edits and reactions of conversation {conversation}"),

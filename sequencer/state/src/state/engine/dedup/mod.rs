@@ -32,6 +32,7 @@ use std::collections::VecDeque;
 use std::hash::BuildHasher;
 
 use hashbrown::DefaultHashBuilder;
+use logstore::RecordKind;
 use logstore::id::{BodyHash, ClientMsgId, LogIndex, TimeMs};
 
 use crate::row::{MessageKey, SKEW_MS};
@@ -184,6 +185,14 @@ impl Dedup {
         };
         chunk.push(key, stored, body_hash);
         self.next += 1;
+    }
+
+    /// Like [`Dedup::insert`], for a record that a plain import may have added. Nobody retries those, so their texts
+    /// and reactions take no memory here. A message with files is looked up by its id.
+    pub fn remember(&mut self, kind: RecordKind, key: &MessageKey, stored: &Stored, body_hash: BodyHash) {
+        if !(key.id.is_imported() && matches!(kind.plain(), RecordKind::TEXT | RecordKind::REACTED)) {
+            self.insert(self.hash(key), key, stored, body_hash);
+        }
     }
 
     #[cold]

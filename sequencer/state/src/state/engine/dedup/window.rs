@@ -64,7 +64,7 @@ impl Dedup {
             return Err("the record's sender is not valid for the conversation");
         }
         let stored = Stored { seq: head.seq, server_msg_id: head.server_msg_id, time: head.time, duplicate: false };
-        self.insert(self.hash(&key), &key, &stored, head.body_hash);
+        self.remember(head.kind, &key, &stored, head.body_hash);
         let next = self.next;
         self.window.iter_mut().skip(place + 1).for_each(|generation| generation.first = next);
         self.current.first = next;
