@@ -48,6 +48,7 @@ pub(crate) enum QueryKind {
     AppendPiece = 50,
     RelayPiece = 51,
     StreamText = 52,
+    ErasureTimes = 60,
 }
 
 /// A request to one shard, and the code that answers it.

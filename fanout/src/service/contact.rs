@@ -428,7 +428,7 @@ fn profile_texts(Profile { nickname, avatar, bio, extra }: &Profile) -> [(TextFi
     ]
 }
 
-fn check_text_length(what: &str, len: usize, most: u64) -> Result<(), RequestError> {
+pub(super) fn check_text_length(what: &str, len: usize, most: u64) -> Result<(), RequestError> {
     let fits = len as u64 <= most;
     fits.then_some(())
         .ok_or_else(|| RequestError::new(Code::TooLong, format!("{what} is too long: at most {most} bytes")))

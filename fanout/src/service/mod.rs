@@ -76,8 +76,11 @@ pub use conversation::retention::{RetentionPolicy, Swept};
 pub use conversation::{Conversations, Page};
 pub use explain::{Explanation, ExplanationScope, Finding, MessageState, Recipient};
 pub use group::{ConfirmedPage, GroupInfo, Groups, MembersPage, NewLink, Unanswered};
+pub use import::Imports;
 pub use import::check::CheckedAccount;
-pub use import::live::{Found, FoundConversation, Imports};
+#[doc(hidden)]
+pub use import::inspect::{InspectedAccount, InspectedConversation, InspectionCursor};
+pub use import::live::{Found, FoundConversation};
 pub use media::{Download, Media, MediaPolicy, MediaSwept, Upload};
 pub use member::readers::{ReadersPage, ReadersQuery};
 pub use member::receipt::Receipts;
@@ -192,8 +195,8 @@ impl Services {
             removals: removals(),
             streams: Streams::start(Arc::clone(&core), Arc::clone(&messages.sender), removals()),
             messages,
+            imports: Imports::new(Arc::clone(&core), Arc::clone(&media)),
             media,
-            imports: Imports::new(Arc::clone(&core)),
             search: Search::new(Arc::clone(&core)),
             receipts: Receipts::start(core),
         }
@@ -228,6 +231,7 @@ fn serve_queries(core: &Arc<ServiceContext>) {
     query::serve::<effects::AwaitEffects>(sequencer, sequencer);
     query::serve::<explain::FindSegment>(sequencer, sequencer);
     query::serve::<group::CountGroups>(sequencer, sequencer);
+    query::serve::<import::inspect::FindErasures>(sequencer, sequencer);
     query::serve::<media::ListAbandonedMedia>(sequencer, sequencer);
     query::serve::<member::receipt_check::CheckReceipts>(sequencer, sequencer);
 }

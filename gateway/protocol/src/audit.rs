@@ -60,7 +60,9 @@ impl Operation {
             Op::MintTokens | Op::MintUserTokens => AuditPolicy::Always,
             Op::History | Op::ListVersions | Op::GetMedia | Op::ExplainMessage => AuditPolicy::Always,
             Op::ListReports | Op::GetReport | Op::GetStream | Op::SearchMessages => AuditPolicy::Always,
-            Op::ReadEntries | Op::ReadMedia | Op::UploadBackupPart | Op::ImportSteps => AuditPolicy::Sampled,
+            Op::ReadEntries | Op::ReadMedia | Op::UploadBackupPart | Op::ImportSteps | Op::ImportMedia => {
+                AuditPolicy::Sampled
+            }
             Op::ListExport | Op::ReadExport | Op::LookImport | Op::Probe => AuditPolicy::Never,
             _ if self.about().effect == Effect::Reads => AuditPolicy::Never,
             _ => AuditPolicy::Always,

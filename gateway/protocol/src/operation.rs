@@ -729,10 +729,10 @@ operations! {
         Sweep = 925, "admin.sweep", Sweep => SweptShards, Admin, Once,
             handler admin::storage::sweep;
         /// Runs a batch of import commands in order, and responds once those that are not refused are in the log. Every
-        /// command is idempotent. They are commands 30 to 38, 64 and 213 of `docs/format.md`.
+        /// command is idempotent. They are commands 30 to 38, 64, 213 and 240 to 248 of `docs/format.md`.
         ImportSteps = 930, "admin.import_steps", ImportSteps => ImportedSteps, Admin, Once,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed NameTaken IdempotencyConflict ClockSkew
-                LimitReached Importing NotEmpty,
+                LimitReached Importing NotEmpty BadRange Dissolved,
             limits imported_members,
             frame_bounds ImportSteps.batch,
             handler import::apply;
@@ -746,6 +746,18 @@ operations! {
             refuses NotAllowed NameTaken BadName TooMany,
             limits name_bytes external_id_bytes import_look,
             handler import::check_users;
+        /// Returns what an import needs to add only what is new: which accounts are deleted or erased, and the headers
+        /// of conversations' records.
+        InspectImport = 933, "admin.inspect_import", InspectImport => ImportInspection, Admin, Reads,
+            refuses TooMany,
+            limits import_look[InspectImport.users InspectImport.conversations ImportCursor.users],
+            handler import::inspect;
+        /// Like `media.create`, for a file of an imported message. It does not count towards its owner's quotas.
+        ImportMedia = 934, "admin.import_media", ImportMedia => MediaUpload, Admin, Repeats,
+            refuses NoSuchUser NotAllowed TooLong,
+            limits media_type_bytes[CreateMedia.type] media_name_bytes[CreateMedia.name] media_bytes,
+            frame_bounds CreateMedia.sha256,
+            handler media::import;
         /// Returns each node's report on itself and its replicas. An unreachable node is listed with the reason. With a
         /// replica count, also lists the nodes of every shard.
         LookAtCluster = 940, "admin.look_at_cluster", LookAtCluster => ClusterReport, Admin, Reads,

@@ -132,7 +132,7 @@ pub fn record(record: &Record) -> proto::Record {
         sender: head.sender.0,
         server_msg_id: head.server_msg_id.0,
         client_msg_id: id_bytes(head.client_msg_id.0),
-        sent_at_ms: head.time.0,
+        sent_at_ms: head.sent_at().0,
         content: match record::content(head, body, &said) {
             Cow::Borrowed([]) => Bytes::new(),
             Cow::Borrowed(content) => record.body.slice_ref(content),

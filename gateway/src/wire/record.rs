@@ -253,7 +253,7 @@ fn put_head_and_content(out: &mut BytesMut, head: &RecordHead, content: &[u8], m
     writer.fixed64_field(SENDER_TAG, head.sender.0);
     writer.fixed64_field(SERVER_MSG_ID_TAG, head.server_msg_id.0);
     writer.id_field(CLIENT_MSG_ID_TAG, head.client_msg_id.0);
-    writer.varint_field(SENT_AT_TAG, head.time.0);
+    writer.varint_field(SENT_AT_TAG, head.sent_at().0);
     writer.varint_field(CONTENT_TAG, content.len() as u64);
     writer.flush_nested(out, RECORDS_TAG, content.len() + more_bytes);
     out.extend_from_slice(content);

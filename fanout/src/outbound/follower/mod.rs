@@ -110,9 +110,11 @@ impl LogReader {
         }
     }
 
-    fn make_batch(&mut self, records: Vec<Record>) -> LogBatch {
+    fn make_batch(&mut self, mut records: Vec<Record>) -> LogBatch {
         let newest = records.iter().map(|record| record.head.index).max();
         self.newest = self.newest.max(newest.unwrap_or_default());
+        // Nobody is notified of imported history.
+        records.retain(|record| !record.head.is_imported());
         LogBatch { records, upto: self.given }
     }
 

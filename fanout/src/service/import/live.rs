@@ -5,7 +5,6 @@
 //! accepted, at the children if the shard has been split. Import steps are idempotent.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -16,18 +15,14 @@ use skein_input::foreign_hash::is_foreign_hash;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::Imports;
 use crate::RequestError;
 use crate::outcome::accepted;
-use crate::service::ServiceContext;
+use crate::scheduling::concurrent::run_concurrently;
 use crate::service::account::password::check_imported_hash;
 
 /// How long to keep retrying while a queue is full. Well below the request timeout.
 const QUEUE_WAIT: Duration = Duration::from_secs(10);
-
-/// The live import service, for administrators.
-pub struct Imports {
-    core: Arc<ServiceContext>,
-}
 
 /// The accounts, names and conversations of an import that already exist in the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,18 +49,31 @@ pub struct FoundConversation {
 }
 
 impl Imports {
-    pub(in crate::service) fn new(core: Arc<ServiceContext>) -> Imports {
-        Imports { core }
-    }
-
     /// Applies import steps, in order within each shard. Returns one result per step.
-    pub async fn take(&self, steps: Vec<Import>) -> Vec<Result<(), RequestError>> {
+    pub async fn take(&self, mut steps: Vec<Import>) -> Vec<Result<(), RequestError>> {
         if let Err(fault) = steps.iter().try_for_each(|step| self.check_password_hash(step)) {
             // Later steps refer to the account, so none is applied.
             return vec![Err(fault); steps.len()];
         }
-        let (sequencer, mut answers) = (&self.core.sequencer, vec![Ok(()); steps.len()]);
-        let mut left: Vec<(usize, Import)> = steps.into_iter().enumerate().collect();
+        let (mut answers, mut references) = (vec![Ok(()); steps.len()], Vec::new());
+        let mut preparing = Vec::new();
+        for (position, step) in steps.iter_mut().enumerate() {
+            if let Import::Plain(step) = step {
+                preparing.push(async move { (position, self.prepare(step).await.map_err(as_bad_step)) });
+            }
+        }
+        for (position, prepared) in run_concurrently(preparing).await {
+            answers[position] = prepared.map(|pending| references.extend(pending));
+        }
+        let valid = steps.into_iter().enumerate().filter(|(position, _)| answers[*position].is_ok()).collect();
+        self.propose_across_splits(valid, &mut answers).await;
+        run_concurrently(references.into_iter().map(|pending| self.settle(pending)).collect()).await;
+        answers
+    }
+
+    /// Proposes numbered steps, and stores the error of each that fails in `answers`.
+    async fn propose_across_splits(&self, mut left: Vec<(usize, Import)>, answers: &mut [Result<(), RequestError>]) {
+        let sequencer = &self.core.sequencer;
         loop {
             let table = sequencer.shard_table();
             for (position, fault) in self.propose_steps(table, &left).await {
@@ -73,7 +81,7 @@ impl Imports {
             }
             left.retain(|(position, _)| answers[*position].as_ref().is_err_and(SplitError::is_retired));
             if left.is_empty() || !sequencer.has_table_after(table.epoch(), true).await {
-                return answers;
+                return;
             }
             left.iter().for_each(|(position, _)| answers[*position] = Ok(()));
         }
@@ -134,6 +142,11 @@ impl Imports {
             conversations: conversations.into_iter().flatten().collect(),
         })
     }
+}
+
+/// Gives all permanent errors in a step's content one code. The message names the cause.
+fn as_bad_step(fault: RequestError) -> RequestError {
+    if fault.is_of_the_moment() { fault } else { RequestError::new(crate::Code::BadField, fault.message) }
 }
 
 fn find_conversation(state: &StateView<'_>, conversation: ConversationId) -> Option<FoundConversation> {

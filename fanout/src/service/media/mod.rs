@@ -29,12 +29,15 @@ use std::time::Duration;
 use hashbrown::HashSet;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, MediaId, NodeId, SeqId, TimeMs, UserId};
 use sequencer::state::{MediaRow, SYSTEM_USER, StateView, UploadsRow};
-use sequencer::{Command, MediaAbout, MediaStep, Outcome, Refusal, UploadTerms};
+use sequencer::{Command, Import, MediaAbout, MediaStep, Outcome, PlainStep, Refusal, UploadTerms};
 pub use skein_model::{Download, Upload};
 
 use super::message::{HistoryQuery, unedited_history};
 use super::text_check::TextField;
-use super::{ServiceContext, check_request_id, no_such_conversation, not_member_error, parse_conversation_id};
+use super::{
+    ServiceContext, check_request_id, is_user_id, no_such_conversation, no_such_user, not_member_error,
+    parse_conversation_id,
+};
 use crate::media_store::MediaStore;
 use crate::{Code, RequestError, extras};
 
@@ -116,6 +119,22 @@ impl Media {
         let begun = self.core.home_shard_of(user).look(|state| state.media(media).map(|row| row.place)).await?;
         let place = policy.store.upload_place(begun);
         self.execute_media_command(MediaStep::Create { media, owner: user, about, place, terms }).await?;
+        Ok(Upload { media, request: signed })
+    }
+
+    /// Like [`Media::create`], for a file of an imported message. The owner's quotas and membership do not matter.
+    #[doc(hidden)]
+    pub async fn import(&self, owner: UserId, request: ClientMsgId, about: MediaAbout) -> Result<Upload, RequestError> {
+        let policy = self.policy()?;
+        check_request_id(request)?;
+        if !is_user_id(owner) {
+            return Err(no_such_user());
+        }
+        let about = metadata::validate(about, &policy.types, self.core.limits.media_bytes)?;
+        let (media, until) = (derive_media_id(owner, request), self.signed_url_expiry(policy));
+        let signed = policy.store.upload(media, &about, until)?;
+        let step = PlainStep::Upload { media, owner, about, place: policy.store.upload_place(None), until };
+        self.core.execute(self.core.home_shard_of(owner), Command::Import(Box::new(Import::Plain(step)))).await?;
         Ok(Upload { media, request: signed })
     }
 

@@ -94,7 +94,7 @@ impl Media {
     /// Records all of a message's media references concurrently, so an album takes no longer to commit than one
     /// picture. Returns the media ids that were recorded, and an error if any failed. A retry of an accepted message
     /// gets its original outcome, even if its files were since deleted.
-    async fn record_message_references(
+    pub(in crate::service) async fn record_message_references(
         &self,
         message: MessageName,
         media: Vec<MediaId>,
@@ -148,7 +148,10 @@ impl Media {
     }
 
     /// Records the outcome of sending each message in the state rows of the media files attached to that message.
-    pub(super) async fn record_send_outcomes(self: Arc<Self>, messages: Vec<(MessageName, SeqId, Vec<MediaId>)>) {
+    pub(in crate::service) async fn record_send_outcomes(
+        self: Arc<Self>,
+        messages: Vec<(MessageName, SeqId, Vec<MediaId>)>,
+    ) {
         for (message, seq, media) in messages {
             join_all(media.into_iter().map(|media| self.record_send_outcome(media, message, seq))).await;
         }

@@ -122,7 +122,7 @@ pub(in crate::service) fn to_forwarded_message(record: &Record) -> ForwardedMess
     let (_, content) = extras::split(head.kind, body);
     ForwardedMessage {
         sender: head.sender.0,
-        sent_at_ms: head.time.0,
+        sent_at_ms: head.sent_at().0,
         kind: u32::from(head.kind.plain().0),
         content: body.slice_ref(content),
         preview,

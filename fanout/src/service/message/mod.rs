@@ -231,22 +231,28 @@ pub fn check_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Opt
 /// Validates a message that the server builds on the sender's behalf. Unlike `check_message`, it allows any record
 /// kind.
 pub(super) fn check_server_built_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<RequestError> {
-    let limit = limits.text_bytes;
-    let (kind, (extras, content)) = (message.kind.plain(), extras::split(message.kind, &message.body));
+    match check_body(limits, message.kind, &message.body) {
+        None if !is_uuid_v7(message.client_msg_id) => {
+            Some(RequestError::new(Code::BadField, "client_msg_id: not a UUIDv7"))
+        }
+        None => check_destination_conversation(sender, message.conversation),
+        fault => fault,
+    }
+}
+
+/// Validates a message's content and extras.
+#[inline(always)]
+pub(super) fn check_body(limits: &Limits, kind: RecordKind, body: &[u8]) -> Option<RequestError> {
+    let (limit, (extras, content)) = (limits.text_bytes, extras::split(kind, body));
     match () {
         () if content.len() as u64 > limit => {
             Some(RequestError::new(Code::TooLong, format!("the message is too long: at most {limit} bytes")))
         }
-        () if !is_uuid_v7(message.client_msg_id) => {
-            Some(RequestError::new(Code::BadField, "client_msg_id: not a UUIDv7"))
-        }
-        () if kind == RecordKind::TEXT && !is_utf8(content) => {
+        () if kind.plain() == RecordKind::TEXT && !is_utf8(content) => {
             Some(RequestError::new(Code::NotUtf8, "a text message must be valid UTF-8"))
         }
-        () if message.kind.has_extras() => {
-            extras::validate_extras(extras).or_else(|| check_destination_conversation(sender, message.conversation))
-        }
-        () => check_destination_conversation(sender, message.conversation),
+        () if kind.has_extras() => extras::validate_extras(extras),
+        () => None,
     }
 }
 

@@ -2,9 +2,11 @@
 //! already exist.
 
 use bytes::Bytes;
+use fanout::service::{InspectedAccount, InspectedConversation, InspectionCursor};
 use fanout::{Code, RequestError};
 use futures::future::join_all;
-use logstore::id::UserId;
+use logstore::id::{ConversationId, SeqId, UserId};
+use logstore::{BodyPlace, RecordHead};
 use sequencer::{Batch, Command, Import};
 use skein_protocol::limits::IMPORT_LOOKUP_MAX;
 
@@ -52,6 +54,66 @@ pub(super) async fn lookup(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
         names: found.names.into_iter().map(convert::user_ref).collect(),
         conversations: found.conversations.iter().map(convert::found_conversation).collect(),
     }))
+}
+
+pub(super) async fn inspect(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::InspectImport { users, conversations } = parse(body)?;
+    if users.len() + conversations.iter().map(|cursor| 1 + cursor.users.len()).sum::<usize>() > IMPORT_LOOKUP_MAX {
+        let what = format!("too many users and conversations: at most {IMPORT_LOOKUP_MAX} per request");
+        return Err(RequestError::new(Code::TooMany, what));
+    }
+    let cursors = conversations.into_iter().map(cursor_from_proto).collect::<Result<Vec<_>, _>>()?;
+    let (imports, users) = (&core.services().imports, user_ids(users)?);
+    let (users, conversations) =
+        (imports.inspect_accounts(&users).await?, imports.inspect_conversations(&cursors).await?);
+    let account = |found: InspectedAccount| proto::InspectedAccount {
+        exists: found.is_there,
+        erased_ms: found.erased.unwrap_or_default().0,
+    };
+    Ok(encode(&proto::ImportInspection {
+        users: users.into_iter().map(account).collect(),
+        conversations: conversations
+            .into_iter()
+            .map(|found| found.map(inspected_to_proto).unwrap_or_default())
+            .collect(),
+    }))
+}
+
+fn user_ids(users: Vec<u64>) -> Result<Vec<UserId>, RequestError> {
+    let checked = |user| (1..ConversationId::ID_LIMIT).contains(&user).then_some(UserId(user));
+    users
+        .into_iter()
+        .map(checked)
+        .collect::<Option<_>>()
+        .ok_or_else(|| RequestError::new(Code::BadField, "users: not a user id"))
+}
+
+fn cursor_from_proto(cursor: proto::ImportCursor) -> Result<InspectionCursor, RequestError> {
+    let conversation = convert::conversation_id(&cursor.conversation)?;
+    Ok(InspectionCursor { conversation, after: SeqId(cursor.after_seq), users: user_ids(cursor.users)? })
+}
+
+fn inspected_to_proto(found: InspectedConversation) -> proto::InspectedConversation {
+    let record = |head: &RecordHead| proto::InspectedRecord {
+        seq_id: head.seq.0,
+        ordinal: head.ordinal.0,
+        sender: head.sender.0,
+        sent_at_ms: head.sent_at().0,
+        key: head.client_msg_id.import_parts().map_or(0, |(_, key)| key),
+        countable: head.kind.is_countable(),
+        removed: head.body == BodyPlace::Removed,
+    };
+    proto::InspectedConversation {
+        exists: true,
+        last_seq: found.last_seq.0,
+        last_time_ms: found.last_time.0,
+        last_key: found.last_key,
+        trimmed_seq: found.floor.before.0.saturating_sub(1),
+        trimmed_ms: found.floor.time.0,
+        members: found.members.iter().map(|user| user.0).collect(),
+        banned: found.banned.iter().map(|user| user.0).collect(),
+        records: found.heads.iter().map(record).collect(),
+    }
 }
 
 pub(super) async fn check_users(core: &LocalCore, _: Caller, body: Bytes) -> Answer {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use fanout::media_store::SignedRequest;
 use fanout::service::{Download, Upload};
 use fanout::{Code, RequestError};
-use logstore::id::{ConversationId, MediaId};
+use logstore::id::{ClientMsgId, ConversationId, MediaId, UserId};
 use sequencer::MediaAbout;
 
 use super::Answer;
@@ -14,14 +14,26 @@ use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 
 pub(super) async fn create(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let proto::CreateMedia { conversation, r#type, size, sha256, name, request_id } = parse(body)?;
+    let (request, about) = declared_upload(parse(body)?)?;
+    Ok(encode(&upload_to_proto(core.services().media.create(caller.user, request, about).await?)))
+}
+
+pub(super) async fn import(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+    let proto::ImportMedia { owner, file } = parse(body)?;
+    let (request, about) = declared_upload(file.unwrap_or_default())?;
+    Ok(encode(&upload_to_proto(core.services().media.import(UserId(owner), request, about).await?)))
+}
+
+fn declared_upload(file: proto::CreateMedia) -> Result<(ClientMsgId, MediaAbout), RequestError> {
+    let proto::CreateMedia { conversation, r#type, size, sha256, name, request_id } = file;
     let hash =
         <[u8; 32]>::try_from(&sha256[..]).map_err(|_| RequestError::new(Code::BadField, "sha256: must be 32 bytes"))?;
     let conversation = optional_conversation(&conversation)?.unwrap_or_default();
-    let request = convert::request_id(&request_id)?;
-    let about = MediaAbout { conversation, size, hash, mime: r#type, name };
-    let Upload { media, request } = core.services().media.create(caller.user, request, about).await?;
-    Ok(encode(&proto::MediaUpload { media: media.0, request: Some(signed_request_to_proto(request)) }))
+    Ok((convert::request_id(&request_id)?, MediaAbout { conversation, size, hash, mime: r#type, name }))
+}
+
+fn upload_to_proto(Upload { media, request }: Upload) -> proto::MediaUpload {
+    proto::MediaUpload { media: media.0, request: Some(signed_request_to_proto(request)) }
 }
 
 pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

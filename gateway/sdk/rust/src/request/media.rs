@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skein_ids::{ClientMsgId, ConversationId, MediaId, TimeMs};
+use skein_ids::{ClientMsgId, ConversationId, MediaId, TimeMs, UserId};
 use skein_model::{Download, MediaAbout, SignedRequest, Upload};
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
@@ -15,16 +15,15 @@ impl Connection {
     /// Requests an upload. A retry with the same `request` id returns the same media id. For an avatar, leave the
     /// conversation at its default.
     pub async fn create_media(&self, about: &MediaAbout, request: ClientMsgId) -> Result<Upload, Error> {
-        let conversation = Some(about.conversation).filter(|id| *id != ConversationId::default());
-        let body = proto::CreateMedia {
-            conversation: conversation.map_or_else(Bytes::new, conversation_id_to_wire),
-            r#type: about.mime.clone(),
-            size: about.size,
-            sha256: Bytes::copy_from_slice(&about.hash),
-            name: about.name.clone(),
-            request_id: request_id_to_wire(request),
-        };
-        let reply: proto::MediaUpload = self.call(Operation::CreateMedia, &body).await?;
+        let reply: proto::MediaUpload = self.call(Operation::CreateMedia, &declaration(about, request)).await?;
+        Ok(Upload { media: MediaId(reply.media), request: signed_request_from_wire(reply.request)? })
+    }
+
+    /// Requests the upload of an imported file, as an administrator.
+    #[doc(hidden)]
+    pub async fn import_media(&self, owner: UserId, about: &MediaAbout, request: ClientMsgId) -> Result<Upload, Error> {
+        let body = proto::ImportMedia { owner: owner.0, file: Some(declaration(about, request)) };
+        let reply: proto::MediaUpload = self.call(Operation::ImportMedia, &body).await?;
         Ok(Upload { media: MediaId(reply.media), request: signed_request_from_wire(reply.request)? })
     }
 
@@ -43,6 +42,18 @@ impl Connection {
             name: reply.name,
         };
         Ok(Download { about: Arc::new(about), request: signed_request_from_wire(reply.request)? })
+    }
+}
+
+fn declaration(about: &MediaAbout, request: ClientMsgId) -> proto::CreateMedia {
+    let conversation = Some(about.conversation).filter(|id| *id != ConversationId::default());
+    proto::CreateMedia {
+        conversation: conversation.map_or_else(Bytes::new, conversation_id_to_wire),
+        r#type: about.mime.clone(),
+        size: about.size,
+        sha256: Bytes::copy_from_slice(&about.hash),
+        name: about.name.clone(),
+        request_id: request_id_to_wire(request),
     }
 }
 

@@ -1,0 +1,151 @@
+//! Reads what an import must know to add only what is new: the state of accounts, and the headers of records.
+//!
+//! Invariants: the result includes every write that was acknowledged before the call. It holds no text of any user.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use logstore::RecordHead;
+use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
+use prost::Message;
+use sequencer::state::{Floor, StateView};
+use sequencer::{Sequencer, Shard};
+
+use super::Imports;
+use crate::RequestError;
+use crate::all_shards::on_all_shards;
+use crate::query::{self, Answer, Query, QueryKind};
+
+/// Maximum number of record headers in one result. They fill half of a frame.
+const HEADS_MAX: usize = 8192;
+/// Maximum size of the bodies that are read with one conversation's headers.
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// The state of an account.
+#[doc(hidden)]
+pub struct InspectedAccount {
+    /// Whether the account exists and has not been deleted.
+    pub is_there: bool,
+    /// The time of the latest erasure of the user's messages.
+    pub erased: Option<TimeMs>,
+}
+
+/// A conversation to inspect.
+#[doc(hidden)]
+pub struct InspectionCursor {
+    pub conversation: ConversationId,
+    /// The newest record that the caller knows.
+    pub after: SeqId,
+    /// The users whose membership the caller needs.
+    pub users: Vec<UserId>,
+}
+
+/// The state of a conversation that can take records.
+#[doc(hidden)]
+pub struct InspectedConversation {
+    pub last_seq: SeqId,
+    pub last_time: TimeMs,
+    pub last_key: u64,
+    pub floor: Floor,
+    /// The requested users who are or were members.
+    pub members: Vec<UserId>,
+    /// The requested users who are banned.
+    pub banned: Vec<UserId>,
+    /// The records after the cursor. They may end before `last_seq`.
+    pub heads: Vec<RecordHead>,
+}
+
+impl Imports {
+    /// Returns the state of each account.
+    #[doc(hidden)]
+    pub async fn inspect_accounts(&self, users: &[UserId]) -> Result<Vec<InspectedAccount>, RequestError> {
+        if users.is_empty() {
+            return Ok(Vec::new());
+        }
+        on_all_shards(&self.core.sequencer, |shard| shard.read_barrier()).await?;
+        let query = FindErasures { users: users.iter().map(|user| user.0).collect() };
+        let found: Vec<_> = query::ask_all(&self.core.sequencer, query).await?.into_iter().collect();
+        let inspect = |state: &StateView<'_>, user: &UserId| InspectedAccount {
+            is_there: state.user(*user).is_some_and(|row| row.is_there()),
+            erased: found.iter().filter_map(|(_, reply)| reply.times_by_user.get(&user.0).copied()).max().map(TimeMs),
+        };
+        self.core.map_on_shards(users, |user| ConversationId::system(*user), inspect).await
+    }
+
+    /// Returns the state of each conversation, or `None` for one that does not exist yet.
+    #[doc(hidden)]
+    pub async fn inspect_conversations(
+        &self,
+        cursors: &[InspectionCursor],
+    ) -> Result<Vec<Option<InspectedConversation>>, RequestError> {
+        if cursors.is_empty() {
+            return Ok(Vec::new());
+        }
+        on_all_shards(&self.core.sequencer, |shard| shard.read_barrier()).await?;
+        let mut all = self.core.map_on_shards(cursors, |cursor| cursor.conversation, inspect_conversation).await?;
+        let mut room = HEADS_MAX;
+        for (cursor, found) in cursors.iter().zip(&mut all) {
+            let Some(found) = found.as_mut().filter(|found| room > 0 && cursor.after < found.last_seq) else {
+                continue;
+            };
+            let (shard, from) = (self.core.shard_of(cursor.conversation), cursor.after.next().max(found.floor.before));
+            if from <= found.last_seq {
+                let records = shard.history(cursor.conversation, from, found.last_seq, room, READ_BYTES_MAX).await?;
+                room = room.saturating_sub(records.len());
+                found.heads = records.into_iter().map(|record| record.head).collect();
+            }
+        }
+        Ok(all)
+    }
+}
+
+fn inspect_conversation(state: &StateView<'_>, cursor: &InspectionCursor) -> Option<InspectedConversation> {
+    let (id, users) = (cursor.conversation, cursor.users.iter().copied());
+    let row = state.conversation(id).filter(|row| row.direct.is_none_or(|direct| direct.is_open()))?;
+    Some(InspectedConversation {
+        last_seq: row.last_seq,
+        last_time: row.last_time,
+        last_key: row.last_imported_key(),
+        floor: row.floor(),
+        members: users.clone().filter(|user| state.member(id, *user).is_some()).collect(),
+        banned: users.filter(|user| state.ban(id, *user, state.time()).is_some()).collect(),
+        heads: Vec::new(),
+    })
+}
+
+/// Finds a shard's erasures of some users, whether or not they have finished.
+#[derive(Clone, Message)]
+pub(in crate::service) struct FindErasures {
+    #[prost(fixed64, repeated, tag = "1")]
+    users: Vec<u64>,
+}
+
+#[derive(Message)]
+pub(in crate::service) struct FoundErasures {
+    #[prost(btree_map = "fixed64, uint64", tag = "1")]
+    times_by_user: BTreeMap<u64, u64>,
+}
+
+impl Query for FindErasures {
+    const KIND: QueryKind = QueryKind::ErasureTimes;
+    type Context = Sequencer;
+    type Reply = FoundErasures;
+
+    fn answer<'a>(self, _: &'a Arc<Sequencer>, shard: &'a Shard) -> Answer<'a, FoundErasures> {
+        async move {
+            // An erasure leaves this list only after a segment has recorded it.
+            let pending = shard.read(|state, _| state.erasures().clone());
+            let recorded = shard
+                .read_segments(|set| Ok(sequencer::restore::erasure::erasures_recorded_in_segments(set)))
+                .await??;
+            let time_of = |user: UserId| {
+                let pending = pending.list().iter().find(|erasure| erasure.user == user);
+                pending.map(|erasure| erasure.asked).or(recorded.get(&user).map(|row| row.asked))
+            };
+            let times = self.users.into_iter().filter_map(|user| Some((user, time_of(UserId(user))?.0)));
+            Ok(FoundErasures { times_by_user: times.collect() })
+        }
+        .boxed()
+    }
+}
