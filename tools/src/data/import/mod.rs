@@ -38,6 +38,8 @@ use crate::data::jsonl::verify::VerifiedExportSummary;
 
 mod fill;
 mod live;
+#[allow(dead_code, unused_imports)]
+mod merge;
 mod source;
 
 /// Size of the initial journal files. A node creates larger ones when it needs them.

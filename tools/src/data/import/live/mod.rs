@@ -38,6 +38,7 @@ mod steps;
 
 use compare::{RemainingImport, compare};
 use sender::Sender;
+pub(super) use sender::encoded_import_len;
 
 /// Summary of a live import.
 #[derive(Serialize)]
