@@ -93,7 +93,7 @@ enum Command {
     Export(export::Args),
     /// Create, list and restore backups
     Backup(backup::Args),
-    /// Import an export into a new data directory or a running cluster
+    /// Import an export, or another system's history, into a data directory or a running cluster
     Import(import::Args),
     /// Print a script that completes commands in a shell
     Completions(documentation::CompletionsArgs),

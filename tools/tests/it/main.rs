@@ -56,6 +56,7 @@ mod overload;
 mod paged;
 mod permissions;
 mod placed_admin;
+mod plain_format;
 mod plan;
 mod point_in_time;
 mod readiness;

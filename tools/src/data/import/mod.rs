@@ -1,5 +1,5 @@
 //! `skein import`: turns an export into a new node's data directory. It preserves every id, seq_id, time and ordinal (a
-//! record's number among the messages that count as unread).
+//! record's number among the messages that count as unread). The history of another system goes through [`plain`] instead.
 //!
 //! ```text
 //! input --> verified whole --> segments, journal --> identity        a node starts on it only after the last step
@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use anyhow::{Context, anyhow};
-use clap::Args as ClapArgs;
-use gateway::config::Config;
+use clap::{Args as ClapArgs, ValueEnum};
+use gateway::config::{self, Config, Sources};
 use gateway::data_dir::owner_of_this_process;
 use gateway::new_data_dir::{NewDataDir, new_history};
 use logstore::JournalOptions;
@@ -29,7 +29,7 @@ use sequencer::founding::{self, NewShards};
 use serde::Serialize;
 
 use crate::common::admin::AdminArgs;
-use crate::common::exit::Outcome;
+use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::progress::Progress;
 use crate::data::backup::erased::KnownErasures;
@@ -38,8 +38,8 @@ use crate::data::jsonl::verify::VerifiedExportSummary;
 
 mod fill;
 mod live;
-#[allow(dead_code, unused_imports)]
 mod merge;
+mod plain;
 mod source;
 
 /// Size of the initial journal files. A node creates larger ones when it needs them.
@@ -55,23 +55,31 @@ Examples:
   skein import some.jsonl --live --data-dir ./skein-data --dry-run
   skein import some.jsonl --live --admin-key admin.pem --server 10.0.0.5:7400
   skein import some.jsonl --live --admin-key admin.pem --server 10.0.0.5:7400 --abort
+  skein import --from plain users.csv messages.csv --dry-run
+  skein import --from plain chat.jsonl.gz --live --data-dir ./skein-data
 
-The whole input is verified first. If a line is invalid, it is reported and nothing is imported. The data
-directory must be empty or absent; one left by an interrupted import is started over. Sessions and keys are
-not exported, so users must sign in again.
+The whole input is verified first. If a line is invalid, it is reported and nothing is imported.
 
-With --live, a conversation stays invisible until it is complete. Run an interrupted import again to resume
-it.")]
+With --from plain, the input is JSON Lines or CSV with at least the fields conversation, sender and text; see
+docs/format/plain.md. The data directory may be new or a stopped node's. Run the import again to resume it, or
+to add what is new.
+
+For an export, the data directory must be empty or absent; one left by an interrupted import is started over.
+Sessions and keys are not exported, so users must sign in again. With --live, a conversation stays invisible
+until it is complete. Run an interrupted import again to resume it.")]
 pub struct Args {
     /// Output of `skein export`: JSON lines, plain or gzip (`-` for standard input), or a backup directory
     ///
-    /// If PATH is a backup directory, its newest backup is imported.
+    /// If PATH is a backup directory, its newest backup is imported. With --from plain, it is a file of JSON Lines or CSV.
     #[arg(value_name = "PATH")]
     path: PathBuf,
+    /// Format of the input
+    #[arg(long, value_enum, value_name = "FORMAT", default_value = "skein")]
+    from: InputFormat,
     /// Data directory to create; with --live, the running node's data directory, to read its admin key
-    #[arg(long, value_name = "DIR", required_unless_present = "admin_key")]
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["admin_key", "dry_run"])]
     data_dir: Option<PathBuf>,
-    /// Import into a running cluster, where the conversations must be empty or absent
+    /// Import into a running cluster, where the conversations of an export must be empty or absent
     #[arg(long, conflicts_with_all = ["shards", "dev"])]
     live: bool,
     /// Abort an interrupted live import and remove its incomplete conversations
@@ -91,9 +99,19 @@ pub struct Args {
     /// If the input itself is a backup directory, its erasures apply even without this option.
     #[arg(long, value_name = "PATH")]
     erasures: Option<PathBuf>,
-    /// Only verify the input; with --live, also report what would be done
+    /// Only verify the input; for an export with --live, also report what would be done
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    plain: plain::PlainArgs,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum InputFormat {
+    /// An export or a backup of Skein
+    Skein,
+    /// Another system's history, as JSON Lines or CSV
+    Plain,
 }
 
 /// Summary of an import.
@@ -121,6 +139,35 @@ impl Row for ImportSummary {
 
 /// Runs `skein import`.
 pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
+    match args.from {
+        InputFormat::Skein => import_export(args, globals),
+        InputFormat::Plain => import_plain(args, globals),
+    }
+}
+
+fn import_plain(args: Args, globals: &GlobalOptions) -> Outcome {
+    let Args { path, from: _, data_dir, live, abort, admin_key, shards, dev, erasures, dry_run, plain } = args;
+    if abort || erasures.is_some() {
+        return Err(Failure::Usage("--abort and --erasures cannot be used with --from plain".into()));
+    }
+    let (environment, _) = crate::common::variables::environment();
+    let config = config::load(&Sources { dev, file: plain.config.clone(), environment, flags: Vec::new() })?;
+    let destination = match data_dir {
+        _ if dry_run => None,
+        Some(path) if !live => Some(merge::Destination::Directory { path, dev, shards, config: plain.config.clone() }),
+        data_dir => Some(merge::Destination::Live { admin: AdminArgs { data_dir, admin_key } }),
+    };
+    plain::run(path, plain, &config, destination, globals)
+}
+
+fn import_export(args: Args, globals: &GlobalOptions) -> Outcome {
+    if args.plain != plain::PlainArgs::default() {
+        let options = "several files, --files, --skip-invalid, --source and --config";
+        return Err(Failure::Usage(format!("{options} need --from plain")));
+    }
+    if args.data_dir.is_none() && args.admin_key.is_none() {
+        return Err(Failure::Usage("--data-dir is required, except for a dry run with --from plain".into()));
+    }
     let mut printer = Printer::new(globals);
     let name = args.path.display().to_string();
     let (mut input, verified) = source::verify_and_open_jsonl_input(&args.path)?;

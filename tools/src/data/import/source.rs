@@ -14,6 +14,7 @@ use super::{BUFFER_BYTES, progress_reader};
 use crate::common::exit::Failure;
 use crate::common::progress::Progress;
 use crate::data::backup::{self, store::Store};
+use crate::data::jsonl::read::BadLine;
 use crate::data::jsonl::verify::{VerifiedExportSummary, verify};
 use crate::data::jsonl::{self, ExportScope};
 
@@ -29,6 +30,10 @@ pub(super) fn verify_and_open_jsonl_input(path: &Path) -> Result<(File, Verified
     } else {
         verify_file(File::open(path).with_context(|| format!("cannot read {}", path.display()))?)
     };
+    let opened = opened.map_err(|error| match error.downcast_ref() {
+        Some(BadLine { line: 1, .. }) => anyhow::anyhow!("{error}; for another system's history, add --from plain"),
+        _ => error,
+    });
     Ok(opened.with_context(|| path.display().to_string())?)
 }
 

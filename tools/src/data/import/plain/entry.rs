@@ -1,0 +1,250 @@
+//! The lines of the plain format, and the checks that need only one line. `docs/format/plain.md` describes the fields.
+//!
+//! Invariant: an entry is valid only if parsing it recorded no problem in its [`Fields`].
+
+use fanout::service::rules;
+use fanout::{Limits, RequestError};
+use sequencer::Level;
+use sequencer::state::ExternalIdRow;
+
+use super::attachments::Attachments;
+use super::fields::{Fields, Names, excerpt, flag, id, integer, text};
+use crate::data::import::merge::model::Attachment;
+
+const CONVERSATION: Names = &["conversation", "conversation_id"];
+const USER: Names = &["user", "user_id"];
+const MESSAGE: Names = &["message", "message_id"];
+
+/// One line of the input. Times are in milliseconds since 1970.
+pub enum Entry {
+    Message(Message),
+    User {
+        id: String,
+        name: Option<String>,
+        hash: Option<String>,
+        nickname: Option<String>,
+        external_id: Option<String>,
+    },
+    Conversation {
+        id: String,
+        title: Option<String>,
+        is_direct: Option<bool>,
+        created: Option<u64>,
+    },
+    Member {
+        conversation: String,
+        user: String,
+        role: &'static str,
+        joined: Option<u64>,
+        left: Option<u64>,
+    },
+    Contact {
+        user: String,
+        peer: String,
+        is_block: bool,
+    },
+    Reaction {
+        conversation: Option<String>,
+        message: String,
+        user: String,
+        reaction: String,
+    },
+    Read {
+        conversation: Option<String>,
+        message: Option<String>,
+        user: String,
+        time: Option<u64>,
+    },
+    Files {
+        conversation: Option<String>,
+        message: String,
+        files: Vec<Attachment>,
+    },
+}
+
+pub struct Message {
+    pub conversation: String,
+    pub id: Option<String>,
+    pub sender: String,
+    pub recipient: Option<String>,
+    pub time: Option<u64>,
+    pub index: Option<i64>,
+    pub text: String,
+    pub reply_to: Option<String>,
+    pub files: Vec<Attachment>,
+}
+
+/// A parser of one row.
+pub struct Parser<'a> {
+    pub fields: &'a mut Fields,
+    pub limits: &'a Limits,
+    pub attachments: &'a Attachments<'a>,
+}
+
+impl Parser<'_> {
+    /// Returns `None` if the row has problems.
+    pub fn parse(mut self) -> Option<Entry> {
+        let kind = self.fields.optional(&["type"], |kind| Ok(kind.to_ascii_lowercase()));
+        let entry = match kind.as_deref().unwrap_or("message") {
+            "message" => self.message(),
+            "user" => self.user(),
+            "conversation" => self.conversation(),
+            "member" => self.member(),
+            "friend" => self.contact(&["friend", "friend_id", "peer"], false),
+            "block" => self.contact(&["blocked", "blocked_id", "peer"], true),
+            "reaction" => self.reaction(),
+            "read" => self.read(),
+            "file" => self.files_of_message(),
+            other => {
+                let known = "message, user, conversation, member, friend, block, reaction, read or file";
+                return self.fields.check("type", Err(format!("{} is not {known}", excerpt(other))));
+            }
+        };
+        self.fields.problems.is_empty().then_some(entry)
+    }
+
+    fn message(&mut self) -> Entry {
+        let sender = self.fields.required(&["sender", "sender_id"], id);
+        let recipient = self.fields.optional(&["recipient", "recipient_id"], id);
+        self.fields.ensure(recipient.as_ref() != Some(&sender), "the sender is also the recipient");
+        let conversation = match &recipient {
+            // No id in the input has a tab.
+            Some(peer) => (self.fields.optional(CONVERSATION, id))
+                .unwrap_or_else(|| format!("{}\t{}", peer.min(&sender), peer.max(&sender))),
+            None => self.fields.required(CONVERSATION, id),
+        };
+        let files = self.files();
+        Entry::Message(Message {
+            conversation,
+            sender,
+            recipient,
+            text: self.message_text(!files.is_empty()),
+            id: self.fields.optional(&["id", "message_id"], id),
+            time: self.fields.time(&["sent_at", "created_at", "timestamp", "time"]),
+            index: self.fields.optional(&["index"], integer),
+            reply_to: self.fields.optional(&["reply_to", "reply_to_id"], id),
+            files,
+        })
+    }
+
+    fn message_text(&mut self, has_files: bool) -> String {
+        let text = self.fields.verbatim("text");
+        self.fields.ensure(text.is_some() || has_files, "text is missing");
+        let text = text.unwrap_or_default();
+        self.fields.check("text", check_size(&text, self.limits.text_bytes, "text_bytes"));
+        text
+    }
+
+    fn user(&mut self) -> Entry {
+        let name = self.fields.optional(&["username", "name"], text);
+        let given = self.fields.optional(&["user", "user_id", "id"], id);
+        let id = given.or_else(|| self.fields.check("name", id(name.as_ref()?)));
+        self.fields.ensure(id.is_some(), "id is missing");
+        let nickname = |nickname: &str| {
+            check_size(nickname, self.limits.profile_bytes, "profile_bytes")?;
+            rules::check_profile_nickname(nickname).map_err(|error| cause(&error, "nickname"))?;
+            text(nickname)
+        };
+        Entry::User {
+            id: id.unwrap_or_default(),
+            name,
+            hash: self.fields.optional(&["password_hash", "password_phc"], password_hash),
+            nickname: self.fields.optional(&["nickname", "display_name"], nickname),
+            external_id: self.fields.optional(&["external_id"], external_id),
+        }
+    }
+
+    fn conversation(&mut self) -> Entry {
+        let is_direct = self.fields.optional(&["direct", "is_direct"], flag);
+        let title = |title: &str| rules::check_title(title, self.limits).map_err(|it| cause(&it, "")).and(text(title));
+        Entry::Conversation {
+            id: self.fields.required(&["conversation", "conversation_id", "id"], id),
+            // A 1:1 has no name, so one that is given is reported as ignored.
+            title: if is_direct == Some(true) { None } else { self.fields.optional(&["name", "title"], title) },
+            is_direct,
+            created: self.fields.time(&["created_at"]),
+        }
+    }
+
+    fn member(&mut self) -> Entry {
+        let (joined, left) = (self.fields.time(&["joined_at"]), self.fields.time(&["left_at"]));
+        self.fields.ensure(left.is_none() || joined <= left, "left_at is before joined_at");
+        Entry::Member {
+            conversation: self.fields.required(CONVERSATION, id),
+            user: self.fields.required(USER, id),
+            role: self.fields.optional(&["role"], role).unwrap_or("member"),
+            joined,
+            left,
+        }
+    }
+
+    fn contact(&mut self, peer: Names, is_block: bool) -> Entry {
+        let (mut user, mut peer) = (self.fields.required(USER, id), self.fields.required(peer, id));
+        self.fields.ensure(user != peer, "users cannot befriend or block themselves");
+        if !is_block && user > peer {
+            std::mem::swap(&mut user, &mut peer);
+        }
+        Entry::Contact { user, peer, is_block }
+    }
+
+    fn reaction(&mut self) -> Entry {
+        let reaction = |text: &str| rules::normalize_reaction(text, self.limits).map_err(|it| cause(&it, "reaction"));
+        Entry::Reaction {
+            conversation: self.fields.optional(CONVERSATION, id),
+            message: self.fields.required(MESSAGE, id),
+            user: self.fields.required(USER, id),
+            reaction: self.fields.required(&["reaction", "emoji"], reaction),
+        }
+    }
+
+    fn read(&mut self) -> Entry {
+        let (conversation, message) = (self.fields.optional(CONVERSATION, id), self.fields.optional(MESSAGE, id));
+        self.fields.ensure(conversation.is_some() || message.is_some(), "conversation is missing");
+        let time = if message.is_none() { self.fields.time(&["read_at"]) } else { None };
+        Entry::Read { conversation, message, user: self.fields.required(USER, id), time }
+    }
+
+    fn files_of_message(&mut self) -> Entry {
+        let files = self.files();
+        self.fields.ensure(!files.is_empty(), "file is missing");
+        let conversation = self.fields.optional(CONVERSATION, id);
+        Entry::Files { conversation, message: self.fields.required(MESSAGE, id), files }
+    }
+
+    fn files(&mut self) -> Vec<Attachment> {
+        let paths = [self.fields.list("file"), self.fields.list("files")].concat();
+        let (name, mime) = match paths.len() {
+            1 => (self.fields.optional(&["file_name"], text), self.fields.optional(&["file_type"], text)),
+            _ => (None, None),
+        };
+        let find = |path: &String| self.attachments.find(path.trim(), name.as_deref(), mime.as_deref());
+        paths.iter().filter_map(|path| self.fields.check("file", find(path))).collect()
+    }
+}
+
+fn role(text: &str) -> Result<&'static str, String> {
+    let known = ["owner", "admin", "member"].into_iter().find(|role| role.eq_ignore_ascii_case(text));
+    known.ok_or_else(|| format!("{} is not owner, admin or member", excerpt(text)))
+}
+
+fn password_hash(hash: &str) -> Result<String, String> {
+    rules::check_imported_hash(hash, Level::NEWEST).map_err(|error| cause(&error, "password_phc")).and(text(hash))
+}
+
+/// Checks an external id like any other, but keeps its spelling, by which a backend will look it up.
+fn external_id(given: &str) -> Result<String, String> {
+    const { assert!(super::fields::ID_BYTES_MAX <= ExternalIdRow::BYTES_MAX) };
+    id(given).and(text(given))
+}
+
+fn check_size(text: &str, bytes_max: u64, limit: &str) -> Result<(), String> {
+    match text.len() as u64 {
+        bytes if bytes > bytes_max => Err(format!("has {bytes} bytes, but limits.{limit} is {bytes_max}")),
+        _ => Ok(()),
+    }
+}
+
+/// Returns a service's error without the protocol field that it begins with.
+fn cause(error: &RequestError, field: &str) -> String {
+    error.message.strip_prefix(field).unwrap_or(&error.message).trim_start_matches([':', ' ']).to_owned()
+}

@@ -1,0 +1,277 @@
+//! Orders the staged messages, checks the lines against each other, and adds what the input only implies.
+//!
+//! Invariants: a row is removed only if it repeats another or is recorded as a problem. Every statement sorts or uses
+//! an index, so the time is O(n log n) whatever the sizes of the conversations.
+
+use fanout::extras::MEDIA_MAX;
+use rusqlite::{Connection, Result};
+use sequencer::state::Changed;
+
+use crate::common::progress::Progress;
+
+/// The tables whose rows belong to a conversation.
+const CONVERSATION_TABLES: [&str; 5] = ["messages", "members", "reactions", "reads", "files"];
+
+/// Runs every step, after which the tables are consistent.
+pub fn resolve(db: &Connection) -> Result<()> {
+    let steps = [
+        sort_messages,
+        resolve_repeated_messages,
+        resolve_repeated_definitions,
+        resolve_references,
+        check_files,
+        check_reactions,
+        add_conversations,
+        add_members,
+        check_conversations,
+        add_users,
+    ];
+    let progress = Progress::begin("checked", steps.len() as u64);
+    steps.into_iter().try_for_each(|step| step(db).map(|()| progress.add(1)))
+}
+
+/// Warns about references that only the destination can resolve. An import reports those that it cannot.
+pub fn warn_about_unknown_messages(db: &Connection) -> Result<()> {
+    let references = [
+        ("messages", "reply_to", "AND m.rowid < r.rowid", "quote"),
+        ("reactions", "message", "", "reaction"),
+        ("reads", "message", "", "read position"),
+    ];
+    references.into_iter().try_for_each(|(table, column, is_earlier, what)| {
+        db.execute_batch(&format!(
+            "INSERT INTO warnings
+             SELECT line, '{column}: the conversation has no earlier message ' || json_quote({column})
+                 || '; the {what} will be left out, unless that message is already imported'
+             FROM {table} r WHERE {column} NOT NULL AND NOT EXISTS
+                 (SELECT 1 FROM messages m WHERE m.id = r.{column} AND m.conversation = r.conversation {is_earlier})"
+        ))
+    })
+}
+
+/// Sorts by index if every message of the conversation has one, and then by time. A message without a time follows the
+/// messages above it.
+fn sort_messages(db: &Connection) -> Result<()> {
+    db.execute_batch(
+        "CREATE TABLE mixed AS
+         SELECT conversation, count(time) % count(*) AS has_some_times, count(position) % count(*) AS has_some_positions
+         FROM unsorted GROUP BY conversation HAVING has_some_times OR has_some_positions;
+
+         UPDATE unsorted SET position = NULL
+         WHERE conversation IN (SELECT conversation FROM mixed WHERE has_some_positions);
+
+         UPDATE unsorted SET sort_time = above.latest FROM (
+             SELECT rowid AS row, max(time) OVER (PARTITION BY conversation ORDER BY rowid) AS latest
+             FROM unsorted WHERE conversation IN (SELECT conversation FROM mixed WHERE has_some_times)
+         ) above WHERE unsorted.rowid = above.row AND time IS NULL;
+
+         INSERT INTO messages SELECT line, conversation, id, has_id, sender, recipient, time, reply_to, text, rowid, 0
+         FROM unsorted ORDER BY conversation, position, sort_time, tiebreak NULLS LAST, rowid;
+
+         DROP TABLE unsorted;
+         CREATE INDEX messages_by_id ON messages (id, conversation);
+         CREATE INDEX messages_in_order ON messages (conversation);",
+    )
+}
+
+/// Keeps one of the lines with the same id, as a join with a table of files repeats them. Equal lines without ids are
+/// separate messages.
+fn resolve_repeated_messages(db: &Connection) -> Result<()> {
+    db.execute_batch(
+        "CREATE TABLE repeats AS
+         SELECT m.rowid AS row, serial, has_id,
+             first_value(m.rowid) OVER same AS original, row_number() OVER same - 1 AS number
+         FROM (SELECT id, conversation FROM messages GROUP BY id, conversation HAVING count(*) > 1)
+         CROSS JOIN messages m USING (id, conversation)
+         WINDOW same AS (PARTITION BY id, conversation ORDER BY serial);
+         CREATE INDEX repeats_by_serial ON repeats (serial);
+
+         UPDATE messages SET occurrence = number FROM repeats WHERE messages.rowid = row AND NOT repeats.has_id;",
+    )?;
+    refuse(
+        db,
+        "messages",
+        "SELECT row, 'an earlier line has a different message with the id ' || json_quote(m.id)
+         FROM repeats r CROSS JOIN messages m ON m.rowid = row CROSS JOIN messages o ON o.rowid = original
+         WHERE r.has_id AND (m.sender, m.time, m.text, m.reply_to) IS NOT (o.sender, o.time, o.text, o.reply_to)",
+    )?;
+    db.execute_batch(
+        "DELETE FROM files WHERE owner IN (SELECT serial FROM repeats WHERE row IN (SELECT row FROM refused));
+         DELETE FROM messages WHERE rowid IN (SELECT row FROM repeats WHERE has_id AND number > 0);",
+    )
+}
+
+fn resolve_repeated_definitions(db: &Connection) -> Result<()> {
+    drop_repeats(db, "users", "id, name, hash, nickname, external_id")?;
+    drop_repeats(db, "conversations", "id, title, is_direct, created")?;
+    drop_repeats(db, "members", "conversation, user, role, joined_at, left_at")?;
+    drop_repeats(db, "contacts", "user, peer, is_block")?;
+    refuse_beyond(db, "users", "id", 1, "an earlier line has a different user with this id")?;
+    refuse_beyond(db, "users", "ifnull(external_id, rowid)", 1, "an earlier user has the same external_id")?;
+    refuse_beyond(db, "conversations", "id", 1, "an earlier line has a different conversation with this id")?;
+    refuse_beyond(
+        db,
+        "members",
+        "conversation, user, joined_at",
+        1,
+        "an earlier line gives this member another role or left_at",
+    )?;
+    db.execute_batch(
+        "CREATE UNIQUE INDEX users_by_id ON users (id);
+         CREATE UNIQUE INDEX conversations_by_id ON conversations (id);
+         CREATE INDEX members_by_user ON members (conversation, user);",
+    )
+}
+
+/// Finds the conversation of each line that names only a message.
+fn resolve_references(db: &Connection) -> Result<()> {
+    for table in ["reactions", "reads", "files"] {
+        db.execute_batch(&format!(
+            "UPDATE {table} SET conversation = (SELECT conversation FROM messages WHERE id = message)
+             WHERE conversation IS NULL AND (SELECT 1 FROM messages WHERE id = message LIMIT 1 OFFSET 1) IS NULL;
+             CREATE INDEX {table}_by_message ON {table} (conversation, message);"
+        ))?;
+        let unresolved = format!(
+            "SELECT rowid, 'conversation is missing, and ' || iif(EXISTS (SELECT 1 FROM messages WHERE id = message),
+                 'several conversations have a', 'the input has no') || ' message ' || json_quote(message)
+             FROM {table} WHERE conversation IS NULL"
+        );
+        refuse(db, table, &unresolved)?;
+    }
+    Ok(())
+}
+
+fn check_files(db: &Connection) -> Result<()> {
+    refuse(
+        db,
+        "files",
+        "SELECT rowid, 'the input has no message ' || json_quote(message) || ' to attach the file to' FROM files f
+         WHERE NOT EXISTS (SELECT 1 FROM messages m WHERE m.id = f.message AND m.conversation = f.conversation)",
+    )?;
+    db.execute_batch(
+        "UPDATE files SET occurrence = number FROM repeats WHERE owner = serial AND NOT has_id;
+         CREATE INDEX files_by_occurrence ON files (conversation, message, occurrence);",
+    )?;
+    drop_repeats(db, "files", "conversation, message, occurrence, path, name")?;
+    let cause = format!("a file beyond the {MEDIA_MAX} that a message can have");
+    refuse_beyond(db, "files", "conversation, message, occurrence", MEDIA_MAX, &cause)
+}
+
+fn check_reactions(db: &Connection) -> Result<()> {
+    // The server ignores the selector that makes a character an emoji.
+    let (same, most) = ("conversation, message, replace(reaction, char(0xfe0f), '')", Changed::REACTIONS_MAX);
+    drop_repeats(db, "reactions", &format!("{same}, user"))?;
+    let excess = format!(
+        "SELECT row, 'the message already has {most} different reactions' FROM (
+             SELECT row, dense_rank() OVER (PARTITION BY conversation, message ORDER BY earliest) AS number
+             FROM (SELECT rowid AS row, *, min(rowid) OVER (PARTITION BY {same}) AS earliest FROM reactions)
+         ) WHERE number > {most}"
+    );
+    refuse(db, "reactions", &excess)
+}
+
+/// Adds the conversations that have no line. One is a 1:1 if a message has a recipient.
+fn add_conversations(db: &Connection) -> Result<()> {
+    db.execute_batch(
+        "INSERT INTO participants
+         SELECT min(line), conversation, user, max(is_listed), max(is_sender), min(time) FROM (
+             SELECT line, conversation, sender AS user, 0 AS is_listed, 1 AS is_sender, time FROM messages
+             UNION ALL SELECT line, conversation, recipient, 0, 0, NULL FROM messages WHERE recipient NOT NULL
+             UNION ALL SELECT line, conversation, user, 1, 0, NULL FROM members
+             UNION ALL SELECT line, conversation, user, 0, 0, NULL FROM reactions
+             UNION ALL SELECT line, conversation, user, 0, 0, NULL FROM reads
+         ) GROUP BY conversation, user;
+         CREATE INDEX participants_by_user ON participants (conversation, user);
+
+         INSERT OR IGNORE INTO conversations (line, id) SELECT min(line), conversation FROM participants GROUP BY 2;
+         UPDATE conversations SET is_direct = id IN (SELECT conversation FROM messages WHERE recipient NOT NULL)
+         WHERE is_direct IS NULL;",
+    )?;
+    refuse(
+        db,
+        "messages",
+        "SELECT rowid, 'the message has a recipient, but its conversation is a group' FROM messages
+         WHERE recipient NOT NULL AND conversation IN (SELECT id FROM conversations WHERE NOT is_direct)",
+    )
+}
+
+/// Makes every participant a member, unless the group has member lines. A sender whom those omit has left the group, and
+/// must not gain access to it again.
+fn add_members(db: &Connection) -> Result<()> {
+    db.execute_batch(
+        "CREATE TABLE listed AS SELECT id FROM conversations WHERE NOT is_direct AND id IN (SELECT conversation FROM members);
+
+         INSERT INTO warnings SELECT line, 'the sender ' || json_quote(user) || ' has no member line for '
+             || json_quote(conversation) || '; the messages are kept, but the sender does not join'
+         FROM participants WHERE is_sender AND NOT is_listed AND conversation IN listed;
+
+         INSERT INTO members SELECT line, conversation, user, 'member', NULL, NULL FROM participants
+         WHERE NOT is_listed AND conversation NOT IN listed;
+
+         INSERT INTO warnings SELECT line, 'a group has only one owner, so this one becomes an admin' FROM (
+             SELECT line, row_number() OVER (PARTITION BY conversation ORDER BY line, user) AS number FROM members
+             WHERE role = 'owner' AND left_at IS NULL AND conversation IN listed
+         ) WHERE number > 1;",
+    )?;
+    refuse(
+        db,
+        "reads",
+        "SELECT rowid, 'the user ' || json_quote(user) || ' is not a member of ' || json_quote(conversation) FROM reads r
+         WHERE NOT EXISTS (SELECT 1 FROM members m WHERE m.conversation = r.conversation AND m.user = r.user)",
+    )
+}
+
+/// Refuses the conversations that cannot exist, with all their lines.
+fn check_conversations(db: &Connection) -> Result<()> {
+    db.execute_batch(
+        "CREATE TABLE impossible (conversation PRIMARY KEY, cause);
+         INSERT INTO impossible SELECT id, 'the 1:1 ' || json_quote(id) || ' needs 2 users, but its lines name ' || users
+         FROM (SELECT *, (SELECT count(*) FROM participants WHERE conversation = id) AS users FROM conversations)
+         WHERE is_direct AND users != 2;
+         INSERT INTO impossible SELECT id, 'the group ' || json_quote(id) || ' has no current member who could own it'
+         FROM conversations WHERE NOT is_direct AND id NOT IN (SELECT conversation FROM members WHERE left_at IS NULL);",
+    )?;
+    refuse(
+        db,
+        "conversations",
+        "SELECT c.rowid, cause FROM impossible CROSS JOIN conversations c ON id = conversation",
+    )?;
+    CONVERSATION_TABLES.into_iter().try_for_each(|table| {
+        refuse(db, table, &format!("SELECT t.rowid, cause FROM impossible CROSS JOIN {table} t USING (conversation)"))
+    })?;
+    // A line that implied a conversation or a member is reported once.
+    drop_repeats(db, "problems", "line, iif(cause IN (SELECT cause FROM impossible), cause, rowid)")
+}
+
+/// Adds the users that have no line.
+fn add_users(db: &Connection) -> Result<()> {
+    db.execute_batch(
+        "INSERT OR IGNORE INTO users (line, id) SELECT min(line), user FROM (
+             SELECT line, user FROM participants WHERE conversation IN (SELECT id FROM conversations)
+             UNION ALL SELECT line, user FROM contacts
+             UNION ALL SELECT line, peer FROM contacts
+         ) GROUP BY user ORDER BY 1, 2",
+    )
+}
+
+/// Keeps the first of the rows that are equal in `columns`.
+fn drop_repeats(db: &Connection, table: &str, columns: &str) -> Result<()> {
+    db.execute_batch(&format!(
+        "DELETE FROM {table} WHERE rowid NOT IN (SELECT min(rowid) FROM {table} GROUP BY {columns})"
+    ))
+}
+
+/// Refuses all but the first `most` of the rows that are equal in `columns`.
+fn refuse_beyond(db: &Connection, table: &str, columns: &str, most: usize, cause: &str) -> Result<()> {
+    let numbered = format!("SELECT rowid AS row, row_number() OVER (PARTITION BY {columns} ORDER BY rowid) AS number");
+    refuse(db, table, &format!("SELECT row, '{cause}' FROM ({numbered} FROM {table}) WHERE number > {most}"))
+}
+
+/// Turns rows into problems. The query returns the rowid and the cause of each.
+fn refuse(db: &Connection, table: &str, query: &str) -> Result<()> {
+    db.execute_batch(&format!(
+        "DELETE FROM refused;
+         INSERT INTO refused {query};
+         INSERT INTO problems SELECT line, cause FROM refused CROSS JOIN {table} t ON t.rowid = row;
+         DELETE FROM {table} WHERE rowid IN (SELECT row FROM refused);"
+    ))
+}

@@ -1,0 +1,177 @@
+//! Loads the input into a temporary SQLite database, which sorts and joins it in bounded memory.
+//!
+//! Invariants: SQLite unlinks its temporary files as it creates them, so a killed import leaves none. A row with a problem
+//! adds only that problem.
+
+use std::collections::BTreeMap;
+use std::collections::hash_map::{self, HashMap};
+use std::os::unix::ffi::OsStrExt;
+
+use anyhow::Context;
+use gateway::config::Config;
+use logstore::id::TimeMs;
+use rusqlite::{Connection, Statement, ToSql, params};
+
+use super::attachments::Attachments;
+use super::entry::{Entry, Message, Parser};
+use super::fields::{Fields, excerpt};
+use super::inputs::{Input, Inputs};
+use super::read::{Cells, read_rows};
+use crate::common::time::now_ms;
+use crate::data::import::merge::model::Attachment;
+use crate::data::import::progress_reader;
+
+/// Maximum number of ignored fields that are named for one file.
+const IGNORED_FIELDS_MAX: usize = 200;
+
+/// Creates an empty staging database.
+pub fn create() -> rusqlite::Result<Connection> {
+    let db = Connection::open("")?;
+    db.execute_batch(include_str!("schema.sql"))?;
+    Ok(db)
+}
+
+/// Loads every file, and returns the number of rows. Fails if a file cannot be read to its end.
+pub fn load(db: &Connection, inputs: &Inputs, config: &Config) -> anyhow::Result<u64> {
+    inputs.iter().map(|input| load_file(db, &input, config).with_context(|| input.name())).sum()
+}
+
+fn load_file(db: &Connection, input: &Input<'_>, config: &Config) -> anyhow::Result<u64> {
+    let mut loader = Loader {
+        tables: Tables { db, inserts: HashMap::new() },
+        config,
+        attachments: Attachments::new(input.files_dir(), config),
+        rows: 0,
+        ignored: BTreeMap::new(),
+        first_without_zone: None,
+    };
+    let (file, progress) = input.open()?;
+    let reader = progress_reader(&file, &progress);
+    let skipped = read_rows(reader, &mut |line, cells| loader.add_row(input.position(line), cells))?;
+    Ok(loader.finish(input.position(1), skipped)?)
+}
+
+/// A loader of one file.
+struct Loader<'a> {
+    tables: Tables<'a>,
+    config: &'a Config,
+    attachments: Attachments<'a>,
+    rows: u64,
+    /// The first line and the number of lines of each ignored field.
+    ignored: BTreeMap<String, (u64, u64)>,
+    first_without_zone: Option<u64>,
+}
+
+impl Loader<'_> {
+    fn add_row(&mut self, line: u64, cells: Cells) -> anyhow::Result<()> {
+        self.rows += 1;
+        let mut fields = match cells {
+            Ok(cells) if self.rows == 1 && matches!(&cells[..], [(name, _)] if name == "export") => {
+                anyhow::bail!("this is the output of `skein export`; import it without --from plain")
+            }
+            Ok(cells) => Fields::new(cells, TimeMs(now_ms())),
+            Err(cause) => return Ok(self.tables.insert("problems", params![line, cause])?),
+        };
+        let parser = Parser { fields: &mut fields, limits: &self.config.limits, attachments: &self.attachments };
+        let Some(entry) = parser.parse() else {
+            return Ok(self.tables.insert("problems", params![line, fields.problems.join("; ")])?);
+        };
+        if fields.has_assumed_utc {
+            self.first_without_zone.get_or_insert(line);
+        }
+        for name in fields.ignored().map(|name| excerpt(&name)) {
+            if self.ignored.len() < IGNORED_FIELDS_MAX || self.ignored.contains_key(&name) {
+                self.ignored.entry(name).or_insert((line, 0)).1 += 1;
+            }
+        }
+        Ok(self.tables.add(line, entry)?)
+    }
+
+    /// Records the warnings about the whole file, and returns its number of rows.
+    fn finish(mut self, first_line: u64, skipped_lines: usize) -> rusqlite::Result<u64> {
+        let mut warn = |line: u64, cause: &str| self.tables.insert("warnings", params![line, cause]);
+        if self.rows == 0 {
+            warn(first_line, "the file has no rows")?;
+        }
+        if skipped_lines > 0 {
+            warn(first_line, "the text above the header row is ignored")?;
+        }
+        if let Some(line) = self.first_without_zone {
+            warn(line, "times without a zone are read as UTC")?;
+        }
+        for (name, (line, count)) in self.ignored {
+            warn(line, &format!("the field {name} is not imported (rows that have it: {count})"))?;
+        }
+        Ok(self.rows)
+    }
+}
+
+/// The tables of `schema.sql`, each with its prepared `INSERT`.
+struct Tables<'a> {
+    db: &'a Connection,
+    inserts: HashMap<&'static str, Statement<'a>>,
+}
+
+impl Tables<'_> {
+    fn add(&mut self, line: u64, entry: Entry) -> rusqlite::Result<()> {
+        match entry {
+            Entry::Message(message) => self.add_message(line, &message),
+            Entry::User { id, name, hash, nickname, external_id } => {
+                self.insert("users", params![line, id, name, hash, nickname, external_id])
+            }
+            Entry::Conversation { id, title, is_direct, created } => {
+                self.insert("conversations", params![line, id, title, is_direct, created])
+            }
+            Entry::Member { conversation, user, role, joined, left } => {
+                self.insert("members", params![line, conversation, user, role, joined, left])
+            }
+            Entry::Contact { user, peer, is_block } => self.insert("contacts", params![line, user, peer, is_block]),
+            Entry::Reaction { conversation, message, user, reaction } => {
+                self.insert("reactions", params![line, conversation, message, user, reaction])
+            }
+            Entry::Read { conversation, message, user, time } => {
+                self.insert("reads", params![line, conversation, message, user, time])
+            }
+            Entry::Files { conversation, message, files } => {
+                self.add_files(line, conversation.as_ref(), &message, None, &files)
+            }
+        }
+    }
+
+    fn add_message(&mut self, line: u64, message: &Message) -> rusqlite::Result<()> {
+        let Message { conversation, id, sender, recipient, time, index, text, reply_to, files } = message;
+        let tiebreak = time.and(index.or_else(|| id.as_ref()?.parse().ok()));
+        let (has_id, id) = (id.is_some(), id.clone().unwrap_or_else(|| super::key::id_from_content(message)));
+        let row =
+            params![line, conversation, id, has_id, sender, recipient, time, reply_to, text, index, time, tiebreak];
+        self.insert("unsorted", row)?;
+        self.add_files(line, Some(conversation), &id, Some(self.db.last_insert_rowid()), files)
+    }
+
+    fn add_files(
+        &mut self,
+        line: u64,
+        conversation: Option<&String>,
+        message: &str,
+        owner: Option<i64>,
+        files: &[Attachment],
+    ) -> rusqlite::Result<()> {
+        files.iter().try_for_each(|Attachment { path, name, mime }| {
+            self.insert(
+                "files",
+                params![line, conversation, message, path.as_os_str().as_bytes(), name, mime, owner, 0],
+            )
+        })
+    }
+
+    fn insert(&mut self, table: &'static str, values: &[&dyn ToSql]) -> rusqlite::Result<()> {
+        let statement = match self.inserts.entry(table) {
+            hash_map::Entry::Occupied(known) => known.into_mut(),
+            hash_map::Entry::Vacant(free) => {
+                let placeholders = vec!["?"; values.len()].join(", ");
+                free.insert(self.db.prepare(&format!("INSERT INTO {table} VALUES ({placeholders})"))?)
+            }
+        };
+        statement.execute(values).map(drop)
+    }
+}

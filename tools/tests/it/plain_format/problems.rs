@@ -1,0 +1,114 @@
+//! Every problem is reported with its line and cause, and changes nothing.
+
+use super::{column, import, messages};
+use crate::support::test_node::{CommandOutput, TestNode};
+
+fn no_server() -> TestNode {
+    TestNode::unstarted(tempfile::tempdir().unwrap())
+}
+
+/// Checks a dry run of lines that each have the given problem, or none if it is empty.
+fn assert_problems(node: &TestNode, lines: &[(&str, &str)]) -> CommandOutput {
+    let input: String = lines.iter().map(|(line, _)| format!("{line}\n")).collect();
+    let stderr = import(node, &input, &["--dry-run"]).ended_with(1).stderr_text();
+    for ((_, cause), number) in lines.iter().zip(1..) {
+        let prefix = format!("skein: standard input: line {number}: ");
+        let found: Vec<&str> = stderr.lines().filter_map(|line| line.strip_prefix(&prefix)).collect();
+        let is_right = found.len() == usize::from(!cause.is_empty()) && found.iter().all(|it| it.contains(cause));
+        assert!(is_right, "line {number}: expected {cause:?} in\n{stderr}");
+    }
+    let refused = import(node, &input, &[]).ended_with(1);
+    assert!(!node.data().exists());
+    refused
+}
+
+#[test]
+fn a_dry_run_finds_every_problem_in_json() {
+    let node = no_server();
+    let outside = tempfile::NamedTempFile::new().unwrap();
+    std::os::unix::fs::symlink(outside.path(), node.path("link")).unwrap();
+    std::fs::write(node.path("a.txt"), "a").unwrap();
+    let message = |more: &str| format!(r#"{{"conversation":"c","sender":"a",{more}}}"#);
+    let lines: &[(&str, &str)] = &[
+        (&message(r#""text":"","id":1"#), ""),
+        (r#"{"conversation":"c","sender":"a","text":"cut"#, "not closed"),
+        (&message(r#""text":"","id":1"#), ""),
+        (&message(r#""text":"other","id":1"#), "different message with the id \"1\""),
+        ("nonsense", "expected a JSON object"),
+        (r#"{"text":"x",}"#, "trailing comma"),
+        (r#"{"text":"x","sender":null}"#, "sender is missing; conversation is missing"),
+        (&message(r#""body":"x""#), "text is missing"),
+        (&message(r#""text":{}"#), "text: expected a string"),
+        (&message(&format!(r#""text":"{}""#, "x".repeat(16385))), "limits.text_bytes is 16384"),
+        (&message(r#""text":"","id":2,"id":3"#), "id is given twice"),
+        (&message(r#""text":"","id":123456789012345678901234"#), "too large to be exact"),
+        (&message(r#""text":"","sent_at":"01/02/2021 10:00""#), "is not a time"),
+        (&message(r#""text":"","sent_at":43525.4"#), "is not a time"),
+        (&message(r#""text":"","sent_at":"2999-01-01 00:00""#), "in the future"),
+        (&message(r#""file":"missing.png""#), "not found"),
+        (&message(r#""file":"link""#), "is outside"),
+        (&message(r#""file":"a.txt","file_type":"text""#), "not a media type"),
+        (r#"{"type":"file","conversation":"c","message":9,"file":"a.txt"}"#, "no message \"9\""),
+        (r#"{"type":"sticker"}"#, "\"sticker\" is not message"),
+        (r#"{"type":"user","id":"a","password_hash":"secret"}"#, "password_hash: is neither"),
+        (r#"{"type":"user","id":"b","external_id":1}"#, ""),
+        (r#"{"type":"user","id":"b","name":"Ben"}"#, "different user"),
+        (r#"{"type":"user","id":"d","external_id":1}"#, "same external_id"),
+        (r#"{"type":"friend","user":"a","friend":"a"}"#, "themselves"),
+        (r#"{"type":"member","conversation":"c","user":"a","role":"boss"}"#, "role: \"boss\""),
+        (r#"{"type":"conversation","id":"d","direct":"t"}"#, "needs 2 users"),
+        (r#"{"conversation":"d","sender":"a","text":"","id":1}"#, "needs 2 users"),
+        (r#"{"type":"conversation","id":"e"}"#, "no current member"),
+        (r#"{"type":"reaction","message":1,"user":"a","reaction":"x"}"#, "several conversations"),
+    ];
+    let refused = assert_problems(&node, lines).stderr_text();
+    assert!(refused.contains("27 problems, which --dry-run lists") && !refused.contains("secret"), "{refused}");
+}
+
+#[test]
+fn a_dry_run_finds_every_problem_in_csv() {
+    let mut lines = vec![
+        ("type,id,conversation,sender,text", ""),
+        (",1,c,a,\"two", ""),
+        ("lines\"", ""),
+        ("", ""),
+        (",2,c,a,one, two", "cell 6 has no column"),
+        (",3,c,a", "ends before the column text"),
+        (",4,c,a,\"say \\\"hi\\\"\"", "text follows a closing quote"),
+        (",1.23E+17,c,a,x", "rounded by a spreadsheet"),
+        ("type,message,user,reaction", ""),
+    ];
+    let reactions: Vec<String> = (0..32).map(|number| format!("reaction,1,a,r{number}")).collect();
+    lines.extend(reactions.iter().map(|line| (line.as_str(), "")));
+    lines.extend([("reaction,1,a,more", "32 different reactions"), ("reaction,1,b,r0", "")]);
+    assert_problems(&no_server(), &lines);
+}
+
+#[test]
+fn an_unreadable_file_stops_even_an_import_that_skips_invalid_lines() {
+    let node = no_server();
+    for (input, cause) in [
+        ("conversation,sender,text\nc,a,ok\nc,a,\"open\nc,a,lost\n", "line 3: a double quote is not closed"),
+        ("c,a,no header\n", "CSV whose header row has"),
+        ("", "no rows"),
+        ("{\"export\":{\"format\":1}}", "without --from plain"),
+    ] {
+        let refused = import(&node, input, &["--skip-invalid"]).ended_with(1);
+        assert!(refused.stderr_text().contains(cause) && !node.data().exists(), "{refused}");
+    }
+}
+
+#[test]
+fn a_skipped_line_is_reported_and_a_later_run_adds_it_whole() {
+    let node = TestNode::new();
+    let input = b"conversation,sender,text,file,mood\nc,ann,one,,glad\nc,ann,two,a.txt,\nc,ann,Zo\xeb,,\n";
+    let first = import(&node, input, &["--live", "--skip-invalid"]).done();
+    for report in ["left out: standard input: line 3: file", "line 4: not UTF-8", "\"mood\" is not imported"] {
+        assert!(first.stderr_text().contains(report), "{first}");
+    }
+    assert_eq!(first.json()[0]["left_out"], 2);
+    assert_eq!(column(&messages(&node, "ann", "c"), "kind"), ["text"]);
+    std::fs::write(node.path("a.txt"), "a").unwrap();
+    import(&node, input, &["--live", "--skip-invalid"]).done();
+    assert_eq!(column(&messages(&node, "ann", "c"), "kind"), ["text", "file"]);
+}
