@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, btree_map};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek};
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use logstore::id::{ConversationId, TimeMs, UserId};
@@ -19,6 +20,7 @@ use sequencer::state::{
 };
 use sequencer::store::Row;
 
+use super::left_out::drop_friendship;
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::read::Lines;
 use crate::data::jsonl::removed::strip_erased_user_content;
@@ -263,7 +265,13 @@ impl StateRowBuilder<'_, '_, '_> {
     fn add_account_row(&mut self, line: Line) -> anyhow::Result<()> {
         let Line::Account(account) = line else { return Ok(()) };
         let user = UserId(account.user.0);
-        Ok(self.content.row(ConversationId::system(user), &Key::User(user), &Row::User(account.row()))?)
+        let mut row = account.row();
+        for (peer, contact) in row.person.iter_mut().flat_map(|person| &mut Arc::make_mut(person).contacts) {
+            if !self.verified.accounts.contains(&peer.0) {
+                drop_friendship(contact);
+            }
+        }
+        Ok(self.content.row(ConversationId::system(user), &Key::User(user), &Row::User(row))?)
     }
 
     fn add_service_keys(&mut self, line: Line) -> anyhow::Result<()> {

@@ -37,6 +37,7 @@ use crate::data::backup::store::Store;
 use crate::data::jsonl::verify::VerifiedExportSummary;
 
 mod fill;
+mod left_out;
 mod live;
 mod merge;
 mod plain;
@@ -172,6 +173,9 @@ fn import_export(args: Args, globals: &GlobalOptions) -> Outcome {
     let name = args.path.display().to_string();
     let (mut input, verified) = source::verify_and_open_jsonl_input(&args.path)?;
     let erased = collect_erasures(&args)?;
+    if !args.abort {
+        left_out::warn_about_missing_parts(&verified);
+    }
     if args.live {
         let admin = AdminArgs { data_dir: args.data_dir, admin_key: args.admin_key };
         let target = live::Target { admin, globals, dry_run: args.dry_run };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use logstore::SegmentSet;
 use logstore::id::{ConversationId, MediaId, UserId};
-use sequencer::state::{Key, PushTokensRow};
+use sequencer::state::{AuditLog, Key, PushTokensRow};
 use sequencer::store::Row;
 
 use super::write::{ExportScope, scan_state_table};
@@ -23,6 +23,7 @@ pub fn warn_about_left_out(sets: &[Arc<SegmentSet>], selection: &ExportScope) ->
         kinds.extend([
             ("webhooks", webhooks.len(), format!("set them again with `skein webhook`: {}", webhooks.join(", "))),
             ("bots' webhooks", bots.len(), format!("their owners must set them again; bot ids: {}", bots.join(", "))),
+            ("audit log entries", count_audit_entries(sets)?, "save them with `skein audit`".to_owned()),
             ("sessions", count_sessions(sets)?, "users must sign in again".to_owned()),
             ("push tokens", count_push_tokens(sets)?, "devices must register again".to_owned()),
         ]);
@@ -49,6 +50,15 @@ fn metadata_names(sets: &[Arc<SegmentSet>], prefix: &str) -> anyhow::Result<Vec<
 fn count_uploads(sets: &[Arc<SegmentSet>]) -> anyhow::Result<usize> {
     sum_over_table(sets, &Key::Media(MediaId(0)), |_, row| match row {
         Row::Media(media) => usize::from(media.is_uploaded && media.owner != UserId(0)),
+        _ => 0,
+    })
+}
+
+fn count_audit_entries(sets: &[Arc<SegmentSet>]) -> anyhow::Result<usize> {
+    sum_over_table(sets, &Key::Conversation(ConversationId(0)), |key, row| match row {
+        Row::Conversation(log) if key == Key::Conversation(AuditLog::conversation()) => {
+            (log.last_seq.0 - log.floor().before.0.saturating_sub(1)) as usize
+        }
         _ => 0,
     })
 }

@@ -13,6 +13,7 @@ mod ban;
 pub mod changes;
 pub mod conversation;
 mod expired;
+mod inventory;
 mod left_out;
 pub mod line;
 mod member;

@@ -18,6 +18,7 @@ use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::{Conversation, Keep};
+use super::inventory::Inventory;
 use super::line::{End, FORMAT, Line};
 use super::member::{Member, Personal, is_draft};
 use super::paged::PagedVerifier;
@@ -49,6 +50,10 @@ pub struct VerifiedExportSummary {
     pub external_id_keys: BTreeMap<String, NameRow>,
     /// Whether an account has a bcrypt or PBKDF2 hash.
     pub has_foreign_hashes: bool,
+    /// The ids of all accounts.
+    pub accounts: HashSet<u64>,
+    /// The things that an import may have to leave out.
+    pub inventory: Inventory,
 }
 
 /// Verifies every line of an export. Calls the progress callback `step` once per line.
@@ -65,6 +70,7 @@ pub fn verify(input: impl BufRead, step: &mut dyn FnMut()) -> Result<VerifiedExp
         }
         verifier.verify_line(&line).map_err(|what| lines.bad(what))?;
         verifier.counted.count(&line);
+        verifier.inventory.count(&line);
     }
     Err(lines.bad("the end line is missing".into()))
 }
@@ -104,6 +110,7 @@ struct CurrentConversation {
 struct Verifier {
     part: ExportSection,
     counted: End,
+    inventory: Inventory,
     records_at: Option<u64>,
     head_hash: Option<blake3::Hash>,
     accounts: HashSet<u64>,
@@ -541,6 +548,8 @@ impl Verifier {
             members: groups.map(|(id, head)| (id, head.members)).collect(),
             external_id_keys: self.external_id_keys,
             has_foreign_hashes: self.has_foreign_hashes,
+            accounts: self.accounts,
+            inventory: self.inventory,
         })
     }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, LogIndex, SegmentOrdinal, SeqId, UserId};
+use logstore::segment::Item;
 use logstore::{SegmentSet, items_of, rows_of};
 use sequencer::state::{BanRow, ExternalIdRow, Key, PagedSeqs, ReportKey, ReportRow, SeqPage};
 use sequencer::store::Row;
@@ -78,7 +79,7 @@ pub fn write(
     writer.lines.finish()
 }
 
-/// Returns the members of the conversations selected for export, or `None` if everything is being exported.
+/// Returns the users of the conversations selected for export, or `None` if everything is being exported.
 fn selected_users(sets: &[Arc<SegmentSet>], selection: &ExportScope) -> anyhow::Result<Option<HashSet<UserId>>> {
     let ExportScope::Some(conversations) = selection else { return Ok(None) };
     let mut users = HashSet::new();
@@ -87,6 +88,15 @@ fn selected_users(sets: &[Arc<SegmentSet>], selection: &ExportScope) -> anyhow::
             && conversations.contains(&conversation)
         {
             users.insert(user);
+        }
+    }
+    // A plain import keeps the messages of senders who have never been members.
+    for item in items_of(sets)? {
+        if let Item::Record(record) = item?
+            && record.client_msg_id.is_imported()
+            && conversations.contains(&record.conversation)
+        {
+            users.insert(record.sender);
         }
     }
     Ok(Some(users))

@@ -8,9 +8,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
 use gateway::client::{Connection, IMPORT_BYTES_MAX, ImportPlace};
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use logstore::RecordKind;
-use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, ConversationName, SeqId, UserId};
 use sequencer::state::{ExternalIdRow, SKEW_MS};
 use sequencer::{Import, ImportId, Level};
 
@@ -39,6 +39,8 @@ const REPORTED_CONFLICTS_MAX: usize = 10;
 pub struct RemainingImport {
     /// The import progress of each conversation that is already in the cluster, fully or partly.
     standing: HashMap<ConversationId, ImportState>,
+    /// The accounts that the cluster has already.
+    pub accounts_there: HashSet<UserId>,
     /// Number of accounts to create.
     pub accounts_new: u64,
     /// Number of records to send.
@@ -101,7 +103,6 @@ pub async fn compare(
             anyhow::anyhow!("the input has timestamps in the future: the latest is {} ms", verified.time.0).into()
         );
     }
-    check_format_level(verified, connection).await?;
     input.rewind()?;
     let progress = Progress::begin("compared", verified.end.lines);
     let mut lines = Lines::new(BufReader::with_capacity(crate::data::import::BUFFER_BYTES, &*input));
@@ -114,17 +115,18 @@ pub async fn compare(
     asker.finish()
 }
 
-/// Refuses accounts that the cluster cannot serve yet. An older release would store their hashes without a check.
-async fn check_format_level(verified: &VerifiedExportSummary, connection: &Connection) -> Result<(), Failure> {
-    if !verified.has_foreign_hashes && verified.external_id_keys.is_empty() {
-        return Ok(());
-    }
-    if connection.upgrade_cluster(&[], true).await?.from >= Level::EIGHTH {
-        return Ok(());
-    }
-    Err(Failure::Refused(anyhow::anyhow!(
-        "nothing was changed: external ids, and bcrypt and PBKDF2 hashes, need format level 8; run `skein cluster upgrade`"
-    )))
+/// Refuses data that the cluster cannot serve yet. An older release would store foreign hashes without a check.
+pub fn check_format_level(verified: &VerifiedExportSummary, level: Level) -> Result<(), Failure> {
+    let needs = match () {
+        () if level < Level::EIGHTH && (verified.has_foreign_hashes || !verified.external_id_keys.is_empty()) => {
+            "external ids, and bcrypt and PBKDF2 hashes, need format level 8"
+        }
+        () if level < Level::TENTH && verified.inventory.has_plain_records => {
+            "the records of a plain import need format level 10"
+        }
+        () => return Ok(()),
+    };
+    Err(Failure::Refused(anyhow::anyhow!("nothing was changed: {needs}; run `skein cluster upgrade`")))
 }
 
 /// Queries the import progress of each conversation, ignoring conflicts.
@@ -227,7 +229,7 @@ impl<'a> ClusterComparer<'a> {
         let named = format!("record {} of conversation {}", record.seq, record.conversation);
         let is_creation = record.seq == 1 && RecordKind(record.kind) == RecordKind::MEMBERSHIP;
         if !is_creation
-            && !logstore::id::ClientMsgId(record.client_msg_id.0).is_imported()
+            && !ClientMsgId(record.client_msg_id.0).is_imported()
             && (record.client_msg_id.0 >> 80) as u64 > self.ahead
         {
             self.wrong.push(format!("{named}: the record's client_msg_id has a timestamp in the future"));
@@ -270,7 +272,7 @@ impl<'a> ClusterComparer<'a> {
         for account in &accounts {
             match there.get(&UserId(account.user.0)) {
                 None => self.plan.accounts_new += 1,
-                Some(name) if *name == account.name => {}
+                Some(name) if *name == account.name => drop(self.plan.accounts_there.insert(UserId(account.user.0))),
                 Some(name) => {
                     let what = format!("account {} ({}) is named {name} on the server", account.user, account.name);
                     self.wrong.push(what);

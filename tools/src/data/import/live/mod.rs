@@ -1,7 +1,7 @@
 //! `skein import --live`: imports an export into a running cluster, where its conversations must be empty or absent.
 //!
 //! ```text
-//! input --> verify --> compare --> accounts --> hidden conversations --> records --> reveal --> relations --> reports
+//! verify --> compare --> accounts --> hidden conversations --> records --> contacts --> reveal --> relations --> reports
 //! ```
 //!
 //! Invariants:
@@ -18,10 +18,13 @@ use std::io::{BufReader, Read, Seek};
 
 use anyhow::{Context, bail};
 use gateway::client::Connection;
-use sequencer::{Import, ImportId};
+use hashbrown::HashSet;
+use logstore::id::UserId;
+use sequencer::{Import, ImportId, Level};
 use serde::Serialize;
 
 use super::fill::Erased;
+use super::left_out::warn;
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{GlobalOptions, Printer, Row};
@@ -32,11 +35,12 @@ use crate::data::jsonl::read::Lines;
 use crate::data::jsonl::verify::VerifiedExportSummary;
 
 pub mod abort;
+mod accounts;
 mod compare;
 mod sender;
 mod steps;
 
-use compare::{RemainingImport, compare};
+use compare::{RemainingImport, check_format_level, compare};
 use sender::Sender;
 pub(super) use sender::encoded_import_len;
 
@@ -102,6 +106,8 @@ struct ImportSource<'a> {
     erased: &'a Erased,
     import: ImportId,
     plan: &'a RemainingImport,
+    /// The accounts that the cluster has deleted. `None` below format level 10, where contacts cannot be imported.
+    deleted: Option<HashSet<UserId>>,
 }
 
 /// Imports a verified input, without the bodies of erased messages.
@@ -115,9 +121,16 @@ pub fn run(
     let import = derive_import_id(verified)?;
     let summary = block_on(async {
         let connection = target.connect().await?;
+        let level = format_level(&connection).await?;
+        check_format_level(verified, level)?;
         let plan = compare(input, verified, import, &connection).await?;
+        warn_about_left_out(verified, &plan, level);
+        let (mut erased, mut deleted) = (erased.clone(), None);
+        if level >= Level::TENTH {
+            deleted = Some(accounts::find_removed(&connection, verified, &plan.accounts_there, &mut erased).await?);
+        }
         if !target.dry_run {
-            let source = ImportSource { verified, erased, import, plan: &plan };
+            let source = ImportSource { verified, erased: &erased, import, plan: &plan, deleted };
             send_import_commands(input, &source, &mut Sender::new(&connection)).await?;
         }
         Ok::<_, Failure>(LiveImportSummary {
@@ -132,6 +145,30 @@ pub fn run(
         })
     })?;
     printer.one(&summary)
+}
+
+/// Returns the cluster's format level. The first release does not know the request.
+pub(super) async fn format_level(connection: &Connection) -> Result<Level, Failure> {
+    match connection.upgrade_cluster(&[], true).await {
+        Err(error) if error.code() == Some(fanout::Code::UnknownOperation) => Ok(Level::FIRST),
+        planned => Ok(planned?.from),
+    }
+}
+
+fn warn_about_left_out(verified: &VerifiedExportSummary, plan: &RemainingImport, level: Level) {
+    let inventory = &verified.inventory;
+    warn("system logs", inventory.system_logs, "users do not see their earlier notifications");
+    warn("service keys", inventory.service_keys, "create them again");
+    warn("the numbers of reports", inventory.reports, "each report gets the next free number");
+    warn(
+        "the passwords and settings of existing accounts",
+        plan.accounts_there.len(),
+        "they keep those that they have",
+    );
+    if level < Level::TENTH {
+        let remedy = "a 1:1 that a block has closed stays closed; run `skein cluster upgrade`, and import again";
+        warn("friends and blocks", inventory.contacts, remedy);
+    }
 }
 
 /// Derives the import id from the input's hash, so that the same input has the same id.
@@ -160,6 +197,10 @@ async fn send_import_commands(
         sender.add(step).await?;
     }
     send_records(input, source, sender).await?;
+    if let Some(deleted) = &source.deleted {
+        send_command_per_line(input, source, sender, |line| accounts::contact_commands(line, source.verified, deleted))
+            .await?;
+    }
     // Send the final import command of each conversation. This makes the imported conversations visible. All
     // conversations on one shard become visible at the same time.
     let ends = steps::FinalSteps::new(source.import, source.verified, source.plan);
@@ -168,17 +209,17 @@ async fn send_import_commands(
     send_command_per_line(input, source, sender, |line| steps::report_to_command(line, source.erased)).await
 }
 
-/// Reads the input lines that precede the message records, and sends the import command, if any, that `step` returns
+/// Reads the input lines that precede the message records, and sends the import commands that `step` returns
 /// for each line.
-async fn send_command_per_line(
+async fn send_command_per_line<S: IntoIterator<Item = Import>>(
     input: &mut File,
     source: &ImportSource<'_>,
     sender: &mut Sender<'_>,
-    step: impl Fn(Line) -> Option<Import>,
+    step: impl Fn(Line) -> S,
 ) -> Result<(), Failure> {
     let mut lines = read_lines_before_records(input, source.verified)?;
     while let Some(line) = lines.next_line()? {
-        if let Some(step) = step(line) {
+        for step in step(line) {
             sender.add(step).await?;
         }
     }

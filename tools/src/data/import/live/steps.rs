@@ -112,8 +112,7 @@ fn account_commands(account: Account) -> Vec<Import> {
     [Import::Account { user, row: without_contacts(account.row()) }].into_iter().chain(key).chain(id).collect()
 }
 
-/// Removes the contacts from a user row, for two reasons. They might be too large for one request, and a running
-/// cluster maintains its own relations between users.
+/// Removes the contacts from a user row. They may be too many for one request, so each gets its own command.
 fn without_contacts(mut row: UserRow) -> UserRow {
     if let Some(person) = &mut row.person {
         Arc::make_mut(person).contacts.clear();

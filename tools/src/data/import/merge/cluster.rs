@@ -18,7 +18,7 @@ use crate::common::admin::{AdminArgs, connect_with};
 use crate::common::connect::connect_options;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::data::import::live::encoded_import_len;
+use crate::data::import::live::{encoded_import_len, format_level};
 
 /// How long the import goes on without progress. It outlasts an election.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -37,7 +37,7 @@ pub struct Cluster {
 impl Cluster {
     pub async fn connect(admin: AdminArgs, globals: GlobalOptions) -> Result<Cluster, Failure> {
         let connection = connect(&admin, &globals).await?;
-        if connection.upgrade_cluster(&[], true).await?.from < Level::TENTH {
+        if format_level(&connection).await? < Level::TENTH {
             return Err(Failure::Refused(anyhow!(
                 "nothing was changed: a plain import needs format level 10; run `skein cluster upgrade` on the running cluster"
             )));

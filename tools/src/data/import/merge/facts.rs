@@ -36,21 +36,21 @@ impl Fact {
 pub async fn write_details(context: &mut Context, users: &[(&User, UserId)]) -> Outcome {
     let mut facts = Vec::new();
     for &(User { line, id, password_hash, nickname, external_id, .. }, user) in users {
-        let fact = |kind, what, first| Fact::new(*line, what, Marker::new(kind, &[id]), user, first);
+        // The marker depends on the value, so that one that has changed since an earlier run is reported.
+        let fact =
+            |kind, value: &str, what, first| Fact::new(*line, what, Marker::new(kind, &[id, value]), user, first);
         if !password_hash.is_empty() {
             let step = PlainStep::Password { user, password_phc: password_hash.clone() };
-            // The marker depends on the hash, so that a password that has changed since an earlier run is reported.
-            let marker = Marker::new("password", &[id, password_hash]);
-            facts.push(Fact::new(*line, "a password", marker, user, Import::Plain(step)));
+            facts.push(fact("password", password_hash, "a password", Import::Plain(step)));
         }
         if !nickname.is_empty() {
             let step = PlainStep::Nickname { user, nickname: nickname.clone() };
-            facts.push(fact("nickname", "a nickname", Import::Plain(step)));
+            facts.push(fact("nickname", nickname, "a nickname", Import::Plain(step)));
         }
         if !external_id.is_empty() {
             let claim = name_step(ExternalIdRow::name_key(external_id), user);
             let second = Some(Import::ExternalId { user, id: external_id.clone() });
-            facts.push(Fact { second, ..fact("external id", "an external id", claim) });
+            facts.push(Fact { second, ..fact("external id", external_id, "an external id", claim) });
         }
     }
     write(context, facts).await.map(drop)
