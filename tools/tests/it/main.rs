@@ -77,6 +77,7 @@ mod standalone_gateways;
 mod streams;
 mod support;
 mod tls;
+mod top_up;
 mod torture;
 mod torture_plants;
 mod tutorial;

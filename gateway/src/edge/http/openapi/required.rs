@@ -39,6 +39,7 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("GroupRoles", &["users"]),
     ("Hello", &["version", "token"]),
     ("HideMessage", &["seq_id"]),
+    ("ImportMedia", &["owner", "file"]),
     ("ImportSteps", &["batch"]),
     ("ImportUser", &["name"]),
     ("ListExport", &["export"]),

@@ -278,6 +278,29 @@ pub const TABLE: &[Refusals] = &[
     ("admin.sweep", &[]),
     ("admin.import_steps", &[("boss", r#"{"batch": "AAAA"}"#, Code::BadField)]),
     (
+        "admin.inspect_import",
+        &[
+            ("boss", r#"{"users": ["0"]}"#, Code::BadField),
+            ("boss", r#"{"conversations": $too_many_accounts}"#, Code::TooMany),
+        ],
+    ),
+    (
+        "admin.import_media",
+        &[
+            ("boss", r#"{"owner": "77"}"#, Code::BadField),
+            (
+                "boss",
+                r#"{"owner": "77", "file": {"size": 9, "sha256": "$hash", "request_id": "$announced"}}"#,
+                Code::NoSuchUser,
+            ),
+            (
+                "boss",
+                r#"{"owner": "77", "file": {"size": 1001, "sha256": "$hash", "request_id": "$announced"}}"#,
+                Code::TooLong,
+            ),
+        ],
+    ),
+    (
         "admin.look_import",
         &[
             ("boss", r#"{"conversations": ["AAAA"]}"#, Code::BadField),

@@ -399,6 +399,20 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "unreferenced_media_is_deleted_after_its_grace_period",
     ),
     (
+        &[Code::NotAllowed],
+        "admin.import_media",
+        "a node that keeps no media",
+        "tools/tests/it/top_up.rs",
+        "files_arrive_in_a_directory_and_a_refused_one_takes_its_message_with_it",
+    ),
+    (
+        &[Code::BadRange, Code::Dissolved],
+        "admin.import_steps",
+        "the steps of a plain import",
+        "sequencer/state/tests/it/state/plain_imports.rs",
+        "a_plain_import_needs_the_message_of_a_reaction_and_a_group_that_is_not_dissolved",
+    ),
+    (
         &[Code::NoSuchConversation],
         "group.create",
         "a group whose import was given up",

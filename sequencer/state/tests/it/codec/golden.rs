@@ -147,7 +147,7 @@ fn every_command_requires_its_expected_format_level() {
             }
             152 | 153 | 161 | 167 | 168 => Level::SIXTH,
             169 => Level::NINTH,
-            250 | 251 => Level::TENTH,
+            240..=248 | 250 | 251 => Level::TENTH,
             170..=172 => Level::EIGHTH,
             190..=192 => Level::EIGHTH,
             200..=206 => Level::EIGHTH,
@@ -172,6 +172,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
     let features = [
         shard_cases,
         effect_cases,
+        plain_import_cases,
         account_cases,
         profile_and_contact_cases,
         bot_cases,
@@ -388,6 +389,41 @@ fn moderation_cases() -> Vec<GoldenCase> {
     let import = (Command::Import(Box::new(Import::Report(Box::new(report)))), 205, stored);
     let steps = steps.map(|(step, kind, fields)| (Command::Moderation(Box::new(step)), kind, fields));
     steps.into_iter().chain([import]).collect()
+}
+
+fn plain_import_cases() -> Vec<GoldenCase> {
+    use skein_state::state::{Contact, Friendship};
+    use skein_state::{PlainContent as Content, PlainRecord, PlainStep as Step};
+
+    let (conversation, user, peer, id) = (CHAT, ANN, BEN, ClientMsgId::imported(TimeMs(0x12345), 6));
+    let records = [
+        (Content::Message { kind: RecordKind::TEXT, body: "x".into() }, le![[1u8, 1, b'x']]),
+        (Content::Reaction { to: SeqId(3), text: "x".into() }, le![2u8, 3u64, "x"]),
+        (Content::Create { title: "t".into(), users: vec![(BEN, true)] }, le![3u8, "t", 1u32, 103u64, true]),
+        (Content::Join { users: vec![(BEN, false)], sees_from: SeqId(3) }, le![4u8, 1u32, 103u64, false, 3u64]),
+        (Content::Leave, le![5u8]),
+    ];
+    let records = records.map(|(content, fields)| {
+        let record = PlainRecord { conversation, follows: 1, seq: SeqId(2), sender: ANN, id, content };
+        (Step::Record(record), 240, le![101u128, 1u64, 2u64, 102u64, 6u64, 0xffff_0000_0012_8345u64, fields])
+    });
+    let read = Step::Read { conversation, user, seq: SeqId(1), ordinal: Ordinal(2), passes: SeqId(3) };
+    let about = MediaAbout { conversation, size: 2, hash: [3; 32], mime: "m".into(), name: "n".into() };
+    let upload = Step::Upload { media: MediaId(1), owner: ANN, about, place: NodeId(4), until: TimeMs(5) };
+    let others = [
+        (read, 241, le![101u128, 102u64, 1u64, 2u64, 3u64]),
+        (Step::Open { user, peer }, 242, le![102u64, 103u64]),
+        (Step::Friend { user, peer, is_friend: true }, 243, le![102u64, 103u64, true]),
+        (Step::Block { user, peer }, 244, le![102u64, 103u64]),
+        (Step::Nickname { user, nickname: "n".into() }, 245, le![102u64, "n"]),
+        (Step::Password { user, password_phc: "p".into() }, 246, le![102u64, "p"]),
+        (upload, 247, le![1u64, 102u64, 101u128, 2u64, [3u8; 32], "m", "n", 4u64, 5u64]),
+    ];
+    let contact =
+        Contact { friendship: Friendship::Friends, remark: "r".into(), since: TimeMs(1), ..Contact::default() };
+    let contact = (Import::Contact { user, peer, contact }, 248, le![102u64, 103u64, 3u8, false, "r", "", 1u64, 0u64]);
+    let steps = records.into_iter().chain(others).map(|(step, kind, fields)| (Import::Plain(step), kind, fields));
+    steps.chain([contact]).map(|(step, kind, fields)| (Command::Import(Box::new(step)), kind, fields)).collect()
 }
 
 /// The map's fields are private, so its case starts from the bytes of its row.

@@ -30,6 +30,7 @@ mod paged;
 mod people;
 mod personal;
 mod place_index;
+mod plain_imports;
 mod prefetch;
 mod properties;
 mod push_tokens;
