@@ -10,6 +10,7 @@ from pathlib import Path
 from processes import Json, Skein, wait_until
 
 PASSWORD = "fixture-password"
+BCRYPT_HASH = "$2b$04$abcdefghijklmnopqrstuurp8gIuTR7jNLYUS2oWqlo53RjDCp7f6"
 DAY_MS = 24 * 3600 * 1000
 YEAR_2080_MS = 3_471_292_800_000
 PNG_SIGNATURE = b"\x89PNG\r\n\x1a\n"
@@ -54,6 +55,8 @@ class Round:
         self.reports()
         self.minted_sessions()
         self.paged_recalls()
+        self.plain_import()
+        self.streams()
         # It takes a thousand commands, so only the round that is both sealed and in the backups' log has it.
         if self.number == 2:
             self.paged_hidden_records()
@@ -310,7 +313,7 @@ class Round:
     def backend_users(self) -> None:
         """Level 8: external ids, and imported hashes of "a-password". Only the account "rehashed" has signed in."""
         hashes = {
-            "bcrypt": "$2b$04$abcdefghijklmnopqrstuurp8gIuTR7jNLYUS2oWqlo53RjDCp7f6",
+            "bcrypt": BCRYPT_HASH,
             "pbkdf2": "pbkdf2_sha256$10$seasalt$6t3sKS4PXF79eyfKuqD8H3Ba3lj99tFDDTT3uwFgfOg=",
         }
         hashes["rehashed"] = hashes["bcrypt"]
@@ -399,6 +402,52 @@ class Round:
         requests = [{"conversation": group, "seq_id": seq_id} for seq_id in sent[:-2]]
         self.skein.call_many("message.hide", requests, self.tokens["hider"])
         self.check("hider", "message.history", {"conversation": group, "newest_first": True, "limit": 10})
+
+    def plain_import(self) -> None:
+        """Level 10. Imports every kind of line, and then an old message behind one that was written here."""
+        ida, joe, kim = (self.name(who) for who in ["ida", "joe", "kim"])
+        at: Json = {"conversation": self.name("Imported")}
+        (self.scratch / "imported.txt").write_text("an imported file\n")
+        self.import_lines(
+            {"type": "user", "id": ida, "nickname": "Ida", "password_hash": BCRYPT_HASH},
+            {"type": "friend", "user": ida, "friend": joe},
+            {"type": "block", "user": ida, "blocked": kim},
+            {"type": "member", **at, "user": ida, "role": "owner"},
+            {"type": "member", **at, "user": joe, "role": "admin"},
+            {"type": "member", **at, "user": kim, "joined_at": 1500000002, "left_at": 1500000004},
+            {**at, "id": 1, "sender": joe, "sent_at": 1500000001, "text": "a file", "file": "imported.txt"},
+            {**at, "id": 2, "sender": kim, "sent_at": 1500000003, "text": "a reply", "reply_to": 1},
+            {"type": "reaction", **at, "message": 1, "user": ida, "reaction": "ok"},
+            {"sender": ida, "recipient": joe, "sent_at": 1400000000, "text": "in a 1:1"},
+        )
+        self.tokens["ida"] = self.skein.admin("token", "mint", ida).strip()
+        group = self.call("ida", "conversation.list")["conversations"][0]["conversation"]
+        self.send("ida", group, "written between two imports")
+        self.import_lines({**at, "id": 3, "sender": ida, "sent_at": 1500000005, "text": "topped up", "reply_to": 2})
+        media = self.call("ida", "message.history", conversation=group)["records"][1]["extras"]["media"][0]
+        self.check("ida", "media.get", {"media": media}, ignore=["request"])
+        for who in ["ida", "kim"]:
+            self.check_history(who, group)
+        for operation in ["conversation.list", "friend.list", "block.list"]:
+            self.check("ida", operation, {}, ignore=["as_of"])
+
+    def import_lines(self, *lines: Json) -> None:
+        file = self.scratch / "plain.jsonl"
+        file.write_text("".join(json.dumps(line) + "\n" for line in lines))
+        self.skein.admin("import", "--from", "plain", str(file), "--live")
+
+    def streams(self) -> None:
+        """Level 10. In round 2, a segment is sealed while the stream is open, so that its shard's row lists it."""
+        bot = self.call("ann", "bot.create", name=self.name("writer"))["user"]
+        key = self.call("ann", "bot.key", bot=bot, name="streams", scopes=["read", "send"])
+        self.tokens["writer"] = self.skein.call("bot.login", {"api_key": key["api_key"]})["access_token"]
+        direct = self.open("ann", "writer")
+        self.send("ann", direct, "a question")
+        seq_id = self.call("writer", "message.stream_open", conversation=direct)["seq_id"]
+        if self.number == 2:
+            self.skein.admin("shard", "seal", "--all")
+        self.call("writer", "message.stream_finish", conversation=direct, seq_id=seq_id, text="a streamed answer")
+        self.check_history("ann", direct)
 
     def avatars(self) -> None:
         group, picture = self.group("Pictured", "ben"), self.scratch / "avatar.png"

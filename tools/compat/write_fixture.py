@@ -140,6 +140,7 @@ def import_live(skein: Skein, scratch: Path, number: int) -> None:
         other.start()
         users = Round(other.skein, number, home)
         users.accounts()
+        users.contacts()
         users.send("ann", users.open("ann", "ben"), "imported")
         users.bans()
         users.paged_recalls()
