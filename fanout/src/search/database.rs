@@ -212,7 +212,7 @@ impl Database {
         let mut entries = connection.prepare_cached("INSERT INTO entries VALUES (NULL, ?1, ?2, ?3, ?4, ?5, ?6, ?7)")?;
         let mut words = connection.prepare_cached("INSERT INTO words (rowid, terms) VALUES (?1, ?2)")?;
         for Version { message, record, kind, body } in versions {
-            let (text, seq, time) = (MessageText::of(*kind, body), message.seq, message.time);
+            let (text, seq, time) = (MessageText::of(*kind, body), message.seq, message.sent_at());
             if *record <= last_seq || text.words().next().is_none() {
                 continue;
             }

@@ -64,14 +64,14 @@ impl PageBuilder {
     pub fn finish(self, stopped_at: Option<HitKey>) -> Page<SearchHit> {
         let last_hit = self.hits.last().filter(|_| self.has_more).map(|hit| {
             let head = &hit.record.head;
-            self.filter.ordered(HitKey { time: head.time, conversation: head.conversation, seq: head.seq })
+            self.filter.ordered(HitKey { time: head.sent_at(), conversation: head.conversation, seq: head.seq })
         });
         Page { items: self.hits, next_after: last_hit.or(stopped_at).map(HitKey::encode), missing: BTreeSet::new() }
     }
 }
 
 fn hits_in(HistoryPage { records, mut changes, .. }: HistoryPage, filter: &Filter) -> impl Iterator<Item = SearchHit> {
-    let admitted = records.into_iter().filter(|record| filter.admits(record.head.sender, record.head.time));
+    let admitted = records.into_iter().filter(|record| filter.admits(record.head.sender, record.head.sent_at()));
     admitted.filter_map(move |record| {
         let ranges = filter.query.find_in(&MessageText::of(record.head.kind, &record.body))?;
         Some(SearchHit { changes: changes.remove(&record.head.seq), record, ranges })
