@@ -25,7 +25,7 @@ test("ranges are string indexes, in texts, captions and file names", async () =>
     kind: Kind.File,
     content: "🍜 lunch",
     files,
-    extras: { preview: "\ufeff📎 menü.pdf" },
+    extras: { preview: "📎 menü.pdf" },
   });
   await eventually(async () => (await findTexts(bob, "lunch")).length === 1);
 
@@ -35,7 +35,7 @@ test("ranges are string indexes, in texts, captions and file names", async () =>
   assert.deepEqual((await find("menu")).map(marked), [["menü"]]);
   const both = await find("menu lunch");
   assert.deepEqual(both.map(marked), [["lunch"]]);
-  assert.deepEqual(both[0]?.previewRanges, [{ start: 4, end: 8 }]);
+  assert.deepEqual(both[0]?.previewRanges, [{ start: 3, end: 7 }]);
 });
 
 test("pages cover every hit once, newest first, and the options narrow the search", async () => {

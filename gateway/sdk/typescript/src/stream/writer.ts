@@ -14,8 +14,10 @@ import type { Operation, Reply, Request } from "../operations.js";
 import { type CancelSignal, onAbort } from "../platform/cancel.js";
 import { encodeUtf8 } from "../platform/utf8.js";
 import { Serial } from "../serial.js";
-import { Alarm } from "../timing.js";
+import { Alarm, sleep } from "../timing.js";
 
+/** The pause after a piece. Each one costs every reader a header, and counts in the writer's rate limit. */
+const PIECE_INTERVAL_MS = 40;
 const RETRY_MS = 1000;
 /** Two keep-alives in a row can be lost before the server interrupts the stream. */
 const KEEP_ALIVES_PER_TIMEOUT = 3;
@@ -115,7 +117,9 @@ export class Writer implements StreamWriter {
     this.#isSendQueued = true;
     const send = async () => {
       this.#isSendQueued = false;
-      if (!this.#stopReason) await this.#send();
+      if (this.#stopReason) return;
+      await this.#send();
+      await sleep(PIECE_INTERVAL_MS);
     };
     // A temporary failure is retried, and the next `append` throws a permanent one.
     this.#requests.run(send).catch(() => undefined);
