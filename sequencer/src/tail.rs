@@ -48,7 +48,7 @@ impl TailBatch {
         let made = |record: &CommittedRecord| record.made_body.as_ref().map_or(0, Bytes::len);
         size_of::<TailBatch>()
             + self.payload.len()
-            + self.applied.records.len() * size_of::<CommittedRecord>()
+            + (self.applied.records.len() + self.applied.imported.len()) * size_of::<CommittedRecord>()
             + self.applied.records.iter().map(made).sum::<usize>()
             + self.applied.outcomes.len() * size_of::<Outcome>()
             + self.applied.outcomes.iter().map(Outcome::heap_bytes).sum::<usize>()

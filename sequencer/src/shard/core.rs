@@ -292,10 +292,9 @@ impl ShardCore {
             for record in &applied.records {
                 records.push(&record.head, record.command_offset, record.made_body.clone());
             }
-            // Add imported records to the index of log locations, and remove them from `applied`, because they are not
-            // pushed to clients.
-            for record in std::mem::take(&mut applied.imported) {
-                records.push(&record.head, record.command_offset, record.made_body);
+            // Imported records are not pushed to clients. The tail keeps their headers, for the search index.
+            for record in &mut applied.imported {
+                records.push(&record.head, record.command_offset, record.made_body.take());
             }
             if let Some(generation) = applied.sealed {
                 records.freeze(generation);
