@@ -52,6 +52,9 @@ pub struct ChatMessage {
     /// Null unless the message was streamed.
     #[uniffi(default = None)]
     pub stream: Option<MessageStreamState>,
+    /// Whether the message was imported from another system. Neither notify of it nor let a bot answer it.
+    #[uniffi(default = false)]
+    pub is_imported: bool,
 }
 
 /// The state of a message whose text arrives in pieces.

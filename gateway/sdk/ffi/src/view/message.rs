@@ -85,6 +85,7 @@ impl View<'_> {
             pending_files: Vec::new(),
             upload: None,
             stream: record.stream_state().map(MessageStreamState::from),
+            is_imported: record.client_msg_id.is_imported(),
         })
     }
 

@@ -61,6 +61,10 @@ fn reply_to(record: &Record, bot: UserId, clock: MessageClock) -> Option<Outgoin
     if !is_direct || record.kind != RecordKind::TEXT || record.sender == bot || record.extras.reply_to.is_some() {
         return None;
     }
+    // Imported history arrives like new messages, and a stream begins with a placeholder.
+    if record.client_msg_id.is_imported() || record.stream_state().is_some() {
+        return None;
+    }
     let mut reply = Outgoing::text(record.conversation, record.text()?, clock);
     reply.extras.reply_to = Some(Quote { seq_id: record.seq_id.0, sender: record.sender.0, preview: String::new() });
     Some(reply)

@@ -60,11 +60,15 @@ pub async fn answer_messages(mut session: Session, program: Program) -> Result<I
     }
 }
 
-/// Ignoring replies keeps two bots from answering each other.
+/// Ignoring replies keeps two bots from answering each other. Imported history and streams get no answer either.
 fn is_question(record: &Record, bot: UserId) -> bool {
     let is_direct = matches!(record.conversation.name(), Some(ConversationName::Direct(..)));
-    let is_text = record.kind == RecordKind::TEXT && !record.removed;
-    is_direct && is_text && record.sender != bot && record.extras.reply_to.is_none()
+    let is_text = record.kind == RecordKind::TEXT && !record.removed && record.stream_state().is_none();
+    is_direct
+        && is_text
+        && record.sender != bot
+        && record.extras.reply_to.is_none()
+        && !record.client_msg_id.is_imported()
 }
 
 fn quoting(question: &Record) -> Extras {
