@@ -95,7 +95,7 @@ fn private_config(server: Config, data_dir: &Path, keys: &Path) -> Config {
     (config.auth.token_key_file, config.auth.admin_key_file) = (token_key_path(keys), admin_key_path(keys));
     // Buffers and caches are small, so that a large import takes no more memory than a modest one.
     config.journal.tail_cache_bytes = Size(4 * MIB);
-    config.sequencer.tail_bytes = Size(MIB / 2);
+    config.sequencer.tail_bytes = Size(MIB);
     config.sequencer.seal_bytes = Size(4 * MIB);
     config.sequencer.row_cache_bytes = Size(8 * MIB);
     config.sequencer.block_cache_bytes = Size(4 * MIB);
