@@ -69,7 +69,7 @@ fn equal_messages_without_ids_are_all_kept_and_never_imported_twice() {
     let all = messages(&node, "ben", "c");
     assert_eq!(column(&all, "text"), ["ok", "why", "ok", "ok"]);
     // A later release must derive the same key, or it would import the message again.
-    assert_eq!(all[1]["client_msg_id"], "PIN");
+    assert_eq!(all[1]["client_msg_id"], "ffff15d3-ef79-8800-9f59-028f579a540f");
 }
 
 #[test]
