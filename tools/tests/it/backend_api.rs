@@ -54,7 +54,7 @@ pub fn count_system_messages(http: &str, key: &str, user: &str) -> usize {
     log["records"].as_array().unwrap().iter().filter(|record| record["sender"] == "0").count()
 }
 
-fn import_users(node: &TestNode, numbers: std::ops::Range<usize>) {
+pub fn import_users(node: &TestNode, numbers: std::ops::Range<usize>) {
     let lines: Vec<String> = numbers.map(|number| json!({"name": format!("user-{number}")}).to_string()).collect();
     let file = node.path("users.jsonl");
     std::fs::write(&file, lines.join("\n")).unwrap();

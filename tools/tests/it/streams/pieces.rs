@@ -6,8 +6,8 @@ use skein_protocol::proto;
 use skein_test_support::wait_for_blocking;
 
 use super::support::{Chat, Device, FINISHED, INTERRUPTED, OPEN, append_until_received, as_piece};
-use crate::backend_api::{call, post};
-use crate::support::test_node::TestNode;
+use crate::backend_api::{call, import_users, post};
+use crate::support::test_node::{TestNode, run_to_exit};
 
 /// The bytes that a frame adds to a short piece at a low seq_id.
 const PIECE_HEADER_BYTES: usize = 37;
@@ -95,7 +95,7 @@ fn a_bot_can_stream_and_a_user_cannot() {
     let as_bot = |operation, body: Value| {
         let mut command = node.skein(&["call", operation, &body.to_string(), "-o", "json"]);
         command.env("SKEIN_TOKEN", key.as_str().unwrap());
-        crate::support::test_node::run_to_exit(command, b"").done().json().remove(0)
+        run_to_exit(command, b"").done().json().remove(0)
     };
     let conversation = as_bot("conversation.open", json!({"name": "reader"}))["conversation"].clone();
     let seq = as_bot("message.stream_open", json!({"conversation": conversation}))["seq_id"].as_u64().unwrap();
@@ -142,9 +142,10 @@ fn a_large_group_gets_pieces_except_for_later_joiners() {
     let node = TestNode::new();
     let chat = Chat::create(&node);
     let key = node.admin(&["service-key", "create", "minter", "--scope", "tokens"]).remove(0)["key"].clone();
-    let names: Vec<String> = (0..140).map(|number| format!("member-{number}")).collect();
-    let ids: Vec<Value> = names.iter().map(|name| chat.create_user(name)).collect();
+    let names: Vec<String> = (0..140).map(|number| format!("user-{number}")).collect();
+    import_users(&node, 0..names.len());
     let minted = call(&chat.http, key.as_str().unwrap(), None, "user.mint_tokens", json!({"names": names}));
+    let ids: Vec<&Value> = minted["tokens"].as_array().unwrap().iter().map(|tokens| &tokens["user"]).collect();
     let attach = |tokens: &Value| Device::attach(&node.listen, tokens["access_token"].as_str().unwrap());
     let mut devices: Vec<Device> = minted["tokens"].as_array().unwrap().iter().map(attach).collect();
     chat.call("owner", "group.add", json!({"users": ids[1..]}));
