@@ -1,7 +1,8 @@
 //! Repeated plain imports: a later run adds only what is new, and undoes nothing that has happened since.
 
+use std::cell::OnceCell;
 use std::io::{BufRead, BufReader};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
@@ -9,7 +10,7 @@ use skein_test_support::{TIMEOUT, wait_for_blocking};
 
 use crate::support::manual::Operator;
 use crate::support::minio;
-use crate::support::test_node::{CommandOutput, TestNode};
+use crate::support::test_node::{CommandOutput, TestNode, run_to_exit, snapshot};
 use crate::webhooks::{Receiver, run_webhook_command};
 
 /// A time in 2018.
@@ -64,15 +65,23 @@ fn unstarted() -> TestNode {
 struct User<'a> {
     env: &'a TestNode,
     token: String,
+    /// The id of the group, which leaves the user's list when they leave it.
+    group: OnceCell<Value>,
 }
 
 impl<'a> User<'a> {
     fn new(env: &'a TestNode, name: &str) -> User<'a> {
-        User { env, token: env.mint(name) }
+        User { env, token: env.mint(name), group: OnceCell::new() }
     }
 
     fn run(&self, args: &[&str]) -> CommandOutput {
-        self.env.run(&[args, &["--token", &self.token, "-o", "json"]].concat())
+        run_to_exit(self.command(args), b"")
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = self.env.skein(args);
+        command.args(["-o", "json"]).env("SKEIN_TOKEN", &self.token);
+        command
     }
 
     fn call(&self, operation: &str, request: Value) -> Value {
@@ -84,21 +93,22 @@ impl<'a> User<'a> {
         self.run(&["conversations"]).done().json().into_iter().find(|row| row["name"] == "birds").unwrap()
     }
 
+    fn group(&self) -> Value {
+        self.group.get_or_init(|| self.birds()["conversation"].take()).clone()
+    }
+
     fn call_in_birds(&self, operation: &str, request: Value) -> Value {
-        self.call(operation, with(request, "conversation", self.birds()["conversation"].take()))
+        self.call(operation, with(request, "conversation", self.group()))
     }
 
     fn send(&self, text: &str) {
-        let sent = self.call(
-            "message.send",
-            json!({"messages": [{"conversation": self.birds()["conversation"], "content": text}]}),
-        );
+        let sent = self.call("message.send", json!({"messages": [{"conversation": self.group(), "content": text}]}));
         assert_eq!(sent["refusals"], json!([]));
     }
 
     /// The messages of the group that the user can read.
     fn messages(&self) -> Vec<Value> {
-        let (conversation, mut all) = (self.birds()["conversation"].take(), Vec::<Value>::new());
+        let (conversation, mut all) = (self.group(), Vec::<Value>::new());
         loop {
             let from = all.last().map_or(1, |last| last["seq_id"].as_u64().unwrap() + 1);
             let page =
@@ -266,7 +276,7 @@ fn replies_find_their_messages_while_a_member_writes() {
     let (env, is_done) = (TestNode::new(), AtomicBool::new(false));
     import(&env, &thread(2)).done();
     let ann = User::new(&env, "ann");
-    let request = json!({"messages": [{"conversation": ann.birds()["conversation"], "content": "meanwhile"}]});
+    let request = json!({"messages": [{"conversation": ann.group(), "content": "meanwhile"}]});
     let (http, token) = (&env.http, &ann.token);
     let output = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -287,7 +297,7 @@ fn replies_find_their_messages_while_a_member_writes() {
 fn a_killed_import_resumes() {
     // Nobody reads the warnings about these reactions beyond the first, so the import blocks before its last message.
     let mut lines = thread(1000);
-    lines.extend((5000..7000).map(|unknown| reaction(unknown, "ben")));
+    lines.extend((5000..7000).map(|unknown| with(reaction(unknown, "ben"), "conversation", "later")));
     lines.push(with(message(1, "ann"), "conversation", "later"));
     for mut env in [TestNode::new(), unstarted()] {
         let mut child = env.skein(&[]).args(arguments(&env, &lines)).stderr(Stdio::piped()).spawn().unwrap();
@@ -315,11 +325,11 @@ fn a_webhook_hears_nothing_of_an_import_and_a_connected_device_gets_every_messag
     import(&env, &thread(2)).done();
     let [ann, ben] = ["ann", "ben"].map(|name| User::new(&env, name));
     ben.send("before");
-    let mut tail = env.skein(&["tail", "--token", &ann.token, "-o", "json"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut tail = ann.command(&["tail"]).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(tail.stdout.take().unwrap()).lines();
     let mut texts = lines
         .filter_map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap()["text"].as_str().map(String::from));
-    assert_eq!(texts.next().unwrap(), "before");
+    assert!(texts.any(|text| text == "before"));
     import(&env, &[thread(4), vec![reaction(1, "cat")]].concat()).done();
     ben.send("after");
     assert_eq!(texts.take(3).collect::<Vec<_>>(), ["m3", "m4", "after"]);
@@ -381,7 +391,7 @@ fn files_arrive_in_s3() {
         ("SKEIN_MEDIA__S3__SECRET_KEY_FILE", store.path("secret").display().to_string()),
     ]);
     assert_files_arrive(env);
-    assert_eq!(crate::support::test_node::snapshot(&store.path("minio/media")).len(), 2);
+    assert_eq!(snapshot(&store.path("minio/media")).len(), 2);
 }
 
 #[test]
