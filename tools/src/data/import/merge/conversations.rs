@@ -17,6 +17,7 @@ use super::model::{Action, Conversation, Event, Shape};
 use super::plan::{Plan, Verdict, plan};
 use super::summary::Tally;
 use super::timeline::{NO_SUCH_MESSAGE, Pending, Timeline};
+use super::users;
 use crate::common::exit::{Failure, Outcome};
 
 /// Maximum number of conversations and events in a window. One inspection can cover them all.
@@ -58,6 +59,8 @@ impl Window {
 
     /// Settles every item, and keeps only the last conversation.
     pub async fn write(&mut self, context: &mut Context) -> Outcome {
+        let events = self.timelines.iter().flat_map(|timeline| &timeline.events);
+        users::refresh(context, events.map(|pending| pending.event.user.as_str()).collect()).await?;
         identify(context, &mut self.timelines[self.identified..]).await?;
         let mut open: Vec<&mut Timeline> = self.timelines.iter_mut().collect();
         let pending = |open: &[&mut Timeline]| open.iter().map(|timeline| 1 + timeline.events.len()).sum::<usize>();

@@ -36,6 +36,10 @@ impl Fact {
 pub async fn write_details(context: &mut Context, users: &[(&User, UserId)]) -> Outcome {
     let mut facts = Vec::new();
     for &(User { line, id, password_hash, nickname, external_id, .. }, user) in users {
+        if !context.scratch.account(id)?.is_there {
+            context.tally.leave_out(*line, "a user", DELETED);
+            continue;
+        }
         // The marker depends on the value, so that one that has changed since an earlier run is reported.
         let fact =
             |kind, value: &str, what, first| Fact::new(*line, what, Marker::new(kind, &[id, value]), user, first);

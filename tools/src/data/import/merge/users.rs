@@ -37,8 +37,8 @@ pub async fn write(context: &mut Context, users: &[User]) -> Outcome {
     // These follow the ids' markers, so that an interrupted run does not find its own accounts taken.
     let taken: Vec<_> = assigned.iter().map(|(_, account)| taken_marker(*account).step(*account)).collect();
     context.cluster.require(&taken).await?;
-    let existing = inspect(context, assigned).await?;
-    facts::write_details(context, &existing).await
+    inspect(context, assigned.iter().map(|(user, account)| (user.id.as_str(), *account)).collect()).await?;
+    facts::write_details(context, &assigned).await
 }
 
 /// Gives each user the account of their name, which is created if there is none.
@@ -89,26 +89,22 @@ async fn create(context: &mut Context, request: &proto::ImportUsers) -> Result<V
     }
 }
 
-/// Stores the state of the accounts for the later stages, and returns those that have not been deleted.
-async fn inspect<'a>(context: &mut Context, assigned: Assigned<'a>) -> Result<Assigned<'a>, Failure> {
-    let request = proto::InspectImport {
-        users: assigned.iter().map(|(_, account)| account.0).collect(),
-        conversations: Vec::new(),
-    };
+/// Reads the state of these users' accounts again, because they can be erased or deleted during a long import.
+pub async fn refresh(context: &mut Context, ids: HashSet<&str>) -> Outcome {
+    let accounts =
+        ids.into_iter().map(|id| Ok((id, context.scratch.account(id)?.user))).collect::<anyhow::Result<_>>()?;
+    inspect(context, accounts).await
+}
+
+/// Stores the state of the accounts for the later stages.
+async fn inspect(context: &mut Context, accounts: Vec<(&str, UserId)>) -> Outcome {
+    let request =
+        proto::InspectImport { users: accounts.iter().map(|(_, user)| user.0).collect(), conversations: Vec::new() };
     let found: proto::ImportInspection = context.cluster.call(Operation::InspectImport, &request).await?;
-    let mut existing = Assigned::new();
-    for ((user, account), state) in assigned.into_iter().zip(found.users) {
-        context.scratch.add_account(
-            &user.id,
-            Account { user: account, is_there: state.exists, erased: TimeMs(state.erased_ms) },
-        )?;
-        if state.exists {
-            existing.push((user, account));
-        } else {
-            context.tally.leave_out(user.line, "a user", facts::DELETED);
-        }
+    for ((id, user), state) in accounts.into_iter().zip(found.users) {
+        context.scratch.add_account(id, Account { user, is_there: state.exists, erased: TimeMs(state.erased_ms) })?;
     }
-    Ok(existing)
+    Ok(())
 }
 
 fn id_marker(user: &User) -> Marker {
