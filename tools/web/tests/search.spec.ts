@@ -90,6 +90,28 @@ test("search says why its results may be incomplete", async ({ server, signIn })
   await expect(notice).toContainText("This search is too long");
 });
 
+test("an imported message raises no alert, and is found with its original date", async ({ server, signIn }) => {
+  const importLines = (...lines: object[]) =>
+    server.runAsAdmin(
+      ["import", "--from", "plain", "--live", "-"],
+      lines.map((line) => JSON.stringify(line)).join("\n"),
+    );
+  const message = { conversation: "birds", sender: "ann" };
+  importLines(
+    { ...message, id: 1, text: "Ducks", sent_at: "2019-03-04T12:00:00Z" },
+    { ...message, id: 2, sender: "bob", text: "Where?" },
+  );
+  const bob = await signIn("bob");
+  await bob.openChat("birds");
+  await expect(bob.timeline.locator(".sender")).toHaveText("ann");
+  importLines({ ...message, id: 3, text: "Geese", sent_at: "2019-03-05T12:00:00Z" });
+  await expect(bob.message("Geese")).toBeVisible();
+  expect(await bob.page.getByRole("log").textContent()).toBe("");
+  await awaitIndex(await server.signIn("bob"), "geese", 1);
+  await bob.page.getByRole("searchbox").fill("geese");
+  await expect(bob.list("Messages")).toHaveText([/birds3\/[56]\/19.*Geese/]);
+});
+
 test.describe("without an index", () => {
   test.use({ settings: { "search.enabled": "false", "abuse.user_messages": "off" } });
 
