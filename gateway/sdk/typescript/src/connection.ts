@@ -11,9 +11,8 @@ import { SkeinError, fromRefusal, toSkeinError } from "./error.js";
 import { Flags, type Frame, FrameReader, encodeFrame } from "./frame.js";
 import { ErrorSchema } from "./generated/client_pb.js";
 import { operations } from "./generated/tables.js";
-import { type Operation, type Push, type Reply, type Request, decodePush } from "./operations.js";
+import { type Operation, type Push, type Reply, type Request, decodePush, decodeVerbatim } from "./operations.js";
 import type { OpenSocket, Socket } from "./platform/platform.js";
-import { decodeVerbatim } from "./platform/utf8.js";
 import { Alarm, monotonicMs } from "./timing.js";
 
 export const DEFAULT_TIMEOUT_MS = 10_000;

@@ -2,8 +2,7 @@
 //
 // Invariant: this module is loaded before the generated code, which decodes strings while it loads.
 
-import { type DescMessage, type MessageShape, fromBinary } from "@bufbuild/protobuf";
-import { configureTextEncoding, getTextEncoding } from "@bufbuild/protobuf/wire";
+import { configureTextEncoding } from "@bufbuild/protobuf/wire";
 
 const encoder = typeof TextEncoder === "undefined" ? undefined : new TextEncoder();
 const decoder = typeof TextDecoder === "undefined" ? undefined : new TextDecoder("utf-8", { ignoreBOM: true });
@@ -28,20 +27,6 @@ export function encodeUtf8(text: string): Uint8Array<ArrayBuffer> {
 /** Invalid bytes become U+FFFD. */
 export function decodeUtf8(bytes: Uint8Array): string {
   return decoder ? decoder.decode(bytes) : decodeWithoutDecoder(bytes);
-}
-
-/**
- * Like `fromBinary`, but keeps a U+FEFF at the start of a string, which the server's byte offsets count. The library's
- * decoder is global, so the app gets its own back.
- */
-export function decodeVerbatim<D extends DescMessage>(schema: D, bytes: Uint8Array): MessageShape<D> {
-  const encoding = getTextEncoding();
-  configureTextEncoding({ ...encoding, decodeUtf8 });
-  try {
-    return fromBinary(schema, bytes);
-  } finally {
-    configureTextEncoding(encoding);
-  }
 }
 
 export function encodeWithoutEncoder(text: string): Uint8Array<ArrayBuffer> {
