@@ -146,10 +146,14 @@ test("a stream grows through a lost piece and for a late device, and ends as one
 test("an abort keeps the text, and a recall or hiding removes it", async () => {
   const { user, bot, conversation } = await connectBot(node);
   const aborted = await bot.openStream(conversation);
+  await assert.rejects(aborted.finish("x".repeat(17 << 10)), { code: "too_long" });
   aborted.append("half an");
   assert.throws(() => aborted.append("x".repeat(16 << 10)), { code: "too_long" });
   await aborted.abort();
   await watch(user, aborted).sees("interrupted: half an");
+  const empty = await bot.openStream(conversation);
+  await empty.finish();
+  await watch(user, empty).sees("interrupted: …");
 
   const stream = await bot.openStream(conversation);
   const [reader, writer] = [watch(user, stream), watch(bot, stream)];

@@ -7,7 +7,7 @@
 // - A piece never ends inside a character.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import { checkType, isSet } from "../arguments.js";
+import { checkType } from "../arguments.js";
 import { SkeinError, toSkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import type { Operation, Reply, Request } from "../operations.js";
@@ -38,7 +38,10 @@ export interface StreamWriter {
   append(text: string): void;
   /** Resolves once the server has the text so far. */
   flush(): Promise<void>;
-  /** Stores the appended text, or `replacement`, as the message's content. It can be called again after a failure. */
+  /**
+   * Stores the appended text, or `replacement`, as the message's content. A message cannot be empty, so an empty text
+   * aborts the stream. It can be called again after a failure.
+   */
   finish(replacement?: string): Promise<void>;
   /** Ends the stream as interrupted, with the text so far. */
   abort(): Promise<void>;
@@ -80,9 +83,7 @@ export class Writer implements StreamWriter {
     const joined = this.#halfCharacter + text;
     const piece = joined.replace(TRAILING_HIGH_SURROGATE, "");
     const bytes = this.#textBytes + encodeUtf8(piece).length;
-    if (bytes > this.limits.textBytes) {
-      throw new SkeinError("too_long", `the text would be ${bytes} bytes, and the limit is ${this.limits.textBytes}`);
-    }
+    this.#checkLength(bytes);
     this.#text += piece;
     this.#textBytes = bytes;
     this.#halfCharacter = joined.slice(piece.length);
@@ -95,10 +96,12 @@ export class Writer implements StreamWriter {
   }
 
   async finish(replacement?: string): Promise<void> {
-    if (isSet(replacement)) checkType(replacement, "string", "the text");
+    const text = replacement ?? this.#text;
+    checkType(text, "string", "the text");
+    this.#checkLength(encodeUtf8(text).length);
+    if (text === "") return this.abort();
     this.#stop();
-    const request = { ...this.#position, offset: 0, text: replacement ?? this.#text };
-    await this.#requests.run(() => this.link.call("message.stream_finish", request));
+    await this.#requests.run(() => this.link.call("message.stream_finish", { ...this.#position, offset: 0, text }));
   }
 
   async abort(): Promise<void> {
@@ -110,6 +113,11 @@ export class Writer implements StreamWriter {
 
   get #position() {
     return { conversation: this.conversation, seqId: this.seqId };
+  }
+
+  #checkLength(bytes: number): void {
+    if (bytes <= this.limits.textBytes) return;
+    throw new SkeinError("too_long", `the text would be ${bytes} bytes, and the limit is ${this.limits.textBytes}`);
   }
 
   #sendInBackground(): void {
