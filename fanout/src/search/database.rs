@@ -58,6 +58,8 @@ pub(crate) enum IndexError {
     Read(#[from] RequestError),
     #[error("the file cannot be used: {0}")]
     Unusable(String),
+    #[error("the disk has less than {} MiB free", .0 >> 20)]
+    NoSpace(u64),
     #[error("the index is not open")]
     Closed,
 }
@@ -106,7 +108,8 @@ impl IndexError {
                 Some(CannotOpen | DatabaseBusy | DiskFull | OperationInterrupted | OutOfMemory)
             ),
             IndexError::Unusable(_) => true,
-            IndexError::Io(_) | IndexError::Read(_) | IndexError::Closed => false,
+            IndexError::Io(error) => error.kind() == io::ErrorKind::NotFound,
+            IndexError::NoSpace(_) | IndexError::Read(_) | IndexError::Closed => false,
         }
     }
 }
@@ -284,7 +287,6 @@ impl Database {
             (logstore::io::real(&self.data_dir), SearchFilesLease::path(self.shard), copy_path(self.shard));
         self.connection.execute("INSERT INTO words (words) VALUES ('optimize')", [])?;
         self.truncate_wal()?;
-        self.check_space(std::fs::metadata(self.data_dir.join(&path))?.len())?;
         let target = create_private_file(&self.data_dir, &copy)?;
         self.connection.execute("VACUUM INTO CAST(?1 AS TEXT)", [target.as_os_str().as_encoded_bytes()])?;
         std::fs::File::open(target)?.sync_all()?;
@@ -307,13 +309,12 @@ impl Database {
         if verdict == "ok" { Ok(()) } else { Err(IndexError::Unusable(verdict)) }
     }
 
-    fn check_space(&self, bytes: u64) -> io::Result<()> {
-        let disk = rustix::fs::statvfs(self.data_dir.join(SearchFilesLease::DIRECTORY))?;
-        let needed = bytes + DISK_RESERVE_BYTES;
-        if disk.f_bavail.saturating_mul(disk.f_frsize) < needed {
-            return Err(io::Error::other(format!("the disk has less than {} MiB free", needed >> 20)));
-        }
-        Ok(())
+    /// Fails unless the disk has room for this many more copies of the file.
+    pub fn check_space(&self, copies: u64) -> Result<()> {
+        let path = self.data_dir.join(SearchFilesLease::path(self.shard));
+        let needed = copies * path.metadata()?.len() + DISK_RESERVE_BYTES;
+        let disk = rustix::fs::statvfs(path).map_err(io::Error::from)?;
+        if disk.f_bavail.saturating_mul(disk.f_frsize) < needed { Err(IndexError::NoSpace(needed)) } else { Ok(()) }
     }
 }
 

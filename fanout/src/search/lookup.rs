@@ -1,10 +1,10 @@
 //! Finds the newest candidates for a query in one index. Every function blocks.
 //!
 //! Conversations are visited newest first, and so are the entries of each. Both stop as soon as nothing older can be among
-//! the results, so a common word costs little more than a rare one.
+//! the results. A search of all conversations does that for the most recent ones, and reads every match if they are not enough.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,6 +18,9 @@ use super::database::{Database, Result};
 use super::terms;
 use super::text::Query;
 use crate::read::visibility::VisibleRecords;
+
+/// The number of conversations that a search of all conversations tries first.
+const RECENT_CONVERSATIONS: usize = 256;
 
 const MATCHING_ENTRIES: &str = "
     SELECT conversations.id, seq, sender, time, seq + record_offset, time + newest_offset, time + logged_offset
@@ -48,23 +51,29 @@ pub(crate) struct Filter {
 pub(crate) struct Readable {
     pub conversation: ConversationId,
     pub visible: VisibleRecords,
+    /// Later edits do not apply for the reader.
+    pub last_record: SeqId,
     pub upkeep: Option<Arc<Upkeep>>,
     pub now: TimeMs,
 }
 
 /// A search of one index.
+#[derive(Clone)]
 pub(crate) struct Lookup {
     pub filter: Filter,
     /// `None` searches all conversations.
-    pub conversations: Option<Vec<Readable>>,
+    pub conversations: Option<Arc<[Readable]>>,
     pub count: usize,
     pub deadline: Instant,
 }
 
+/// Messages, each with the record of its latest version that matches.
+pub(crate) type Versions = BTreeMap<HitKey, SeqId>;
+
 /// The highest keys that a lookup has found.
 #[derive(Default)]
 pub(crate) struct Candidates {
-    pub keys: BTreeSet<HitKey>,
+    pub keys: Versions,
     /// Whether no higher key can be missing.
     pub is_complete: bool,
 }
@@ -73,7 +82,7 @@ pub(crate) struct Candidates {
 struct Entry {
     key: HitKey,
     sender: UserId,
-    /// No older entry of the conversation has a later time or a higher seq_id.
+    /// No older entry of the conversation has a later time or a higher seq_id. Its seq_id is that of this version's record.
     ceiling: HitKey,
     logged: TimeMs,
 }
@@ -111,7 +120,9 @@ impl Readable {
         let is_removed = |upkeep: &Upkeep| {
             upkeep.has_removed(seq) || Lifetime::is_over(&upkeep.lifetimes, seq, entry.logged, self.now)
         };
-        self.visible.holds(seq) && !self.upkeep.as_deref().is_some_and(is_removed)
+        self.visible.holds(seq)
+            && entry.ceiling.seq <= self.last_record
+            && !self.upkeep.as_deref().is_some_and(is_removed)
     }
 }
 
@@ -129,10 +140,10 @@ impl Entry {
 
 impl Lookup {
     pub(super) fn run(&self, database: &Database) -> Result<Candidates> {
-        let mut keys = BTreeSet::new();
+        let mut keys = Versions::new();
         match &self.conversations {
-            Some(conversations) => self.search_conversations(database, conversations, &mut keys)?,
-            None => self.search_partitions(database, &mut keys)?,
+            Some(conversations) => self.search_readable(database, conversations, &mut keys)?,
+            None => self.search_all(database, &mut keys)?,
         }
         Ok(Candidates { keys, is_complete: self.has_time() })
     }
@@ -141,7 +152,7 @@ impl Lookup {
         Instant::now() < self.deadline
     }
 
-    fn search_conversations(&self, database: &Database, all: &[Readable], keys: &mut BTreeSet<HitKey>) -> Result<()> {
+    fn search_readable(&self, database: &Database, all: &[Readable], keys: &mut Versions) -> Result<()> {
         let mut indexed = Vec::new();
         for readable @ &Readable { conversation, .. } in all.iter().take_while(|_| self.has_time()) {
             if let Some(row) = database.conversation(conversation)? {
@@ -149,27 +160,56 @@ impl Lookup {
             }
         }
         indexed.sort_unstable_by_key(|(ceiling, ..)| Reverse(*ceiling));
-        let mut statement = database.connection.prepare_cached(MATCHING_ENTRIES)?;
         for (ceiling, number, readable) in indexed {
             if !self.continues_below(ceiling, keys) {
                 break;
             }
-            let first_visible = readable.visible.ends().map_or(SeqId(u64::MAX), |(first, _)| first);
-            let expression = terms::match_in_conversation(number, &self.filter.query);
-            for entry in statement.query_and_then([expression], Entry::from_row)? {
-                let entry = entry?;
-                if entry.ceiling.seq < first_visible || !self.continues_below(entry.ceiling, keys) {
-                    break;
-                }
-                if readable.may_hold(&entry) {
-                    self.offer(&entry, keys);
-                }
+            self.search_conversation(database, number, Some(readable), keys)?;
+        }
+        Ok(())
+    }
+
+    fn search_all(&self, database: &Database, keys: &mut Versions) -> Result<()> {
+        let sql =
+            "SELECT number, newest_time, id, last_seq FROM conversations ORDER BY newest_time DESC, id DESC LIMIT ?1";
+        let mut statement = database.connection.prepare_cached(sql)?;
+        let mut recent = statement.query([RECENT_CONVERSATIONS])?;
+        while let Some(row) = recent.next()? {
+            let conversation = ConversationId::from_bytes(row.get(2)?);
+            if !self.continues_below(HitKey { time: TimeMs(row.get(1)?), conversation, seq: SeqId(row.get(3)?) }, keys)
+            {
+                return Ok(());
+            }
+            self.search_conversation(database, row.get(0)?, None, keys)?;
+        }
+        self.search_partitions(database, keys)
+    }
+
+    fn search_conversation(
+        &self,
+        database: &Database,
+        number: i64,
+        readable: Option<&Readable>,
+        keys: &mut Versions,
+    ) -> Result<()> {
+        let first_visible = readable.map_or(Some(SeqId(0)), |readable| readable.visible.after(SeqId(0)));
+        let Some(first_visible) = first_visible else { return Ok(()) };
+        let mut statement = database.connection.prepare_cached(MATCHING_ENTRIES)?;
+        for entry in
+            statement.query_and_then([terms::match_in_conversation(number, &self.filter.query)], Entry::from_row)?
+        {
+            let entry = entry?;
+            if entry.ceiling.seq < first_visible || !self.continues_below(entry.ceiling, keys) {
+                break;
+            }
+            if readable.is_none_or(|readable| readable.may_hold(&entry)) {
+                self.offer(&entry, keys);
             }
         }
         Ok(())
     }
 
-    fn search_partitions(&self, database: &Database, keys: &mut BTreeSet<HitKey>) -> Result<()> {
+    fn search_partitions(&self, database: &Database, keys: &mut Versions) -> Result<()> {
         let sql = "SELECT ifnull(max(number), 0) FROM conversations";
         let highest = database.connection.query_one(sql, [], |row| row.get(0))?;
         let mut statement = database.connection.prepare_cached(MATCHING_ENTRIES)?;
@@ -183,15 +223,15 @@ impl Lookup {
     }
 
     /// Whether the entries up to `ceiling` may still change the result.
-    fn continues_below(&self, ceiling: HitKey, keys: &BTreeSet<HitKey>) -> bool {
-        let may_rank = keys.len() < self.count || keys.first() < Some(&self.filter.ordered(ceiling));
+    fn continues_below(&self, ceiling: HitKey, keys: &Versions) -> bool {
+        let may_rank = keys.len() < self.count || keys.keys().next() < Some(&self.filter.ordered(ceiling));
         may_rank && ceiling.time >= self.filter.times.start && self.has_time()
     }
 
-    fn offer(&self, entry: &Entry, keys: &mut BTreeSet<HitKey>) {
+    fn offer(&self, entry: &Entry, keys: &mut Versions) {
         let key = self.filter.ordered(entry.key);
         if self.filter.admits(entry.sender, entry.key.time) && self.filter.after.is_none_or(|after| key < after) {
-            keys.insert(key);
+            keys.entry(key).or_insert(entry.ceiling.seq);
         }
         if keys.len() > self.count {
             keys.pop_first();

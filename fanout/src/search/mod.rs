@@ -8,13 +8,13 @@
 //! Invariants:
 //!
 //! - An index only proposes messages. One that is late or damaged may miss a message, but cannot reveal one.
-//! - An index is derived from its replica, and can be deleted at any time.
+//! - An index is derived from its replica, and is rebuilt if its file is lost.
 //! - Nothing on the path of a message waits for an index.
 
 mod database;
 mod indexer;
 pub(crate) mod lookup;
-mod replica;
+pub(crate) mod replica;
 mod sweep;
 mod terms;
 pub(crate) mod text;
@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use logstore::id::ShardId;
 use parking_lot::Mutex;
@@ -73,16 +73,20 @@ impl Indexes {
 
     async fn run_with_retries(&self, index: &Arc<ReplicaIndex>) {
         let (shard, mut delay) = (&index.shard, RETRY_DELAYS.0);
-        while let Err(error) = self.run(index).await {
+        while let (began, Err(error)) = (Instant::now(), self.run(index).await) {
             if shard.is_stopped() || shard.is_retired() {
                 return;
             }
             // An index that cannot be written must not hold up an erasure.
             let is_erasing = shard.read(|state, _| !state.erasures().list().is_empty());
             let rebuild = error.needs_rebuild() || (is_erasing && !matches!(error, IndexError::Read(_)));
-            tracing::warn!(shard = shard.id().0, %error, rebuild, "the search index failed; will retry");
+            let file = SearchFilesLease::path(shard.id());
+            tracing::warn!(shard = shard.id().0, file, %error, rebuild, "the search index failed; will retry");
             if rebuild && let Err(error) = index.delete().await {
                 tracing::error!(shard = shard.id().0, %error, "cannot delete the search index");
+            }
+            if began.elapsed() > RETRY_DELAYS.1 {
+                delay = RETRY_DELAYS.0;
             }
             tokio::time::sleep(delay).await;
             delay = (delay * 2).min(RETRY_DELAYS.1);

@@ -139,6 +139,7 @@ impl ReplicaIndex {
         if self.with_database(Database::has_deleted).await? {
             let _turn = self.context.long_work.acquire().await;
             let _writing = self.writing.lock().await;
+            self.with_database(|database| database.check_space(1)).await?;
             while self.with_database(Database::merge_step).await? {}
             let replaced = self.with_slot(|_, slot| {
                 *slot = Some(slot.take().ok_or(IndexError::Closed)?.replace_with_copy()?);

@@ -9,18 +9,25 @@ use logstore::Lifetime;
 use logstore::id::{ConversationId, SeqId, TimeMs};
 use sequencer::state::{StateView, Upkeep};
 
-use super::database::Result;
+use super::database::{IndexError, Result};
 use super::replica::ReplicaIndex;
 
 /// The number of conversations or messages that one read of the shard checks.
 const ITEMS_PER_READ: usize = 256;
 
-/// Sweeps at once, so that restarts cannot put it off, and then periodically. Returns only an error.
+/// Sweeps as soon as the index has caught up, so that restarts cannot put it off, and then periodically. Returns only an
+/// error.
 pub(super) async fn run(index: &Arc<ReplicaIndex>, every: Duration) -> Result<()> {
+    index.until_reached(index.shard.applied()).await;
     loop {
-        index.verify().await?;
         sweep_conversations(index).await?;
-        index.compact().await?;
+        match index.compact().await {
+            Err(error @ IndexError::NoSpace(_)) => {
+                tracing::warn!(shard = index.shard.id().0, %error, "removed words stay in the search index for now");
+            }
+            compacted => compacted?,
+        }
+        index.verify().await?;
         tokio::time::sleep(every).await;
     }
 }

@@ -2,34 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use logstore::id::{ConversationId, ConversationName, ShardId, TimeMs, UserId};
+use logstore::id::{ShardId, TimeMs, UserId};
 use prost::Message;
 use sequencer::Shard;
-use sequencer::state::{MemberRow, SYSTEM_USER, StateView};
-use tokio::time::timeout;
+use sequencer::state::SYSTEM_USER;
 
 use super::page::{PageBuilder, SearchHit};
-use super::{Search, SearchRequest};
+use super::{Search, SearchRequest, candidates};
 use crate::query::wire::Id128;
 use crate::query::{self, Answer, Query, QueryKind};
-use crate::read::visibility::VisibleRecords;
 use crate::scheduling::concurrent::run_concurrently;
-use crate::search::lookup::{Candidates, HitKey, Lookup, Readable};
+use crate::search::lookup::{Candidates, HitKey};
 use crate::service::message::history;
-use crate::service::{HistoryQuery, Page, ServiceContext, no_such_conversation};
+use crate::service::{HistoryQuery, Page, ServiceContext};
 use crate::{Code, RequestError};
 
 /// The number of candidates that may turn out not to match before a page ends early.
 const SPARE_CANDIDATES: usize = 100;
 /// Maximum number of candidates that are read at once.
 const READS_MAX: usize = 32;
-/// How long a search waits for an index to reach the end of its log.
-const INDEX_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a lookup may take, including the wait for its turn.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn search(
     search: &Arc<Search>,
@@ -114,8 +107,9 @@ impl Query for FindCandidates {
 
     fn answer<'a>(self, search: &'a Arc<Search>, shard: &'a Shard) -> Answer<'a, FoundCandidates> {
         Box::pin(async move {
-            let Candidates { keys, is_complete } = self.find(search, shard).await?;
-            Ok(FoundCandidates { keys: keys.into_iter().map(HitKey::encode).collect(), is_complete })
+            let Candidates { keys, is_complete } =
+                candidates::find(search, shard, UserId(self.reader), self.into_request()).await?;
+            Ok(FoundCandidates { keys: keys.into_keys().map(HitKey::encode).collect(), is_complete })
         })
     }
 }
@@ -164,50 +158,4 @@ impl FindCandidates {
         }
         Ok((keys.into_iter().rev().take(self.count as usize).collect(), missing))
     }
-
-    async fn find(self, search: &Search, shard: &Shard) -> Result<Candidates, RequestError> {
-        let (reader, request) = (UserId(self.reader), self.into_request());
-        if !search.core.has_caught_up(shard.id()).await || shard.is_damaged() {
-            return Ok(Candidates::default());
-        }
-        if search.core.sequencer.shard_table().is_retired(shard.id()) {
-            return Err(sequencer::ProposalError::Retired.into());
-        }
-        let (applied, now) = (shard.applied(), shard.now());
-        let conversations =
-            shard.look(|state, _| readable_conversations(state, reader, request.conversation, now)).await??;
-        if conversations.as_ref().is_some_and(Vec::is_empty) {
-            return Ok(Candidates { keys: BTreeSet::new(), is_complete: true });
-        }
-        let Some(index) = search.indexes.get().and_then(|indexes| indexes.of(shard.id())) else {
-            return Ok(Candidates::default());
-        };
-        // An index that stays behind still has results to offer, and says that they are incomplete.
-        let _ = timeout(INDEX_TIMEOUT, index.until_reached(applied)).await;
-        let deadline = Instant::now() + LOOKUP_TIMEOUT;
-        let lookup = Lookup { filter: request.filter()?, conversations, count: request.limit, deadline };
-        Ok(timeout(2 * LOOKUP_TIMEOUT, index.find(lookup, applied)).await.unwrap_or_default())
-    }
-}
-
-/// Lists the conversations of a shard that a search covers. `None` stands for all.
-fn readable_conversations(
-    state: &StateView<'_>,
-    reader: UserId,
-    only: Option<ConversationId>,
-    now: TimeMs,
-) -> Result<Option<Vec<Readable>>, RequestError> {
-    let readable = |(conversation, member): (ConversationId, &MemberRow)| {
-        let row = state.conversation(conversation)?;
-        let visible = VisibleRecords::of(member, row.last_seq).from(row.floor().before).without(member.hidden());
-        Some(Readable { conversation, visible, upkeep: row.upkeep.clone(), now })
-    };
-    let is_chat = |(id, _): &(ConversationId, _)| !matches!(id.name(), Some(ConversationName::System(_)));
-    Ok(match only {
-        Some(id) => Some(vec![
-            state.reader(id, reader).and_then(|member| readable((id, member))).ok_or_else(no_such_conversation)?,
-        ]),
-        None if reader == SYSTEM_USER => None,
-        None => Some(state.conversations_of(reader).into_iter().filter(is_chat).filter_map(readable).collect()),
-    })
 }

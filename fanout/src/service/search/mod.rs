@@ -7,6 +7,7 @@
 //! - A shard whose messages may be missing from a page is named.
 //! - The work for a page is bounded. A page that reaches the bound is short, and has a token to go on with.
 
+mod candidates;
 mod indexed;
 mod page;
 mod scan;

@@ -1,7 +1,6 @@
 //! Matches messages from history, and collects them into a page.
 //!
-//! Invariant: a full page gets a token only if another hit follows. So a token does not reveal that a message which the
-//! user cannot read, such as a recalled one, had the words.
+//! Invariant: a full page gets a token only if another hit follows, or the work for the page is used up.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

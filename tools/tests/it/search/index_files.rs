@@ -47,6 +47,10 @@ fn an_index_survives_a_kill_and_is_rebuilt_after_damage() {
         assert_eq!(pears(&node), ["new pear", "sealed pear"]);
         assert!(was_rebuilt(&node));
     }
+
+    std::fs::remove_dir_all(file.parent().unwrap()).unwrap();
+    say(&node, "last pear");
+    assert_eq!((pears(&node).len(), file.exists()), (3, true));
 }
 
 #[test]

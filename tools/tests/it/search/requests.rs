@@ -107,6 +107,31 @@ fn false_candidates_shorten_a_page_but_hide_no_result() {
 }
 
 #[test]
+fn a_page_token_does_not_reveal_words_that_the_user_may_not_read() {
+    let node = start(&[INDEXED, UNLIMITED]);
+    let api = api(&node);
+    let (alice, bob) = (api.user("alice"), api.user("bob"));
+    let group = alice.call("group.create", json!({"name": "jury", "members": [bob.id]}))["conversation"].take();
+    let undecided = alice.send(&group, "undecided");
+    // The last recalls are stored in a page.
+    for _ in 0..66 {
+        alice.call("message.recall", json!({"conversation": group, "seq_id": alice.send(&group, "北京人")}));
+    }
+    alice.call("message.edit", json!({"conversation": group, "seq_id": alice.send(&group, "北京人"), "content": "no"}));
+    alice.call("group.kick", json!({"conversation": group, "users": [bob.id]}));
+    alice.call("message.edit", json!({"conversation": group, "seq_id": undecided, "content": "北京人"}));
+
+    // With 101 false candidates, one more gives the page a token.
+    let chat = bob.open(&alice);
+    send_many(&bob, &chat, "北京，京人", 1);
+    for has_token in [false, true] {
+        bob.send(&chat, "北京，京人");
+        let page = bob.call("message.search", json!({"query": "北京人", "limit": 1}));
+        assert_eq!(page["next_after"].as_str().is_some_and(|token| !token.is_empty()), has_token, "{page}");
+    }
+}
+
+#[test]
 fn searches_are_rate_limited_for_each_user() {
     let node = start(&[INDEXED, "--set=limits.user_searches=1"]);
     let api = api(&node);
