@@ -392,8 +392,8 @@ layouts! {
         180 => Command::GroupCreateWithExtra { group, creator, request, name, members, extra };
     }
     since TENTH {
-        250 => Command::BeginStream(message);
-        251 => Command::EndStream(message);
+        233 => Command::BeginStream(message);
+        234 => Command::EndStream(message);
     }
     nested Backend(Box<BackendStep>);
     nested Bot(Box<BotStep>);

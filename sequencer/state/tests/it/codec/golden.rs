@@ -147,7 +147,7 @@ fn every_command_requires_its_expected_format_level() {
             }
             152 | 153 | 161 | 167 | 168 => Level::SIXTH,
             169 => Level::NINTH,
-            240..=248 | 250 | 251 => Level::TENTH,
+            240..=248 | 233 | 234 => Level::TENTH,
             170..=172 => Level::EIGHTH,
             190..=192 => Level::EIGHTH,
             200..=206 => Level::EIGHTH,
@@ -504,7 +504,7 @@ fn split_cases() -> Vec<GoldenCase> {
 fn stream_cases() -> Vec<GoldenCase> {
     let message = skein_state::MessageName { conversation: CHAT, sender: ANN, id: REQUEST };
     let fields = || le![101u128, 102u64, 104u128];
-    vec![(Command::BeginStream(message), 250, fields()), (Command::EndStream(message), 251, fields())]
+    vec![(Command::BeginStream(message), 233, fields()), (Command::EndStream(message), 234, fields())]
 }
 
 fn metadata_copy_cases() -> Vec<GoldenCase> {
