@@ -1,5 +1,6 @@
 //! `skein import`: turns an export into a new node's data directory. It preserves every id, seq_id, time and ordinal (a
-//! record's number among the messages that count as unread). The history of another system goes through [`plain`] instead.
+//! record's number among the messages that count as unread). The history of another system goes through [`plain`]
+//! instead.
 //!
 //! ```text
 //! input --> verified whole --> segments, journal --> identity        a node starts on it only after the last step
@@ -71,7 +72,8 @@ until it is complete. Run an interrupted import again to resume it.")]
 pub struct Args {
     /// Output of `skein export`: JSON lines, plain or gzip (`-` for standard input), or a backup directory
     ///
-    /// If PATH is a backup directory, its newest backup is imported. With --from plain, it is a file of JSON Lines or CSV.
+    /// If PATH is a backup directory, its newest backup is imported. With --from plain, it is a file of JSON Lines or
+    /// CSV.
     #[arg(value_name = "PATH")]
     path: PathBuf,
     /// Format of the input

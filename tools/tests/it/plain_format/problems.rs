@@ -30,6 +30,9 @@ fn a_dry_run_finds_every_problem_in_json() {
     std::fs::write(node.path("a.txt"), "a").unwrap();
     let message = |more: &str| format!(r#"{{"conversation":"c","sender":"a",{more}}}"#);
     let lines: &[(&str, &str)] = &[
+        ("", ""),
+        ("// a comment", "expected a JSON object"),
+        (&message(&format!(r#""files":{:?}"#, ["a.txt"; 31])), "at most 30 files"),
         (&message(r#""text":"","id":1"#), ""),
         (r#"{"conversation":"c","sender":"a","text":"cut"#, "not closed"),
         (&message(r#""text":"","id":1"#), ""),
@@ -62,7 +65,7 @@ fn a_dry_run_finds_every_problem_in_json() {
         (r#"{"type":"reaction","message":1,"user":"a","reaction":"x"}"#, "several conversations"),
     ];
     let refused = assert_problems(&node, lines).stderr_text();
-    assert!(refused.contains("27 problems, which --dry-run lists") && !refused.contains("secret"), "{refused}");
+    assert!(refused.contains("29 problems, which --dry-run lists") && !refused.contains("secret"), "{refused}");
 }
 
 #[test]
@@ -82,6 +85,16 @@ fn a_dry_run_finds_every_problem_in_csv() {
     lines.extend(reactions.iter().map(|line| (line.as_str(), "")));
     lines.extend([("reaction,1,a,more", "32 different reactions"), ("reaction,1,b,r0", "")]);
     assert_problems(&no_server(), &lines);
+}
+
+#[test]
+fn a_dry_run_warns_about_what_may_be_a_mistake() {
+    let input = "conversation,sender,text,reply_to,sent_at\nbirds,a,x,9,\nBirds.,a,x,,2020-01-02 03:04\n";
+    let done = import(&no_server(), input, &["--dry-run"]).done();
+    for warning in ["line 2: reply_to:", "line 3: times without a zone", "line 3: \"Birds.\" and \"birds\" look alike"]
+    {
+        assert!(done.stderr_text().contains(warning), "{done}");
+    }
 }
 
 #[test]

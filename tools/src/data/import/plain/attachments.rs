@@ -1,7 +1,7 @@
 //! Finds and checks attached files.
 //!
-//! Invariant: a file lies within the directory of attachments, after following symbolic links. The old system's users may
-//! have chosen the paths, and could otherwise download any file that the operator can read.
+//! Invariant: a file lies within the directory of attachments, after following symbolic links. The old system's users
+//! may have chosen the paths, and could otherwise download any file that the operator can read.
 
 use std::fs::File;
 use std::path::Path;

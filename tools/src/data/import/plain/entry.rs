@@ -2,6 +2,7 @@
 //!
 //! Invariant: an entry is valid only if parsing it recorded no problem in its [`Fields`].
 
+use fanout::extras::MEDIA_MAX;
 use fanout::service::rules;
 use fanout::{Limits, RequestError};
 use sequencer::Level;
@@ -213,6 +214,9 @@ impl Parser<'_> {
 
     fn files(&mut self) -> Vec<Attachment> {
         let paths = [self.fields.list("file"), self.fields.list("files")].concat();
+        if paths.len() > MEDIA_MAX {
+            self.fields.problems.push(format!("a message can have at most {MEDIA_MAX} files"));
+        }
         let (name, mime) = match paths.len() {
             1 => (self.fields.optional(&["file_name"], text), self.fields.optional(&["file_type"], text)),
             _ => (None, None),

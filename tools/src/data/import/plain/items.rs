@@ -38,8 +38,8 @@ const CONVERSATIONS: &str = "
              m.line, user) AS owner
     FROM conversations c ORDER BY id";
 
-/// The joins and leaves of a group. Its owner (?2) never leaves, and periods that touch are joined. If the messages have
-/// no times (not ?3), everyone joins before them and former members leave after them.
+/// The joins and leaves of a group. Its owner (?2) never leaves, and periods that touch are joined. If the messages
+/// have no times (not ?3), everyone joins before them and former members leave after them.
 const MEMBERSHIP_CHANGES: &str = "
     SELECT line, user, iif(?3, joined_at, NULL) AS time, 0 AS is_leave, role != 'member' AS is_admin,
         iif(?3, joined_at, NULL) AS due

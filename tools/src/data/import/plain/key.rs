@@ -1,7 +1,9 @@
 //! Derives the keys by which a later run recognizes a message.
 //!
-//! Invariant: clusters store these keys, so their derivation must never change. It does not depend on the file's format,
-//! location or order.
+//! Invariant: clusters store these keys, so their derivation must never change. It does not depend on the file's
+//! format, location or order.
+
+use unicode_normalization::UnicodeNormalization;
 
 use super::entry::Message;
 use crate::data::import::merge::model::MessageKey;
@@ -15,7 +17,8 @@ pub fn message_key(conversation: &str, id: &str, occurrence: u64) -> MessageKey 
 pub fn id_from_content(message: &Message) -> String {
     // The time is preferred, because an index that a query computes shifts when older messages are deleted.
     let when = message.time.map(u64::to_le_bytes).or(message.index.map(i64::to_le_bytes));
-    let parts = [message.sender.as_bytes(), when.as_slice().as_flattened(), message.text.as_bytes()];
+    let text: String = if message.text.is_ascii() { message.text.clone() } else { message.text.nfc().collect() };
+    let parts = [message.sender.as_bytes(), when.as_slice().as_flattened(), text.as_bytes()];
     format!("\t{:016x}", hash(parts.into_iter().chain(message.files.iter().map(|file| file.name.as_bytes()))))
 }
 

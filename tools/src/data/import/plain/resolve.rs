@@ -4,7 +4,8 @@
 //! an index, so the time is O(n log n) whatever the sizes of the conversations.
 
 use fanout::extras::MEDIA_MAX;
-use rusqlite::{Connection, Result};
+use fanout::text::fold_name;
+use rusqlite::{Connection, Result, params};
 use sequencer::state::Changed;
 
 use crate::common::progress::Progress;
@@ -22,6 +23,7 @@ pub fn resolve(db: &Connection) -> Result<()> {
         check_files,
         check_reactions,
         add_conversations,
+        warn_about_similar_ids,
         add_members,
         check_conversations,
         add_users,
@@ -194,11 +196,29 @@ fn add_conversations(db: &Connection) -> Result<()> {
     )
 }
 
-/// Makes every participant a member, unless the group has member lines. A sender whom those omit has left the group, and
-/// must not gain access to it again.
+/// Warns about unnamed groups whose ids may be two spellings of one name.
+fn warn_about_similar_ids(db: &Connection) -> Result<()> {
+    db.execute_batch("CREATE TABLE spellings (line, id, folded)")?;
+    let mut insert = db.prepare("INSERT INTO spellings VALUES (?, ?, ?)")?;
+    let mut groups = db.prepare("SELECT line, id FROM conversations WHERE title IS NULL AND NOT is_direct")?;
+    for group in groups.query_map([], |row| row.try_into())? {
+        let (line, id): (u64, String) = group?;
+        insert.execute(params![line, id, fold_name(id.trim_end_matches('.'))])?;
+    }
+    db.execute_batch(
+        "INSERT INTO warnings
+         SELECT line, json_quote(id) || ' and ' || json_quote(other) || ' look alike, but become separate groups'
+         FROM (SELECT *, first_value(id) OVER (PARTITION BY folded ORDER BY line) AS other FROM spellings)
+         WHERE id != other",
+    )
+}
+
+/// Makes every participant a member, unless the group has member lines. A sender whom those omit has left the group,
+/// and must not gain access to it again.
 fn add_members(db: &Connection) -> Result<()> {
     db.execute_batch(
-        "CREATE TABLE listed AS SELECT id FROM conversations WHERE NOT is_direct AND id IN (SELECT conversation FROM members);
+        "CREATE TABLE listed AS
+         SELECT id FROM conversations WHERE NOT is_direct AND id IN (SELECT conversation FROM members);
 
          INSERT INTO warnings SELECT line, 'the sender ' || json_quote(user) || ' has no member line for '
              || json_quote(conversation) || '; the messages are kept, but the sender does not join'
@@ -215,7 +235,8 @@ fn add_members(db: &Connection) -> Result<()> {
     refuse(
         db,
         "reads",
-        "SELECT rowid, 'the user ' || json_quote(user) || ' is not a member of ' || json_quote(conversation) FROM reads r
+        "SELECT rowid, 'the user ' || json_quote(user) || ' is not a member of ' || json_quote(conversation)
+         FROM reads r
          WHERE NOT EXISTS (SELECT 1 FROM members m WHERE m.conversation = r.conversation AND m.user = r.user)",
     )
 }
@@ -224,11 +245,13 @@ fn add_members(db: &Connection) -> Result<()> {
 fn check_conversations(db: &Connection) -> Result<()> {
     db.execute_batch(
         "CREATE TABLE impossible (conversation PRIMARY KEY, cause);
-         INSERT INTO impossible SELECT id, 'the 1:1 ' || json_quote(id) || ' needs 2 users, but its lines name ' || users
+         INSERT INTO impossible
+         SELECT id, 'the 1:1 ' || json_quote(id) || ' needs 2 users, but its lines name ' || users
          FROM (SELECT *, (SELECT count(*) FROM participants WHERE conversation = id) AS users FROM conversations)
          WHERE is_direct AND users != 2;
          INSERT INTO impossible SELECT id, 'the group ' || json_quote(id) || ' has no current member who could own it'
-         FROM conversations WHERE NOT is_direct AND id NOT IN (SELECT conversation FROM members WHERE left_at IS NULL);",
+         FROM conversations
+         WHERE NOT is_direct AND id NOT IN (SELECT conversation FROM members WHERE left_at IS NULL);",
     )?;
     refuse(
         db,

@@ -15,7 +15,9 @@ CREATE TABLE reads (line, conversation, message, user, time);
 -- `owner` is the serial number (the rowid in `unsorted`) of the message on the same line, if any.
 CREATE TABLE files (line, conversation, message, path, name, mime, owner, occurrence);
 -- Without `has_id`, `id` is a hash of the content. `tiebreak` orders messages of the same time.
-CREATE TABLE unsorted (line, conversation, id, has_id, sender, recipient, time, reply_to, text, position, sort_time, tiebreak);
+CREATE TABLE unsorted (
+    line, conversation, id, has_id, sender, recipient, time, reply_to, text, position, sort_time, tiebreak
+);
 
 -- The messages, by conversation and in their final order. `occurrence` tells apart equal messages without ids.
 CREATE TABLE messages (line, conversation, id, has_id, sender, recipient, time, reply_to, text, serial, occurrence);

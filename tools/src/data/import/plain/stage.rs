@@ -1,7 +1,7 @@
 //! Loads the input into a temporary SQLite database, which sorts and joins it in bounded memory.
 //!
-//! Invariants: SQLite unlinks its temporary files as it creates them, so a killed import leaves none. A row with a problem
-//! adds only that problem.
+//! Invariants: SQLite unlinks its temporary files as it creates them, so a killed import leaves none. A row with a
+//! problem adds only that problem.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::{self, HashMap};

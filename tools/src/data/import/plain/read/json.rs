@@ -13,7 +13,7 @@ use super::{ROW_BYTES_MAX, Source, Value, Visitor, normalize_name};
 const OBJECT_LINES_MAX: u64 = 500;
 /// The size from which a floating-point number has lost digits.
 const EXACT_FLOAT_LIMIT: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
-const CUT_OFF: &str = "the JSON object is not closed";
+pub(super) const NOT_AN_OBJECT: &str = "expected a JSON object";
 
 /// Whether a line begins an object or an array of objects, and is not a title in square brackets.
 pub(super) fn begins(line: &[u8]) -> bool {
@@ -93,7 +93,7 @@ impl Reader<'_> {
     fn refuse_pending(&mut self) -> anyhow::Result<()> {
         match std::mem::take(&mut self.pending).is_empty() {
             true => Ok(()),
-            false => (self.visit)(self.pending_line, Err(CUT_OFF.into())),
+            false => (self.visit)(self.pending_line, Err("the JSON object is not closed".into())),
         }
     }
 }
@@ -103,7 +103,7 @@ fn describe(error: &serde_json::Error, text: &[u8]) -> String {
         return "not UTF-8; save the text as UTF-8".into();
     }
     if !text.starts_with(b"{") {
-        return "expected a JSON object".into();
+        return NOT_AN_OBJECT.into();
     }
     // The parser counts lines from the start of the object.
     let message = error.to_string();

@@ -1,7 +1,7 @@
 //! Splits a file of JSON or CSV into rows of named values. The format is recognized from the content.
 //!
-//! Invariants: the input is read once, and only one row is in memory. A malformed row is reported with the line on which
-//! it begins, and reading goes on after it.
+//! Invariants: the input is read once, and only one row is in memory. A malformed row is reported with the line on
+//! which it begins, and reading goes on after it.
 
 use std::io::{self, Read};
 
@@ -38,21 +38,21 @@ type Visitor<'a> = &'a mut dyn FnMut(u64, Cells) -> anyhow::Result<()>;
 /// Passes every row to `visit`, and returns the number of lines skipped above the first row or the header.
 pub fn read_rows(input: impl Read, visit: Visitor<'_>) -> anyhow::Result<usize> {
     let mut source = Source(Lines::data(Text::new(input, FILE_BYTES_MAX)?, ROW_BYTES_MAX));
-    for skipped in 0..csv::HEADER_LINES_MAX {
+    let mut skipped = Vec::new();
+    while skipped.len() < csv::HEADER_LINES_MAX {
         if !source.advance()? {
-            anyhow::ensure!(skipped == 0, csv::NO_HEADER);
+            anyhow::ensure!(skipped.is_empty(), csv::NO_HEADER);
             return Ok(0);
         }
         if json::begins(source.line()) {
             // A line above JSON is not a title, but probably a damaged row.
-            if skipped > 0 {
-                visit(1, Err(format!("expected a JSON object; the first is on line {}", source.number())))?;
-            }
+            skipped.into_iter().try_for_each(|line| visit(line, Err(json::NOT_AN_OBJECT.into())))?;
             return json::read(&mut source, visit).map(|()| 0);
         }
         if let Some(header) = csv::Header::recognize(source.line()) {
-            return csv::read(&mut source, header, visit).map(|()| skipped);
+            return csv::read(&mut source, header, visit).map(|()| skipped.len());
         }
+        skipped.push(source.number());
     }
     anyhow::bail!(csv::NO_HEADER)
 }
