@@ -256,6 +256,47 @@ fn members_leave_and_return_in_later_runs_and_ids_survive_an_export() {
     assert!(refused.stderr_text().contains("imported with another id"), "{refused}");
 }
 
+#[test]
+fn an_existing_account_gets_a_history_only_by_its_external_id_or_on_request() {
+    let env = TestNode::new();
+    let bob = User::new(&env, "bob");
+    env.admin(&["call", "user.set_external_id", &json!({"user": bob.id_of("bob"), "external_id": "B"}).to_string()]);
+    let lines =
+        [message(1, "alice"), message(2, "7"), json!({"type": "user", "id": 7, "name": "bob", "external_id": "B"})];
+    for _ in 0..2 {
+        let refused = import(&env, &lines).ended_with(3).stderr_text();
+        assert!(refused.contains("\"alice\": an account of this name exists") && !refused.contains("bob"), "{refused}");
+    }
+    let mut command = env.skein(&[]);
+    command.args(arguments(&env, &lines)).arg("--match-existing");
+    assert_eq!(run_to_exit(command, b"").done().json()[0]["messages"], 2);
+    assert_eq!([bob.texts(), User::new(&env, "alice").texts()], [["m1", "m2"]; 2]);
+}
+
+#[test]
+fn a_top_up_admits_nobody_by_accident_and_reports_the_changes_that_it_does_not_make() {
+    let env = TestNode::new();
+    import(&env, &[member("ann"), member("ben"), member("cat"), message(10, "ann"), message(20, "ann")]).done();
+    let warnings = assert_imports(&env, &[message(30, "guest")], json!({"users": 1, "messages": 1, "left_out": 1}));
+    assert!(warnings.contains("imported with member lines"), "{warnings}");
+
+    let lines = [
+        member("ann"),
+        with(member("ben"), "role", "admin"),
+        with(member("guest"), "left_at", BEGIN_MS + 15),
+        with(message(10, "ann"), "text", "edited"),
+        message(20, "ben"),
+        json!({"type": "user", "id": "ann", "name": "anne"}),
+    ];
+    let warnings = assert_imports(&env, &lines, json!({"messages_present": 1, "left_out": 5}));
+    for (line, what) in (2..).zip(["role", "member", "changed text", "message", "name"]) {
+        assert!(warnings.contains(&format!("line {line}: left out a {what}:")), "{warnings}");
+    }
+    assert!(warnings.contains("members without a member line (1)"), "{warnings}");
+    let history = json!({"conversation": User::new(&env, "ann").group()}).to_string();
+    User::new(&env, "guest").run(&["call", "message.history", &history]).ended_with(3);
+}
+
 /// Messages that each reply to the one before.
 fn thread(length: u64) -> Vec<Value> {
     let reply = |id| with(message(id, "ben"), "reply_to", id - 1);

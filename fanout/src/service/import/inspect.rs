@@ -1,16 +1,16 @@
 //! Reads what an import must know to add only what is new: the state of accounts, and the headers of records.
 //!
-//! Invariants: the result includes every write that was acknowledged before the call. It holds no text of any user.
+//! Invariants: the result includes every write that was acknowledged before the call. It holds no text of any message.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use logstore::RecordHead;
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
+use logstore::{RecordHead, RecordKind};
 use prost::Message;
-use sequencer::state::{Floor, StateView};
-use sequencer::{Sequencer, Shard};
+use sequencer::state::{Floor, Role, StateView};
+use sequencer::{Record, Sequencer, Shard};
 
 use super::Imports;
 use crate::RequestError;
@@ -29,6 +29,8 @@ pub struct InspectedAccount {
     pub is_there: bool,
     /// The time of the latest erasure of the user's messages.
     pub erased: Option<TimeMs>,
+    pub name: String,
+    pub has_password: bool,
 }
 
 /// A conversation to inspect.
@@ -48,15 +50,22 @@ pub struct InspectedConversation {
     pub last_time: TimeMs,
     pub last_key: u64,
     pub floor: Floor,
-    /// The requested users who are or were members.
-    pub members: Vec<UserId>,
+    /// The requested users who are or were members, with the role of each current one.
+    pub members: Vec<(UserId, Option<Role>)>,
+    pub member_count: u32,
     /// The requested users who are banned.
     pub banned: Vec<UserId>,
-    /// The records after the cursor. They may end before `last_seq`.
-    pub heads: Vec<RecordHead>,
+    /// The records after the cursor, with the checksum of each imported one. They may end before `last_seq`.
+    pub heads: Vec<(RecordHead, u32)>,
 }
 
 impl Imports {
+    /// Returns the checksum by which a later run notices that a message's text has changed.
+    #[doc(hidden)]
+    pub fn checksum(text: &[u8]) -> u32 {
+        sequencer::Send::hash_of(RecordKind::TEXT, text).0 as u32
+    }
+
     /// Returns the state of each account.
     #[doc(hidden)]
     pub async fn inspect_accounts(&self, users: &[UserId]) -> Result<Vec<InspectedAccount>, RequestError> {
@@ -67,6 +76,8 @@ impl Imports {
         let query = FindErasures { users: users.iter().map(|user| user.0).collect() };
         let found: Vec<_> = query::ask_all(&self.core.sequencer, query).await?.into_iter().collect();
         let inspect = |state: &StateView<'_>, user: &UserId| InspectedAccount {
+            name: state.user(*user).map(|row| row.name.clone()).unwrap_or_default(),
+            has_password: state.user(*user).is_some_and(|row| !row.password_phc.is_empty()),
             is_there: state.user(*user).is_some_and(|row| row.is_there()),
             erased: found.iter().filter_map(|(_, reply)| reply.times_by_user.get(&user.0).copied()).max().map(TimeMs),
         };
@@ -93,11 +104,15 @@ impl Imports {
             if from <= found.last_seq {
                 let records = shard.history(cursor.conversation, from, found.last_seq, room, READ_BYTES_MAX).await?;
                 room = room.saturating_sub(records.len());
-                found.heads = records.into_iter().map(|record| record.head).collect();
+                found.heads = records.iter().map(head_and_checksum).collect();
             }
         }
         Ok(all)
     }
+}
+
+fn head_and_checksum(Record { head, body }: &Record) -> (RecordHead, u32) {
+    (*head, if head.is_imported() { Imports::checksum(crate::extras::split(head.kind, body).1) } else { 0 })
 }
 
 fn inspect_conversation(state: &StateView<'_>, cursor: &InspectionCursor) -> Option<InspectedConversation> {
@@ -108,7 +123,11 @@ fn inspect_conversation(state: &StateView<'_>, cursor: &InspectionCursor) -> Opt
         last_time: row.last_time,
         last_key: row.last_imported_key(),
         floor: row.floor(),
-        members: users.clone().filter(|user| state.member(id, *user).is_some()).collect(),
+        members: users
+            .clone()
+            .filter_map(|user| state.member(id, user).map(|row| (user, row.is_active().then_some(row.role))))
+            .collect(),
+        member_count: row.group.as_ref().map_or(0, |group| group.member_count),
         banned: users.filter(|user| state.ban(id, *user, state.time()).is_some()).collect(),
         heads: Vec::new(),
     })

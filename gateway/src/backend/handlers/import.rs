@@ -7,6 +7,7 @@ use fanout::{Code, RequestError};
 use futures::future::join_all;
 use logstore::id::{ConversationId, SeqId, UserId};
 use logstore::{BodyPlace, RecordHead};
+use sequencer::state::Role;
 use sequencer::{Batch, Command, Import};
 use skein_protocol::limits::IMPORT_LOOKUP_MAX;
 
@@ -68,6 +69,8 @@ pub(super) async fn inspect(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
         (imports.inspect_accounts(&users).await?, imports.inspect_conversations(&cursors).await?);
     let account = |found: InspectedAccount| proto::InspectedAccount {
         exists: found.is_there,
+        name: found.name,
+        has_password: found.has_password,
         erased_ms: found.erased.unwrap_or_default().0,
     };
     Ok(encode(&proto::ImportInspection {
@@ -94,7 +97,10 @@ fn cursor_from_proto(cursor: proto::ImportCursor) -> Result<InspectionCursor, Re
 }
 
 fn inspected_to_proto(found: InspectedConversation) -> proto::InspectedConversation {
-    let record = |head: &RecordHead| proto::InspectedRecord {
+    let members = |has: fn(Option<Role>) -> bool| {
+        found.members.iter().filter(move |(_, role)| has(*role)).map(|(user, _)| user.0)
+    };
+    let record = |&(head, checksum): &(RecordHead, u32)| proto::InspectedRecord {
         seq_id: head.seq.0,
         ordinal: head.ordinal.0,
         sender: head.sender.0,
@@ -102,6 +108,7 @@ fn inspected_to_proto(found: InspectedConversation) -> proto::InspectedConversat
         key: head.client_msg_id.import_parts().map_or(0, |(_, key)| key),
         countable: head.kind.is_countable(),
         removed: head.body == BodyPlace::Removed,
+        checksum,
     };
     proto::InspectedConversation {
         exists: true,
@@ -110,7 +117,11 @@ fn inspected_to_proto(found: InspectedConversation) -> proto::InspectedConversat
         last_key: found.last_key,
         trimmed_seq: found.floor.before.0.saturating_sub(1),
         trimmed_ms: found.floor.time.0,
-        members: found.members.iter().map(|user| user.0).collect(),
+        members: members(|_| true).collect(),
+        current_members: members(|role| role.is_some()).collect(),
+        admins: members(|role| role == Some(Role::Admin)).collect(),
+        owner: members(|role| role == Some(Role::Owner)).next().unwrap_or(0),
+        member_count: found.member_count,
         banned: found.banned.iter().map(|user| user.0).collect(),
         records: found.heads.iter().map(record).collect(),
     }

@@ -165,7 +165,7 @@ fn import_plain(args: Args, globals: &GlobalOptions) -> Outcome {
 
 fn import_export(args: Args, globals: &GlobalOptions) -> Outcome {
     if args.plain != plain::PlainArgs::default() {
-        let options = "several files, --files, --skip-invalid, --source and --config";
+        let options = "several files, --files, --skip-invalid, --match-existing, --source and --config";
         return Err(Failure::Usage(format!("{options} need --from plain")));
     }
     if args.data_dir.is_none() && args.admin_key.is_none() {

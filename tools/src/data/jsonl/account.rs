@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::value::{Base64, HexId, Number};
 
+/// The start of the keys in the table of names by which a plain import recognizes the accounts that it has created.
+pub const PENDING_ACCOUNT_PREFIX: &str = "/0/p/";
+
 /// An account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

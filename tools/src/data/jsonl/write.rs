@@ -18,7 +18,7 @@ use logstore::{SegmentSet, items_of, rows_of};
 use sequencer::state::{BanRow, ExternalIdRow, Key, PagedSeqs, ReportKey, ReportRow, SeqPage};
 use sequencer::store::Row;
 
-use super::account::{Account, Name, Relation};
+use super::account::{Account, Name, PENDING_ACCOUNT_PREFIX, Relation};
 use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
@@ -193,6 +193,7 @@ impl<W: Write> ExportWriter<'_, W> {
             if let (Key::Name(name), Row::Name(row)) = row?
                 && self.is_user_selected(row.user)
                 && !name.starts_with(ExternalIdRow::NAME_KEY_PREFIX)
+                && !name.starts_with(PENDING_ACCOUNT_PREFIX)
                 && (row.confirmed || self.account_exists(row.user)?)
             {
                 self.write_line(&Line::Name(Name::of(name, &row)))?;

@@ -8,10 +8,12 @@ pub struct Context {
     pub cluster: Cluster,
     pub scratch: Scratch,
     pub tally: Tally,
+    /// Whether a user may get an account that merely has their name.
+    pub matches_existing: bool,
 }
 
 impl Context {
-    pub fn new(cluster: Cluster, locate: Locate) -> anyhow::Result<Context> {
-        Ok(Context { cluster, scratch: Scratch::create()?, tally: Tally::new(locate) })
+    pub fn new(cluster: Cluster, matches_existing: bool, locate: Locate) -> anyhow::Result<Context> {
+        Ok(Context { cluster, scratch: Scratch::create()?, tally: Tally::new(locate), matches_existing })
     }
 }

@@ -13,7 +13,7 @@ use super::cluster::{Backoff, is_temporary};
 use super::context::Context;
 use super::facts::DELETED;
 use super::keys::{Marker, group_id};
-use super::model::{Action, Conversation, Event, Shape};
+use super::model::{Action, Conversation, Event, ReadUpto, Shape};
 use super::plan::{Plan, Verdict, plan};
 use super::summary::Tally;
 use super::timeline::{NO_SUCH_MESSAGE, Pending, Timeline};
@@ -57,6 +57,11 @@ impl Window {
         self.items >= if begins { ITEMS_MAX } else { ITEMS_MAX - 100 }
     }
 
+    /// Ends the last conversation.
+    pub fn finish(&self, tally: &Tally) {
+        self.timelines.iter().for_each(|timeline| timeline.finish(tally));
+    }
+
     /// Settles every item, and keeps only the last conversation.
     pub async fn write(&mut self, context: &mut Context) -> Outcome {
         let events = self.timelines.iter().flat_map(|timeline| &timeline.events);
@@ -76,7 +81,9 @@ impl Window {
                 backoff.get_or_insert_with(Backoff::new).wait(cause).await?;
             }
         }
-        self.timelines.drain(..self.timelines.len().saturating_sub(1));
+        self.timelines
+            .drain(..self.timelines.len().saturating_sub(1))
+            .for_each(|timeline| timeline.finish(&context.tally));
         (self.identified, self.items) = (self.timelines.len(), 0);
         Ok(context.scratch.forget_before(self.timelines.last().map_or(0, |last| last.number))?)
     }
@@ -85,6 +92,7 @@ impl Window {
 /// Finds the conversations that are 1:1s, by an earlier run or else by the input, and opens them.
 async fn identify(context: &mut Context, timelines: &mut [Timeline]) -> Outcome {
     inspect(context, &mut timelines.iter_mut().collect::<Vec<_>>()).await?;
+    compare_groups(context, timelines).await?;
     let others: Vec<&mut Timeline> = timelines.iter_mut().filter(|timeline| !timeline.state.exists).collect();
     let sides = |timeline: &&mut Timeline| ["low", "high"].map(|side| Marker::new(side, &[&timeline.source.id]));
     let markers: Vec<[Marker; 2]> = others.iter().map(sides).collect();
@@ -104,6 +112,27 @@ async fn identify(context: &mut Context, timelines: &mut [Timeline]) -> Outcome 
     }
     context.cluster.require(&steps).await?;
     open_directs(context, directs).await
+}
+
+/// Compares conversations with the groups that earlier runs have made of them, and marks those with member lines.
+async fn compare_groups(context: &mut Context, timelines: &mut [Timeline]) -> Outcome {
+    let markers: Vec<Marker> = timelines.iter().map(|timeline| Marker::new("listed", &[&timeline.source.id])).collect();
+    let mut steps = Vec::new();
+    for ((timeline, marker), found) in timelines.iter_mut().zip(&markers).zip(context.cluster.find(&markers).await?) {
+        let source = &timeline.source;
+        timeline.unnamed_members = timeline.state.member_count;
+        timeline.lacks_member_list = found.is_some() && timeline.state.exists && !source.lists_members;
+        match &source.shape {
+            Shape::Group { owner, .. } if source.lists_members && found.is_none() => {
+                steps.push(marker.step(context.scratch.account(owner)?.user))
+            }
+            Shape::Direct(..) if timeline.state.exists => {
+                context.tally.warn(source.line, "the 1:1 was imported as a group, and stays one")
+            }
+            _ => {}
+        }
+    }
+    context.cluster.require(&steps).await
 }
 
 async fn open_directs(context: &mut Context, mut directs: Vec<(&mut Timeline, [UserId; 2])>) -> Outcome {
@@ -149,6 +178,7 @@ async fn run_round(context: &mut Context, timelines: &mut [&mut Timeline]) -> Re
     inspect(context, timelines).await?;
     let (mut steps, mut plans) = (Vec::new(), Vec::new());
     for timeline in timelines.iter_mut() {
+        timeline.count_named_members(&context.scratch)?;
         let plan = plan_with_uploads(context, timeline).await?;
         plans.push((steps.len()..steps.len() + plan.steps.len(), plan.verdicts));
         steps.extend(plan.steps.into_iter().map(Import::Plain));
@@ -211,13 +241,19 @@ fn settle(timeline: &mut Timeline, verdicts: Vec<Verdict>, refusals: &[Option<Re
     for (pending, verdict) in timeline.events.iter_mut().zip(verdicts) {
         let action = &pending.event.action;
         match verdict {
-            Verdict::Present => {
+            Verdict::Present | Verdict::Outdated(_) => {
+                if let Verdict::Outdated((what, why)) = verdict {
+                    tally.leave_out(pending.event.line, what, why);
+                }
                 timeline.is_past_trimmed |= matches!(action, Action::Message(_));
                 pending.settle_as_present(tally);
             }
             Verdict::LeaveOut(why) => pending.leave_out(tally, why),
-            Verdict::Add { step, lacks_quote } => match &refusals[step] {
-                None => pending.settle_as_added(tally, lacks_quote),
+            Verdict::Add { step, without } => match &refusals[step] {
+                None => {
+                    pending.settle_as_added(tally);
+                    without.into_iter().for_each(|(what, why)| tally.leave_out(pending.event.line, what, why));
+                }
                 Some(refusal) if is_temporary(refusal) => {}
                 Some(refusal) if is_already_so(refusal, action) => pending.settle_as_present(tally),
                 Some(refusal) => pending.leave_out(tally, explain(refusal, Some(action))),
@@ -228,11 +264,12 @@ fn settle(timeline: &mut Timeline, verdicts: Vec<Verdict>, refusals: &[Option<Re
     timeline.events.retain(|pending| !pending.is_settled);
 }
 
-/// Whether a user has joined or left by themselves.
+/// Whether a refused step is needless: the user has joined or left by themselves, or has nothing to read.
 fn is_already_so(refusal: &Refusal, action: &Action) -> bool {
     matches!(
         (action, refusal.code()),
-        (Action::Join { .. }, Some(Code::NotEmpty)) | (Action::Leave, Some(Code::NotMember))
+        (Action::Join { .. }, Some(Code::NotEmpty))
+            | (Action::Leave | Action::Read(ReadUpto::End), Some(Code::NotMember))
     )
 }
 

@@ -6,12 +6,19 @@ use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
 use sequencer::Import;
 use sequencer::state::NameRow;
 
+use crate::data::jsonl::account::PENDING_ACCOUNT_PREFIX;
+
 /// A key in the table of account names that records an imported fact, and leads to a user. No name begins with `/0/`.
 pub struct Marker(pub String);
 
 impl Marker {
     pub fn new(kind: &str, ids: &[&str]) -> Marker {
         Marker(format!("/0/i/{:032x}", hash(kind, ids.iter().map(|id| id.as_bytes()))))
+    }
+
+    /// The marker that the import is about to create an account. It leads to no real user, so exports skip it.
+    pub fn pending_account(id: &str, name: &str) -> Marker {
+        Marker(format!("{PENDING_ACCOUNT_PREFIX}{:032x}", hash("pending", [id.as_bytes(), name.as_bytes()])))
     }
 
     /// Returns the step that stores the marker.

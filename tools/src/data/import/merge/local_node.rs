@@ -44,7 +44,12 @@ impl LocalNode {
             NewDataDir::begin(path, &owner_of_this_process(config.listen, &now))?.finish(dev, &now, None)?;
             crate::common::output::warn_if_exposed(path);
         }
-        Ok(LocalNode { node: Node::start(config).await?, _keys: keys })
+        let node = Node::start(config).await?;
+        let count = node.sequencer().handles().len();
+        if shards.is_some_and(|asked| usize::from(asked) != count) {
+            eprintln!("skein: warning: --shards is ignored: {} already has {count}", path.display());
+        }
+        Ok(LocalNode { node, _keys: keys })
     }
 
     pub fn address(&self) -> SocketAddr {

@@ -11,7 +11,7 @@
 //! - The cluster alone records what has been imported: a record by the key in its message id, and anything else by a
 //!   marker. A first run, a resumed one and a top-up are therefore the same.
 //! - Every item is added, found to be present, or reported as left out.
-//! - Memory holds one window of items. Everything that grows with the input is in a temporary database.
+//! - The importer holds one window of items, and one group's members. The rest is in a temporary database.
 //! - A data directory is written by a node that runs in this process, so there is no separate offline path.
 
 use std::path::PathBuf;
@@ -70,7 +70,12 @@ struct Window {
 
 impl Merger {
     /// Connects to the destination, and checks its format level.
-    pub fn open(destination: Destination, globals: &GlobalOptions, locate: Locate) -> Result<Merger, Failure> {
+    pub fn open(
+        destination: Destination,
+        matches_existing: bool,
+        globals: &GlobalOptions,
+        locate: Locate,
+    ) -> Result<Merger, Failure> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let (node, admin, globals) = match destination {
             Destination::Live { admin } => (None, admin, globals.clone()),
@@ -80,7 +85,7 @@ impl Merger {
                 (Some(node), admin, globals)
             }
         };
-        let context = Context::new(runtime.block_on(Cluster::connect(admin, globals))?, locate)?;
+        let context = Context::new(runtime.block_on(Cluster::connect(admin, globals))?, matches_existing, locate)?;
         Ok(Merger { window: Window::default(), context, node, runtime })
     }
 
@@ -100,6 +105,7 @@ impl Merger {
     /// Writes the remaining items.
     pub fn finish(mut self) -> Result<Summary, Failure> {
         self.runtime.block_on(self.window.write(&mut self.context))?;
+        self.window.conversations.finish(&mut self.context.tally);
         self.context.tally.require_all_users()?;
         Ok(std::mem::take(&mut self.context.tally.summary))
     }

@@ -20,6 +20,8 @@ pub struct User {
     pub id: String,
     /// The account name. It is ignored if an earlier run has imported this id.
     pub name: String,
+    /// Whether the input states the name, so that it is not derived from the id.
+    pub has_name: bool,
     pub password_hash: String,
     pub nickname: String,
     pub external_id: String,
@@ -38,6 +40,8 @@ pub struct Conversation {
     pub line: u64,
     pub id: String,
     pub shape: Shape,
+    /// Whether the input lists the group's members, so that they are not derived from its senders.
+    pub lists_members: bool,
 }
 
 pub enum Shape {
@@ -60,6 +64,8 @@ pub enum Action {
     /// Joins a group. Without a time, the user sees its whole history.
     Join {
         is_admin: bool,
+        /// The time of the `Leave` that ends this period, if any.
+        until: Option<TimeMs>,
     },
     Leave,
     Message(Message),

@@ -34,13 +34,18 @@ pub struct Plan {
     pub verdicts: Vec<Verdict>,
 }
 
+/// A part of an event that is left out, and the reason.
+pub type Omission = (&'static str, &'static str);
+
 pub enum Verdict {
     /// The step at this position adds the event.
     Add {
         step: usize,
-        lacks_quote: bool,
+        without: Option<Omission>,
     },
     Present,
+    /// The event was imported before, but has changed since.
+    Outdated(Omission),
     LeaveOut(&'static str),
     /// The message is new, but its files must be uploaded before the plan is made again.
     Upload,
@@ -127,7 +132,7 @@ impl<'a> Planner<'a> {
             Action::Join { .. } if pair.is_some() => Ok(Verdict::Present),
             Action::Leave if pair.is_some() => Ok(Verdict::LeaveOut("nobody can leave a 1:1 conversation")),
             Action::Join { .. } | Action::Leave if self.moved.contains(&account.user) => Ok(Verdict::Wait),
-            Action::Join { is_admin } => self.join(account, time, *is_admin),
+            Action::Join { is_admin, until } => self.join(account, time, *until, *is_admin),
             Action::Leave => self.leave(account.user, time),
             Action::Message(message) => self.message(account, time, message, &pending.media),
             Action::React { to, reaction } => self.react(account, time, *to, reaction),
@@ -143,8 +148,11 @@ impl<'a> Planner<'a> {
         media: &[u64],
     ) -> Result<Verdict> {
         let key = self.timeline.message_key(message.key);
-        if let Some(verdict) = self.unless_new(key, account, time)? {
-            self.is_past_trimmed |= matches!(verdict, Verdict::Present);
+        if let Some(stored) = self.scratch.record(self.timeline.number, key)? {
+            self.is_past_trimmed = true;
+            return Ok(compare(stored, account.user, time, &message.text));
+        }
+        if let Some(verdict) = self.obstacle(key, account, time) {
             return Ok(verdict);
         }
         if self.may_be_trimmed(time) {
@@ -162,13 +170,16 @@ impl<'a> Planner<'a> {
         self.remember(key, account.user, &message.text);
         Ok(Verdict::Add {
             step: self.plan.steps.len() - 1,
-            lacks_quote: message.reply_to.is_some() && quoted.is_none(),
+            without: message.reply_to.filter(|_| quoted.is_none()).map(|_| ("the quote of a reply", NO_SUCH_MESSAGE)),
         })
     }
 
     fn react(&mut self, account: Account, time: Option<TimeMs>, to: MessageKey, text: &str) -> Result<Verdict> {
         let key = self.timeline.key("reaction", [to.0, account.user.0], text);
-        if let Some(verdict) = self.unless_new(key, account, time)? {
+        if self.scratch.record(self.timeline.number, key)?.is_some() {
+            return Ok(Verdict::Present);
+        }
+        if let Some(verdict) = self.obstacle(key, account, time) {
             return Ok(verdict);
         }
         let Some(target) = self.target(to)?.filter(|target| !target.is_removed) else {
@@ -185,16 +196,12 @@ impl<'a> Planner<'a> {
         Ok(self.added_by_last_step())
     }
 
-    /// Returns the verdict on a message or a reaction that has been seen before, or whose author was erased.
-    fn unless_new(&self, key: u64, author: Account, time: Option<TimeMs>) -> Result<Option<Verdict>> {
-        let is_erased =
-            author.erased > TimeMs(0) && (!author.is_there || time.is_none_or(|time| time <= author.erased));
-        Ok(match () {
-            () if self.planned.contains_key(&key) => Some(Verdict::Wait),
-            () if self.scratch.record(self.timeline.number, key)?.is_some() => Some(Verdict::Present),
-            () if is_erased => Some(Verdict::LeaveOut("the user's messages have been erased")),
-            () => None,
-        })
+    /// Returns the verdict on a new message or reaction that is planned already, or whose author was erased.
+    fn obstacle(&self, key: u64, author: Account, time: Option<TimeMs>) -> Option<Verdict> {
+        if author.erased > TimeMs(0) && (!author.is_there || time.is_none_or(|time| time <= author.erased)) {
+            return Some(Verdict::LeaveOut("the user's messages have been erased"));
+        }
+        self.planned.contains_key(&key).then_some(Verdict::Wait)
     }
 
     /// Whether an earlier run may have imported an event of this time, although its record is not there.
@@ -203,19 +210,25 @@ impl<'a> Planner<'a> {
         state.trimmed_seq > 0 && time.map_or(!self.is_past_trimmed, |time| time.0 <= state.trimmed_ms)
     }
 
-    fn join(&mut self, account: Account, time: Option<TimeMs>, is_admin: bool) -> Result<Verdict> {
+    fn join(
+        &mut self,
+        account: Account,
+        time: Option<TimeMs>,
+        until: Option<TimeMs>,
+        is_admin: bool,
+    ) -> Result<Verdict> {
         let (user, state) = (account.user, &self.timeline.state);
         let mut rejoin = None;
         if state.members.contains(&user.0) {
             // Only a member whom an import has removed comes back.
             let (count, latest) = self.moves_of(user)?;
             if count % 2 == 0 || time <= latest {
-                return Ok(Verdict::Present);
+                return Ok(if until.is_none() { self.compare_role(user, is_admin) } else { Verdict::Present });
             }
             rejoin = Some(self.move_key(user, count));
         }
-        if !account.is_there || state.banned.contains(&user.0) {
-            return Ok(Verdict::LeaveOut(if account.is_there { "the user is banned from the group" } else { DELETED }));
+        if let Some(why) = self.reason_not_to_join(account, until) {
+            return Ok(Verdict::LeaveOut(why));
         }
         self.moved.insert(user);
         let Some(key) = rejoin else { return self.first_join(user, time, is_admin) };
@@ -223,12 +236,37 @@ impl<'a> Planner<'a> {
         Ok(self.added_by_last_step())
     }
 
+    fn compare_role(&self, UserId(user): UserId, is_admin: bool) -> Verdict {
+        let Timeline { state, source, .. } = self.timeline;
+        let is_comparable = source.lists_members && state.current_members.contains(&user) && state.owner != user;
+        match is_comparable && state.admins.contains(&user) != is_admin {
+            true => Verdict::Outdated(("a role", "the member keeps the one that they have")),
+            false => Verdict::Present,
+        }
+    }
+
+    fn reason_not_to_join(&self, account: Account, until: Option<TimeMs>) -> Option<&'static str> {
+        match () {
+            () if !account.is_there => Some(DELETED),
+            () if self.timeline.state.banned.contains(&account.user.0) => Some("the user is banned from the group"),
+            () if self.timeline.lacks_member_list => {
+                Some("the group was imported with member lines, and the user has none")
+            }
+            () if self.has_records_after(until) => Some("the user would see stored messages from after their left_at"),
+            () => None,
+        }
+    }
+
+    fn has_records_after(&self, time: Option<TimeMs>) -> bool {
+        time.is_some_and(|time| time.0 < self.timeline.state.last_time_ms)
+    }
+
     fn first_join(&mut self, user: UserId, time: Option<TimeMs>, is_admin: bool) -> Result<Verdict> {
         if let Some(PlainStep::Record(PlainRecord { sender, content: PlainContent::Create { .. }, .. })) =
             self.plan.steps.first()
             && *sender == user
         {
-            return Ok(Verdict::Add { step: 0, lacks_quote: false });
+            return Ok(Verdict::Add { step: 0, without: None });
         }
         let sees_from = match time {
             None => SeqId(1),
@@ -271,7 +309,9 @@ impl<'a> Planner<'a> {
         }
         self.moved.insert(user);
         self.append(self.move_key(user, count), user, time, None, PlainContent::Leave);
-        Ok(self.added_by_last_step())
+        let late =
+            ("the time of a departure", "the user still sees the later messages that were stored before this run");
+        Ok(Verdict::Add { step: self.plan.steps.len() - 1, without: self.has_records_after(time).then_some(late) })
     }
 
     /// Returns the number of a user's imported departures and returns, which alternate, and the time of the latest.
@@ -336,7 +376,20 @@ impl<'a> Planner<'a> {
     }
 
     fn added_by_last_step(&self) -> Verdict {
-        Verdict::Add { step: self.plan.steps.len() - 1, lacks_quote: false }
+        Verdict::Add { step: self.plan.steps.len() - 1, without: None }
+    }
+}
+
+/// Compares a message with the one that was imported under its id.
+fn compare(stored: Stored, sender: UserId, time: Option<TimeMs>, text: &str) -> Verdict {
+    if stored.sender != sender || time.is_some_and(|time| time != stored.time) {
+        Verdict::LeaveOut(
+            "its id was imported with another sender or time; for the ids of another system, use --source",
+        )
+    } else if !stored.is_removed && stored.checksum != Imports::checksum(text.as_bytes()) {
+        Verdict::Outdated(("a changed text", "the message keeps the text with which it was imported"))
+    } else {
+        Verdict::Present
     }
 }
 

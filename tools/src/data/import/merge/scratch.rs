@@ -10,7 +10,8 @@ use rusqlite::{Connection, OptionalExtension, Row, params};
 const SCHEMA: &str = "
     PRAGMA journal_mode = OFF;
     CREATE TABLE accounts (id TEXT PRIMARY KEY, user, is_there, erased) WITHOUT ROWID;
-    CREATE TABLE imported (number, key, seq, ordinal, sender, time, is_removed, PRIMARY KEY (number, key)) WITHOUT ROWID;
+    CREATE TABLE imported (number, key, seq, ordinal, sender, time, is_removed, checksum, PRIMARY KEY (number, key))
+        WITHOUT ROWID;
     CREATE INDEX by_time ON imported (number, time, seq);
     CREATE TABLE written_here (number, seq, sender, PRIMARY KEY (number, seq)) WITHOUT ROWID;
     BEGIN;";
@@ -35,6 +36,7 @@ pub struct Stored {
     pub sender: UserId,
     pub time: TimeMs,
     pub is_removed: bool,
+    pub checksum: u32,
 }
 
 impl Scratch {
@@ -59,10 +61,10 @@ impl Scratch {
     }
 
     pub fn add_record(&self, number: u64, record: &InspectedRecord) -> Result<()> {
-        let InspectedRecord { seq_id, ordinal, sender, sent_at_ms, key, countable, removed } = *record;
+        let InspectedRecord { seq_id, ordinal, sender, sent_at_ms, key, countable, removed, checksum } = *record;
         if key != 0 {
-            let values = [number, key, seq_id, ordinal, sender, sent_at_ms, removed.into()];
-            self.execute("INSERT OR IGNORE INTO imported VALUES (?, ?, ?, ?, ?, ?, ?)", &values)?;
+            let values = [number, key, seq_id, ordinal, sender, sent_at_ms, removed.into(), checksum.into()];
+            self.execute("INSERT OR IGNORE INTO imported VALUES (?, ?, ?, ?, ?, ?, ?, ?)", &values)?;
         } else if countable && !removed {
             self.execute("INSERT OR IGNORE INTO written_here VALUES (?, ?, ?)", &[number, seq_id, sender])?;
         }
@@ -114,6 +116,7 @@ fn stored(row: &Row<'_>) -> rusqlite::Result<Stored> {
         sender: UserId(unsigned(row, 4)?),
         time: TimeMs(unsigned(row, 5)?),
         is_removed: row.get(6)?,
+        checksum: row.get(7)?,
     })
 }
 

@@ -18,7 +18,7 @@ pub struct Summary {
     pub messages: u64,
     pub reactions: u64,
     pub files: u64,
-    /// The users who were given an existing account of their name.
+    /// The users who were given an existing account.
     pub users_matched: u64,
     /// The messages that an earlier run has added.
     pub messages_present: u64,
@@ -60,7 +60,11 @@ impl Tally {
 
     pub fn leave_out(&mut self, line: u64, what: &str, why: &str) {
         self.summary.left_out += 1;
-        eprintln!("skein: warning: {}: left out {what}: {}", (self.locate)(line), escape_controls(why));
+        self.warn(line, &format!("left out {what}: {why}"));
+    }
+
+    pub fn warn(&self, line: u64, text: &str) {
+        eprintln!("skein: warning: {}: {}", (self.locate)(line), escape_controls(text));
     }
 
     pub fn refuse_user(&mut self, line: u64, name: &str, why: &str) {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use gateway::wire::proto;
+use hashbrown::HashSet;
 use logstore::id::{ConversationId, Ordinal, SeqId};
 
 use super::keys::{group_id, record_key};
@@ -24,6 +25,12 @@ pub struct Timeline {
     /// Whether an earlier message of the input is in the cluster. If so, no later one can have been trimmed.
     pub is_past_trimmed: bool,
     pub is_left_out: bool,
+    /// Whether an earlier input has listed the group's members, but this one does not.
+    pub lacks_member_list: bool,
+    /// The number of members from before this run whom the input has not named so far.
+    pub unnamed_members: u32,
+    /// The users whose joins have been inspected.
+    named: HashSet<u64>,
 }
 
 /// An event that has not been settled yet.
@@ -46,6 +53,9 @@ impl Timeline {
             last_imported_message: None,
             is_past_trimmed: false,
             is_left_out: false,
+            lacks_member_list: false,
+            unnamed_members: 0,
+            named: HashSet::new(),
         }
     }
 
@@ -88,6 +98,27 @@ impl Timeline {
         Ok(())
     }
 
+    /// Takes the pending joins off `unnamed_members`. Call it after an inspection, and before they are planned.
+    pub fn count_named_members(&mut self, scratch: &Scratch) -> anyhow::Result<()> {
+        if self.unnamed_members > 0 {
+            let users = self.cursor(scratch)?.users.into_iter();
+            let named = users.filter(|user| self.named.insert(*user) && self.state.current_members.contains(user));
+            self.unnamed_members = self.unnamed_members.saturating_sub(named.count() as u32);
+        }
+        Ok(())
+    }
+
+    /// Warns of members whom the old system may have removed. Call it after the last event.
+    pub fn finish(&self, tally: &Tally) {
+        if self.source.lists_members && self.unnamed_members > 0 {
+            let remedy = "they stay, and see the new messages; to remove one, give their left_at";
+            tally.warn(
+                self.source.line,
+                &format!("the group has members without a member line ({}): {remedy}", self.unnamed_members),
+            );
+        }
+    }
+
     pub fn leave_out(&mut self, tally: &mut Tally, why: &str) {
         self.is_left_out = true;
         tally.leave_out(self.source.line, "a conversation", why);
@@ -99,7 +130,7 @@ impl Pending {
         Pending { event, media: Vec::new(), is_settled: false }
     }
 
-    pub fn settle_as_added(&mut self, tally: &mut Tally, lacks_quote: bool) {
+    pub fn settle_as_added(&mut self, tally: &mut Tally) {
         self.is_settled = true;
         match self.event.action {
             Action::Join { .. } => tally.summary.members += 1,
@@ -108,9 +139,6 @@ impl Pending {
             Action::Leave | Action::Read(_) => {}
         }
         tally.summary.files += self.media.len() as u64;
-        if lacks_quote {
-            tally.leave_out(self.event.line, "the quote of a reply", NO_SUCH_MESSAGE);
-        }
     }
 
     pub fn settle_as_present(&mut self, tally: &mut Tally) {

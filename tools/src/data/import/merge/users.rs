@@ -1,13 +1,14 @@
 //! Finds or creates the account of each user.
 //!
-//! Invariants: an id keeps its account for good, even a deleted one. Two ids share an account only if the input says so
-//! with an external id.
+//! Invariants: an id keeps its account for good, even a deleted one. A user gets an account that the import has not created
+//! only by its external id or at the operator's request, because anyone may have registered their name.
 
-use gateway::client::Refusal;
+use gateway::client::{Error, Refusal};
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{TimeMs, UserId};
+use sequencer::state::ExternalIdRow;
 
 use super::cluster::{Backoff, is_temporary};
 use super::context::Context;
@@ -18,6 +19,11 @@ use super::scratch::Account;
 use crate::common::exit::{Failure, Outcome};
 
 type Assigned<'a> = Vec<(&'a User, UserId)>;
+
+const NAME_EXISTS: &str =
+    "an account of this name exists; if it is theirs, add --match-existing, or else change the name";
+/// The user to whom the markers of accounts that do not exist yet lead.
+const NOBODY: UserId = UserId(1);
 
 pub async fn write(context: &mut Context, users: &[User]) -> Outcome {
     if users.is_empty() {
@@ -31,46 +37,90 @@ pub async fn write(context: &mut Context, users: &[User]) -> Outcome {
             None => new.push(user),
         }
     }
-    if !new.is_empty() {
-        assigned.extend(assign_accounts(context, &new).await?);
+    for ((user, _), account) in assigned.iter().zip(inspect_assigned(context, &assigned).await?) {
+        if user.has_name && account.name.to_lowercase() != user.name.to_lowercase() {
+            let why = format!("the id was imported as {:?}; for the ids of another system, use --source", account.name);
+            context.tally.leave_out(user.line, "a name", &why);
+        }
     }
+    let mut added = match_external_ids(context, &mut new).await?;
+    added.extend(assign_by_name(context, &new).await?);
+    context
+        .cluster
+        .require(&added.iter().map(|(user, account)| id_marker(user).step(*account)).collect::<Vec<_>>())
+        .await?;
+    assigned.extend(added);
     // These follow the ids' markers, so that an interrupted run does not find its own accounts taken.
     let taken: Vec<_> = assigned.iter().map(|(_, account)| taken_marker(*account).step(*account)).collect();
     context.cluster.require(&taken).await?;
-    inspect(context, assigned.iter().map(|(user, account)| (user.id.as_str(), *account)).collect()).await?;
     facts::write_details(context, &assigned).await
 }
 
-/// Gives each user the account of their name, which is created if there is none.
-async fn assign_accounts<'a>(context: &mut Context, users: &[&'a User]) -> Result<Assigned<'a>, Failure> {
-    let account = |user: &&User| proto::ImportUser {
-        name: user.name.clone(),
-        external_id: user.external_id.clone(),
-        ..Default::default()
-    };
-    let request = proto::ImportUsers { users: users.iter().map(account).collect() };
-    let checked: proto::CheckedUsers = context.cluster.call(Operation::CheckUsers, &request).await?;
-    let existing: HashSet<UserId> = checked.users.iter().map(|user| UserId(user.user)).collect();
-    let markers: Vec<Marker> = existing.iter().copied().map(taken_marker).collect();
-    let mut taken: HashSet<UserId> = context.cluster.find(&markers).await?.into_iter().flatten().collect();
-    let mut assigned = Assigned::new();
-    for (&user, created) in users.iter().zip(create(context, &request).await?) {
-        let tally = &mut context.tally;
-        match created {
-            Err(refusal) => tally.refuse_user(user.line, &user.name, &refusal.message),
-            Ok(account) if !taken.insert(account) && user.external_id.is_empty() => {
-                tally.refuse_user(user.line, &user.name, "the name belongs to a user who was imported with another id");
-            }
-            Ok(account) => {
-                tally.summary.users_matched += u64::from(existing.contains(&account));
-                tally.summary.users += u64::from(!existing.contains(&account));
-                assigned.push((user, account));
-            }
+/// Removes and returns the users whose external id an account has.
+async fn match_external_ids<'a>(context: &mut Context, users: &mut Vec<&'a User>) -> Result<Assigned<'a>, Failure> {
+    let external_ids: Vec<String> =
+        users.iter().map(|user| user.external_id.clone()).filter(|id| !id.is_empty()).collect();
+    let markers: Vec<Marker> = external_ids.iter().map(|id| Marker(ExternalIdRow::name_key(id))).collect();
+    let mut matched = Assigned::new();
+    for (id, _) in external_ids.iter().zip(context.cluster.find(&markers).await?).filter(|(_, claim)| claim.is_some()) {
+        // A claim may be outdated, so ask for the account that really has the id.
+        let request = proto::FindUsers { external_ids: vec![id.clone()], ..Default::default() };
+        let found: proto::FoundUsers = context.cluster.call(Operation::FindUsers, &request).await?;
+        if let Some(account) = found.users.first() {
+            matched
+                .extend(users.extract_if(.., |user| user.external_id == *id).map(|user| (user, UserId(account.user))));
         }
     }
-    let steps: Vec<_> = assigned.iter().map(|(user, account)| id_marker(user).step(*account)).collect();
-    context.cluster.require(&steps).await?;
+    context.tally.summary.users_matched += inspect_assigned(context, &matched).await?.len() as u64;
+    Ok(matched)
+}
+
+/// Gives each user the account of their name, which is created if there is none.
+async fn assign_by_name<'a>(context: &mut Context, users: &[&'a User]) -> Result<Assigned<'a>, Failure> {
+    let named = find_or_create(context, users).await?;
+    let (pending, taken): (Vec<_>, Vec<_>) =
+        named.iter().map(|(user, account)| (pending_marker(user), taken_marker(*account))).unzip();
+    let (pending, states) = (context.cluster.find(&pending).await?, inspect_assigned(context, &named).await?);
+    let mut taken: HashSet<UserId> = context.cluster.find(&taken).await?.into_iter().flatten().collect();
+    let (mut assigned, tally) = (Assigned::new(), &mut context.tally);
+    for (((user, account), pending), state) in named.into_iter().zip(pending).zip(states) {
+        // The import sets passwords later, so an account that has one was registered just ahead of it.
+        let is_created = pending.is_some() && !state.has_password;
+        if !taken.insert(account) {
+            tally.refuse_user(user.line, &user.name, "the name belongs to a user who was imported with another id");
+        } else if is_created || context.matches_existing {
+            tally.summary.users += u64::from(is_created);
+            tally.summary.users_matched += u64::from(!is_created);
+            assigned.push((user, account));
+        } else {
+            tally.refuse_user(user.line, &user.name, NAME_EXISTS);
+        }
+    }
     Ok(assigned)
+}
+
+/// Returns the account of each name. Those that it creates have a marker, which a resumed run finds too.
+async fn find_or_create<'a>(context: &mut Context, users: &[&'a User]) -> Result<Assigned<'a>, Failure> {
+    let mut named = Assigned::new();
+    if users.is_empty() {
+        return Ok(named);
+    }
+    let account = |user: &&User| proto::ImportUser { name: user.name.clone(), ..Default::default() };
+    let request = proto::ImportUsers { users: users.iter().map(account).collect() };
+    let checked: proto::CheckedUsers = context.cluster.call(Operation::CheckUsers, &request).await?;
+    let mut refusals = checked.refusals.into_iter().filter_map(|one| one.error.map(Refusal::from));
+    if let Some(refusal) = refusals.find(is_temporary) {
+        return Err(Error::Refused(refusal).into());
+    }
+    let free = checked.users.iter().filter(|one| one.user == 0).filter_map(|one| users.get(one.position as usize));
+    context.cluster.require(&free.map(|user| pending_marker(user).step(NOBODY)).collect::<Vec<_>>()).await?;
+    for (&user, result) in users.iter().zip(create(context, &request).await?) {
+        match result {
+            Ok(account) => named.push((user, account)),
+            Err(refusal) => context.tally.refuse_user(user.line, &user.name, &refusal.message),
+        }
+    }
+    Ok(named)
 }
 
 async fn create(context: &mut Context, request: &proto::ImportUsers) -> Result<Vec<Result<UserId, Refusal>>, Failure> {
@@ -93,18 +143,32 @@ async fn create(context: &mut Context, request: &proto::ImportUsers) -> Result<V
 pub async fn refresh(context: &mut Context, ids: HashSet<&str>) -> Outcome {
     let accounts =
         ids.into_iter().map(|id| Ok((id, context.scratch.account(id)?.user))).collect::<anyhow::Result<_>>()?;
-    inspect(context, accounts).await
+    inspect(context, accounts).await.map(drop)
 }
 
-/// Stores the state of the accounts for the later stages.
-async fn inspect(context: &mut Context, accounts: Vec<(&str, UserId)>) -> Outcome {
+async fn inspect_assigned(
+    context: &mut Context,
+    users: &Assigned<'_>,
+) -> Result<Vec<proto::InspectedAccount>, Failure> {
+    inspect(context, users.iter().map(|(user, account)| (user.id.as_str(), *account)).collect()).await
+}
+
+/// Returns the state of the accounts, and stores it for the later stages.
+async fn inspect(
+    context: &mut Context,
+    accounts: Vec<(&str, UserId)>,
+) -> Result<Vec<proto::InspectedAccount>, Failure> {
     let request =
         proto::InspectImport { users: accounts.iter().map(|(_, user)| user.0).collect(), conversations: Vec::new() };
     let found: proto::ImportInspection = context.cluster.call(Operation::InspectImport, &request).await?;
-    for ((id, user), state) in accounts.into_iter().zip(found.users) {
+    for ((id, user), state) in accounts.into_iter().zip(&found.users) {
         context.scratch.add_account(id, Account { user, is_there: state.exists, erased: TimeMs(state.erased_ms) })?;
     }
-    Ok(())
+    Ok(found.users)
+}
+
+fn pending_marker(user: &User) -> Marker {
+    Marker::pending_account(&user.id, &user.name)
 }
 
 fn id_marker(user: &User) -> Marker {

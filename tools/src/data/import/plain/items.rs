@@ -20,14 +20,15 @@ use crate::data::import::merge::model::{
 /// The title of a group that has none, and whose id is not a valid one.
 const FALLBACK_TITLE: &str = "Imported group";
 
-const USERS: &str =
-    "SELECT line, id, name, ifnull(hash, ''), ifnull(nickname, ''), ifnull(external_id, '') FROM accounts";
+const USERS: &str = "SELECT line, id, name, ifnull(hash, ''), ifnull(nickname, ''), ifnull(external_id, ''),
+        id IN (SELECT id FROM users WHERE name != id) AS has_name
+    FROM accounts";
 
 const CONTACTS: &str = "SELECT line, user, peer, is_block FROM contacts ORDER BY is_block, rowid";
 
 /// The owner is the current member with the highest role, and among those the earliest.
 const CONVERSATIONS: &str = "
-    SELECT line, id, is_direct, ifnull(title, id) AS title, created,
+    SELECT line, id, is_direct, ifnull(title, id) AS title, created, id IN listed AS lists_members,
         (SELECT min(first_time) FROM participants WHERE conversation = c.id) AS first_message,
         (SELECT min(ifnull(joined_at, left_at)) FROM members WHERE conversation = c.id) AS first_change,
         (SELECT min(user) FROM participants WHERE conversation = c.id) AS low,
@@ -42,10 +43,10 @@ const CONVERSATIONS: &str = "
 /// have no times (not ?3), everyone joins before them and former members leave after them.
 const MEMBERSHIP_CHANGES: &str = "
     SELECT line, user, iif(?3, joined_at, NULL) AS time, 0 AS is_leave, role != 'member' AS is_admin,
-        iif(?3, joined_at, NULL) AS due
+        iif(?3, joined_at, NULL) AS due, iif(user = ?2, NULL, left_at) AS until
     FROM members m WHERE conversation = ?1 AND ?2 NOT NULL
     UNION ALL
-    SELECT line, user, left_at, 1, 0, iif(?3, left_at + 1, 1 << 62)
+    SELECT line, user, left_at, 1, 0, iif(?3, left_at + 1, 1 << 62), NULL
     FROM members m WHERE conversation = ?1 AND user != ?2 AND left_at NOT NULL AND NOT EXISTS (
         SELECT 1 FROM members o WHERE o.conversation = ?1 AND o.user = m.user
             AND (NOT ?3 OR ifnull(o.joined_at <= m.left_at, 1)) AND ifnull(o.left_at > m.left_at, 1))
@@ -149,7 +150,8 @@ impl<'a> Events<'a> {
 impl Namespace<'_> {
     fn user(self, row: &Row<'_>) -> Result<Item> {
         let (line, id, name, password_hash, nickname, external_id) = row.try_into()?;
-        Ok(Item::User(User { line, id: self.qualify(id), name, password_hash, nickname, external_id }))
+        let has_name = row.get("has_name")?;
+        Ok(Item::User(User { line, id: self.qualify(id), name, has_name, password_hash, nickname, external_id }))
     }
 
     fn contact(self, row: &Row<'_>) -> Result<Item> {
@@ -167,11 +169,17 @@ impl Namespace<'_> {
             let created = TimeMs(times.into_iter().flatten().min().unwrap_or_else(now_ms));
             Shape::Group { title: title.unwrap_or_else(|| FALLBACK_TITLE.into()), owner: id("owner")?, created }
         };
-        Ok(Item::Conversation(Conversation { line: row.get("line")?, id: id("id")?, shape }))
+        Ok(Item::Conversation(Conversation {
+            line: row.get("line")?,
+            id: id("id")?,
+            shape,
+            lists_members: row.get("lists_members")?,
+        }))
     }
 
     fn membership_change(self, row: &Row<'_>) -> Result<Item> {
-        let join = Action::Join { is_admin: row.get("is_admin")? };
+        let join =
+            Action::Join { is_admin: row.get("is_admin")?, until: row.get::<_, Option<u64>>("until")?.map(TimeMs) };
         self.event(row, if row.get("is_leave")? { Action::Leave } else { join })
     }
 

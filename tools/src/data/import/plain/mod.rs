@@ -53,6 +53,9 @@ pub struct PlainArgs {
     /// With --from plain: leave out and report invalid lines, instead of importing nothing
     #[arg(long)]
     skip_invalid: bool,
+    /// With --from plain: give users the existing accounts of their names, whoever has registered them
+    #[arg(long)]
+    match_existing: bool,
     /// With --from plain: name of the old system, to keep its ids apart from those of another
     #[arg(long, value_name = "NAME", value_parser = fields::id)]
     source: Option<String>,
@@ -74,7 +77,8 @@ pub fn run(
     let summary = check(&db, &inputs, config, destination.is_none(), args.skip_invalid)?;
     let Some(destination) = destination else { return Printer::new(globals).one(&summary) };
 
-    let mut merger = Merger::open(destination, globals, Box::new(move |position| inputs.locate(position)))?;
+    let mut merger =
+        Merger::open(destination, args.match_existing, globals, Box::new(move |position| inputs.locate(position)))?;
     let progress = Progress::begin("imported", summary.steps());
     items::for_each(&db, Namespace(args.source.as_deref()), &config.limits, &mut |item| {
         let is_step = !matches!(&item, Item::Event(Event { action, .. }) if !matches!(action, Action::Message(_)));
