@@ -68,6 +68,7 @@ fixture_tests! {
     level_7 = "v7-full";
     level_8 = "v8-full";
     level_9 = "v9-full";
+    level_10 = "v10-full";
 }
 
 #[test]
@@ -87,7 +88,16 @@ fn a_cluster_of_level_8_keeps_its_placement_and_gives_the_same_answers() {
 
 #[test]
 fn a_cluster_of_level_9_finishes_its_split_and_gives_the_same_answers() {
-    let fixture = unpack("v9-full", "placed");
+    assert_split_fixture_opens("v9-full");
+}
+
+#[test]
+fn a_cluster_of_level_10_finishes_its_split_and_gives_the_same_answers() {
+    assert_split_fixture_opens("v10-full");
+}
+
+fn assert_split_fixture_opens(name: &str) {
+    let fixture = unpack(name, "placed");
     let mut cluster = start_fixture_with(fixture.path(), &["-n", "4", "--replicas", "3", "--plain"]);
     let status = cluster.env.admin(&["cluster", "status", "--wait"]).remove(0);
     let shards: Vec<_> = status["shards"].as_array().unwrap().iter().map(|row| row["shard"].clone()).collect();
