@@ -33,7 +33,8 @@ pub(crate) fn validate_extras(extras: &[u8]) -> Option<RequestError> {
         return Some(RequestError::new(Code::BadBody, "the message's extras cannot be decoded"));
     };
     match reply_to {
-        _ if stream == Extras::STREAM_OPEN => {
+        // A client that does not know streams may copy the state of an ended one when it forwards the message.
+        _ if !matches!(stream, 0 | Extras::STREAM_FINISHED | Extras::STREAM_INTERRUPTED) => {
             Some(RequestError::new(Code::BadField, "stream: only message.stream_open opens a stream"))
         }
         _ if preview.len() > PREVIEW_BYTES_MAX => too_long("preview", PREVIEW_BYTES_MAX),

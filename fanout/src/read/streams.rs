@@ -11,6 +11,9 @@ use sequencer::{MessageName, Record};
 
 use crate::{Extras, extras};
 
+/// The content of a streamed message that has no stored text. Clients that do not know streams show it.
+pub(crate) const PLACEHOLDER: &str = "…";
+
 /// The name under which a shard lists a message's stream.
 pub(crate) fn name_of(Record { head, .. }: &Record) -> MessageName {
     MessageName { conversation: head.conversation, sender: head.sender, id: head.client_msg_id }
@@ -37,12 +40,12 @@ pub(super) fn mark_interrupted(Record { head, body }: &mut Record) {
 }
 
 /// Returns the message that a record completes, if any. A streamed message is completed by the edit that ends its
-/// stream, and any other message by its own record.
+/// stream, and any other message by its own record. A stream that ends without text completes nothing.
 pub(crate) fn completed_message(record: Record) -> Option<Record> {
     if record.head.kind != RecordKind::EDIT {
         return (record.head.kind.is_countable() && !is_placeholder(&record)).then_some(record);
     }
     let EditBody { seq, kind, content } = EditBody::decode(&record.body)?;
-    let ends_stream = Extras::stream_of(kind, content) != 0;
+    let ends_stream = Extras::stream_of(kind, content) != 0 && extras::split(kind, content).1 != PLACEHOLDER.as_bytes();
     ends_stream.then(|| Record { head: RecordHead { seq, kind, ..record.head }, body: record.body.slice_ref(content) })
 }

@@ -130,7 +130,8 @@ impl ReceiverState {
             // afterwards applies only to the next request.
             let status = self.status.load(Ordering::SeqCst);
             let told: Value = serde_json::from_slice(&body).unwrap();
-            let says = (*self.says.lock().unwrap())(&told);
+            let respond = *self.says.lock().unwrap();
+            let says = respond(&told);
             let _ = self.told.send((id, told));
             if self.dies.swap(false, Ordering::SeqCst) {
                 return;

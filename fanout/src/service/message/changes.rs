@@ -11,6 +11,7 @@ use unicode_normalization::UnicodeNormalization;
 use crate::extras::media_of;
 use crate::read::changes::edits_seen_by;
 use crate::read::quotes::strip_stale_quotes;
+use crate::read::streams::{is_placeholder, name_of};
 use crate::read::visibility::VisibleRecords;
 use crate::service::account::unexpected_outcome_error;
 use crate::service::name::normalize_reaction;
@@ -206,6 +207,13 @@ impl Messages {
     ) -> Result<(Record, TimeMs), RequestError> {
         let message = self.read_visible_message(user, conversation, seq).await?;
         let until = self.edit_deadline(user, &message).await?;
+        let is_open = |state: &StateView<'_>| {
+            state.open_streams().contains(name_of(&message))
+                && visible_edit_seq_ids(state, conversation, seq, user).is_empty()
+        };
+        if is_placeholder(&message) && self.core.shard_of(conversation).look(is_open).await? {
+            return Err(RequestError::new(Code::NotAllowed, "a streamed message cannot be edited until it has ended"));
+        }
         Ok((message, until))
     }
 

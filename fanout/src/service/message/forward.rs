@@ -10,6 +10,7 @@ use sequencer::{Level, MessageName, Record};
 
 use super::changes::{as_message, no_such_message};
 use super::check_server_built_message;
+use crate::read::streams::is_placeholder;
 use crate::service::{HistoryQuery, Messages, Outgoing};
 use crate::{Code, Extras, Forwarded, ForwardedMessage, RequestError, extras};
 
@@ -54,6 +55,12 @@ impl Messages {
         let records = self.read_messages_to_forward(user, from, &messages).await?;
         if records.iter().any(|record| record.head.expires > TimeMs(0)) {
             return Err(RequestError::new(Code::NotAllowed, "disappearing messages cannot be forwarded"));
+        }
+        if records.iter().any(is_placeholder) {
+            return Err(RequestError::new(
+                Code::NotAllowed,
+                "a streamed message cannot be forwarded until it has ended",
+            ));
         }
         let mut messages: Vec<ForwardedMessage> = records.iter().map(to_forwarded_message).collect();
         if self.core.shard_of(to).level() < Level::EIGHTH {

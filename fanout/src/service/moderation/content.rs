@@ -76,13 +76,16 @@ impl Moderation<'_> {
     async fn read_versions(self, subject: ReportSubject) -> Result<Vec<ReportedContent>, RequestError> {
         let (mut versions, mut next) = (Vec::new(), Some(SeqId(0)));
         while let Some(from) = next {
-            let page =
+            let mut page =
                 match self.services.messages.versions(SYSTEM_USER, (subject.conversation, subject.seq), from).await {
                     Err(fault) if matches!(fault.code, Code::BadRange | Code::NoSuchConversation) => {
                         return Ok(Vec::new());
                     }
                     page => page?,
                 };
+            if let [unedited] = &mut page.versions[..] {
+                self.services.streams.fill_placeholder(unedited).await?;
+            }
             versions.extend(page.versions.iter().map(of_version));
             next = page.next_from;
         }

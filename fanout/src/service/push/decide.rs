@@ -135,6 +135,13 @@ impl PushDecider {
         let blocks = BlockedUsers::load(&self.sequencer, user).await.ok_or_else(unreadable)?;
         records.retain(|record| !blocks.has(record.head.sender));
         while let Some(record) = records.pop() {
+            // A streamed message may be older than the records that `seen` covers.
+            let seq = record.head.seq;
+            if seq < oldest
+                && shard.look(|state, _| state.paged_hidden(conversation, user, seq, seq).contains(&seq)).await?
+            {
+                continue;
+            }
             let extras = Extras::of(record.head.kind, &record.body);
             let notifies_everyone = seen.in_large_group
                 && extras.mentions_all

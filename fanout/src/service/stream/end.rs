@@ -1,14 +1,15 @@
 //! Ends a stream: with an edit that stores its text, or with a recall if that text may not be stored.
 //!
 //! Invariant: the edit's id is derived from the message. If the writer and the sweep both end a stream, deduplication
-//! therefore stores only the first edit.
+//! therefore stores only the first edit. A recall claims that id first, so a late refusal never removes a finished text.
 
 use logstore::RecordHead;
 use logstore::id::{ClientMsgId, SeqId};
 use sequencer::{Command, Edit, Outcome};
 
 use super::stored::StoredStream;
-use super::{PLACEHOLDER, Streams, text_message};
+use super::{Streams, text_message};
+use crate::read::streams::PLACEHOLDER;
 use crate::service::Outgoing;
 use crate::service::account::unexpected_outcome_error;
 use crate::{Code, Extras, RequestError};
@@ -21,9 +22,7 @@ impl Streams {
                 self.unlist(stream.name()).await;
                 Ok(edit)
             }
-            Err(fault) if fault.code == Code::IdempotencyConflict => {
-                Err(RequestError::new(Code::NotAllowed, "the stream has just ended with another text"))
-            }
+            Err(fault) if fault.code == Code::IdempotencyConflict => Err(already_ended()),
             Err(fault) if forbids_text(&fault) => Err(self.remove(stream, fault).await),
             Err(fault) => Err(fault),
         }
@@ -42,18 +41,22 @@ impl Streams {
 
     /// Recalls a stream's message because of `cause`, and returns the error for its writer.
     pub(super) async fn remove(&self, stream: &StoredStream, cause: RequestError) -> RequestError {
+        match self.store_text(stream, Extras::STREAM_INTERRUPTED, "").await {
+            Err(fault) if fault.code == Code::IdempotencyConflict => return already_ended(),
+            Err(fault) if !forbids_text(&fault) => return fault,
+            _ => {}
+        }
         let RecordHead { conversation, seq, .. } = stream.message.head;
         if let Err(fault) = self.removals.recall_as_operator(conversation, seq, self.core.new_request_id()).await {
             return fault;
         }
         self.unlist(stream.name()).await;
-        if cause.code == Code::Declined {
-            return cause;
-        }
-        RequestError::new(
-            Code::NotAllowed,
-            format!("the stream has ended, and its message was removed: {}", cause.message),
-        )
+        let why = match cause.code {
+            Code::Declined => return cause,
+            Code::NotAllowed => "you may no longer write to this user, or the message lifetime has changed",
+            _ => &cause.message,
+        };
+        RequestError::new(Code::NotAllowed, format!("the stream has ended, and its message was removed: {why}"))
     }
 
     async fn store_text(&self, stream: &StoredStream, state: u32, text: &str) -> Result<SeqId, RequestError> {
@@ -83,6 +86,10 @@ impl Streams {
             other => Err(unexpected_outcome_error(&other)),
         }
     }
+}
+
+fn already_ended() -> RequestError {
+    RequestError::new(Code::NotAllowed, "the stream has just ended with another text")
 }
 
 /// Whether `fault` is the hook's or the conversation's refusal of the writer's text.

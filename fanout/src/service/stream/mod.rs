@@ -10,7 +10,7 @@
 //!
 //! - A stream is open while its shard lists it, and its message has been neither edited nor removed. Every request
 //!   checks that with a linearizable read, so text that is left in memory is never served.
-//! - No text reaches the log without passing the pre-send hook.
+//! - No text becomes a message's content without passing the pre-send hook.
 //! - The shard's leader ends every listed stream that gets no append (`sweep`).
 
 mod end;
@@ -26,20 +26,17 @@ use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use prost::Message;
 use sequencer::state::OpenStreams;
-use sequencer::{Command, MessageName};
+use sequencer::{Command, MessageName, Record};
 
 use super::message::changes::{as_message, no_such_message};
 use super::message::history;
 use super::message::send::Sender;
 use super::{HistoryQuery, Outgoing, Removals, ServiceContext, check_message};
-use crate::read::streams::name_of;
+use crate::read::streams::{PLACEHOLDER, is_placeholder, name_of};
 use crate::tail::{StreamPiece, Tails};
 use crate::{Code, Extras, RequestError, extras};
-use stored::{Phase, StoredStream, ended_error, text_of};
+use stored::{Phase, StoredStream, text_of};
 use texts::StreamTexts;
-
-/// The content of a streamed message that has no stored text. Clients that do not know streams show it.
-const PLACEHOLDER: &str = "…";
 
 /// The service for streamed messages.
 pub struct Streams {
@@ -91,16 +88,14 @@ impl Streams {
             let why = "the final text is empty: give the whole text, or the length of the appended text as offset";
             return Err(RequestError::new(Code::BadField, why));
         }
+        let kept_open = self.keep_open(writer, last.conversation, last.seq).await;
         let stream = StoredStream::read(&self.core, writer, last.conversation, last.seq).await?;
-        match &stream.phase {
-            Phase::Open => {}
-            Phase::Edited { edit, state: Extras::STREAM_FINISHED, text }
-                if text.get(last.offset..) == Some(&last.text) =>
-            {
-                return Ok(*edit);
-            }
-            ended => return Err(ended_error(ended)),
+        if let Phase::Edited { edit, state: Extras::STREAM_FINISHED, text } = &stream.phase
+            && text.get(last.offset..) == Some(&last.text)
+        {
+            return Ok(*edit);
         }
+        kept_open?;
         let appended = if last.offset > 0 { self.text_at_leader(stream.name()).await? } else { String::new() };
         let text = [texts::prefix(&appended, last.offset)?, &last.text].concat();
         self.end(&stream, Extras::STREAM_FINISHED, &text).await
@@ -108,14 +103,13 @@ impl Streams {
 
     /// Ends a stream as interrupted, with the text so far. Returns the edit record's seq_id.
     pub async fn abort(&self, writer: UserId, conversation: ConversationId, seq: SeqId) -> Result<SeqId, RequestError> {
+        let kept_open = self.keep_open(writer, conversation, seq).await;
         let stream = StoredStream::read(&self.core, writer, conversation, seq).await?;
-        match &stream.phase {
-            Phase::Open => {
-                self.end(&stream, Extras::STREAM_INTERRUPTED, &self.text_at_leader(stream.name()).await?).await
-            }
-            Phase::Edited { edit, state: Extras::STREAM_INTERRUPTED, .. } => Ok(*edit),
-            ended => Err(ended_error(ended)),
+        if let Phase::Edited { edit, state: Extras::STREAM_INTERRUPTED, .. } = stream.phase {
+            return Ok(edit);
         }
+        kept_open?;
+        self.end(&stream, Extras::STREAM_INTERRUPTED, &self.text_at_leader(stream.name()).await?).await
     }
 
     /// Returns a stream's state, as in [`Extras::stream`], and its text. Any other text message counts as finished.
@@ -137,6 +131,20 @@ impl Streams {
             Extras::STREAM_INTERRUPTED => (Extras::STREAM_INTERRUPTED, text_of(kind, &message.body)),
             _ => (Extras::STREAM_FINISHED, text_of(kind, &message.body)),
         })
+    }
+
+    /// Gives an open stream's placeholder the text so far, and leaves any other record as it is.
+    pub(super) async fn fill_placeholder(&self, message: &mut Record) -> Result<(), RequestError> {
+        let text = if is_placeholder(message) { self.text_at_leader(name_of(message)).await? } else { String::new() };
+        if !text.is_empty() {
+            message.body = extras::join(extras::split(message.head.kind, &message.body).0, text.as_bytes());
+        }
+        Ok(())
+    }
+
+    /// Restarts a stream's idle period, so that its writer can wait for the hook. Fails if the stream has ended.
+    async fn keep_open(&self, writer: UserId, conversation: ConversationId, seq: SeqId) -> Result<(), RequestError> {
+        self.append(writer, StreamPiece { conversation, seq, offset: 0, text: String::new() }).await.map(drop)
     }
 
     fn check_length(&self, piece: &StreamPiece) -> Result<(), RequestError> {

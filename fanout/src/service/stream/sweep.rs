@@ -2,12 +2,12 @@
 //!
 //! Invariant: a new leader gives each stream a whole idle period, because its writer may have been unable to append.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::StreamExt;
 use hashbrown::HashMap;
 use sequencer::MessageName;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Streams;
@@ -15,20 +15,31 @@ use super::stored::{Phase, StoredStream};
 use crate::RequestError;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of streams that are being ended at once.
-const CONCURRENT_ENDS_MAX: usize = 64;
+/// How long the sweep tries to store the edit that ends a stream.
+const RETRY_PERIOD: Duration = Duration::from_secs(30);
+
+/// A listed stream of a shard that this node leads.
+struct LedStream {
+    since: Instant,
+    /// The latest attempt to end the stream. It has its own task, so that a slow hook or shard delays no other stream.
+    ending: Option<JoinHandle<()>>,
+}
 
 /// Sweeps once in each interval, until the service is dropped.
 pub(super) async fn end_abandoned_streams(streams: Weak<Streams>) {
-    let mut led_since = HashMap::new();
+    let mut led = HashMap::new();
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
         let Some(streams) = streams.upgrade() else { return };
         streams.free_ended_texts();
-        let since = |name| (name, led_since.get(&name).copied().unwrap_or_else(Instant::now));
-        led_since = streams.led_streams().into_iter().map(since).collect();
-        let checks: Vec<_> = led_since.iter().map(|(name, since)| streams.end_if_idle(*name, *since)).collect();
-        futures::stream::iter(checks).buffer_unordered(CONCURRENT_ENDS_MAX).collect::<()>().await;
+        let known = |name| (name, led.remove(&name).unwrap_or(LedStream { since: Instant::now(), ending: None }));
+        led = streams.led_streams().into_iter().map(known).collect();
+        for (&name, LedStream { since, ending }) in &mut led {
+            let idle = streams.texts.appended_at(name).map_or(*since, |at| at.max(*since)).elapsed();
+            if idle >= streams.idle_limit() && ending.as_ref().is_none_or(JoinHandle::is_finished) {
+                *ending = Some(tokio::spawn(Arc::clone(&streams).end_or_unlist(name, idle)));
+            }
+        }
     }
 }
 
@@ -56,15 +67,11 @@ impl Streams {
         }
     }
 
-    async fn end_if_idle(&self, name: MessageName, led_since: Instant) {
-        let idle = self.texts.appended_at(name).map_or(led_since, |at| at.max(led_since)).elapsed();
-        if idle < self.idle_limit() {
-            return;
-        }
-        let Err(fault) = Box::pin(self.end_abandoned(name)).await else { return };
+    async fn end_or_unlist(self: Arc<Self>, name: MessageName, idle: Duration) {
+        let Err(fault) = self.end_abandoned(name).await else { return };
         tracing::debug!(conversation = %name.conversation, %fault, "cannot store the end of an abandoned stream");
         // Reads show an unlisted stream as interrupted, so it ends even without a record.
-        if fault.retry_after.is_zero() || idle / 2 > self.idle_limit() {
+        if fault.retry_after.is_zero() || idle - self.idle_limit() > RETRY_PERIOD {
             self.unlist(name).await;
         }
     }

@@ -73,8 +73,10 @@ impl Fixture {
                 let value = made.pointer(place).unwrap_or_else(|| panic!("{operation} gives no {place}: {made}"));
                 scene.names.insert(name, value.as_str().map_or_else(|| value.to_string(), str::to_owned));
             }
+            if *name == "$service_key" {
+                scene.tokens.insert("shop", scene.names[name].clone());
+            }
         }
-        scene.tokens.insert("shop", scene.names["$service_key"].clone());
         scene
     }
 

@@ -1,6 +1,7 @@
 //! The ways in which a stream ends, and what the hook, webhooks and push providers see of it.
 
-use std::sync::atomic::Ordering;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
@@ -39,6 +40,7 @@ fn a_stream_can_be_finished_after_the_edit_window() {
     let node = node_with_limit("edit_seconds=1");
     let chat = Chat::create(&node);
     let (seq, later) = (chat.open(), chat.open());
+    chat.finish(later, 0, "soon");
     let edit = json!({"seq_id": later, "content": "edited"});
     wait_for_blocking("the edit window to end", || {
         chat.refusal("writer", "message.edit", edit.clone()) == "not_allowed"
@@ -117,7 +119,7 @@ fn the_hook_judges_every_text_that_a_writer_stores() {
     let seq = chat.open_with("du");
     assert_eq!(chat.finish_refusal(seq, 0, "geese"), "unchecked");
     assert_eq!(chat.finish_refusal(seq, 2, "cks"), "declined");
-    assert_eq!((chat.stored(seq), chat.records_from(seq).len()), (json!("removed"), 2));
+    assert_eq!((chat.stored(seq), chat.records_from(seq).len()), (json!("removed"), 3));
 }
 
 #[test]
@@ -126,6 +128,57 @@ fn the_hook_judges_the_text_of_an_abandoned_stream() {
     let chat = Chat::create(&node);
     let abandoned = ["ducks", "geese", "swans"].map(|text| chat.open_with(text)).map(|seq| chat.ended(seq));
     assert_eq!(abandoned, [json!("removed"), json!([INTERRUPTED, "…"]), json!([INTERRUPTED, "swans"])]);
+}
+
+#[test]
+fn a_late_refusal_of_the_partial_text_leaves_the_finished_message() {
+    static DUCKS_WAIT: Mutex<()> = Mutex::new(());
+    static IS_ASKED: AtomicBool = AtomicBool::new(false);
+    let (node, hook) = node_with_hook(600);
+    *hook.answering.says.lock().unwrap() = |asked| {
+        if asked.to_string().contains("ducks") {
+            IS_ASKED.store(true, Ordering::SeqCst);
+            drop(DUCKS_WAIT.lock());
+        }
+        judge(asked)
+    };
+    let chat = Chat::create(&node);
+    let seq = chat.open_with("ducks");
+    std::thread::scope(|scope| {
+        let _held = DUCKS_WAIT.lock().unwrap();
+        scope.spawn(|| assert!(chat.refusal("writer", "message.stream_abort", json!({"seq_id": seq})).is_string()));
+        wait_for_blocking("the hook to be asked", || IS_ASKED.load(Ordering::SeqCst));
+        chat.finish(seq, 0, "swans");
+    });
+    assert_eq!(chat.stored(seq), json!([FINISHED, "swans"]));
+}
+
+#[test]
+fn retries_of_a_finish_keep_the_stream_open() {
+    let (node, _hook) = node_with_hook(2);
+    let chat = Chat::create(&node);
+    // An attempt fails if a busy machine stalls this test for a whole idle period.
+    wait_for_blocking("a stream to outlast a newer, idle one", || {
+        let (seq, idle) = (chat.open(), chat.open());
+        wait_for_blocking("an idle period", || {
+            chat.finish_refusal(seq, 0, "geese") != "unchecked" || chat.stored(idle)[0] == INTERRUPTED
+        });
+        chat.finish_refusal(seq, 0, "swans").is_null()
+    });
+}
+
+#[test]
+fn an_open_stream_can_be_reported_but_not_edited_or_forwarded() {
+    let node = TestNode::new();
+    let chat = Chat::create(&node);
+    let seq = chat.open_with("rude words");
+    assert_eq!(chat.refusal("writer", "message.edit", json!({"seq_id": seq, "content": "x"})), "not_allowed");
+    let forward = json!({"seq_ids": [seq], "to_conversation": chat.conversation});
+    assert_eq!(chat.refusal("reader", "message.forward", forward), "not_allowed");
+    chat.call("reader", "message.report", json!({"seq_id": seq, "reason": "spam"}));
+    chat.finish(seq, 0, "kind words");
+    let report = node.admin(&["call", "report.get", r#"{"report": 1}"#]).remove(0);
+    assert!(report.to_string().contains("rude words"), "{report}");
 }
 
 #[test]
