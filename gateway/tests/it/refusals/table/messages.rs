@@ -201,6 +201,15 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     (
+        "message.reactors",
+        &[
+            ("eve", r#"{"conversation": "$group", "seq_id": $said}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$left", "seq_id": $parting}"#, Code::NotMember),
+            ("ben", r#"{"conversation": "$group", "seq_id": 1}"#, Code::NotAllowed),
+            ("ben", r#"{"conversation": "$group", "seq_id": 99}"#, Code::BadRange),
+        ],
+    ),
+    (
         "message.search",
         &[
             ("eve", r#"{"conversation": "$group", "query": "a"}"#, Code::NoSuchConversation),
@@ -209,15 +218,6 @@ pub const TABLE: &[Refusals] = &[
             ("ben", r#"{"conversation": "$group", "query": "a b c d e f g h i j k l m n o p q"}"#, Code::TooMany),
             ("ben", r#"{"conversation": "$group", "query": "a", "since_ms": 2, "until_ms": 1}"#, Code::BadRange),
             ("ben", r#"{"conversation": "$group", "query": "a", "after": "AAAA"}"#, Code::BadField),
-        ],
-    ),
-    (
-        "message.reactors",
-        &[
-            ("eve", r#"{"conversation": "$group", "seq_id": $said}"#, Code::NoSuchConversation),
-            ("eve", r#"{"conversation": "$left", "seq_id": $parting}"#, Code::NotMember),
-            ("ben", r#"{"conversation": "$group", "seq_id": 1}"#, Code::NotAllowed),
-            ("ben", r#"{"conversation": "$group", "seq_id": 99}"#, Code::BadRange),
         ],
     ),
     (
