@@ -32,4 +32,4 @@ pub use lines::Lines;
 pub use path::{ExpandedPath, expand_home};
 pub use size::parse_size;
 pub use text::{Text, decode, read_file, read_text, without_bom};
-pub use time::{Time, parse_time};
+pub use time::{Time, parse_date_or_time, parse_time};

@@ -34,6 +34,12 @@ pub fn parse_time(text: &str) -> Result<Time, String> {
     }
 }
 
+/// Like [`parse_time`], but also accepts a date alone, as the start of that day in UTC.
+#[doc(hidden)]
+pub fn parse_date_or_time(text: &str) -> Result<Time, String> {
+    parse_time(text).or_else(|error| parse_time(&format!("{text} 00:00")).map_err(|_| error))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,13 +15,26 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a point in time. Prints a warning if the text has no time zone and UTC is assumed.
 pub fn time(text: &str) -> Result<SystemTime, String> {
-    let time = skein_input::parse_time(text)?;
-    if !time.has_zone {
+    skein_input::parse_time(text).map(|time| warn_if_without_zone(text, time))
+}
+
+/// Like [`time`], but also accepts a date, and a duration that counts back from now.
+#[doc(hidden)]
+pub fn past_time(text: &str) -> Result<SystemTime, String> {
+    match duration(text) {
+        Ok(age) => Ok(SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH)),
+        Err(_) => skein_input::parse_date_or_time(text).map(|time| warn_if_without_zone(text, time)),
+    }
+}
+
+fn warn_if_without_zone(text: &str, time: skein_input::Time) -> SystemTime {
+    // A date alone cannot have a zone.
+    if !time.has_zone && text.contains(':') {
         eprintln!(
             "skein: {text:?} has no time zone, so UTC is assumed; for another zone, add an offset such as +01:00"
         );
     }
-    Ok(time.at)
+    time.at
 }
 
 /// Makes every path argument of a command and its subcommands expand a leading `~`. A shell does not do that after

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -28,7 +28,7 @@ const RATE_LIMIT_RETRIES_MAX: usize = 10;
 Examples:
   skein search train tickets
   skein search 北京 --with bob --since 7d
-  skein search release --group welcome --from alice --until 2026-01-01T00:00:00Z --limit 500 -o json
+  skein search release --group welcome --from alice --until 2026-01-01 --limit 500 -o json
 
 Lists the messages that have every word, newest first. A word matches the words that begin with it, regardless of
 case and accents. Without --with or --group, the server needs search.enabled. To read on from a hit, pass the
@@ -45,10 +45,10 @@ pub struct Args {
     /// Only the messages of this user
     #[arg(long, value_name = "NAME")]
     from: Option<String>,
-    /// Only messages sent at or after this time, or within this duration, such as 7d
+    /// Only messages sent at or after this time or date (UTC), or within this duration, such as 7d
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     since: Option<TimeMs>,
-    /// Only messages sent before this time, or longer ago than this duration
+    /// Only messages sent before this time or date (UTC), or longer ago than this duration
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<TimeMs>,
     /// Maximum number of messages
@@ -195,10 +195,7 @@ fn notes(results: &Results<SearchHit>, format: Format) -> Vec<String> {
 }
 
 fn parse_time(text: &str) -> Result<TimeMs, String> {
-    let time = match crate::common::args::duration(text) {
-        Ok(age) => SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH),
-        Err(_) => crate::common::args::time(text)?,
-    };
+    let time = crate::common::args::past_time(text)?;
     Ok(TimeMs(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)))
 }
 

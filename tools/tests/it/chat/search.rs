@@ -5,7 +5,7 @@ use skein_test_support::{has_programs, wait_for_blocking};
 
 use super::terminal::TestTerminal;
 use super::{send_to_alice, start_node};
-use crate::support::test_node::TestNode;
+use crate::support::test_node::{SHARDS, TestNode};
 
 fn texts_of(results: &Value) -> Vec<&str> {
     results["records"].as_array().unwrap().iter().map(|hit| hit["text"].as_str().unwrap()).collect()
@@ -42,12 +42,27 @@ fn filters_and_pages_select_the_hits() {
     for (args, code, message) in [
         (&["--until", "1h"][..], 0, "no message matches"),
         (&["--since", "1h", "--until", "2h"], 2, "earlier than"),
+        (&["--until", "2025-01-01"], 0, "no message matches"),
         (&["--after", "?"], 2, "not a token"),
         (&["--from", "nobody"], 3, "no_such_user"),
     ] {
         let output = node.run(&[&["search", "cafe"], args].concat()).ended_with(code);
         assert!(output.stderr_text().contains(message) && output.stdout_text().is_empty(), "{output}");
     }
+}
+
+#[test]
+fn a_shard_whose_index_cannot_be_opened_is_named() {
+    let args = ["--set", "search.enabled=true"];
+    let mut node = start_node().with_server_args(&args);
+    node.stop();
+    (0..SHARDS)
+        .for_each(|shard| std::fs::create_dir_all(node.data().join(format!("search/{shard:05}.sqlite/x"))).unwrap());
+    node.start();
+    send_to_alice(&node, "hello");
+    let output = node.run(&["search", "hello", "-o", "json"]).done();
+    let warning = format!("warning: shard {} is unreachable or still indexing", output.json()[0]["missing_shards"][0]);
+    assert!(output.stderr_text().contains(&warning), "{output}");
 }
 
 #[test]
