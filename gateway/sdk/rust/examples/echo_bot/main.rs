@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use skein_client::{
     Backlog, ConversationName, Error, Event, MessageClock, Outgoing, Quote, Record, RecordKind, Session,
-    SessionOptions, Ticket, UserId,
+    SessionOptions, StreamState, Ticket, UserId,
 };
 
 #[tokio::main]
@@ -62,7 +62,7 @@ fn reply_to(record: &Record, bot: UserId, clock: MessageClock) -> Option<Outgoin
         return None;
     }
     // Imported history arrives like new messages, and a stream begins with a placeholder.
-    if record.client_msg_id.is_imported() || record.stream_state().is_some() {
+    if record.client_msg_id.is_imported() || record.stream_state() == Some(StreamState::Open) {
         return None;
     }
     let mut reply = Outgoing::text(record.conversation, record.text()?, clock);

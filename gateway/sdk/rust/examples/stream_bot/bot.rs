@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use skein_client::{
     Backlog, ConversationName, Error, Event, Extras, Outgoing, Quote, Record, RecordKind, Session, SessionOptions,
-    SessionSender, StreamWriter, UserId,
+    SessionSender, StreamState, StreamWriter, UserId,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{ChildStdout, Command};
@@ -60,10 +60,11 @@ pub async fn answer_messages(mut session: Session, program: Program) -> Result<I
     }
 }
 
-/// Ignoring replies keeps two bots from answering each other. Imported history and streams get no answer either.
+/// Ignoring replies keeps two bots from answering each other. Imported history and open streams get no answer either.
 fn is_question(record: &Record, bot: UserId) -> bool {
     let is_direct = matches!(record.conversation.name(), Some(ConversationName::Direct(..)));
-    let is_text = record.kind == RecordKind::TEXT && !record.removed && record.stream_state().is_none();
+    let is_text =
+        record.kind == RecordKind::TEXT && !record.removed && record.stream_state() != Some(StreamState::Open);
     is_direct
         && is_text
         && record.sender != bot
