@@ -1,5 +1,5 @@
 import axe from "axe-core";
-import { callAnonymously, fromHex, MemoryStore, Session, type StreamWriter } from "skein-client";
+import { callAnonymously, fromHex, Kind, MemoryStore, Session, uuid7, type StreamWriter } from "skein-client";
 import { test as base, expect, SIZES } from "./support/fixtures.ts";
 import { checkScreen, saveScreen } from "./support/screen.ts";
 
@@ -70,6 +70,19 @@ for (const [size, options] of SIZES) {
     await bot.session.call("message.recall", { conversation: third.conversation, seqId: third.seqId });
     await expect(bob.texts).toHaveText([/Zürich/, /Vienna/, /Tickets/, "This message was recalled"]);
     await expect(newest).not.toContainText("Writing…");
+
+    await (await bot.openStream()).abort();
+    await expect(newest).toContainText("Interrupted");
+    expect(await page.getByRole("log").textContent()).not.toContain("…");
+    // An older client keeps the state when it sends a streamed message on.
+    const copy = {
+      conversation: third.conversation,
+      kind: Kind.Text,
+      content: Buffer.from("a copy"),
+      extras: { stream: 2 },
+    };
+    await bot.session.call("message.send", { messages: [{ ...copy, clientMsgId: uuid7(bot.session.now()) }] });
+    await expect(page.getByRole("log")).toContainText("a copy");
   });
 }
 

@@ -1,7 +1,7 @@
 // Tells the user about new messages: in the page's title, to a screen reader, and with a system notification.
 
 import { effect, signal, untracked } from "@preact/signals";
-import { isImported, isMessage, streamStateOf, targetOf, toHex, type proto } from "skein-client";
+import { isImported, isMessage, streamStateOf, targetOf, textOf, toHex, type proto } from "skein-client";
 import { t } from "../i18n/index.ts";
 import type { Account } from "../model/account.ts";
 import { isMuted } from "../model/conversations.ts";
@@ -70,7 +70,12 @@ function watchMessages(account: Account): () => void {
 
 /** Returns the message that a record alerts of. A stream alerts once, with the text of the edit that ends it. */
 function findNews(record: proto.Record): proto.Record | undefined {
-  if (streamStateOf(record)) return record.edited && { ...record, kind: record.edited.kind };
+  const state = streamStateOf(record);
+  // A stream that ends without text, as before the recall of a refused one, has nothing to read.
+  if (state === "open" || (state === "interrupted" && textOf(record) === "…")) return undefined;
+  if (state && record.edited) return { ...record, kind: record.edited.kind };
+  // A copy of a streamed message can have a state too, but no edit that would alert for it.
+  if (state && record.changes?.edits) return undefined;
   const message = unwrapSystemMessage(record);
   return isMessage(message) && !isImported(message) ? message : undefined;
 }

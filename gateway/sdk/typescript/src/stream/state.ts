@@ -2,7 +2,7 @@
 
 import type * as proto from "../generated/client_pb.js";
 
-/** `removed` means that the message was recalled, refused, hidden or cleared, or has expired. */
+/** `removed` means that the message was recalled, hidden or cleared, or has expired. */
 export type StreamState = "open" | "finished" | "interrupted" | "removed";
 
 export interface StreamSnapshot {
