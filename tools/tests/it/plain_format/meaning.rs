@@ -10,6 +10,7 @@ const EVERY_TYPE: &str = r#"{"type":"user","id":1,"name":"ann"}
 {"type":"member","conversation":"g","user":1,"role":"Owner"}
 {"type":"member","conversation":"g","user":"ben","role":"admin","joined_at":1500000020}
 {"type":"member","conversation":"g","user":"cy","left_at":1500000010}
+{"type":"member","conversation":"g","user":"cy","joined_at":1500000025,"left_at":1500000030,"role":"admin"}
 {"type":"member","conversation":"g","user":"cy","joined_at":1500000030}
 {"id":8,"conversation":"g","sender":"gone","text":"one","sent_at":1500000010}
 {"id":9,"conversation":"g","sender":1,"text":"two","sent_at":1500000020}
@@ -94,4 +95,13 @@ fn equal_ids_of_two_sources_stay_apart() {
     for name in ["ann", "ben"] {
         assert_eq!(column(&messages(&node, name, "1"), "text"), [name]);
     }
+}
+
+#[test]
+fn a_reply_follows_the_message_that_it_quotes_if_their_times_are_equal() {
+    let node = TestNode::new();
+    let rows = ["c,c,b", "b,b,a", "a,a,", "d,d,", "e,e,a"].map(|row| format!("g,ann,2021-11-23,{row}\n")).concat();
+    let done = import(&node, format!("conversation,sender,sent_at,id,text,reply_to\n{rows}"), &["--live"]).done();
+    assert_eq!(done.json()[0]["left_out"], 0);
+    assert_eq!(column(&messages(&node, "ann", "g"), "text"), ["a", "b", "c", "d", "e"]);
 }

@@ -1,6 +1,6 @@
 //! Every problem is reported with its line and cause, and changes nothing.
 
-use super::{column, import, messages};
+use super::{column, conversation, import, messages, run_as};
 use crate::support::test_node::{CommandOutput, TestNode};
 
 fn no_server() -> TestNode {
@@ -65,6 +65,7 @@ fn a_dry_run_finds_every_problem_in_json() {
         (r#"{"type":"reaction","message":1,"user":"a","reaction":"x"}"#, "several conversations"),
     ];
     let refused = assert_problems(&node, lines).stderr_text();
+    assert!(refused.contains("\"body\" is not imported"), "{refused}");
     assert!(refused.contains("29 problems, which --dry-run lists") && !refused.contains("secret"), "{refused}");
 }
 
@@ -104,6 +105,7 @@ fn an_unreadable_file_stops_even_an_import_that_skips_invalid_lines() {
         ("conversation,sender,text\nc,a,ok\nc,a,\"open\nc,a,lost\n", "line 3: a double quote is not closed"),
         ("c,a,no header\n", "CSV whose header row has"),
         ("", "no rows"),
+        ("conversation|sender|text\n---|---|---\nc|a|x\n", "line 2: this is a table drawn"),
         ("{\"export\":{\"format\":1}}", "without --from plain"),
     ] {
         let refused = import(&node, input, &["--skip-invalid"]).ended_with(1);
@@ -124,4 +126,28 @@ fn a_skipped_line_is_reported_and_a_later_run_adds_it_whole() {
     std::fs::write(node.path("a.txt"), "a").unwrap();
     import(&node, input, &["--live", "--skip-invalid"]).done();
     assert_eq!(column(&messages(&node, "ann", "c"), "kind"), ["text", "file"]);
+}
+
+#[test]
+fn a_skipped_line_is_not_replaced_by_defaults() {
+    let node = TestNode::new();
+    let input = r#"{"type":"user","id":7,"name":"eve","password_hash":"BAD"}
+        {"conversation":"files","sender":7,"text":"","id":1}
+        {"type":"file","message":1,"file":"BADa.txt"}
+        {"conversation":"files","sender":7,"id":2,"file":"a.txt"}
+        {"conversation":"files","sender":7,"id":2,"file":"BADa.txt","file_name":"b.txt"}
+        {"type":"member","conversation":"private","user":7,"role":"BAD"}
+        {"conversation":"private","sender":"gone","text":"bye"}
+        {"type":"conversation","id":"pair","direct":true,"created_at":"BAD"}
+        {"conversation":"pair","sender":7,"text":"ping"}
+        {"conversation":"pair","sender":"gone","text":"pong"}"#;
+    std::fs::write(node.path("a.txt"), "a").unwrap();
+    let first = import(&node, input, &["--live", "--skip-invalid"]).done();
+    assert!(first.json()[0]["left_out"] == 10 && first.json()[0]["conversations"] == 0, "{first}");
+
+    import(&node, input.replace("BAD", ""), &["--live"]).done();
+    let with_files = messages(&node, "eve", "files");
+    assert_eq!(Vec::from_iter(with_files.iter().map(|it| it["media"].as_array().unwrap().len())), [1, 2]);
+    assert_eq!(conversation(&node, "gone", "private"), None);
+    assert_eq!(column(&run_as(&node, "eve", &["history", "--with", "gone"]), "text"), ["ping", "pong"]);
 }

@@ -25,6 +25,10 @@ fn files_as_people_save_them_hold_the_same_messages() {
         format!("```json\n[\n  {},{SECOND}\n]\n```", FIRST.replace(",\"", ",\n    \"")),
         CSV.replace('\n', "\r").replace("Zoë", " Zoe\u{308} "),
         CSV.replace("\n7.0", &format!("\n{}\n7", CSV.lines().next().unwrap())),
+        CSV.replace(
+            "7.0,12,1551434460000,NULL,NULL",
+            "text,sender,conversation,time,files\nNULL,12,7,2019/03/01 10:01,[]",
+        ),
         format!("sep=;\n[Chat];;\n{};;;;\n", with_delimiter(";").replace("sent_at", "Sent At")),
         with_delimiter("\t").replace("sender", "senderId").replace("460000", "460000000"),
         with_delimiter("|").replace("2019-03-01 11:00:00.5+01", "1551434400.5"),

@@ -83,7 +83,7 @@ pub struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// Returns `None` if the row has problems.
+    /// Returns `None` if the type is unknown. An invalid field is absent or empty in the entry.
     pub fn parse(mut self) -> Option<Entry> {
         let kind = self.fields.optional(&["type"], |kind| Ok(kind.to_ascii_lowercase()));
         let entry = match kind.as_deref().unwrap_or("message") {
@@ -101,7 +101,7 @@ impl Parser<'_> {
                 return self.fields.check("type", Err(format!("{} is not {known}", excerpt(other))));
             }
         };
-        self.fields.problems.is_empty().then_some(entry)
+        Some(entry)
     }
 
     fn message(&mut self) -> Entry {

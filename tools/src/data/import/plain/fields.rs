@@ -57,7 +57,8 @@ impl Fields {
     pub fn list(&mut self, name: &str) -> Vec<String> {
         let values = match self.take(name) {
             Some(Value::List(values)) => values,
-            value => Vec::from_iter(value),
+            Some(value) => array_in_text(&value).unwrap_or_else(|| vec![value]),
+            None => Vec::new(),
         };
         values.into_iter().filter(|it| !is_null(it)).filter_map(|value| self.check(name, into_text(value))).collect()
     }
@@ -107,6 +108,13 @@ fn is_null(value: &Value) -> bool {
         Value::Bare(text) => matches!(text.trim(), "" | "NULL" | "\\N"),
         Value::List(_) | Value::Unusable(_) => false,
     }
+}
+
+/// Parses a text that holds a JSON array, as SQL's aggregate functions put into a cell.
+fn array_in_text(value: &Value) -> Option<Vec<Value>> {
+    let (Value::Text(text) | Value::Bare(text)) = value else { return None };
+    let array: Vec<Option<String>> = serde_json::from_str(text).ok()?;
+    Some(array.into_iter().flatten().map(Value::Text).collect())
 }
 
 fn into_text(value: Value) -> Result<String, String> {
@@ -164,7 +172,9 @@ fn without_zero_fraction(text: &str) -> &str {
 /// Returns the milliseconds since 1970, and whether the text determines its zone.
 fn parse_time(text: &str) -> Result<(u64, bool), String> {
     let timestamp = || {
-        let time = skein_input::parse_time(text).ok()?;
+        // Slashes are unambiguous if the year comes first.
+        let dashed = text.replacen('/', "-", if text.find('/') == Some(4) { 2 } else { 0 });
+        let time = skein_input::parse_date_or_time(&dashed).ok()?;
         Some((time.at.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64, time.has_zone))
     };
     parse_unix_time(text).map(|time| (time, true)).or_else(timestamp).ok_or_else(|| {

@@ -42,7 +42,8 @@ const CONVERSATIONS: &str = "
 /// The joins and leaves of a group. Its owner (?2) never leaves, and periods that touch are joined. If the messages
 /// have no times (not ?3), everyone joins before them and former members leave after them.
 const MEMBERSHIP_CHANGES: &str = "
-    SELECT line, user, iif(?3, joined_at, NULL) AS time, 0 AS is_leave, role != 'member' AS is_admin,
+    SELECT line, user, iif(?3, joined_at, NULL) AS time, 0 AS is_leave,
+        first_value(role) OVER (PARTITION BY user ORDER BY left_at DESC NULLS FIRST) != 'member' AS is_admin,
         iif(?3, joined_at, NULL) AS due, iif(user = ?2, NULL, left_at) AS until
     FROM members m WHERE conversation = ?1 AND ?2 NOT NULL
     UNION ALL

@@ -99,7 +99,7 @@ fn check(
     is_dry_run: bool,
     skips_invalid: bool,
 ) -> Result<InputSummary, Failure> {
-    let staged = stage_and_resolve(db, inputs, config, is_dry_run);
+    let staged = stage_and_resolve(db, inputs, config, is_dry_run, skips_invalid);
     if let Some(cause) = staged.as_ref().err().and_then(|error| error.downcast_ref::<rusqlite::Error>()) {
         return Err(anyhow!("cannot sort the input in a temporary file: {cause}; TMPDIR sets its directory").into());
     }
@@ -120,8 +120,14 @@ fn check(
     Err(anyhow!("nothing was imported: the input has {problems}; correct the lines, or use --skip-invalid").into())
 }
 
-fn stage_and_resolve(db: &Connection, inputs: &Inputs, config: &Config, is_dry_run: bool) -> anyhow::Result<()> {
-    let rows = stage::load(db, inputs, config)?;
+fn stage_and_resolve(
+    db: &Connection,
+    inputs: &Inputs,
+    config: &Config,
+    is_dry_run: bool,
+    skips_invalid: bool,
+) -> anyhow::Result<()> {
+    let rows = stage::load(db, inputs, config, skips_invalid)?;
     anyhow::ensure!(rows > 0, "nothing was imported: the input has no rows");
     resolve::resolve(db)?;
     if is_dry_run {

@@ -16,6 +16,7 @@ const CONVERSATION_TABLES: [&str; 5] = ["messages", "members", "reactions", "rea
 /// Runs every step, after which the tables are consistent.
 pub fn resolve(db: &Connection) -> Result<()> {
     let steps = [
+        fill_sort_keys,
         sort_messages,
         resolve_repeated_messages,
         resolve_repeated_definitions,
@@ -50,9 +51,8 @@ pub fn warn_about_unknown_messages(db: &Connection) -> Result<()> {
     })
 }
 
-/// Sorts by index if every message of the conversation has one, and then by time. A message without a time follows the
-/// messages above it.
-fn sort_messages(db: &Connection) -> Result<()> {
+/// Drops the indexes of a conversation in which some are missing. A message without a time follows those above it.
+fn fill_sort_keys(db: &Connection) -> Result<()> {
     db.execute_batch(
         "CREATE TABLE mixed AS
          SELECT conversation, count(time) % count(*) AS has_some_times, count(position) % count(*) AS has_some_positions
@@ -64,10 +64,27 @@ fn sort_messages(db: &Connection) -> Result<()> {
          UPDATE unsorted SET sort_time = above.latest FROM (
              SELECT rowid AS row, max(time) OVER (PARTITION BY conversation ORDER BY rowid) AS latest
              FROM unsorted WHERE conversation IN (SELECT conversation FROM mixed WHERE has_some_times)
-         ) above WHERE unsorted.rowid = above.row AND time IS NULL;
+         ) above WHERE unsorted.rowid = above.row AND time IS NULL;",
+    )
+}
 
-         INSERT INTO messages SELECT line, conversation, id, has_id, sender, recipient, time, reply_to, text, rowid, 0
-         FROM unsorted ORDER BY conversation, position, sort_time, tiebreak NULLS LAST, rowid;
+/// Sorts by index, time and line. A reply above a message of the same time that it quotes moves just below it.
+fn sort_messages(db: &Connection) -> Result<()> {
+    db.execute_batch(
+        "CREATE INDEX replies ON unsorted (conversation, reply_to) WHERE reply_to NOT NULL;
+         CREATE TABLE ties AS SELECT r.rowid AS reply, min(q.rowid) AS quoted FROM unsorted q CROSS JOIN unsorted r
+         ON r.conversation = q.conversation AND r.reply_to = q.id AND r.sort_time IS q.sort_time GROUP BY 1;
+         CREATE INDEX ties_by_quoted ON ties (quoted);
+
+         CREATE TABLE places (row INTEGER PRIMARY KEY, place, depth);
+         WITH RECURSIVE thread (row, place, depth) AS (
+             SELECT DISTINCT quoted, quoted, 0 FROM ties WHERE quoted NOT IN (SELECT reply FROM ties)
+             UNION ALL SELECT reply, max(reply, place), depth + 1 FROM thread CROSS JOIN ties ON quoted = row
+         ) INSERT INTO places SELECT * FROM thread;
+
+         INSERT INTO messages SELECT line, conversation, id, has_id, sender, recipient, time, reply_to, text, u.rowid, 0
+         FROM unsorted u LEFT JOIN places ON row = u.rowid
+         ORDER BY conversation, position, sort_time, tiebreak NULLS LAST, ifnull(place, u.rowid), depth, u.rowid;
 
          DROP TABLE unsorted;
          CREATE INDEX messages_by_id ON messages (id, conversation);
@@ -107,14 +124,13 @@ fn resolve_repeated_definitions(db: &Connection) -> Result<()> {
     drop_repeats(db, "conversations", "id, title, is_direct, created")?;
     drop_repeats(db, "members", "conversation, user, role, joined_at, left_at")?;
     drop_repeats(db, "contacts", "user, peer, is_block")?;
-    refuse_beyond(db, "users", "id", 1, "an earlier line has a different user with this id")?;
-    refuse_beyond(db, "users", "ifnull(external_id, rowid)", 1, "an earlier user has the same external_id")?;
-    refuse_beyond(db, "conversations", "id", 1, "an earlier line has a different conversation with this id")?;
-    refuse_beyond(
+    refuse_repeats(db, "users", "id", "an earlier line has a different user with this id")?;
+    refuse_repeats(db, "users", "ifnull(external_id, rowid)", "an earlier user has the same external_id")?;
+    refuse_repeats(db, "conversations", "id", "an earlier line has a different conversation with this id")?;
+    refuse_repeats(
         db,
         "members",
         "conversation, user, joined_at",
-        1,
         "an earlier line gives this member another role or left_at",
     )?;
     db.execute_batch(
@@ -132,6 +148,9 @@ fn resolve_references(db: &Connection) -> Result<()> {
              WHERE conversation IS NULL AND (SELECT 1 FROM messages WHERE id = message LIMIT 1 OFFSET 1) IS NULL;
              CREATE INDEX {table}_by_message ON {table} (conversation, message);"
         ))?;
+        if table == "files" {
+            db.execute_batch("INSERT INTO incomplete SELECT NULL, message FROM files WHERE conversation IS NULL")?;
+        }
         let unresolved = format!(
             "SELECT rowid, 'conversation is missing, and ' || iif(EXISTS (SELECT 1 FROM messages WHERE id = message),
                  'several conversations have a', 'the input has no') || ' message ' || json_quote(message)
@@ -142,20 +161,32 @@ fn resolve_references(db: &Connection) -> Result<()> {
     Ok(())
 }
 
+/// Refuses the messages that would lack a file, because a later run cannot attach it.
 fn check_files(db: &Connection) -> Result<()> {
-    refuse(
-        db,
-        "files",
-        "SELECT rowid, 'the input has no message ' || json_quote(message) || ' to attach the file to' FROM files f
-         WHERE NOT EXISTS (SELECT 1 FROM messages m WHERE m.id = f.message AND m.conversation = f.conversation)",
-    )?;
     db.execute_batch(
         "UPDATE files SET occurrence = number FROM repeats WHERE owner = serial AND NOT has_id;
          CREATE INDEX files_by_occurrence ON files (conversation, message, occurrence);",
     )?;
     drop_repeats(db, "files", "conversation, message, occurrence, path, name")?;
-    let cause = format!("a file beyond the {MEDIA_MAX} that a message can have");
-    refuse_beyond(db, "files", "conversation, message, occurrence", MEDIA_MAX, &cause)
+    let overfull = format!(
+        "SELECT m.rowid, 'a message can have at most {MEDIA_MAX} files' FROM (
+             SELECT conversation, message AS id, occurrence FROM files GROUP BY 1, 2, 3 HAVING count(*) > {MEDIA_MAX}
+         ) CROSS JOIN messages m USING (id, conversation, occurrence)"
+    );
+    refuse(db, "messages", &overfull)?;
+    refuse(
+        db,
+        "messages",
+        "SELECT rowid, 'another line of this message, or one of its files, is invalid' FROM messages
+         WHERE (id, conversation) IN (SELECT message, conversation FROM incomplete WHERE conversation NOT NULL)
+             OR id IN (SELECT message FROM incomplete WHERE conversation IS NULL)",
+    )?;
+    let orphans = "files WHERE NOT EXISTS
+        (SELECT 1 FROM messages m WHERE m.id = files.message AND m.conversation = files.conversation)";
+    // The line of such a file is that of its message, which has been reported.
+    db.execute_batch(&format!("DELETE FROM {orphans} AND owner NOT NULL"))?;
+    let cause = "'there is no message ' || json_quote(message) || ' to attach the file to'";
+    refuse(db, "files", &format!("SELECT rowid, {cause} FROM {orphans}"))
 }
 
 fn check_reactions(db: &Connection) -> Result<()> {
@@ -217,15 +248,19 @@ fn warn_about_similar_ids(db: &Connection) -> Result<()> {
 /// and must not gain access to it again.
 fn add_members(db: &Connection) -> Result<()> {
     db.execute_batch(
-        "CREATE TABLE listed AS
-         SELECT id FROM conversations WHERE NOT is_direct AND id IN (SELECT conversation FROM members);
+        "INSERT INTO listed SELECT conversation FROM members;
+         DELETE FROM listed WHERE conversation IN (SELECT id FROM conversations WHERE is_direct);
 
          INSERT INTO warnings SELECT line, 'the sender ' || json_quote(user) || ' has no member line for '
-             || json_quote(conversation) || '; the messages are kept, but the sender does not join'
+             || json_quote(conversation) || '; the messages are kept, but give no membership'
          FROM participants WHERE is_sender AND NOT is_listed AND conversation IN listed;
 
          INSERT INTO members SELECT line, conversation, user, 'member', NULL, NULL FROM participants
          WHERE NOT is_listed AND conversation NOT IN listed;
+
+         INSERT INTO warnings SELECT line, 'the messages have no times, so this member sees them all' FROM members
+         WHERE ifnull(joined_at, left_at) NOT NULL AND conversation IN
+             (SELECT conversation FROM participants WHERE is_sender GROUP BY 1 HAVING count(first_time) = 0);
 
          INSERT INTO warnings SELECT line, 'a group has only one owner, so this one becomes an admin' FROM (
              SELECT line, row_number() OVER (PARTITION BY conversation ORDER BY line, user) AS number FROM members
@@ -244,8 +279,7 @@ fn add_members(db: &Connection) -> Result<()> {
 /// Refuses the conversations that cannot exist, with all their lines.
 fn check_conversations(db: &Connection) -> Result<()> {
     db.execute_batch(
-        "CREATE TABLE impossible (conversation PRIMARY KEY, cause);
-         INSERT INTO impossible
+        "INSERT INTO impossible
          SELECT id, 'the 1:1 ' || json_quote(id) || ' needs 2 users, but its lines name ' || users
          FROM (SELECT *, (SELECT count(*) FROM participants WHERE conversation = id) AS users FROM conversations)
          WHERE is_direct AND users != 2;
@@ -283,10 +317,10 @@ fn drop_repeats(db: &Connection, table: &str, columns: &str) -> Result<()> {
     ))
 }
 
-/// Refuses all but the first `most` of the rows that are equal in `columns`.
-fn refuse_beyond(db: &Connection, table: &str, columns: &str, most: usize, cause: &str) -> Result<()> {
+/// Refuses all but the first of the rows that are equal in `columns`.
+fn refuse_repeats(db: &Connection, table: &str, columns: &str, cause: &str) -> Result<()> {
     let numbered = format!("SELECT rowid AS row, row_number() OVER (PARTITION BY {columns} ORDER BY rowid) AS number");
-    refuse(db, table, &format!("SELECT row, '{cause}' FROM ({numbered} FROM {table}) WHERE number > {most}"))
+    refuse(db, table, &format!("SELECT row, '{cause}' FROM ({numbered} FROM {table}) WHERE number > 1"))
 }
 
 /// Turns rows into problems. The query returns the rowid and the cause of each.

@@ -27,6 +27,13 @@ CREATE TABLE participants (line, conversation, user, is_listed, is_sender, first
 CREATE TABLE name_keys (key PRIMARY KEY, user) WITHOUT ROWID;
 CREATE TABLE accounts (line, id, name, hash, nickname, external_id);
 
+-- The groups that have member lines, even invalid ones.
+CREATE TABLE listed (conversation PRIMARY KEY ON CONFLICT IGNORE);
+-- The conversations that are refused with all their lines.
+CREATE TABLE impossible (conversation PRIMARY KEY ON CONFLICT IGNORE, cause);
+-- The messages of which a line is invalid. `conversation` is NULL if that line did not give it.
+CREATE TABLE incomplete (conversation, message);
+
 CREATE TABLE problems (line, cause);
 CREATE TABLE warnings (line, cause);
 -- The rows that the current check refuses.

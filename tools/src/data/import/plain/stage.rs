@@ -1,7 +1,7 @@
 //! Loads the input into a temporary SQLite database, which sorts and joins it in bounded memory.
 //!
 //! Invariants: SQLite unlinks its temporary files as it creates them, so a killed import leaves none. A row with a
-//! problem adds only that problem.
+//! problem is never replaced by defaults that a later run could not correct.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::{self, HashMap};
@@ -32,15 +32,16 @@ pub fn create() -> rusqlite::Result<Connection> {
 }
 
 /// Loads every file, and returns the number of rows. Fails if a file cannot be read to its end.
-pub fn load(db: &Connection, inputs: &Inputs, config: &Config) -> anyhow::Result<u64> {
-    inputs.iter().map(|input| load_file(db, &input, config).with_context(|| input.name())).sum()
+pub fn load(db: &Connection, inputs: &Inputs, config: &Config, skips_invalid: bool) -> anyhow::Result<u64> {
+    inputs.iter().map(|input| load_file(db, &input, config, skips_invalid).with_context(|| input.name())).sum()
 }
 
-fn load_file(db: &Connection, input: &Input<'_>, config: &Config) -> anyhow::Result<u64> {
+fn load_file(db: &Connection, input: &Input<'_>, config: &Config, skips_invalid: bool) -> anyhow::Result<u64> {
     let mut loader = Loader {
         tables: Tables { db, inserts: HashMap::new() },
         config,
         attachments: Attachments::new(input.files_dir(), config),
+        skips_invalid,
         rows: 0,
         ignored: BTreeMap::new(),
         first_without_zone: None,
@@ -56,6 +57,7 @@ struct Loader<'a> {
     tables: Tables<'a>,
     config: &'a Config,
     attachments: Attachments<'a>,
+    skips_invalid: bool,
     rows: u64,
     /// The first line and the number of lines of each ignored field.
     ignored: BTreeMap<String, (u64, u64)>,
@@ -73,9 +75,19 @@ impl Loader<'_> {
             Err(cause) => return Ok(self.tables.insert("problems", params![line, cause])?),
         };
         let parser = Parser { fields: &mut fields, limits: &self.config.limits, attachments: &self.attachments };
-        let Some(entry) = parser.parse() else {
-            return Ok(self.tables.insert("problems", params![line, fields.problems.join("; ")])?);
-        };
+        let (entry, mut cause) = (parser.parse(), fields.problems.join("; "));
+        if entry.is_some() {
+            self.note_warnings(line, fields);
+        }
+        match entry {
+            Some(entry) if cause.is_empty() => return Ok(self.tables.add(line, entry)?),
+            Some(entry) if self.skips_invalid => self.tables.add_skipped(line, entry, &mut cause)?,
+            _ => {}
+        }
+        Ok(self.tables.insert("problems", params![line, cause])?)
+    }
+
+    fn note_warnings(&mut self, line: u64, fields: Fields) {
         if fields.has_assumed_utc {
             self.first_without_zone.get_or_insert(line);
         }
@@ -84,7 +96,6 @@ impl Loader<'_> {
                 self.ignored.entry(name).or_insert((line, 0)).1 += 1;
             }
         }
-        Ok(self.tables.add(line, entry)?)
     }
 
     /// Records the warnings about the whole file, and returns its number of rows.
@@ -135,6 +146,26 @@ impl Tables<'_> {
             Entry::Files { conversation, message, files } => {
                 self.add_files(line, conversation.as_ref(), &message, None, &files)
             }
+        }
+    }
+
+    /// Records the consequences of skipping an invalid line.
+    fn add_skipped(&mut self, line: u64, entry: Entry, cause: &mut String) -> rusqlite::Result<()> {
+        match &entry {
+            // The account needs its name now, and a later run can set its other fields.
+            Entry::User { id, .. } if !id.is_empty() => {
+                cause.push_str("; the user's other fields are imported");
+                self.add(line, entry)
+            }
+            Entry::Conversation { id, .. } | Entry::Member { conversation: id, role: "owner", .. } => {
+                self.insert("impossible", params![id, format!("the line of {id:?}, or of its owner, is invalid")])
+            }
+            Entry::Member { conversation, .. } => self.insert("listed", params![conversation]),
+            Entry::Message(Message { conversation, id: Some(id), .. }) => {
+                self.insert("incomplete", params![conversation, id])
+            }
+            Entry::Files { conversation, message, .. } => self.insert("incomplete", params![conversation, message]),
+            _ => Ok(()),
         }
     }
 

@@ -12,6 +12,8 @@ use super::{Cells, ROW_BYTES_MAX, Source, Value, Visitor, normalize_name};
 pub(super) const HEADER_LINES_MAX: usize = 20;
 pub(super) const NO_HEADER: &str = "line 1: expected JSON objects, or CSV whose header row has the columns \
     conversation, sender and text, or the column type";
+/// Size beyond which a cell cannot be the name of a field.
+const NAME_BYTES_MAX: usize = 20;
 const DELIMITERS: [u8; 4] = *b"|\t;,";
 /// A row is the header if it has two of these names. A header that lacks a column is thus still recognized.
 const COMMON_NAMES: [&str; 11] = [
@@ -56,10 +58,17 @@ impl Header {
         })
     }
 
-    /// Whether a row is the header of a further query's output: this header again, or another that begins with `type`.
+    /// Whether a row is the header of a further query's output. It needs more common names than the first header,
+    /// because a sender named "user" may well write "text".
     fn is_replaced_by(&self, cells: &[Value]) -> bool {
-        let mut same = self.names.iter().zip(cells).map(|(name, cell)| *name == name_of(cell));
-        same.next() == Some(true) && (self.names[0] == "type" || (cells.len() == self.names.len() && same.all(|is| is)))
+        let short = cells.iter().filter(|cell| text_of(cell).len() <= NAME_BYTES_MAX);
+        let names: Vec<String> = short.map(name_of).collect();
+        let has = |wanted: &str| names.iter().any(|name| name.strip_suffix("_id").unwrap_or(name) == wanted);
+        let names_messages = has("sender") && has("text") && (has("conversation") || has("recipient"));
+        let type_cell = self.names.iter().position(|name| name == "type").and_then(|at| cells.get(at));
+        let begins_with_type =
+            name_of(&cells[0]) == "type" && ["id", "message", "conversation", "friend", "blocked"].into_iter().any(has);
+        names_messages || begins_with_type || type_cell.is_some_and(|cell| name_of(cell) == "type")
     }
 
     fn name_cells(&self, cells: Vec<Value>) -> Cells {
@@ -90,6 +99,9 @@ pub(super) fn read(source: &mut Source<'_>, mut header: Header, visit: Visitor<'
         let line = source.number();
         match read_row(source, header.dialect)? {
             Ok(cells) if cells.iter().all(is_blank) => {}
+            Ok(cells) if cells.iter().all(is_rule) => {
+                anyhow::bail!("line {line}: this is a table drawn for reading; export it as CSV")
+            }
             Ok(cells) if header.is_replaced_by(&cells) => header.names = cells.iter().map(name_of).collect(),
             cells => {
                 let with_extent = |cause| match source.number() {
@@ -126,6 +138,11 @@ fn text_of(cell: &Value) -> &str {
 
 fn name_of(cell: &Value) -> String {
     normalize_name(text_of(cell).to_owned())
+}
+
+/// Whether a cell is part of the rule below the header of a Markdown or terminal table, whose texts are padded.
+fn is_rule(cell: &Value) -> bool {
+    is_blank(cell) || (text_of(cell).contains("---") && text_of(cell).bytes().all(|byte| b"-+: ".contains(&byte)))
 }
 
 fn is_blank(cell: &Value) -> bool {
