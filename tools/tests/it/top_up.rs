@@ -297,6 +297,19 @@ fn a_top_up_admits_nobody_by_accident_and_reports_the_changes_that_it_does_not_m
     User::new(&env, "guest").run(&["call", "message.history", &history]).ended_with(3);
 }
 
+#[test]
+fn messages_are_not_doubled_if_only_one_run_has_their_ids() {
+    let env = TestNode::new();
+    let without_id = |id| with(message(id, "ann"), "id", Value::Null);
+    import(&env, &[without_id(1)]).done();
+    let lines = [message(1, "ann"), with(message(2, "ann"), "reply_to", 1)];
+    assert_imports(&env, &lines, json!({"messages": 1, "messages_present": 1}));
+    assert_imports(&env, &[1, 2, 3].map(without_id), json!({"messages": 1, "messages_present": 2}));
+    assert_imports(&env, &[with(message(3, "ann"), "sent_at", Value::Null)], json!({"left_out": 1}));
+    assert_is_thread(User::new(&env, "ann").messages()[..2].to_vec(), 2);
+    assert_eq!(User::new(&env, "ann").texts(), ["m1", "m2", "m3"]);
+}
+
 /// Messages that each reply to the one before.
 fn thread(length: u64) -> Vec<Value> {
     let reply = |id| with(message(id, "ben"), "reply_to", id - 1);

@@ -6,7 +6,7 @@ use fanout::Code;
 use gateway::client::Refusal;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
-use logstore::id::{ConversationId, TimeMs, UserId};
+use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use sequencer::{Import, PlainStep};
 
 use super::cluster::{Backoff, is_temporary};
@@ -67,6 +67,7 @@ impl Window {
         let events = self.timelines.iter().flat_map(|timeline| &timeline.events);
         users::refresh(context, events.map(|pending| pending.event.user.as_str()).collect()).await?;
         identify(context, &mut self.timelines[self.identified..]).await?;
+        compare_use_of_ids(context, &mut self.timelines[self.identified..]).await?;
         let mut open: Vec<&mut Timeline> = self.timelines.iter_mut().collect();
         let pending = |open: &[&mut Timeline]| open.iter().map(|timeline| 1 + timeline.events.len()).sum::<usize>();
         let mut backoff = None;
@@ -131,6 +132,25 @@ async fn compare_groups(context: &mut Context, timelines: &mut [Timeline]) -> Ou
             }
             _ => {}
         }
+    }
+    context.cluster.require(&steps).await
+}
+
+/// Marks each conversation as imported with or without message ids, and finds those that have the other marker.
+async fn compare_use_of_ids(context: &mut Context, timelines: &mut [Timeline]) -> Outcome {
+    let (mut steps, mut existing) = (Vec::new(), Vec::new());
+    for timeline in timelines {
+        let Conversation { id, has_ids: Some(has_ids), shape, .. } = &timeline.source else { continue };
+        let (Shape::Direct(user, _) | Shape::Group { owner: user, .. }) = shape;
+        let [own, other] = [*has_ids, !has_ids].map(|has| Marker::new(if has { "ids" } else { "no ids" }, &[id]));
+        steps.push(own.step(context.scratch.account(user)?.user));
+        if timeline.state.last_seq > 0 {
+            existing.push((timeline, other));
+        }
+    }
+    let found = context.cluster.find(existing.iter().map(|(_, other)| other)).await?;
+    for ((timeline, _), found) in existing.into_iter().zip(found) {
+        timeline.other_keys_upto = found.map(|_| SeqId(timeline.state.last_seq));
     }
     context.cluster.require(&steps).await
 }

@@ -42,6 +42,8 @@ pub struct Conversation {
     pub shape: Shape,
     /// Whether the input lists the group's members, so that they are not derived from its senders.
     pub lists_members: bool,
+    /// Whether all its messages have ids. `None` if the input has no message for it.
+    pub has_ids: Option<bool>,
 }
 
 pub enum Shape {

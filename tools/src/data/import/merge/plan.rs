@@ -148,6 +148,10 @@ impl<'a> Planner<'a> {
         media: &[u64],
     ) -> Result<Verdict> {
         let key = self.timeline.message_key(message.key);
+        if let Some((upto, time)) = self.timeline.other_keys_upto.zip(time) {
+            let like = (account.user, time, Imports::checksum(message.text.as_bytes()));
+            self.scratch.add_alias(self.timeline.number, key, upto, like)?;
+        }
         if let Some(stored) = self.scratch.record(self.timeline.number, key)? {
             self.is_past_trimmed = true;
             return Ok(compare(stored, account.user, time, &message.text));
@@ -157,6 +161,9 @@ impl<'a> Planner<'a> {
         }
         if self.may_be_trimmed(time) {
             return Ok(Verdict::LeaveOut(TRIMMED));
+        }
+        if self.timeline.other_keys_upto.is_some() && time.is_none() {
+            return Ok(Verdict::LeaveOut("it has no time to recognize it by, and only some runs have had message ids"));
         }
         if media.len() < message.files.len() {
             return Ok(Verdict::Upload);

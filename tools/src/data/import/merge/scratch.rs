@@ -75,6 +75,15 @@ impl Scratch {
         self.select("SELECT * FROM imported WHERE number = ? AND key = ?", &[number, key], stored)
     }
 
+    /// Makes `key` lead to a record up to `upto` with this sender, time and checksum, unless it leads to one already.
+    pub fn add_alias(&self, number: u64, key: u64, upto: SeqId, like: (UserId, TimeMs, u32)) -> Result<()> {
+        let (sender, time, checksum) = like;
+        let sql = "INSERT OR IGNORE INTO imported SELECT number, ?, seq, ordinal, sender, time, is_removed, checksum
+            FROM imported INDEXED BY by_time
+            WHERE number = ? AND time = ? AND seq <= ? AND sender = ? AND (is_removed OR checksum = ?) LIMIT 1";
+        self.execute(sql, &[key, number, time.0, upto.0, sender.0, checksum.into()])
+    }
+
     pub fn first_since(&self, number: u64, time: TimeMs) -> Result<Option<Stored>> {
         self.select(
             "SELECT * FROM imported WHERE number = ? AND time >= ? ORDER BY time, seq LIMIT 1",

@@ -27,6 +27,8 @@ pub struct Timeline {
     pub is_left_out: bool,
     /// Whether an earlier input has listed the group's members, but this one does not.
     pub lacks_member_list: bool,
+    /// The newest record from before this run, if an earlier input had ids and this one has none, or the reverse.
+    pub other_keys_upto: Option<SeqId>,
     /// The number of members from before this run whom the input has not named so far.
     pub unnamed_members: u32,
     /// The users whose joins have been inspected.
@@ -54,6 +56,7 @@ impl Timeline {
             is_past_trimmed: false,
             is_left_out: false,
             lacks_member_list: false,
+            other_keys_upto: None,
             unnamed_members: 0,
             named: HashSet::new(),
         }

@@ -29,6 +29,7 @@ const CONTACTS: &str = "SELECT line, user, peer, is_block FROM contacts ORDER BY
 /// The owner is the current member with the highest role, and among those the earliest.
 const CONVERSATIONS: &str = "
     SELECT line, id, is_direct, ifnull(title, id) AS title, created, id IN listed AS lists_members,
+        (SELECT min(has_id) FROM messages WHERE conversation = c.id) AS has_ids,
         (SELECT min(first_time) FROM participants WHERE conversation = c.id) AS first_message,
         (SELECT min(ifnull(joined_at, left_at)) FROM members WHERE conversation = c.id) AS first_change,
         (SELECT min(user) FROM participants WHERE conversation = c.id) AS low,
@@ -175,6 +176,7 @@ impl Namespace<'_> {
             id: id("id")?,
             shape,
             lists_members: row.get("lists_members")?,
+            has_ids: row.get("has_ids")?,
         }))
     }
 
