@@ -93,7 +93,7 @@ test("search says why its results may be incomplete", async ({ server, signIn })
 test("an imported message raises no alert, and is found with its original date", async ({ server, signIn }) => {
   const importLines = (...lines: object[]) =>
     server.runAsAdmin(
-      ["import", "--from", "plain", "--live", "-"],
+      ["import", "--from", "plain", "--live", "--match-existing", "-"],
       lines.map((line) => JSON.stringify(line)).join("\n"),
     );
   const message = { conversation: "birds", sender: "ann" };
