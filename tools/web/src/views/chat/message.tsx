@@ -134,14 +134,15 @@ function Message({ chat, record, first }: { chat: ChatState; record: proto.Recor
   );
 }
 
-/** Moves the focus to a search hit, unless the user can go on through the list of results beside it. */
+/** Moves the focus to a search hit, unless the user is in the results beside it, or has gone on while it loaded. */
 function useHitFocus({ openedHit }: ChatState, seqId: bigint) {
   const element = useRef<HTMLElement>(null);
   const opened = useComputed(() => openedHit.value === seqId).value;
   useEffect(() => {
     if (!opened) return;
     openedHit.value = undefined;
-    if (!document.activeElement?.closest(".hit")?.checkVisibility()) element.current?.focus({ preventScroll: true });
+    const inUse = document.activeElement?.closest(".hit, .side-panel, input, textarea:not(:placeholder-shown)");
+    if (!inUse?.checkVisibility()) element.current?.focus({ preventScroll: true });
   }, [opened]);
   return element;
 }
