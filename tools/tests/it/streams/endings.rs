@@ -126,8 +126,10 @@ fn the_hook_judges_every_text_that_a_writer_stores() {
 fn the_hook_judges_the_text_of_an_abandoned_stream() {
     let (node, _hook) = node_with_hook(1);
     let chat = Chat::create(&node);
-    let abandoned = ["ducks", "geese", "swans"].map(|text| chat.open_with(text)).map(|seq| chat.ended(seq));
-    assert_eq!(abandoned, [json!("removed"), json!([INTERRUPTED, "…"]), json!([INTERRUPTED, "swans"])]);
+    let [ducks, geese, swans] = ["ducks", "geese", "swans"].map(|text| chat.open_with(text));
+    assert_ne!(chat.ended(ducks)[1], "ducks");
+    wait_for_blocking("the refused message to be recalled", || chat.stored(ducks) == "removed");
+    assert_eq!([chat.ended(geese), chat.ended(swans)], [json!([INTERRUPTED, "…"]), json!([INTERRUPTED, "swans"])]);
 }
 
 #[test]
