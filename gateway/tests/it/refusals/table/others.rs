@@ -278,6 +278,21 @@ pub const TABLE: &[Refusals] = &[
     ("admin.sweep", &[]),
     ("admin.import_steps", &[("boss", r#"{"batch": "AAAA"}"#, Code::BadField)]),
     (
+        "admin.look_import",
+        &[
+            ("boss", r#"{"conversations": ["AAAA"]}"#, Code::BadField),
+            ("boss", r#"{"names": $too_many_names}"#, Code::TooMany),
+        ],
+    ),
+    (
+        "admin.check_users",
+        &[
+            ("boss", r#"{"users": [{"name": "a/b"}]}"#, Code::BadName),
+            ("boss", r#"{"users": [{"name": "ida"}]}"#, Code::NameTaken),
+            ("boss", r#"{"users": $too_many_accounts}"#, Code::TooMany),
+        ],
+    ),
+    (
         "admin.inspect_import",
         &[
             ("boss", r#"{"users": ["0"]}"#, Code::BadField),
@@ -298,21 +313,6 @@ pub const TABLE: &[Refusals] = &[
                 r#"{"owner": "77", "file": {"size": 1001, "sha256": "$hash", "request_id": "$announced"}}"#,
                 Code::TooLong,
             ),
-        ],
-    ),
-    (
-        "admin.look_import",
-        &[
-            ("boss", r#"{"conversations": ["AAAA"]}"#, Code::BadField),
-            ("boss", r#"{"names": $too_many_names}"#, Code::TooMany),
-        ],
-    ),
-    (
-        "admin.check_users",
-        &[
-            ("boss", r#"{"users": [{"name": "a/b"}]}"#, Code::BadName),
-            ("boss", r#"{"users": [{"name": "ida"}]}"#, Code::NameTaken),
-            ("boss", r#"{"users": $too_many_accounts}"#, Code::TooMany),
         ],
     ),
     ("admin.look_at_cluster", &[]),
