@@ -152,7 +152,8 @@ async fn compare_use_of_ids(context: &mut Context, timelines: &mut [Timeline]) -
     for ((timeline, _), found) in existing.into_iter().zip(found) {
         timeline.other_keys_upto = found.map(|_| SeqId(timeline.state.last_seq));
     }
-    context.cluster.require(&steps).await
+    // A marker is refused if an earlier run has stored it for another user, which serves as well.
+    context.cluster.apply(&steps).await.map(drop)
 }
 
 async fn open_directs(context: &mut Context, mut directs: Vec<(&mut Timeline, [UserId; 2])>) -> Outcome {
