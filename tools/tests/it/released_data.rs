@@ -382,12 +382,17 @@ fn contains(now: &Value, released: &Value) -> bool {
 fn assert_attachments(env: &TestNode, fixture: &Path) {
     let mut checks = json_lines(&std::fs::read_to_string(fixture.join("answers.jsonl")).unwrap());
     checks.retain(|check| check["operation"] == "media.get");
-    assert_eq!(checks.len() as u64, WRITE_ROUNDS_TOTAL);
+    // From level 10, each round also has a file that ida has got by a plain import.
+    let is_imported = |check: &Value| check["user"] == format!("ida{}", check["round"]);
+    assert_eq!(checks.iter().filter(|check| !is_imported(check)).count() as u64, WRITE_ROUNDS_TOTAL);
     for check in checks {
-        let (media, out) = (check["request"]["media"].as_str().unwrap(), env.path(&check["round"].to_string()));
+        let media = check["request"]["media"].as_str().unwrap();
+        let out = env.path(media);
         let mut command = env.skein(&["media", "get", media, "--out", out.to_str().unwrap()]);
         command.env("SKEIN_TOKEN", env.mint(check["user"].as_str().unwrap()));
         run_to_exit(command, b"").done();
-        assert_eq!(std::fs::read_to_string(out).unwrap(), format!("the attachment of round {}\n", check["round"]));
+        let sent = format!("the attachment of round {}\n", check["round"]);
+        let expected = if is_imported(&check) { "an imported file\n" } else { sent.as_str() };
+        assert_eq!(std::fs::read_to_string(out).unwrap(), expected);
     }
 }
