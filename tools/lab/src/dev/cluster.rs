@@ -61,6 +61,9 @@ pub struct Args {
     /// Memory budget of each node [default: that of `process.memory`]
     #[arg(long, value_name = "SIZE", value_parser = skein_input::parse_size)]
     memory: Option<u64>,
+    /// Keep search indexes, as with `search.enabled`
+    #[arg(long)]
+    search: bool,
     /// Disable TLS between nodes
     #[arg(long)]
     plain: bool,
@@ -118,6 +121,9 @@ fn prepare_processes(args: &Args) -> anyhow::Result<(Vec<ClusterChild>, Vec<Gate
     )?;
     if let Some(bytes) = args.memory {
         nodes.iter_mut().for_each(|node| node.replace_setting("process.memory", bytes.to_string()));
+    }
+    if args.search {
+        nodes.iter_mut().for_each(|node| node.replace_setting("search.enabled", "true".into()));
     }
     let mut gateways = place_gateways(&args.data_dir, &mut nodes, args.gateways, ports)?;
     if !args.plain {
