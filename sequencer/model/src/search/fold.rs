@@ -109,7 +109,7 @@ mod tests {
         let also_same = "Straße STRASSE, İstanbul istanbul, ışık ISIK, Łódź lodz, Việt viet, ｶﾞｲﾄﾞ ガイド, कीमा कीमा";
         let different = "tea milk, कीमा काम, कीमा कम, мой мои, がき かき, 한국 하, ข้าว ขาว";
         for (pairs, is_found) in [(same, true), (also_same, true), (different, false)] {
-            for (text, query) in pairs.split(", ").map(|pair| pair.split_once(' ').unwrap()) {
+            for (text, query) in pairs.split(", ").map(|pair| pair.split_once(' ').expect("two words")) {
                 assert_eq!(fold_text(text).contains(&fold_text(query)), is_found, "{query} in {text}");
             }
         }

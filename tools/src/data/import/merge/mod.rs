@@ -105,7 +105,7 @@ impl Merger {
     /// Writes the remaining items.
     pub fn finish(mut self) -> Result<Summary, Failure> {
         self.runtime.block_on(self.window.write(&mut self.context))?;
-        self.window.conversations.finish(&mut self.context.tally);
+        self.window.conversations.finish(&self.context.tally);
         self.context.tally.require_all_users()?;
         Ok(std::mem::take(&mut self.context.tally.summary))
     }
