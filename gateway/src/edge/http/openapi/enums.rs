@@ -53,6 +53,11 @@ pub(super) const ENUMS: &[NamedEnum] = &[
         ]),
     },
     NamedEnum {
+        name: "StreamState",
+        fields: &["Extras.stream", "StreamText.state"],
+        values: EnumValues::From(1, &["Open", "Finished", "Interrupted"]),
+    },
+    NamedEnum {
         name: "SignalEvent",
         fields: &["Signal.news"],
         values: EnumValues::From(1, &[
