@@ -149,6 +149,7 @@ operations! {
             refuses NoSuchConversation NotAllowed TooLong TooMany BadRange RateLimited,
             limits search_query_bytes[SearchMessages.query] search_query_words search_records search_scanned_records
                 user_searches,
+            frame_bounds SearchMessages.after,
             handler message::search::search;
         /// Starts a text message whose content follows in pieces. Only a bot, or a backend that acts as a user, may
         /// write a stream. See `docs/protocol/streams.md`.
@@ -731,8 +732,8 @@ operations! {
         /// Runs a batch of import commands in order, and responds once those that are not refused are in the log. Every
         /// command is idempotent. They are commands 30 to 38, 64, 213 and 240 to 248 of `docs/format.md`.
         ImportSteps = 930, "admin.import_steps", ImportSteps => ImportedSteps, Admin, Once,
-            refuses NoSuchUser NoSuchConversation NotMember NotAllowed NameTaken IdempotencyConflict ClockSkew
-                LimitReached Importing NotEmpty BadRange Dissolved,
+            refuses NoSuchUser NoSuchConversation NotMember NotAllowed NameTaken BadRange IdempotencyConflict ClockSkew
+                LimitReached Importing NotEmpty Dissolved,
             limits imported_members,
             frame_bounds ImportSteps.batch,
             handler import::apply;
