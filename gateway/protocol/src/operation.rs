@@ -756,8 +756,7 @@ operations! {
         /// Like `media.create`, for a file of an imported message. It does not count towards its owner's quotas.
         ImportMedia = 934, "admin.import_media", ImportMedia => MediaUpload, Admin, Repeats,
             refuses NoSuchUser NotAllowed TooLong,
-            limits media_type_bytes[CreateMedia.type] media_name_bytes[CreateMedia.name] media_bytes,
-            frame_bounds CreateMedia.sha256,
+            limits media_type_bytes media_name_bytes media_bytes,
             handler media::import;
         /// Returns each node's report on itself and its replicas. An unreachable node is listed with the reason. With a
         /// replica count, also lists the nodes of every shard.
