@@ -59,6 +59,8 @@ const SNAPSHOT_ATTEMPTS_MAX: u32 = 5;
 const SPLIT_RETRIES_MAX: u32 = 60;
 /// The time in which all nodes and shards normally learn that a shard has retired.
 const SPLIT_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long a snapshot waits for the child of a split, which is in the table before its replicas have opened.
+const CHILD_OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A consistent snapshot of all shards, whose segment files may still be being written.
 pub struct ConsistentSnapshot {
@@ -240,8 +242,10 @@ impl Snapshotter {
         self.router.table().epoch()
     }
 
-    /// Seals the shards of the current table. Starts again if that fails because one of them has retired.
+    /// Seals the shards of the current table. Starts again if that fails because one of them has retired, or may
+    /// still be opening.
     async fn seal_live_shards(&self, every_shard: bool) -> Result<Cut> {
+        let mut began = runtime::Instant::runtime_now();
         loop {
             let table = self.router.table().clone();
             let error = match self.seal_all(&table, every_shard).await {
@@ -249,7 +253,11 @@ impl Snapshotter {
                 Err(error) => error,
             };
             runtime::sleep(SPLIT_RETRY_DELAY).await;
-            if self.table_epoch() == table.epoch() {
+            let now = runtime::Instant::runtime_now();
+            let is_child = matches!(error, Error::Unreachable { shard, .. } | Error::NoSuchShard(shard) if table.parent(shard).is_some());
+            if self.table_epoch() > table.epoch() {
+                began = now;
+            } else if !is_child || now - began > CHILD_OPENING_TIMEOUT {
                 return Err(error);
             }
         }
