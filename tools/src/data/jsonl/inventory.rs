@@ -36,7 +36,7 @@ impl Inventory {
             }
             Line::Record(record) => {
                 let body = record.body.as_ref().map_or(&[][..], |body| &body.0);
-                self.attachments += fanout::extras::media_of(RecordKind(record.kind), body).len();
+                self.attachments += skein_model::extras::media_of(RecordKind(record.kind), body).len();
                 self.has_plain_records |= ClientMsgId(record.client_msg_id.0).is_imported();
             }
             _ => {}
