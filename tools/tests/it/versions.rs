@@ -1,4 +1,5 @@
 //! Every place that shows the version agrees with `Cargo.toml`. `.ci/checks/install` checks the Debian package.
+//! The two versions of the README agree on their commands.
 
 use std::path::Path;
 
@@ -39,6 +40,13 @@ fn the_changelog_begins_with_the_version() {
 }
 
 #[test]
+fn both_readmes_give_the_same_commands() {
+    let english = shell_commands("README.md");
+    assert!(!english.is_empty(), "README.md has no block of shell commands");
+    assert_eq!(shell_commands("README.zh-CN.md"), english);
+}
+
+#[test]
 fn nodes_and_gateways_report_the_version() {
     let mut operator = Operator::new();
     operator.run(
@@ -56,8 +64,17 @@ fn nodes_and_gateways_report_the_version() {
 }
 
 fn versions_after(prefix: &str, file: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).unwrap();
-    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let text = read(file).split_whitespace().collect::<Vec<_>>().join(" ");
     let version = |rest: &str| rest.split([' ', '"']).next().unwrap().trim_end_matches(".tgz").to_owned();
     text.split(prefix).skip(1).map(version).collect()
+}
+
+fn shell_commands(file: &str) -> Vec<String> {
+    let text = read(file);
+    let blocks = text.split("```sh\n").skip(1);
+    blocks.flat_map(|block| block.lines().take_while(|line| *line != "```")).map(str::to_owned).collect()
+}
+
+fn read(file: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).unwrap()
 }
