@@ -76,6 +76,7 @@ mod clock;
 mod compat;
 mod effect_gate;
 mod health;
+mod node;
 mod proposal;
 mod raft;
 pub mod redaction;
@@ -109,6 +110,12 @@ pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, Spli
 #[doc(hidden)]
 pub use compat::*;
 pub use health::NodeHealth;
+#[doc(hidden)]
+pub use node::{BucketOwner, SplitError};
+pub use node::{
+    CacheLimit, ConsistentSnapshot, MemberOptions, MemoryBudget, MemoryUsage, Pressure, ReplicaTasks, Sequencer,
+    SequencerOptions, ShardFiles, ShardHandle, Startup, UploadPart,
+};
 pub use proposal::{PipelineSlot, Proposal, ProposalResult};
 pub use raft::transport::PendingReason;
 pub use restore::causality;
@@ -129,13 +136,9 @@ pub use rpc::{
     admit_founders, assign_node_ids, request_join, request_join_in_zone, request_node_id,
 };
 pub use runtime::{Machine, Simulation};
-pub use shard::{
-    AccountIds, CacheLimit, CompactPlan, ConsistentSnapshot, MemberOptions, MemberScan, MemoryBudget, MemoryUsage,
-    Pause, PendingReplica, Pressure, Record, ReplicaTasks, Sequencer, SequencerOptions, Shard, ShardFiles, ShardHandle,
-    ShardStatus, Startup, UploadPart,
-};
 #[doc(hidden)]
-pub use shard::{BucketOwner, SearchFilesLease, SplitError};
+pub use shard::SearchFilesLease;
+pub use shard::{AccountIds, CompactPlan, MemberScan, Pause, PendingReplica, Record, Shard, ShardStatus};
 #[doc(hidden)]
 pub use shard_scale::ShardScale;
 pub use skein_model::{

@@ -18,8 +18,8 @@ use hashbrown::HashSet;
 use logstore::id::ShardId;
 
 use crate::effect_gate::CrossShardDeliveryGate;
+use crate::node::route::ShardRouter;
 use crate::shard::Shard;
-use crate::shard::route::ShardRouter;
 use crate::{Command, Outcome, ProposalError, runtime};
 
 /// Maximum effects (messages to another shard) delivered in one command.

@@ -11,7 +11,8 @@ use logstore::{Journal, JournalOptions, RecordKind};
 use skein_test_support::{wait_for, within_timeout};
 use tokio::net::TcpListener;
 
-use super::{Sequencer, SequencerOptions, Shard};
+use super::{Sequencer, SequencerOptions};
+use crate::shard::Shard;
 use crate::{Clock, ClusterNode, Command, Outcome, Peering, Send, SystemClock};
 
 const HISTORY: HistoryId = HistoryId(7);

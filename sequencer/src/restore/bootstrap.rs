@@ -28,10 +28,10 @@ use logstore::io::Disk;
 use logstore::segment::{BuildOptions, DeltaRow, Item, Level, NewSegment, Pace, Previous, SegmentBuilder, Span};
 use logstore::{Completion, Journal, JournalOptions, Manifest, Vote};
 
+use crate::node::divide_buckets_evenly;
 use crate::raft::checkpoint::{Checkpoint, Membership};
 use crate::raft::membership::{encode_vote, founding_membership, single_voter_membership};
 use crate::raft::types::{RaftVote, raft_log_id_of};
-use crate::shard::divide_buckets_evenly;
 use crate::state::{ClusterMetadata, EndedGeneration, ErasedRow, Key, OwnRow, SYSTEM_USER, ShardRow};
 use crate::store::Row;
 use crate::{Error, Result};

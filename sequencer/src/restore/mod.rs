@@ -26,4 +26,4 @@ pub mod survivor;
 #[doc(hidden)]
 pub use inspect::{sealed_metadata_of, sealed_table};
 
-pub use crate::shard::stored_cluster_map;
+pub use crate::node::stored_cluster_map;

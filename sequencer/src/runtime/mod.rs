@@ -27,6 +27,7 @@ use std::io;
 use std::task::Poll;
 use std::time::Duration;
 
+use logstore::id::ShardId;
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 
@@ -181,6 +182,19 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+}
+
+/// Runs `work`, which reads or writes the files of `shard`, like [`blocking`].
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    shard: ShardId,
+    work: impl FnOnce() -> crate::Result<T> + Send + 'static,
+) -> crate::Result<T> {
+    blocking(work).await.map_err(|_| node_stopping_error(shard))?
+}
+
+/// The error for work on `shard` that was abandoned because the node stops.
+pub(crate) fn node_stopping_error(shard: ShardId) -> crate::Error {
+    crate::Error::Raft { shard, what: "the node is stopping".to_string() }
 }
 
 /// Drops an expensive value on a blocking thread, if there is a tokio runtime.

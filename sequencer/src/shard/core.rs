@@ -21,9 +21,9 @@ use tokio::sync::Notify;
 
 use crate::raft::checkpoint::Checkpoint;
 use crate::runtime::{self, ReadThreads};
-use crate::shard::maintenance::repair::ReplicaRepairState;
 use crate::shard::prefetch::RowPrefetcher;
 use crate::shard::read::tally::SenderCountCache;
+use crate::shard::repair::ReplicaRepairState;
 use crate::shard::sealing::{PendingSeal, SealingTracker};
 use crate::shard::search_files::SearchFiles;
 use crate::state::{ShardState, SharedWindow};
@@ -43,8 +43,8 @@ pub(crate) struct ShardCore {
     tallies: SenderCountCache,
     scale: ShardScale,
     /// The threads for reads of history, which the running replicas of a node share.
-    pub(super) read_threads: Arc<ReadThreads>,
-    pub(super) search_files: SearchFiles,
+    pub(crate) read_threads: Arc<ReadThreads>,
+    pub(crate) search_files: SearchFiles,
     applied: AtomicU64,
     /// The index of the `Retire` command, once the state includes it.
     retired_at: OnceLock<LogIndex>,

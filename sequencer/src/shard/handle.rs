@@ -28,18 +28,18 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// One shard on this node.
 pub struct Shard {
     pub(crate) core: Arc<ShardCore>,
-    pub(super) proposer: Arc<Proposer>,
+    pub(crate) proposer: Arc<Proposer>,
     /// Forwards proposals to the shard's leader. Present only if the leader can be on another node.
-    pub(super) forward: Option<Arc<Forwarder>>,
+    pub(crate) forward: Option<Arc<Forwarder>>,
     /// The shard's Raft group. `None` in read-only recovery mode.
     pub(crate) group: Option<Group>,
-    pub(super) journal: Journal,
-    pub(super) clock: Arc<ClusterClock>,
-    pub(super) merge_when: CompactionPolicy,
+    pub(crate) journal: Journal,
+    pub(crate) clock: Arc<ClusterClock>,
+    pub(crate) merge_when: CompactionPolicy,
     /// Whether the journal keeps entries that are already in segment files, for as long as the journal has room.
-    pub(super) keeps_sealed: bool,
+    pub(crate) keeps_sealed: bool,
     /// Descriptions of the shard's unreadable parts.
-    pub(super) damage: Vec<String>,
+    pub(crate) damage: Vec<String>,
 }
 
 impl Shard {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use logstore::id::NodeId;
 
-use super::{Sequencer, Shard};
+use super::Shard;
 use crate::raft::group::Group;
 use crate::runtime::{self, Instant};
 use crate::{Command, Error, ProposalError, Result};
@@ -15,20 +15,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(5);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A replica that has had no contact with its leader (or, as leader, with a majority) for this long counts as
 /// partitioned. Most elections finish sooner.
-pub(super) const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
-
-impl Sequencer {
-    /// Adds or removes a reason for which this node avoids leadership, such as a slow disk. While there is any, the node
-    /// hands over the shards that it leads, and leads a shard only if no other node can.
-    pub fn avoid_leadership(&self, reason: &'static str, applies: bool) {
-        self.running.lock().replicas.avoid_leadership(reason, applies);
-    }
-
-    /// The reasons for which this node currently avoids leadership.
-    pub fn leadership_vetoes(&self) -> Vec<&'static str> {
-        self.running.lock().replicas.leadership_vetoes()
-    }
-}
+pub(crate) const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Shard {
     /// The shard's leader, as far as this node knows.
@@ -42,7 +29,7 @@ impl Shard {
         self.is_current_within(CONTACT_TIMEOUT)
     }
 
-    pub(super) fn is_current_within(&self, silence: Duration) -> bool {
+    pub(crate) fn is_current_within(&self, silence: Duration) -> bool {
         let is_in_touch = |group: &Group| {
             group.is_only_voter() || (Instant::runtime_now() - group.last_contact() < silence && !group.is_stalled())
         };
@@ -50,7 +37,7 @@ impl Shard {
     }
 
     /// The replica's Raft group, if the replica is one of several voters.
-    pub(super) fn group_with_peers(&self) -> Option<&Group> {
+    pub(crate) fn group_with_peers(&self) -> Option<&Group> {
         self.group.as_ref().filter(|group| !group.is_only_voter() && group.voters().contains(&group.node()))
     }
 

@@ -8,8 +8,8 @@ use logstore::id::{ClientMsgId, UserId};
 
 use super::clients::execute_with_retries;
 use super::cluster::RunningNodes;
+use crate::node::Sequencer;
 use crate::runtime::Simulation;
-use crate::shard::Sequencer;
 use crate::state::name_home;
 use crate::{AccountSeed, Command, Outcome};
 

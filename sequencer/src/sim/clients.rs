@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 
 use super::cluster::RunningNodes;
 use super::invariants::{Ack, body};
+use crate::node::{Sequencer, ShardHandle};
 use crate::runtime::{self, Simulation};
-use crate::shard::{Sequencer, ShardHandle};
 use crate::{Command, Outcome, PipelineSlot, Proposal, ProposalResult, Refusal, Send, Stored};
 
 /// The number of groups. Each client writes to one.

@@ -16,10 +16,11 @@ use super::invariants::do_replicas_agree;
 use super::members::{NodeFiles, run_member};
 use super::network::{Net, SimulatedTransport};
 use super::try_open_journal;
+use crate::node::host::opening::ShardOpener;
+use crate::node::{RemoteReplicas, Sequencer, SequencerOptions};
 use crate::rpc::Replicas;
 use crate::runtime::{self, Machine, Simulation};
-use crate::shard::host::opening::ShardOpener;
-use crate::shard::{RemoteReplicas, Sequencer, SequencerOptions, Shard};
+use crate::shard::Shard;
 
 pub(crate) use super::running::RunningNodes;
 

@@ -17,12 +17,13 @@ use super::invariants::MembershipChecker;
 use super::network::Net;
 use super::placement::Layout;
 use crate::cluster::ClusterMap;
+use crate::node::host::member::{local_replica_id, open_replicas};
+use crate::node::host::membership::{MemberIdentity, Membership};
+use crate::node::host::opening::ShardOpener;
+use crate::node::{RemoteReplicas, SequencerOptions};
 use crate::rpc::{JoinCall, PeerDirectory};
 use crate::runtime::{self, Machine, Simulation};
-use crate::shard::host::member::{local_replica_id, open_replicas};
-use crate::shard::host::membership::{MemberIdentity, Membership};
-use crate::shard::host::opening::ShardOpener;
-use crate::shard::{RemoteReplicas, SequencerOptions, Shard};
+use crate::shard::Shard;
 use crate::{Clock, ClusterNode, Error, JoinError, JoinRequest, Level, NodeLevel, PeerList};
 
 /// The shards of a cluster with the default [`Layout`], the meta shard included.

@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 
 use super::invariants::{Ack, Invariants};
 use super::members::Members;
+use crate::node::Sequencer;
+use crate::node::host::opening::ShardOpener;
 use crate::runtime::Simulation;
-use crate::shard::host::opening::ShardOpener;
-use crate::shard::{Sequencer, Shard, ShardStatus};
+use crate::shard::{Shard, ShardStatus};
 use crate::tail::{TailBatch, TailReader, TailStep};
 
 /// The sequencers that are currently running, and the observations collected from them for the invariant checks.

@@ -23,6 +23,13 @@ fn no_crate_has_an_import_cycle_between_its_top_level_modules() {
 }
 
 #[test]
+fn the_sequencers_node_imports_its_shards_and_never_the_reverse() {
+    let graph = build_import_graph(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../sequencer"));
+    assert!(graph["node"].contains_key("shard"), "too few imports were found: {graph:?}");
+    assert_eq!(graph["shard"].get("node"), None, "a replica must not import the node that hosts it");
+}
+
+#[test]
 fn a_cycle_is_found_however_its_imports_are_written() {
     let cycle_with = |import: &str| {
         let dir = tempfile::tempdir().unwrap();

@@ -12,8 +12,8 @@ use logstore::id::LogIndex;
 use logstore::segment::shard_dir;
 
 use super::{ReplicaWithErasedData, copies, execute_on_shard, journal, run_blocking, seal_upto, sleep_poll_interval};
+use crate::node::host::replicas::HostedReplicas;
 use crate::shard::Shard;
-use crate::shard::host::replicas::HostedReplicas;
 use crate::shard::sealing::compaction::{merge, redactions, rewrites};
 use crate::shard::sealing::state_store;
 use crate::shard::search_files::{SearchFiles, SearchFilesLease};

@@ -11,9 +11,9 @@ use logstore::id::{LogIndex, SegmentOrdinal};
 use tokio::sync::Notify;
 
 use super::{execute_on_shard, run_blocking, seal_upto, sleep_poll_interval};
+use crate::node::host::replicas::HostedReplicas;
 use crate::redaction::{Erased, search};
 use crate::shard::Shard;
-use crate::shard::host::replicas::HostedReplicas;
 use crate::state::{ErasedRow, Erasure, Key, RedactionTarget};
 use crate::{Command, Error, Level, Outcome, Redaction, Result};
 

@@ -12,8 +12,8 @@ use logstore::id::ShardId;
 use tokio::sync::MutexGuard;
 
 use super::{POLL_INTERVAL, ReplicaWithErasedData};
+use crate::node::host::replicas::HostedReplicas;
 use crate::shard::Shard;
-use crate::shard::host::replicas::HostedReplicas;
 use crate::{Result, runtime};
 
 /// If the journal has not released its old files after this many polls, the shards write their journal entries to

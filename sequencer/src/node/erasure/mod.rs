@@ -14,7 +14,6 @@ mod clean;
 mod confirm;
 mod copies;
 mod journal;
-mod progress;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,16 +23,13 @@ use futures::future::select;
 use logstore::id::LogIndex;
 use tokio::sync::Notify;
 
+use crate::node::host::replicas::HostedReplicas;
 use crate::raft::transport::Transport;
 use crate::shard::Shard;
-use crate::shard::core::ShardCore;
-use crate::shard::host::replicas::HostedReplicas;
-use crate::state::Erasure;
+use crate::shard::sealing::erasures_pending_locally;
 use crate::{Command, Error, Outcome, Result, runtime};
 
 pub(crate) use journal::wipe_deleted_entries;
-pub(crate) use progress::ErasureProgress;
-pub use progress::PendingReplica;
 
 /// How often an unfinished stage of a user erasure is checked for completion.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -98,12 +94,6 @@ fn shards_with_pending_erasures(mut shards: Vec<Arc<Shard>>) -> Vec<Arc<Shard>> 
 fn replica_needing_cleanup(shard: &Arc<Shard>) -> Option<ReplicaWithErasedData> {
     let upto = erasures_pending_locally(&shard.core).iter().map(|erasure| erasure.upto).max()?;
     Some(ReplicaWithErasedData { shard: shard.clone(), upto })
-}
-
-/// The pending erasures of users' messages for which this replica's files may still contain the erased data.
-pub(super) fn erasures_pending_locally(core: &ShardCore) -> Vec<Erasure> {
-    let clean_upto = core.sealing().erasure().clean_upto();
-    core.read().0.erasures().list().iter().filter(|erasure| erasure.upto > clean_upto).copied().collect()
 }
 
 /// Flushes the shard's journal to segments until its published segments include log entry `upto`.

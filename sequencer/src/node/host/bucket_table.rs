@@ -19,7 +19,7 @@ const INIT_RETRIES: u32 = 10;
 
 /// A cluster's shard layout: the table that assigns hash ranges (buckets) to shards, and the history id, which
 /// identifies one timeline of the cluster's data.
-pub(in crate::shard) struct ShardLayout {
+pub(in crate::node) struct ShardLayout {
     history: HistoryId,
     table: ShardTable,
 }
@@ -56,7 +56,7 @@ impl ShardLayout {
 
     /// Proposes the `Init` command that initializes a shard, unless the shard is already initialized. Every replica may
     /// call this.
-    pub(in crate::shard) async fn initialize(&self, shard: &Shard) -> Result<()> {
+    pub(in crate::node) async fn initialize(&self, shard: &Shard) -> Result<()> {
         if shard.read(|state, _| state.history().is_some()) {
             return Ok(());
         }

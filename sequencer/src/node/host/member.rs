@@ -23,13 +23,13 @@ use super::opening::{OptionsForCount, RemoteReplicas, ShardOpener, StartupGuard}
 use super::peers::PeerConnections;
 use super::startup::StartupStage;
 use crate::cluster::{ClusterMap, FoundingPlacement, REBUILD_AFTER};
+use crate::node::host::stored_map::StoredMetaState;
+use crate::node::{Sequencer, SequencerOptions, Startup};
 use crate::raft::replica_id::{create_replica, stored_replica_id};
 use crate::raft::transport::Transport;
 use crate::rpc::{
     ClusterIdentity, NodeIdAllocator, NodeLevel, PeerDirectory, Peering, Replicas, RequestHandler, RpcClient, RpcServer,
 };
-use crate::shard::host::stored_map::StoredMetaState;
-use crate::shard::{Sequencer, SequencerOptions, Startup};
 use crate::{Clock, Error, MOVE_BYTES_PER_SECOND, PeerList, Result, ShardTable, StorePeers, runtime};
 
 /// In a cluster with a replica count, how long the startup waits for the node's replicas. A replica that takes longer

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use logstore::id::Bucket;
 
-use crate::shard::{BucketOwner, Sequencer, ShardHandle};
+use crate::node::{BucketOwner, Sequencer, ShardHandle};
 use crate::state::{ClusterMetadata, StateView, VersionedMetadata};
 use crate::{Command, Error, Outcome, ProposalError, Result};
 

@@ -26,19 +26,20 @@ use logstore::{Journal, JournalDamage};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
+use crate::node::host::bucket_table::ShardLayout;
+use crate::node::host::member::MemberOptions;
+use crate::node::host::membership::{Membership, MembershipTasks};
+use crate::node::host::opening::{RemoteReplicas, ShardOpener};
+use crate::node::host::peers::PeerConnections;
+use crate::node::host::snapshot::Snapshotter;
+use crate::node::memory::MemoryBudgetState;
+use crate::node::route::{ForwardLimits, RouterOptions, ShardRouter};
+use crate::node::{SequencerOptions, Startup};
 use crate::raft::clock::ClusterClock;
 use crate::raft::group::Group;
 use crate::rpc::{NodeLevel, Peering, Replicas, RpcServer};
 use crate::runtime::{self, Task};
-use crate::shard::host::bucket_table::ShardLayout;
-use crate::shard::host::member::MemberOptions;
-use crate::shard::host::membership::{Membership, MembershipTasks};
-use crate::shard::host::opening::{RemoteReplicas, ShardOpener};
-use crate::shard::host::peers::PeerConnections;
-use crate::shard::host::snapshot::Snapshotter;
-use crate::shard::memory::MemoryBudgetState;
-use crate::shard::route::{ForwardLimits, RouterOptions, ShardRouter};
-use crate::shard::{SequencerOptions, Shard, Startup};
+use crate::shard::Shard;
 use crate::{Clock, Result, SystemClock};
 
 /// How long a stopping node waits for its leadership transfers. If they do not finish, its peers hold elections after

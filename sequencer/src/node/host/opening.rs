@@ -13,6 +13,14 @@ use logstore::segment::BlockCache;
 use parking_lot::Mutex;
 
 use crate::cluster::FoundingPlacement;
+use crate::node::host::RunningTasks;
+use crate::node::host::bucket_table::ShardLayout;
+use crate::node::host::replicas::{HostedReplicas, OpenRequest};
+use crate::node::host::snapshot::Snapshotter;
+use crate::node::host::startup::Startup;
+use crate::node::maintenance::Maintenance;
+use crate::node::route::{RouterOptions, ShardRouter};
+use crate::node::{Sequencer, SequencerOptions, erasure};
 use crate::raft::clock::{ClusterClock, PollGuard};
 use crate::raft::lost_entries;
 use crate::raft::network::Peers;
@@ -20,16 +28,9 @@ use crate::raft::ticker::Ticker;
 use crate::raft::transport::{Replica, Transport};
 use crate::rpc::Replicas;
 use crate::runtime::ReadThreads;
+use crate::shard::Shard;
 use crate::shard::forward::ForwardLimits;
-use crate::shard::host::RunningTasks;
-use crate::shard::host::bucket_table::ShardLayout;
-use crate::shard::host::replicas::{HostedReplicas, OpenRequest};
-use crate::shard::host::snapshot::Snapshotter;
-use crate::shard::host::startup::Startup;
-use crate::shard::maintenance::Maintenance;
-use crate::shard::route::{RouterOptions, ShardRouter};
-use crate::shard::sealing::{self, BuildPermits, SealingOptions};
-use crate::shard::{Sequencer, SequencerOptions, Shard};
+use crate::shard::sealing::{BuildPermits, SealingOptions};
 use crate::{Clock, Command, Error, Outcome, Result, ShardTable, runtime};
 
 /// Describes the other nodes that hold replicas of this node's shards, and how to communicate with them.
@@ -138,7 +139,7 @@ impl ShardOpener {
     }
 
     /// Sets `startup` as the place where progress is reported while the shards are opened.
-    pub(in crate::shard) fn reporting_to(self, startup: &Startup) -> ShardOpener {
+    pub(in crate::node) fn reporting_to(self, startup: &Startup) -> ShardOpener {
         startup.set_clock(self.clock.clone());
         ShardOpener { startup: startup.clone(), ..self }
     }
@@ -241,7 +242,7 @@ impl ShardOpener {
         self.maintenance.start(Arc::downgrade(&self.replicas), self.others.replicas.clone());
         let mut running = RunningTasks {
             opener: Some(self.clone()),
-            others: vec![runtime::spawn(sealing::see_erasures_through(self.replicas.clone(), transport))],
+            others: vec![runtime::spawn(erasure::run(self.replicas.clone(), transport))],
             replicas: self.others.replicas.clone(),
             maintenance: Some(self.maintenance.clone()),
             ..RunningTasks::default()

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use logstore::id::NodeId;
 
+use crate::node::Sequencer;
 use crate::rpc::{Answers, ClusterIdentity, ClusterNode, LinkChannel, LinkHandler, RequestHandler, RpcClient};
-use crate::shard::Sequencer;
 
 /// The connections to peers, and the handler for their requests.
-pub(in crate::shard) struct PeerConnections {
-    pub(in crate::shard) us: Arc<ClusterIdentity>,
-    pub(in crate::shard) tonic: Arc<RpcClient>,
-    pub(in crate::shard) questions: RequestHandler,
+pub(in crate::node) struct PeerConnections {
+    pub(in crate::node) us: Arc<ClusterIdentity>,
+    pub(in crate::node) tonic: Arc<RpcClient>,
+    pub(in crate::node) questions: RequestHandler,
 }
 
 impl Sequencer {

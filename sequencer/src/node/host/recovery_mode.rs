@@ -14,11 +14,12 @@ use logstore::{EntryKind, Journal, JournalDamage};
 
 use super::Sequencer;
 use super::bucket_table::ShardLayout;
+use crate::node::SequencerOptions;
 use crate::raft::clock::ClusterClock;
 use crate::shard::core::{CoreOptions, ShardCore};
 use crate::shard::proposer::Proposer;
 use crate::shard::sealing::{CompactionPolicy, SalvagedShard};
-use crate::shard::{SequencerOptions, Shard, sealing};
+use crate::shard::{Shard, sealing};
 use crate::store::SealedRows;
 use crate::store::staging::{SEGMENTS_DIR, Staging};
 use crate::{Error, Result, ShardScale, SystemClock, runtime};

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use logstore::id::{NodeId, ShardId};
 use parking_lot::Mutex;
 
+use crate::node::Sequencer;
 use crate::raft::clock::ClusterClock;
 use crate::raft::group::Group;
 use crate::rpc::ClusterNode;
 use crate::runtime::Instant;
-use crate::shard::Sequencer;
 use crate::shard::leadership::CONTACT_TIMEOUT;
 
 /// Maximum number of shards that are listed individually in a human-readable description.
@@ -34,7 +34,7 @@ struct StartupProgress {
 }
 
 /// A shard's startup stage.
-pub(in crate::shard) enum StartupStage {
+pub(in crate::node) enum StartupStage {
     /// This replica is asking the other replicas which log entries it had acknowledged to them before it restarted.
     AskingPeers,
     /// The shard is reading its segments and its part of the journal.
@@ -69,7 +69,7 @@ impl Startup {
         describe_wait(causes, &progress.peers, progress.clock.as_deref()?)
     }
 
-    pub(in crate::shard) fn set_peers(&self, nodes: &[ClusterNode], this: NodeId) {
+    pub(in crate::node) fn set_peers(&self, nodes: &[ClusterNode], this: NodeId) {
         self.0.lock().peers = nodes.iter().filter(|peer| peer.node != this).cloned().collect();
     }
 
@@ -77,11 +77,11 @@ impl Startup {
         self.0.lock().clock = Some(clock);
     }
 
-    pub(in crate::shard) fn set_stage(&self, shard: ShardId, stage: StartupStage) {
+    pub(in crate::node) fn set_stage(&self, shard: ShardId, stage: StartupStage) {
         self.0.lock().stages.insert(shard, stage);
     }
 
-    pub(in crate::shard) fn mark_recovered(&self, shard: ShardId) {
+    pub(in crate::node) fn mark_recovered(&self, shard: ShardId) {
         self.0.lock().stages.remove(&shard);
     }
 }

@@ -12,7 +12,7 @@
 
 mod monitor;
 mod peers;
-pub(super) mod repair;
+mod repair;
 mod scrub;
 mod sync_times;
 
@@ -27,13 +27,13 @@ use parking_lot::Mutex;
 
 use crate::cluster::ReplicaLoad;
 use crate::health::NodeHealth;
+use crate::node::Sequencer;
 use crate::raft::transport::Transport;
 use crate::rpc::RequestHandler;
 use crate::rpc::codec::maintenance::MaintenanceRequest;
-use crate::runtime::{self, Task};
-use crate::shard::Sequencer;
+use crate::runtime::Task;
 use crate::shard::core::ShardCore;
-use crate::{Error, Result};
+use crate::shard::repair::quarantined_segments;
 
 use monitor::DiskHealth;
 use peers::MaintenancePeers;
@@ -111,7 +111,7 @@ impl Maintenance {
             ..NodeHealth::default()
         };
         for core in self.running_replicas() {
-            for segment in repair::quarantined_segments(&core) {
+            for segment in quarantined_segments(&core) {
                 health.corrupt_segments += 1;
                 health.unrepaired_segments += u32::from(core.repairs().has_failed(segment.path()));
             }
@@ -179,11 +179,3 @@ impl Sequencer {
 }
 
 const READ_ONLY: &str = "this node is in read-only recovery mode";
-
-/// Runs `work`, which reads or writes the files of `shard`, on a blocking thread.
-async fn run_blocking<T: Send + 'static>(
-    shard: ShardId,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    runtime::blocking(work).await.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })?
-}

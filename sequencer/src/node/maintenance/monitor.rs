@@ -14,8 +14,8 @@ use logstore::Refused;
 use super::Maintenance;
 use super::sync_times::{SyncTimes, are_most_within};
 use crate::health::NodeHealth;
+use crate::node::host::replicas::HostedReplicas;
 use crate::rpc::Replicas;
-use crate::shard::host::replicas::HostedReplicas;
 use crate::{Command, runtime};
 
 /// The interval between checks. It is also the timeout for a peer's report.

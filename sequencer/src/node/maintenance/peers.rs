@@ -43,6 +43,10 @@ impl MaintenancePeers {
         MaintenancePeers(transport)
     }
 
+    pub(super) fn transport(&self) -> Option<&Arc<dyn Transport>> {
+        self.0.as_ref()
+    }
+
     pub(super) fn nodes(&self) -> Vec<NodeId> {
         self.0.as_ref().map_or_else(Vec::new, |transport| transport.other_nodes())
     }

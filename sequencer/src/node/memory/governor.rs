@@ -15,14 +15,14 @@ use logstore::id::{LogIndex, ShardId};
 use logstore::segment::BlockCache;
 use parking_lot::Mutex;
 
-use super::gate::Throttle;
 use super::policy::{MemoryDecision, MemoryPolicy, ShardLoad};
 use super::rate::Expiries;
 use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 use crate::Command;
+use crate::node::host::replicas::HostedReplicas;
 use crate::runtime::{self, Instant};
 use crate::shard::Shard;
-use crate::shard::host::replicas::HostedReplicas;
+use crate::shard::admission::Throttle;
 use crate::state::StateMemory;
 
 /// Estimated memory per record that is not yet in a segment file: a 40-byte index entry in a vector that grows by

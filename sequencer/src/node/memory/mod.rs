@@ -8,15 +8,13 @@
 //! 2. Entries are written to segment files (sealed) early. This happens in the shards with the most unsealed data. It
 //!    also happens in shards with old unsealed entries, which would keep message ids in the dedup window for too long.
 //! 3. New messages are throttled once the memory that cannot be evicted nears its limit. `rate` computes how many the
-//!    limit sustains, `admission` divides them between users, and `gate` refuses the rest as `busy`. The limit falls as
-//!    the resident size rises, which accounts for the memory that the estimates miss.
+//!    limit sustains, and `shard::admission` divides them between users and refuses the rest as `busy`. The limit falls
+//!    as the resident size rises, which accounts for the memory that the estimates miss.
 //!
 //! Invariants: the memory budget never changes the result of applying an entry. The budget affects replicated state
 //! only by proposing `Seal` (write a segment file) and `Probe` (no-op) commands, which a follower forwards to its
 //! leader. The recent message ids kept for deduplication count towards the budget but are never evicted.
 
-mod admission;
-mod gate;
 mod governor;
 mod growth;
 mod policy;
@@ -30,9 +28,8 @@ use std::time::Duration;
 use logstore::segment::BlockCache;
 use parking_lot::Mutex;
 
+use crate::node::Sequencer;
 use crate::runtime;
-use crate::shard::Sequencer;
-pub(crate) use gate::AdmissionGate;
 use governor::MemoryGovernor;
 
 /// The memory that the shards of a node share.

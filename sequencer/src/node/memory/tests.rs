@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use logstore::id::UserId;
 
-use super::admission::FairAdmission;
 use super::policy::{MemoryPolicy, ShardLoad};
 use super::rate::Expiries;
 use super::{MemoryBudget, MemoryUsage};
+use crate::shard::admission::fair::FairAdmission;
 use crate::state::StateMemory;
 
 /// The shards' part of 15 MiB of `process.memory`, which is to sustain [`RATE`].

@@ -16,8 +16,9 @@ use logstore::id::{LogIndex, NodeId, ShardId};
 use smallvec::SmallVec;
 
 use super::builtin::{BUILTIN_KIND, BuiltinQuery, encode};
+use crate::node::Sequencer;
 use crate::rpc::codec::query::{Answer, Query};
-use crate::shard::{Sequencer, Shard};
+use crate::shard::Shard;
 use crate::{Freshness, runtime};
 
 /// A replica that has missed five heartbeats is worth a question.

@@ -14,8 +14,9 @@ use logstore::id::ShardId;
 use tokio::sync::{Notify, watch};
 
 use super::ShardRouter;
+use crate::node::Sequencer;
 use crate::runtime::{self, Task};
-use crate::shard::{Sequencer, Shard};
+use crate::shard::Shard;
 
 type StartTask = dyn Fn(Arc<Shard>) -> BoxFuture<'static, ()> + Send + Sync;
 

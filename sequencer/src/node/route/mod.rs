@@ -54,10 +54,11 @@ pub use retry::SplitError;
 use serve::QueryHandlers;
 use table::Routes;
 
+use crate::node::Sequencer;
 use crate::raft::clock::ClusterClock;
 use crate::raft::transport::Transport;
+use crate::shard::Shard;
 pub(crate) use crate::shard::forward::ForwardLimits;
-use crate::shard::{Sequencer, Shard};
 use crate::{ShardScale, ShardTable};
 
 /// Maximum calls with queries that one node has in flight. Further queries are refused as busy.

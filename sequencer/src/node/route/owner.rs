@@ -10,7 +10,8 @@ use logstore::id::{Bucket, ConversationId, MediaId, SeqId, ShardId, TimeMs, User
 
 use super::ShardHandle;
 use super::retry::SplitError;
-use crate::shard::{Record, Sequencer};
+use crate::node::Sequencer;
+use crate::shard::Record;
 use crate::state::StateView;
 use crate::{Command, Level, MessageName, Outcome, ProposalError, Result};
 

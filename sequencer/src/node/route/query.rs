@@ -16,9 +16,9 @@ use super::builtin::{BUILTIN_KIND, BuiltinQuery, encode};
 use super::directory::Role;
 use super::serve::PAYLOAD_BYTES_MAX;
 use super::{RouteContext, ShardHandle, ShardRouter};
+use crate::node::Sequencer;
 use crate::rpc::codec::query::{Answer, Query, decode_batch, encode_batch};
 use crate::runtime::{self, Instant};
-use crate::shard::Sequencer;
 use crate::{Error, Freshness, ProposalError, Result};
 
 /// How long a query keeps trying while some replica's node responds. This is enough for two failed elections and a

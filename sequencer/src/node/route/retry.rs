@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, try_join_all};
 use logstore::id::ShardId;
 use skein_model::RequestError;
 
-use crate::shard::Sequencer;
+use crate::node::Sequencer;
 use crate::{Error, ProposalError, Result, runtime};
 
 /// How long a step that has met a retired shard waits for this node to learn of the split.

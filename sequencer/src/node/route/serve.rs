@@ -15,9 +15,10 @@ use skein_model::{Code, RequestError};
 
 use super::builtin::{self, BUILTIN_KIND};
 use super::{RouteContext, ShardRouter};
+use crate::node::Sequencer;
 use crate::rpc::Replicas;
 use crate::rpc::codec::query::{Answer, Query, ReplicaState, decode_batch, encode_batch};
-use crate::shard::{Sequencer, Shard};
+use crate::shard::Shard;
 use crate::{Freshness, ShardTable, runtime};
 
 /// Maximum bytes of all requests, or of all responses, in one call. The rest of an RPC message is left for headers.

@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 
 use super::{RouteContext, ShardHandle, ShardRouter};
 use crate::ShardTable;
-use crate::shard::{Sequencer, Shard};
+use crate::node::Sequencer;
+use crate::shard::Shard;
 
 /// The versions of the table that this process has used.
 pub(super) struct Routes {

@@ -11,9 +11,10 @@ use logstore::{Journal, JournalOptions};
 
 use super::files::shards_with_segments;
 use super::survey::{MapSummary, Replica, Survey};
+use crate::node::stored_cluster_map;
 use crate::raft::membership::StoredVote;
 use crate::restore::new_history::open_segments;
-use crate::shard::{ReplayedShard, stored_cluster_map};
+use crate::shard::ReplayedShard;
 use crate::state::ShardState;
 use crate::store::staging::Staging;
 use crate::{Error, Result};

@@ -28,7 +28,7 @@ const SET_BITS: u32 = 13;
 const USERS_PER_SET: usize = 4;
 
 /// Admits requests at a rate. Times are measured from any fixed moment.
-pub(super) struct FairAdmission {
+pub(crate) struct FairAdmission {
     per_second: f64,
     tokens: f64,
     light_tokens: f64,
@@ -47,19 +47,19 @@ struct Sender {
 
 impl FairAdmission {
     /// Starts with full buckets.
-    pub(super) fn new(per_second: f64, now: Duration) -> FairAdmission {
+    pub(crate) fn new(per_second: f64, now: Duration) -> FairAdmission {
         let (tokens, senders) = (per_second * BUCKET_SECONDS, vec![Default::default(); 1 << SET_BITS]);
         FairAdmission { per_second, tokens, light_tokens: tokens, now: now.as_secs_f64(), senders }
     }
 
     /// Changes the rate. At a rate of zero, nothing is admitted.
-    pub(super) fn set_rate(&mut self, per_second: f64, now: Duration) {
+    pub(crate) fn set_rate(&mut self, per_second: f64, now: Duration) {
         self.refill(now);
         self.per_second = per_second;
     }
 
     /// Decides on a request that counts as `messages` messages, and charges the user if it is admitted.
-    pub(super) fn admit(&mut self, user: UserId, messages: usize, now: Duration) -> bool {
+    pub(crate) fn admit(&mut self, user: UserId, messages: usize, now: Duration) -> bool {
         self.refill(now);
         let (cost, now) = (messages as f64, self.now);
         let sender = find_or_replace_lightest(&mut self.senders, user, now);

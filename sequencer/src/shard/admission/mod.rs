@@ -3,15 +3,17 @@
 //!
 //! Invariant: while messages are not throttled, a proposal costs one atomic load, and reads no clock.
 
+pub(crate) mod fair;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use logstore::id::UserId;
 use parking_lot::Mutex;
 
-use super::admission::FairAdmission;
 use crate::runtime::Instant;
 use crate::{Command, encoded_len};
+use fair::FairAdmission;
 
 /// A message counts once more for each multiple of this size, because it fills queues and buffers until it is sealed.
 const LARGE_MESSAGE_BYTES: usize = 2048;
@@ -24,7 +26,7 @@ pub(crate) struct AdmissionGate {
 }
 
 /// The admission state that all shards of a node share.
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     created_at: Instant,
     admission: Mutex<Option<FairAdmission>>,
     has_refused: AtomicBool,
@@ -38,19 +40,19 @@ impl AdmissionGate {
     }
 
     /// Starts or stops consulting the throttle.
-    pub(super) fn set(&self, throttle: &Arc<Throttle>, is_throttled: bool) {
+    pub(crate) fn set(&self, throttle: &Arc<Throttle>, is_throttled: bool) {
         self.throttle.get_or_init(|| throttle.clone());
         self.is_throttled.store(is_throttled, Ordering::Relaxed);
     }
 }
 
 impl Throttle {
-    pub(super) fn new(now: Instant) -> Throttle {
+    pub(crate) fn new(now: Instant) -> Throttle {
         Throttle { created_at: now, admission: Mutex::new(None), has_refused: AtomicBool::new(false) }
     }
 
     /// Sets the messages to admit per second. `None` admits all.
-    pub(super) fn set_rate(&self, rate: Option<f64>, now: Instant) {
+    pub(crate) fn set_rate(&self, rate: Option<f64>, now: Instant) {
         let now = now - self.created_at;
         match (&mut *self.admission.lock(), rate) {
             (Some(admission), Some(rate)) => admission.set_rate(rate, now),
@@ -59,7 +61,7 @@ impl Throttle {
     }
 
     /// Whether a message was refused since the last call.
-    pub(super) fn take_has_refused(&self) -> bool {
+    pub(crate) fn take_has_refused(&self) -> bool {
         self.has_refused.swap(false, Ordering::Relaxed)
     }
 

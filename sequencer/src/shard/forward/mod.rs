@@ -52,11 +52,11 @@ use crate::{
 
 /// How long a proposal waits for a leader, unless it is one of a connection's ordered (pipelined) sends. This is enough
 /// for two failed elections and a successful one.
-pub(super) const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before a proposal is forwarded again.
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(20);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// Timeout for the leader's response to one forwarded proposal. A healthy leader commits any entry sooner.
-pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval for checking that the node we are waiting for is still the leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a proposal of a connection's ordered sends may wait on a leader that cannot reach a majority. After that,
@@ -613,7 +613,7 @@ impl LeaderResponse {
 
 /// Decodes the leader's response to a forwarded proposal. Returns `None` if the response is malformed or does not have
 /// exactly `commands` results.
-pub(super) fn decode_response(bytes: &[u8], commands: usize) -> Option<ForwardedAnswer> {
+pub(crate) fn decode_response(bytes: &[u8], commands: usize) -> Option<ForwardedAnswer> {
     match ForwardedAnswer::decode(bytes) {
         Ok(answer) if answer.results.len() == commands => Some(answer),
         other => {

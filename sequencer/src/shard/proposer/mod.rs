@@ -17,7 +17,7 @@ mod member_lookup;
 mod pause;
 mod pending;
 mod pipeline;
-pub(super) mod reply;
+pub(crate) mod reply;
 mod task;
 
 use std::collections::VecDeque;
@@ -28,7 +28,7 @@ use logstore::id::{ConnectionId, ConversationId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::shard::memory::AdmissionGate;
+use crate::shard::admission::AdmissionGate;
 use crate::shard::proposer::id_lookup::{IdLookupResult, IdempotencyKey};
 use crate::shard::proposer::member_lookup::MemberLookupResult;
 use crate::shard::proposer::pending::QueueQuotaUsage;

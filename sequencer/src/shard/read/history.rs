@@ -21,9 +21,9 @@ use crate::codec::Malformed;
 use crate::command::batch::{self, CommandView};
 use crate::shard::Record;
 use crate::shard::core::ShardCore;
-use crate::shard::maintenance::repair::ReadRetry;
 use crate::shard::read::expired;
 use crate::shard::read::removed::RemovalFilter;
+use crate::shard::repair::ReadRetry;
 use crate::state::{self, RecallBody, RecordHeaderFields, SignalBody};
 use crate::{Edit, Error, ImportedRecord, PlainContent, Result};
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use logstore::Records;
 
 use crate::shard::core::ShardCore;
-use crate::shard::maintenance::repair::ReadRetry;
+use crate::shard::repair::ReadRetry;
 use crate::state::{Brought, Missing, StateView};
 use crate::{Error, Result, runtime};
 

@@ -11,7 +11,6 @@ use super::{corrupt_file, quarantined_segments};
 use crate::runtime::{self, Instant};
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
-use crate::shard::maintenance::run_blocking;
 use crate::{Error, Result};
 
 /// The delay before the first retry. It doubles up to `RETRY_DELAY_MAX`.
@@ -37,7 +36,7 @@ impl ReadRetry {
     /// not be retried.
     pub(in crate::shard) async fn wait(&mut self, core: &ShardCore, error: Error) -> Result<()> {
         let repairs = core.repairs();
-        let has_peers = repairs.peers.get().is_some_and(|peers| !peers.nodes().is_empty());
+        let has_peers = repairs.peers.get().is_some_and(|peers| !peers.other_nodes().is_empty());
         let Some(path) = corrupt_file(&error) else { return Err(error) };
         repairs.wake();
         let is_quarantined = quarantined_segments(core).iter().any(|segment| segment.path() == path);
@@ -69,7 +68,7 @@ impl ShardCore {
         let mut retry = ReadRetry::default();
         loop {
             let (set, read) = (self.read().1.sealed().clone(), read.clone());
-            match run_blocking(self.shard(), move || Ok(read(&set)?)).await {
+            match runtime::run_blocking(self.shard(), move || Ok(read(&set)?)).await {
                 Err(error) => retry.wait(self, error).await?,
                 done => return done,
             }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use crate::raft::transport::PendingReason;
 use crate::shard::Shard;
+use crate::shard::core::ShardCore;
 use crate::state::Erasure;
 
 /// A replica that has not confirmed an erasure yet.
@@ -59,20 +60,20 @@ impl ErasureProgress {
         known.installs += 1;
     }
 
-    pub(super) fn set_stage(&self, stage: &'static str) {
+    pub(crate) fn set_stage(&self, stage: &'static str) {
         self.0.lock().stage = stage;
     }
 
     /// How many times another replica's segments have been installed here. Read it before an erasure cleanup begins,
     /// and pass it to [`ErasureProgress::record_segments_cleaned_upto`].
-    pub(super) fn segment_install_count(&self) -> u64 {
+    pub(crate) fn segment_install_count(&self) -> u64 {
         self.0.lock().installs
     }
 
     /// Records that erased data up to log index `upto` has been removed from the segment files. `installs` is the
     /// number of times that the segments had been replaced when the cleanup began. If they have been replaced again
     /// since, this does nothing.
-    pub(super) fn record_segments_cleaned_upto(&self, upto: LogIndex, installs: u64) {
+    pub(crate) fn record_segments_cleaned_upto(&self, upto: LogIndex, installs: u64) {
         let mut known = self.0.lock();
         if known.installs == installs {
             known.clean_upto = known.clean_upto.max(upto);
@@ -80,11 +81,11 @@ impl ErasureProgress {
         }
     }
 
-    pub(super) fn record_response(&self, node: NodeId, answer: Result<LogIndex, PendingReason>) {
+    pub(crate) fn record_response(&self, node: NodeId, answer: Result<LogIndex, PendingReason>) {
         self.0.lock().others.insert(node, answer);
     }
 
-    pub(super) fn set_data_holders(&self, nodes: BTreeSet<NodeId>) {
+    pub(crate) fn set_data_holders(&self, nodes: BTreeSet<NodeId>) {
         self.0.lock().holders = Some(nodes);
     }
 
@@ -111,13 +112,19 @@ impl Shard {
     }
 
     /// The nodes that must confirm an erasure, ascending.
-    pub(super) fn nodes_that_may_hold_data(&self) -> Vec<NodeId> {
+    pub(crate) fn nodes_that_may_hold_data(&self) -> Vec<NodeId> {
         let Some(group) = &self.group else { return Vec::new() };
         let holders = self.core.sealing().erasure().0.lock().holders.clone();
         let Some(mut nodes) = holders else { return group.nodes_that_may_hold_data().into_vec() };
         nodes.extend(group.members());
         nodes.into_iter().collect()
     }
+}
+
+/// The pending erasures of users' messages for which this replica's files may still contain the erased data.
+pub(crate) fn erasures_pending_locally(core: &ShardCore) -> Vec<Erasure> {
+    let clean_upto = core.sealing().erasure().clean_upto();
+    core.read().0.erasures().list().iter().filter(|erasure| erasure.upto > clean_upto).copied().collect()
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@
 
 mod build;
 mod child_copy;
-pub(super) mod compaction;
+pub(crate) mod compaction;
 mod erasure;
 mod failure;
 mod install;
@@ -35,7 +35,7 @@ mod repaired;
 mod replay;
 mod restore;
 mod salvage;
-mod state_store;
+pub(crate) mod state_store;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -58,7 +58,7 @@ pub(crate) use child_copy::ChildCopy;
 pub(crate) use compaction::task::run as run_merges;
 pub(crate) use compaction::trigger::{CompactionPolicy, compact_plans, run as propose_merges};
 pub use erasure::PendingReplica;
-pub(crate) use erasure::{run as see_erasures_through, wipe_deleted_entries};
+pub(crate) use erasure::erasures_pending_locally;
 pub(crate) use install::{CompactionPause, install_segments};
 pub(crate) use permit::BuildPermits;
 pub(crate) use rate_limit::RateLimiter;
@@ -90,7 +90,7 @@ pub(crate) struct SealingTracker {
     /// whether from journal entries or by a merge. It is held in exclusive (write) mode while another replica's
     /// segments are installed. Shared requests do not queue behind a waiting exclusive request: a merge holds the lock
     /// while it waits for new segments, and building those needs the lock too.
-    building: RwLock<()>,
+    pub(crate) building: RwLock<()>,
     /// The number of tasks waiting to write-lock `building`. While it is nonzero, merges cancel themselves.
     awaited: AtomicUsize,
     /// The index of the shard's last log entry that the journal has synced to disk.

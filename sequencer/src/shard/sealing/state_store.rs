@@ -66,7 +66,7 @@ fn open(disk: &Arc<dyn Disk>, shard: ShardId, memory_bytes: usize) -> Result<Sta
 
 /// Deletes the file of a state store that can no longer be trusted. Any handle that is still open then writes to an
 /// unlinked file.
-pub(super) fn remove(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<()> {
+pub(crate) fn remove(disk: &Arc<dyn Disk>, shard: ShardId) -> Result<()> {
     let path = StateCache::path(shard);
     match disk.remove(&path) {
         Err(source) if source.kind() != ErrorKind::NotFound => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use logstore::id::{ConversationId, UserId};
 
-use crate::shard::Sequencer;
+use crate::node::Sequencer;
 
 pub(crate) async fn check_node(node: &Arc<Sequencer>, claimed: &[UserId]) {
     for user in claimed {

@@ -7,7 +7,7 @@ use logstore::RecordHead;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 
 use crate::Stored;
-use crate::shard::Sequencer;
+use crate::node::Sequencer;
 use crate::tail::TailBatch;
 
 /// An acknowledgement that a client received.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use logstore::id::ShardId;
 
-use crate::shard::Sequencer;
+use crate::node::Sequencer;
 use crate::tail::TailBatch;
 use crate::{Batch, Command, Effect, Outcome};
 

@@ -18,7 +18,8 @@ use std::sync::Arc;
 
 use logstore::id::{NodeId, UserId};
 
-use crate::shard::{Sequencer, Shard};
+use crate::node::Sequencer;
+use crate::shard::Shard;
 use crate::tail::TailBatch;
 
 pub(crate) use acknowledged::Ack;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use logstore::segment::SegmentId;
 
 use super::do_replicas_agree;
-use crate::shard::{Sequencer, Shard};
+use crate::node::Sequencer;
+use crate::shard::Shard;
 
 fn segments(shard: &Shard) -> Vec<SegmentId> {
     shard.read(|_, records| records.sealed().manifest().segments().iter().map(|info| info.id()).collect())

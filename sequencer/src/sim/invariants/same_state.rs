@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::do_replicas_agree;
-use crate::shard::{Sequencer, Shard};
+use crate::node::Sequencer;
+use crate::shard::Shard;
 
 /// The digest of each of a node's replicas.
 pub(crate) fn digests(node: &Arc<Sequencer>) -> Vec<u128> {

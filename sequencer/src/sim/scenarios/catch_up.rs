@@ -17,10 +17,11 @@ use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::{JournalOptions, RecordKind};
 use parking_lot::Mutex;
 
+use crate::node::host::opening::RemoteReplicas;
+use crate::node::{Sequencer, SequencerOptions};
 use crate::rpc::Replicas;
 use crate::runtime::{self, Machine, Simulation};
-use crate::shard::host::opening::RemoteReplicas;
-use crate::shard::{Sequencer, SequencerOptions, Shard};
+use crate::shard::Shard;
 use crate::sim::faults::{FaultTarget, inject_random_fault};
 use crate::sim::network::{Net, SimulatedTransport};
 use crate::sim::{PrintSeedOnPanic, SimulatedClock, open_journal, seeds};

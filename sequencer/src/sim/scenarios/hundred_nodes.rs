@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::targets::PlacementChange::Rebalance;
 use crate::cluster::{ClusterLoad, ReplicaLoad};
-use crate::shard::host::bucket_table::divide_buckets_evenly;
+use crate::node::host::bucket_table::divide_buckets_evenly;
 use crate::sim::placement_model::ModelCluster;
 
 const SHARDS: u16 = 1024;

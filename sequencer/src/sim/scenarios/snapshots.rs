@@ -7,8 +7,8 @@ use std::time::Duration;
 use logstore::SegmentSet;
 use logstore::id::{ClientMsgId, LogIndex, NodeId};
 
+use crate::node::Sequencer;
 use crate::runtime::{self, Simulation};
-use crate::shard::Sequencer;
 use crate::sim::clients::execute_with_retries;
 use crate::sim::cluster::{Cluster, RunningNodes};
 use crate::sim::faults::FaultTarget;

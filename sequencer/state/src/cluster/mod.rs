@@ -33,7 +33,7 @@
 //! | `growth`, `split_progress` | How many shards the nodes need, and how far the splits have come |
 //!
 //! Everything here is a pure function. The tasks that call them and make the moves are in `sequencer`, under
-//! `shard/host/membership/`. The reasons are in
+//! `node/host/membership/`. The reasons are in
 //! `docs/decisions/0016-membership-changes.md` and `docs/decisions/0017-placement.md`.
 //!
 //! Invariants:

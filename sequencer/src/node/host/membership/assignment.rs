@@ -24,10 +24,10 @@ use logstore::id::{ReplicaId, ShardId};
 use super::Membership;
 use crate::Error;
 use crate::cluster::{ClusterMap, ReplicaRole};
+use crate::node::host::opening::ShardOpener;
+use crate::node::host::replicas::OpenRequest;
 use crate::raft::replica_id::stored_replica_id;
 use crate::runtime::{self, Instant};
-use crate::shard::host::opening::ShardOpener;
-use crate::shard::host::replicas::OpenRequest;
 
 /// The interval between checks that no event triggers: who leads, and which timeouts have passed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -53,7 +53,7 @@ pub(super) struct Assignments {
 
 impl Membership {
     /// Opens this node's replicas of a cluster that it is founding, before there is a cluster map.
-    pub(in crate::shard::host) fn open_founding_replicas(&self, opener: &Arc<ShardOpener>) {
+    pub(in crate::node::host) fn open_founding_replicas(&self, opener: &Arc<ShardOpener>) {
         let (replica, journal) = (self.replica(), self.replicas.journal());
         let is_ours = |shard: &ShardId| {
             opener.founders_of(*shard).contains(&self.node())
@@ -98,7 +98,7 @@ impl Membership {
     }
 
     /// Opens and closes replicas according to `map`, and from now on according to every later map.
-    pub(in crate::shard::host) fn begin_following_placement(&self, opener: &Arc<ShardOpener>, map: &ClusterMap) {
+    pub(in crate::node::host) fn begin_following_placement(&self, opener: &Arc<ShardOpener>, map: &ClusterMap) {
         self.assign_replicas(opener, map);
         self.assignments.lock().is_following = true;
         self.replicas.changed().notify_waiters();

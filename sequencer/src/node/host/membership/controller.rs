@@ -9,8 +9,9 @@ use logstore::id::{Bucket, NodeId};
 use super::requests::update_map_infallible;
 use super::{Membership, RETRY_DELAY};
 use crate::cluster::{Change, ClusterMap, MediaDisposition, NodeState, lifecycle};
+use crate::node::Sequencer;
 use crate::runtime;
-use crate::shard::{Sequencer, Shard};
+use crate::shard::Shard;
 
 impl Membership {
     /// Runs the tasks that work only while this node leads the meta shard. Runs forever.

@@ -16,13 +16,13 @@ use logstore::id::{HistoryId, ShardId};
 
 use super::{Membership, RETRY_DELAY};
 use crate::cluster::{ClusterMap, NodeRecord, placement};
+use crate::node::host::SHUTDOWN_TRANSFER_TIMEOUT;
+use crate::node::host::bucket_table::ShardLayout;
+use crate::node::host::opening::ShardOpener;
+use crate::node::host::replicas::running::RunningReplica;
+use crate::node::host::stored_map::{StoredMetaState, read_meta_state};
 use crate::rpc::ClusterNode;
 use crate::shard::Shard;
-use crate::shard::host::SHUTDOWN_TRANSFER_TIMEOUT;
-use crate::shard::host::bucket_table::ShardLayout;
-use crate::shard::host::opening::ShardOpener;
-use crate::shard::host::replicas::running::RunningReplica;
-use crate::shard::host::stored_map::{StoredMetaState, read_meta_state};
 use crate::{Command, Error, Level, MapStep, PeerList, Result, runtime};
 
 /// How often the meta shard's leader checks whether the data shards have reached a higher format level.
@@ -63,7 +63,7 @@ impl Membership {
 
     /// Reads the stored replica of the meta shard before that replica starts. If the cluster has a replica count,
     /// publishes its map, so that the node can open its shards and reach the others without the meta shard's quorum.
-    pub(in crate::shard::host) async fn load_stored_map(&self) -> StoredMetaState {
+    pub(in crate::node::host) async fn load_stored_map(&self) -> StoredMetaState {
         let journal = self.replicas.journal().clone();
         if journal.shard_log(ShardId::META).vote.is_none() {
             return StoredMetaState::default();
@@ -85,13 +85,13 @@ impl Membership {
 
     /// Waits for a cluster map that lists this node with its present generation. Fails if the replica of the meta shard
     /// cannot be opened before there is one.
-    pub(in crate::shard::host) async fn wait_for_map_with_own_record(&self) -> Result<Arc<ClusterMap>> {
+    pub(in crate::node::host) async fn wait_for_map_with_own_record(&self) -> Result<Arc<ClusterMap>> {
         let map = || self.last_applied_cluster_map().filter(|map| self.own_record(map).is_some());
         self.until(|| map().map(Ok).or_else(|| self.meta_failure.lock().take().map(Err))).await
     }
 
     /// The history id that the running replica of the meta shard records.
-    pub(in crate::shard::host) fn history_in_meta_shard(&self) -> Option<HistoryId> {
+    pub(in crate::node::host) fn history_in_meta_shard(&self) -> Option<HistoryId> {
         self.meta_shard()?.read(|state, _| state.history())
     }
 

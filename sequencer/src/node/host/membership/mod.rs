@@ -49,11 +49,12 @@ use super::opening::ShardOpener;
 use super::replicas::HostedReplicas;
 use super::replicas::running::RunningReplica;
 use crate::cluster::{ClusterMap, FoundingPlacement};
+use crate::node::Sequencer;
+use crate::node::maintenance::Maintenance;
 use crate::raft::clock::ClusterClock;
 use crate::rpc::{NodeLevel, PeerDirectory};
 use crate::runtime::{self, Task};
-use crate::shard::maintenance::Maintenance;
-use crate::shard::{Sequencer, Shard};
+use crate::shard::Shard;
 use crate::state::VersionedMetadata;
 use crate::{Error, Level, ShardTable};
 

@@ -20,8 +20,9 @@ use crate::cluster::targets::{self, PlacementChange};
 use crate::cluster::{
     ChangeRefused, ClusterHealth, ClusterLoad, ClusterMap, PlacementProgress, SplitReport, obstacle, schedule,
 };
+use crate::node::Sequencer;
 use crate::runtime::{self, Instant};
-use crate::shard::{Sequencer, Shard};
+use crate::shard::Shard;
 
 /// Interval at which the placer looks for work while no shard is moving.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);

@@ -15,8 +15,9 @@ use super::meta::{current_map, peer_list};
 use crate::cluster::{
     Change, ChangeProgress, ChangeRefused, ClusterHealth, ClusterMap, admission, change, obstacle, redundancy,
 };
+use crate::node::Sequencer;
 use crate::rpc::{Admission, JoinCall, JoinError, is_restoring};
-use crate::shard::{Sequencer, Shard};
+use crate::shard::Shard;
 use crate::{Command, Level, MapStep, NodeHealth, Outcome, PeerList, runtime};
 
 /// Maximum number of attempts to update the cluster map when concurrent updates conflict with this one.

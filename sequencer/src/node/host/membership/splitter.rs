@@ -24,9 +24,9 @@ use super::{Membership, RETRY_DELAY};
 use crate::cluster::plants::{InjectedBug, is_planted};
 use crate::cluster::split::first_child_replica;
 use crate::cluster::{ClusterMap, PlannedSplit, ReplicaRole, SplitStage};
+use crate::node::route::ShardRouter;
 use crate::runtime::{self, Instant};
 use crate::shard::Shard;
-use crate::shard::route::ShardRouter;
 use crate::{Command, Outcome, Refusal, SplitStep};
 
 /// How long the parent may turn work away while its outboxes run empty.

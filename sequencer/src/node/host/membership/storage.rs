@@ -25,9 +25,9 @@ use parking_lot::Mutex;
 use super::meta::current_map;
 use super::{Membership, RETRY_DELAY};
 use crate::cluster::ClusterMap;
+use crate::node::erasure::wipe_deleted_entries;
 use crate::raft::replica_id::stored_replica_id;
 use crate::runtime::{self, Instant};
-use crate::shard::sealing::wipe_deleted_entries;
 use crate::{Error, ProposalError};
 
 /// The journal is wiped once no replica has been deleted for this long. A wipe makes every local replica write two

@@ -26,7 +26,7 @@ use crate::{Error, Result, runtime};
 impl HostedReplicas {
     /// Deletes `replica`, which no Raft group may list any more. Returns false, and does nothing, while the shard has a
     /// slot. If this node holds another replica of the shard, or never held one, there is nothing to delete.
-    pub(in crate::shard::host) async fn delete(&self, shard: ShardId, replica: ReplicaId) -> Result<bool> {
+    pub(in crate::node::host) async fn delete(&self, shard: ShardId, replica: ReplicaId) -> Result<bool> {
         let stored = || stored_replica_id(&self.journal, shard, replica.node());
         if stored().is_some_and(|stored| stored != replica) {
             return Ok(true);
@@ -45,7 +45,7 @@ impl HostedReplicas {
 
     /// Creates the empty replica `replica`, whose id this process has just claimed. Calls `on_created` before the
     /// replica can be opened. Does nothing while the shard has a slot.
-    pub(in crate::shard::host) async fn create(
+    pub(in crate::node::host) async fn create(
         &self,
         shard: ShardId,
         replica: ReplicaId,
@@ -74,7 +74,7 @@ impl HostedReplicas {
     }
 
     /// Takes a shard's slot in order to write its files. `None` if the slot is taken.
-    pub(in crate::shard::host) fn reserve(&self, shard: ShardId, replica: ReplicaId) -> Option<ReservedSlot<'_>> {
+    pub(in crate::node::host) fn reserve(&self, shard: ShardId, replica: ReplicaId) -> Option<ReservedSlot<'_>> {
         let mut slots = self.slots.lock();
         if slots.contains_key(&shard) {
             return None;
@@ -85,7 +85,7 @@ impl HostedReplicas {
 }
 
 /// Keeps a shard's replica from being opened, until this is dropped.
-pub(in crate::shard::host) struct ReservedSlot<'a> {
+pub(in crate::node::host) struct ReservedSlot<'a> {
     replicas: &'a HostedReplicas,
     shard: ShardId,
 }

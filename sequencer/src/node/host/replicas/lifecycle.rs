@@ -16,13 +16,13 @@ use tokio::sync::oneshot;
 
 use super::running::RunningReplica;
 use super::{Slot, Stage};
+use crate::node::host::bucket_table::ShardLayout;
+use crate::node::host::opening::ShardOpener;
+use crate::node::host::startup::StartupStage;
+use crate::node::route::ShardRouter;
 use crate::raft::replica_id::check_log_belongs_to_replica;
 use crate::runtime::{self, Instant};
 use crate::shard::Shard;
-use crate::shard::host::bucket_table::ShardLayout;
-use crate::shard::host::opening::ShardOpener;
-use crate::shard::host::startup::StartupStage;
-use crate::shard::route::ShardRouter;
 use crate::{Error, Level, Result};
 
 /// How often a replica of a new shard checks whether the shard's leader has initialized it.
@@ -33,20 +33,20 @@ const LOADING_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Which replica to open, and how.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::shard::host) struct OpenRequest {
-    pub(in crate::shard::host) shard: ShardId,
-    pub(in crate::shard::host) replica: ReplicaId,
+pub(in crate::node::host) struct OpenRequest {
+    pub(in crate::node::host) shard: ShardId,
+    pub(in crate::node::host) replica: ReplicaId,
     /// Whether this process has just created the replica, which therefore cannot have acknowledged any log entry.
-    pub(in crate::shard::host) is_new: bool,
+    pub(in crate::node::host) is_new: bool,
     /// Whether the cluster has a replica count. No node then sees all shards, so a new shard's leader initializes it.
-    pub(in crate::shard::host) is_placed: bool,
+    pub(in crate::node::host) is_placed: bool,
     /// Whether the replica takes readers once it runs.
-    pub(in crate::shard::host) may_serve: bool,
+    pub(in crate::node::host) may_serve: bool,
 }
 
 impl ShardOpener {
     /// Begins to open a replica. Does nothing if the shard has a slot already, or if the node is stopping.
-    pub(in crate::shard::host) fn open_replica(self: &Arc<Self>, request: OpenRequest) {
+    pub(in crate::node::host) fn open_replica(self: &Arc<Self>, request: OpenRequest) {
         let OpenRequest { shard, replica, may_serve, .. } = request;
         let mut slots = self.replicas.slots.lock();
         if self.replicas.is_stopping() || slots.contains_key(&shard) {
@@ -58,7 +58,7 @@ impl ShardOpener {
     }
 
     /// Sets whether a shard's replica takes readers.
-    pub(in crate::shard::host) fn set_may_serve(&self, shard: ShardId, may_serve: bool) {
+    pub(in crate::node::host) fn set_may_serve(&self, shard: ShardId, may_serve: bool) {
         let mut slots = self.replicas.slots.lock();
         let Some(slot) = slots.get_mut(&shard).filter(|slot| slot.may_serve != may_serve) else { return };
         slot.may_serve = may_serve;
@@ -66,7 +66,7 @@ impl ShardOpener {
     }
 
     /// Begins to close a shard's replica, if it has one. The replica's stored data stays.
-    pub(in crate::shard::host) fn close_replica(self: &Arc<Self>, shard: ShardId) {
+    pub(in crate::node::host) fn close_replica(self: &Arc<Self>, shard: ShardId) {
         let mut slots = self.replicas.slots.lock();
         let Some(slot) = slots.get_mut(&shard) else { return };
         slot.keep_opening = None;
@@ -95,7 +95,7 @@ impl ShardOpener {
     }
 
     /// Closes all replicas of data shards for good, and waits until they have stopped.
-    pub(in crate::shard::host) async fn close_all_replicas(self: &Arc<Self>) {
+    pub(in crate::node::host) async fn close_all_replicas(self: &Arc<Self>) {
         self.begin_closing_all_replicas();
         let replicas = &self.replicas;
         // Only the tasks that manage the cluster's membership reserve slots, and they have stopped.
@@ -106,7 +106,7 @@ impl ShardOpener {
     }
 
     /// Like [`ShardOpener::close_all_replicas`], but does not wait.
-    pub(in crate::shard::host) fn begin_closing_all_replicas(self: &Arc<Self>) {
+    pub(in crate::node::host) fn begin_closing_all_replicas(self: &Arc<Self>) {
         self.replicas.is_stopping.store(true, std::sync::atomic::Ordering::Release);
         let shards: Vec<ShardId> = self.replicas.slots.lock().keys().copied().collect();
         shards.into_iter().for_each(|shard| self.close_replica(shard));
@@ -115,7 +115,7 @@ impl ShardOpener {
 
     /// Ends the node's startup: `build` creates the router from the replicas that serve now. Every replica that opens
     /// later serves through that router too.
-    pub(in crate::shard::host) fn begin_serving(
+    pub(in crate::node::host) fn begin_serving(
         &self,
         build: impl FnOnce(&[Arc<Shard>]) -> Result<Arc<ShardRouter>>,
     ) -> Result<Arc<ShardRouter>> {

@@ -29,9 +29,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::Error;
+use crate::node::route::ShardRouter;
 use crate::runtime::Instant;
 use crate::shard::Shard;
-use crate::shard::route::ShardRouter;
 
 pub(super) use lifecycle::OpenRequest;
 use running::{Inheritance, RunningReplica};

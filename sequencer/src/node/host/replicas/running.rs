@@ -8,15 +8,16 @@ use std::sync::Arc;
 
 use logstore::id::{ReplicaId, ShardId};
 
+use crate::node::host::opening::{ShardOpener, forward_limits};
+use crate::node::route::ShardRouter;
+use crate::node::{SequencerOptions, outbox};
 use crate::raft::group::Group;
 use crate::runtime::{self, Task};
+use crate::shard::Shard;
 use crate::shard::core::{CoreOptions, ShardCore};
 use crate::shard::forward::{Forwarder, LeaderEndpoint};
-use crate::shard::host::opening::{ShardOpener, forward_limits};
 use crate::shard::proposer::{Proposer, ProposerLimits, ProposerTask};
-use crate::shard::route::ShardRouter;
 use crate::shard::sealing::{self, CompactionPause, CompactionPolicy, RestoredShard, SealPolicy};
-use crate::shard::{SequencerOptions, Shard, outbox};
 use crate::state::{ShardState, SharedWindow};
 use crate::{Result, ShardScale};
 
@@ -25,9 +26,9 @@ use crate::{Result, ShardScale};
 const ROW_CACHE_TO_PAGE_CACHE_RATIO: usize = 8;
 
 /// A replica whose Raft group has started, with its tasks.
-pub(in crate::shard::host) struct RunningReplica {
-    pub(in crate::shard::host) shard: Arc<Shard>,
-    pub(in crate::shard::host) group: Group,
+pub(in crate::node::host) struct RunningReplica {
+    pub(in crate::node::host) shard: Arc<Shard>,
+    pub(in crate::node::host) group: Group,
     /// Receives the proposals that other nodes forward. `None` on a standalone node.
     endpoint: Option<Arc<LeaderEndpoint>>,
     /// The tasks that end once the shard refuses proposals.
@@ -39,14 +40,14 @@ pub(in crate::shard::host) struct RunningReplica {
 }
 
 /// The head start that a child of a split gets from its parent's replica in the same process.
-pub(in crate::shard::host) struct Inheritance {
-    pub(in crate::shard::host) window: SharedWindow,
-    pub(in crate::shard::host) parent_leads: bool,
+pub(in crate::node::host) struct Inheritance {
+    pub(in crate::node::host) window: SharedWindow,
+    pub(in crate::node::host) parent_leads: bool,
 }
 
 impl ShardOpener {
     /// Starts the local replica of the meta shard with its tasks. Does not wait for a leader.
-    pub(in crate::shard::host) async fn start_meta_replica(&self, id: ReplicaId) -> Result<RunningReplica> {
+    pub(in crate::node::host) async fn start_meta_replica(&self, id: ReplicaId) -> Result<RunningReplica> {
         let mut replica = self.load_replica(ShardId::META, id).await?;
         self.register(&replica);
         self.start_proposer_and_segment_writers(&mut replica);
@@ -189,7 +190,7 @@ impl ShardOpener {
 
     /// Stops a replica's proposer, lets work in flight finish, and stops its Raft group. Afterwards the replica writes
     /// nothing to the journal or to its files.
-    pub(in crate::shard::host) async fn stop_replica(&self, replica: RunningReplica) {
+    pub(in crate::node::host) async fn stop_replica(&self, replica: RunningReplica) {
         let RunningReplica { shard, group, proposers, others, .. } = replica;
         shard.close();
         for task in proposers {

@@ -44,10 +44,11 @@ use self::remote::{Attempt, Lease, RemoteReplica, RemoteShard};
 pub use self::upload::UploadPart;
 use self::upload::{PutPart, Uploaded, Uploader, Verification};
 use crate::effect_gate::{CrossShardDeliveryGate, Hold};
+use crate::node::host::opening::RemoteReplicas;
+use crate::node::route::ShardRouter;
+use crate::node::{Sequencer, ShardHandle};
 use crate::raft::transport::Transport;
-use crate::shard::host::opening::RemoteReplicas;
-use crate::shard::route::ShardRouter;
-use crate::shard::{Sequencer, Shard, ShardHandle};
+use crate::shard::Shard;
 use crate::store::causality::{self, ShardEffectMailboxes};
 use crate::{Error, Result, ShardTable, runtime};
 
@@ -111,7 +112,7 @@ enum PendingShard {
 }
 
 /// Takes the consistent snapshots of one node.
-pub(in crate::shard) struct Snapshotter {
+pub(in crate::node) struct Snapshotter {
     node: NodeId,
     router: Arc<ShardRouter>,
     gate: Arc<CrossShardDeliveryGate>,

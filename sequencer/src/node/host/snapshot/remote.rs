@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::messages::{AttemptId, Description, SNAPSHOT_QUERY, Step, encode_request};
 use super::pins::PIN_LEASE;
 use super::upload::{UploadPart, Uploaded};
-use crate::shard::ShardHandle;
+use crate::node::ShardHandle;
 use crate::{Error, Result, runtime};
 
 /// A pin survives several lost renewals.

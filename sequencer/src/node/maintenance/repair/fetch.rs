@@ -10,9 +10,9 @@ use logstore::id::NodeId;
 use logstore::segment::SegmentInfo;
 use logstore::{Arriving, Journal};
 
-use super::RepairError;
+use crate::node::maintenance::peers::MaintenancePeers;
 use crate::runtime;
-use crate::shard::maintenance::peers::MaintenancePeers;
+use crate::shard::repair::RepairError;
 
 /// The size of the chunks in which a file is requested.
 const CHUNK_BYTES: u32 = 512 << 10;

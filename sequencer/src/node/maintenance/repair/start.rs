@@ -19,13 +19,14 @@ use logstore::io::Disk;
 use logstore::segment::{BlockCache, SegmentInfo, shard_dir};
 use logstore::{Journal, Manifest, SegmentSet};
 
+use super::count_repair;
 use super::fetch::SegmentDownloader;
 use super::plan::{Replacement, find_replacement};
-use super::{RepairError, corrupt_file, count_repair};
+use crate::node::maintenance::Maintenance;
+use crate::node::maintenance::peers::PeerManifests;
 use crate::raft::checkpoint::Checkpoint;
 use crate::raft::log_store::run_until_durable;
-use crate::shard::maintenance::peers::PeerManifests;
-use crate::shard::maintenance::{Maintenance, run_blocking};
+use crate::shard::repair::{RepairError, corrupt_file};
 use crate::shard::sealing::{self, RestoredShard};
 use crate::{Error, Result, runtime};
 
@@ -54,7 +55,7 @@ impl Maintenance {
                 }
                 sealing::restore(&journal, shard, &blocks, store_bytes)
             };
-            let error = match run_blocking(shard, load).await {
+            let error = match runtime::run_blocking(shard, load).await {
                 Err(error) if has_peers => error,
                 done => return done,
             };
@@ -71,7 +72,7 @@ impl Maintenance {
     /// the shard's Raft voters from the manifest.
     pub(crate) async fn repair_manifest(&self, shard: ShardId, cache: &Arc<BlockCache>) -> Result<()> {
         let disk = self.journal.disk().clone();
-        match run_blocking(shard, move || Ok(Manifest::load(&*disk, shard)?)).await {
+        match runtime::run_blocking(shard, move || Ok(Manifest::load(&*disk, shard)?)).await {
             Err(error) if corrupt_file(&error).is_some() && !self.peers.nodes().is_empty() => {
                 self.repair_file(shard, &Manifest::path(shard), error, cache).await
             }

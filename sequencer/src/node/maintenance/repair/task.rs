@@ -17,10 +17,11 @@ use logstore::{Arriving, Journal, Manifest, SegmentSet};
 
 use super::fetch::SegmentDownloader;
 use super::plan::{Replacement, find_replacement};
-use super::{FailedRepair, RepairError, ReplicaRepairState, count_repair, quarantined_segments, start};
+use super::{count_repair, start};
+use crate::node::maintenance::peers::MaintenancePeers;
 use crate::runtime::{self, Instant, Task};
 use crate::shard::core::ShardCore;
-use crate::shard::maintenance::peers::MaintenancePeers;
+use crate::shard::repair::{FailedRepair, RepairError, ReplicaRepairState, quarantined_segments};
 use crate::shard::sealing::{CompactionPause, publish_repaired_segment};
 
 /// How often the task looks for work, if nothing wakes it.
@@ -36,13 +37,15 @@ const WAITING_DELAY_MAX: Duration = Duration::from_secs(5);
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Spawns a replica's repair task, which runs until the replica stops or is dropped.
-pub(in crate::shard::maintenance) fn spawn_task(
+pub(in crate::node::maintenance) fn spawn_task(
     core: &Arc<ShardCore>,
     journal: Journal,
     peers: MaintenancePeers,
 ) -> Task<()> {
     let repairs = core.repairs().clone();
-    repairs.peers.get_or_init(|| peers.clone());
+    if let Some(transport) = peers.transport() {
+        repairs.peers.get_or_init(|| transport.clone());
+    }
     let stop_flag = repairs.clone();
     let fetcher = SegmentDownloader { journal, peers, is_stopped: Arc::new(move || stop_flag.is_stopped()) };
     runtime::spawn(run(Arc::downgrade(core), repairs, fetcher))

@@ -13,9 +13,9 @@ use logstore::RecordKind;
 use logstore::id::{ConnectionId, ConversationId, NodeId, SeqId, UserId};
 
 use super::{ForwardLimits, RouterOptions, ShardHandle, ShardRouter};
+use crate::node::Sequencer;
 use crate::raft::clock::ClusterClock;
 use crate::runtime::Simulation;
-use crate::shard::Sequencer;
 use crate::sim::clients::{client_msg_id_at, make_groups};
 use crate::sim::clocks::WallClock;
 use crate::sim::cluster::Cluster;
@@ -44,7 +44,7 @@ struct World {
 /// Runs `test` on a new cluster for each of `runs` seeds.
 fn simulate(runs: u64, test: impl AsyncFn(World)) {
     for seed in seeds(runs) {
-        let _replay = PrintSeedOnPanic(seed, "shard::route");
+        let _replay = PrintSeedOnPanic(seed, "node::route");
         Simulation::new(seed).run(async { test(World::start().await).await });
     }
 }

@@ -48,7 +48,7 @@ pub(in crate::shard::sealing) fn unfinished_merges<'a>(
 
 /// Whether all pending compactions must wait for the next `Seal` command. A compaction can run only once its plan is
 /// stored in a segment file, which a `Seal` writes. False if none is pending.
-pub(in crate::shard::sealing) fn all_merges_wait_for_seal(layout: &Layout, manifest: &Manifest) -> bool {
+pub(crate) fn all_merges_wait_for_seal(layout: &Layout, manifest: &Manifest) -> bool {
     let known = manifest.checkpoint().map_or(LogIndex(0), |checkpoint| checkpoint.seal.index);
     unfinished_merges(layout, manifest).map(|span| span.asked_at).min().is_some_and(|oldest| oldest > known)
 }

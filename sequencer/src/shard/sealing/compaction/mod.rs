@@ -12,8 +12,8 @@
 pub(super) mod drops;
 mod expiry;
 pub(crate) mod manual;
-pub(super) mod merge;
-pub(super) mod redactions;
-pub(super) mod rewrites;
+pub(crate) mod merge;
+pub(crate) mod redactions;
+pub(crate) mod rewrites;
 pub(super) mod task;
 pub(super) mod trigger;

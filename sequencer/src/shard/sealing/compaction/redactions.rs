@@ -60,7 +60,7 @@ pub(in crate::shard::sealing) fn add_segments_with_redacted_data(
 }
 
 /// Whether a log entry with an index above `after` removed an erased user's text from any state row. Reads files.
-pub(in crate::shard::sealing) fn is_any_row_redacted_after(set: &SegmentSet, after: LogIndex) -> Result<bool> {
+pub(crate) fn is_any_row_redacted_after(set: &SegmentSet, after: LogIndex) -> Result<bool> {
     for noted in set.segments().iter().filter(|segment| segment.span().upto > after) {
         if any_applied_redaction_matches(noted, |note, index| matches!(note, RedactionTarget::Row(_)) && index > after)?
         {

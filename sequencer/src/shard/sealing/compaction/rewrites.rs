@@ -89,7 +89,7 @@ pub(in crate::shard::sealing) fn find_droppable_data_blocking(core: &ShardCore) 
 
 /// Whether a segment of this replica still holds erased users' data. Data that a planned compaction will drop counts as
 /// present until that compaction has run. This function reads files.
-pub(in crate::shard::sealing) fn segments_hold_erased_data(core: &ShardCore) -> Result<bool> {
+pub(crate) fn segments_hold_erased_data(core: &ShardCore) -> Result<bool> {
     let (set, layout) = segments_and_layout(core);
     let waiting =
         find_removed_data_still_in_segments(core, &set, &merge::layout_of_finished_merges(&layout, set.manifest()))?;

@@ -15,7 +15,7 @@ use super::merge;
 use crate::runtime::{self, CpuTimeCounter};
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
-use crate::shard::maintenance::repair::corrupt_file;
+use crate::shard::repair::corrupt_file;
 use crate::shard::sealing::failure::{Severity, is_disk_full, severity};
 use crate::shard::sealing::permit::YieldingPermit;
 use crate::shard::sealing::rate_limit::RateLimiter;
