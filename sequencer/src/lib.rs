@@ -135,6 +135,8 @@ pub use rpc::{
     LinkChannel, LinkHandler, MOVE_BYTES_PER_SECOND, NodeLevel, PeerList, PeerTls, Peering, Register, StorePeers,
     admit_founders, assign_node_ids, request_join, request_join_in_zone, request_node_id,
 };
+#[doc(hidden)]
+pub use runtime::DoublingDelay;
 pub use runtime::{Machine, Simulation};
 #[doc(hidden)]
 pub use shard::SearchFilesLease;

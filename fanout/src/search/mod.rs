@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use logstore::id::ShardId;
 use parking_lot::Mutex;
-use sequencer::{SearchFilesLease, Sequencer, Shard};
+use sequencer::{DoublingDelay, SearchFilesLease, Sequencer, Shard};
 
 use database::IndexError;
 use replica::{IndexContext, ReplicaIndex};
@@ -72,7 +72,7 @@ impl Indexes {
     }
 
     async fn run_with_retries(&self, index: &Arc<ReplicaIndex>) {
-        let (shard, mut delay) = (&index.shard, RETRY_DELAYS.0);
+        let (shard, mut delay) = (&index.shard, DoublingDelay::new(RETRY_DELAYS.0, RETRY_DELAYS.1));
         while let (began, Err(error)) = (Instant::now(), self.run(index).await) {
             if shard.is_stopped() || shard.is_retired() {
                 return;
@@ -86,10 +86,9 @@ impl Indexes {
                 tracing::error!(shard = shard.id().0, %error, "cannot delete the search index");
             }
             if began.elapsed() > RETRY_DELAYS.1 {
-                delay = RETRY_DELAYS.0;
+                delay.reset();
             }
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(RETRY_DELAYS.1);
+            tokio::time::sleep(delay.advance()).await;
         }
     }
 

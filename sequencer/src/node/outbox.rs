@@ -19,8 +19,9 @@ use logstore::id::ShardId;
 
 use crate::effect_gate::CrossShardDeliveryGate;
 use crate::node::route::ShardRouter;
+use crate::runtime::{self, DoublingDelay};
 use crate::shard::Shard;
-use crate::{Command, Outcome, ProposalError, runtime};
+use crate::{Command, Outcome, ProposalError};
 
 /// Maximum effects (messages to another shard) delivered in one command.
 const EFFECTS_PER_COMMAND_MAX: usize = 256;
@@ -74,10 +75,10 @@ async fn deliver_all_to_shard(
     gate: Arc<CrossShardDeliveryGate>,
     to: ShardId,
 ) -> ShardId {
-    let mut wait = BACKOFF_INITIAL;
+    let mut delay = DoublingDelay::new(BACKOFF_INITIAL, BACKOFF_MAX);
     while !shard.core.is_stopped() && shard.leads() {
         match deliver_batch(&shard, &router, &gate, to).await {
-            Ok(true) => wait = BACKOFF_INITIAL,
+            Ok(true) => delay.reset(),
             Ok(false) => break,
             Err(stuck) => {
                 tracing::debug!(
@@ -86,8 +87,7 @@ async fn deliver_all_to_shard(
                     %stuck,
                     "cannot deliver cross-shard effects (state updates) to their target shard; will retry"
                 );
-                runtime::sleep(wait).await;
-                wait = (wait * 2).min(BACKOFF_MAX);
+                runtime::sleep(delay.advance()).await;
             }
         }
     }

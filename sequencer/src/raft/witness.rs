@@ -59,8 +59,7 @@ impl ReplicaReport {
             return Ok(ReplicaReport::from_shard_log(journal, shard, Vec::new()));
         }
         let files = journal.clone();
-        let voter_sets = runtime::blocking(move || read_voter_sets(&files, shard)).await;
-        let voter_sets = voter_sets.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })??;
+        let voter_sets = runtime::run_blocking(shard, move || read_voter_sets(&files, shard)).await?;
         Ok(ReplicaReport::from_shard_log(journal, shard, voter_sets))
     }
 

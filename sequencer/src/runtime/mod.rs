@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `task` | task handles and their results |
 //! | `time` | instants, sleeps and timeouts |
+//! | `delay` | a delay that doubles between attempts |
 //! | `rng` | random numbers |
 //! | `watch` | a watch channel with a deterministic wakeup order |
 //! | `cpu` | CPU time per stage |
@@ -15,6 +16,7 @@
 //! generator is created: inside [`Simulation::run`] it is the simulation, elsewhere tokio.
 
 mod cpu;
+mod delay;
 mod read_threads;
 mod rng;
 mod simulation;
@@ -32,6 +34,7 @@ use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 
 pub(crate) use cpu::CpuTimeCounter;
+pub use delay::DoublingDelay;
 pub(crate) use read_threads::ReadThreads;
 pub use simulation::{Machine, Simulation};
 pub(crate) use task::Task;

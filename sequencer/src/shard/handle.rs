@@ -236,8 +236,7 @@ impl Shard {
     /// least one entry. Returns an empty list if the first entry has been purged or is not yet applied on this node.
     pub async fn entries(&self, after: LogIndex, upto: LogIndex, bytes_max: usize) -> Result<Vec<Entry>> {
         let (journal, shard, range) = (self.journal.clone(), self.id(), after.next()..upto.min(self.applied()).next());
-        let read = runtime::blocking(move || journal.read(shard, range, bytes_max)).await;
-        match read.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })? {
+        match runtime::run_blocking(shard, move || Ok(journal.read(shard, range, bytes_max))).await? {
             Err(logstore::Error::NoSuchEntry { .. }) => Ok(Vec::new()),
             read => Ok(read?),
         }

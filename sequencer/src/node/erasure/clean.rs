@@ -11,8 +11,9 @@ use logstore::SegmentSet;
 use logstore::id::LogIndex;
 use logstore::segment::shard_dir;
 
-use super::{ReplicaWithErasedData, copies, execute_on_shard, journal, run_blocking, seal_upto, sleep_poll_interval};
+use super::{ReplicaWithErasedData, copies, execute_on_shard, journal, seal_upto, sleep_poll_interval};
 use crate::node::host::replicas::HostedReplicas;
+use crate::runtime::run_blocking;
 use crate::shard::Shard;
 use crate::shard::sealing::compaction::{merge, redactions, rewrites};
 use crate::shard::sealing::state_store;
@@ -72,7 +73,7 @@ async fn wait_for_rewrites(shard: &Shard) -> Result<()> {
         });
         if checked.replace(manifest) != Some(manifest) {
             let core = shard.core.clone();
-            if !run_blocking(shard, move || rewrites::segments_hold_erased_data(&core)).await? {
+            if !run_blocking(shard.id(), move || rewrites::segments_hold_erased_data(&core)).await? {
                 return Ok(());
             }
         }
@@ -98,7 +99,7 @@ async fn files_not_in_manifest(shard: &Shard) -> Result<BTreeSet<String>> {
     let paths = |set: &SegmentSet| set.manifest().segments().iter().map(|info| info.path()).collect::<BTreeSet<_>>();
     let (listed, disk) = (shard.read(|_, records| paths(records.sealed())), shard.journal.disk().clone());
     let dir = shard_dir(shard.id());
-    run_blocking(shard, move || {
+    run_blocking(shard.id(), move || {
         let failed = |source| Error::Log(logstore::Error::Io { operation: "list", path: dir.clone(), source });
         let names = disk.list(&dir).map_err(failed)?;
         let files = names.iter().filter(|name| RECORD_FILE_EXTENSIONS.iter().any(|ending| name.ends_with(ending)));
@@ -114,7 +115,7 @@ async fn wait_for_search_index(shard: &Shard, upto: LogIndex) -> Result<()> {
         let (disk, id) = (shard.journal.disk().clone(), shard.id());
         let failed =
             |source| logstore::Error::Io { operation: "list", path: SearchFilesLease::DIRECTORY.into(), source };
-        if run_blocking(shard, move || Ok(SearchFiles::list(&*disk, id).map_err(failed)?)).await?.is_empty() {
+        if run_blocking(shard.id(), move || Ok(SearchFiles::list(&*disk, id).map_err(failed)?)).await?.is_empty() {
             break;
         }
         sleep_poll_interval(shard).await?;
@@ -126,7 +127,7 @@ async fn wait_for_search_index(shard: &Shard, upto: LogIndex) -> Result<()> {
 /// store is a cache, which the compaction task rebuilds from the segments.
 async fn delete_state_store_if_redacted(shard: &Shard) -> Result<()> {
     let (core, disk) = (shard.core.clone(), shard.journal.disk().clone());
-    run_blocking(shard, move || {
+    run_blocking(shard.id(), move || {
         let set = core.read().1.sealed().clone();
         if !redactions::is_any_row_redacted_after(&set, core.sealing().erasure().clean_upto())? {
             return Ok(());

@@ -10,9 +10,10 @@ use futures::future::try_join_all;
 use logstore::id::{LogIndex, SegmentOrdinal};
 use tokio::sync::Notify;
 
-use super::{execute_on_shard, run_blocking, seal_upto, sleep_poll_interval};
+use super::{execute_on_shard, seal_upto, sleep_poll_interval};
 use crate::node::host::replicas::HostedReplicas;
 use crate::redaction::{Erased, search};
+use crate::runtime::run_blocking;
 use crate::shard::Shard;
 use crate::state::{ErasedRow, Erasure, Key, RedactionTarget};
 use crate::{Command, Error, Level, Outcome, Redaction, Result};
@@ -64,7 +65,7 @@ fn erasures_needing_copied_text_removal(shard: &Shard) -> Vec<Erasure> {
 
 async fn erasures_awaiting_copy_search(shard: &Shard, erasures: Vec<Erasure>) -> Result<Erased> {
     let set = shard.read(|_, records| records.sealed().clone());
-    run_blocking(shard, move || {
+    run_blocking(shard.id(), move || {
         let mut left = Erased::new();
         for Erasure { user, upto, asked } in erasures {
             let note = Key::Redacted(Box::new(RedactionTarget::Searched(user, upto)));
@@ -85,7 +86,7 @@ async fn search_and_propose_redactions(shard: &Shard, erasures: Vec<Erasure>, ne
     }
     let ends: Vec<_> = erased.iter().map(|(&user, erased)| Redaction::Searched { user, upto: erased.upto }).collect();
     let (core, set) = (shard.core.clone(), shard.read(|_, records| records.sealed().clone()));
-    let steps = run_blocking(shard, move || Ok(search(&set, &erased, &|| !core.is_stopped())?.steps)).await?;
+    let steps = run_blocking(shard.id(), move || Ok(search(&set, &erased, &|| !core.is_stopped())?.steps)).await?;
     for some in steps.chunks(REDACTIONS_IN_FLIGHT_MAX).chain(ends.chunks(REDACTIONS_IN_FLIGHT_MAX)) {
         try_join_all(some.iter().map(|step| propose_redaction(shard, step))).await?;
     }

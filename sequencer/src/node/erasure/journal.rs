@@ -31,7 +31,7 @@ pub(super) async fn wipe_erased_entries(replicas: &HostedReplicas, unclean: &[Re
     };
     wipe.seal_until(|| unclean.iter().all(|one| is_purged(one) || one.shard.is_stopped())).await?;
     if let Some(stopped) = unclean.iter().find(|one| one.shard.is_stopped()) {
-        return Err(super::node_stopping_error(&stopped.shard));
+        return Err(runtime::node_stopping_error(stopped.shard.id()));
     }
     wipe.zero_current_files().await
 }

@@ -112,20 +112,8 @@ async fn execute_on_shard(shard: &Shard, command: Command) -> Result<Outcome> {
 async fn sleep_poll_interval(shard: &Shard) -> Result<()> {
     shard.check_not_retired()?;
     if shard.core.is_stopped() {
-        return Err(node_stopping_error(shard));
+        return Err(runtime::node_stopping_error(shard.id()));
     }
     runtime::sleep(POLL_INTERVAL).await;
     Ok(())
-}
-
-/// Runs `work`, which reads files, on a blocking thread.
-async fn run_blocking<T: Send + 'static>(
-    shard: &Shard,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    runtime::blocking(work).await.map_err(|_| node_stopping_error(shard))?
-}
-
-fn node_stopping_error(shard: &Shard) -> Error {
-    Error::Raft { shard: shard.id(), what: "the node is stopping".to_string() }
 }

@@ -76,8 +76,7 @@ impl RecoveryModeShardOpener {
 
     async fn open_shard(&self, id: ShardId) -> Result<Shard> {
         let (disk, cache) = (self.disk.clone(), self.cache.clone());
-        let around = runtime::blocking(move || sealing::salvage_shard(&disk, id, &cache)).await;
-        let around = around.map_err(|_| node_stopping_error(id))?;
+        let around = runtime::run_blocking(id, move || Ok(sealing::salvage_shard(&disk, id, &cache))).await?;
         let SalvagedShard { state, sealed, mut damage, is_newest, is_alone } = around;
         // Make the row cache unlimited. All state rows then stay in memory, so none is ever loaded from segment files.
         let options = CoreOptions {
@@ -129,8 +128,8 @@ impl RecoveryModeShardOpener {
         let mut next = core.applied().next();
         while next <= upto {
             let (journal, shard) = (self.journal.clone(), core.shard());
-            let read = runtime::blocking(move || journal.read(shard, next..upto.next(), REPLAY_BATCH_BYTES)).await;
-            for entry in read.map_err(|_| node_stopping_error(shard))?? {
+            let read = move || Ok(journal.read(shard, next..upto.next(), REPLAY_BATCH_BYTES)?);
+            for entry in runtime::run_blocking(shard, read).await? {
                 if entry.kind == EntryKind::Normal {
                     core.apply_when_ready(entry.id.index, &entry.payload).await?;
                 } else {
@@ -147,8 +146,4 @@ impl RecoveryModeShardOpener {
         let from = core.applied().max(*end).next();
         Some(format!("entries from {from} on may be lost: the journal is damaged at that position"))
     }
-}
-
-fn node_stopping_error(shard: ShardId) -> Error {
-    Error::Raft { shard, what: "the node is stopping".to_string() }
 }

@@ -6,7 +6,7 @@ use logstore::id::{ConversationId, MediaId, SeqId, UserId};
 
 use super::ShardHandle;
 use super::builtin::{BuiltinQuery, HistoryPage};
-use crate::runtime::{self, Instant};
+use crate::runtime::{self, DoublingDelay, Instant};
 use crate::shard::{AccountIds, Record, ShardStatus};
 use crate::state::{ExcerptRequest, StateExcerpt, StateView};
 use crate::{Error, Freshness, MessageName, Result};
@@ -200,7 +200,7 @@ impl ShardHandle {
     }
 
     async fn poll_remotely<T>(&self, look: &mut impl FnMut(&StateView<'_>) -> Option<T>) -> Option<T> {
-        let (mut wanted, mut delay) = (ExcerptRequest::default(), POLL_DELAY_MIN);
+        let (mut wanted, mut delay) = (ExcerptRequest::default(), DoublingDelay::new(POLL_DELAY_MIN, POLL_DELAY_MAX));
         while !self.context.replicas.is_closed() {
             match self.look_remotely(Freshness::Monotonic, &mut wanted, look).await {
                 Ok(Some(found)) => return Some(found),
@@ -208,8 +208,7 @@ impl ShardHandle {
                 Err(Error::Retired { .. }) => return None,
                 Err(error) => tracing::debug!(%error, "cannot read a remote shard while waiting for a change"),
             }
-            runtime::sleep(delay).await;
-            delay = (delay * 2).min(POLL_DELAY_MAX);
+            runtime::sleep(delay.advance()).await;
         }
         None
     }

@@ -157,7 +157,7 @@ impl SegmentReceiver {
     async fn write_chunk(&mut self, segment: Identity, at: u64, bytes: Bytes) -> Result<()> {
         let is_next = |arriving: &Arriving| arriving.info().identity == segment && arriving.held() == at;
         let Some(mut arriving) = self.arriving.take_if(|arriving| is_next(arriving)) else { return Ok(()) };
-        let pushed = self.run_blocking(move || {
+        let pushed = runtime::run_blocking(self.core.shard(), move || {
             arriving.push(&bytes)?;
             if arriving.is_whole() {
                 arriving.finish()?;
@@ -188,7 +188,7 @@ impl SegmentReceiver {
                 let at = self.arriving.insert(arriving).held();
                 return Ok(CatchUpResponse::Piece { segment: info.identity, at });
             }
-            self.run_blocking(move || arriving.finish()).await?;
+            runtime::run_blocking(self.core.shard(), move || Ok(arriving.finish()?)).await?;
             self.arrived.push(info.clone());
         }
         self.install(vote, manifest).await
@@ -200,7 +200,7 @@ impl SegmentReceiver {
         let open = if untried.is_some() { Arriving::resume } else { Arriving::begin };
         untried.into_iter().for_each(|tried| tried.push(info.clone()));
         let (disk, info) = (self.journal.disk().clone(), info.clone());
-        self.run_blocking(move || open(&disk, &info)).await
+        runtime::run_blocking(self.core.shard(), move || Ok(open(&disk, &info)?)).await
     }
 
     /// The offered segments that are not present locally.
@@ -248,17 +248,8 @@ impl SegmentReceiver {
         self.offer = None;
         let (disk, shard) = (self.journal.disk().clone(), self.core.shard());
         if self.resumed.take().is_some() {
-            return self.run_blocking(move || Arriving::remove_incoming_segments(&*disk, shard)).await;
+            return runtime::run_blocking(shard, move || Ok(Arriving::remove_incoming_segments(&*disk, shard)?)).await;
         }
-        self.run_blocking(move || left.iter().try_for_each(|info| Arriving::forget(&*disk, info))).await
-    }
-
-    /// Runs blocking work off the async workers.
-    async fn run_blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> logstore::Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let stopping = |_| Error::Raft { shard: self.core.shard(), what: "the node is stopping".to_string() };
-        Ok(runtime::blocking(work).await.map_err(stopping)??)
+        runtime::run_blocking(shard, move || Ok(left.iter().try_for_each(|info| Arriving::forget(&*disk, info))?)).await
     }
 }

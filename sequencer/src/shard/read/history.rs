@@ -25,7 +25,7 @@ use crate::shard::read::expired;
 use crate::shard::read::removed::RemovalFilter;
 use crate::shard::repair::ReadRetry;
 use crate::state::{self, RecallBody, RecordHeaderFields, SignalBody};
-use crate::{Edit, Error, ImportedRecord, PlainContent, Result};
+use crate::{Edit, Error, ImportedRecord, PlainContent, Result, runtime};
 
 /// The number of journal entries read per batch. At the default entry size, a batch is at most 1 MiB.
 const ENTRIES_PER_BATCH: usize = 16;
@@ -157,7 +157,7 @@ async fn read_sealed_records(
     };
     let (shard, segments) = (core.shard(), look.sealed.clone());
     let page = core.read_threads.run(move || segments.page(&request)).await;
-    let page = page.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })??;
+    let page = page.map_err(|_| runtime::node_stopping_error(shard))??;
     Ok((
         page.records.into_iter().map(|record| look.removed.hide_body_if_removed(from_sealed(record))).collect(),
         page.complete.map_or(SEQ_ID_MAX, |(_, last)| last),
@@ -240,7 +240,7 @@ async fn read_entries_from_disk(
         let entries = indexes.into_iter().map(one).collect::<Result<Vec<_>>>()?;
         Ok(entries.into_iter().flatten().collect())
     });
-    read.await.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })?
+    read.await.map_err(|_| runtime::node_stopping_error(shard))?
 }
 
 fn record_from_entries(

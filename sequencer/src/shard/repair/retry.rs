@@ -8,7 +8,7 @@ use std::time::Duration;
 use logstore::SegmentSet;
 
 use super::{corrupt_file, quarantined_segments};
-use crate::runtime::{self, Instant};
+use crate::runtime::{self, DoublingDelay, Instant};
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
 use crate::{Error, Result};
@@ -23,12 +23,18 @@ const WAIT_MIN: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The retry state of one read that failed on a corrupt segment.
-#[derive(Default)]
 pub(in crate::shard) struct ReadRetry {
     first_failure: Option<Instant>,
-    delay: Duration,
+    delay: DoublingDelay,
     /// Whether repairing the unreadable file looked impossible when the previous attempt to read it failed.
     was_hopeless: bool,
+}
+
+impl Default for ReadRetry {
+    fn default() -> ReadRetry {
+        let delay = DoublingDelay::new(RETRY_DELAY_INITIAL, RETRY_DELAY_MAX);
+        ReadRetry { first_failure: None, delay, was_hopeless: false }
+    }
 }
 
 impl ReadRetry {
@@ -53,8 +59,7 @@ impl ReadRetry {
             let (shard, ms) = (core.shard(), WAIT_MAX.as_millis() as u64);
             return Err(Error::Timeout { shard, what: "repair a corrupt segment", ms });
         }
-        self.delay = (self.delay * 2).clamp(RETRY_DELAY_INITIAL, RETRY_DELAY_MAX);
-        runtime::sleep(self.delay).await;
+        runtime::sleep(self.delay.advance()).await;
         Ok(())
     }
 }

@@ -54,9 +54,8 @@ pub(crate) async fn install_segments(core: &Arc<ShardCore>, journal: &Journal, t
     let mut trouble = None;
     loop {
         let work = (core.clone(), theirs.clone());
-        let done = runtime::blocking(move || install_segments_blocking(&work.0, &work.1)).await;
-        let stopping = |_| Err(Error::Raft { shard: core.shard(), what: "the node is stopping".to_string() });
-        let Err(error) = done.unwrap_or_else(stopping) else { return Ok(()) };
+        let done = runtime::run_blocking(core.shard(), move || install_segments_blocking(&work.0, &work.1)).await;
+        let Err(error) = done else { return Ok(()) };
         if let (Severity::Final, Error::Log(error)) = (severity(&error), &error) {
             journal.fail(error);
         }

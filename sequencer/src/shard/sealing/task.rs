@@ -101,8 +101,7 @@ fn set_seal_stuck_gauge(shard: &Shard, is_stuck: bool) {
 async fn seal_on_blocking_thread(shard: &Arc<Shard>, frozen: &PendingSeal, bytes_per_second: u64) -> Result<()> {
     let (core, journal, frozen) = (shard.core.clone(), shard.journal.clone(), frozen.clone());
     let seal = move || build_segment_for_seal(&core, &journal, &frozen, bytes_per_second);
-    let made = runtime::blocking(move || CpuTimeCounter::new("seal").measure(seal)).await;
-    made.map_err(|_| Error::Raft { shard: shard.id(), what: "the node is stopping".to_string() })?
+    runtime::run_blocking(shard.id(), move || CpuTimeCounter::new("seal").measure(seal)).await
 }
 
 /// Builds a segment file from the log entries covered by `frozen`, a `Seal` command whose segment is still to be

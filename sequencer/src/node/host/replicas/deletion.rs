@@ -65,8 +65,7 @@ impl HostedReplicas {
             return Ok(());
         }
         let disk = self.journal.disk().clone();
-        let removed = runtime::blocking(move || remove_files(&*disk, shard)).await;
-        let removed = removed.map_err(|_| Error::Raft { shard, what: "the node is stopping".to_string() })?;
+        let removed = runtime::run_blocking(shard, move || Ok(remove_files(&*disk, shard))).await?;
         if let Err(error @ logstore::Error::Io { operation: "sync", .. }) = &removed {
             self.journal.fail(error);
         }

@@ -44,7 +44,7 @@ pub(super) async fn seal(shard: &Shard, in_any_case: bool) -> Result<PendingSegm
 
 /// Reads the positions of a shard's outboxes and inboxes from its segments.
 pub(super) async fn read_mailboxes(set: Arc<SegmentSet>) -> Result<ShardEffectMailboxes> {
-    run_blocking(move || ShardEffectMailboxes::read(&set)).await?
+    runtime::run_blocking(set.manifest().shard(), move || ShardEffectMailboxes::read(&set)).await
 }
 
 /// Reads the file of the segment at `position` in the manifest. The result is short only at the end of the file.
@@ -57,15 +57,11 @@ pub(super) async fn read_segment(set: &SegmentSet, position: usize, offset: u64,
         buffer.truncate(read);
         Ok(buffer.into())
     };
-    run_blocking(read).await?
+    runtime::run_blocking(set.manifest().shard(), read).await
 }
 
 pub(super) fn segment_at(set: &SegmentSet, position: usize) -> Result<Arc<Segment>> {
     let absent =
         || Error::Raft { shard: set.manifest().shard(), what: format!("the snapshot has no segment {position}") };
     set.segments().get(position).cloned().ok_or_else(absent)
-}
-
-pub(super) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    runtime::blocking(work).await.map_err(|source| Error::Thread { what: "snapshot", source })
 }

@@ -369,7 +369,8 @@ impl Cut {
             all_mailboxes.insert(shard, mailboxes);
             all_files.push(files);
         }
-        let mismatches = local::run_blocking(move || causality::find_mismatches(&all_mailboxes)).await?;
+        let mismatches = runtime::blocking(move || causality::find_mismatches(&all_mailboxes)).await;
+        let mismatches = mismatches.map_err(|source| Error::Thread { what: "snapshot", source })?;
         Ok(mismatches
             .first()
             .map_or(Ok(all_files), |mismatch| Err(Retry { why: mismatch.to_string(), is_split: false })))

@@ -107,11 +107,12 @@ impl Uploader {
             return Some(verdict.clone());
         }
         let turn = self.verifying.clone().try_acquire_owned().ok()?;
+        let shard = segment.info().span.shard;
         let verify = move || {
             let _turn = turn;
-            segment.verify().map_err(|damage| RequestError::new(Code::Damaged, damage.to_string()))
+            Ok(segment.verify().map_err(|damage| RequestError::new(Code::Damaged, damage.to_string())))
         };
-        let verdict = async { local::run_blocking(verify).await? }.boxed().shared();
+        let verdict = async move { runtime::run_blocking(shard, verify).await? }.boxed().shared();
         Some(latest.insert((position, verdict)).1.clone())
     }
 }

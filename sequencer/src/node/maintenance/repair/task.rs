@@ -19,7 +19,7 @@ use super::fetch::SegmentDownloader;
 use super::plan::{Replacement, find_replacement};
 use super::{count_repair, start};
 use crate::node::maintenance::peers::MaintenancePeers;
-use crate::runtime::{self, Instant, Task};
+use crate::runtime::{self, DoublingDelay, Instant, Task};
 use crate::shard::core::ShardCore;
 use crate::shard::repair::{FailedRepair, RepairError, ReplicaRepairState, quarantined_segments};
 use crate::shard::sealing::{CompactionPause, publish_repaired_segment};
@@ -72,18 +72,18 @@ struct RepairTask {
 }
 
 /// The schedule for retrying a failed repair.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Backoff {
-    delay: Duration,
+    delay: DoublingDelay,
     until: Instant,
 }
 
 impl Backoff {
     fn after(before: Option<Backoff>, cause: &RepairError) -> Backoff {
         let is_lasting = matches!(cause, RepairError::NoIntactCopy | RepairError::Local(_));
-        let delay_max = if is_lasting { RETRY_DELAY_MAX } else { WAITING_DELAY_MAX };
-        let delay = before.map_or(RETRY_DELAY_INITIAL, |before| (before.delay * 2).min(delay_max));
-        Backoff { delay, until: Instant::runtime_now() + delay }
+        let mut delay = before.map_or(DoublingDelay::new(RETRY_DELAY_INITIAL, RETRY_DELAY_MAX), |before| before.delay);
+        let wait = if is_lasting { delay.advance() } else { delay.advance_at_most(WAITING_DELAY_MAX) };
+        Backoff { delay, until: Instant::runtime_now() + wait }
     }
 }
 
@@ -108,7 +108,7 @@ impl RepairTask {
             };
             if let Err(failed) = self.repair(&segment).await {
                 let path = segment.path().to_owned();
-                backoffs.insert(path.clone(), Backoff::after(backoffs.get(&path).copied(), &failed.cause));
+                backoffs.insert(path.clone(), Backoff::after(backoffs.get(&path).cloned(), &failed.cause));
                 self.report_failure(path, failed);
             }
         }

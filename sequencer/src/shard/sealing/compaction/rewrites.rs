@@ -17,7 +17,7 @@ use crate::shard::Shard;
 use crate::shard::core::ShardCore;
 use crate::shard::sealing::erasure;
 use crate::state::Layout;
-use crate::{Command, Error, Result, runtime};
+use crate::{Command, Result, runtime};
 
 /// Maximum number of segment rewrites proposed in one batch. Each batch is followed by a single `Seal` command.
 const REWRITES_PER_BATCH_MAX: usize = 64;
@@ -77,8 +77,7 @@ impl RewriteScheduler {
 /// thread.
 pub(in crate::shard::sealing) async fn find_pending_drops(shard: &Shard) -> Result<Vec<SegmentAwaitingRewrite>> {
     let core = shard.core.clone();
-    let looked = runtime::blocking(move || find_droppable_data_blocking(&core));
-    looked.await.map_err(|_| Error::Raft { shard: shard.id(), what: "the node is stopping".to_string() })?
+    runtime::run_blocking(shard.id(), move || find_droppable_data_blocking(&core)).await
 }
 
 /// Finds the data that compaction can drop. Unlike [`find_pending_drops`], it blocks the calling thread.
