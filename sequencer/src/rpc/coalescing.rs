@@ -19,6 +19,8 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::oneshot;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
+use crate::runtime;
+
 /// Maximum bytes combined into one socket write: enough for a few full log entries. A larger buffer would not further
 /// reduce the system call overhead.
 const COALESCED_BYTES_MAX: usize = 256 << 10;
@@ -48,7 +50,7 @@ impl CoalescingSocket {
         let info = socket.connect_info();
         let ((read, leaving), (write, written)) = (socket.into_split(), tokio::io::duplex(COALESCED_BYTES_MAX));
         let (there, gone) = oneshot::channel();
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             tokio::select! {
                 // A failure is ignored here, because the next write to the socket reports it.
                 _ = write_coalesced(written, leaving) => {}

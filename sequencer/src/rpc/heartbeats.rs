@@ -26,6 +26,7 @@ use super::{HEARTBEATS_PATH, RECONNECT_DELAY};
 use crate::raft::transport::{Replica, RpcError, RpcFuture, unreachable};
 use crate::raft::types::{StreamAppendResult, TypeConfig};
 use crate::rpc::codec::raft::{Append, Heartbeat, HeartbeatResponse, decode_heartbeat_responses, encode_heartbeats};
+use crate::runtime;
 
 /// Heartbeats queued within this interval are sent in one batch. The Raft ticker issues the heartbeats of all of a
 /// node's shards in less time.
@@ -75,7 +76,7 @@ impl HeartbeatSender {
 
     fn ensure_task_started(&self) {
         if !std::mem::replace(&mut *self.is_running.lock(), true) {
-            tokio::spawn(send_heartbeats(self.line.clone(), self.waiting.clone()));
+            runtime::spawn(send_heartbeats(self.line.clone(), self.waiting.clone()));
         }
     }
 }

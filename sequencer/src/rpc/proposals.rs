@@ -66,7 +66,7 @@ impl ProposalSender {
         let mut queue = self.queue.lock();
         let opened = queue.get_or_insert_with(|| {
             let (sender, receiver) = mpsc::channel(QUEUED_PROPOSALS_MAX);
-            tokio::spawn(run_sender(self.line.clone(), receiver));
+            runtime::spawn(run_sender(self.line.clone(), receiver));
             sender
         });
         opened.clone()

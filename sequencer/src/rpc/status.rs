@@ -21,6 +21,7 @@ use super::reachability::Reachability;
 use super::tls::server_name;
 use super::{HELLO_PATH, Replicas, STATUS_PATH};
 use crate::rpc::codec::peers::{decode_node_status, encode_peer_list};
+use crate::runtime;
 use crate::{Error, Result};
 
 /// Interval between status exchanges with the peers. A change to the peer list triggers an exchange at once.
@@ -81,7 +82,7 @@ impl RpcClient {
     /// peers. While the peers cannot call this node, its `replicas` avoid leadership.
     pub(crate) fn start_peer_status_exchange(self: &Arc<Self>, replicas: Replicas) {
         let (client, mut lists) = (Arc::downgrade(self), self.us.peers().subscribe());
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             let mut reachability = Reachability::default();
             while let Some(client) = client.upgrade().filter(|client| !client.us.has_stopped()) {
                 let answers = (client.exchange_status_with_all_peers().await, client.us.other_nodes().count());

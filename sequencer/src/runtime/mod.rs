@@ -3,6 +3,7 @@
 //! | file | provides |
 //! |---|---|
 //! | `task` | task handles and their results |
+//! | `blocking_work` | work off the async workers |
 //! | `time` | instants, sleeps and timeouts |
 //! | `delay` | a delay that doubles between attempts |
 //! | `rng` | random numbers |
@@ -15,6 +16,7 @@
 //! on one thread, deterministically from a seed. The runtime is chosen whenever a task, sleep or random number
 //! generator is created: inside [`Simulation::run`] it is the simulation, elsewhere tokio.
 
+mod blocking_work;
 mod cpu;
 mod delay;
 mod read_threads;
@@ -29,10 +31,11 @@ use std::io;
 use std::task::Poll;
 use std::time::Duration;
 
-use logstore::id::ShardId;
+use futures::FutureExt;
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 
+pub(crate) use blocking_work::{blocking, blocking_unboxed, drop_in_background, node_stopping_error, run_blocking};
 pub(crate) use cpu::CpuTimeCounter;
 pub use delay::DoublingDelay;
 pub(crate) use read_threads::ReadThreads;
@@ -134,8 +137,17 @@ pub(crate) fn can_spawn() -> bool {
     !simulation::in_simulation() && tokio::runtime::Handle::try_current().is_ok()
 }
 
-/// Starts a task.
+/// Starts a task. The future is boxed, so that tokio's task code is compiled once for each output type.
 pub(crate) fn spawn<F>(task: F) -> Task<F::Output>
+where
+    F: Future + Send + 'static,
+    F::Output: Send + 'static,
+{
+    spawn_unboxed(task.boxed())
+}
+
+/// Like [`spawn`] without its allocation, for a task that a message may need.
+pub(crate) fn spawn_unboxed<F>(task: F) -> Task<F::Output>
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
@@ -176,37 +188,6 @@ pub(crate) fn time_until_next_tick(every: Duration) -> Duration {
 /// Runs `future` for at most `limit`; `None` if it was not done by then.
 pub(crate) async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
     time::Timeout::new(Instant::runtime_now() + limit, future).await.ok()
-}
-
-/// Runs blocking work off the async workers. In a simulation it runs in one step after a random delay.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    if simulation::in_simulation() {
-        sleep(simulation::random_work_duration()).await;
-        return Ok(work());
-    }
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
-}
-
-/// Runs `work`, which reads or writes the files of `shard`, like [`blocking`].
-pub(crate) async fn run_blocking<T: Send + 'static>(
-    shard: ShardId,
-    work: impl FnOnce() -> crate::Result<T> + Send + 'static,
-) -> crate::Result<T> {
-    blocking(work).await.map_err(|_| node_stopping_error(shard))?
-}
-
-/// The error for work on `shard` that was abandoned because the node stops.
-pub(crate) fn node_stopping_error(shard: ShardId) -> crate::Error {
-    crate::Error::Raft { shard, what: "the node is stopping".to_string() }
-}
-
-/// Drops an expensive value on a blocking thread, if there is a tokio runtime.
-pub(crate) fn drop_in_background<T: Send + 'static>(rest: Option<T>) {
-    if let Some(rest) = rest
-        && let Ok(threads) = tokio::runtime::Handle::try_current()
-    {
-        drop(threads.spawn_blocking(move || drop(rest)));
-    }
 }
 
 #[cfg(test)]

@@ -142,12 +142,12 @@ impl ShardCore {
     /// Starts every pending read of state rows from disk that is ready to run.
     fn spawn_loads(self: &Arc<Self>) {
         while let Some(job) = self.prefetcher().next_load() {
-            runtime::spawn(self.clone().run_load(job));
+            runtime::spawn_unboxed(self.clone().run_load(job));
         }
     }
 
     async fn run_load(self: Arc<Self>, job: LoadJob) {
-        let read = runtime::blocking(move || (job.run(), job)).await;
+        let read = runtime::blocking_unboxed(move || (job.run(), job)).await;
         match read {
             Ok((Ok(loaded), _)) => {
                 self.with_state(|state| self.prefetcher().stage.lock().prefetch.complete(loaded, state));

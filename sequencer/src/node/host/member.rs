@@ -162,7 +162,7 @@ async fn connect_and_open(
     let answering = RpcServer::start(listener, us.clone(), replicas, questions.clone(), places, clock.clone());
     tonic.check_accepted_by_peers().await?;
     tonic.check_tls_after_move(&seeds).await?;
-    tokio::spawn(crate::rpc::seeds::announce_at_seeds(us.clone(), seeds));
+    runtime::spawn(crate::rpc::seeds::announce_at_seeds(us.clone(), seeds));
     tonic.start_peer_status_exchange(others.replicas.clone());
     let identity =
         MemberIdentity { cluster, replica: replica?, level, peers, new_address, common, zone, founding, rebuild_after };

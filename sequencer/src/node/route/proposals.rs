@@ -128,7 +128,7 @@ impl RemoteProposer {
         if is_running {
             self.submitted.notify_one();
         } else {
-            runtime::spawn(self.clone().run(transport.clone()));
+            runtime::spawn_unboxed(self.clone().run(transport.clone()));
         }
     }
 

@@ -19,6 +19,7 @@ use crate::rpc::appends::{APPENDS_IN_FLIGHT_MAX, InFlightWindow};
 use crate::rpc::client::LazyChannel;
 use crate::rpc::codec::raft::AppendResult;
 use crate::rpc::codec::replication::{SessionId, SessionRequest, SessionResponse, decode_message};
+use crate::runtime;
 
 /// Maximum sessions that wait for the stream to start reading their requests. A node has fewer shards.
 const NEW_SESSIONS_MAX: usize = 8192;
@@ -76,7 +77,7 @@ impl ReplicationSender {
 fn open_stream(line: LazyChannel) -> OpeningStream {
     let (stream, requests, reader) = ReplicationStream::new();
     let (report, opened) = oneshot::channel();
-    tokio::spawn(async move {
+    runtime::spawn(async move {
         match line.stream(REPLICATION_PATH, requests).await {
             Ok(responses) => {
                 let _ = report.send(Ok(()));

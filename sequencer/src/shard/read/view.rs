@@ -82,7 +82,7 @@ impl ShardCore {
     async fn load_missing_rows(&self, mut brought: Brought, missing: Missing) -> Result<Brought> {
         metrics::counter!("skein_state_looks_below_memory_total").increment(1);
         let (shard, source) = (self.shard(), self.prefetcher().source().clone());
-        let read = runtime::blocking(move || brought.bring(missing, &*source).map(|()| brought)).await;
+        let read = runtime::blocking_unboxed(move || brought.bring(missing, &*source).map(|()| brought)).await;
         read.and_then(|read| read).map_err(|source| Error::SealedState { shard, source })
     }
 }
