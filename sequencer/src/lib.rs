@@ -87,6 +87,7 @@ mod shard;
 mod shard_scale;
 #[cfg(test)]
 mod sim;
+mod sort;
 pub mod store;
 mod tail;
 

@@ -10,6 +10,7 @@ use super::ClusterNode;
 use crate::Level;
 use crate::cluster::FoundingPlacement;
 use crate::cluster::join::JoinRequest;
+use crate::sort::cold_sort_by_key;
 
 /// A cluster's initial node list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +75,7 @@ impl Register {
             None => {
                 let node = self.find_unassigned_id(may_be)?;
                 self.nodes.push(ClusterNode { node, address: who.address.clone(), key: who.key });
-                self.nodes.sort_by_key(|one| one.node);
+                cold_sort_by_key(&mut self.nodes, |one| one.node);
             }
         }
         Ok(true)

@@ -12,6 +12,7 @@ use futures::future::join_all;
 
 use super::client::LazyChannel;
 use super::{ClusterIdentity, HELLO_PATH};
+use crate::sort::cold_sort_by_key;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,7 +34,7 @@ pub(crate) async fn announce_at_seeds(us: Arc<ClusterIdentity>, seeds: Vec<Strin
 /// Calls `seed` as each peer in turn, starting with the one that was last known to be there, until one accepts.
 async fn announce_at(us: &Arc<ClusterIdentity>, seed: &str) {
     let mut peers: Vec<_> = us.other_nodes().collect();
-    peers.sort_by_key(|peer| peer.address != seed);
+    cold_sort_by_key(&mut peers, |peer| peer.address != seed);
     for peer in peers {
         let Ok(channel) = LazyChannel::for_peer(us, peer.node, seed) else { return };
         let answer = tokio::time::timeout(CALL_TIMEOUT, channel.call(HELLO_PATH, Bytes::new())).await;

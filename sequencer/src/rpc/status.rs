@@ -22,6 +22,7 @@ use super::tls::server_name;
 use super::{HELLO_PATH, Replicas, STATUS_PATH};
 use crate::rpc::codec::peers::{decode_node_status, encode_peer_list};
 use crate::runtime;
+use crate::sort::cold_sort_by_key;
 use crate::{Error, Result};
 
 /// Interval between status exchanges with the peers. A change to the peer list triggers an exchange at once.
@@ -70,7 +71,7 @@ impl RpcClient {
     /// Returns an error if the process at `address` fails the TLS handshake under the name of every member.
     async fn tls_mismatch_at(&self, address: &str) -> Option<Error> {
         let (mut members, mut mismatch) = (self.us.nodes(), None);
-        members.sort_by_key(|member| (member.node == self.us.node(), member.address != address));
+        cold_sort_by_key(&mut members, |member| (member.node == self.us.node(), member.address != address));
         for member in members {
             let why = diagnose_refusal(address, server_name(member.node), self.us.tls()).await?;
             mismatch.get_or_insert(Error::NotOneOfThem { node: member.node, what: format!("at {address}, {why}") });

@@ -20,6 +20,7 @@ use crate::shard::core::{CoreOptions, ShardCore};
 use crate::shard::proposer::Proposer;
 use crate::shard::sealing::{CompactionPolicy, SalvagedShard};
 use crate::shard::{Shard, sealing};
+use crate::sort::cold_sort_by_key;
 use crate::store::SealedRows;
 use crate::store::staging::{SEGMENTS_DIR, Staging};
 use crate::{Error, Result, ShardScale, SystemClock, runtime};
@@ -48,7 +49,7 @@ pub(crate) async fn open(options: SequencerOptions, journal: Journal, damage: Jo
     for id in plan.shards().filter(|id| !known.contains(id)).collect::<BTreeSet<_>>() {
         shards.push(opening.open_shard(id).await?);
     }
-    shards.sort_by_key(|shard| shard.id());
+    cold_sort_by_key(&mut shards, |shard| shard.id());
     let shards: Vec<_> = shards.into_iter().map(Arc::new).collect();
     let found = opening.damage.found.iter().map(ToString::to_string).collect();
     Sequencer::in_recovery_mode(opening.options.node, shards, &plan, found)

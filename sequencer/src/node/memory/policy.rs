@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::growth::RecentMemoryGrowth;
 use super::rate::{Expiries, RecentRates, steady_rate};
 use super::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
+use crate::sort::cold_sort_by_key;
 
 /// Time between measurements of memory use.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
@@ -259,7 +260,7 @@ fn select_shards_to_seal(shards: &[ShardLoad], target: u64) -> Vec<usize> {
     if total <= target {
         return Vec::new();
     }
-    open.sort_by_key(|at| Reverse(shards[*at].unsealed_bytes));
+    cold_sort_by_key(&mut open, |at| Reverse(shards[*at].unsealed_bytes));
     let mut left = total;
     let chosen = open.into_iter().take_while(|at| {
         let is_needed = left > target / 4 * 3;

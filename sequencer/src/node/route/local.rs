@@ -17,6 +17,7 @@ use super::ShardRouter;
 use crate::node::Sequencer;
 use crate::runtime::{self, Task};
 use crate::shard::Shard;
+use crate::sort::cold_sort_by_key;
 
 type StartTask = dyn Fn(Arc<Shard>) -> BoxFuture<'static, ()> + Send + Sync;
 
@@ -47,7 +48,7 @@ struct RunningTask {
 impl LocalReplicas {
     pub(super) fn new(replicas: &[Arc<Shard>]) -> Arc<LocalReplicas> {
         let mut list = replicas.to_vec();
-        list.sort_by_key(|shard| shard.id());
+        cold_sort_by_key(&mut list, |shard| shard.id());
         let list = watch::Sender::new(Arc::from(list));
         Arc::new(LocalReplicas { list, changed: Notify::new(), is_closed: AtomicBool::new(false) })
     }

@@ -17,6 +17,8 @@
 
 use logstore::id::LogIndex;
 
+use crate::sort::cold_sort_by_key;
+
 /// A position in each of the old logs.
 pub(super) type Cut = Vec<LogIndex>;
 
@@ -37,7 +39,7 @@ struct Part {
 impl Interleaving {
     pub fn new<'a>(ends: &Cut, window: &Cut, followers: impl Iterator<Item = &'a Cut>) -> Interleaving {
         let mut cuts: Vec<Cut> = followers.cloned().chain([window.clone(), ends.clone()]).collect();
-        cuts.sort_by_key(|cut| {
+        cold_sort_by_key(&mut cuts, |cut| {
             let is_inside_window = cut.iter().zip(window).all(|(position, start)| position >= start);
             (is_inside_window, cut.iter().map(|position| position.0).sum::<u64>())
         });

@@ -36,6 +36,7 @@ use self::writer::ShardWriter;
 use super::erasure::{Erased, Eraser};
 use crate::row::ShardTable;
 use crate::shard::ReplayedShard;
+use crate::sort::cold_sort_by_key;
 use crate::state::{Begun, InboxRow, OutboxRow, OwnRow, Unfinished};
 use crate::{Command, Effect, Error, Result};
 
@@ -73,7 +74,7 @@ impl Resharding {
     /// Checks that the snapshot `sets` can become the live shards of `table`. Writes nothing.
     pub fn plan(sets: &[Arc<SegmentSet>], table: ShardTable) -> std::result::Result<Resharding, PlanError> {
         let mut sources = sets.iter().map(Source::read).collect::<Result<Vec<_>>>()?;
-        sources.sort_by_key(|source| *source.buckets.start());
+        cold_sort_by_key(&mut sources, |source| *source.buckets.start());
         let covered = sources.iter().try_fold(0, |next, Source { buckets, .. }| {
             (usize::from(buckets.start().0) == next).then_some(usize::from(buckets.end().0) + 1)
         });
@@ -138,7 +139,7 @@ impl Resharding {
 fn unfinished_tasks(sources: &[Source], buckets: &RangeInclusive<Bucket>) -> Option<Unfinished> {
     let all = sources.iter().flat_map(|source| source.row.own.unfinished.list());
     let mut tasks: Vec<Begun> = all.filter(|task| buckets.contains(&task.of.bucket())).copied().collect();
-    tasks.sort_by_key(|task| task.of);
+    cold_sort_by_key(&mut tasks, |task| task.of);
     Unfinished::of(tasks)
 }
 

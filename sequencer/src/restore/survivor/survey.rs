@@ -14,6 +14,7 @@ use logstore::id::{LogId, LogIndex, NodeId, ReplicaId, ShardId, Term, TimeMs};
 
 use super::step::{failure, list_items};
 use crate::codec::layout;
+use crate::sort::cold_sort_by_key;
 use crate::{Error, Result, ShardTable};
 
 /// The contents of one data directory.
@@ -91,7 +92,7 @@ impl<'a> Remains<'a> {
             let preference = (Some(*node) == favourite, one.voting_nodes().contains(node));
             std::cmp::Reverse((one.corruption.is_none(), one.log_order(), preference))
         };
-        replicas.values_mut().for_each(|of_shard| of_shard.sort_by_key(rank));
+        replicas.values_mut().for_each(|of_shard| cold_sort_by_key(of_shard, rank));
         let newest = || replicas.values().map(|of_shard| of_shard[0]);
         let Some((node, longest)) = newest().max_by_key(|(_, one)| one.table.epoch()) else {
             return Err(corruption(surveys, |_| true).unwrap_or(Error::NothingSound));

@@ -15,6 +15,7 @@ use super::messages::{AttemptId, Description, SNAPSHOT_QUERY, Step, encode_reque
 use super::pins::PIN_LEASE;
 use super::upload::{UploadPart, Uploaded};
 use crate::node::ShardHandle;
+use crate::sort::cold_sort_by_key;
 use crate::{Error, Result, runtime};
 
 /// A pin survives several lost renewals.
@@ -58,7 +59,7 @@ impl Attempt {
     /// Returns the first replica of a shard that catches up with the leader. The leader itself is tried first.
     pub(super) async fn choose_replica(self: &Arc<Self>, handle: &Arc<ShardHandle>) -> Result<RemoteReplica> {
         let (shard, leader, mut nodes) = (handle.id(), handle.leader(), handle.nodes().to_vec());
-        nodes.sort_by_key(|node| Some(*node) != leader);
+        cold_sort_by_key(&mut nodes, |node| Some(*node) != leader);
         let _permit = self.requests.acquire().await;
         let mut failure = Error::NoSuchShard(shard);
         for node in nodes {
