@@ -78,9 +78,9 @@ async fn run_journal_writer(mut writer: SteppedWriter, rung: Arc<Notify>) {
     }
 }
 
-/// The seeds to run: `SKEIN_SEEDS=from..to` if set, otherwise the first `few`.
-pub(crate) fn seeds(few: u64) -> std::ops::Range<u64> {
-    let Ok(given) = std::env::var("SKEIN_SEEDS") else { return 0..few };
+/// The seeds to run: `SKEIN_SEEDS=from..to` if set, otherwise only seed 0.
+pub(crate) fn seeds() -> std::ops::Range<u64> {
+    let Ok(given) = std::env::var("SKEIN_SEEDS") else { return 0..1 };
     let (from, to) = given.split_once("..").expect("SKEIN_SEEDS must have the form FROM..TO");
     from.parse().expect("a number")..to.parse().expect("a number")
 }

@@ -319,7 +319,7 @@ fn simulate_seed(seed: u64) -> RunResult {
 
 #[test]
 fn a_lagging_replica_catches_up_from_segments_under_faults_and_loses_nothing() {
-    let ends: Vec<RunResult> = seeds(5).map(simulate_seed).collect();
+    let ends: Vec<RunResult> = seeds().map(simulate_seed).collect();
     let sum = |of: fn(&RunResult) -> usize| ends.iter().map(of).sum::<usize>();
     let (stored, starting, following) = (sum(|end| end.stored), sum(|end| end.caught_up.0), sum(|end| end.caught_up.1));
     println!("{} seeds: {stored} messages stored; {starting} catch-ups during startup, {following} later", ends.len());

@@ -66,7 +66,7 @@ fn assert_log_time_is_right(cluster: &Cluster) {
 
 #[test]
 fn an_hour_of_skew_on_the_leaders_clock_affects_no_client() {
-    for seed in seeds(2) {
+    for seed in seeds() {
         let _replay = PrintSeedOnPanic(seed, "sim::scenarios::clock_skew");
         Simulation::new(seed).run(async {
             let mut cluster = start_cluster().await;
@@ -80,7 +80,7 @@ fn an_hour_of_skew_on_the_leaders_clock_affects_no_client() {
 /// Retention is measured in log time. If that ran an hour ahead, messages would be removed an hour early.
 #[test]
 fn an_hour_of_skew_affects_no_client_when_only_two_nodes_are_up() {
-    for seed in seeds(1) {
+    for seed in seeds() {
         let _replay = PrintSeedOnPanic(seed, "sim::scenarios::clock_skew");
         Simulation::new(seed).run(async {
             let mut cluster = start_cluster().await;

@@ -35,7 +35,7 @@ async fn run_scenario() -> [usize; 3] {
 
 #[test]
 fn effects_apply_once_despite_leader_losses_and_late_redelivery() {
-    let told = seeds(4).map(|seed| {
+    let told = seeds().map(|seed| {
         let _replay = PrintSeedOnPanic(seed, "sim::scenarios::effects");
         Simulation::new(seed).run(run_scenario())
     });

@@ -67,12 +67,12 @@ async fn make_overlapping_changes(faults: Faults) -> RunTotals {
 }
 
 /// Runs `scenario` for each seed. `test` is the name of the calling test.
-pub(super) fn for_seeds<F: Future>(few: u64, test: &'static str, scenario: impl Fn() -> F) -> Vec<F::Output> {
+pub(super) fn for_seeds<F: Future>(test: &'static str, scenario: impl Fn() -> F) -> Vec<F::Output> {
     let run = |seed| {
         let _replay = PrintSeedOnPanic(seed, test);
         Simulation::new(seed).run(scenario())
     };
-    seeds(few).map(run).collect()
+    seeds().map(run).collect()
 }
 
 fn assert_was_disturbed(runs: &[RunTotals]) {
@@ -82,23 +82,23 @@ fn assert_was_disturbed(runs: &[RunTotals]) {
 
 #[test]
 fn every_change_survives_a_kill_at_each_step() {
-    assert_was_disturbed(&for_seeds(1, "every_change_survives_a_kill", || make_every_change(Faults::KillAtEachStep)));
+    assert_was_disturbed(&for_seeds("every_change_survives_a_kill", || make_every_change(Faults::KillAtEachStep)));
 }
 
 #[test]
 fn every_change_survives_mixed_faults() {
-    assert_was_disturbed(&for_seeds(1, "every_change_survives_mixed", || make_every_change(Faults::Mixed)));
+    assert_was_disturbed(&for_seeds("every_change_survives_mixed", || make_every_change(Faults::Mixed)));
 }
 
 #[test]
 fn overlapping_changes_survive_faults() {
     let any_faults = || if Simulation::draw().is_multiple_of(2) { Faults::KillAtEachStep } else { Faults::Mixed };
-    for_seeds(1, "overlapping_changes_survive", || async { make_overlapping_changes(any_faults()).await });
+    for_seeds("overlapping_changes_survive", || async { make_overlapping_changes(any_faults()).await });
 }
 
 #[test]
 fn a_joining_node_writes_the_segments_of_one_shard_while_it_waits_for_another() {
-    for_seeds(1, "a_joining_node_writes_the_segments", || async {
+    for_seeds("a_joining_node_writes_the_segments", || async {
         let mut operator = Operator::start(3, 0, Faults::None).await;
         // The node needs the cluster map before it opens any data shard.
         let meta_leader = operator.leader_of(ShardId::META);
@@ -126,7 +126,7 @@ fn a_joining_node_writes_the_segments_of_one_shard_while_it_waits_for_another() 
 
 #[test]
 fn a_cancelled_removal_is_rolled_back_despite_a_kill_at_each_step() {
-    for_seeds(1, "a_cancelled_removal_is_rolled_back", || async {
+    for_seeds("a_cancelled_removal_is_rolled_back", || async {
         let mut operator = Operator::start(3, 1, Faults::None).await;
         keep_clients_on(&mut operator, 3).await;
         operator.begin_removal(3).await;
@@ -139,7 +139,7 @@ fn a_cancelled_removal_is_rolled_back_despite_a_kill_at_each_step() {
 
 #[test]
 fn the_sole_founder_of_a_grown_cluster_founds_nothing_after_losing_its_journal() {
-    for_seeds(1, "the_sole_founder_of_a_grown_cluster", || async {
+    for_seeds("the_sole_founder_of_a_grown_cluster", || async {
         let (mut operator, founder) = (Operator::start(1, 1, Faults::None).await, NodeId(1));
         operator.add(2).await;
         operator.add(3).await;
@@ -163,7 +163,7 @@ fn the_sole_founder_of_a_grown_cluster_founds_nothing_after_losing_its_journal()
 
 #[test]
 fn the_only_node_can_be_replaced() {
-    for_seeds(1, "the_only_node_can_be_replaced", || async {
+    for_seeds("the_only_node_can_be_replaced", || async {
         let mut operator = Operator::start(1, 1, Faults::KillAtEachStep).await;
         operator.begin_replacement(1).await;
         operator.cluster.start_empty_machine(NodeId(2));
@@ -174,7 +174,7 @@ fn the_only_node_can_be_replaced() {
 
 #[test]
 fn a_drained_node_leads_nothing_and_keeps_its_vote_across_a_restart() {
-    for_seeds(1, "a_drained_node_leads_nothing", || async {
+    for_seeds("a_drained_node_leads_nothing", || async {
         let mut operator = Operator::start(3, 1, Faults::None).await;
         operator.drain(1).await;
         operator.cluster.power_off(NodeId(1));
@@ -193,7 +193,7 @@ fn a_drained_node_leads_nothing_and_keeps_its_vote_across_a_restart() {
 
 #[test]
 fn sends_elections_and_restarts_need_no_quorum_of_the_meta_shard() {
-    for_seeds(1, "need_no_quorum_of_the_meta_shard", || async {
+    for_seeds("need_no_quorum_of_the_meta_shard", || async {
         let mut operator = Operator::start(7, 1, Faults::None).await;
         // Nodes 1 to 5 are the voters of the meta shard. The data shards keep four of their seven voters.
         (1..=7).for_each(|node| operator.cluster.power_off(NodeId(node)));
@@ -214,7 +214,7 @@ fn sends_elections_and_restarts_need_no_quorum_of_the_meta_shard() {
 
 #[test]
 fn a_leader_that_was_paused_cannot_carry_out_a_cancelled_plan() {
-    for_seeds(1, "a_leader_that_was_paused", || async {
+    for_seeds("a_leader_that_was_paused", || async {
         let mut operator = Operator::start(5, 1, Faults::None).await;
         keep_clients_on(&mut operator, 5).await;
         let leader = operator.leader_of(ShardId(0)).unwrap();
@@ -240,7 +240,7 @@ fn a_leader_that_was_paused_cannot_carry_out_a_cancelled_plan() {
 
 #[test]
 fn a_node_that_is_removed_while_it_is_away_serves_no_fresh_read_and_leaves_when_it_returns() {
-    for_seeds(1, "removed_while_it_is_away", || async {
+    for_seeds("removed_while_it_is_away", || async {
         let mut operator = Operator::start(5, 0, Faults::None).await;
         let partitioned = operator.cluster.open.get(NodeId(4)).unwrap();
         isolate(&operator.cluster, NodeId(4));
@@ -261,7 +261,7 @@ fn a_node_that_is_removed_while_it_is_away_serves_no_fresh_read_and_leaves_when_
 
 #[test]
 fn a_removal_that_would_lose_the_quorum_is_refused_and_changes_nothing() {
-    for_seeds(1, "a_removal_that_would_lose_the_quorum", || async {
+    for_seeds("a_removal_that_would_lose_the_quorum", || async {
         let mut operator = Operator::start(3, 0, Faults::None).await;
         let before = operator.cluster.newest_map();
         operator.cluster.power_off(NodeId(3));
@@ -276,7 +276,7 @@ fn a_removal_that_would_lose_the_quorum_is_refused_and_changes_nothing() {
 
 #[test]
 fn a_node_with_a_full_disk_is_refused_as_a_replacement() {
-    for_seeds(1, "a_node_with_a_full_disk", || async {
+    for_seeds("a_node_with_a_full_disk", || async {
         let (mut operator, full) = (Operator::start(3, 0, Faults::None).await, NodeId(3));
         operator.wait_until_all_have_the_map().await;
         operator.cluster.disk(full).fail_under("segments/", Operation::Create, ErrorKind::StorageFull);
@@ -293,7 +293,7 @@ fn a_node_with_a_full_disk_is_refused_as_a_replacement() {
 
 #[test]
 fn an_erasure_seals_the_meta_shard_and_its_map_is_then_read_from_segments() {
-    for_seeds(1, "an_erasure_seals_the_meta_shard", || async {
+    for_seeds("an_erasure_seals_the_meta_shard", || async {
         let mut operator = Operator::start(3, 1, Faults::None).await;
         let erase = Command::Erase { user: UserId(99) };
         let erased = execute_with_retries(&operator.cluster.open, |node| node.handles()[0].clone(), erase).await;

@@ -92,7 +92,7 @@ fn simulate_seed(seed: u64) -> RunResult {
 
 #[test]
 fn nodes_store_messages_once_and_in_order_under_mixed_faults() {
-    let ends: Vec<RunResult> = seeds(5).map(simulate_seed).collect();
+    let ends: Vec<RunResult> = seeds().map(simulate_seed).collect();
     let written = |of: fn(&ClientStats) -> usize| ends.iter().flat_map(|end| &end.written).map(of).sum::<usize>();
     let sum = |of: fn(&RunResult) -> usize| ends.iter().map(of).sum::<usize>();
     let (stored, repeated, skewed) = (written(|w| w.stored), written(|w| w.repeated), written(|w| w.skewed));

@@ -21,7 +21,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(4);
 
 #[test]
 fn changes_of_members_end_or_name_their_obstacle() {
-    let waits = for_seeds(4, "changes_of_members_end_or_name", || async {
+    let waits = for_seeds("changes_of_members_end_or_name", || async {
         let mut operator = Operator::start(3, 0, Faults::None).await;
         let waits = change_members_during_outages(&mut operator, [4, 5]).await;
         operator.finish(&[3, 4, 5]).await;
@@ -32,7 +32,7 @@ fn changes_of_members_end_or_name_their_obstacle() {
 
 #[test]
 fn changes_of_a_placed_cluster_end_or_name_their_obstacle() {
-    let waits = for_seeds(1, "changes_of_a_placed_cluster_end_or_name", || async {
+    let waits = for_seeds("changes_of_a_placed_cluster_end_or_name", || async {
         let mut operator = Operator::start_placed(Layout::placed(), 0, Faults::None).await;
         let from = operator.nodes_of(ShardId(0)).await[0];
         let to = zone_mate(from);

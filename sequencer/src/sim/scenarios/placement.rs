@@ -38,7 +38,7 @@ async fn move_a_shard_away_and_back(faults: Faults) -> RunTotals {
 
 #[test]
 fn moves_survive_a_kill_at_each_step() {
-    let runs = for_seeds(1, "moves_survive_a_kill", || move_a_shard_away_and_back(Faults::KillAtEachStep));
+    let runs = for_seeds("moves_survive_a_kill", || move_a_shard_away_and_back(Faults::KillAtEachStep));
     assert!(
         runs.iter().all(|run| run.messages > 200 && run.faults >= 8),
         "too little load or too few faults: {runs:?}"
@@ -47,7 +47,7 @@ fn moves_survive_a_kill_at_each_step() {
 
 #[test]
 fn moves_survive_mixed_faults() {
-    let runs = for_seeds(1, "moves_survive_mixed_faults", || move_a_shard_away_and_back(Faults::Mixed));
+    let runs = for_seeds("moves_survive_mixed_faults", || move_a_shard_away_and_back(Faults::Mixed));
     assert!(
         runs.iter().all(|run| run.messages > 200 && run.faults >= 4),
         "too little load or too few faults: {runs:?}"
@@ -56,7 +56,7 @@ fn moves_survive_mixed_faults() {
 
 #[test]
 fn every_shard_serves_while_a_zone_is_lost_in_the_middle_of_a_move() {
-    for_seeds(1, "every_shard_serves_while_a_zone_is_lost", || async {
+    for_seeds("every_shard_serves_while_a_zone_is_lost", || async {
         let layout = Layout::placed().rebuilding_after(SHORT_REBUILD_DELAY);
         let mut operator = Operator::start_placed(layout, 3, Faults::None).await;
         let from = operator.nodes_of(FIRST).await[0];
@@ -79,7 +79,7 @@ fn every_shard_serves_while_a_zone_is_lost_in_the_middle_of_a_move() {
 
 #[test]
 fn the_replicas_of_a_silent_node_are_rebuilt_and_it_deletes_them_when_it_returns() {
-    for_seeds(1, "the_replicas_of_a_silent_node", || async {
+    for_seeds("the_replicas_of_a_silent_node", || async {
         let layout = Layout::placed().rebuilding_after(SHORT_REBUILD_DELAY);
         let mut operator = Operator::start_placed(layout, 1, Faults::None).await;
         let silent = operator.nodes_of(FIRST).await[0];
@@ -104,7 +104,7 @@ fn the_replicas_of_a_silent_node_are_rebuilt_and_it_deletes_them_when_it_returns
 #[test]
 fn a_zone_whose_disks_are_all_lost_is_replaced_in_either_order() {
     for order in [[3, 6], [6, 3]] {
-        for_seeds(1, "a_zone_whose_disks_are_all_lost", move || async move {
+        for_seeds("a_zone_whose_disks_are_all_lost", move || async move {
             let mut operator = Operator::start_placed(Layout::placed(), 1, Faults::None).await;
             operator.wait_until_settled().await;
             order.iter().for_each(|node| operator.cluster.discard_machine(NodeId(*node)));
@@ -120,7 +120,7 @@ fn a_zone_whose_disks_are_all_lost_is_replaced_in_either_order() {
 
 #[test]
 fn a_node_that_loses_its_journal_gets_new_replicas() {
-    for_seeds(1, "a_node_that_loses_its_journal_gets", || async {
+    for_seeds("a_node_that_loses_its_journal_gets", || async {
         let mut operator = Operator::start_placed(Layout::placed(), 1, Faults::None).await;
         let from = operator.nodes_of(FIRST).await[0];
         let wiped = zone_mate(from);
@@ -134,7 +134,7 @@ fn a_node_that_loses_its_journal_gets_new_replicas() {
 
 #[test]
 fn two_founders_that_forget_the_moves_of_a_shard_do_not_found_it_again() {
-    for_seeds(1, "two_founders_that_forget", || async {
+    for_seeds("two_founders_that_forget", || async {
         let mut operator = Operator::start_placed(Layout::placed(), 1, Faults::None).await;
         let founders = operator.nodes_of(FIRST).await;
         for from in &founders {
@@ -153,7 +153,7 @@ fn two_founders_that_forget_the_moves_of_a_shard_do_not_found_it_again() {
 
 #[test]
 fn a_shard_restarts_without_a_quorum_of_the_meta_shard() {
-    for_seeds(1, "a_shard_restarts_without_a_quorum", || async {
+    for_seeds("a_shard_restarts_without_a_quorum", || async {
         let mut operator = Operator::start_placed(Layout::placed(), 0, Faults::None).await;
         let before = operator.nodes_of(FIRST).await;
         operator.move_replica(FIRST, before[0], zone_mate(before[0])).await;
@@ -179,7 +179,7 @@ fn a_shard_restarts_without_a_quorum_of_the_meta_shard() {
 
 #[test]
 fn a_replica_that_is_cut_off_while_it_is_replaced_serves_no_fresh_read() {
-    for_seeds(1, "a_replica_that_is_cut_off", || async {
+    for_seeds("a_replica_that_is_cut_off", || async {
         let layout = Layout::placed().rebuilding_after(SHORT_REBUILD_DELAY);
         let mut operator = Operator::start_placed(layout, 0, Faults::None).await;
         operator.wait_until_settled().await;
@@ -194,7 +194,7 @@ fn a_replica_that_is_cut_off_while_it_is_replaced_serves_no_fresh_read() {
 
 #[test]
 fn a_node_joins_takes_over_replicas_and_another_leaves() {
-    for_seeds(1, "a_node_joins_takes_over_replicas", || async {
+    for_seeds("a_node_joins_takes_over_replicas", || async {
         let mut operator = Operator::start_placed(Layout::placed(), 1, Faults::None).await;
         operator.faults = Faults::Mixed;
         operator.add(7).await;
@@ -210,7 +210,7 @@ fn a_node_joins_takes_over_replicas_and_another_leaves() {
 
 #[test]
 fn a_cluster_with_every_shard_on_five_nodes_drops_to_three_replicas() {
-    for_seeds(1, "drops_to_three_replicas", || async {
+    for_seeds("drops_to_three_replicas", || async {
         let mut operator = Operator::start(4, 2, Faults::None).await;
         operator.add(5).await;
         operator.change_placement(|node| async move { node.set_replica_count(3, false).await }).await.unwrap();

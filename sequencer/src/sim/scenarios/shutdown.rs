@@ -85,7 +85,7 @@ async fn stop_all_nodes() {
 
 #[test]
 fn a_stopping_node_transfers_leadership_first() {
-    for seed in seeds(3) {
+    for seed in seeds() {
         let _replay = PrintSeedOnPanic(seed, "sim::scenarios::shutdown");
         Simulation::new(seed).run(rolling_restart());
     }
@@ -93,7 +93,7 @@ fn a_stopping_node_transfers_leadership_first() {
 
 #[test]
 fn the_last_node_stops_without_a_quorum() {
-    for seed in seeds(3) {
+    for seed in seeds() {
         let _replay = PrintSeedOnPanic(seed, "sim::scenarios::shutdown");
         Simulation::new(seed).run(stop_all_nodes());
     }

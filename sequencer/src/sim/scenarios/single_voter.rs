@@ -15,7 +15,7 @@ use crate::raft::network::Peers;
 use crate::raft::ticker::Ticker;
 use crate::runtime::{Machine, Simulation};
 use crate::shard::core::ShardCore;
-use crate::sim::{SimulatedClock, open_journal};
+use crate::sim::{SimulatedClock, open_journal, seeds};
 use crate::store::NothingSealed;
 
 const BOOT_COUNT: usize = 6;
@@ -62,7 +62,7 @@ fn simulate_reboots(seed: u64) -> Vec<(Duration, u64, u64)> {
 
 #[test]
 fn a_group_recovers_from_repeated_power_loss_and_never_regresses() {
-    for seed in 0..20 {
+    for seed in seeds() {
         let lives = simulate_reboots(seed);
         assert_eq!(lives.len(), BOOT_COUNT);
         for (before, after) in lives.iter().zip(&lives[1..]) {

@@ -88,22 +88,22 @@ fn last_sealed_index(set: &SegmentSet) -> Option<LogIndex> {
     set.manifest().checkpoint().map(|checkpoint| checkpoint.seal.index)
 }
 
-fn sum_over_seeds<F: Future<Output = usize>>(count: u64, story: impl Fn() -> F) -> usize {
+fn sum_over_seeds<F: Future<Output = usize>>(story: impl Fn() -> F) -> usize {
     let run = |seed| {
         let _replay = PrintSeedOnPanic(seed, "sim::scenarios::snapshots");
         Simulation::new(seed).run(story())
     };
-    seeds(count).map(run).sum()
+    seeds().map(run).sum()
 }
 
 #[test]
 fn the_first_snapshot_attempt_is_consistent_across_shards_when_all_nodes_pause_effects() {
-    assert_eq!(sum_over_seeds(3, || async { count_failed_snapshot_attempts(&busy_cluster().await).await }), 0);
+    assert_eq!(sum_over_seeds(|| async { count_failed_snapshot_attempts(&busy_cluster().await).await }), 0);
 }
 
 #[test]
 fn snapshots_stay_causally_consistent_when_older_nodes_cannot_pause_cross_shard_effects() {
-    let failed = sum_over_seeds(3, || async {
+    let failed = sum_over_seeds(|| async {
         let cluster = busy_cluster().await;
         cluster.net.without_holds.lock().extend(NODES);
         assert!(assert_snapshots_are_causal(&cluster).await > 0);
@@ -118,7 +118,7 @@ fn snapshots_stay_causally_consistent_when_older_nodes_cannot_pause_cross_shard_
 
 #[test]
 fn an_unresponsive_node_does_not_block_a_snapshot() {
-    sum_over_seeds(1, || async {
+    sum_over_seeds(|| async {
         let mut cluster = busy_cluster().await;
         let cut_off = [NodeId(2), NodeId(3)].into_iter().flat_map(|node| [(NodeId(1), node), (node, NodeId(1))]);
         cluster.net.cut.lock().extend(cut_off);

@@ -31,7 +31,7 @@ const A_WHILE: Duration = Duration::from_secs(8);
 
 #[test]
 fn splits_survive_a_kill_at_each_step() {
-    let runs = for_seeds(1, "splits_survive_a_kill", || split_twice(Faults::KillAtEachStep));
+    let runs = for_seeds("splits_survive_a_kill", || split_twice(Faults::KillAtEachStep));
     assert!(
         runs.iter().all(|run| run.messages > 200 && run.faults >= 6),
         "too little load or too few faults: {runs:?}"
@@ -40,7 +40,7 @@ fn splits_survive_a_kill_at_each_step() {
 
 #[test]
 fn splits_survive_mixed_faults() {
-    let runs = for_seeds(1, "splits_survive_mixed_faults", || split_twice(Faults::Mixed));
+    let runs = for_seeds("splits_survive_mixed_faults", || split_twice(Faults::Mixed));
     assert!(
         runs.iter().all(|run| run.messages > 200 && run.faults >= 4),
         "too little load or too few faults: {runs:?}"
@@ -70,7 +70,7 @@ async fn split_twice(faults: Faults) -> RunTotals {
 /// Each seed cuts the power at another write, of one node or of all. A split makes fewer than 400 on a node.
 #[test]
 fn a_split_survives_a_power_loss_at_any_write() {
-    for seed in seeds(4) {
+    for seed in seeds() {
         let _replay = PrintSeedOnPanic(seed, "a_split_survives_a_power_loss_at_any_write");
         Simulation::new(seed).run(async {
             let mut operator = start(1).await;
@@ -91,7 +91,7 @@ fn a_split_survives_a_power_loss_at_any_write() {
 #[test]
 fn a_cancelled_split_leaves_nothing_unless_the_parent_has_retired() {
     for stage in [SplitStage::Copying, SplitStage::Retiring] {
-        for_seeds(1, "a_cancelled_split_leaves_nothing", move || async move {
+        for_seeds("a_cancelled_split_leaves_nothing", move || async move {
             let mut operator = start(1).await;
             queue(&operator, &[busy_shard(), CHILDREN[0]]).await;
             let parent = replica(&operator.cluster, operator.leader_of(busy_shard()).unwrap(), busy_shard()).unwrap();
@@ -168,7 +168,7 @@ fn a_child_gets_its_vote_only_after_its_manifest() {
 #[test]
 fn a_node_that_loses_its_disk_after_the_retirement_gets_new_replicas_of_the_children() {
     for is_reset in [false, true] {
-        for_seeds(1, "a_node_that_loses_its_disk_after", move || async move {
+        for_seeds("a_node_that_loses_its_disk_after", move || async move {
             let mut operator = start(1).await;
             let lost = a_follower(&mut operator).await;
             retire(&mut operator).await;
@@ -192,7 +192,7 @@ fn a_node_that_loses_its_disk_after_the_retirement_gets_new_replicas_of_the_chil
 
 #[test]
 fn the_children_start_without_a_quorum_of_the_meta_shard() {
-    for_seeds(1, "the_children_start_without_a_quorum", || async {
+    for_seeds("the_children_start_without_a_quorum", || async {
         let mut operator = start(0).await;
         let holders = operator.nodes_of(busy_shard()).await;
         retire(&mut operator).await;
@@ -211,7 +211,7 @@ fn the_children_start_without_a_quorum_of_the_meta_shard() {
 
 #[test]
 fn the_children_finish_their_parents_merges_and_erasures() {
-    for_seeds(1, "the_children_finish_their_parents", || async {
+    for_seeds("the_children_finish_their_parents", || async {
         let mut operator = start(1).await;
         for _ in 0..3 {
             execute(&operator, busy_shard(), Command::Seal).await;

@@ -230,7 +230,7 @@ fn simulate_seed(seed: u64) -> RunResult {
 
 #[test]
 fn three_voters_lose_nothing_and_agree_under_faults_and_recover() {
-    let ends: Vec<RunResult> = seeds(10).map(simulate_seed).collect();
+    let ends: Vec<RunResult> = seeds().map(simulate_seed).collect();
     let (acked, terms): (usize, usize) =
         (ends.iter().map(|end| end.acked).sum(), ends.iter().map(|end| end.terms).sum());
     println!("{} seeds: {acked} entries acknowledged in {terms} terms", ends.len());

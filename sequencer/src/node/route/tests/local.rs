@@ -21,7 +21,7 @@ impl Drop for Listed {
 
 #[test]
 fn a_replicas_task_runs_exactly_while_the_replica_serves() {
-    simulate(1, async |world| {
+    simulate(async |world| {
         let node = world.node(world.leader_first().await[1]);
         let running = Arc::new(Mutex::new(Vec::new()));
         let list = running.clone();
@@ -51,7 +51,7 @@ fn a_replicas_task_runs_exactly_while_the_replica_serves() {
 
 #[test]
 fn a_replica_that_starts_serving_is_not_read_until_it_has_what_the_node_wrote() {
-    simulate(1, async |world| {
+    simulate(async |world| {
         let nodes = world.leader_first().await;
         // The outsider borrows the replica of a node that is cut off, and therefore falls behind.
         let replica = world.node(nodes[1]).handle_of(group()).local();

@@ -41,9 +41,9 @@ struct World {
     router: Arc<ShardRouter>,
 }
 
-/// Runs `test` on a new cluster for each of `runs` seeds.
-fn simulate(runs: u64, test: impl AsyncFn(World)) {
-    for seed in seeds(runs) {
+/// Runs `test` on a new cluster for each seed.
+fn simulate(test: impl AsyncFn(World)) {
+    for seed in seeds() {
         let _replay = PrintSeedOnPanic(seed, "node::route");
         Simulation::new(seed).run(async { test(World::start().await).await });
     }

@@ -26,7 +26,7 @@ fn stored_seq(results: &ProposalResult) -> Option<SeqId> {
 
 #[test]
 fn ordered_sends_stay_in_order_while_they_are_redirected_to_the_leader() {
-    simulate(4, async |world| {
+    simulate(async |world| {
         // The first node has no replica and is not even running, and the second one only follows.
         let nodes = world.leader_first().await;
         world.remote().set_nodes(vec![NodeId(9), nodes[1], nodes[2], nodes[0]]);
@@ -43,7 +43,7 @@ fn ordered_sends_stay_in_order_while_they_are_redirected_to_the_leader() {
 
 #[test]
 fn a_sender_who_resends_in_a_new_epoch_loses_nothing_when_the_leader_fails() {
-    simulate(4, async |mut world| {
+    simulate(async |mut world| {
         let leader = world.leader_first().await[0];
         let messages: Vec<Command> = (0..30).map(|number| world.message(number)).collect();
         let (mut stored, mut epoch) = (0, 0);
@@ -68,7 +68,7 @@ fn a_sender_who_resends_in_a_new_epoch_loses_nothing_when_the_leader_fails() {
 
 #[test]
 fn a_command_reaches_the_new_leader_while_the_old_one_accepts_it_and_cannot_commit() {
-    simulate(3, async |world| {
+    simulate(async |world| {
         let nodes = world.leader_first().await;
         store(world.remote(), world.message(0)).await;
         world.cut(nodes[0], &nodes[1..]);
@@ -79,7 +79,7 @@ fn a_command_reaches_the_new_leader_while_the_old_one_accepts_it_and_cannot_comm
 
 #[test]
 fn the_queue_for_an_unreachable_shard_is_bounded_and_every_proposal_is_answered() {
-    simulate(1, async |mut world| {
+    simulate(async |mut world| {
         REPLICA_NODES.iter().for_each(|node| world.cluster.power_off(*node));
         let results = join_all((0..QUEUED_COMMANDS_MAX + 5).map(|_| world.remote().execute(Command::Probe))).await;
         let count = |why| results.iter().filter(|result| **result == Err(why)).count();
@@ -94,7 +94,7 @@ fn the_queue_for_an_unreachable_shard_is_bounded_and_every_proposal_is_answered(
 
 #[test]
 fn the_leader_forgets_the_send_order_of_a_closed_connection() {
-    simulate(1, async |world| {
+    simulate(async |world| {
         assert!(stored_seq(&send_in_order(&world, world.message(0), 1, 1).await.unwrap()).is_some());
         world.remote().forget_connection(ConnectionId(1));
         let next = send_in_order(&world, world.message(1), 1, 2).await.unwrap();

@@ -32,7 +32,7 @@ fn request(response_bytes: usize) -> Bytes {
 
 #[test]
 fn queries_to_one_node_share_a_call_unless_their_responses_are_too_large() {
-    simulate(1, async |world| {
+    simulate(async |world| {
         REPLICA_NODES.iter().for_each(|node| install_handler(&world, *node));
         for (bytes, calls) in [(10, 1), (4 << 20, 2)] {
             world.cluster.net.query_calls.lock().clear();
@@ -51,7 +51,7 @@ fn queries_to_one_node_share_a_call_unless_their_responses_are_too_large() {
 
 #[test]
 fn a_query_skips_nodes_without_its_handler_and_returns_the_handlers_error_unchanged() {
-    simulate(1, async |world| {
+    simulate(async |world| {
         install_handler(&world, REPLICA_NODES[2]);
         let first = world.node(REPLICA_NODES[0]);
         for handle in [world.remote(), first.handle_of(group())] {
@@ -65,7 +65,7 @@ fn a_query_skips_nodes_without_its_handler_and_returns_the_handlers_error_unchan
 
 #[test]
 fn a_query_for_the_leader_follows_a_leadership_transfer() {
-    simulate(1, async |world| {
+    simulate(async |world| {
         REPLICA_NODES.iter().for_each(|node| install_handler(&world, *node));
         let nodes = world.leader_first().await;
         let follower = world.node(nodes[2]);

@@ -28,7 +28,7 @@ fn describe(state: &StateView<'_>, user: UserId) -> String {
 
 #[test]
 fn a_remote_view_shows_what_a_local_view_shows() {
-    simulate(1, async |world| {
+    simulate(async |world| {
         let seed = AccountSeed { password_phc: "secret".to_owned() };
         let claim = Command::ClaimName { name: "ann".to_owned(), looks: Vec::new(), seed, request: ClientMsgId(1) };
         let name_shard = world.router.handle_of_bucket(name_home("ann").bucket());
@@ -64,7 +64,7 @@ fn a_remote_view_shows_what_a_local_view_shows() {
 
 #[test]
 fn a_read_takes_one_round_trip_for_each_step_that_reveals_more_keys() {
-    simulate(1, async |world| {
+    simulate(async |world| {
         world.remote().read_barrier().await.unwrap();
         let calls = || std::mem::take(&mut *world.cluster.net.query_calls.lock()).len();
         calls();
@@ -80,7 +80,7 @@ fn a_read_takes_one_round_trip_for_each_step_that_reveals_more_keys() {
 
 #[test]
 fn remote_history_equals_local_history_even_if_it_takes_several_calls() {
-    simulate(1, async |world| {
+    simulate(async |world| {
         let (remote, node) = (world.remote(), world.node(REPLICA_NODES[0]));
         let first = world.message(0);
         store(remote, first.clone()).await;
@@ -113,7 +113,7 @@ fn remote_history_equals_local_history_even_if_it_takes_several_calls() {
 
 #[test]
 fn a_replica_that_lacks_an_answered_command_does_not_answer_the_next_read() {
-    simulate(2, async |world| {
+    simulate(async |world| {
         let nodes = world.leader_first().await;
         world.cut(nodes[1], &[nodes[0], nodes[2]]);
         let seq = store(world.remote(), world.message(0)).await;
@@ -126,7 +126,7 @@ fn a_replica_that_lacks_an_answered_command_does_not_answer_the_next_read() {
 
 #[test]
 fn reads_need_one_replica_and_fail_with_the_name_of_the_shard_without_any() {
-    simulate(1, async |mut world| {
+    simulate(async |mut world| {
         world.node(REPLICA_NODES[2]).handle_of(group()).read_barrier().await.unwrap();
         REPLICA_NODES[..2].iter().for_each(|node| world.cluster.power_off(*node));
         assert_eq!(last_seq(world.remote()).await.unwrap(), Some(SeqId(1)));
