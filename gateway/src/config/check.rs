@@ -351,7 +351,8 @@ impl Config {
 }
 
 /// Limits for which 0 has a special meaning: "forever" or "none".
-const LIMITS_ALLOWING_ZERO: [&str; 3] = ["edit_seconds", "recall_seconds", "push_text_bytes"];
+const LIMITS_ALLOWING_ZERO: [&str; 5] =
+    ["edit_seconds", "recall_seconds", "push_text_bytes", "user_bots", "bot_webhooks"];
 
 /// Returns the dotted configuration key of a limit, as a static string.
 fn config_key_of_limit(name: &'static str) -> &'static str {

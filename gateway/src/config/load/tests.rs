@@ -189,7 +189,7 @@ fn values_that_cannot_work_together_are_refused() {
 
 #[test]
 fn a_limit_may_be_0_where_that_is_documented() {
-    for name in ["edit_seconds", "recall_seconds", "push_text_bytes"] {
+    for name in ["edit_seconds", "recall_seconds", "push_text_bytes", "user_bots", "bot_webhooks"] {
         let flags = owned_pairs(&[(format!("limits.{name}").as_str(), "0")]);
         let config = load(&Sources { flags, ..Sources::default() }).unwrap();
         assert_eq!(config.limits.get(name), Some(0));
