@@ -83,7 +83,7 @@ impl Printer {
     /// Prints a list.
     pub fn list<R: Row>(&mut self, rows: &[R]) -> Result<(), Failure> {
         match self.format {
-            Format::Table => self.print_table(rows)?,
+            Format::Table => self.print_table(R::COLUMNS, rows.iter().map(R::cells).collect())?,
             _ => rows.iter().try_for_each(|row| self.print_row(row))?,
         }
         self.finish::<R>()
@@ -152,10 +152,10 @@ impl Printer {
         self.line(&line)
     }
 
-    fn print_table<R: Row>(&mut self, rows: &[R]) -> Result<(), Failure> {
+    fn print_table(&mut self, columns: &[&str], rows: Vec<Vec<String>>) -> Result<(), Failure> {
         let cells: Vec<Vec<String>> =
-            rows.iter().map(|row| row.cells().iter().map(|cell| escape_controls(cell)).collect()).collect();
-        let head: Vec<String> = R::COLUMNS.iter().map(|column| column.to_string()).collect();
+            rows.iter().map(|row| row.iter().map(|cell| escape_controls(cell)).collect()).collect();
+        let head: Vec<String> = columns.iter().map(|column| column.to_string()).collect();
         let widths: Vec<usize> = (0..head.len())
             .map(|at| cells.iter().chain([&head]).map(|row| row[at].chars().count()).max().unwrap_or(0))
             .collect();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use logstore::id::{ConversationId, MediaId, SeqId, UserId};
 
 use super::ShardHandle;
@@ -196,7 +197,11 @@ impl ShardHandle {
                 return Ok(found);
             }
         }
-        Err(Error::Unreachable { shard: self.id(), why: format!("a read needed over {ROUND_TRIPS_MAX} round trips") })
+        Err(self.too_many_round_trips())
+    }
+
+    fn too_many_round_trips(&self) -> Error {
+        Error::Unreachable { shard: self.id(), why: format!("a read needed over {ROUND_TRIPS_MAX} round trips") }
     }
 
     async fn poll_remotely<T>(&self, look: &mut impl FnMut(&StateView<'_>) -> Option<T>) -> Option<T> {
@@ -213,9 +218,18 @@ impl ShardHandle {
         None
     }
 
-    async fn fetch_excerpt(&self, freshness: Freshness, wanted: &ExcerptRequest) -> Result<Box<StateExcerpt>> {
-        let response = self.ask_encoded(freshness, &BuiltinQuery::Excerpt(wanted.clone())).await?;
-        StateExcerpt::decode(self.id(), wanted, &response).map(Box::new).map_err(|wrong| self.malformed_response(wrong))
+    /// The box keeps the round trip out of the code and the future of every read.
+    fn fetch_excerpt<'a>(
+        &'a self,
+        freshness: Freshness,
+        wanted: &'a ExcerptRequest,
+    ) -> BoxFuture<'a, Result<Box<StateExcerpt>>> {
+        Box::pin(async move {
+            let response = self.ask_encoded(freshness, &BuiltinQuery::Excerpt(wanted.clone())).await?;
+            StateExcerpt::decode(self.id(), wanted, &response)
+                .map(Box::new)
+                .map_err(|wrong| self.malformed_response(wrong))
+        })
     }
 
     /// Reads history in pages that each fit in one call.

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use logstore::Records;
 
 use crate::shard::core::ShardCore;
@@ -20,6 +21,30 @@ const READ_ATTEMPTS_MAX: usize = 32;
 
 /// The result of a read if it completed, or else the rows that must first be loaded from disk.
 type ReadAttempt<T> = std::result::Result<T, Missing>;
+
+/// The progress of a read between its attempts.
+#[derive(Default)]
+struct PendingRead {
+    brought: Brought,
+    retry: ReadRetry,
+    attempts: usize,
+}
+
+impl PendingRead {
+    /// Loads the rows that the last attempt missed. The box keeps this out of the code and the future of every read.
+    fn prepare_next_attempt<'a>(&'a mut self, core: &'a Arc<ShardCore>, missing: Missing) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            match core.load_missing_rows(std::mem::take(&mut self.brought), missing).await {
+                Ok(more) => (self.brought, self.attempts) = (more, self.attempts + 1),
+                Err(error) => {
+                    Box::pin(self.retry.wait(core, error)).await?;
+                    self.attempts = 0;
+                }
+            }
+            if self.attempts < READ_ATTEMPTS_MAX { Ok(()) } else { Err(Error::Restless { shard: core.shard() }) }
+        })
+    }
+}
 
 impl ShardCore {
     /// Runs the read callback `look` once. Returns its result or, if it needed state rows that are not in memory, the
@@ -38,27 +63,23 @@ impl ShardCore {
     /// Runs the closure `look` on the applied state as of a single log index. If the closure needs rows that are not in
     /// memory, loads them and runs it again.
     pub(crate) async fn look<T>(self: &Arc<Self>, mut look: impl FnMut(&StateView<'_>, &Records) -> T) -> Result<T> {
-        let (mut brought, mut retry, mut attempts) = (Brought::default(), ReadRetry::default(), 0);
-        while attempts < READ_ATTEMPTS_MAX {
-            match self.try_look(&mut brought, &mut look) {
+        let mut read = PendingRead::default();
+        loop {
+            match self.try_look(&mut read.brought, &mut look) {
                 Ok(found) => {
-                    if brought.is_worth_caching() {
-                        self.with_state(|state| state.cache_loaded_rows(brought));
-                    }
+                    self.cache_rows(read.brought);
                     return Ok(found);
                 }
-                Err(missing) => match self.load_missing_rows(brought, missing).await {
-                    Ok(more) => (brought, attempts) = (more, attempts + 1),
-                    Err(error) => {
-                        // Box the retry future. It is rarely needed, and would otherwise enlarge the future of every
-                        // read.
-                        Box::pin(retry.wait(self, error)).await?;
-                        (brought, attempts) = (Brought::default(), 0);
-                    }
-                },
+                Err(missing) => read.prepare_next_attempt(self, missing).await?,
             }
         }
-        Err(Error::Restless { shard: self.shard() })
+    }
+
+    #[inline]
+    fn cache_rows(&self, brought: Brought) {
+        if brought.is_worth_caching() {
+            self.with_state(|state| state.cache_loaded_rows(brought));
+        }
     }
 
     /// Calls the closure `look` with a view of the shard's state, as the method `look` does, but loads missing rows
