@@ -33,5 +33,7 @@ pub(super) mod rebuild;
 pub mod row;
 #[doc(hidden)]
 pub mod source;
+#[cfg(test)]
+mod tests;
 pub(super) mod view;
 mod view_rows;
