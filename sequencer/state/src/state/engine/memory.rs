@@ -98,20 +98,20 @@ impl ShardState {
         self.conversations.keep_at_most(bytes / 16 * 5);
         self.index.keep_at_most(bytes / 16);
         self.members.keep_at_most(bytes / 16 * 5);
-        self.bans.keep_at_most(bytes / 128);
+        self.bans.keep_at_most(bytes / 256);
         self.users.keep_at_most(bytes / 8);
         self.names.keep_at_most(bytes / 32);
         self.external_ids.keep_at_most(bytes / 64);
         self.relations.keep_at_most(bytes / 32);
         self.tokens.keep_at_most(bytes / 64);
-        self.changes.keep_at_most(bytes / 32);
-        self.reactors.keep_at_most(bytes / 64);
-        self.media.keep_at_most(bytes / 64);
-        self.uploads.keep_at_most(bytes / 128);
-        self.reports.keep_at_most(bytes / 128);
+        self.changes.keep_at_most(bytes / 128 * 3);
+        self.reactors.keep_at_most(bytes / 128);
+        self.media.keep_at_most(bytes / 128);
+        self.uploads.keep_at_most(bytes / 256);
+        self.reports.keep_at_most(bytes / 256);
         self.seq_pages.keep_at_most(bytes / 64);
         self.media_pages.keep_at_most(bytes / 256);
-        self.user_shards.keep_at_most(bytes / 32);
+        self.user_shards.keep_at_most(bytes / 128 * 3);
     }
 
     /// Sets the source from which on-disk state rows are read. The source must have every row written up to the last
