@@ -1,92 +1,9 @@
-//! The keys of state rows.
+//! What the key of a state row says about the row. `tables.rs` declares the keys.
 
 use logstore::id::LogIndex;
-use logstore::id::{Bucket, ConversationId, MediaId, SeqId, ShardId, UserId};
+use logstore::id::{Bucket, ConversationId, MediaId, SeqId, UserId};
 
-use crate::row::{ChangesRow, ReportKey, ReportLog, SeqPage};
-
-/// The key of one state row.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Key {
-    /// A conversation.
-    Conversation(ConversationId),
-    /// A member's row.
-    Member(ConversationId, UserId),
-    /// An account.
-    User(UserId),
-    /// An account name that has been reserved or is in use.
-    Name(String),
-    /// One user's side of a 1:1 conversation with another user. It is stored on the shard that holds the first user's
-    /// account.
-    Relation(UserId, UserId),
-    /// The outbox of effects (messages between shards) for the given shard, with the range of sequence numbers that are
-    /// pending.
-    Outbox(ShardId),
-    /// The key of a page of messages (effects) that await delivery to another shard. A message's page number is its
-    /// sequence number divided by [`OutboxRow::PAGE_LEN`](crate::state::OutboxRow::PAGE_LEN). Pages exist only in
-    /// segment files. In memory, all messages for one shard are in a single row.
-    OutboxPage(ShardId, u64),
-    /// How far this shard has applied the cross-shard messages (effects) sent by the given shard.
-    Inbox(ShardId),
-    /// The shard's metadata row: its buckets, bucket table epoch, history id, log time, start of the dedup window and
-    /// last server_msg_id.
-    Shard,
-    /// Tells compaction that a conversation's oldest records were trimmed. This row exists only in segment files (such
-    /// rows are called notes). In memory, the conversation's own row records how far it was trimmed.
-    Trimmed(Bucket, ConversationId),
-    /// Tells compaction that a message was recalled. This row exists only in segment files.
-    Recalled(Bucket, ConversationId, SeqId),
-    /// A permanent row which records that a user's messages were erased. While the erasure is in progress, the shard's
-    /// metadata row lists it too.
-    Erased(UserId),
-    /// A membership index entry, which records that a user has a member row in a conversation. Written once, when that
-    /// member row is created. It exists only in segments; memory has its own index instead.
-    Place(UserId, ConversationId),
-    /// The key of the row that holds the shard-wide counters. A segment without this row was written before the
-    /// membership index (`Place` rows) existed.
-    Figures,
-    /// The cluster metadata: nodes, gateways and cluster-wide settings.
-    Facts,
-    /// The edit and reaction state of a page of messages with consecutive seq_ids; see [`ChangesRow::page_of`].
-    Changes(ConversationId, u64),
-    /// The key of a row that lists some of the users who reacted to a message. The users are split across several such
-    /// rows; see [`ReactorsRow::part_of`](crate::state::ReactorsRow::part_of).
-    Reactors(ConversationId, SeqId, u8),
-    /// A list of push tokens. The key is a conversation id, derived either from the tokens' user or from a token
-    /// itself.
-    PushTokens(ConversationId),
-    /// The positions of this shard's log followers (push notifications and webhooks).
-    Followers,
-    /// The key of an uploaded file's row, on the shard that stores its owner's account.
-    Media(MediaId),
-    /// The key of the row that records how much media a user has uploaded.
-    Uploads(UserId),
-    /// The key of a row that tells compaction when a conversation's messages expire. The row exists only in segment
-    /// files.
-    Lifetimes(ConversationId),
-    /// The key of a row that tells compaction to drop a copy of an erased user's text. The row exists only in segment
-    /// files.
-    Redacted(Box<RedactionTarget>),
-    /// The cluster map. Only the meta shard has this row.
-    ClusterMap,
-    /// A user's row of the place index: the other shards on which they have a conversation. It is stored on the shard
-    /// that holds their account.
-    UserShards(UserId),
-    /// A user's ban from a group.
-    Ban(ConversationId, UserId),
-    /// A page of a conversation's recalled messages (with user 0), or of the records that a member has hidden.
-    #[doc(hidden)]
-    SeqPage(ConversationId, UserId, u32),
-    /// A page of the older messages that refer to a file.
-    #[doc(hidden)]
-    MediaPage(MediaId, u32),
-    /// A row of the queue of reports.
-    #[doc(hidden)]
-    Reports(ReportKey),
-    /// An account's external id. It is stored on the shard that holds the account.
-    #[doc(hidden)]
-    ExternalId(UserId),
-}
+use crate::row::{ChangesRow, Key, ReportKey, ReportLog, SeqPage, table_key};
 
 impl Key {
     /// The key of the row that records, for compaction, that a conversation was trimmed.
@@ -115,24 +32,9 @@ impl Key {
     #[doc(hidden)]
     pub fn bucket(&self) -> Option<Bucket> {
         match self {
-            Key::Conversation(id)
-            | Key::Member(id, _)
-            | Key::Ban(id, _)
-            | Key::Place(_, id)
-            | Key::Changes(id, _)
-            | Key::Reactors(id, ..)
-            | Key::SeqPage(id, ..)
-            | Key::Lifetimes(id)
-            | Key::PushTokens(id) => Some(id.bucket()),
+            table_key!() => self.table_bucket(),
+            Key::Place(_, id) | Key::Lifetimes(id) => Some(id.bucket()),
             Key::Trimmed(bucket, _) | Key::Recalled(bucket, ..) => Some(*bucket),
-            Key::User(user)
-            | Key::Relation(user, _)
-            | Key::Uploads(user)
-            | Key::UserShards(user)
-            | Key::ExternalId(user) => Some(ConversationId::system(*user).bucket()),
-            Key::Name(name) => Some(name_home(name).bucket()),
-            Key::Media(media) | Key::MediaPage(media, _) => Some(media.home()),
-            Key::Reports(_) => Some(ReportLog::conversation().bucket()),
             Key::Redacted(target) => match &**target {
                 RedactionTarget::Record(id, ..) => Some(id.bucket()),
                 RedactionTarget::Row(key) => key.bucket(),
@@ -167,15 +69,47 @@ pub enum RedactionTarget {
 impl Key {
     /// Whether the row with this key may hold user-written text, or refer to rows that do.
     pub fn may_hold_words(&self) -> bool {
-        let of_people = matches!(self, Key::User(_) | Key::PushTokens(_) | Key::Media(_) | Key::OutboxPage(..));
-        let is_report = matches!(self, Key::Reports(ReportKey::Report(_)));
-        of_people
-            || is_report
-            || matches!(self, Key::ExternalId(_))
-            || matches!(
-                self,
-                Key::Conversation(_) | Key::Member(..) | Key::Ban(..) | Key::Changes(..) | Key::Reactors(..)
-            )
+        match self {
+            Key::OutboxPage(..) => true,
+            Key::Reports(key) if !matches!(key, ReportKey::Report(_)) => false,
+            _ => self.table_holds_text(),
+        }
+    }
+}
+
+/// The first field of a table's key, which determines the shard that stores the row.
+pub(super) trait Home {
+    fn home_bucket(&self) -> Bucket;
+}
+
+impl Home for ConversationId {
+    fn home_bucket(&self) -> Bucket {
+        self.bucket()
+    }
+}
+
+impl Home for UserId {
+    fn home_bucket(&self) -> Bucket {
+        ConversationId::system(*self).bucket()
+    }
+}
+
+/// An account name.
+impl Home for String {
+    fn home_bucket(&self) -> Bucket {
+        name_home(self).bucket()
+    }
+}
+
+impl Home for MediaId {
+    fn home_bucket(&self) -> Bucket {
+        self.home()
+    }
+}
+
+impl Home for ReportKey {
+    fn home_bucket(&self) -> Bucket {
+        ReportLog::conversation().bucket()
     }
 }
 

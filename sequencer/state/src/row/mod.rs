@@ -13,6 +13,7 @@ mod contact;
 mod conversation;
 mod group;
 mod key;
+mod macros;
 mod media;
 mod member;
 mod message;
@@ -22,6 +23,7 @@ mod push;
 mod report;
 mod shard;
 mod split_queue;
+mod tables;
 mod weigh;
 
 #[doc(hidden)]
@@ -44,7 +46,7 @@ pub use group::extra::GroupExtra;
 pub use group::links::JoinLink;
 pub use group::pins::Pin;
 pub use group::{GroupSettings, MEMBERS_MAX, Pending, Silenced};
-pub use key::{Key, RedactionTarget, name_home};
+pub use key::{RedactionTarget, name_home};
 #[doc(hidden)]
 pub use media::MediaPage;
 pub use media::{AvatarRef, MediaRow, MessageName, UploadTerms, UploadsRow};
@@ -82,6 +84,7 @@ pub use shard::unfinished::{Begun, Unfinished};
 pub use shard::{EndedGeneration, Figures, ShardRow};
 #[doc(hidden)]
 pub use split_queue::{PlannedSplit, SplitQueue, SplitStage};
+pub use tables::Key;
 
 pub(crate) use account::access::is_token_expired;
 pub(crate) use account::is_valid_user_id;
@@ -91,5 +94,6 @@ pub(crate) use message::changes::user_reactions_row_key;
 pub(crate) use message::key::MessageKey;
 #[doc(hidden)]
 pub use placement::{Placement, ShardPlan};
+pub(crate) use tables::{table_key, with_row_kinds, with_tables};
 
 pub use skein_model::{Friendship, WhoMayWrite, WhoSees};

@@ -53,10 +53,10 @@ impl ShardState {
     /// Creates the audit log with a retention policy of its own, so that the cluster's default does not apply to it. It
     /// is not counted among the shard's conversations.
     fn create_audit_log_if_missing(&mut self, out: &Applied) {
-        if self.conversations.get(&AuditLog::conversation()).is_none() {
+        if self.tables.conversations.get(&AuditLog::conversation()).is_none() {
             let mut row = empty_direct_conversation_row(out);
             row.optional_state_mut().retention = Some(Retention { age_ms: AuditLog::DAYS_KEPT * DAY_MS, records: 0 });
-            self.conversations.insert(AuditLog::conversation(), row);
+            self.tables.conversations.insert(AuditLog::conversation(), row);
         }
     }
 }
@@ -102,8 +102,8 @@ mod tests {
         let mut state = shard_at(Level::FIFTH);
         apply(&mut state, &audit(1));
         let log = AuditLog::conversation();
-        state.conversations.get_mut(&log).unwrap().last_seq = SeqId(AuditLog::ENTRIES_KEPT + TRIM_INTERVAL - 1);
+        state.tables.conversations.get_mut(&log).unwrap().last_seq = SeqId(AuditLog::ENTRIES_KEPT + TRIM_INTERVAL - 1);
         apply(&mut state, &audit(2));
-        assert_eq!(state.conversations.get(&log).unwrap().floor().before, SeqId(TRIM_INTERVAL + 1));
+        assert_eq!(state.tables.conversations.get(&log).unwrap().floor().before, SeqId(TRIM_INTERVAL + 1));
     }
 }

@@ -24,13 +24,13 @@ impl ShardState {
     /// The ids of the accounts whose rows are in memory, unordered.
     #[doc(hidden)]
     pub fn accounts_in_memory(&self) -> impl Iterator<Item = UserId> {
-        self.users.iter().map(|(user, _)| *user)
+        self.tables.users.iter().map(|(user, _)| *user)
     }
 
     /// The ids of the conversations whose rows are in memory, unordered.
     #[doc(hidden)]
     pub fn conversations_in_memory(&self) -> impl Iterator<Item = ConversationId> {
-        self.conversations.iter().map(|(id, _)| *id)
+        self.tables.conversations.iter().map(|(id, _)| *id)
     }
 
     pub(super) fn apply_backend_command(&mut self, step: BackendStep, out: &mut Applied) -> Result<Outcome, Refusal> {

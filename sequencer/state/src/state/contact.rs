@@ -107,7 +107,8 @@ impl ShardState {
             let decided = Befriended { user: peer, peer: user, by, news, greeting: String::new() };
             return self.emit(ConversationId::system(peer), Effect::BefriendedInVain(Box::new(decided)), out);
         }
-        let person = self.users.get_mut(&user).expect("the user row exists, because it was just read").person_mut();
+        let person =
+            self.tables.users.get_mut(&user).expect("the user row exists, because it was just read").person_mut();
         let Some(contact) = person.contact_mut(peer, now, out.index) else { return };
         (contact.friendship, contact.since, contact.greeting) = (becomes, now, greeting.clone());
         if becomes == Friendship::Nothing {

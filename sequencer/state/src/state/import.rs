@@ -107,7 +107,7 @@ impl ShardState {
 
     /// Refuses a change to a conversation that is hidden by an unfinished or aborted import.
     pub(super) fn check_not_hidden_by_import(&self, conversation: ConversationId) -> Result<(), Refusal> {
-        match self.conversations.get(&conversation) {
+        match self.tables.conversations.get(&conversation) {
             Some(row) if row.is_importing() => Err(Refusal::Importing),
             Some(row) if row.is_hidden() => Err(Refusal::NoSuchConversation),
             _ => Ok(()),
@@ -128,7 +128,7 @@ impl ShardState {
                 if row.access.is_some() {
                     row.access_mut().uses.clear();
                 }
-                self.users.insert(user, row);
+                self.tables.users.insert(user, row);
             }
         }
         Ok(())
@@ -138,11 +138,11 @@ impl ShardState {
         if !is_valid_user_id(row.user) {
             return Err(Refusal::NoSuchUser);
         }
-        match self.names.get(name.as_str()) {
+        match self.tables.names.get(name.as_str()) {
             Some(known) if known.user != row.user && !known.is_expired(self.own.time) => Err(Refusal::NameTaken),
             Some(known) if known.user == row.user && known.confirmed => Ok(()),
             _ => {
-                self.names.insert(name, NameRow { confirmed: true, ..row });
+                self.tables.names.insert(name, NameRow { confirmed: true, ..row });
                 Ok(())
             }
         }
@@ -164,7 +164,7 @@ impl ShardState {
             self.check_room(self.target(ConversationId::direct(user, peer))?)?;
         }
         if self.relation(user, peer).is_none() {
-            self.relations.insert((user, peer), row);
+            self.tables.relations.insert((user, peer), row);
         }
         if resends {
             self.resend_direct_write_permissions(user, peer, out);
@@ -218,7 +218,7 @@ impl ShardState {
         if let Some(known) = self.conversation(conversation) {
             row.stop_message_expiry_inherited_from(known);
         }
-        self.conversations.insert(conversation, row);
+        self.tables.conversations.insert(conversation, row);
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES;
         Ok(())
     }
@@ -258,6 +258,7 @@ impl ShardState {
             self.put_member(conversation, user, MemberRow { changed_at: index, ..row });
         }
         let row = self
+            .tables
             .conversations
             .get_mut(&conversation)
             .expect("the conversation row exists, because its import is in progress");
@@ -305,10 +306,10 @@ impl ShardState {
 
     pub(super) fn put_member(&mut self, conversation: ConversationId, user: UserId, row: MemberRow) {
         let key = (conversation, user);
-        if self.members.get(&key).is_none() {
+        if self.tables.members.get(&key).is_none() {
             self.index_member(conversation, user);
         }
-        self.members.insert(key, row);
+        self.tables.members.insert(key, row);
     }
 
     fn import_record(&mut self, record: ImportedRecord, offset: u32, out: &mut Applied) -> Result<(), Refusal> {
@@ -341,8 +342,11 @@ impl ShardState {
 
     fn put_record(&mut self, key: &MessageKey, record: ImportedRecord, offset: u32, out: &mut Applied) {
         let ImportedRecord { conversation, seq, ordinal, kind, server_msg_id, body_hash, time, .. } = record;
-        let row =
-            self.conversations.get_mut(&conversation).expect("the caller has checked that the conversation exists");
+        let row = self
+            .tables
+            .conversations
+            .get_mut(&conversation)
+            .expect("the caller has checked that the conversation exists");
         (row.last_seq, row.last_ordinal, row.last_time, row.last_index) = (seq, ordinal, time, out.index);
         let expires = row.expires(kind, seq, time);
         self.own.note_accepted(seq, server_msg_id, body_hash, kind.is_countable());
@@ -380,6 +384,7 @@ impl ShardState {
             return Ok(());
         }
         let row = self
+            .tables
             .conversations
             .get_mut(&conversation)
             .expect("the conversation row exists, because its import is in progress");
@@ -419,7 +424,7 @@ impl ShardState {
         let ordinal = row.last_ordinal;
         let row = row_after_aborted_import(row, &importing, self.own.time, out.index);
         let is_open = row.direct.is_some_and(|direct| direct.is_open());
-        self.conversations.insert(conversation, row);
+        self.tables.conversations.insert(conversation, row);
         for user in direct_conversation_users(conversation).into_iter().flatten() {
             if self.member(conversation, user).is_some() {
                 self.put_member(conversation, user, MemberRow { changed_at: out.index, ..MemberRow::blank() });

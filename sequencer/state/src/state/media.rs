@@ -29,7 +29,7 @@ impl ShardState {
                     return Err(Refusal::NoSuchRecord);
                 }
                 row.add_message_reference(message, messages_max, now)?;
-                self.media.insert(media, row);
+                self.tables.media.insert(media, row);
             }
             MediaStep::Settle { media, message, seq } => {
                 let mut row = self.existing_media(media)?;
@@ -40,7 +40,7 @@ impl ShardState {
                 if seq != SeqId(0) && message.sender == row.owner {
                     self.remove_from_open_uploads(media, row.owner);
                 }
-                self.media.insert(media, row);
+                self.tables.media.insert(media, row);
             }
             MediaStep::Release { media, messages, idle_before } => {
                 let mut row = self.existing_media(media)?;
@@ -50,34 +50,34 @@ impl ShardState {
                     row.idle_since = now;
                 }
                 row.is_leaving = row.is_idle() && row.idle_since < idle_before;
-                self.media.insert(media, row);
+                self.tables.media.insert(media, row);
             }
             MediaStep::Bytes { media, place, are_there: true } => {
                 let row = self.existing_media(media)?;
                 if !row.is_uploaded {
-                    self.media.insert(media, MediaRow { is_uploaded: true, place, ..row });
+                    self.tables.media.insert(media, MediaRow { is_uploaded: true, place, ..row });
                 }
             }
             MediaStep::Bytes { media, are_there: false, .. } => {
-                if self.media.get(&media).is_some_and(|row| row.is_leaving) {
-                    self.media.insert(media, MediaRow::default());
+                if self.tables.media.get(&media).is_some_and(|row| row.is_leaving) {
+                    self.tables.media.insert(media, MediaRow::default());
                 }
             }
             MediaStep::ReferAvatar { media, of, attempt, avatars_max } => {
                 let mut row = self.existing_media(media)?;
                 row.add_avatar_reference(AvatarRef { of, attempt, since: now, is_settled: false }, avatars_max)?;
-                self.media.insert(media, row);
+                self.tables.media.insert(media, row);
             }
             MediaStep::SettleAvatar { media, owner, attempt } => {
                 let mut row = self.existing_media(media)?;
                 row.confirm_avatar_reference(attempt)?;
                 self.remove_from_open_uploads(media, owner);
-                self.media.insert(media, row);
+                self.tables.media.insert(media, row);
             }
             MediaStep::ReleaseAvatar { media, attempt } => {
                 let mut row = self.existing_media(media)?;
                 row.release_avatar(attempt, now);
-                self.media.insert(media, row);
+                self.tables.media.insert(media, row);
             }
             MediaStep::PageOut { media, page } => self.page_out_references(media, page)?,
             MediaStep::PageIn { media, page } => self.page_in_references(media, page)?,
@@ -91,12 +91,12 @@ impl ShardState {
     /// Overwrites a file's row without a log entry. Use it only during a restore, before any node runs the shard.
     #[doc(hidden)]
     pub fn overwrite_media(&mut self, media: MediaId, row: MediaRow) {
-        self.media.insert(media, row);
+        self.tables.media.insert(media, row);
     }
 
     fn create_media(&mut self, media: MediaId, row: MediaRow, terms: UploadTerms) -> Result<Outcome, Refusal> {
         self.account(row.owner)?;
-        if let Some(known) = self.media.get(&media) {
+        if let Some(known) = self.tables.media.get(&media) {
             if !known.is_there() || known.owner != row.owner || known.about != row.about {
                 return Err(Refusal::IdempotencyConflict);
             }
@@ -104,14 +104,14 @@ impl ShardState {
             // received the newer one.
             let until = known.until.max(row.until);
             let place = if known.is_uploaded { known.place } else { row.place };
-            self.media.insert(media, MediaRow { until, place, ..known.clone() });
+            self.tables.media.insert(media, MediaRow { until, place, ..known.clone() });
             return Ok(Outcome::Done);
         }
         let now = self.own.time;
-        let mut uploads = self.uploads.get(&row.owner).cloned().unwrap_or_default();
+        let mut uploads = self.tables.uploads.get(&row.owner).cloned().unwrap_or_default();
         uploads.begin_upload(media, row.about.size, terms, now)?;
-        self.uploads.insert(row.owner, uploads);
-        self.media.insert(media, MediaRow { idle_since: now, ..row });
+        self.tables.uploads.insert(row.owner, uploads);
+        self.tables.media.insert(media, MediaRow { idle_since: now, ..row });
         self.force_next_segment_write();
         Ok(Outcome::Done)
     }
@@ -120,8 +120,8 @@ impl ShardState {
         let mut row = self.existing_media(media)?;
         if row.pages == page && !row.messages.is_empty() {
             row.pages = page.checked_add(1).ok_or(Refusal::LimitReached)?;
-            self.media_pages.insert((media, page), MediaPage { messages: std::mem::take(&mut row.messages) });
-            self.media.insert(media, row);
+            self.tables.media_pages.insert((media, page), MediaPage { messages: std::mem::take(&mut row.messages) });
+            self.tables.media.insert(media, row);
         }
         Ok(())
     }
@@ -130,22 +130,22 @@ impl ShardState {
     fn page_in_references(&mut self, media: MediaId, page: u32) -> Result<(), Refusal> {
         let row = self.existing_media(media)?;
         if row.pages.checked_sub(1) == Some(page) && row.messages.is_empty() {
-            let MediaPage { messages } = self.media_pages.get(&(media, page)).cloned().unwrap_or_default();
-            self.media.insert(media, MediaRow { messages, pages: page, ..row });
+            let MediaPage { messages } = self.tables.media_pages.get(&(media, page)).cloned().unwrap_or_default();
+            self.tables.media.insert(media, MediaRow { messages, pages: page, ..row });
         }
         Ok(())
     }
 
     fn existing_media(&self, media: MediaId) -> Result<MediaRow, Refusal> {
-        self.media.get(&media).filter(|row| row.is_there()).cloned().ok_or(Refusal::NoSuchRecord)
+        self.tables.media.get(&media).filter(|row| row.is_there()).cloned().ok_or(Refusal::NoSuchRecord)
     }
 
     /// Removes a file from its owner's list of open uploads, because a message or an avatar now refers to the file.
     fn remove_from_open_uploads(&mut self, media: MediaId, owner: UserId) {
         let is_open = |row: &&UploadsRow| row.open.iter().any(|(open, _)| *open == media);
-        if let Some(mut row) = self.uploads.get(&owner).filter(is_open).cloned() {
+        if let Some(mut row) = self.tables.uploads.get(&owner).filter(is_open).cloned() {
             row.open.retain(|(open, _)| *open != media);
-            self.uploads.insert(owner, row);
+            self.tables.uploads.insert(owner, row);
         }
     }
 }

@@ -112,6 +112,7 @@ pub use engine::prefetch_user::prefetch_rows_of;
 pub use engine::rebuild::{Rebuild, WindowPart};
 #[doc(hidden)]
 pub use engine::source::{NothingSealed, StateSource};
+use engine::tables::Tables;
 /// The former name of [`StateView`].
 #[doc(hidden)]
 pub use engine::view::StateView as Look;
@@ -131,22 +132,7 @@ pub struct ShardState {
     own: OwnRow,
     applied: LogIndex,
     dedup: Dedup,
-    conversations: Table<ConversationId, ConversationRow>,
-    members: Table<(ConversationId, UserId), MemberRow>,
-    bans: Table<(ConversationId, UserId), BanRow>,
-    users: Table<UserId, UserRow>,
-    names: Table<String, NameRow>,
-    external_ids: Table<UserId, ExternalIdRow>,
-    relations: Table<(UserId, UserId), RelationRow>,
-    tokens: Table<ConversationId, PushTokensRow>,
-    changes: Table<(ConversationId, u64), ChangesRow>,
-    reactors: Table<(ConversationId, SeqId, u8), ReactorsRow>,
-    media: Table<MediaId, MediaRow>,
-    uploads: Table<UserId, UploadsRow>,
-    user_shards: Table<UserId, UserShardsRow>,
-    seq_pages: Table<(ConversationId, UserId, u32), SeqPage>,
-    media_pages: Table<(MediaId, u32), MediaPage>,
-    reports: Table<ReportKey, ReportRow>,
+    tables: Tables,
     outboxes: Table<ShardId, OutboxRow>,
     inboxes: Table<ShardId, InboxRow>,
     index: MemberIndex,
@@ -198,22 +184,7 @@ impl ShardState {
             own: OwnRow::new(shard),
             applied: LogIndex(0),
             dedup: Dedup::new(),
-            conversations: Table::new(1024),
-            members: Table::new(1024),
-            bans: Table::new(256),
-            users: Table::new(256),
-            names: Table::new(256),
-            external_ids: Table::new(256),
-            relations: Table::new(1024),
-            tokens: Table::new(256),
-            changes: Table::new(256),
-            reactors: Table::new(256),
-            media: Table::new(256),
-            uploads: Table::new(256),
-            user_shards: Table::new(256),
-            seq_pages: Table::new(64),
-            media_pages: Table::new(64),
-            reports: Table::new(64),
+            tables: Tables::new(),
             outboxes: Table::new(1),
             inboxes: Table::new(1),
             index: MemberIndex::new(),
@@ -333,7 +304,7 @@ impl ShardState {
     /// A conversation's row.
     pub fn conversation(&self, id: ConversationId) -> Option<&ConversationRow> {
         debug_assert!(self.is_near(&Key::Conversation(id)), "a state row was read before being loaded");
-        self.conversations.get(&id)
+        self.tables.conversations.get(&id)
     }
 
     /// Which of the two users of a 1:1 conversation may write to it.
@@ -344,13 +315,13 @@ impl ShardState {
     /// A user's relation to a peer, if this shard stores the user's account.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&RelationRow> {
         debug_assert!(self.is_near(&Key::Relation(user, peer)), "a state row was read before being loaded");
-        self.relations.get(&(user, peer))
+        self.tables.relations.get(&(user, peer))
     }
 
     /// A member's row, including that of a former member.
     pub fn member(&self, conversation: ConversationId, user: UserId) -> Option<&MemberRow> {
         debug_assert!(self.is_near(&Key::Member(conversation, user)), "a state row was read before being loaded");
-        self.members.get(&(conversation, user)).filter(|row| !row.is_blank())
+        self.tables.members.get(&(conversation, user)).filter(|row| !row.is_blank())
     }
 
     /// All member rows of a conversation in user id order, including former members.
@@ -378,25 +349,25 @@ impl ShardState {
     /// A user's account row, if this shard stores that user's account.
     pub fn user(&self, id: UserId) -> Option<&UserRow> {
         debug_assert!(self.is_near(&Key::User(id)), "a state row was read before being loaded");
-        self.users.get(&id)
+        self.tables.users.get(&id)
     }
 
     /// The row that records who has claimed a name, if this shard stores that name.
     pub fn name(&self, name: &str) -> Option<&NameRow> {
         debug_assert!(self.is_near(&Key::Name(name.to_owned())), "a state row was read before being loaded");
-        self.names.get(name)
+        self.tables.names.get(name)
     }
 
     /// An uploaded file's row. Only the shard that stores the account of the file's owner has it.
     pub fn media(&self, id: MediaId) -> Option<&MediaRow> {
         debug_assert!(self.is_near(&Key::Media(id)), "a state row was read before being loaded");
-        self.media.get(&id)
+        self.tables.media.get(&id)
     }
 
     /// A user's upload usage. Only the shard that stores the user's account has it.
     pub fn uploads(&self, user: UserId) -> Option<&UploadsRow> {
         debug_assert!(self.is_near(&Key::Uploads(user)), "a state row was read before being loaded");
-        self.uploads.get(&user)
+        self.tables.uploads.get(&user)
     }
 
     /// Returns up to `max` effects (cross-shard messages) that wait for delivery to shard `to`. They are preceded by

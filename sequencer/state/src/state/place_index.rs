@@ -89,12 +89,12 @@ impl ShardState {
     /// Records, on the user's home shard, that the user has a member row on `shard`.
     pub(in crate::state) fn record_place(&mut self, user: UserId, shard: ShardId, out: &mut Applied) {
         debug_assert!(self.is_near(&Key::UserShards(user)), "a state row was read before being loaded");
-        let extended = match self.user_shards.get(&user) {
+        let extended = match self.tables.user_shards.get(&user) {
             Some(row) => row.with(shard),
             None => UserShardsRow::default().with(shard),
         };
         if let Some(row) = extended {
-            self.user_shards.insert(user, row);
+            self.tables.user_shards.insert(user, row);
             out.new_places.push((user, shard));
         }
     }

@@ -52,9 +52,10 @@ impl ShardState {
                 if media.home() != ConversationId::system(owner).bucket() {
                     return Err(Refusal::ImportMisfit);
                 }
-                if self.media.get(&media).is_none() {
+                if self.tables.media.get(&media).is_none() {
                     let about = Arc::new(about);
-                    self.media
+                    self.tables
+                        .media
                         .insert(media, MediaRow { owner, about, place, until, idle_since: now, ..MediaRow::default() });
                 }
             }
@@ -124,7 +125,7 @@ impl ShardState {
         let appended = self.append_plain_content(&key, record.content, offset, out);
         (self.own.time, out.time) = now;
         appended?;
-        let row = self.conversations.get_mut(&key.conversation).expect("a record was just appended");
+        let row = self.tables.conversations.get_mut(&key.conversation).expect("a record was just appended");
         row.optional_state_mut().last_imported_key = import_key;
         Ok(())
     }
@@ -225,7 +226,7 @@ impl ShardState {
             command_offset: offset,
             made_body: None,
         };
-        let row = self.conversations.get_mut(&key.conversation).expect("the conversation has been checked");
+        let row = self.tables.conversations.get_mut(&key.conversation).expect("the conversation has been checked");
         let stored = append(&mut self.own, row, record, out);
         self.dedup.remember(kind, key, &stored, body_hash);
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES + body.len() as u64;
@@ -242,7 +243,7 @@ impl ShardState {
     ) {
         let (owner, asked) = (key.sender, Send::hash_of(RecordKind::MEMBERSHIP, name.as_bytes()));
         let row = GroupRow { name, owner, creator: owner, request: key.id, asked, member_count: 0, created: out.time };
-        self.conversations.insert(key.conversation, empty_group(row, out));
+        self.tables.conversations.insert(key.conversation, empty_group(row, out));
         self.figures.conversations += 1;
         if let Err(position) = users.binary_search_by_key(&owner, |(user, _)| *user) {
             users.insert(position, (owner, false));
@@ -264,7 +265,7 @@ impl ShardState {
         let seq = self.import_membership(key, MembershipBody { joined, ..MembershipBody::default() }, offset, out);
         for &(user, is_admin) in users {
             self.force_next_segment_write();
-            let member = self.members.get_mut(&(key.conversation, user)).expect("the user has just joined");
+            let member = self.tables.members.get_mut(&(key.conversation, user)).expect("the user has just joined");
             member.role = if is_admin { Role::Admin } else { Role::Member };
             if member.intervals.len() == 1 && (SeqId(1)..seq).contains(&sees_from) {
                 member.visible_from = sees_from;

@@ -22,6 +22,7 @@ pub(crate) mod value;
 
 pub(crate) use conversation::{put_message_lifetimes, read_lifetimes};
 pub(crate) use group::{put_membership, read_membership};
+pub(super) use key::KeyField;
 pub(crate) use message::{
     EditBodyPrefix, encode_signal_body, put_edit_body, put_reaction_record_body, put_recall_body, read_edit_body,
     read_reaction_record_body, read_recall_body, read_signal,

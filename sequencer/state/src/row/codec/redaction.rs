@@ -4,48 +4,49 @@
 use bytes::{BufMut, BytesMut};
 use logstore::id::{ConversationId, LogIndex, SeqId, UserId};
 
-use super::key::TABLE_REDACTED;
+use super::KeyField;
 use crate::Level;
 use crate::codec::{Fields, Format, Malformed, Sink};
+use crate::row::tables::Tag;
 use crate::row::{Key, RedactionTarget};
 
 const KIND_REDACT_RECORD: u8 = 1;
 const KIND_REDACT_ROW: u8 = 2;
 const KIND_ERASURE_SEARCH_COMPLETE: u8 = 3;
 
-/// Encodes a `Key::RedactionTarget` key, except for the leading tag that identifies its table. Integers are big-endian, as in
-/// all keys.
-pub(super) fn put_redaction_key(out: &mut BytesMut, note: &RedactionTarget) {
-    match note {
-        RedactionTarget::Record(conversation, seq, part) => {
-            out.put_u8(KIND_REDACT_RECORD);
-            out.put_u128(conversation.0);
-            out.put_u64(seq.0);
-            out.put_u64(*part);
-        }
-        RedactionTarget::Row(key) => {
-            out.put_u8(KIND_REDACT_ROW);
-            out.put_slice(&key.encode());
-        }
-        RedactionTarget::Searched(user, upto) => {
-            out.put_u8(KIND_ERASURE_SEARCH_COMPLETE);
-            out.put_u64(user.0);
-            out.put_u64(upto.0);
+impl KeyField for Box<RedactionTarget> {
+    fn put(&self, out: &mut BytesMut) {
+        match &**self {
+            RedactionTarget::Record(conversation, seq, part) => {
+                out.put_u8(KIND_REDACT_RECORD);
+                out.put_u128(conversation.0);
+                out.put_u64(seq.0);
+                out.put_u64(*part);
+            }
+            RedactionTarget::Row(key) => {
+                out.put_u8(KIND_REDACT_ROW);
+                out.put_slice(&key.encode());
+            }
+            RedactionTarget::Searched(user, upto) => {
+                out.put_u8(KIND_ERASURE_SEARCH_COMPLETE);
+                out.put_u64(user.0);
+                out.put_u64(upto.0);
+            }
         }
     }
-}
 
-pub(super) fn read_redaction_key(f: &mut Fields<'_>) -> Result<RedactionTarget, Malformed> {
-    let number = |f: &mut Fields<'_>| f.array("8 bytes").map(u64::from_be_bytes);
-    Ok(match f.u8()? {
-        KIND_REDACT_RECORD => {
-            let conversation = ConversationId(f.array("a conversation").map(u128::from_be_bytes)?);
-            RedactionTarget::Record(conversation, SeqId(number(f)?), number(f)?)
-        }
-        KIND_REDACT_ROW => RedactionTarget::Row(RedactedRowKey.read(f)?),
-        KIND_ERASURE_SEARCH_COMPLETE => RedactionTarget::Searched(UserId(number(f)?), LogIndex(number(f)?)),
-        _ => return f.expected("a known kind of redaction in the row key"),
-    })
+    fn read(f: &mut Fields<'_>) -> Result<Self, Malformed> {
+        let number = |f: &mut Fields<'_>| f.array("8 bytes").map(u64::from_be_bytes);
+        Ok(Box::new(match f.u8()? {
+            KIND_REDACT_RECORD => {
+                let conversation = ConversationId(f.array("a conversation").map(u128::from_be_bytes)?);
+                RedactionTarget::Record(conversation, SeqId(number(f)?), number(f)?)
+            }
+            KIND_REDACT_ROW => RedactionTarget::Row(RedactedRowKey.read(f)?),
+            KIND_ERASURE_SEARCH_COMPLETE => RedactionTarget::Searched(UserId(number(f)?), LogIndex(number(f)?)),
+            _ => return f.expected("a known kind of redaction in the row key"),
+        }))
+    }
 }
 
 /// The encoding of the key of the row to redact, which is nested inside a `Key::RedactionTarget` key. The nested key takes up
@@ -59,7 +60,7 @@ impl Format<Key> for RedactedRowKey {
 
     fn read(self, f: &mut Fields<'_>) -> Result<Key, Malformed> {
         let wrong = Malformed { offset: f.at(), what: "the key of a row that can hold user text" };
-        let bytes = Some(f.rest()).filter(|bytes| bytes.first() != Some(&TABLE_REDACTED));
+        let bytes = Some(f.rest()).filter(|bytes| bytes.first() != Some(&(Tag::Redacted as u8)));
         bytes.and_then(|bytes| Key::decode(bytes).ok()).filter(Key::may_hold_words).ok_or(wrong)
     }
 

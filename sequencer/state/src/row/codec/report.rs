@@ -6,33 +6,34 @@ use bytes::{BufMut, BytesMut};
 use logstore::id::UserId;
 use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus};
 
-use super::StateRow;
+use super::{KeyField, StateRow};
 use crate::codec::{Field, Fields, ListItem, Malformed, Sink, SizedBytes, layout, layouts};
 use crate::row::{LatestReport, Report, ReportKey, ReportQueue, ReportRate, ReportRow, ReportSubject, ReportedContent};
 
-/// Encodes a key, except for the leading tag of its table. Integers are big-endian, as in all keys.
-pub(super) fn put_report_key(out: &mut BytesMut, key: ReportKey) {
-    let (tag, numbers): (u8, &[u64]) = match key {
-        ReportKey::Report(number) => (1, &[number]),
-        ReportKey::Statuses(page) => (2, &[page]),
-        ReportKey::Latest(reporter, subject) => (3, &[reporter.0, subject]),
-        ReportKey::Reporter(user) => (4, &[user.0]),
-        ReportKey::Queue => (5, &[]),
-    };
-    out.put_u8(tag);
-    numbers.iter().for_each(|number| out.put_u64(*number));
-}
+impl KeyField for ReportKey {
+    fn put(&self, out: &mut BytesMut) {
+        let (tag, numbers): (u8, &[u64]) = match *self {
+            ReportKey::Report(number) => (1, &[number]),
+            ReportKey::Statuses(page) => (2, &[page]),
+            ReportKey::Latest(reporter, subject) => (3, &[reporter.0, subject]),
+            ReportKey::Reporter(user) => (4, &[user.0]),
+            ReportKey::Queue => (5, &[]),
+        };
+        out.put_u8(tag);
+        numbers.iter().for_each(|number| out.put_u64(*number));
+    }
 
-pub(super) fn read_report_key(f: &mut Fields<'_>) -> Result<ReportKey, Malformed> {
-    let number = |f: &mut Fields<'_>| f.array("8 bytes").map(u64::from_be_bytes);
-    Ok(match f.u8()? {
-        1 => ReportKey::Report(number(f)?),
-        2 => ReportKey::Statuses(number(f)?),
-        3 => ReportKey::Latest(UserId(number(f)?), number(f)?),
-        4 => ReportKey::Reporter(UserId(number(f)?)),
-        5 => ReportKey::Queue,
-        _ => return f.expected("a known kind of row of the queue of reports"),
-    })
+    fn read(f: &mut Fields<'_>) -> Result<ReportKey, Malformed> {
+        let number = |f: &mut Fields<'_>| f.array("8 bytes").map(u64::from_be_bytes);
+        Ok(match f.u8()? {
+            1 => ReportKey::Report(number(f)?),
+            2 => ReportKey::Statuses(number(f)?),
+            3 => ReportKey::Latest(UserId(number(f)?), number(f)?),
+            4 => ReportKey::Reporter(UserId(number(f)?)),
+            5 => ReportKey::Queue,
+            _ => return f.expected("a known kind of row of the queue of reports"),
+        })
+    }
 }
 
 impl StateRow for ReportRow {

@@ -43,7 +43,7 @@ impl ShardState {
             return Err(Refusal::NameTaken);
         }
         if holds || is_own {
-            self.names.insert(key, if holds { NameRow { request, claimed: now, ..FREE } } else { FREE });
+            self.tables.names.insert(key, if holds { NameRow { request, claimed: now, ..FREE } } else { FREE });
         }
         Ok(())
     }
@@ -64,7 +64,7 @@ impl ShardState {
         if !is_stale && !is_only_held && !self.is_key_open_to(&key, user) {
             return Err(Refusal::NameTaken);
         }
-        self.names.insert(key, NameRow { user, claimed: self.own.time, ..FREE });
+        self.tables.names.insert(key, NameRow { user, claimed: self.own.time, ..FREE });
         Ok(())
     }
 
@@ -88,7 +88,7 @@ impl ShardState {
         if has_another {
             self.free_external_id(user, out);
         }
-        self.external_ids.insert(user, ExternalIdRow { id });
+        self.tables.external_ids.insert(user, ExternalIdRow { id });
         self.emit(name_home(&key), Effect::ExternalIdChanged { key, user, is_held: true }, out);
         Ok(())
     }
@@ -96,7 +96,7 @@ impl ShardState {
     /// Takes away the account's external id, if it has one.
     pub(super) fn free_external_id(&mut self, user: UserId, out: &mut Applied) {
         let Some(key) = self.current_external_id(user).map(ExternalIdRow::name_key) else { return };
-        self.external_ids.insert(user, ExternalIdRow::default());
+        self.tables.external_ids.insert(user, ExternalIdRow::default());
         self.emit(name_home(&key), Effect::ExternalIdChanged { key, user, is_held: false }, out);
     }
 
@@ -104,7 +104,7 @@ impl ShardState {
     pub(in crate::state) fn record_external_id_change(&mut self, key: String, user: UserId, is_held: bool) {
         if self.is_key_open_to(&key, user) {
             let row = if is_held { NameRow { user, confirmed: true, claimed: self.own.time, ..FREE } } else { FREE };
-            self.names.insert(key, row);
+            self.tables.names.insert(key, row);
         }
     }
 
@@ -113,6 +113,6 @@ impl ShardState {
     }
 
     fn current_external_id(&self, user: UserId) -> Option<&str> {
-        self.external_ids.get(&user).map(|row| row.id.as_str()).filter(|id| !id.is_empty())
+        self.tables.external_ids.get(&user).map(|row| row.id.as_str()).filter(|id| !id.is_empty())
     }
 }

@@ -35,7 +35,7 @@ impl ShardState {
     ) -> Result<Outcome, Refusal> {
         let claimed = claimed(&name, &looks).to_owned();
         self.check_shard_owns_conversation(name_home(&claimed))?;
-        match self.names.get(claimed.as_str()) {
+        match self.tables.names.get(claimed.as_str()) {
             Some(row) if row.request == request => {
                 return Ok(Outcome::Claimed { user: row.user, confirmed: row.confirmed });
             }
@@ -49,7 +49,7 @@ impl ShardState {
             self.check_room(self.target(name_home(held))?)?;
         }
         let look = (claimed != name).then(|| claimed.clone());
-        self.names.insert(claimed, NameRow { user, request, confirmed: false, claimed: self.own.time });
+        self.tables.names.insert(claimed, NameRow { user, request, confirmed: false, claimed: self.own.time });
         self.emit(home, Effect::CreateAccount { user, name, look, seed }, out);
         for name in looks.into_iter().skip(1) {
             self.emit(name_home(&name), Effect::HoldName { name, user, request }, out);
@@ -78,20 +78,20 @@ impl ShardState {
             person: None,
             access: None,
         };
-        self.users.insert(user, row);
+        self.tables.users.insert(user, row);
         self.emit(name_home(&claimed), Effect::ConfirmName { name: claimed, user }, out);
     }
 
     /// Overwrites a name's row without a log entry. Use it only during a recovery, before any node runs the shard.
     #[doc(hidden)]
     pub fn overwrite_name(&mut self, name: String, row: NameRow) {
-        self.names.insert(name, row);
+        self.tables.names.insert(name, row);
     }
 
     /// Makes the reservation of a user name permanent, now that the account exists. Does nothing if the reservation
     /// expired and another account took the name.
     pub(super) fn confirm_name(&mut self, name: &str, user: UserId) {
-        if let Some(row) = self.names.get_mut(&name.to_owned()).filter(|row| row.user == user) {
+        if let Some(row) = self.tables.names.get_mut(&name.to_owned()).filter(|row| row.user == user) {
             row.confirmed = true;
         }
     }
@@ -100,8 +100,8 @@ impl ShardState {
     /// share), unless that form is already taken.
     pub(super) fn reserve_confusable_name(&mut self, name: String, user: UserId, request: ClientMsgId) {
         let now = self.own.time;
-        if self.names.get(name.as_str()).is_none_or(|row| row.is_expired(now)) {
-            self.names.insert(name, NameRow { user, request, confirmed: true, claimed: now });
+        if self.tables.names.get(name.as_str()).is_none_or(|row| row.is_expired(now)) {
+            self.tables.names.insert(name, NameRow { user, request, confirmed: true, claimed: now });
         }
     }
 }

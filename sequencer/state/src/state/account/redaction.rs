@@ -37,7 +37,7 @@ impl ShardState {
                 vec![RedactionTarget::Row(key)]
             }
             Redaction::Row { user, key, texts } => {
-                let rows = redacted_rows(user, &key, &texts, index, |key| self.row_to_redact(key));
+                let rows = redacted_rows(user, &key, &texts, index, |key| self.tables.copy_from_memory(key)?);
                 rows.into_iter().map(|(key, row)| RedactionTarget::Row(self.put_redacted_row(key, row))).collect()
             }
         };
@@ -46,38 +46,10 @@ impl ShardState {
         Outcome::Done
     }
 
-    fn row_to_redact(&self, key: &Key) -> Option<Row> {
-        match *key {
-            Key::Conversation(id) => self.conversations.get(&id).cloned().map(Row::Conversation),
-            Key::Member(id, user) => self.members.get(&(id, user)).cloned().map(Row::Member),
-            Key::Ban(id, user) => self.bans.get(&(id, user)).cloned().map(Row::Ban),
-            Key::User(user) => self.users.get(&user).cloned().map(Row::User),
-            Key::ExternalId(user) => self.external_ids.get(&user).cloned().map(Row::ExternalId),
-            Key::Changes(id, page) => self.changes.get(&(id, page)).cloned().map(Row::Changes),
-            Key::Reactors(id, seq, part) => self.reactors.get(&(id, seq, part)).cloned().map(Row::Reactors),
-            Key::PushTokens(place) => self.tokens.get(&place).cloned().map(Row::PushTokens),
-            Key::Media(media) => self.media.get(&media).cloned().map(Row::Media),
-            Key::Reports(key) => self.reports.get(&key).cloned().map(Row::Reports),
-            _ => None,
-        }
-    }
-
     /// Stores a redacted state row, even if its value is unchanged, so that the next segment file includes it. Returns
     /// the row's key.
     fn put_redacted_row(&mut self, key: Key, row: Row) -> Key {
-        match (&key, row) {
-            (&Key::Conversation(id), Row::Conversation(row)) => self.conversations.insert(id, row),
-            (&Key::Member(id, user), Row::Member(row)) => self.members.insert((id, user), row),
-            (&Key::Ban(id, user), Row::Ban(row)) => self.bans.insert((id, user), row),
-            (&Key::User(user), Row::User(row)) => self.users.insert(user, row),
-            (&Key::ExternalId(user), Row::ExternalId(row)) => self.external_ids.insert(user, row),
-            (&Key::Changes(id, page), Row::Changes(row)) => self.changes.insert((id, page), row),
-            (&Key::Reactors(id, seq, part), Row::Reactors(row)) => self.reactors.insert((id, seq, part), row),
-            (&Key::PushTokens(place), Row::PushTokens(row)) => self.tokens.insert(place, row),
-            (&Key::Media(media), Row::Media(row)) => self.media.insert(media, row),
-            (&Key::Reports(key), Row::Reports(row)) => self.reports.insert(key, row),
-            (key, row) => unreachable!("a redacted row's type must match its key: {key:?}, {row:?}"),
-        }
+        self.tables.insert(key.clone(), row);
         key
     }
 }

@@ -30,7 +30,7 @@ impl ShardState {
             return Err(Refusal::NotAllowed);
         }
         let tracks_use = self.tracks_session_use();
-        let row = self.users.get_mut(&user).filter(|row| row.is_there()).ok_or(Refusal::NoSuchUser)?;
+        let row = self.tables.users.get_mut(&user).filter(|row| row.is_there()).ok_or(Refusal::NoSuchUser)?;
         row.check_password(password)?;
         let now = self.own.pruning_time(row.sessions.len() >= UserRow::SESSIONS_MAX);
         row.sessions.retain(|old| old.session != session && old.expires > now);
@@ -58,7 +58,7 @@ impl ShardState {
     ) -> Result<Outcome, Refusal> {
         self.check_shard_owns_conversation(ConversationId::system(user))?;
         let (now, allows_late_retry) = (self.own.time, self.level() >= Level::EIGHTH);
-        let row = self.users.get_mut(&user).ok_or(Refusal::NoSuchUser)?;
+        let row = self.tables.users.get_mut(&user).ok_or(Refusal::NoSuchUser)?;
         let found = row.sessions.iter().position(|row| row.session == session).ok_or(Refusal::SessionOver)?;
         let open = &mut row.sessions[found];
         let is_over = open.expires <= now;
@@ -106,8 +106,8 @@ impl ShardState {
         if !device.fits() {
             return Err(Refusal::Malformed);
         }
-        let push_tokens = self.tokens.get(&ConversationId::system(user)).map_or(&[][..], |row| &row.0);
-        let access = self.users.get_mut(&user).ok_or(Refusal::NoSuchUser)?.access_mut();
+        let push_tokens = self.tables.tokens.get(&ConversationId::system(user)).map_or(&[][..], |row| &row.0);
+        let access = self.tables.users.get_mut(&user).ok_or(Refusal::NoSuchUser)?.access_mut();
         access.record(credential, follows, device, now);
         access.prune_minted(push_tokens, confirmed);
         Ok(Outcome::Done)

@@ -51,7 +51,7 @@ impl ShardState {
 
     pub(in crate::state) fn account_mut(&mut self, user: UserId) -> Result<&mut UserRow, Refusal> {
         self.account(user)?;
-        Ok(self.users.get_mut(&user).expect("the user row exists, because it was just read"))
+        Ok(self.tables.users.get_mut(&user).expect("the user row exists, because it was just read"))
     }
 
     fn set_password(
@@ -103,7 +103,7 @@ impl ShardState {
     /// Moves an account that is being deleted to the status `standing`. If an earlier request asked to erase the
     /// account's messages, a later request cannot cancel that.
     fn continue_deletion(&mut self, user: UserId, standing: AccountStatus) -> Result<Outcome, Refusal> {
-        let row = self.users.get_mut(&user).filter(|_| !standing.is_there()).ok_or(Refusal::NoSuchUser)?;
+        let row = self.tables.users.get_mut(&user).filter(|_| !standing.is_there()).ok_or(Refusal::NoSuchUser)?;
         let person = row.person_mut();
         let erases = person.standing == AccountStatus::Leaving { erase: true };
         person.standing = match standing {

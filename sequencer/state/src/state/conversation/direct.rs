@@ -92,11 +92,14 @@ impl ShardState {
         // conversation with themselves, one shard reports for both sides.
         let home = u8::from(home_of == low) | u8::from(home_of == high) << 1;
         if self.conversation(conversation).is_none() {
-            self.conversations.insert(conversation, empty_direct_conversation_row(out));
+            self.tables.conversations.insert(conversation, empty_direct_conversation_row(out));
             self.figures.conversations += 1;
         }
-        let row =
-            self.conversations.get_mut(&conversation).expect("the conversation row was just inserted if it was absent");
+        let row = self
+            .tables
+            .conversations
+            .get_mut(&conversation)
+            .expect("the conversation row was just inserted if it was absent");
         // Discard the user's draft in this conversation if their account was deleted or disabled.
         if !may_send[usize::from(home_of != low)] {
             row.clear_draft(home_of);
@@ -129,7 +132,7 @@ impl ShardState {
     pub(in crate::state) fn mark_opened(&mut self, direct: ConversationId, user: UserId, index: LogIndex) -> Outcome {
         let is_unwritten = self.conversation(direct).is_some_and(|row| row.is_unwritten_direct(direct));
         let is_new = is_unwritten && self.member(direct, user).is_some_and(|member| !member.opened);
-        if is_new && let Some(member) = self.members.get_mut(&(direct, user)) {
+        if is_new && let Some(member) = self.tables.members.get_mut(&(direct, user)) {
             (member.opened, member.changed_at) = (true, index);
         }
         Outcome::Done
@@ -161,7 +164,7 @@ impl ShardState {
     }
 
     fn set_relation(&mut self, user: UserId, to: UserId, peer: Peer) {
-        self.relations.insert((user, to), RelationRow { peer });
+        self.tables.relations.insert((user, to), RelationRow { peer });
     }
 }
 

@@ -56,7 +56,7 @@ impl ShardState {
     ) -> Outcome {
         let (asked, body) = (edit.hash(), edit.what.encode());
         let stored = self.append_generated_record(key, RecordKind::GROUP_EDITED, asked, body, offset, out);
-        let row = self.conversations.get_mut(&edit.group);
+        let row = self.tables.conversations.get_mut(&edit.group);
         change(row.expect("the conversation exists, because a record was just appended to it"));
         Outcome::Sent(stored)
     }

@@ -230,22 +230,7 @@ impl ShardState {
         self.dedup.seal(self.own.time, self.applied);
         self.unsealed_bytes = 0;
         self.capture_state_at_seal();
-        self.conversations.freeze();
-        self.members.freeze();
-        self.bans.freeze();
-        self.users.freeze();
-        self.names.freeze();
-        self.external_ids.freeze();
-        self.relations.freeze();
-        self.tokens.freeze();
-        self.changes.freeze();
-        self.reactors.freeze();
-        self.media.freeze();
-        self.uploads.freeze();
-        self.user_shards.freeze();
-        self.seq_pages.freeze();
-        self.media_pages.freeze();
-        self.reports.freeze();
+        self.tables.freeze();
         self.outboxes.freeze();
         self.inboxes.freeze();
         self.index.freeze();
@@ -261,42 +246,12 @@ impl ShardState {
     }
 
     fn fold_tables(&mut self, kept: usize) {
-        self.conversations.fold_step(kept);
-        self.members.fold_step(kept);
-        self.bans.fold_step(kept);
-        self.users.fold_step(kept);
-        self.names.fold_step(kept);
-        self.external_ids.fold_step(kept);
-        self.relations.fold_step(kept);
-        self.tokens.fold_step(kept);
-        self.changes.fold_step(kept);
-        self.reactors.fold_step(kept);
-        self.media.fold_step(kept);
-        self.uploads.fold_step(kept);
-        self.user_shards.fold_step(kept);
-        self.seq_pages.fold_step(kept);
-        self.media_pages.fold_step(kept);
-        self.reports.fold_step(kept);
+        self.tables.fold_step(kept);
         self.outboxes.fold_step(kept);
         self.inboxes.fold_step(kept);
         self.index.fold_step(kept);
         let counts = [
-            self.conversations.frozen_count(),
-            self.members.frozen_count(),
-            self.bans.frozen_count(),
-            self.users.frozen_count(),
-            self.names.frozen_count(),
-            self.external_ids.frozen_count(),
-            self.relations.frozen_count(),
-            self.tokens.frozen_count(),
-            self.changes.frozen_count(),
-            self.reactors.frozen_count(),
-            self.media.frozen_count(),
-            self.uploads.frozen_count(),
-            self.user_shards.frozen_count(),
-            self.seq_pages.frozen_count(),
-            self.media_pages.frozen_count(),
-            self.reports.frozen_count(),
+            self.tables.frozen_count(),
             self.outboxes.frozen_count(),
             self.inboxes.frozen_count(),
             self.index.frozen_count(),
@@ -391,27 +346,7 @@ mod tests {
     /// Each `Seal` command turns a state table's changed rows into a read-only (frozen) layer, which is later merged
     /// into the base layer. Returns the largest number of unmerged frozen layers in any table.
     fn layers(state: &ShardState) -> usize {
-        let conversations =
-            [state.conversations.frozen_count(), state.members.frozen_count(), state.index.frozen_count()];
-        let messages = [
-            state.changes.frozen_count(),
-            state.reactors.frozen_count(),
-            state.media.frozen_count(),
-            state.uploads.frozen_count(),
-            state.seq_pages.frozen_count(),
-            state.media_pages.frozen_count(),
-            state.reports.frozen_count(),
-        ];
-        let people = [
-            state.users.frozen_count(),
-            state.names.frozen_count(),
-            state.external_ids.frozen_count(),
-            state.relations.frozen_count(),
-            state.bans.frozen_count(),
-            state.tokens.frozen_count(),
-            state.user_shards.frozen_count(),
-        ];
-        conversations.into_iter().chain(messages).chain(people).max().unwrap_or_default()
+        state.tables.frozen_count().max(state.index.frozen_count())
     }
 
     #[test]

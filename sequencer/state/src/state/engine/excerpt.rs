@@ -19,7 +19,7 @@ use logstore::id::{Bucket, ConversationId, ShardId, UserId};
 use super::row::Row;
 use super::source::Scanned;
 use crate::codec::{Field, Fields, ListItem, Malformed, Sink, layout};
-use crate::row::{Key, Layout, ShardRow};
+use crate::row::{Key, Layout, ShardRow, table_key};
 use crate::state::{Brought, MemberRangeRequest, Missing, ShardState, StateSource, StateView, StoredMembersPage};
 
 /// The rows that every excerpt holds.
@@ -168,26 +168,10 @@ impl StateView<'_> {
     fn row(&self, key: &Key) -> Option<Row> {
         let state: &ShardState = self;
         match key {
-            Key::Conversation(id) => self.any_conversation(*id).cloned().map(Row::Conversation),
+            // A blank member row counts as no row.
             Key::Member(conversation, user) => self.member(*conversation, *user).cloned().map(Row::Member),
-            Key::Ban(group, user) => self.ban_row(*group, *user).cloned().map(Row::Ban),
-            Key::User(id) => self.user(*id).cloned().map(Row::User),
-            Key::Name(name) => self.name(name).cloned().map(Row::Name),
-            Key::ExternalId(user) => self.external_id_row(*user).cloned().map(Row::ExternalId),
-            Key::Relation(user, peer) => self.relation(*user, *peer).cloned().map(Row::Relation),
-            Key::PushTokens(place) => self.push_tokens_row(*place).cloned().map(Row::PushTokens),
-            Key::Changes(conversation, page) => self.changes(*conversation, *page).cloned().map(Row::Changes),
-            Key::Reactors(conversation, seq, part) => {
-                self.reactors(*conversation, *seq, *part).cloned().map(Row::Reactors)
-            }
-            Key::Media(id) => self.media(*id).cloned().map(Row::Media),
-            Key::Uploads(user) => self.uploads(*user).cloned().map(Row::Uploads),
-            Key::UserShards(user) => self.user_shards(*user).cloned().map(Row::UserShards),
-            Key::SeqPage(conversation, user, page) => {
-                self.seq_page(*conversation, *user, *page).cloned().map(Row::SeqPage)
-            }
-            Key::MediaPage(media, page) => self.media_page(*media, *page).cloned().map(Row::MediaPage),
-            Key::Reports(key) => self.report_row(*key).cloned().map(Row::Reports),
+            #[allow(unreachable_patterns, reason = "the pattern includes members")]
+            table_key!() => state.tables.copy_from_memory(key).unwrap_or_else(|| self.loaded_row(key.clone()).cloned()),
             Key::Outbox(to) => state.outboxes.get(to).map(|outbox| Row::Outbox(outbox.head())),
             Key::Inbox(from) => state.inbox(*from).map(Row::Inbox),
             Key::Shard => Some(Row::Shard(Box::new(state.shard_row_for_excerpt()))),

@@ -9,14 +9,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use logstore::id::{ConversationId, LogIndex, MediaId, SeqId, ShardId, TimeMs, UserId};
+use logstore::id::{ConversationId, LogIndex, SeqId, ShardId, TimeMs};
 
 use super::member_index::Layer;
+use super::tables::{FrozenTables, TableRow};
 use crate::row::codec::StateRow;
 use crate::row::{
-    BanRow, ChangesRow, ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, ExternalIdRow, Figures, Followers,
-    InboxRow, Key, MediaPage, MediaRow, MemberRow, NameRow, OutboxHead, PushTokensRow, ReactorsRow, RelationRow,
-    ReportKey, ReportRow, SeqPage, ShardRow, UploadsRow, UserRow, UserShardsRow,
+    ClusterMap, ClusterMetadata, ConversationRow, ErasedRow, Figures, Followers, InboxRow, Key, OutboxHead, ShardRow,
+    with_row_kinds, with_tables,
 };
 use crate::state::engine::row::Row;
 use crate::state::engine::row::codec::{
@@ -50,22 +50,7 @@ pub(in crate::state) struct NonTableStateSnapshot {
 #[derive(Clone, Debug)]
 pub struct FrozenGeneration {
     at: Arc<NonTableStateSnapshot>,
-    conversations: Arc<Sharded<ConversationId, ConversationRow>>,
-    members: Arc<Sharded<(ConversationId, UserId), MemberRow>>,
-    bans: Arc<Sharded<(ConversationId, UserId), BanRow>>,
-    users: Arc<Sharded<UserId, UserRow>>,
-    names: Arc<Sharded<String, NameRow>>,
-    external_ids: Arc<Sharded<UserId, ExternalIdRow>>,
-    relations: Arc<Sharded<(UserId, UserId), RelationRow>>,
-    tokens: Arc<Sharded<ConversationId, PushTokensRow>>,
-    changes: Arc<Sharded<(ConversationId, u64), ChangesRow>>,
-    reactors: Arc<Sharded<(ConversationId, SeqId, u8), ReactorsRow>>,
-    media: Arc<Sharded<MediaId, MediaRow>>,
-    uploads: Arc<Sharded<UserId, UploadsRow>>,
-    user_shards: Arc<Sharded<UserId, UserShardsRow>>,
-    seq_pages: Arc<Sharded<(ConversationId, UserId, u32), SeqPage>>,
-    media_pages: Arc<Sharded<(MediaId, u32), MediaPage>>,
-    reports: Arc<Sharded<ReportKey, ReportRow>>,
+    tables: FrozenTables,
     outboxes: Arc<Sharded<ShardId, OutboxRow>>,
     inboxes: Arc<Sharded<ShardId, InboxRow>>,
     index: Arc<Layer>,
@@ -92,68 +77,66 @@ impl FrozenGeneration {
     /// `None` means that the row was deleted. See `docs/format.md` for the encodings. Tables are sorted one at a time,
     /// so sorting needs 32 bytes of memory per row of the largest table.
     pub fn delta(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
-        let conversations = lazy_iterator(|| sorted_encoded_rows(&self.conversations, Key::Conversation));
-        let members = lazy_iterator(|| {
-            sorted_encoded_rows(&self.members, |(conversation, user)| Key::Member(conversation, user))
-        });
-        let bans = lazy_iterator(|| sorted_encoded_rows(&self.bans, |(group, user)| Key::Ban(group, user)));
-        let users = lazy_iterator(|| sorted_encoded_rows(&self.users, Key::User));
-        let names = lazy_iterator(|| sorted_encoded_rows(&self.names, Key::Name));
-        let external_ids = lazy_iterator(|| sorted_encoded_rows(&self.external_ids, Key::ExternalId));
-        let relations =
-            lazy_iterator(|| sorted_encoded_rows(&self.relations, |(user, peer)| Key::Relation(user, peer)));
-        let heads = lazy_iterator(|| sorted_rows_encoded_with(&self.outboxes, Key::Outbox, |row| row.head().encode()));
-        let pages = lazy_iterator(|| self.outbox_pages());
-        let inboxes = lazy_iterator(|| sorted_encoded_rows(&self.inboxes, Key::Inbox));
-        let shard = lazy_iterator(|| [(Key::Shard.encode(), Some(self.at.row.encode()))].into_iter());
-        let ids = conversations.chain(members).chain(users).chain(names).chain(relations);
-        let notes = lazy_iterator(|| self.removal_marker_rows());
-        let places = lazy_iterator(|| self.membership_index_rows());
-        let figures = lazy_iterator(|| [(Key::Figures.encode(), Some(self.at.figures.encode()))].into_iter());
-        let facts = Some(&self.at.facts).filter(|facts| facts.was_ever_set());
-        let facts = facts.map(|facts| (Key::Facts.encode(), Some(facts.encode())));
-        let tokens = lazy_iterator(|| sorted_encoded_rows(&self.tokens, Key::PushTokens));
-        let followers = self.at.followers.as_ref().map(|row| (Key::Followers.encode(), Some(row.encode())));
-        let own = inboxes.chain(shard).chain(notes).chain(places).chain(figures).chain(facts);
-        let changes = lazy_iterator(|| {
-            sorted_encoded_rows(&self.changes, |(conversation, page)| Key::Changes(conversation, page))
-        });
-        let reactors = |(conversation, seq, part)| Key::Reactors(conversation, seq, part);
-        let changed = changes.chain(lazy_iterator(move || sorted_encoded_rows(&self.reactors, reactors)));
-        let media = lazy_iterator(|| sorted_encoded_rows(&self.media, Key::Media));
-        let uploads = lazy_iterator(|| sorted_encoded_rows(&self.uploads, Key::Uploads));
-        let user_shards = lazy_iterator(|| sorted_encoded_rows(&self.user_shards, Key::UserShards));
-        let seq_pages = lazy_iterator(|| {
-            sorted_encoded_rows(&self.seq_pages, |(conversation, user, page)| Key::SeqPage(conversation, user, page))
-        });
-        let media_pages =
-            lazy_iterator(|| sorted_encoded_rows(&self.media_pages, |(media, page)| Key::MediaPage(media, page)));
-        let reports = lazy_iterator(|| sorted_encoded_rows(&self.reports, Key::Reports));
-        let woken = tokens.chain(followers);
-        let lifetimes = lazy_iterator(|| self.message_lifetime_rows());
-        let files = media.chain(uploads);
-        let redactions = self.at.redactions.iter();
-        let redactions = redactions.map(|(note, index)| {
-            (Key::Redacted(Box::new(note.clone())).encode(), Some(Row::Redacted(*index).encode()))
-        });
-        let map = self.at.cluster_map.as_deref().map(|map| (Key::ClusterMap.encode(), Some(map.encode())));
-        let notes = lifetimes.chain(redactions).chain(map);
-        ids.chain(heads)
-            .chain(pages)
-            .chain(own)
-            .chain(changed)
-            .chain(woken)
-            .chain(files)
-            .chain(notes)
-            .chain(user_shards)
-            .chain(bans)
-            .chain(seq_pages)
-            .chain(media_pages)
-            .chain(reports)
-            .chain(external_ids)
+        // The chain nests to the right, so that the rows of the first and largest tables pass the fewest links.
+        macro_rules! chain {
+            () => { std::iter::empty() };
+            ($first:ident $($rest:ident)*) => { lazy_iterator(|| self.$first()).chain(chain!($($rest)*)) };
+        }
+        with_row_kinds!(chain)
+    }
+}
+
+/// A key and its value, or `None` if the row was deleted.
+type EncodedRow = (Bytes, Option<Bytes>);
+
+macro_rules! define_table_deltas {
+    ($($name:ident $variant:ident $row:ident $attributes:tt $fields:tt $numbers:tt)*) => { $(
+        fn $name(&self) -> impl Iterator<Item = EncodedRow> {
+            sorted_encoded_rows(&self.tables.$name, crate::row::$row::key)
+        }
+    )* };
+}
+
+/// For each name in `tables!`, the changed rows of that kind in ascending key order.
+impl FrozenGeneration {
+    with_tables!(define_table_deltas);
+
+    fn outbox_heads(&self) -> impl Iterator<Item = EncodedRow> {
+        sorted_rows_encoded_with(&self.outboxes, Key::Outbox, |row| row.head().encode())
     }
 
-    fn membership_index_rows(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
+    fn inboxes(&self) -> impl Iterator<Item = EncodedRow> {
+        sorted_encoded_rows(&self.inboxes, Key::Inbox)
+    }
+
+    fn shard(&self) -> impl Iterator<Item = EncodedRow> {
+        single_row(Key::Shard, Some(&self.at.row))
+    }
+
+    fn figures(&self) -> impl Iterator<Item = EncodedRow> {
+        single_row(Key::Figures, Some(&self.at.figures))
+    }
+
+    fn facts(&self) -> impl Iterator<Item = EncodedRow> {
+        single_row(Key::Facts, Some(&self.at.facts).filter(|facts| facts.was_ever_set()))
+    }
+
+    fn followers(&self) -> impl Iterator<Item = EncodedRow> {
+        single_row(Key::Followers, self.at.followers.as_ref())
+    }
+
+    fn cluster_map(&self) -> impl Iterator<Item = EncodedRow> {
+        single_row(Key::ClusterMap, self.at.cluster_map.as_deref())
+    }
+
+    fn redactions(&self) -> impl Iterator<Item = EncodedRow> {
+        self.at
+            .redactions
+            .iter()
+            .map(|(note, index)| (Key::Redacted(Box::new(note.clone())).encode(), Some(Row::Redacted(*index).encode())))
+    }
+
+    fn places(&self) -> impl Iterator<Item = EncodedRow> {
         let mut places: Vec<_> = self.index.memberships().collect();
         places.sort_unstable();
         places
@@ -161,42 +144,44 @@ impl FrozenGeneration {
             .map(|(user, conversation)| (Key::Place(user, conversation).encode(), Some(encode_membership_index_row())))
     }
 
-    /// The marker rows that tell compaction what was trimmed, recalled or erased since the previous `Seal` command.
-    fn removal_marker_rows(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + use<> {
-        let after = self.at.row.window.last().map_or(LogIndex(0), |ended| ended.after);
-        let mut notes = Vec::new();
-        for (conversation, row) in self.conversations.iter() {
+    fn trim_markers(&self) -> impl Iterator<Item = EncodedRow> {
+        let after = self.previous_seal();
+        let notes = self.tables.conversations.iter().filter_map(|(conversation, row)| {
+            let floor = &row.upkeep.as_ref()?.floor;
+            (floor.trimmed_at > after).then(|| (Key::trimmed(*conversation), encode_trim_marker(floor.before)))
+        });
+        sorted_markers(notes.collect())
+    }
+
+    fn recall_markers(&self) -> impl Iterator<Item = EncodedRow> {
+        let after = self.previous_seal();
+        let mut records = self.at.paged_recalls.clone();
+        for (conversation, row) in self.tables.conversations.iter() {
             let Some(upkeep) = &row.upkeep else { continue };
-            if upkeep.floor.trimmed_at > after {
-                notes.push((Key::trimmed(*conversation), encode_trim_marker(upkeep.floor.before)));
-            }
             let recalled = upkeep.recalled.iter().filter(|each| each.recalled_at > after);
-            notes.extend(recalled.map(|each| (Key::recalled(*conversation, each.seq), encode_recall_marker())));
+            records.extend(recalled.map(|each| (*conversation, each.seq)));
         }
-        let paged = self.at.paged_recalls.iter();
-        notes.extend(paged.map(|(conversation, seq)| (Key::recalled(*conversation, *seq), encode_recall_marker())));
-        for ((conversation, _), row) in self.changes.iter() {
+        for ((conversation, _), row) in self.tables.changes.iter() {
             let recalled = row.messages.iter().filter(|changed| changed.recalled_at > after);
-            let edits = recalled.flat_map(|changed| &changed.edits);
-            notes.extend(edits.map(|edit| (Key::recalled(*conversation, *edit), encode_recall_marker())));
+            records.extend(recalled.flat_map(|changed| &changed.edits).map(|edit| (*conversation, *edit)));
         }
-        let erasures = self.at.row.own.erasures.list().iter().filter(|erasure| erasure.upto > after);
-        notes.extend(erasures.map(|erasure| {
+        let note = |(conversation, seq)| (Key::recalled(conversation, seq), encode_recall_marker());
+        sorted_markers(records.into_iter().map(note).collect())
+    }
+
+    fn erasure_markers(&self) -> impl Iterator<Item = EncodedRow> {
+        let erasures = self.at.row.own.erasures.list().iter().filter(|erasure| erasure.upto > self.previous_seal());
+        let notes = erasures.map(|erasure| {
             let row = ErasedRow { upto: erasure.upto, asked: erasure.asked };
             (Key::Erased(erasure.user), row.encode())
-        }));
-        notes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-        // Remove duplicates from the rows that list removed records. An edit record can be listed twice: once if it is
-        // recalled directly (the state does not know record kinds, so it allows that), and again when its message is
-        // recalled.
-        notes.dedup();
-        notes.into_iter().map(|(key, value)| (key.encode(), Some(value)))
+        });
+        sorted_markers(notes.collect())
     }
 
     /// Returns one row of message lifetimes for each changed conversation that has expiring messages. Compaction reads
     /// these rows. A conversation gets a new row in every segment that covers a period in which it was active.
-    fn message_lifetime_rows(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + use<> {
-        let rows = self.conversations.iter().filter(|(_, row)| !row.lifetimes().is_empty());
+    fn lifetimes(&self) -> impl Iterator<Item = EncodedRow> {
+        let rows = self.tables.conversations.iter().filter(|(_, row)| !row.lifetimes().is_empty());
         let note = |(id, row): &(ConversationId, ConversationRow)| {
             (Key::Lifetimes(*id).encode(), Some(encode_lifetimes_row(row.lifetimes())))
         };
@@ -207,7 +192,7 @@ impl FrozenGeneration {
 
     /// The rows to write for each changed outbox, one per page of its queued messages. A page that an earlier segment
     /// stored and that is now empty gets a deletion (`None`).
-    fn outbox_pages(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + '_ {
+    fn outbox_pages(&self) -> impl Iterator<Item = EncodedRow> {
         let mut outboxes: Vec<_> = self.outboxes.iter().map(|(to, row)| (*to, row)).collect();
         outboxes.sort_unstable_by_key(|(to, _)| *to);
         outboxes.into_iter().flat_map(move |(to, row)| {
@@ -223,6 +208,11 @@ impl FrozenGeneration {
                 (Key::OutboxPage(to, page).encode(), value)
             })
         })
+    }
+
+    /// The log index of the previous `Seal` command. Markers are written only for what was removed after it.
+    fn previous_seal(&self) -> LogIndex {
+        self.at.row.window.last().map_or(LogIndex(0), |ended| ended.after)
     }
 
     fn previously_sealed_outbox_pages(&self, to: ShardId) -> Range<u64> {
@@ -251,22 +241,7 @@ impl ShardState {
         );
         Some(FrozenGeneration {
             at,
-            conversations: self.conversations.frozen(age)?,
-            members: self.members.frozen(age)?,
-            bans: self.bans.frozen(age)?,
-            users: self.users.frozen(age)?,
-            names: self.names.frozen(age)?,
-            external_ids: self.external_ids.frozen(age)?,
-            relations: self.relations.frozen(age)?,
-            tokens: self.tokens.frozen(age)?,
-            changes: self.changes.frozen(age)?,
-            reactors: self.reactors.frozen(age)?,
-            media: self.media.frozen(age)?,
-            uploads: self.uploads.frozen(age)?,
-            user_shards: self.user_shards.frozen(age)?,
-            seq_pages: self.seq_pages.frozen(age)?,
-            media_pages: self.media_pages.frozen(age)?,
-            reports: self.reports.frozen(age)?,
+            tables: self.tables.frozen(age)?,
             outboxes: self.outboxes.frozen(age)?,
             inboxes: self.inboxes.frozen(age)?,
             index: self.index.frozen(age)?,
@@ -314,11 +289,24 @@ impl ShardState {
     }
 }
 
+fn single_row(key: Key, row: Option<&impl StateRow>) -> impl Iterator<Item = EncodedRow> {
+    row.map(|row| (key.encode(), Some(row.encode()))).into_iter()
+}
+
+/// Sorts the marker rows that tell compaction what was trimmed, recalled or erased.
+fn sorted_markers(mut notes: Vec<(Key, Bytes)>) -> impl Iterator<Item = EncodedRow> {
+    notes.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    // An edit record can be listed twice: once if it is recalled directly (the state does not know record kinds, so it
+    // allows that), and again when its message is recalled.
+    notes.dedup();
+    notes.into_iter().map(|(key, value)| (key.encode(), Some(value)))
+}
+
 /// The rows of a layer, ascending by key.
 fn sorted_encoded_rows<K: Ord + Clone, V: StateRow>(
     layer: &Sharded<K, V>,
     key: impl Fn(K) -> Key,
-) -> impl Iterator<Item = (Bytes, Option<Bytes>)> {
+) -> impl Iterator<Item = EncodedRow> {
     sorted_rows_encoded_with(layer, key, StateRow::encode)
 }
 
@@ -326,7 +314,7 @@ fn sorted_rows_encoded_with<K: Ord + Clone, V>(
     layer: &Sharded<K, V>,
     key: impl Fn(K) -> Key,
     encode: impl Fn(&V) -> Bytes,
-) -> impl Iterator<Item = (Bytes, Option<Bytes>)> {
+) -> impl Iterator<Item = EncodedRow> {
     let mut rows: Vec<(K, &V)> = layer.iter().map(|(key, row)| (key.clone(), row)).collect();
     rows.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     rows.into_iter().map(move |(id, row)| (key(id).encode(), Some(encode(row))))

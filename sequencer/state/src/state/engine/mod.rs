@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `apply` | Turns an entry into outcomes, and runs the checks that every command passes first |
 //! | `keys` | The rows that a command touches, which are known before it is applied |
+//! | `tables` | The tables whose rows may be evicted, and the operations on all of them |
 //! | `dedup` | The recently accepted message ids |
 //! | `effect` | Outboxes and inboxes, which apply each cross-shard message once and in order |
 //! | `effect_wait` | When the effects that a shard has queued are in force |
@@ -33,6 +34,7 @@ pub(super) mod rebuild;
 pub mod row;
 #[doc(hidden)]
 pub mod source;
+pub(super) mod tables;
 #[cfg(test)]
 mod tests;
 pub(super) mod view;

@@ -69,12 +69,12 @@ impl<'a, I: Iterator<Item = SendView<'a>>> SendPrefetcher<I> {
         sends.clear();
         sends.extend(self.later.by_ref().take(SENDS_PER_BATCH).map(|send| SendKeys::for_send(&send, state)));
         sends.iter().for_each(|send| state.dedup.prefetch(send.id));
-        if !state.members.fits_in_cpu_cache() {
-            state.members.locate(sends, |send| send.member.as_mut());
+        if !state.tables.members.fits_in_cpu_cache() {
+            state.tables.members.locate(sends, |send| send.member.as_mut());
             sends.iter().flat_map(|send| &send.member).for_each(PrefetchTarget::prefetch_page);
         }
-        if !state.conversations.fits_in_cpu_cache() {
-            state.conversations.locate(sends, |send| Some(&mut send.conversation));
+        if !state.tables.conversations.fits_in_cpu_cache() {
+            state.tables.conversations.locate(sends, |send| Some(&mut send.conversation));
             sends.iter().for_each(|send| send.conversation.prefetch_page());
         }
         sends.iter().take(PREFETCH_DISTANCE).for_each(|send| send.prefetch(state));
@@ -88,8 +88,8 @@ impl SendKeys {
         let is_group = matches!(key.conversation.name(), Some(ConversationName::Group(_)));
         SendKeys {
             id: state.dedup.hash(&key),
-            conversation: PrefetchTarget::new(state.conversations.hash(&key.conversation)),
-            member: is_group.then(|| PrefetchTarget::new(state.members.hash(&(key.conversation, key.sender)))),
+            conversation: PrefetchTarget::new(state.tables.conversations.hash(&key.conversation)),
+            member: is_group.then(|| PrefetchTarget::new(state.tables.members.hash(&(key.conversation, key.sender)))),
         }
     }
 

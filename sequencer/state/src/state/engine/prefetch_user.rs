@@ -45,18 +45,19 @@ pub fn prefetch_rows_of(
     let (mut asked, mut count) = ([PrefetchedConversation::default(); PREFETCHED_CONVERSATIONS_MAX], 0);
     for (at, state) in states.iter().enumerate() {
         for id in state.index.memberships_in_memory(user).take(PREFETCHED_CONVERSATIONS_MAX - count) {
-            let (member_hash, conversation_hash) = (state.members.hash(&(id, user)), state.conversations.hash(&id));
+            let (member_hash, conversation_hash) =
+                (state.tables.members.hash(&(id, user)), state.tables.conversations.hash(&id));
             asked[count] = PrefetchedConversation { state: at, id, member_hash, conversation_hash };
             count += 1;
         }
     }
     for one in &asked[..count] {
-        states[one.state].members.prefetch_tags(one.member_hash);
-        states[one.state].conversations.prefetch_tags(one.conversation_hash);
+        states[one.state].tables.members.prefetch_tags(one.member_hash);
+        states[one.state].tables.conversations.prefetch_tags(one.conversation_hash);
     }
     asked[..count].iter().for_each(|one| beside(one.state, one.id));
     for one in &asked[..count] {
-        states[one.state].members.prefetch_row(one.member_hash);
-        states[one.state].conversations.prefetch_row(one.conversation_hash);
+        states[one.state].tables.members.prefetch_row(one.member_hash);
+        states[one.state].tables.conversations.prefetch_row(one.conversation_hash);
     }
 }

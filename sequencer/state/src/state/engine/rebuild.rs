@@ -13,7 +13,7 @@ use logstore::id::{LogIndex, ShardId};
 
 use super::dedup::Dedup;
 use super::member_index::MemberIndex;
-use crate::row::{ClusterMetadata, Figures, Followers, Key, OutboxHead, ShardRow};
+use crate::row::{ClusterMetadata, Figures, Followers, Key, OutboxHead, ShardRow, table_key};
 use crate::state::engine::row::Row;
 use crate::state::{OutboxRow, ShardState, StateSource};
 use crate::{Effect, Error, Malformed, Result};
@@ -84,7 +84,7 @@ impl Rebuild {
     pub fn finish(mut self) -> Result<ShardState> {
         let (row, figures) = self.install_resident_rows()?;
         let mut state = self.state;
-        let members: Vec<_> = state.members.iter().map(|(&key, _)| key).collect();
+        let members: Vec<_> = state.tables.members.iter().map(|(&key, _)| key).collect();
         for (conversation, user) in members {
             match figures {
                 Some(_) => state.index.insert_into_base(conversation, user),
@@ -93,7 +93,7 @@ impl Rebuild {
                 None => state.index.add_membership(conversation, user),
             }
         }
-        let counted = || Figures { conversations: state.conversations.iter().count() as u64 };
+        let counted = || Figures { conversations: state.tables.conversations.iter().count() as u64 };
         state.figures = figures.unwrap_or_else(counted);
         Ok(with_shard_row(state, row))
     }
@@ -140,17 +140,7 @@ impl Rebuild {
 
     fn is_row_already_loaded(&self, key: &Key) -> bool {
         let is_held = match key {
-            Key::Conversation(id) => self.state.conversations.get_in_memory(id).is_some(),
-            Key::Member(conversation, user) => self.state.members.get_in_memory(&(*conversation, *user)).is_some(),
-            Key::Ban(group, user) => self.state.bans.get_in_memory(&(*group, *user)).is_some(),
-            Key::User(id) => self.state.users.get_in_memory(id).is_some(),
-            Key::Name(name) => self.state.names.get_in_memory(name.as_str()).is_some(),
-            Key::ExternalId(user) => self.state.external_ids.get_in_memory(user).is_some(),
-            Key::Relation(user, peer) => self.state.relations.get_in_memory(&(*user, *peer)).is_some(),
-            Key::Changes(conversation, page) => self.state.changes.get_in_memory(&(*conversation, *page)).is_some(),
-            Key::Reactors(conversation, seq, part) => {
-                self.state.reactors.get_in_memory(&(*conversation, *seq, *part)).is_some()
-            }
+            table_key!() => !self.state.tables.lacks(key),
             Key::Outbox(to) => self.outboxes.contains_key(to),
             Key::OutboxPage(to, page) => self.pages.contains_key(&(*to, *page)),
             Key::Inbox(from) => self.state.inboxes.get_in_memory(from).is_some(),
@@ -159,17 +149,8 @@ impl Rebuild {
             Key::Place(..) => true,
             Key::Figures => self.figures.is_some(),
             Key::Facts => self.facts.is_some(),
-            Key::PushTokens(place) => self.state.tokens.get_in_memory(place).is_some(),
             Key::ClusterMap => self.state.cluster_map.is_some(),
             Key::Followers => self.followers.is_some(),
-            Key::Media(media) => self.state.media.get_in_memory(media).is_some(),
-            Key::Uploads(user) => self.state.uploads.get_in_memory(user).is_some(),
-            Key::UserShards(user) => self.state.user_shards.get_in_memory(user).is_some(),
-            Key::SeqPage(conversation, user, page) => {
-                self.state.seq_pages.get_in_memory(&(*conversation, *user, *page)).is_some()
-            }
-            Key::MediaPage(media, page) => self.state.media_pages.get_in_memory(&(*media, *page)).is_some(),
-            Key::Reports(key) => self.state.reports.get_in_memory(key).is_some(),
         };
         is_held || self.gone.contains(key)
     }
@@ -177,33 +158,6 @@ impl Rebuild {
     fn insert_row(&mut self, key: Key, row: Row) {
         let state = &mut self.state;
         match (key, row) {
-            (Key::Conversation(id), Row::Conversation(row)) => {
-                state.conversations.insert_into_base(id, row);
-            }
-            (Key::Member(conversation, user), Row::Member(row)) => {
-                state.members.insert_into_base((conversation, user), row);
-            }
-            (Key::Ban(group, user), Row::Ban(row)) => {
-                state.bans.insert_into_base((group, user), row);
-            }
-            (Key::User(id), Row::User(row)) => {
-                state.users.insert_into_base(id, row);
-            }
-            (Key::Name(name), Row::Name(row)) => {
-                state.names.insert_into_base(name, row);
-            }
-            (Key::ExternalId(user), Row::ExternalId(row)) => {
-                state.external_ids.insert_into_base(user, row);
-            }
-            (Key::Relation(user, peer), Row::Relation(row)) => {
-                state.relations.insert_into_base((user, peer), row);
-            }
-            (Key::Changes(conversation, page), Row::Changes(row)) => {
-                state.changes.insert_into_base((conversation, page), row);
-            }
-            (Key::Reactors(conversation, seq, part), Row::Reactors(row)) => {
-                state.reactors.insert_into_base((conversation, seq, part), row);
-            }
             (Key::Outbox(to), Row::Outbox(head)) => {
                 self.outboxes.insert(to, head);
             }
@@ -216,30 +170,9 @@ impl Rebuild {
             (Key::Shard, Row::Shard(row)) => self.shard_row = Some(*row),
             (Key::Figures, Row::Figures(figures)) => self.figures = Some(figures),
             (Key::Facts, Row::Facts(facts)) => self.facts = Some(facts),
-            (Key::PushTokens(place), Row::PushTokens(row)) => {
-                state.tokens.insert_into_base(place, row);
-            }
             (Key::ClusterMap, Row::ClusterMap(map)) => state.cluster_map = Some(map),
             (Key::Followers, Row::Followers(row)) => self.followers = Some(row),
-            (Key::Media(media), Row::Media(row)) => {
-                state.media.insert_into_base(media, row);
-            }
-            (Key::Uploads(user), Row::Uploads(row)) => {
-                state.uploads.insert_into_base(user, row);
-            }
-            (Key::UserShards(user), Row::UserShards(row)) => {
-                state.user_shards.insert_into_base(user, row);
-            }
-            (Key::SeqPage(conversation, user, page), Row::SeqPage(row)) => {
-                state.seq_pages.insert_into_base((conversation, user, page), row);
-            }
-            (Key::MediaPage(media, page), Row::MediaPage(row)) => {
-                state.media_pages.insert_into_base((media, page), row);
-            }
-            (Key::Reports(key), Row::Reports(row)) => {
-                state.reports.insert_into_base(key, row);
-            }
-            (key, row) => unreachable!("a row's type must match its key: {key:?}, {row:?}"),
+            (key, row) => state.tables.insert_into_base(key, row),
         }
     }
 

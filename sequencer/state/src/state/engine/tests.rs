@@ -96,40 +96,46 @@ fn full_state() -> ShardState {
 fn add_group(state: &mut ShardState) {
     let (request, members) = (ClientMsgId(u128::from(NOW.0) << 80), vec![BOB]);
     apply(state, Command::GroupCreate { group: GROUP, creator: ANN, request, name: "club".into(), members });
-    state.conversations.get_mut(&GROUP).unwrap().upkeep = Some(Arc::new(Upkeep {
+    state.tables.conversations.get_mut(&GROUP).unwrap().upkeep = Some(Arc::new(Upkeep {
         floor: Floor { before: SeqId(2), ordinal: Ordinal(1), time: NOW, trimmed_at: LogIndex(3) },
         recalled: vec![Recalled { seq: SeqId(4), ordinal: Ordinal(3), sender: ANN, recalled_at: LogIndex(5) }],
         lifetimes: vec![Lifetime { from: SeqId(6), ms: 60_000 }],
         ..Upkeep::default()
     }));
-    state.bans.insert((GROUP, BOB), BanRow(Some(Ban { by: ANN, since: NOW, until: TimeMs(0), reason: "spam".into() })));
-    state.reports.insert(ReportKey::Reporter(ANN), ReportRow::Reporter(ReportRate { since: NOW, count: 2 }));
+    state
+        .tables
+        .bans
+        .insert((GROUP, BOB), BanRow(Some(Ban { by: ANN, since: NOW, until: TimeMs(0), reason: "spam".into() })));
+    state.tables.reports.insert(ReportKey::Reporter(ANN), ReportRow::Reporter(ReportRate { since: NOW, count: 2 }));
 }
 
 fn add_message_rows(state: &mut ShardState) {
     let (seq, reactions) = (SeqId(33), vec![Reaction { text: "+1".into(), count: 1 }]);
     let changed = Changed { seq, edits: vec![SeqId(34)], reactions, is_untold: false, recalled_at: LogIndex(6) };
-    state.changes.insert((GROUP, 1), ChangesRow { messages: vec![changed] });
+    state.tables.changes.insert((GROUP, 1), ChangesRow { messages: vec![changed] });
     let reactors = vec![Reactor { user: ANN, reactions: 1, recent: [9, 0, 0] }];
-    state.reactors.insert((GROUP, seq, 7), ReactorsRow { reactors });
-    state.seq_pages.insert((GROUP, ANN, 2), SeqPage { since: LogIndex(4), offsets: vec![1, 300] });
+    state.tables.reactors.insert((GROUP, seq, 7), ReactorsRow { reactors });
+    state.tables.seq_pages.insert((GROUP, ANN, 2), SeqPage { since: LogIndex(4), offsets: vec![1, 300] });
     state.unsealed_recalls.extend([(GROUP, SeqId(34)), (GROUP, seq)]);
-    state.media.insert(FILE, MediaRow { owner: ANN, until: NOW, pages: 4, ..MediaRow::default() });
-    state.media_pages.insert((FILE, 3), MediaPage { messages: vec![(GROUP, seq)] });
+    state.tables.media.insert(FILE, MediaRow { owner: ANN, until: NOW, pages: 4, ..MediaRow::default() });
+    state.tables.media_pages.insert((FILE, 3), MediaPage { messages: vec![(GROUP, seq)] });
 }
 
 fn add_account(state: &mut ShardState) {
     let (name, password_phc, sessions) = ("ann".into(), "phc".into(), Vec::new());
     let account = UserRow { name, password_phc, created: NOW, sessions, sign_outs: 0, person: None, access: None };
-    state.users.insert(ANN, account);
-    state.names.insert("ann".into(), NameRow { user: ANN, request: ClientMsgId(8), confirmed: true, claimed: NOW });
-    state.external_ids.insert(ANN, ExternalIdRow { id: "Ab3X".into() });
-    state.relations.insert((ANN, BOB), RelationRow { peer: Peer::Known });
+    state.tables.users.insert(ANN, account);
+    state
+        .tables
+        .names
+        .insert("ann".into(), NameRow { user: ANN, request: ClientMsgId(8), confirmed: true, claimed: NOW });
+    state.tables.external_ids.insert(ANN, ExternalIdRow { id: "Ab3X".into() });
+    state.tables.relations.insert((ANN, BOB), RelationRow { peer: Peer::Known });
     let token = Token { provider: "apns".into(), token: "t".into() };
     let token = PushToken { user: ANN, token, since: NOW, session: 5, device: "phone".into() };
-    state.tokens.insert(ConversationId::system(ANN), PushTokensRow(vec![token]));
-    state.uploads.insert(ANN, UploadsRow { day: 2, bytes_on_day: 3, open: vec![(FILE, NOW)] });
-    state.user_shards.insert(ANN, UserShardsRow::default().with(ShardId(2)).unwrap());
+    state.tables.tokens.insert(ConversationId::system(ANN), PushTokensRow(vec![token]));
+    state.tables.uploads.insert(ANN, UploadsRow { day: 2, bytes_on_day: 3, open: vec![(FILE, NOW)] });
+    state.tables.user_shards.insert(ANN, UserShardsRow::default().with(ShardId(2)).unwrap());
 }
 
 fn add_resident_rows(state: &mut ShardState) {

@@ -11,6 +11,7 @@
 //! missing rows shows the state at a single log index.
 
 use std::cell::RefCell;
+use std::hash::Hash;
 use std::ops::Deref;
 use std::sync::LazyLock;
 
@@ -19,6 +20,7 @@ use logstore::id::{BodyHash, ConversationId, LogIndex, MediaId, Ordinal, SeqId, 
 use smallvec::SmallVec;
 
 use super::member_index::direct_conversation_users;
+use super::tables::TableRow;
 use crate::row::{
     Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, ExternalIdRow, InboxRow, Key, MediaPage,
     MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey,
@@ -28,6 +30,7 @@ use crate::state::ShardState;
 use crate::state::engine::row::Row;
 use crate::state::group::membership::retried_change_outcome;
 use crate::state::message::send::authorise_write;
+use crate::table::Table;
 use crate::{GroupChange, Level, Outcome, Refusal};
 
 /// The rows loaded from disk for one read of the state.
@@ -184,13 +187,7 @@ impl<'a> StateView<'a> {
 
     /// Returns a conversation's state row, even if the conversation is still being imported.
     pub fn any_conversation(&self, id: ConversationId) -> Option<&'a ConversationRow> {
-        match self.state.conversations.get_in_memory(&id) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Conversation(id))? {
-                Row::Conversation(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.conversations, &id)
     }
 
     /// Returns who may send messages in a 1:1 conversation.
@@ -200,13 +197,7 @@ impl<'a> StateView<'a> {
 
     /// A member's row, including that of a former member.
     pub fn member(&self, conversation: ConversationId, user: UserId) -> Option<&'a MemberRow> {
-        let row = match self.state.members.get_in_memory(&(conversation, user)) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Member(conversation, user))? {
-                Row::Member(row) => Some(row),
-                _ => None,
-            },
-        };
+        let row = self.get(&self.state.tables.members, &(conversation, user));
         row.filter(|row| !row.is_blank())
     }
 
@@ -230,24 +221,12 @@ impl<'a> StateView<'a> {
 
     /// A user's account row, if this shard stores the user's account.
     pub fn user(&self, id: UserId) -> Option<&'a UserRow> {
-        match self.state.users.get_in_memory(&id) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::User(id))? {
-                Row::User(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.users, &id)
     }
 
     /// The row that records who has claimed a name, if this shard stores that name.
     pub fn name(&self, name: &str) -> Option<&'a NameRow> {
-        match self.state.names.get_in_memory(name) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Name(name.to_owned()))? {
-                Row::Name(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.names, name)
     }
 
     /// A user's external id, if they have one and this shard stores their account.
@@ -256,26 +235,14 @@ impl<'a> StateView<'a> {
         self.external_id_row(user).map(|row| row.id.as_str()).filter(|id| !id.is_empty())
     }
 
-    pub(super) fn external_id_row(&self, user: UserId) -> Option<&'a ExternalIdRow> {
-        match self.state.external_ids.get_in_memory(&user) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::ExternalId(user))? {
-                Row::ExternalId(row) => Some(row),
-                _ => None,
-            },
-        }
+    fn external_id_row(&self, user: UserId) -> Option<&'a ExternalIdRow> {
+        self.get(&self.state.tables.external_ids, &user)
     }
 
     /// The state that `user` keeps about their 1:1 conversation with `peer`, if this shard stores the account of
     /// `user`.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&'a RelationRow> {
-        match self.state.relations.get_in_memory(&(user, peer)) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Relation(user, peer))? {
-                Row::Relation(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.relations, &(user, peer))
     }
 
     /// The user's currently active push tokens, oldest first, if this shard stores the user's account.
@@ -292,49 +259,25 @@ impl<'a> StateView<'a> {
         account.map(|account| account.open_sessions(row.map_or(&[], |row| &row.0), now)).unwrap_or_default()
     }
 
-    pub(super) fn push_tokens_row(&self, place: ConversationId) -> Option<&'a PushTokensRow> {
-        match self.state.tokens.get_in_memory(&place) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::PushTokens(place))? {
-                Row::PushTokens(row) => Some(row),
-                _ => None,
-            },
-        }
+    fn push_tokens_row(&self, place: ConversationId) -> Option<&'a PushTokensRow> {
+        self.get(&self.state.tables.tokens, &place)
     }
 
     /// Returns the edit and reaction state of one page (a fixed range of consecutive seq_ids) of a conversation's
     /// messages.
     pub fn changes(&self, conversation: ConversationId, page: u64) -> Option<&'a ChangesRow> {
-        match self.state.changes.get_in_memory(&(conversation, page)) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Changes(conversation, page))? {
-                Row::Changes(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.changes, &(conversation, page))
     }
 
     /// An uploaded file's row. It exists only on the shard that stores the account of the file's owner.
     pub fn media(&self, id: MediaId) -> Option<&'a MediaRow> {
-        match self.state.media.get_in_memory(&id) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Media(id))? {
-                Row::Media(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.media, &id)
     }
 
     /// A page of the older messages that refer to a file.
     #[doc(hidden)]
     pub fn media_page(&self, media: MediaId, page: u32) -> Option<&'a MediaPage> {
-        match self.state.media_pages.get_in_memory(&(media, page)) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::MediaPage(media, page))? {
-                Row::MediaPage(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.media_pages, &(media, page))
     }
 
     /// A page of a conversation's recalled messages, or of the records that a member has hidden.
@@ -344,47 +287,23 @@ impl<'a> StateView<'a> {
         user: UserId,
         page: u32,
     ) -> Option<&'a SeqPage> {
-        match self.state.seq_pages.get_in_memory(&(conversation, user, page)) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::SeqPage(conversation, user, page))? {
-                Row::SeqPage(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.seq_pages, &(conversation, user, page))
     }
 
     /// The users who reacted to a message are stored in several rows. Returns the row with the number `part`.
     pub fn reactors(&self, conversation: ConversationId, seq: SeqId, part: u8) -> Option<&'a ReactorsRow> {
-        match self.state.reactors.get_in_memory(&(conversation, seq, part)) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Reactors(conversation, seq, part))? {
-                Row::Reactors(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.reactors, &(conversation, seq, part))
     }
 
     /// A row of the queue of reports, if this shard stores the queue.
     #[doc(hidden)]
     pub fn report_row(&self, key: ReportKey) -> Option<&'a ReportRow> {
-        match self.state.reports.get_in_memory(&key) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Reports(key))? {
-                Row::Reports(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.reports, &key)
     }
 
     /// The row that tracks how much of their upload quota a user has used, if this shard stores the user's account.
     pub fn uploads(&self, user: UserId) -> Option<&'a UploadsRow> {
-        match self.state.uploads.get_in_memory(&user) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Uploads(user))? {
-                Row::Uploads(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.uploads, &user)
     }
 
     /// The shards on which a user has or had a conversation, according to the place index, in ascending order. The list
@@ -426,13 +345,7 @@ impl<'a> StateView<'a> {
 
     /// A user's row of the place index, even if the index is not in use yet.
     pub(crate) fn user_shards(&self, user: UserId) -> Option<&'a UserShardsRow> {
-        match self.state.user_shards.get_in_memory(&user) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::UserShards(user))? {
-                Row::UserShards(row) => Some(row),
-                _ => None,
-            },
-        }
+        self.get(&self.state.tables.user_shards, &user)
     }
 
     /// Whether the in-memory membership index lists any conversation for this user on this shard.
@@ -496,14 +409,8 @@ impl<'a> StateView<'a> {
         self.ban_row(group, user)?.in_force(now)
     }
 
-    pub(super) fn ban_row(&self, group: ConversationId, user: UserId) -> Option<&'a BanRow> {
-        match self.state.bans.get_in_memory(&(group, user)) {
-            Some(row) => row,
-            None => match self.loaded_row(Key::Ban(group, user))? {
-                Row::Ban(row) => Some(row),
-                _ => None,
-            },
-        }
+    fn ban_row(&self, group: ConversationId, user: UserId) -> Option<&'a BanRow> {
+        self.get(&self.state.tables.bans, &(group, user))
     }
 
     /// Like [`StateView::members_after`], for the users who are or ever were banned from the group. Only for a shard at
@@ -514,8 +421,8 @@ impl<'a> StateView<'a> {
         let stored = self.loaded_range(range, &self.brought.bans, |missing| &mut missing.bans);
         let user_of = |((of, user), _): (&(ConversationId, UserId), &BanRow)| (*of == group).then_some(*user);
         let in_memory = match self.state.is_whole() {
-            true => self.state.bans.iter().filter_map(user_of).collect(),
-            false => self.state.bans.unsealed().filter_map(user_of).collect(),
+            true => self.state.tables.bans.iter().filter_map(user_of).collect(),
+            false => self.state.tables.bans.unsealed().filter_map(user_of).collect(),
         };
         range.page_of(in_memory, stored)
     }
@@ -602,9 +509,22 @@ impl<'a> StateView<'a> {
         if self.is_remote() { self.loaded_row(key) } else { None }
     }
 
+    /// Looks up a row in its table, and then among the rows that were loaded from disk for this read.
+    #[inline]
+    fn get<V, Q>(&self, table: &'a Table<V::Id, V>, id: &Q) -> Option<&'a V>
+    where
+        V: TableRow<Id: std::borrow::Borrow<Q>>,
+        Q: Hash + Eq + ToOwned<Owned = V::Id> + ?Sized,
+    {
+        match table.get_in_memory(id) {
+            Some(row) => row,
+            None => V::of(self.loaded_row(V::key(id.to_owned()))?),
+        }
+    }
+
     /// Looks up a key among the rows that were loaded from disk for this read. If the row has not been loaded yet, adds
     /// its key to the list of missing rows.
-    fn loaded_row(&self, key: Key) -> Option<&'a Row> {
+    pub(super) fn loaded_row(&self, key: Key) -> Option<&'a Row> {
         if self.state.is_whole() {
             return None;
         }

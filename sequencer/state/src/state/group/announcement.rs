@@ -69,13 +69,13 @@ impl ShardState {
     }
 
     fn set_confirmed_announcement_seq(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
-        if let Some(member) = self.members.get_mut(&(group, user)) {
+        if let Some(member) = self.tables.members.get_mut(&(group, user)) {
             member.update_member_group_data(|kept| kept.confirmed = seq);
         }
     }
 
     fn update_confirmation_count(&mut self, group: ConversationId, count: impl FnOnce(u32) -> u32) {
-        if let Some(settings) = self.conversations.get_mut(&group).and_then(|row| row.settings.as_mut()) {
+        if let Some(settings) = self.tables.conversations.get_mut(&group).and_then(|row| row.settings.as_mut()) {
             let settings = Arc::make_mut(settings);
             settings.confirmed = count(settings.confirmed);
         }

@@ -110,7 +110,7 @@ impl ShardState {
     /// Cancels the invitations and join requests of banned users. Those who had asked are told that they were not let
     /// in, unless an outbox is full: a ban must not wait for another shard.
     fn cancel_pending_joins(&mut self, group: ConversationId, actor: UserId, users: &[UserId], out: &mut Applied) {
-        let Some(row) = self.conversations.get_mut(&group) else { return };
+        let Some(row) = self.tables.conversations.get_mut(&group) else { return };
         let told = signals_for_ban(row.settings.as_deref(), users, actor);
         let name = row.group.as_ref().map(|group| group.name.clone()).unwrap_or_default();
         row.remove_pending_joins(users);
@@ -137,7 +137,7 @@ impl ShardState {
     pub(in crate::state) fn put_ban(&mut self, group: ConversationId, user: UserId, ban: Option<Ban>) {
         // One small command can write many rows, so they count towards the next segment.
         self.unsealed_bytes += (size_of::<Ban>() + ban.as_ref().map_or(0, |ban| ban.reason.len())) as u64;
-        self.bans.insert((group, user), BanRow(ban));
+        self.tables.bans.insert((group, user), BanRow(ban));
     }
 
     fn ban_in_force(&self, group: ConversationId, user: UserId) -> Option<&Ban> {
@@ -146,7 +146,7 @@ impl ShardState {
 
     fn ban_row(&self, group: ConversationId, user: UserId) -> Option<&BanRow> {
         debug_assert!(self.is_near(&Key::Ban(group, user)), "a state row was read before being loaded");
-        self.bans.get(&(group, user))
+        self.tables.bans.get(&(group, user))
     }
 }
 

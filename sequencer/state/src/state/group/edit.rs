@@ -256,19 +256,20 @@ impl ShardState {
             self.set_role(edit.group, user, role, out);
         }
         if let Some((user, name)) = edited.nickname
-            && let Some(member) = self.members.get_mut(&(edit.group, user))
+            && let Some(member) = self.tables.members.get_mut(&(edit.group, user))
         {
             member.update_member_group_data(|kept| kept.nickname = name);
             member.changed_at = out.index;
         }
         if let Some((user, extra)) = edited.member_extra
-            && let Some(member) = self.members.get_mut(&(edit.group, user))
+            && let Some(member) = self.tables.members.get_mut(&(edit.group, user))
         {
             member.update_member_group_data(|kept| kept.extra = extra);
             member.changed_at = out.index;
         }
         self.save_original_name(edit.group, &edited.name);
         let row = self
+            .tables
             .conversations
             .get_mut(&edit.group)
             .expect("the group's conversation row exists, because it was just read");

@@ -23,7 +23,7 @@ impl ShardState {
         if self.own.level < Level::THIRD {
             return;
         }
-        let Some(row) = self.conversations.get_mut(&group) else { return };
+        let Some(row) = self.tables.conversations.get_mut(&group) else { return };
         if row.first_name().is_none() && row.name() != new_name {
             let name = row.name().to_owned();
             row.optional_state_mut().first_name = Some(name);
@@ -35,14 +35,14 @@ impl ShardState {
         if self.own.level < Level::THIRD {
             return;
         }
-        let Some(row) = self.conversations.get_mut(&group) else { return };
+        let Some(row) = self.tables.conversations.get_mut(&group) else { return };
         row.update_former_inviters(change);
         if row.first_name().is_none() {
             return;
         }
         for (users, name) in [(&change.joined, None), (&change.left, Some(row.name()))] {
             for user in users {
-                if let Some(member) = self.members.get_mut(&(group, *user)) {
+                if let Some(member) = self.tables.members.get_mut(&(group, *user)) {
                     member.update_member_group_data(|kept| kept.name_at_leave = name.map(str::to_owned));
                 }
             }

@@ -58,7 +58,7 @@ impl ShardState {
         let row = GroupRow { name, owner: creator, creator, request, asked, member_count: 0, created: self.own.time };
         let mut row = empty_group(row, out);
         row.set_settings(GroupSettings { extra: GroupExtra::new(extra, creator), ..GroupSettings::default() });
-        self.conversations.insert(group, row);
+        self.tables.conversations.insert(group, row);
         self.figures.conversations += 1;
         let key = MessageKey { conversation: group, sender: creator, id: request };
         let body = MembershipBody { actor: creator, joined: added, ..MembershipBody::default() };
@@ -112,7 +112,7 @@ impl ShardState {
         let outcome = self.change_members(&key, asked, body, offset, out);
         self.send_group_notifications(told, change.group, &name, out);
         if let Some(link) = change.link
-            && let Some(row) = self.conversations.get_mut(&change.group)
+            && let Some(row) = self.tables.conversations.get_mut(&change.group)
         {
             row.consume_join_link_use(link);
         }
@@ -206,6 +206,7 @@ impl ShardState {
     ) -> Stored {
         let stored = self.append_generated_record(key, RecordKind::MEMBERSHIP, asked, body.encode(), offset, out);
         let row = self
+            .tables
             .conversations
             .get_mut(&key.conversation)
             .expect("the conversation exists, because a record was just appended to it");
@@ -223,7 +224,7 @@ impl ShardState {
             if shows_history {
                 self.reveal_earlier_history(key.conversation, user, stored.seq);
             }
-            if let Some(row) = self.members.get_mut(&(key.conversation, user)) {
+            if let Some(row) = self.tables.members.get_mut(&(key.conversation, user)) {
                 row.limit_intervals();
             }
         }
@@ -236,7 +237,7 @@ impl ShardState {
     }
 
     fn record_member_join(&mut self, group: ConversationId, user: UserId, seq: SeqId, ordinal: Ordinal, out: &Applied) {
-        match self.members.get_mut(&(group, user)) {
+        match self.tables.members.get_mut(&(group, user)) {
             Some(row) => {
                 row.intervals.push(Interval { join: seq, end: None });
                 row.role = Role::Member;
@@ -244,7 +245,7 @@ impl ShardState {
                 row.changed_at = out.index;
             }
             None => {
-                self.members.insert((group, user), MemberRow::joined(seq, ordinal, Role::Member, out.index));
+                self.tables.members.insert((group, user), MemberRow::joined(seq, ordinal, Role::Member, out.index));
                 self.index_member(group, user);
             }
         }
@@ -259,7 +260,7 @@ impl ShardState {
     /// Lets a user who joins at record `seq` see everything before it too. Their earlier membership intervals are
     /// replaced.
     fn reveal_earlier_history(&mut self, group: ConversationId, user: UserId, seq: SeqId) {
-        if let Some(row) = self.members.get_mut(&(group, user)) {
+        if let Some(row) = self.tables.members.get_mut(&(group, user)) {
             // If the user has cleared their history, the cleared messages stay hidden.
             if row.intervals.first().is_none_or(|first| row.visible_from <= first.join) {
                 row.visible_from = SeqId(1);
@@ -278,6 +279,7 @@ impl ShardState {
         out: &Applied,
     ) {
         let row = self
+            .tables
             .members
             .get_mut(&(group, user))
             .expect("the member row exists, because only active members can be removed");
@@ -310,13 +312,13 @@ impl ShardState {
 
     fn transfer_ownership(&mut self, group: ConversationId, heir: UserId, out: &Applied) {
         self.set_role(group, heir, Role::Owner, out);
-        if let Some(row) = self.conversations.get_mut(&group).and_then(|row| row.group.as_mut()) {
+        if let Some(row) = self.tables.conversations.get_mut(&group).and_then(|row| row.group.as_mut()) {
             row.owner = heir;
         }
     }
 
     pub(in crate::state) fn set_role(&mut self, group: ConversationId, user: UserId, role: Role, out: &Applied) {
-        if let Some(row) = self.members.get_mut(&(group, user)) {
+        if let Some(row) = self.tables.members.get_mut(&(group, user)) {
             row.role = role;
             row.changed_at = out.index;
         }

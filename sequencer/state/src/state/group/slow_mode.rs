@@ -37,7 +37,7 @@ impl ShardState {
     /// Records that a member has just sent a message, which starts their slow mode wait.
     pub(in crate::state) fn record_slow_mode_send(&mut self, group: ConversationId, user: UserId) {
         let now = self.own.time;
-        if let Some(member) = self.members.get_mut(&(group, user)) {
+        if let Some(member) = self.tables.members.get_mut(&(group, user)) {
             member.update_member_group_data(|kept| kept.wrote_at = now);
         }
     }

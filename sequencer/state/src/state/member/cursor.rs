@@ -19,10 +19,11 @@ impl ShardState {
     /// ignored, because the service has already responded to the client.
     fn move_cursor(&mut self, step: &CursorMove, out: &mut Applied) {
         let key = (step.conversation, step.user);
-        let Some(conversation) = self.conversations.get(&step.conversation).filter(|row| !row.is_hidden()) else {
+        let Some(conversation) = self.tables.conversations.get(&step.conversation).filter(|row| !row.is_hidden())
+        else {
             return;
         };
-        let Some(member) = self.members.get(&key) else { return };
+        let Some(member) = self.tables.members.get(&key) else { return };
         let reach = member.last_visible_seq(conversation);
         let advances = |to: SeqId, from: SeqId| from < to && to <= reach;
         let (delivered, read) = (advances(step.delivered, member.delivered), advances(step.read, member.read));
@@ -30,7 +31,7 @@ impl ShardState {
             return;
         }
         let read_ordinal = ordinal_at(step, conversation);
-        let member = self.members.get_mut(&key).expect("the member row exists, because it was just read");
+        let member = self.tables.members.get_mut(&key).expect("the member row exists, because it was just read");
         let was_marked = read && member.marks().unread;
         if delivered {
             member.delivered = step.delivered;

@@ -26,18 +26,26 @@ impl ShardState {
             return Ok(Outcome::Done);
         }
         let (draft, is_direct) = (draft.cloned(), row.direct.is_some());
-        let member =
-            self.members.get_mut(&(conversation, user)).expect("the member row exists, because it was just read");
+        let member = self
+            .tables
+            .members
+            .get_mut(&(conversation, user))
+            .expect("the member row exists, because it was just read");
         member.changed_at = out.index;
         if is_direct {
-            self.conversations
+            self.tables
+                .conversations
                 .get_mut(&conversation)
                 .expect("the conversation row exists, because it was just read")
                 .set_draft(user, draft);
         } else {
             member.update_settings(|personal| personal.draft = draft);
         }
-        let row = self.conversations.get(&conversation).expect("the conversation row exists, because it was just read");
+        let row = self
+            .tables
+            .conversations
+            .get(&conversation)
+            .expect("the conversation row exists, because it was just read");
         out.cursors.push(CursorMoved {
             kept: Some(member.conversation_settings(row, user)),
             ..member.cursor(conversation, user)

@@ -38,7 +38,7 @@ impl ShardState {
             member.changed_at = out.index;
             let kept = Kept { hidden, ..member.conversation_settings(row, user) };
             out.cursors.push(CursorMoved { kept: Some(kept), ..member.cursor(conversation, user) });
-            self.members.insert((conversation, user), member);
+            self.tables.members.insert((conversation, user), member);
         }
         if let Some(set) = paged {
             self.add_to_page(conversation, user, set, hidden);

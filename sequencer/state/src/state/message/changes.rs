@@ -67,6 +67,7 @@ impl ShardState {
             made_body: None,
         };
         let row = self
+            .tables
             .conversations
             .get_mut(&key.conversation)
             .expect("the conversation row exists, because it was just read");
@@ -88,7 +89,7 @@ impl ShardState {
         if let Some(known) = self.retry_outcome(&key, react.hash())? {
             return Ok(known);
         }
-        let row = self.reactors.get(&user_reactions_row_key(conversation, seq, actor));
+        let row = self.tables.reactors.get(&user_reactions_row_key(conversation, seq, actor));
         let mut reactor =
             row.and_then(|row| row.get(actor)).copied().unwrap_or(Reactor { user: actor, ..Reactor::default() });
         if reactor.is_recent_request(request) {
@@ -198,31 +199,35 @@ impl ShardState {
 
     /// A message's edit and reaction state.
     fn edit_and_reaction_state(&self, conversation: ConversationId, seq: SeqId) -> Option<&Changed> {
-        self.changes.get(&(conversation, ChangesRow::page_of(seq)))?.get(seq)
+        self.tables.changes.get(&(conversation, ChangesRow::page_of(seq)))?.get(seq)
     }
 
     /// Returns mutable access to a message's edit and reaction state. One row holds this state for several messages;
     /// the state of any trimmed messages in that row is dropped.
     pub(in crate::state) fn message_changes_mut(&mut self, conversation: ConversationId, seq: SeqId) -> &mut Changed {
-        let row =
-            self.conversations.get_mut(&conversation).expect("the caller has checked that the conversation exists");
+        let row = self
+            .tables
+            .conversations
+            .get_mut(&conversation)
+            .expect("the caller has checked that the conversation exists");
         let floor = row.floor().before;
         row.extend_edited_or_reacted_range(seq);
         let key = (conversation, ChangesRow::page_of(seq));
-        if self.changes.get(&key).is_none() {
-            self.changes.insert(key, ChangesRow::default());
+        if self.tables.changes.get(&key).is_none() {
+            self.tables.changes.insert(key, ChangesRow::default());
         }
-        let page = self.changes.get_mut(&key).expect("the row of message changes was just inserted if it was absent");
+        let page =
+            self.tables.changes.get_mut(&key).expect("the row of message changes was just inserted if it was absent");
         page.messages.retain(|changed| changed.seq >= floor);
         page.entry(seq)
     }
 
     fn upsert_user_reactions(&mut self, conversation: ConversationId, seq: SeqId, reactor: Reactor) {
         let key = user_reactions_row_key(conversation, seq, reactor.user);
-        if self.reactors.get(&key).is_none() {
-            self.reactors.insert(key, ReactorsRow::default());
+        if self.tables.reactors.get(&key).is_none() {
+            self.tables.reactors.insert(key, ReactorsRow::default());
         }
-        self.reactors.get_mut(&key).expect("the reactors row was just inserted if it was absent").put(reactor);
+        self.tables.reactors.get_mut(&key).expect("the reactors row was just inserted if it was absent").put(reactor);
     }
 
     /// Adds a reaction of a plain import, unless the user has it already. Returns the body of its record.
@@ -240,7 +245,7 @@ impl ShardState {
         let known = self.edit_and_reaction_state(conversation, seq);
         let slot = |changed: &Changed| set_bit_indexes(changed.slots_of(text)).next().or(changed.free_reaction_index());
         let slot = known.map_or(Some(0), slot).ok_or(Refusal::LimitReached)?;
-        let reactors = self.reactors.get(&user_reactions_row_key(conversation, seq, user));
+        let reactors = self.tables.reactors.get(&user_reactions_row_key(conversation, seq, user));
         let reactor = reactors.and_then(|row| row.get(user)).copied().unwrap_or(Reactor { user, ..Reactor::default() });
         self.upsert_user_reactions(conversation, seq, Reactor { reactions: reactor.reactions | 1 << slot, ..reactor });
         let changed = self.message_changes_mut(conversation, seq);
@@ -284,8 +289,8 @@ impl ShardState {
     ) {
         for part in 0..ReactorsRow::PARTS {
             let key = (conversation, seq, part);
-            if self.reactors.get(&key).is_some_and(|row| !row.reactors.is_empty()) {
-                self.reactors.insert(key, ReactorsRow::default());
+            if self.tables.reactors.get(&key).is_some_and(|row| !row.reactors.is_empty()) {
+                self.tables.reactors.insert(key, ReactorsRow::default());
             }
         }
         if self.edit_and_reaction_state(conversation, seq).is_some() {

@@ -98,8 +98,11 @@ impl ShardState {
         offset: u32,
         out: &mut Applied,
     ) -> Stored {
-        let row =
-            self.conversations.get_mut(&key.conversation).expect("the caller has checked that the conversation exists");
+        let row = self
+            .tables
+            .conversations
+            .get_mut(&key.conversation)
+            .expect("the caller has checked that the conversation exists");
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES + body.len() as u64;
         let accept = ValidatedRecord {
             conversation: key.conversation,

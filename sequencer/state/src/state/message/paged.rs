@@ -38,7 +38,7 @@ impl ShardState {
         set: Option<PagedSeqs>,
         seq: SeqId,
     ) -> bool {
-        let page = || self.seq_pages.get(&(conversation, user, SeqPage::number_of(seq)));
+        let page = || self.tables.seq_pages.get(&(conversation, user, SeqPage::number_of(seq)));
         set.is_some_and(|set| set.may_hold(seq) && page().is_some_and(|page| page.holds(set, seq)))
     }
 
@@ -65,10 +65,10 @@ impl ShardState {
         seq: SeqId,
     ) {
         let key = (conversation, user, SeqPage::number_of(seq));
-        if self.seq_pages.get(&key).is_none_or(|page| page.since != set.since) {
-            self.seq_pages.insert(key, SeqPage::new(set.since));
+        if self.tables.seq_pages.get(&key).is_none_or(|page| page.since != set.since) {
+            self.tables.seq_pages.insert(key, SeqPage::new(set.since));
         }
-        self.seq_pages.get_mut(&key).expect("the page was just inserted if it was absent").insert(seq);
+        self.tables.seq_pages.get_mut(&key).expect("the page was just inserted if it was absent").insert(seq);
     }
 
     pub(in crate::state) fn import_paged_seqs(

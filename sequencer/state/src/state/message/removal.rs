@@ -27,7 +27,8 @@ impl ShardState {
     pub(crate) fn trim(&mut self, conversation: ConversationId, floor: Floor) -> Result<Outcome, Refusal> {
         self.check_shard_owns_conversation(conversation)?;
         self.check_not_hidden_by_import(conversation)?;
-        let (now, row) = (self.own.time, self.conversations.get(&conversation).ok_or(Refusal::NoSuchConversation)?);
+        let (now, row) =
+            (self.own.time, self.tables.conversations.get(&conversation).ok_or(Refusal::NoSuchConversation)?);
         let is_there = floor.before.0 <= row.last_seq.0 + 1 && floor.ordinal <= row.last_ordinal;
         if !is_there || floor.ordinal.0 >= floor.before.0.max(1) {
             return Err(Refusal::NoSuchRecord);
@@ -36,8 +37,11 @@ impl ShardState {
         if floor.before <= before.before.max(SeqId(1)) {
             return Ok(Outcome::Done);
         }
-        let row =
-            self.conversations.get_mut(&conversation).expect("the conversation row exists, because it was just read");
+        let row = self
+            .tables
+            .conversations
+            .get_mut(&conversation)
+            .expect("the conversation row exists, because it was just read");
         row.optional_state_mut().trim(Floor { time: floor.time.min(now), ..floor });
         row.unpin_removed_messages(|seq| seq < floor.before);
         self.force_next_segment_write();
@@ -89,6 +93,7 @@ impl ShardState {
     fn mark_recalled(&mut self, conversation: ConversationId, recalled: Recalled) {
         let (seq, may_page) = (recalled.seq, self.may_page(recalled.seq));
         let row = self
+            .tables
             .conversations
             .get_mut(&conversation)
             .expect("the conversation exists, because a record was just appended to it");
@@ -150,7 +155,7 @@ impl ShardState {
     ) -> Result<Outcome, Refusal> {
         self.check_shard_owns_conversation(conversation)?;
         self.check_not_hidden_by_import(conversation)?;
-        let row = self.conversations.get_mut(&conversation).ok_or(Refusal::NoSuchConversation)?;
+        let row = self.tables.conversations.get_mut(&conversation).ok_or(Refusal::NoSuchConversation)?;
         row.optional_state_mut().retention = retention;
         row.upkeep = row.upkeep.take().filter(|upkeep| !upkeep.is_empty());
         Ok(Outcome::Done)

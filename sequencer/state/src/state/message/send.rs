@@ -57,6 +57,7 @@ impl ShardState {
         self.dedup.admit(key.id, self.own.time, send.checked_upto())?;
         let is_system = self.acts_as_system(sender);
         let row = self
+            .tables
             .conversations
             .get_mut_hashed(keys.conversation.hash, &conversation)
             .ok_or(Refusal::NoSuchConversation)?;
@@ -69,7 +70,8 @@ impl ShardState {
         {
             return Err(Refusal::Expired);
         }
-        let (member, mut has_draft) = (|| self.members.get_hashed(keys.member?.hash, &(conversation, sender)), false);
+        let (member, mut has_draft) =
+            (|| self.tables.members.get_hashed(keys.member?.hash, &(conversation, sender)), false);
         let looked = || member().inspect(|member| has_draft = member.has_draft());
         if is_system {
             authorise_system_message(row)?;
@@ -96,7 +98,8 @@ impl ShardState {
         }
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES + send.body_len() as u64;
         if has_draft {
-            self.members
+            self.tables
+                .members
                 .get_mut(&(conversation, sender))
                 .expect("the sender's member row exists, because it was just read")
                 .clear_draft();

@@ -145,7 +145,7 @@ impl ShardState {
             if self.level() < Level::EIGHTH || today >= unread_max / DAYS_PER_UNREAD_SIGNALS_LIMIT {
                 return None;
             }
-            self.conversations.get_mut(&log)?.optional_state_mut().beyond_limit.increment(now);
+            self.tables.conversations.get_mut(&log)?.optional_state_mut().beyond_limit.increment(now);
         }
         Some(self.append_signal(user, signal, out))
     }
@@ -162,7 +162,7 @@ impl ShardState {
             // Create the user's system log, which holds their notifications. It is stored like a 1:1 conversation that
             // is already known to exist, and in which no user may send messages.
             let direct = Some(DirectRow { heard: 3, exists: 3, ..DirectRow::default() });
-            self.conversations.insert(log, ConversationRow { direct, ..empty_direct_conversation_row(out) });
+            self.tables.conversations.insert(log, ConversationRow { direct, ..empty_direct_conversation_row(out) });
             self.figures.conversations += 1;
             self.put_member(log, user, MemberRow::joined(SeqId(1), Ordinal(0), Role::Member, out.index));
         }

@@ -22,12 +22,12 @@ impl ShardState {
     ) -> Result<Outcome, Refusal> {
         self.check_not_hidden_by_import(conversation)?;
         let floor = self.conversation(conversation).ok_or(Refusal::NoSuchConversation)?.floor();
-        let changed = self.changes.get(&(conversation, ChangesRow::page_of(seq))).and_then(|row| row.get(seq));
+        let changed = self.tables.changes.get(&(conversation, ChangesRow::page_of(seq))).and_then(|row| row.get(seq));
         let slots = changed.filter(|_| seq >= floor.before).map_or(0, |changed| changed.slots_of(text));
         let is_selected = |one: &Reactor| one.reactions & slots != 0 && (user == UserId(0) || one.user == user);
         for part in 0..ReactorsRow::PARTS {
             let key = (conversation, seq, part);
-            let Some(row) = self.reactors.get(&key).filter(|row| row.reactors.iter().any(is_selected)) else {
+            let Some(row) = self.tables.reactors.get(&key).filter(|row| row.reactors.iter().any(is_selected)) else {
                 continue;
             };
             let mut row = row.clone();
@@ -36,7 +36,7 @@ impl ShardState {
                 self.uncount_reactions(conversation, seq, Reactor { reactions: reactor.reactions & slots, ..reactor });
                 row.put(Reactor { reactions: reactor.reactions & !slots, ..reactor });
             }
-            self.reactors.insert(key, row);
+            self.tables.reactors.insert(key, row);
             self.force_next_segment_write();
         }
         Ok(Outcome::Done)
@@ -66,7 +66,7 @@ impl ShardState {
         }
         let shown: Vec<SeqId> = seqs.iter().copied().filter(|seq| !self.is_removed(conversation, row, *seq)).collect();
         for seq in shown {
-            let row = self.conversations.get_mut(&conversation).expect("the conversation's row was just read");
+            let row = self.tables.conversations.get_mut(&conversation).expect("the conversation's row was just read");
             let upkeep = row.optional_state_mut();
             let set = PagedSeqs::including(upkeep.paged_recalls, seq, index);
             upkeep.paged_recalls = Some(set);

@@ -37,9 +37,9 @@ impl ShardState {
             return Ok(Outcome::Done);
         }
         let reporter = ReportKey::Reporter(report.reporter);
-        let rate = self.reports.get(&reporter).and_then(ReportRow::as_rate).unwrap_or_default();
+        let rate = self.tables.reports.get(&reporter).and_then(ReportRow::as_rate).unwrap_or_default();
         let rate = rate.with_one_more(hourly_max, self.own.time).map_err(|wait_ms| Refusal::TooSoon { wait_ms })?;
-        self.reports.insert(reporter, ReportRow::Reporter(rate));
+        self.tables.reports.insert(reporter, ReportRow::Reporter(rate));
         report.filed = self.own.time;
         let wordless = Report { text: String::new(), note: String::new(), content: Vec::new(), ..report };
         let number = self.enqueue_report(report);
@@ -65,7 +65,8 @@ impl ShardState {
         note: String,
     ) -> Result<Outcome, Refusal> {
         let key = ReportKey::Report(number);
-        let mut report = self.reports.get(&key).and_then(ReportRow::as_report).cloned().ok_or(Refusal::NoSuchRecord)?;
+        let mut report =
+            self.tables.reports.get(&key).and_then(ReportRow::as_report).cloned().ok_or(Refusal::NoSuchRecord)?;
         if note.len() > Report::NOTE_BYTES_MAX {
             return Err(Refusal::Malformed);
         }
@@ -85,20 +86,20 @@ impl ShardState {
     }
 
     fn latest_report_like(&self, report: &Report) -> Option<LatestReport> {
-        self.reports.get(&report.latest_key()).and_then(ReportRow::as_latest)
+        self.tables.reports.get(&report.latest_key()).and_then(ReportRow::as_latest)
     }
 
     fn report_queue(&self) -> ReportQueue {
-        self.reports.get(&ReportKey::Queue).and_then(ReportRow::as_queue).cloned().unwrap_or_default()
+        self.tables.reports.get(&ReportKey::Queue).and_then(ReportRow::as_queue).cloned().unwrap_or_default()
     }
 
     /// Stores a new report and returns its number. The rows that the number selects cannot exist yet, so they need not
     /// have been loaded.
     fn enqueue_report(&mut self, report: Report) -> u64 {
         let mut queue = self.report_queue();
-        queue.push(&report).into_iter().for_each(|(key, row)| self.reports.insert(key, row));
+        queue.push(&report).into_iter().for_each(|(key, row)| self.tables.reports.insert(key, row));
         let number = queue.last;
-        self.reports.insert(ReportKey::Queue, ReportRow::Queue(queue));
+        self.tables.reports.insert(ReportKey::Queue, ReportRow::Queue(queue));
         self.put_report(number, report);
         number
     }
@@ -107,26 +108,26 @@ impl ShardState {
         report.erase_pending(&self.own.erasures);
         self.unsealed_bytes += report.content.iter().map(|copy| copy.body.len() as u64).sum::<u64>();
         self.force_next_segment_write();
-        self.reports.insert(ReportKey::Report(number), ReportRow::Report(Arc::new(report)));
+        self.tables.reports.insert(ReportKey::Report(number), ReportRow::Report(Arc::new(report)));
     }
 
     fn index_report_status(&mut self, number: u64, old: ReportStatus, new: ReportStatus) {
         let (mut queue, (page, position)) = (self.report_queue(), ReportQueue::place_of(number));
         queue.open = queue.open + u64::from(new == ReportStatus::Open) - u64::from(old == ReportStatus::Open);
-        match self.reports.get_mut(&ReportKey::Statuses(page)) {
+        match self.tables.reports.get_mut(&ReportKey::Statuses(page)) {
             Some(ReportRow::Statuses(statuses)) => statuses[position] = new,
             _ => queue.newest[position] = new,
         }
-        self.reports.insert(ReportKey::Queue, ReportRow::Queue(queue));
+        self.tables.reports.insert(ReportKey::Queue, ReportRow::Queue(queue));
     }
 
     fn append_report_note(&mut self, request: ClientMsgId, number: u64, report: Report, out: &mut Applied) -> Stored {
         let conversation = ReportLog::conversation();
-        if self.conversations.get(&conversation).is_none() {
+        if self.tables.conversations.get(&conversation).is_none() {
             // The cluster's default retention must not apply, because a note refers to the files that its report keeps.
             let mut row = empty_direct_conversation_row(out);
             row.optional_state_mut().retention = Some(Retention { age_ms: 0, records: 0 });
-            self.conversations.insert(conversation, row);
+            self.tables.conversations.insert(conversation, row);
         }
         let mut content = BytesMut::new();
         content.field(&(number, report));

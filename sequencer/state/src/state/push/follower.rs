@@ -55,8 +55,8 @@ impl ShardState {
     /// as changed.
     fn record_notified(&mut self, woken: &Woken) {
         let key = (woken.conversation, woken.user);
-        let is_news = self.members.get(&key).is_some_and(|member| member.woken < woken.seq);
-        if is_news && let Some(member) = self.members.get_mut(&key) {
+        let is_news = self.tables.members.get(&key).is_some_and(|member| member.woken < woken.seq);
+        if is_news && let Some(member) = self.tables.members.get_mut(&key) {
             member.woken = woken.seq;
         }
     }

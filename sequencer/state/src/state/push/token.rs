@@ -33,7 +33,7 @@ impl ShardState {
         let user = self.account(new.user)?;
         // A minted token registers for its session, which outlasts the token.
         new.session = user.session_use(new.session).map_or(new.session, |known| known.session);
-        let mut row = self.tokens.get(&home).cloned().unwrap_or_default();
+        let mut row = self.tables.tokens.get(&home).cloned().unwrap_or_default();
         let mut gone = row.take(|old| old.device == new.device || old.token == new.token || !old.is_awake(user, now));
         self.check_room(self.target(PushTokensRow::place(&new.token))?)?;
         let held = TokenHeld { user: new.user, token: new.token.clone(), since: new.since };
@@ -42,7 +42,7 @@ impl ShardState {
             gone.extend(row.make_room(user, self.own.time));
         }
         gone.extend(row.add(new));
-        self.tokens.insert(home, row);
+        self.tables.tokens.insert(home, row);
         self.release_push_tokens(gone, out);
         self.emit(PushTokensRow::place(&held.token), Effect::TokenClaimed(Box::new(held)), out);
         Ok(Outcome::Done)
@@ -55,8 +55,8 @@ impl ShardState {
             TokenOf::Device(device) => old.device == *device,
             TokenOf::Gone { token, upto } => old.token == *token && old.since <= *upto,
         };
-        if self.tokens.get(&home).is_some_and(|row| row.0.iter().any(goes)) {
-            let gone = self.tokens.get_mut(&home).map(|row| row.take(goes));
+        if self.tables.tokens.get(&home).is_some_and(|row| row.0.iter().any(goes)) {
+            let gone = self.tables.tokens.get_mut(&home).map(|row| row.take(goes));
             self.release_push_tokens(gone.unwrap_or_default(), out);
         }
         Ok(Outcome::Done)
@@ -65,8 +65,8 @@ impl ShardState {
     /// After a sign-out, drops those of the user's push tokens for which the predicate `goes` returns true.
     pub(in crate::state) fn drop_tokens(&mut self, user: UserId, goes: impl Fn(&PushToken) -> bool, out: &mut Applied) {
         let home = ConversationId::system(user);
-        if self.tokens.get(&home).is_some_and(|row| row.0.iter().any(&goes)) {
-            let gone = self.tokens.get_mut(&home).map(|row| row.take(&goes));
+        if self.tables.tokens.get(&home).is_some_and(|row| row.0.iter().any(&goes)) {
+            let gone = self.tables.tokens.get_mut(&home).map(|row| row.take(&goes));
             self.release_push_tokens(gone.unwrap_or_default(), out);
         }
     }
@@ -82,7 +82,7 @@ impl ShardState {
     /// Runs on the shard that stores a push token, when a user has registered the token.
     pub(in crate::state) fn on_push_token_registered(&mut self, held: TokenHeld, out: &mut Applied) {
         let place = PushTokensRow::place(&held.token);
-        let mut row = self.tokens.get(&place).cloned().unwrap_or_default();
+        let mut row = self.tables.tokens.get(&place).cloned().unwrap_or_default();
         let before = row.take(|old| old.token == held.token).pop();
         let TokenHeld { user, token, since } = held;
         let claimed = PushToken { user, token, since, session: 0, device: String::new() };
@@ -98,13 +98,13 @@ impl ShardState {
             self.emit(ConversationId::system(lost.user), Effect::TokenTaken(Box::new(taken)), out);
         }
         row.add(has);
-        self.tokens.insert(place, row);
+        self.tables.tokens.insert(place, row);
     }
 
     /// Removes a push token that its user has unregistered. Runs on the shard that stores the token.
     pub(in crate::state) fn on_token_unregistered(&mut self, held: &TokenHeld) {
         let is_it = |old: &PushToken| old.token == held.token && old.user == held.user && old.since <= held.since;
-        if let Some(row) = self.tokens.get_mut(&PushTokensRow::place(&held.token)) {
+        if let Some(row) = self.tables.tokens.get_mut(&PushTokensRow::place(&held.token)) {
             row.take(is_it);
         }
     }
@@ -112,7 +112,7 @@ impl ShardState {
     /// Removes a push token from its previous holder after another user has registered it. Runs on the shard that holds
     /// the previous holder's account.
     pub(in crate::state) fn on_push_token_reassigned(&mut self, held: &TokenHeld) {
-        if let Some(row) = self.tokens.get_mut(&ConversationId::system(held.user)) {
+        if let Some(row) = self.tables.tokens.get_mut(&ConversationId::system(held.user)) {
             row.take(|old| old.token == held.token && old.since <= held.since);
         }
     }

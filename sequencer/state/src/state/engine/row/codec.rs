@@ -7,14 +7,14 @@ use bytes::Bytes;
 use logstore::Lifetime;
 use logstore::id::{LogIndex, SeqId};
 
-use super::Row;
+use super::{Row, table_row};
 use crate::codec::{Field, Fields, Malformed, Sink};
 use crate::row::codec::value::{
     ROW_VERSION_WITH_FORMAT_LEVEL, ROW_VERSION_WITH_OPTIONAL_PARTS, VERSION, VERSION_WITH_IMPORT_PROGRESS,
     read_version, value,
 };
 use crate::row::codec::{StateRow, put_message_lifetimes, read_lifetimes};
-use crate::row::{Key, PlaceIndexStage, ShardRow};
+use crate::row::{Key, PlaceIndexStage, ShardRow, table_key};
 use crate::{Effect, Level};
 
 /// Encodes one page of an outbox's effects (cross-shard messages) as a row value.
@@ -52,13 +52,7 @@ impl Row {
     /// Encodes the row as the value stored under its key.
     pub fn encode(&self) -> Bytes {
         match self {
-            Row::Conversation(row) => row.encode(),
-            Row::Member(row) => row.encode(),
-            Row::Ban(row) => row.encode(),
-            Row::User(row) => row.encode(),
-            Row::Name(row) => row.encode(),
-            Row::ExternalId(row) => row.encode(),
-            Row::Relation(row) => row.encode(),
+            table_row!() => self.encode_table_row(),
             Row::Outbox(row) => row.encode(),
             Row::OutboxPage(effects) => value(VERSION, |out| out.field(effects)),
             Row::Inbox(row) => row.encode(),
@@ -69,17 +63,8 @@ impl Row {
             Row::Place => encode_membership_index_row(),
             Row::Figures(row) => row.encode(),
             Row::Facts(row) => row.encode(),
-            Row::PushTokens(row) => row.encode(),
             Row::ClusterMap(map) => map.encode(),
             Row::Followers(row) => row.encode(),
-            Row::Changes(row) => row.encode(),
-            Row::Reactors(row) => row.encode(),
-            Row::Media(row) => row.encode(),
-            Row::Uploads(row) => row.encode(),
-            Row::UserShards(row) => row.encode(),
-            Row::SeqPage(row) => row.encode(),
-            Row::MediaPage(row) => row.encode(),
-            Row::Reports(row) => row.encode(),
             Row::Lifetimes(lifetimes) => encode_lifetimes_row(lifetimes),
             Row::Redacted(index) => value(VERSION, |out| out.u64(index.0)),
         }
@@ -100,13 +85,7 @@ impl Row {
             return Err(Malformed { offset: 0, what: "a known row version" });
         }
         let row = match key {
-            Key::Conversation(_) => Row::Conversation(StateRow::decode(version, &mut f)?),
-            Key::Member(..) => Row::Member(StateRow::decode(version, &mut f)?),
-            Key::Ban(..) => Row::Ban(StateRow::decode(version, &mut f)?),
-            Key::User(_) => Row::User(StateRow::decode(version, &mut f)?),
-            Key::Name(_) => Row::Name(StateRow::decode(version, &mut f)?),
-            Key::ExternalId(_) => Row::ExternalId(StateRow::decode(version, &mut f)?),
-            Key::Relation(..) => Row::Relation(StateRow::decode(version, &mut f)?),
+            table_key!() => Row::decode_table_row(key, version, &mut f)?,
             Key::Outbox(_) => Row::Outbox(StateRow::decode(version, &mut f)?),
             Key::OutboxPage(..) if version == VERSION => Row::OutboxPage(f.field()?),
             Key::OutboxPage(..) => return f.expected("a row of version 1"),
@@ -142,17 +121,8 @@ impl Row {
             }
             Key::Figures => Row::Figures(StateRow::decode(version, &mut f)?),
             Key::Facts => Row::Facts(StateRow::decode(version, &mut f)?),
-            Key::PushTokens(_) => Row::PushTokens(StateRow::decode(version, &mut f)?),
             Key::ClusterMap => Row::ClusterMap(Arc::new(StateRow::decode(version, &mut f)?)),
             Key::Followers => Row::Followers(StateRow::decode(version, &mut f)?),
-            Key::Changes(..) => Row::Changes(StateRow::decode(version, &mut f)?),
-            Key::Reactors(..) => Row::Reactors(StateRow::decode(version, &mut f)?),
-            Key::Media(_) => Row::Media(StateRow::decode(version, &mut f)?),
-            Key::Uploads(_) => Row::Uploads(StateRow::decode(version, &mut f)?),
-            Key::UserShards(_) => Row::UserShards(StateRow::decode(version, &mut f)?),
-            Key::SeqPage(..) => Row::SeqPage(StateRow::decode(version, &mut f)?),
-            Key::MediaPage(..) => Row::MediaPage(StateRow::decode(version, &mut f)?),
-            Key::Reports(_) => Row::Reports(StateRow::decode(version, &mut f)?),
         };
         f.finish()?;
         Ok(row)
