@@ -75,6 +75,24 @@ fn a_row_of_every_table_is_loaded_and_evicted() {
     }
 }
 
+#[test]
+fn a_damaged_row_of_every_kind_is_rejected_or_is_another_valid_row() {
+    for (key, value) in delta(&full_state()) {
+        let key = Key::decode(&key).unwrap();
+        assert!(Row::decode(&key, &[&value[..], &[0]].concat()).is_err(), "{key:?}, extended");
+        for at in 0..value.len() {
+            assert!(Row::decode(&key, &value[..at]).is_err(), "{key:?}, cut at {at}");
+            for bit in 0..8 {
+                let mut damaged = value.to_vec();
+                damaged[at] ^= 1 << bit;
+                if let Ok(row) = Row::decode(&key, &damaged) {
+                    assert_eq!(row.encode(), damaged, "{key:?}, bit {bit} of byte {at}");
+                }
+            }
+        }
+    }
+}
+
 /// A state whose first generation wrote a row of every kind.
 fn full_state() -> ShardState {
     let mut state = ShardState::new(SHARD);

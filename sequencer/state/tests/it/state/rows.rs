@@ -63,6 +63,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         Just(Key::Facts),
         any_conversation_id().prop_map(Key::PushTokens),
         Just(Key::Followers),
+        Just(Key::ClusterMap),
         (any_conversation_id(), any_id()).prop_map(|(conversation, page)| Key::Changes(conversation, page)),
         (any_conversation_id(), any_id(), any::<u8>()).prop_map(|(of, seq, part)| Key::Reactors(of, SeqId(seq), part)),
         any_id().prop_map(|media| Key::Media(MediaId(media))),
