@@ -202,6 +202,43 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_scope_opens_exactly_these_operations() {
+        let opened_by = |scope| {
+            let is_opened = |operation: &Operation| match scope {
+                ServiceScope::Operator => operation.is_open_to_operators(),
+                _ => operation.service_scope() == Some(scope),
+            };
+            Operation::ALL.iter().copied().filter(is_opened).map(Operation::name).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(opened_by(ServiceScope::ActAs), "");
+        assert_eq!(opened_by(ServiceScope::Users), "user.find profile.get user.create user.list");
+        assert_eq!(opened_by(ServiceScope::Tokens), "user.mint_tokens");
+        assert_eq!(
+            opened_by(ServiceScope::Groups),
+            "group.add group.kick group.members group.set group.announce group.role group.transfer group.mute \
+             group.dissolve group.approve group.get group.nickname group.member_extra group.unlink group.ban \
+             group.unban group.bans conversation.expire"
+        );
+        assert_eq!(
+            opened_by(ServiceScope::Moderation),
+            "message.history message.recall message.versions message.search media.get"
+        );
+        assert_eq!(opened_by(ServiceScope::System), "system.send system.broadcast system.broadcasts");
+        assert_eq!(
+            opened_by(ServiceScope::Operator),
+            "account.disable service_key.list service_key.revoke admin.list_shards admin.list_erasures \
+             admin.look_at_cluster webhook.list admin.list_audit admin.explain_message admin.list_users \
+             admin.find_users admin.inspect_user admin.end_sessions admin.list_groups admin.list_members"
+        );
+        assert_eq!(
+            opened_by(ServiceScope::Accounts),
+            "user.suspend user.reinstate user.delete user.erase user.erasure user.set_password \
+             user.set_external_id"
+        );
+        assert_eq!(opened_by(ServiceScope::Reports), "report.list report.get report.resolve moderation.remove");
+    }
+
+    #[test]
     fn the_operator_scope_opens_only_admin_operations_and_few_that_change_anything() {
         let operator = ServiceScopes::from_iter([ServiceScope::Operator]);
         let is_allowed =

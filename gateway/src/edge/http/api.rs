@@ -312,6 +312,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn released_codes_keep_their_statuses() {
+        let codes_by_status: &[(u16, &[u32])] = &[
+            (400, &[101, 102, 103, 104, 105]),
+            (401, &[200, 201, 203]),
+            (403, &[202, 302, 303, 336, 350]),
+            (404, &[100, 300, 301, 335, 340]),
+            (409, &[304, 312, 316, 317, 401]),
+            (413, &[307, 309]),
+            (422, &[305, 306, 308, 310, 311, 313, 314, 315, 320, 321, 322, 330, 331, 332, 333, 341, 355]),
+            (429, &[334, 402]),
+            (500, &[500, 501]),
+            (503, &[356, 400, 403, 404, 406, 407]),
+            (504, &[405]),
+        ];
+        for &(status, numbers) in codes_by_status {
+            for code in numbers.iter().map(|number| Code::from_number(*number).unwrap()) {
+                assert_eq!(status_of(code), status, "{code:?}");
+            }
+        }
+    }
+
+    #[test]
     fn a_body_may_have_a_byte_order_mark_or_be_utf16() {
         let marked = "\u{feff}{\"names\": [\"Zoë\"]}\r\n";
         let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();

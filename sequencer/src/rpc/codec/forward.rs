@@ -392,6 +392,16 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_is_sent_as_its_number_and_its_field() {
+        let slow = Refusal::TooSoon { wait_ms: 0x0102 };
+        for (refusal, bytes) in [(Refusal::Banned, &[6, 30][..]), (slow, &[6, 27, 2, 1, 0, 0])] {
+            let mut out = BytesMut::new();
+            put_outcome(&mut out, &Outcome::Refused(refusal));
+            assert_eq!(out, bytes);
+        }
+    }
+
+    #[test]
     fn every_code_has_exactly_one_reason() {
         assert!(REFUSALS.is_sorted_by(|one, next| one.wire_code() < next.wire_code()));
         assert!(PROPOSAL_ERRORS.iter().enumerate().all(|(code, why)| usize::from(proposal_error_code(*why)) == code));

@@ -3,4 +3,5 @@
 #![allow(clippy::unwrap_used)]
 
 mod codec;
+mod refusals;
 mod state;
