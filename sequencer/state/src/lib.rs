@@ -21,6 +21,7 @@ pub mod codec;
 pub mod command;
 mod error;
 mod outcome;
+mod refusal;
 mod request_error;
 pub mod row;
 pub mod state;
@@ -38,7 +39,8 @@ pub use command::{
 #[doc(hidden)]
 pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, SplitStep};
 pub use error::{Error, ProposalError, Result};
-pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
+pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Stored};
+pub use refusal::Refusal;
 pub use row::{MessageName, Token, UploadTerms};
 pub use skein_model::{
     BanChange, FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks,

@@ -5,6 +5,8 @@ use logstore::id::{ConnectionId, ConversationId, LogIndex, Ordinal, SeqId, Serve
 use logstore::{BodyPlace, RecordHead};
 pub use skein_model::Kept;
 
+use crate::Refusal;
+
 /// The result of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -63,120 +65,6 @@ pub struct Stored {
     pub time: TimeMs,
     /// Whether this was a retry of a message that was already stored.
     pub duplicate: bool,
-}
-
-/// The reason why a command changed nothing. Some refusals below are marked *temporary*. After one of those, the shard
-/// accepts the client's further sends only if they carry a higher `epoch` number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Refusal {
-    /// The shard does not own the hash bucket that the conversation belongs to. *Temporary.*
-    WrongShard,
-    /// There is no such conversation.
-    NoSuchConversation,
-    /// The user who made the request is not a member of the conversation.
-    NotMember,
-    /// The user who issued the command is a member of the conversation, but lacks permission for this action.
-    NotAllowed,
-    /// No such account.
-    NoSuchUser,
-    /// The name belongs to another account.
-    NameTaken,
-    /// The same idempotency key was already used with a different body.
-    IdempotencyConflict,
-    /// The timestamp in the message id is more than 30 s ahead of the log's time. *Temporary.*
-    ClockSkew,
-    /// The message id is too old for the shard to determine whether the command is a retry.
-    Expired,
-    /// The shard cannot yet tell whether the message is a duplicate. Its id is older than the in-memory deduplication
-    /// window, and the search on disk did not cover enough segments. *Temporary.*
-    Retry,
-    /// The session is unknown or expired, or its secret was already used.
-    SessionOver,
-    /// The requested delivered or read position is beyond the conversation's latest seq_id.
-    CursorAhead,
-    /// A limit has been reached on the number of members, of a user's periods of membership in a group, of sessions, or
-    /// of pending reservations of account names.
-    LimitReached,
-    /// A cross-shard message (effect) arrived with a sequence number that skips one or more earlier messages.
-    EffectGap,
-    /// A `Merge` command has an invalid range. It must cover 2 to 64 whole segments of the same compaction level.
-    MergeMisfit,
-    /// There is no such record.
-    NoSuchRecord,
-    /// The conversation is being imported, and is hidden until the import completes.
-    Importing,
-    /// The conversation already has records, so nothing can be imported into it.
-    NotEmpty,
-    /// The import command is refused because it does not start where the data imported so far ends, or because it
-    /// belongs to another import.
-    ImportMisfit,
-    /// The member is muted. The message is not resent automatically: a later attempt is a new message.
-    Muted,
-    /// Only the owner and admins may post in this group.
-    AdminsPost,
-    /// The group is dissolved.
-    Dissolved,
-    /// The member must wait because of the group's slow mode. The message is not resent automatically.
-    TooSoon {
-        /// The remaining wait in milliseconds, measured by the timestamps in the shard's log.
-        wait_ms: u32,
-    },
-    /// The invite link is expired, used up, revoked or unknown.
-    NoSuchLink,
-    /// A user who would join, be invited or ask to join is banned from the group.
-    Banned,
-    /// The entry does not decode, which indicates a bug in the proposer.
-    Malformed,
-    /// The command needs a newer data format level than the shard has. Only `skein cluster upgrade` raises the level.
-    NeedsUpgrade,
-    /// The shard has been split. Callers see [`ProposalError::Retired`](crate::ProposalError::Retired) instead.
-    #[doc(hidden)]
-    Retired,
-}
-
-impl Refusal {
-    /// The number that identifies this refusal in messages between nodes.
-    #[doc(hidden)]
-    pub fn wire_code(self) -> u8 {
-        match self {
-            Refusal::WrongShard => 0,
-            Refusal::NoSuchConversation => 1,
-            Refusal::NotMember => 2,
-            Refusal::NotAllowed => 3,
-            Refusal::NoSuchUser => 4,
-            Refusal::NameTaken => 5,
-            Refusal::IdempotencyConflict => 6,
-            Refusal::ClockSkew => 7,
-            Refusal::Expired => 8,
-            Refusal::Retry => 9,
-            Refusal::SessionOver => 10,
-            Refusal::CursorAhead => 11,
-            Refusal::LimitReached => 12,
-            Refusal::EffectGap => 13,
-            Refusal::MergeMisfit => 14,
-            Refusal::NoSuchRecord => 15,
-            Refusal::Importing => 16,
-            Refusal::NotEmpty => 17,
-            Refusal::ImportMisfit => 18,
-            Refusal::Malformed => 19,
-            Refusal::Muted => 20,
-            Refusal::AdminsPost => 21,
-            Refusal::Dissolved => 22,
-            Refusal::TooSoon { .. } => 27,
-            Refusal::NoSuchLink => 28,
-            Refusal::NeedsUpgrade => 29,
-            Refusal::Banned => 30,
-            Refusal::Retired => 31,
-        }
-    }
-}
-
-impl Refusal {
-    /// Whether the refusal is temporary: the same command may succeed later without anyone changing anything.
-    pub fn may_turn_out_otherwise(self) -> bool {
-        matches!(self, Refusal::WrongShard | Refusal::ClockSkew | Refusal::Retry)
-    }
 }
 
 /// A conversation record that the state machine accepted.

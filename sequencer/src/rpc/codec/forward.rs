@@ -178,8 +178,8 @@ fn put_outcome(out: &mut BytesMut, outcome: &Outcome) {
         }
         Outcome::Refused(refusal) => {
             out.put(&[6, refusal.wire_code()]);
-            if let Refusal::TooSoon { wait_ms } = refusal {
-                out.u32(*wait_ms);
+            if let Some(field) = refusal.wire_field() {
+                out.u32(field);
             }
         }
     }
@@ -209,9 +209,8 @@ fn read_result(fields: &mut Fields<'_>) -> Result<Result<Outcome, ProposalError>
 
 fn read_refusal(fields: &mut Fields<'_>) -> Result<Refusal, Malformed> {
     let code = fields.u8()?;
-    match REFUSALS.iter().find(|refusal| refusal.wire_code() == code) {
-        Some(Refusal::TooSoon { .. }) => Ok(Refusal::TooSoon { wait_ms: fields.u32()? }),
-        Some(refusal) => Ok(*refusal),
+    match Refusal::from_wire(code, || fields.u32())? {
+        Some(refusal) => Ok(refusal),
         None => fields.expected("a refusal"),
     }
 }
@@ -250,38 +249,6 @@ fn proposal_error_code(capacity: ProposalError) -> u8 {
     }
 }
 
-/// All reasons for which a command can be refused. Their wire codes are not consecutive: some numbers are unassigned.
-const REFUSALS: &[Refusal] = &[
-    Refusal::WrongShard,
-    Refusal::NoSuchConversation,
-    Refusal::NotMember,
-    Refusal::NotAllowed,
-    Refusal::NoSuchUser,
-    Refusal::NameTaken,
-    Refusal::IdempotencyConflict,
-    Refusal::ClockSkew,
-    Refusal::Expired,
-    Refusal::Retry,
-    Refusal::SessionOver,
-    Refusal::CursorAhead,
-    Refusal::LimitReached,
-    Refusal::EffectGap,
-    Refusal::MergeMisfit,
-    Refusal::NoSuchRecord,
-    Refusal::Importing,
-    Refusal::NotEmpty,
-    Refusal::ImportMisfit,
-    Refusal::Malformed,
-    Refusal::Muted,
-    Refusal::AdminsPost,
-    Refusal::Dissolved,
-    Refusal::TooSoon { wait_ms: 0 },
-    Refusal::NoSuchLink,
-    Refusal::NeedsUpgrade,
-    Refusal::Banned,
-    Refusal::Retired,
-];
-
 #[cfg(test)]
 mod tests {
     use logstore::RecordKind;
@@ -308,7 +275,7 @@ mod tests {
                 removed
             }),
             any::<u64>().prop_map(|last| Outcome::Effects { last }),
-            (0..REFUSALS.len()).prop_map(|place| Outcome::Refused(REFUSALS[place])),
+            (0..Refusal::ALL.len()).prop_map(|place| Outcome::Refused(Refusal::ALL[place])),
             any::<u32>().prop_map(|wait_ms| Outcome::Refused(Refusal::TooSoon { wait_ms })),
         ]
     }
@@ -403,7 +370,7 @@ mod tests {
 
     #[test]
     fn every_code_has_exactly_one_reason() {
-        assert!(REFUSALS.is_sorted_by(|one, next| one.wire_code() < next.wire_code()));
+        assert!(Refusal::ALL.is_sorted_by(|one, next| one.wire_code() < next.wire_code()));
         assert!(PROPOSAL_ERRORS.iter().enumerate().all(|(code, why)| usize::from(proposal_error_code(*why)) == code));
     }
 }
