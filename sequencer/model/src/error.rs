@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 macro_rules! codes {
-    ($($(#[$doc:meta])* $item:ident = $value:literal, $text:literal;)*) => {
+    ($($(#[$doc:meta])* $item:ident = $value:literal, $text:literal, http $status:literal;)*) => {
         /// A stable error code that clients can act on. Numbers are never reused.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(u32)]
@@ -31,126 +31,134 @@ macro_rules! codes {
             pub fn name(self) -> &'static str {
                 match self { $(Code::$item => $text,)* }
             }
+
+            /// The status with which the HTTP API reports this error code.
+            #[doc(hidden)]
+            pub fn http_status(self) -> u16 {
+                match self { $(Code::$item => $status,)* }
+            }
         }
+
+        const _: () = { $(assert!(matches!($status, 400..600), "an error needs an HTTP error status");)* };
     };
 }
 
 codes! {
     // 1xx: the frame or body violates the protocol.
     /// No such operation.
-    UnknownOperation = 100, "unknown_operation";
+    UnknownOperation = 100, "unknown_operation", http 404;
     /// The body does not parse.
-    BadBody = 101, "bad_body";
+    BadBody = 101, "bad_body", http 400;
     /// A field has an invalid value.
-    BadField = 102, "bad_field";
+    BadField = 102, "bad_field", http 400;
     /// The protocol version is not supported.
-    BadVersion = 103, "bad_version";
+    BadVersion = 103, "bad_version", http 400;
     /// Framing is broken; the connection closes.
-    BadFrame = 104, "bad_frame";
+    BadFrame = 104, "bad_frame", http 400;
     /// The operation is not valid in the current state: for example, it needs a `hello` first, or `hello` was sent
     /// twice.
-    BadState = 105, "bad_state";
+    BadState = 105, "bad_state", http 400;
     // 2xx: authentication and authorization.
     /// The token is missing, expired, forged, or from another server.
-    Unauthenticated = 200, "unauthenticated";
+    Unauthenticated = 200, "unauthenticated", http 401;
     /// Wrong name or password.
-    BadCredentials = 201, "bad_credentials";
+    BadCredentials = 201, "bad_credentials", http 401;
     /// The token's role does not allow this.
-    Forbidden = 202, "forbidden";
+    Forbidden = 202, "forbidden", http 403;
     /// The session has ended. Sign in again.
-    SessionOver = 203, "session_over";
+    SessionOver = 203, "session_over", http 401;
     // 3xx: the request cannot be carried out as given.
     /// No such account.
-    NoSuchUser = 300, "no_such_user";
+    NoSuchUser = 300, "no_such_user", http 404;
     /// The conversation does not exist or is not visible to you.
-    NoSuchConversation = 301, "no_such_conversation";
+    NoSuchConversation = 301, "no_such_conversation", http 404;
     /// You are not a member.
-    NotMember = 302, "not_member";
+    NotMember = 302, "not_member", http 403;
     /// You are not allowed to perform this action on this target.
-    NotAllowed = 303, "not_allowed";
+    NotAllowed = 303, "not_allowed", http 403;
     /// The name is taken.
-    NameTaken = 304, "name_taken";
+    NameTaken = 304, "name_taken", http 409;
     /// The name is empty, too long, or contains characters that are not allowed.
-    BadName = 305, "bad_name";
+    BadName = 305, "bad_name", http 422;
     /// The password is too short or too long.
-    BadPassword = 306, "bad_password";
+    BadPassword = 306, "bad_password", http 422;
     /// The text is too long.
-    TooLong = 307, "too_long";
+    TooLong = 307, "too_long", http 413;
     /// Text that is not UTF-8.
-    NotUtf8 = 308, "not_utf8";
+    NotUtf8 = 308, "not_utf8", http 422;
     /// The request contains too many items.
-    TooMany = 309, "too_many";
+    TooMany = 309, "too_many", http 413;
     /// The requested range ends before it starts, or is far too large.
-    BadRange = 310, "bad_range";
+    BadRange = 310, "bad_range", http 422;
     /// The sync cursor in the request is ahead of the server's newest record.
-    CursorAhead = 311, "cursor_ahead";
+    CursorAhead = 311, "cursor_ahead", http 422;
     /// The client_msg_id was already used with a different body.
-    IdempotencyConflict = 312, "idempotency_conflict";
+    IdempotencyConflict = 312, "idempotency_conflict", http 409;
     /// The timestamp in the client_msg_id is ahead of the server's clock. Correct the client's clock using the reply to
     /// `hello`.
-    ClockSkew = 313, "clock_skew";
+    ClockSkew = 313, "clock_skew", http 422;
     /// The client_msg_id is too old to be checked for duplicates.
-    Expired = 314, "expired";
+    Expired = 314, "expired", http 422;
     /// A limit on the number of stored items has been reached.
-    LimitReached = 315, "limit_reached";
+    LimitReached = 315, "limit_reached", http 422;
     /// The conversation is being imported, and is unavailable until that finishes.
-    Importing = 316, "importing";
+    Importing = 316, "importing", http 409;
     /// The conversation already has records, so nothing can be imported into it.
-    NotEmpty = 317, "not_empty";
+    NotEmpty = 317, "not_empty", http 409;
     /// An administrator has disabled the account.
-    AccountDisabled = 320, "account_disabled";
+    AccountDisabled = 320, "account_disabled", http 422;
     /// Registration requires an invite code, and this one is wrong.
-    BadInvite = 321, "bad_invite";
+    BadInvite = 321, "bad_invite", http 422;
     /// There is no pending friend request.
-    NoRequest = 322, "no_request";
+    NoRequest = 322, "no_request", http 422;
     /// You, or all members, are muted for now.
-    Muted = 330, "muted";
+    Muted = 330, "muted", http 422;
     /// Only the group's owner and admins may send messages to it.
-    AdminsPost = 331, "admins_post";
+    AdminsPost = 331, "admins_post", http 422;
     /// The group is dissolved.
-    Dissolved = 332, "dissolved";
+    Dissolved = 332, "dissolved", http 422;
     /// The user has no pending invitation to the group and no pending request to join it.
-    NotPending = 333, "not_pending";
+    NotPending = 333, "not_pending", http 422;
     /// The group is in slow mode and you wrote too recently. Send a new message after `retry_after_ms`.
-    SlowMode = 334, "slow_mode";
+    SlowMode = 334, "slow_mode", http 429;
     /// The invite link is expired, used up, revoked or unknown.
-    NoSuchLink = 335, "no_such_link";
+    NoSuchLink = 335, "no_such_link", http 404;
     /// The user is banned from the group. The message tells that user until when.
-    Banned = 336, "banned";
+    Banned = 336, "banned", http 403;
     /// The media does not exist or is not visible to you.
-    NoSuchMedia = 340, "no_such_media";
+    NoSuchMedia = 340, "no_such_media", http 404;
     /// The media has been created but not yet uploaded.
-    NotUploaded = 341, "not_uploaded";
+    NotUploaded = 341, "not_uploaded", http 422;
     /// The bot's key lacks the required scope.
-    ScopeMissing = 350, "scope_missing";
+    ScopeMissing = 350, "scope_missing", http 403;
     /// The pre-send hook rejected the message. The error text is the hook's reason.
-    Declined = 355, "declined";
+    Declined = 355, "declined", http 422;
     /// The pre-send hook did not respond in time, and the server is configured to refuse messages that the hook has not
     /// checked.
-    Unchecked = 356, "unchecked";
+    Unchecked = 356, "unchecked", http 503;
     // 4xx: temporary conditions.
     /// A queue is full: try again after `retry_after_ms`.
-    Busy = 400, "busy";
+    Busy = 400, "busy", http 503;
     /// An earlier message in the same run of ordered sends was not accepted. Resend the messages in order, with a
     /// higher `epoch` in the send request.
-    PredecessorFailed = 401, "predecessor_failed";
+    PredecessorFailed = 401, "predecessor_failed", http 409;
     /// Too many requests.
-    RateLimited = 402, "rate_limited";
+    RateLimited = 402, "rate_limited", http 429;
     /// Writes lack disk space or file descriptors; the message says which. Reads still work.
-    NoSpace = 403, "no_space";
+    NoSpace = 403, "no_space", http 503;
     /// The server is stopping, so the client should reconnect.
-    Draining = 404, "draining";
+    Draining = 404, "draining", http 503;
     /// The shard did not respond in time. The outcome is unknown: retry with the same id.
-    Timeout = 405, "timeout";
+    Timeout = 405, "timeout", http 504;
     /// This node's log is corrupt. It serves the intact data and accepts no writes.
-    ReadOnly = 406, "read_only";
+    ReadOnly = 406, "read_only", http 503;
     /// The shard has no leader, or a majority of its nodes cannot be reached. The outcome is unknown: retry under the same id after
     /// `retry_after_ms`.
-    Unavailable = 407, "unavailable";
+    Unavailable = 407, "unavailable", http 503;
     /// An internal server error.
-    Internal = 500, "internal";
+    Internal = 500, "internal", http 500;
     /// The requested data is in a corrupt part of the log. Other data is still served.
-    Damaged = 501, "damaged";
+    Damaged = 501, "damaged", http 500;
 }
 
 /// A typed request error.

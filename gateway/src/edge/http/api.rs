@@ -279,27 +279,9 @@ pub(super) fn error_response(fault: &RequestError) -> Response {
     response
 }
 
-/// The HTTP status closest to an error code. Codes not listed here are mapped by their hundreds digit.
+/// The HTTP status closest to an error code.
 pub(super) fn status_of(code: Code) -> StatusCode {
-    match code {
-        Code::UnknownOperation => StatusCode::NOT_FOUND,
-        Code::Forbidden | Code::NotMember | Code::NotAllowed | Code::ScopeMissing => StatusCode::FORBIDDEN,
-        Code::Banned => StatusCode::FORBIDDEN,
-        Code::NameTaken | Code::IdempotencyConflict | Code::PredecessorFailed => StatusCode::CONFLICT,
-        Code::NotEmpty | Code::Importing => StatusCode::CONFLICT,
-        Code::TooLong | Code::TooMany => StatusCode::PAYLOAD_TOO_LARGE,
-        Code::RateLimited | Code::SlowMode => StatusCode::TOO_MANY_REQUESTS,
-        Code::Timeout => StatusCode::GATEWAY_TIMEOUT,
-        Code::Unchecked => StatusCode::SERVICE_UNAVAILABLE,
-        _ if code.name().starts_with("no_such_") => StatusCode::NOT_FOUND,
-        _ => match code.number() / 100 {
-            1 => StatusCode::BAD_REQUEST,
-            2 => StatusCode::UNAUTHORIZED,
-            3 => StatusCode::UNPROCESSABLE_ENTITY,
-            4 => StatusCode::SERVICE_UNAVAILABLE,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
-        },
-    }
+    StatusCode::from_u16(code.http_status()).expect("the table of codes has only valid statuses")
 }
 
 #[cfg(test)]

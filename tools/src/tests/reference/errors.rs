@@ -35,9 +35,9 @@ pub fn page() -> String {
     page
 }
 
-/// Returns the doc comment above the line that declares a code: `BadBody = 101, "bad_body";`.
+/// Returns the doc comment above the line that declares a code: `BadBody = 101, "bad_body", http 400;`.
 fn doc_comment(code: Code, sources: &[String]) -> String {
-    let declaration = format!("{code:?} = {}, \"{}\";", code.number(), code.name());
+    let declaration = format!("{code:?} = {}, \"{}\",", code.number(), code.name());
     let comment = sources::doc_comment(&declaration, sources);
     assert!(!comment.is_empty(), "{code:?} has no doc comment");
     comment
