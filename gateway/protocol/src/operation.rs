@@ -9,6 +9,7 @@
 //!
 //! | Column | Lists |
 //! |---|---|
+//! | `service_scope` | the scope with which a service key may request it in its own name |
 //! | `refuses` | its own error codes, in ascending order |
 //! | `limits` | the limits that it can hit. `limit[Message.field]` also names the fields that a limit bounds |
 //! | `frame_bounds` | the strings and lists that only the frame size bounds |
@@ -22,11 +23,13 @@
 mod about;
 mod lookup;
 mod macros;
+pub(crate) mod service_scope;
 
 use skein_model::Code;
 
 pub use about::{ANY_REFUSES, About, Effect, Who};
 use macros::operations;
+use service_scope::ServiceScope;
 
 operations! {
     requests {
@@ -61,6 +64,7 @@ operations! {
             refuses BadState Forbidden,
             limits token_bytes[RenewToken.token];
         FindUsers = 13, "user.find", FindUsers => FoundUsers, User, Reads,
+            service_scope Users,
             refuses Forbidden TooMany,
             limits find_users[FindUsers.names FindUsers.ids FindUsers.external_ids] external_id_bytes,
             handler account::find;
@@ -85,6 +89,7 @@ operations! {
             handler account::delete;
         /// Prevents sign-in until the account is enabled again.
         DisableAccount = 17, "account.disable", DisableAccount => AccountReply, Admin, Repeats,
+            service_scope Operator,
             refuses NoSuchUser LimitReached,
             limits shard_effects shard_unfinished,
             handler account::disable;
@@ -106,12 +111,14 @@ operations! {
                 message_media[Extras.media] message_extra_bytes[Extras.extra] media_messages conversation_messages
                 epoch_conversations shard_effects;
         History = 21, "message.history", History => HistoryReply, User, Reads,
+            service_scope Moderation,
             refuses NoSuchConversation BadRange,
             limits history_records history_span,
             handler conversation::history;
         /// Recalls a message, removing its content for everyone. An administrator can recall any message, in its
         /// sender's name.
         Recall = 22, "message.recall", Recall => RecallReply, User, Repeats,
+            service_scope Moderation,
             refuses NoSuchConversation NotMember NotAllowed BadRange IdempotencyConflict ClockSkew Expired LimitReached
                 Importing RateLimited,
             limits recall_seconds recalled_messages recalled_by_members recalled_by_one conversation_messages,
@@ -136,6 +143,7 @@ operations! {
             handler member::settings::hide;
         /// Lists a message's versions, oldest first.
         ListVersions = 26, "message.versions", ListVersions => HistoryReply, User, Reads,
+            service_scope Moderation,
             refuses NoSuchConversation NotAllowed BadRange,
             handler message::changes::versions;
         /// Lists the users who reacted to a message, with their reactions.
@@ -146,6 +154,7 @@ operations! {
             handler message::changes::reactors;
         /// Finds the messages that contain every word of a query, newest first. See `docs/protocol/search.md`.
         SearchMessages = 28, "message.search", SearchMessages => SearchReply, User, Reads,
+            service_scope Moderation,
             refuses NoSuchConversation NotAllowed TooLong TooMany BadRange RateLimited,
             limits search_query_bytes[SearchMessages.query] search_query_words search_records search_scanned_records
                 user_searches,
@@ -225,12 +234,14 @@ operations! {
                 user_group_adds group_extra_bytes[CreateGroup.extra],
             handler group::membership::create;
         AddMembers = 51, "group.add", ChangeMembers => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired
                 LimitReached Importing Dissolved Banned RateLimited,
             limits change_users[ChangeMembers.users] group_members user_groups user_group_adds member_returns
                 shard_effects,
             handler group::membership::add;
         RemoveMembers = 52, "group.kick", ChangeMembers => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired Importing,
             limits change_users,
             handler group::membership::remove;
@@ -238,37 +249,44 @@ operations! {
             refuses NoSuchConversation NotMember IdempotencyConflict ClockSkew Expired Importing,
             handler group::membership::leave;
         ListMembers = 54, "group.members", ListMembers => MemberList, User, Reads,
+            service_scope Groups,
             refuses NoSuchConversation NotMember,
             limits page_members,
             handler group::membership::members;
         /// Sets a group's name, avatar, description, join policy, history visibility, posting rights, slow mode,
         /// member limit and application-defined data.
         SetGroup = 55, "group.set", SetGroup => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed BadName TooLong IdempotencyConflict ClockSkew Expired
                 LimitReached Importing Dissolved Declined Unchecked,
             limits title_bytes[GroupSet.name] group_text_bytes[GroupSet.avatar GroupSet.description] group_members
                 slow_seconds media_messages group_extra_bytes[GroupSet.extra],
             handler group::settings::set;
         AnnounceToGroup = 56, "group.announce", AnnounceToGroup => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed TooLong IdempotencyConflict ClockSkew Expired Importing
                 Dissolved Declined Unchecked,
             limits group_text_bytes[AnnounceToGroup.text],
             handler group::settings::announce;
         SetRoles = 57, "group.role", SetRoles => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired Importing
                 Dissolved,
             limits change_users[GroupRoles.users],
             handler group::settings::set_roles;
         TransferGroup = 58, "group.transfer", TransferGroup => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired Importing Dissolved,
             handler group::settings::transfer;
         MuteMembers = 59, "group.mute", MuteMembers => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired LimitReached
                 Importing Dissolved,
             limits muted_members,
             handler group::settings::mute;
         /// Returns profiles, by name or id.
         GetProfiles = 60, "profile.get", GetProfiles => ProfileList, User, Reads,
+            service_scope Users,
             refuses TooMany,
             limits find_users[GetProfiles.names GetProfiles.ids],
             handler account::profile::profiles;
@@ -351,6 +369,7 @@ operations! {
             handler contact::tag;
         /// Dissolves a group. Responds once all members have been removed.
         DissolveGroup = 80, "group.dissolve", DissolveGroup => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired LimitReached
                 Importing,
             limits shard_effects shard_unfinished,
@@ -372,11 +391,13 @@ operations! {
             frame_bounds JoinGroup.link,
             handler group::settings::join;
         ApproveMembers = 84, "group.approve", ApproveMembers => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired LimitReached
                 Importing Dissolved NotPending Banned,
             limits change_users[ApproveMembers.users] group_members user_groups member_returns shard_effects,
             handler group::settings::approve;
         GetGroup = 85, "group.get", GetGroup => GroupInfo, User, Reads,
+            service_scope Groups,
             refuses NoSuchConversation,
             handler group::settings::get;
         /// The same as `message.pin`, except that a bot needs the scope `groups` for it.
@@ -397,12 +418,14 @@ operations! {
             handler group::settings::pins;
         /// Sets the group nickname of the caller, or of a member with a lower role.
         SetNickname = 87, "group.nickname", SetNickname => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed BadName TooLong IdempotencyConflict ClockSkew Expired
                 Importing Muted AdminsPost Dissolved Declined Unchecked RateLimited,
             limits nickname_bytes[SetNickname.nickname] user_signals,
             handler group::settings::set_nickname;
         /// Sets the application-defined data of the caller in a group, or of a member with a lower role.
         SetMemberExtra = 312, "group.member_extra", SetMemberExtra => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed TooLong IdempotencyConflict ClockSkew Expired Importing
                 Muted AdminsPost Dissolved Declined Unchecked RateLimited,
             limits member_extra_bytes[SetMemberExtra.extra] user_signals,
@@ -414,6 +437,7 @@ operations! {
             limits join_links,
             handler group::settings::make_link;
         RevokeLink = 89, "group.unlink", RevokeLink => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired Importing Dissolved,
             handler group::settings::revoke_link;
         /// Confirms that the caller has read the announcement.
@@ -428,6 +452,7 @@ operations! {
         /// Removes users from a group and keeps them out, for ever or until a time. It can also recall their recent
         /// messages.
         BanUsers = 300, "group.ban", BanUsers => BanReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong TooMany IdempotencyConflict ClockSkew
                 Expired Importing Dissolved Declined Unchecked RateLimited,
             limits change_users[BanUsers.users] ban_reason_bytes[BanUsers.reason] ban_remove_seconds
@@ -435,12 +460,14 @@ operations! {
             handler group::ban::ban;
         /// Lifts bans. It does not make the users members again.
         UnbanUsers = 301, "group.unban", ChangeMembers => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired Importing
                 Dissolved,
             limits change_users,
             handler group::ban::unban;
         /// Lists a group's bans, for its owner and admins.
         ListBans = 302, "group.bans", ListBans => BanList, User, Reads,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed,
             limits page_members,
             handler group::ban::list;
@@ -493,6 +520,7 @@ operations! {
             handler media::create;
         /// Returns a media file's metadata, and a presigned HTTP request that downloads it.
         GetMedia = 121, "media.get", GetMedia => Media, User, Reads,
+            service_scope Moderation,
             refuses NotAllowed NoSuchMedia NotUploaded,
             handler media::get;
         /// Creates a bot that the caller owns. An administrator who makes this request must specify the bot's owner.
@@ -535,75 +563,89 @@ operations! {
             handler bot::replay;
         /// Sets the lifetime of new messages, in a group or a 1:1 conversation.
         SetLifetime = 140, "conversation.expire", SetLifetime => GroupReply, User, Repeats,
+            service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired LimitReached
                 Importing Dissolved,
             limits lifetime_seconds lifetimes,
             handler group::settings::set_lifetime;
         /// Creates an account for a backend, whatever the registration policy.
         CreateUser = 241, "user.create", CreateUser => UserRef, Admin, Repeats,
+            service_scope Users,
             refuses NotAllowed NameTaken BadName BadPassword LimitReached ScopeMissing,
             limits name_bytes[CreateUser.name] password_bytes_min password_bytes[CreateUser.password] password_queue
                 external_id_bytes[CreateUser.external_id] shard_effects,
             handler service::user::create;
         /// Lists all accounts, or those whose name or nickname contains a query.
         ListUsers = 242, "user.list", ListUsers => UserList, Admin, Reads,
+            service_scope Users,
             refuses TooLong ScopeMissing,
             limits user_query_bytes[ListUsers.query] page_users,
             handler service::user::list;
         /// Issues access tokens for users, at the request of an application's backend.
         MintUserTokens = 243, "user.mint_tokens", MintTokens => MintedTokens, Admin, Reads,
+            service_scope Tokens,
             refuses NoSuchUser TooMany ScopeMissing,
             limits mint_names external_id_bytes,
             handler admin::mint_tokens;
         /// Ends a user's access, and prevents sign-in until `user.reinstate`.
         SuspendUser = 350, "user.suspend", OfAccount => ChangedUser, Admin, Repeats,
+            service_scope Accounts,
             refuses NoSuchUser LimitReached ScopeMissing,
             limits external_id_bytes[OfAccount.external_id] shard_effects shard_unfinished,
             handler service::account::suspend;
         /// Lets a suspended user sign in again. Their earlier tokens stay invalid.
         ReinstateUser = 351, "user.reinstate", OfAccount => ChangedUser, Admin, Repeats,
+            service_scope Accounts,
             refuses NoSuchUser LimitReached ScopeMissing,
             limits external_id_bytes shard_effects shard_unfinished,
             handler service::account::reinstate;
         /// Deletes an account and its bots permanently, and frees its external id.
         DeleteUser = 352, "user.delete", DeleteUser => DeletedUser, Admin, Once,
+            service_scope Accounts,
             refuses NoSuchUser LimitReached ScopeMissing,
             limits external_id_bytes[DeleteUser.external_id] erasures shard_effects shard_unfinished,
             handler service::account::delete;
         /// Erases what a user has written, also after their account was deleted. Responds once no reader can see it.
         EraseAccount = 353, "user.erase", OfAccount => UserErasure, Admin, Once,
+            service_scope Accounts,
             refuses NoSuchUser LimitReached ScopeMissing,
             limits external_id_bytes erasures,
             handler service::account::erase;
         /// Reports whether a user's erasure is still pending on any node.
         GetUserErasure = 354, "user.erasure", OfAccount => UserErasure, Admin, Reads,
+            service_scope Accounts,
             refuses NoSuchUser ScopeMissing,
             limits external_id_bytes,
             handler service::account::erasure;
         /// Sets a user's password without the old one, and signs them out everywhere.
         SetUserPassword = 355, "user.set_password", SetUserPassword => ChangedUser, Admin, Repeats,
+            service_scope Accounts,
             refuses NoSuchUser NotAllowed BadPassword ScopeMissing,
             limits external_id_bytes[SetUserPassword.external_id] password_bytes_min
                 password_bytes[SetUserPassword.password] password_queue,
             handler service::account::set_password;
         /// Gives an existing account an external id, and frees the one that it had.
         SetExternalId = 356, "user.set_external_id", SetExternalId => ChangedUser, Admin, Repeats,
+            service_scope Accounts,
             refuses NoSuchUser NotAllowed NameTaken LimitReached ScopeMissing,
             limits external_id_bytes[SetExternalId.external_id] shard_effects,
             handler service::account::set_external_id;
         /// Sends a system message to a user or a group.
         SendSystemMessage = 244, "system.send", SendSystemMessage => SystemMessageReply, Admin, Repeats,
+            service_scope System,
             refuses NoSuchUser NoSuchConversation NotAllowed TooLong IdempotencyConflict ClockSkew Expired
                 LimitReached Importing Dissolved ScopeMissing,
             limits signal_bytes[SendSystemMessage.text] unread_signals_for_friends,
             handler service::system::send;
         /// Starts a background job that sends a system message to every user, once each.
         BeginBroadcast = 245, "system.broadcast", BeginBroadcast => Broadcast, Admin, Repeats,
+            service_scope System,
             refuses NotAllowed TooLong IdempotencyConflict LimitReached ScopeMissing,
             limits broadcast_bytes[BeginBroadcast.text] broadcasts,
             handler service::system::broadcast;
         /// Lists the newest broadcasts with their progress.
         ListBroadcasts = 246, "system.broadcasts", ListBroadcasts => BroadcastList, Admin, Reads,
+            service_scope System,
             refuses ScopeMissing,
             handler service::system::list_broadcasts;
         /// Creates a service key. The key is returned only in this response.
@@ -613,8 +655,10 @@ operations! {
             frame_bounds CreateServiceKey.scopes,
             handler service::key::create;
         ListServiceKeys = 248, "service_key.list", ListServiceKeys => ServiceKeyList, Admin, Reads,
+            service_scope Operator,
             handler service::key::list;
         RevokeServiceKey = 249, "service_key.revoke", RevokeServiceKey => RevokedServiceKey, Admin, Once,
+            service_scope Operator,
             frame_bounds RevokeServiceKey.name,
             handler service::key::revoke;
         /// Verifies the service key of an HTTP request. Only gateways may call this operation; a client gets
@@ -643,22 +687,26 @@ operations! {
             handler moderation::report_group;
         /// Lists reports, without what was reported.
         ListReports = 333, "report.list", ListReports => ReportList, Admin, Reads,
+            service_scope Reports,
             refuses NotAllowed ScopeMissing,
             limits operator_page,
             frame_bounds ListReports.status,
             handler moderation::list;
         /// Returns a report, a copy of what was reported, what is there now, and the files of both.
         GetReport = 334, "report.get", GetReport => ReportDetails, Admin, Reads,
+            service_scope Reports,
             refuses NotAllowed BadRange ScopeMissing,
             handler moderation::get;
         /// Closes a report, or opens it again.
         ResolveReport = 335, "report.resolve", ResolveReport => Report, Admin, Repeats,
+            service_scope Reports,
             refuses NotAllowed TooLong BadRange ScopeMissing,
             limits report_note_bytes[ResolveReport.note],
             frame_bounds ResolveReport.status,
             handler moderation::resolve;
         /// Removes a message, a signal, a reaction, a greeting, or a text or avatar of a user or group.
         RemoveContent = 336, "moderation.remove", RemoveContent => RemovedContent, Admin, Repeats,
+            service_scope Reports,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed BadRange Importing Dissolved ScopeMissing,
             frame_bounds RemoveContent.field RemoveContent.reaction,
             handler moderation::remove;
@@ -673,6 +721,7 @@ operations! {
             handler admin::mint_tokens;
         /// Lists every shard. One that the node does not store is described by another node's replica.
         ListShards = 902, "admin.list_shards", ListShards => ShardList, Admin, Reads,
+            service_scope Operator,
             handler admin::list_shards;
         /// Moves the shards' journal entries to segment files ("seals" them). Responds once every new segment is
         /// durable.
@@ -722,6 +771,7 @@ operations! {
             handler account::erasure::erase_user;
         /// Lists the erasures that are unfinished.
         ListErasures = 923, "admin.list_erasures", ListErasures => Erasures, Admin, Reads,
+            service_scope Operator,
             handler account::erasure::list_erasures;
         /// Lists the compactions that are due. With `begin`, starts them and does not wait.
         Compact = 924, "admin.compact", Compact => CompactPlans, Admin, Once,
@@ -761,6 +811,7 @@ operations! {
         /// Returns each node's report on itself and its replicas. An unreachable node is listed with the reason. With a
         /// replica count, also lists the nodes of every shard.
         LookAtCluster = 940, "admin.look_at_cluster", LookAtCluster => ClusterReport, Admin, Reads,
+            service_scope Operator,
             handler cluster::cluster_report;
         /// Transfers shard leadership. Responds once each transfer has completed or been refused. A transfer to an
         /// unreachable or lagging node is refused.
@@ -805,46 +856,55 @@ operations! {
             limits webhook_name_bytes[SetWebhook.name] webhook_text_bytes[SetWebhook.url SetWebhook.secret] webhooks,
             handler admin::webhook::set;
         ListWebhooks = 951, "webhook.list", ListWebhooks => WebhookList, Admin, Reads,
+            service_scope Operator,
             handler admin::webhook::list;
         ReplayWebhook = 952, "webhook.replay", ReplayWebhook => ReplayedWebhook, Admin, Repeats,
             frame_bounds ReplayWebhook.name ReplayWebhook.position,
             handler admin::webhook::replay;
         /// Lists the audit log of administrative actions, newest first. See `docs/operations/audit.md`.
         ListAuditEntries = 960, "admin.list_audit", ListAuditEntries => AuditEntries, Admin, Reads,
+            service_scope Operator,
             limits operator_page,
             frame_bounds ListAuditEntries.operations ListAuditEntries.actor,
             handler operator::audit::list;
         /// Reports where a message is stored, and who can see it, has received it and was notified of it. See
         /// `docs/operations/explain.md`.
         ExplainMessage = 961, "admin.explain_message", ExplainMessage => MessageExplanation, Admin, Reads,
+            service_scope Operator,
             refuses NoSuchUser NoSuchConversation BadRange,
             limits operator_page,
             handler operator::explain::explain;
         /// Does what `user.list` does, for an operator.
         AdminListUsers = 962, "admin.list_users", ListUsers => UserList, Admin, Reads,
+            service_scope Operator,
             refuses TooLong,
             limits user_query_bytes page_users,
             handler service::user::list;
         /// Searches for users like `user.find`, but on behalf of an operator.
         AdminFindUsers = 963, "admin.find_users", FindUsers => FoundUsers, Admin, Reads,
+            service_scope Operator,
             refuses TooMany,
             limits find_users external_id_bytes,
             handler account::find;
         /// Reports a user's account, sessions and devices.
         InspectUser = 964, "admin.inspect_user", InspectUser => UserDetails, Admin, Reads,
+            service_scope Operator,
             refuses NoSuchUser,
             frame_bounds InspectUser.name,
             handler operator::directory::inspect_user;
         /// Signs a user out of one session, or of all.
         EndSessions = 965, "admin.end_sessions", EndSessions => AccountReply, Admin, Repeats,
+            service_scope Operator,
             refuses NoSuchUser,
             handler operator::directory::end_sessions;
         /// Lists all groups.
         ListGroups = 966, "admin.list_groups", ListGroups => GroupList, Admin, Reads,
+            service_scope Operator,
             limits operator_page,
             handler operator::directory::list_groups;
         /// Lists a group's members like `group.members`, but on behalf of an operator.
         AdminListMembers = 967, "admin.list_members", ListMembers => MemberList, Admin, Reads,
+            service_scope Operator,
             refuses NoSuchConversation,
             limits page_members,
             handler group::membership::members;

@@ -1,72 +1,12 @@
 //! Service scopes: the permissions of a service key, the credential of an application's backend.
 //!
-//! Invariant: a service key can request only the operations that [`Operation::service_scope`] and
-//! [`Operation::is_open_to_operators`] list. None of them creates or reveals a service key, an administrator's token or
-//! the cluster's files.
+//! Invariant: a service key can request only the operations whose row has a `service_scope`. None of them creates or
+//! reveals a service key, an administrator's token or the cluster's files.
 
 use skein_model::{Code, RequestError};
 
+pub use crate::operation::service_scope::ServiceScope;
 use crate::operation::{Operation, Who};
-
-/// A permission of a service key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u16)]
-#[non_exhaustive]
-pub enum ServiceScope {
-    /// Allows the service key to run any user operation on behalf of any user.
-    ActAs = 1,
-    /// Create, list and search users.
-    Users = 2,
-    /// Issue access tokens for users.
-    Tokens = 4,
-    /// Manage any group.
-    Groups = 8,
-    /// Read and search any conversation, with its messages' files and earlier versions, and recall its messages.
-    Moderation = 16,
-    /// Send system messages.
-    System = 32,
-    /// Use the admin page: inspect the cluster, its users and its audit log, and withdraw access.
-    Operator = 64,
-    /// Suspend, delete and erase users, and set their passwords and external ids.
-    Accounts = 128,
-    /// Read and resolve users' reports, and remove anything that a user has shown to others.
-    Reports = 256,
-}
-
-impl ServiceScope {
-    /// All scopes.
-    pub const ALL: &'static [ServiceScope] = &[
-        ServiceScope::ActAs,
-        ServiceScope::Users,
-        ServiceScope::Tokens,
-        ServiceScope::Groups,
-        ServiceScope::Moderation,
-        ServiceScope::System,
-        ServiceScope::Operator,
-        ServiceScope::Accounts,
-        ServiceScope::Reports,
-    ];
-
-    /// The scope's name.
-    pub fn name(self) -> &'static str {
-        match self {
-            ServiceScope::ActAs => "act-as",
-            ServiceScope::Users => "users",
-            ServiceScope::Tokens => "tokens",
-            ServiceScope::Groups => "groups",
-            ServiceScope::Moderation => "moderation",
-            ServiceScope::System => "system",
-            ServiceScope::Operator => "operator",
-            ServiceScope::Accounts => "accounts",
-            ServiceScope::Reports => "reports",
-        }
-    }
-
-    /// Returns the service scope called `name`, or `None` if there is none.
-    pub fn from_name(name: &str) -> Option<ServiceScope> {
-        ServiceScope::ALL.iter().copied().find(|scope| scope.name() == name)
-    }
-}
 
 /// A set of service scopes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -143,57 +83,13 @@ impl Operation {
     /// The scope that a service key needs to request this operation in its own name, rather than as a user. `None` if
     /// no scope allows that.
     pub fn service_scope(self) -> Option<ServiceScope> {
-        use Operation as Op;
-        Some(match self {
-            Op::CreateUser | Op::ListUsers | Op::FindUsers | Op::GetProfiles => ServiceScope::Users,
-            Op::MintUserTokens => ServiceScope::Tokens,
-            Op::SuspendUser
-            | Op::ReinstateUser
-            | Op::DeleteUser
-            | Op::EraseAccount
-            | Op::GetUserErasure
-            | Op::SetUserPassword
-            | Op::SetExternalId => ServiceScope::Accounts,
-            Op::GetGroup
-            | Op::ListMembers
-            | Op::AddMembers
-            | Op::RemoveMembers
-            | Op::BanUsers
-            | Op::UnbanUsers
-            | Op::ListBans
-            | Op::ApproveMembers
-            | Op::SetGroup
-            | Op::AnnounceToGroup
-            | Op::SetRoles
-            | Op::TransferGroup
-            | Op::MuteMembers
-            | Op::SetNickname
-            | Op::SetMemberExtra
-            | Op::RevokeLink
-            | Op::SetLifetime
-            | Op::DissolveGroup => ServiceScope::Groups,
-            Op::History | Op::SearchMessages | Op::ListVersions | Op::GetMedia | Op::Recall => ServiceScope::Moderation,
-            Op::SendSystemMessage | Op::BeginBroadcast | Op::ListBroadcasts => ServiceScope::System,
-            Op::ListReports | Op::GetReport | Op::ResolveReport | Op::RemoveContent => ServiceScope::Reports,
-            _ => return None,
-        })
+        self.declared_service_scope().filter(|scope| *scope != ServiceScope::Operator)
     }
 
     /// Whether a service key with the scope `operator` may request this admin operation. No such operation reveals a
     /// message's content, deletes anything that a user wrote, or gives anyone a credential.
     pub fn is_open_to_operators(self) -> bool {
-        use Operation as Op;
-        let inspects_cluster = matches!(
-            self,
-            Op::LookAtCluster | Op::ListShards | Op::ListErasures | Op::ListWebhooks | Op::ListServiceKeys
-        );
-        let inspects_users = matches!(
-            self,
-            Op::AdminListUsers | Op::AdminFindUsers | Op::InspectUser | Op::ListGroups | Op::AdminListMembers
-        );
-        let investigates = matches!(self, Op::ListAuditEntries | Op::ExplainMessage);
-        let controls_access = matches!(self, Op::DisableAccount | Op::EndSessions | Op::RevokeServiceKey);
-        inspects_cluster || inspects_users || investigates || controls_access
+        self.declared_service_scope() == Some(ServiceScope::Operator)
     }
 }
 

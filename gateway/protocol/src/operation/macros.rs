@@ -6,6 +6,7 @@ macro_rules! operations {
         requests { $(
             $(#[$doc:meta])*
             $item:ident = $number:literal, $name:literal, $request:ident => $answer:ident, $who:ident, $effect:ident
+                $(, service_scope $scope:ident)?
                 $(, refuses $($code:ident)+)?
                 $(, limits $($limit:ident $([$($message:ident . $field:ident)+])?)+)?
                 $(, frame_bounds $($frame_message:ident . $frame_field:ident)+)?
@@ -38,6 +39,11 @@ macro_rules! operations {
                     $($push_number => Some(Operation::$push),)*
                     _ => None,
                 }
+            }
+
+            /// The row's `service_scope` column.
+            pub(crate) fn declared_service_scope(self) -> Option<ServiceScope> {
+                match self { $($(Operation::$item => Some(ServiceScope::$scope),)?)* _ => None }
             }
 
             /// Returns the operation's metadata: its row in the table.
