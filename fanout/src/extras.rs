@@ -5,6 +5,7 @@
 use logstore::id::MediaId;
 use prost::Message;
 use sequencer::Record;
+use skein_model::FIXED_LIMITS;
 pub(crate) use skein_model::extras::EXTRA_BYTES_MAX;
 pub use skein_model::extras::{Extras, MEDIA_MAX, MENTIONS_MAX, PREVIEW_BYTES_MAX, Quote, join, media_of, split};
 
@@ -13,7 +14,7 @@ use crate::{Code, RequestError};
 
 /// Maximum size of a message's encoded extras (mentions, quote, preview and media). It leaves room for two previews,
 /// the maximum number of mentions, the application's data, and fields that this version does not know.
-pub(crate) const EXTRAS_BYTES_MAX: usize = 4096;
+const EXTRAS_BYTES_MAX: usize = FIXED_LIMITS.extras_bytes;
 
 /// Whether a record refers to this media.
 pub(crate) fn references_media(record: &Record, media: MediaId) -> bool {

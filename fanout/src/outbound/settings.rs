@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use reqwest::Url;
+use skein_model::FIXED_LIMITS;
 
 /// Maximum size of a secret file. Keys and service account files are only a few kilobytes.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
@@ -130,7 +131,8 @@ fn parse_url(text: &str, plain_hosts: &[String], advice: &str) -> Result<Url, St
 
 /// Maximum length of a push provider's name, which is stored for each device, and of a webhook's name, which appears in
 /// metrics.
-pub(crate) const NAME_BYTES_MAX: usize = 32;
+pub(crate) const NAME_BYTES_MAX: usize = FIXED_LIMITS.webhook_name_bytes;
+const _: () = assert!(NAME_BYTES_MAX == FIXED_LIMITS.service_key_name_bytes, "`is_valid_name` checks both names");
 
 /// Whether a provider or a webhook may have this name.
 pub(crate) fn is_valid_name(name: &str) -> bool {

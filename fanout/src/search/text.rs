@@ -3,14 +3,15 @@
 use std::ops::Range;
 
 use logstore::RecordKind;
+use skein_model::FIXED_LIMITS;
 use skein_model::search::{TextRun, split_into_runs};
 
 use crate::{Code, Extras, RequestError, extras};
 
 /// Maximum size of a query.
-pub(crate) const QUERY_BYTES_MAX: usize = 256;
+const QUERY_BYTES_MAX: usize = FIXED_LIMITS.search_query_bytes;
 /// Maximum number of words in a query.
-pub(crate) const QUERY_WORDS_MAX: usize = 16;
+const QUERY_WORDS_MAX: usize = FIXED_LIMITS.search_query_words;
 /// Maximum number of matched ranges that are reported for one text.
 const RANGES_MAX: usize = 100;
 

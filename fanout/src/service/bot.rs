@@ -13,6 +13,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
 use sequencer::state::{Bot, BotKey, StateView};
 use sequencer::{BotStep, Command};
+use skein_model::FIXED_LIMITS;
 
 use super::account::secret_hash;
 use super::import::accounts;
@@ -22,7 +23,7 @@ use crate::{Code, RequestError};
 /// The prefix of an API key, which makes a leaked key recognizable.
 const API_KEY_PREFIX: &str = "skbot_";
 /// Maximum length of an API key's name.
-pub(super) const API_KEY_NAME_BYTES_MAX: usize = 64;
+const API_KEY_NAME_BYTES_MAX: usize = FIXED_LIMITS.bot_key_name_bytes;
 
 /// The bot service.
 pub struct Bots {

@@ -11,6 +11,7 @@ use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::{AccountStatus, Contact, Friendship, Profile, StateView, WhoMayWrite, WhoSees};
 use sequencer::{Command, ContactChange, FriendStep, MessageName, Outcome, People};
+use skein_model::FIXED_LIMITS;
 pub use skein_model::{ContactView, WantedContacts};
 
 use super::account::unexpected_outcome_error;
@@ -55,14 +56,14 @@ pub struct ContactPage {
 }
 
 /// A page of contacts ends soon after this many bytes. 5,000 friends with short remarks fit in one page.
-pub(super) const PAGE_CONTACTS_BYTES: usize = 512 << 10;
+const PAGE_CONTACTS_BYTES: usize = FIXED_LIMITS.page_contacts_bytes;
 /// An upper estimate of the bytes that one contact takes in a page of the contact list, excluding its text fields.
 const CONTACT_OVERHEAD_BYTES: usize = 40;
 /// The number of 1:1 conversations whose write permissions are refreshed by one command. This yields about 16 KiB of
 /// cross-shard messages.
 const PERMISSION_UPDATES_PER_COMMAND: usize = 256;
 /// The maximum length of the name that an application gives to a signal (a notification in a user's system log).
-pub(super) const SIGNAL_NAME_BYTES: usize = 64;
+const SIGNAL_NAME_BYTES: usize = FIXED_LIMITS.signal_name_bytes;
 
 impl Relations {
     pub(super) fn new(core: Arc<ServiceContext>) -> Relations {

@@ -37,7 +37,6 @@ mod contact;
 mod conversation;
 mod effects;
 mod explain;
-mod fixed_limits;
 mod group;
 mod import;
 mod media;

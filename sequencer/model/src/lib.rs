@@ -48,6 +48,8 @@ pub use error::{Code, RequestError};
 pub use group::{BanChange, GroupEdited, GroupSet, Joining, LinkId};
 pub use import::ImportId;
 pub use level::Level;
+#[doc(hidden)]
+pub use limits::FIXED_LIMITS;
 pub use limits::{Limit, Limits};
 pub use media::{Download, MediaAbout, SignedRequest, UPLOAD_OFFSET, UPLOAD_TAKES, Upload};
 pub use member::{Kept, Marks, NewMarks};

@@ -32,6 +32,7 @@ use logstore::id::{ConversationId, LogIndex, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::state::{Followers, StateView};
 use sequencer::{Record, ReplicaTasks, Sequencer, ShardHandle};
+use skein_model::FIXED_LIMITS;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
@@ -60,14 +61,14 @@ pub(crate) const PREFIX: &str = "webhook/";
 const BOT_PREFIX: &str = "bot/";
 /// Maximum number of webhooks created by administrators. Each webhook runs one task per replica and reads every stored
 /// record.
-pub(crate) const HOOKS_MAX: usize = 16;
+const HOOKS_MAX: usize = FIXED_LIMITS.webhooks;
 /// Maximum total number of bot webhooks, even if the configured limit is higher.
 const BOT_HOOKS_MAX: usize = 32;
 // Each webhook and bot webhook follows a shard's log, and so do push notifications. A shard's limit on log followers
 // must allow for all of them.
 const _: () = assert!(1 + HOOKS_MAX + BOT_HOOKS_MAX <= Followers::MAX);
 /// Maximum combined size of URL and secret, because a hook must fit in one cluster metadata value.
-pub(crate) const URL_AND_SECRET_BYTES_MAX: usize = 900;
+const URL_AND_SECRET_BYTES_MAX: usize = FIXED_LIMITS.webhook_text_bytes;
 /// The word in a webhook's stored list of events that subscribes it to reports. [`Wanted`] has no field for it, because
 /// programs build that struct from all its fields.
 const REPORTS_WORD: &str = "reports";

@@ -22,7 +22,6 @@ use crate::{Code, RequestError};
 pub use broadcast::BroadcastStatus;
 pub use directory::GroupSummary;
 pub use keys::is_service_key;
-pub(super) use users::{PAGE_USERS_MAX, QUERY_BYTES_MAX};
 pub use users::{UserPage, UserSummary};
 
 /// The service for service keys, the user directory and system messages.

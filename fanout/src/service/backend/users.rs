@@ -6,6 +6,7 @@
 use logstore::id::{TimeMs, UserId};
 use sequencer::AccountIds;
 use sequencer::state::{AccountStatus, StateView};
+use skein_model::FIXED_LIMITS;
 
 use super::Backend;
 use crate::all_shards::on_all_shards;
@@ -16,9 +17,9 @@ use crate::{Code, RequestError};
 /// Default number of users per page.
 const PAGE_USERS_DEFAULT: usize = 100;
 /// Maximum number of users per page.
-pub(in crate::service) const PAGE_USERS_MAX: usize = 500;
+const PAGE_USERS_MAX: usize = FIXED_LIMITS.page_users;
 /// Maximum length of a search query.
-pub(in crate::service) const QUERY_BYTES_MAX: usize = 256;
+const QUERY_BYTES_MAX: usize = FIXED_LIMITS.user_query_bytes;
 /// Approximate number of accounts that one search request examines.
 const ACCOUNTS_PER_SEARCH: usize = 8192;
 /// Number of accounts whose rows are read together.

@@ -12,6 +12,7 @@ use logstore::BodyPlace;
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use sequencer::Record;
 use sequencer::state::{SYSTEM_USER, StateView};
+use skein_model::FIXED_LIMITS;
 
 use super::removal::Removals;
 use crate::read::pages::find_first_record_since;
@@ -20,11 +21,11 @@ use crate::service::group::server_request_id;
 use crate::{Code, RequestError};
 
 /// The longest period whose messages a ban can remove: a week.
-pub(in crate::service) const SECONDS_MAX: u64 = 7 * 24 * 3600;
+const SECONDS_MAX: u64 = FIXED_LIMITS.ban_remove_seconds as u64;
 /// Maximum number of records that are searched, counted back from the last of the users' removals from the group.
-pub(in crate::service) const SEARCHED_RECORDS_MAX: u64 = 50_000;
+const SEARCHED_RECORDS_MAX: u64 = FIXED_LIMITS.ban_searched_records as u64;
 /// Maximum number of messages that one request recalls.
-pub(in crate::service) const MESSAGES_MAX: usize = 1000;
+const MESSAGES_MAX: usize = FIXED_LIMITS.ban_removed_messages;
 /// The size of one read of the search.
 const RECORDS_PER_READ: usize = 1024;
 const BYTES_PER_READ: usize = 1 << 20;

@@ -2,13 +2,14 @@
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
 use sequencer::{GroupEdit, GroupEdited};
+use skein_model::FIXED_LIMITS;
 
 use super::{Groups, check_request_id};
 use crate::service::message::check_destination_conversation;
 use crate::{Code, RequestError};
 
 /// The longest lifetime that disappearing messages can be given: 366 days.
-pub(in crate::service) const LIFETIME_SECONDS_MAX: usize = 366 * 24 * 3600;
+const LIFETIME_SECONDS_MAX: usize = FIXED_LIMITS.lifetime_seconds;
 /// The shortest allowed lifetime of a disappearing message. With a shorter one, a message could expire before it is
 /// delivered.
 const LIFETIME_MS_MIN: u64 = 1000;

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, SeqId, TimeMs, UserId};
 use sequencer::state::{GroupSettings, MemberRow, MembersAfter, Role, SYSTEM_USER, StateView};
 use sequencer::{Command, GroupChange, Outcome};
+use skein_model::FIXED_LIMITS;
 
 use super::account::unexpected_outcome_error;
 use super::text_check::TextField;
@@ -31,7 +32,6 @@ use crate::{Code, RequestError};
 pub use announcement::ConfirmedPage;
 pub use ban::BansPage;
 pub(super) use dissolve::finish_dissolution;
-pub(super) use lifetime::LIFETIME_SECONDS_MAX;
 pub use link::NewLink;
 pub use pending::Unanswered;
 pub(super) use quota::CountGroups;
@@ -62,7 +62,7 @@ pub struct Groups {
 /// The default and maximum number of members per page. A page of the maximum size makes a response of about 26 KiB,
 /// plus the nicknames and application-defined data.
 const PAGE_MEMBERS_DEFAULT: usize = 200;
-pub(super) const PAGE_MEMBERS_MAX: usize = 1000;
+pub(super) const PAGE_MEMBERS_MAX: usize = FIXED_LIMITS.page_members;
 
 impl Groups {
     pub(super) fn new(core: Arc<ServiceContext>) -> Groups {

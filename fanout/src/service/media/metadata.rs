@@ -7,15 +7,15 @@
 
 use ring::digest::{SHA256, digest};
 use sequencer::MediaAbout;
+use skein_model::FIXED_LIMITS;
 
 use crate::{Code, RequestError};
 
 /// Maximum length of a MIME type with its parameters.
-pub(in crate::service) const MIME_BYTES_MAX: usize = 255;
+const MIME_BYTES_MAX: usize = FIXED_LIMITS.media_type_bytes;
 /// Maximum number of characters in a file name. NTFS and APFS allow 255 characters, whereas ext4 counts bytes.
-const NAME_CHARS_MAX: usize = 255;
-/// Maximum size in bytes of a file name of `NAME_CHARS_MAX` characters.
-pub(in crate::service) const NAME_BYTES_MAX: usize = NAME_CHARS_MAX * 4;
+/// The published limit allows four bytes for each.
+const NAME_CHARS_MAX: usize = FIXED_LIMITS.media_name_bytes / 4;
 /// The MIME type used when an upload declares none. Browsers report no type for an unknown file extension.
 const UNKNOWN_TYPE: &str = "application/octet-stream";
 

@@ -41,7 +41,6 @@ use super::{
 use crate::media_store::MediaStore;
 use crate::{Code, RequestError, extras};
 
-pub(super) use metadata::{MIME_BYTES_MAX, NAME_BYTES_MAX};
 pub(super) use sweep::ListAbandonedMedia;
 pub use sweep::MediaSwept;
 

@@ -7,6 +7,7 @@
 
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use sequencer::state::{MemberRow, StateView};
+use skein_model::FIXED_LIMITS;
 
 use crate::read::activity::is_activity_visible;
 use crate::read::blocks::BlockedUsers;
@@ -15,7 +16,7 @@ use crate::{Code, RequestError};
 
 /// The default number of members per page.
 const PAGE_SIZE_DEFAULT: usize = 100;
-pub(in crate::service) const PAGE_SIZE_MAX: usize = 1000;
+const PAGE_SIZE_MAX: usize = FIXED_LIMITS.page_readers;
 /// The number of member rows scanned per lock acquisition.
 const ROWS_PER_READ: usize = 1024;
 

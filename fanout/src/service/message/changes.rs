@@ -6,6 +6,7 @@ use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use prost::Message;
 use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView};
 use sequencer::{Command, Edit, MessageName, Outcome, React, Record};
+use skein_model::FIXED_LIMITS;
 use unicode_normalization::UnicodeNormalization;
 
 use crate::extras::media_of;
@@ -44,7 +45,7 @@ pub struct ReactorsPage {
 /// Target size in bytes of one page of a message's edit history. Pages of conversation history have the same target.
 const VERSIONS_PAGE_BYTES: usize = 256 << 10;
 /// Default and maximum number of users per page of reactions.
-pub(in crate::service) const REACTING_USERS_PER_PAGE_MAX: usize = 500;
+const REACTING_USERS_PER_PAGE_MAX: usize = FIXED_LIMITS.page_reactors;
 
 impl Messages {
     /// Replaces the content of one of the user's own messages. Returns the seq_id of the edit record. The message keeps

@@ -7,6 +7,7 @@ use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use prost::Message;
 use sequencer::{Level, MessageName, Record};
+use skein_model::FIXED_LIMITS;
 
 use super::changes::{as_message, no_such_message};
 use super::check_server_built_message;
@@ -31,7 +32,7 @@ pub struct Forward {
 
 /// Maximum number of messages that can be forwarded together as one message. This is enough for about one evening of
 /// chat.
-pub(in crate::service) const FORWARDED_MAX: usize = 100;
+const FORWARDED_MAX: usize = FIXED_LIMITS.forwarded_messages;
 
 impl Messages {
     /// Forwards messages as a single message, and returns its seq_id.

@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use logstore::id::{ConversationId, TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 use tokio::sync::Semaphore;
 
 use super::rate_limit::{RATE_RETRY_AFTER, Rate, RateLimiter};
@@ -28,10 +29,9 @@ use crate::search::text::Query;
 use crate::{Code, RequestError, query};
 use page::PageBuilder;
 pub use page::SearchHit;
-pub(super) use scan::SCANNED_RECORDS_MAX;
 
 const PAGE_HITS_DEFAULT: usize = 20;
-pub(super) const PAGE_HITS_MAX: usize = 100;
+const PAGE_HITS_MAX: usize = FIXED_LIMITS.search_records;
 /// Maximum number of searches that a node serves at once.
 const SEARCHES_MAX: usize = 64;
 

@@ -1,6 +1,7 @@
 //! Searches one conversation without an index, by reading its history backwards.
 
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 
 use super::page::{PageBuilder, SearchHit};
 use crate::RequestError;
@@ -9,7 +10,7 @@ use crate::service::message::history;
 use crate::service::{HistoryQuery, Page, ServiceContext};
 
 /// Maximum number of records that are read for one page of results.
-pub(in crate::service) const SCANNED_RECORDS_MAX: usize = 5000;
+const SCANNED_RECORDS_MAX: usize = FIXED_LIMITS.search_scanned_records;
 /// The number of records in one read of history, which also bounds their size.
 const READ_RECORDS: usize = 200;
 

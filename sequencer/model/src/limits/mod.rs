@@ -3,6 +3,8 @@
 
 mod fixed;
 
+pub use fixed::FIXED_LIMITS;
+
 macro_rules! limits {
     ($($(#[$doc:meta])* $item:ident: $default:literal, $unit:literal, $at_limit:literal;)*) => {
         /// Every limit a node enforces, from configuration.

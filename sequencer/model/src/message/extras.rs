@@ -18,6 +18,8 @@ use prost::Message;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 use skein_ids::{MediaId, RecordKind, UserId};
 
+use crate::FIXED_LIMITS;
+
 /// A message's metadata besides its content. It matches `Extras` in the client protocol.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Extras {
@@ -75,16 +77,16 @@ pub struct Quote {
 }
 
 /// Maximum size of a message's preview text, which is enough for a few lines on a phone.
-pub const PREVIEW_BYTES_MAX: usize = 512;
+pub const PREVIEW_BYTES_MAX: usize = FIXED_LIMITS.preview_bytes;
 
 /// Maximum number of users that one message mentions individually. For more, use `mentions_all`.
-pub const MENTIONS_MAX: usize = 100;
+pub const MENTIONS_MAX: usize = FIXED_LIMITS.message_mentions;
 
 /// Maximum number of media attached to one message: enough for an album.
-pub const MEDIA_MAX: usize = 30;
+pub const MEDIA_MAX: usize = FIXED_LIMITS.message_media;
 
 /// Maximum size of a message's application-defined data. It leaves a push notification room for its text.
-pub const EXTRA_BYTES_MAX: usize = 1024;
+pub const EXTRA_BYTES_MAX: usize = FIXED_LIMITS.message_extra_bytes;
 
 impl Extras {
     /// The message's text is still arriving in pieces, and its content is a placeholder.

@@ -12,6 +12,7 @@
 //! to 20 digits so that names sort by id.
 
 use logstore::id::{ClientMsgId, TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 
 use crate::row::ClusterMetadata;
 
@@ -42,7 +43,7 @@ pub struct ServiceKey {
 
 impl ServiceKey {
     /// Maximum number of service keys: enough for every program of a backend, with room to rotate each key.
-    pub const MAX: usize = 64;
+    pub const MAX: usize = FIXED_LIMITS.service_keys;
 
     /// Assembles a key from its fields.
     pub fn new(name: String, scopes: u32, hash: u128, created: TimeMs) -> ServiceKey {
@@ -78,10 +79,10 @@ pub struct Broadcast {
 
 impl Broadcast {
     /// Maximum number of stored broadcasts, finished or not.
-    pub const MAX: usize = 32;
+    pub const MAX: usize = FIXED_LIMITS.broadcasts;
     /// Maximum length of a broadcast's text. The text, the broadcast's id and the request id must fit together in one
     /// cluster metadata item.
-    pub const TEXT_BYTES_MAX: usize = 900;
+    pub const TEXT_BYTES_MAX: usize = FIXED_LIMITS.broadcast_bytes;
 
     /// Returns the broadcast position that a shard reaches once it has sent this broadcast to all of its users.
     pub fn end(&self) -> BroadcastPosition {

@@ -1,6 +1,7 @@
 //! The bot-related data in an account's row: a bot's owner and API keys, or the bots that a user owns.
 
 use logstore::id::{TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 
 use crate::row::{AccountStatus, UserRow};
 
@@ -66,7 +67,7 @@ impl Bots {
 
 impl Bot {
     /// Maximum API keys per bot: enough for every program that drives it, with room to rotate each key.
-    pub const KEYS_MAX: usize = 16;
+    pub const KEYS_MAX: usize = FIXED_LIMITS.bot_keys;
 }
 
 impl UserRow {

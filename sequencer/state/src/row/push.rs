@@ -3,6 +3,7 @@
 use std::fmt;
 
 use logstore::id::{ConversationId, TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 
 use crate::row::{AccountStatus, SessionUse, UserRow};
 
@@ -29,7 +30,7 @@ impl PushTokensRow {
     /// Maximum number of push tokens per row, which is more than any user has phones. Above the limit, the least
     /// recently used token is evicted. This row type is also used for the reverse lookup, from a token to its user. Such a row holds
     /// several tokens only after a rare hash collision.
-    pub const MAX: usize = 32;
+    pub const MAX: usize = FIXED_LIMITS.woken_devices;
 
     /// The key of the row that maps a push token to its user. The key is a hash of the token in the form of a
     /// conversation id, so it is assigned to a shard as a conversation is.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use logstore::id::{ConversationId, MediaId, SeqId, TimeMs, UserId};
-use skein_model::{ContentField, ReportKind, ReportReason, ReportStatus};
+use skein_model::{ContentField, FIXED_LIMITS, ReportKind, ReportReason, ReportStatus};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::{ByteCounter, Field, Fields};
@@ -164,11 +164,11 @@ impl ReportLog {
 
 impl Report {
     /// Maximum size of the reporter's text.
-    pub const TEXT_BYTES_MAX: usize = 2000;
+    pub const TEXT_BYTES_MAX: usize = FIXED_LIMITS.report_text_bytes;
     /// Maximum size of the moderator's note.
-    pub const NOTE_BYTES_MAX: usize = 1000;
+    pub const NOTE_BYTES_MAX: usize = FIXED_LIMITS.report_note_bytes;
     /// Maximum encoded size of the copies. A whole report must fit in one request of a live import.
-    pub const CONTENT_BYTES_MAX: usize = 60_000;
+    pub const CONTENT_BYTES_MAX: usize = FIXED_LIMITS.report_content_bytes;
 
     /// Whether the state machine could have stored this report.
     pub fn is_sound(&self) -> bool {

@@ -6,6 +6,7 @@ use gateway::wire::operation::Operation;
 
 use super::configuration::{Key, sections};
 use super::markdown::{names, prose, table};
+use super::sources;
 use crate::cli::config::COMMENTED;
 
 const CONFIGURABLE_LIMITS_INTRODUCTION: &str = "\
@@ -70,4 +71,14 @@ fn fixed_row(limit: &Limit) -> [String; 4] {
 
 fn behaviour_when_exceeded(limit: &Limit) -> String {
     if limit.at_limit.contains(' ') { prose(limit.at_limit) } else { names([limit.at_limit]) }
+}
+
+#[test]
+fn every_fixed_limit_has_a_constant_that_enforces_it() {
+    let sources = sources::all();
+    let uses = sources.iter().flat_map(|source| source.split("= FIXED_LIMITS.").skip(1));
+    let used: Vec<&str> = uses.filter_map(|rest| rest.split([';', ',', ' ']).next()).collect();
+    for limit in Limits::FIXED {
+        assert!(used.contains(&limit.name), "no constant is set to FIXED_LIMITS.{}", limit.name);
+    }
 }

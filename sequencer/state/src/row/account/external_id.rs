@@ -1,5 +1,7 @@
 //! The row that holds an account's external id: the exact text by which an application's backend knows the user.
 
+use skein_model::FIXED_LIMITS;
+
 /// An account's external id, on the shard that stores the account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[doc(hidden)]
@@ -10,7 +12,7 @@ pub struct ExternalIdRow {
 
 impl ExternalIdRow {
     /// Maximum length of an external id. It is OpenID Connect's limit on a subject, and fits any email address.
-    pub const BYTES_MAX: usize = 255;
+    pub const BYTES_MAX: usize = FIXED_LIMITS.external_id_bytes;
     /// The start of every [`ExternalIdRow::name_key`]. No name or confusable skeleton begins with `/0/`, and the keys of
     /// token issuers' identities continue with a hexadecimal digit.
     pub const NAME_KEY_PREFIX: &str = "/0/x/";

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use logstore::id::ConversationId;
 use logstore::id::{ClientMsgId, TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Refusal;
@@ -73,7 +74,7 @@ impl Hash for UserRow {
 impl UserRow {
     /// Maximum number of sessions per account, chosen to exceed the number of devices that anyone uses. Each session
     /// costs 88 bytes of state.
-    pub const SESSIONS_MAX: usize = 32;
+    pub const SESSIONS_MAX: usize = FIXED_LIMITS.user_sessions;
 
     /// Whether a credential is still valid. `session` is the id of a session or of a bot's API key, or 0 for a token
     /// without a session. Such a token is valid only if its `sign_outs` equals the number of times that the account was

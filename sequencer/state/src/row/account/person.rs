@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use logstore::id::{LogIndex, TimeMs, UserId};
-use skein_model::{Friendship, WhoMayWrite, WhoSees};
+use skein_model::{FIXED_LIMITS, Friendship, WhoMayWrite, WhoSees};
 
 use crate::row::{Bots, UserRow};
 
@@ -107,9 +107,9 @@ impl Contact {
     /// An unanswered friend request expires after this long.
     pub const REQUEST_MS: u64 = 30 * 24 * 3600 * 1000;
     /// Maximum number of tags per contact.
-    pub const TAGS_MAX: usize = 8;
+    pub const TAGS_MAX: usize = FIXED_LIMITS.contact_tags;
     /// Maximum tag length: a word or two. A full set of tags adds about as much to a contact as an alias does.
-    pub const TAG_BYTES_MAX: usize = 32;
+    pub const TAG_BYTES_MAX: usize = FIXED_LIMITS.tag_bytes;
 
     /// Whether `tags` is a valid list of contact tags: within the limit on their number, and in strictly ascending
     /// order.
@@ -146,10 +146,10 @@ impl Person {
 
     /// Hard limit on a user's contacts, whatever the configuration says. That many contacts form a 1 MB row, which is
     /// written whole to the next segment whenever any of them has changed.
-    pub const CONTACTS_MAX: usize = 10_000;
+    pub const CONTACTS_MAX: usize = FIXED_LIMITS.contacts;
     /// Maximum pending incoming friend requests, so that strangers cannot fill a user's contact list and leave no room
     /// for friends.
-    pub const INVITED_MAX: usize = 1_000;
+    pub const INVITED_MAX: usize = FIXED_LIMITS.friend_requests;
 
     /// Whether `peer` may send messages to this user.
     pub fn admits(&self, peer: UserId) -> bool {

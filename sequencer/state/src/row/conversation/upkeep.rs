@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use logstore::Lifetime;
 use logstore::id::{LogIndex, Ordinal, SeqId, TimeMs, UserId};
-use skein_model::{ImportId, Retention};
+use skein_model::{FIXED_LIMITS, ImportId, Retention};
 
 use crate::row::{DailyCount, DirectRow, GroupSettings, PagedSeqs};
 
@@ -126,13 +126,13 @@ pub struct Recalled {
 impl Upkeep {
     /// The maximum number of recalled messages that a conversation's row can list. A full list takes 128 KiB. Below
     /// format level 8, further recalls are refused until old records are trimmed, which removes them from the list.
-    pub const RECALLED_MAX: usize = 4096;
+    pub const RECALLED_MAX: usize = FIXED_LIMITS.recalled_messages;
     /// The share of [`Self::RECALLED_MAX`] available to members who recall their own messages. The rest is reserved for
     /// group admins and operators.
-    pub const RECALLED_BY_MEMBERS_MAX: usize = Self::RECALLED_MAX / 4 * 3;
+    pub const RECALLED_BY_MEMBERS_MAX: usize = FIXED_LIMITS.recalled_by_members;
     /// Maximum number of one member's messages in a conversation's list of recalled messages, so that one user cannot
     /// fill the whole list.
-    pub const RECALLED_OF_ONE_MAX: usize = Self::RECALLED_MAX / 4;
+    pub const RECALLED_OF_ONE_MAX: usize = FIXED_LIMITS.recalled_by_one;
     /// From format level 8, a recall is stored in a page if the list has this many. The list then takes 2 KiB, and most
     /// conversations never need a page.
     #[doc(hidden)]

@@ -4,6 +4,7 @@
 //! creates no member row, so it adds nothing to the user's conversations. Bans are stored only from format level 8 on.
 
 use logstore::id::{TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 
 /// A user's ban from a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -21,7 +22,7 @@ pub struct Ban {
 
 impl Ban {
     /// Maximum length of a reason, chosen so that a page of bans fits in one response.
-    pub const REASON_BYTES_MAX: usize = 512;
+    pub const REASON_BYTES_MAX: usize = FIXED_LIMITS.ban_reason_bytes;
 
     /// Whether the ban keeps its user out at `now`.
     pub fn is_in_force(&self, now: TimeMs) -> bool {

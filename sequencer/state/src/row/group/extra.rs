@@ -6,6 +6,7 @@
 use std::hash::{Hash, Hasher};
 
 use logstore::id::UserId;
+use skein_model::FIXED_LIMITS;
 
 use crate::row::GroupSettings;
 
@@ -45,5 +46,5 @@ impl Hash for GroupExtra {
 impl GroupSettings {
     /// Maximum size of a group's application-defined data. Every change to the group's settings copies it.
     #[doc(hidden)]
-    pub const EXTRA_BYTES_MAX: usize = 4096;
+    pub const EXTRA_BYTES_MAX: usize = FIXED_LIMITS.group_extra_bytes;
 }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use logstore::id::{TimeMs, UserId};
-use skein_model::LinkId;
+use skein_model::{FIXED_LIMITS, LinkId};
 
 use crate::Refusal;
 use crate::row::OwnRow;
@@ -28,7 +28,7 @@ pub struct JoinLink {
 
 impl GroupSettings {
     /// Maximum links per group, not counting expired ones.
-    pub const LINKS_MAX: usize = 32;
+    pub const LINKS_MAX: usize = FIXED_LIMITS.join_links;
 
     /// The group's invite link with this id, if it has not expired.
     pub fn link(&self, id: LinkId, now: TimeMs) -> Option<&JoinLink> {

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use logstore::id::{SeqId, TimeMs, UserId};
-use skein_model::Joining;
+use skein_model::{FIXED_LIMITS, Joining};
 
 use crate::Refusal;
 use crate::row::OwnRow;
@@ -90,10 +90,10 @@ impl Pending {
 impl GroupSettings {
     /// Maximum number of individually muted members in a group. A full list takes 8 KiB of the group's row. A group
     /// that needs more can allow only admins to post instead.
-    pub const SILENCED_MAX: usize = 512;
+    pub const SILENCED_MAX: usize = FIXED_LIMITS.muted_members;
     /// Maximum pending invitations and join requests of a group. That many occupy 24 KiB of its row. At the limit, new
     /// ones are refused until some are resolved or, from format level 8, old enough to lapse.
-    pub const PENDING_MAX: usize = 1024;
+    pub const PENDING_MAX: usize = FIXED_LIMITS.pending_members;
     /// How long an invitation or join request is safe from lapsing: 30 days, like a friend request.
     const PENDING_KEPT_MS: u64 = 30 * 24 * 3600 * 1000;
 
@@ -217,4 +217,4 @@ impl ConversationRow {
 
 /// Hard limit on a group's members. 100,000 member rows of 128 bytes are the most state that one conversation may add
 /// to a shard. A cluster can configure a lower limit, which is sent with each command that adds members.
-pub const MEMBERS_MAX: usize = 100_000;
+pub const MEMBERS_MAX: usize = FIXED_LIMITS.imported_members;

@@ -1,6 +1,7 @@
 //! The pinned messages of a group or a 1:1, as its settings store them.
 
 use logstore::id::{SeqId, TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 
 use crate::row::GroupSettings;
 
@@ -17,7 +18,7 @@ pub struct Pin {
 
 impl GroupSettings {
     /// Maximum pinned messages per conversation. With more pins, a pinned message would no longer stand out.
-    pub const PINS_MAX: usize = 50;
+    pub const PINS_MAX: usize = FIXED_LIMITS.pinned_messages;
 
     /// Whether the settings hold nothing but pins, as those of a 1:1 must.
     #[doc(hidden)]

@@ -8,6 +8,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use logstore::id::{SeqId, TimeMs};
+use skein_model::FIXED_LIMITS;
 
 use crate::row::MemberRow;
 
@@ -31,10 +32,10 @@ pub struct InGroup {
 
 impl InGroup {
     /// Maximum length of a member's nickname in a group, in bytes.
-    pub const NICKNAME_BYTES_MAX: usize = 128;
+    pub const NICKNAME_BYTES_MAX: usize = FIXED_LIMITS.nickname_bytes;
     /// Maximum size of a member's application-defined data. A full page of members must still fit into a frame.
     #[doc(hidden)]
-    pub const EXTRA_BYTES_MAX: usize = 512;
+    pub const EXTRA_BYTES_MAX: usize = FIXED_LIMITS.member_extra_bytes;
 
     /// Whether any field that format level 1 can store is set. It cannot store `name_at_leave` and `extra`.
     pub(crate) fn has_level_1_fields(&self) -> bool {

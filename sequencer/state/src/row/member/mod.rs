@@ -7,6 +7,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use logstore::id::{LogIndex, Ordinal, SeqId, TimeMs};
+use skein_model::FIXED_LIMITS;
 use smallvec::{SmallVec, smallvec};
 
 use crate::Level;
@@ -82,7 +83,7 @@ pub struct MemberRow {
 impl MemberRow {
     /// Maximum number of a user's membership intervals in one conversation. It is bounded because each record is checked
     /// against all of them. From format level 8, a further join makes room; below it, the join is refused.
-    pub const INTERVALS_MAX: usize = 64;
+    pub const INTERVALS_MAX: usize = FIXED_LIMITS.member_returns;
 
     /// The member row of a user who joins for the first time, at record `seq`. Earlier records are hidden from them.
     pub(crate) fn joined(seq: SeqId, ordinal: Ordinal, role: Role, index: LogIndex) -> MemberRow {

@@ -4,7 +4,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use logstore::id::{LogIndex, Ordinal, SeqId};
-use skein_model::Marks;
+use skein_model::{FIXED_LIMITS, Marks};
 
 use crate::Refusal;
 use crate::row::PagedSeqs;
@@ -40,9 +40,9 @@ impl Hash for PersonalRow {
 impl PersonalRow {
     /// Maximum hidden records in a member's row, of which they occupy 8 KiB. From format level 8, further ones are
     /// stored in separate rows. Below it, a member must clear the conversation to hide more.
-    pub const HIDDEN_MAX: usize = 1000;
+    pub const HIDDEN_MAX: usize = FIXED_LIMITS.hidden_messages;
     /// Maximum draft length, chosen so that the drafts of a page of conversations fit in one response.
-    pub const DRAFT_BYTES_MAX: usize = 4096;
+    pub const DRAFT_BYTES_MAX: usize = FIXED_LIMITS.draft_bytes;
 
     /// Whether these settings include data that version 2 of a member's row cannot represent.
     pub(crate) fn has_parts(&self) -> bool {

@@ -9,6 +9,7 @@
 //! includes it. A message without edits or reactions is not stored in any of these rows.
 
 use logstore::id::{ClientMsgId, ConversationId, LogIndex, SeqId, UserId};
+use skein_model::FIXED_LIMITS;
 
 /// The edit and reaction state of one page of messages with consecutive seq_ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -97,9 +98,9 @@ impl ChangesRow {
 
 impl Changed {
     /// Maximum edits of one message. A user who needs more can send another message.
-    pub const EDITS_MAX: usize = 100;
+    pub const EDITS_MAX: usize = FIXED_LIMITS.message_edits;
     /// Maximum number of distinct reactions to one message. More than this would clutter the display.
-    pub const REACTIONS_MAX: usize = 32;
+    pub const REACTIONS_MAX: usize = FIXED_LIMITS.message_reactions;
 
     /// The index of this reaction in `reactions`, if at least one user has it.
     pub fn place_of(&self, text: &str) -> Option<usize> {

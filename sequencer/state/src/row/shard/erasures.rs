@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use logstore::id::{LogIndex, TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 
 use crate::Refusal;
 
@@ -37,7 +38,7 @@ pub struct Erasures(Arc<Vec<Erasure>>);
 impl Erasures {
     /// Maximum user erasures in progress per shard. At this limit they take 24 KiB of the shard's metadata row. An
     /// erasure is in progress until the segments that it affects have been rewritten.
-    pub const MAX: usize = 1024;
+    pub const MAX: usize = FIXED_LIMITS.erasures;
 
     /// Creates the list of erasures. Returns `None` if `list` is not in strictly ascending user order or has more than
     /// `MAX` items.

@@ -6,6 +6,8 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use skein_model::FIXED_LIMITS;
+
 use crate::Refusal;
 use crate::codec::{Field, Fields, Malformed, Sink};
 use crate::row::MessageName;
@@ -16,9 +18,9 @@ pub struct OpenStreams(Arc<Vec<MessageName>>);
 
 impl OpenStreams {
     /// The number of streams at which a shard refuses new ones. They then occupy 40 KiB of its metadata row.
-    pub const MAX: usize = 1024;
+    pub const MAX: usize = FIXED_LIMITS.shard_streams;
     /// The number of those streams that one sender may have.
-    pub const PER_WRITER_MAX: usize = 256;
+    pub const PER_WRITER_MAX: usize = FIXED_LIMITS.writer_streams;
 
     /// Returns the listed messages.
     pub fn list(&self) -> &[MessageName] {

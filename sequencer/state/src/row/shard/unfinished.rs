@@ -13,6 +13,7 @@
 use std::sync::Arc;
 
 use logstore::id::{ConversationId, LogIndex};
+use skein_model::FIXED_LIMITS;
 
 use crate::Refusal;
 
@@ -32,7 +33,7 @@ pub struct Unfinished(Arc<Vec<Begun>>);
 impl Unfinished {
     /// Maximum concurrent multi-command operations per shard. At this limit, they occupy 24 KiB of the shard's metadata
     /// row. Each usually finishes within seconds.
-    pub const MAX: usize = 1024;
+    pub const MAX: usize = FIXED_LIMITS.shard_unfinished;
 
     /// Creates the set of unfinished operations from a list. Returns `None` if the list is unsorted or too long.
     pub fn of(list: Vec<Begun>) -> Option<Unfinished> {

@@ -10,6 +10,7 @@
 
 use logstore::id::{SeqId, TimeMs};
 use logstore::{Lifetime, RecordKind};
+use skein_model::FIXED_LIMITS;
 
 use crate::row::{ConversationRow, OwnRow, Upkeep};
 use crate::{Level, Refusal};
@@ -19,7 +20,7 @@ impl Upkeep {
     /// stays in the history only if messages were sent under it, and until they are trimmed. The last entry is reserved
     /// for turning expiry off, so that no conversation is stuck with disappearing messages. Below format level 8, a
     /// full history refuses further changes. From level 8, it limits their rate.
-    pub const LIFETIMES_MAX: usize = 128;
+    pub const LIFETIMES_MAX: usize = FIXED_LIMITS.lifetimes;
     /// How often per day a lifetime can be set once the history is full. Each change, and turning expiry off again,
     /// adds 16 bytes to the conversation's row.
     #[doc(hidden)]

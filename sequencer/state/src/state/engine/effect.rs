@@ -19,6 +19,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use logstore::id::{ConversationId, HistoryId, ShardId};
+use skein_model::FIXED_LIMITS;
 
 use crate::row::{InboxRow, OutboxHead, PlaceIndexStage};
 use crate::state::ShardState;
@@ -43,7 +44,7 @@ impl Default for OutboxRow {
 impl OutboxRow {
     /// Maximum number of undelivered cross-shard messages (effects) per target shard. At this limit, they take about 10
     /// MB on the sending shard. If the target is unresponsive, clients see timeouts long before the limit is reached.
-    pub const EFFECTS_MAX: usize = 100_000;
+    pub const EFFECTS_MAX: usize = FIXED_LIMITS.shard_effects;
 
     /// The number of cross-shard messages (effects) per page. A segment stores a shard's outbox of such messages in
     /// pages. A page takes about 20 KiB if its messages create accounts, and less than 16 MiB even with the largest

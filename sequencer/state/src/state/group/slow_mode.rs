@@ -3,6 +3,7 @@
 //! Invariant: a send to a group without slow mode does not read the member's last send time.
 
 use logstore::id::{ConversationId, TimeMs, UserId};
+use skein_model::FIXED_LIMITS;
 
 use crate::Refusal;
 use crate::row::{ConversationRow, GroupSettings, MemberRow, OwnRow, Role};
@@ -10,7 +11,7 @@ use crate::state::ShardState;
 
 impl GroupSettings {
     /// Maximum slow mode interval: one day. For anything stricter, let only admins post.
-    pub const SLOW_SECONDS_MAX: u32 = 86_400;
+    pub const SLOW_SECONDS_MAX: u32 = FIXED_LIMITS.slow_seconds as u32;
 }
 
 /// Returns whether slow mode applies to this message, or refuses it if it comes too soon. The sender must be allowed to

@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 use logstore::id::{ClientMsgId, ConversationId, Ordinal, SeqId, UserId};
+use skein_model::FIXED_LIMITS;
 
 use crate::row::{
     ConversationRow, DirectRow, Friendship, MemberRow, MessageKey, News, Person, Role, SYSTEM_SIGNAL_NAME, SYSTEM_USER,
@@ -20,11 +21,11 @@ use crate::{Applied, Level, Outcome, Refusal, Stored};
 
 /// Limit on the unread notifications ("signals") in a user's system log. At the limit, application signals and requests
 /// from strangers are no longer appended. From format level 8, a tenth as many are still appended on each day.
-pub const UNREAD_SIGNALS_MAX: u64 = 10_000;
+pub const UNREAD_SIGNALS_MAX: u64 = FIXED_LIMITS.unread_signals as u64;
 /// The limit on unread notifications when the new one is an application signal from a friend or from the user
 /// themselves. It is higher than the general limit, so that strangers' signals, requests and invitations cannot block
 /// these signals.
-pub const UNREAD_SIGNALS_FOR_FRIENDS_MAX: u64 = 20_000;
+pub const UNREAD_SIGNALS_FOR_FRIENDS_MAX: u64 = FIXED_LIMITS.unread_signals_for_friends as u64;
 /// Beyond a limit on unread notifications, the limit divided by this number is the rate per day. A user whose app never
 /// marks its notifications as read thus stays reachable.
 const DAYS_PER_UNREAD_SIGNALS_LIMIT: u64 = 10;
