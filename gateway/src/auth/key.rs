@@ -128,7 +128,7 @@ impl KeyFile {
 }
 
 pub(super) fn key_id(public: &[u8; 32]) -> String {
-    public[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    base16ct::lower::encode_string(&public[..8])
 }
 
 fn key_io_error<'a>(operation: &'static str, path: &'a Path) -> impl FnOnce(std::io::Error) -> KeyError + 'a {

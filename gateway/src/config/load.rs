@@ -313,24 +313,10 @@ fn unknown_key_error(key: String, origin: String, known: &Value) -> ConfigError 
     let mut keys = Vec::new();
     flatten_keys("", known, &mut keys);
     let (general, name) = replace_name_with_wildcard(&key);
-    let near = keys.into_iter().map(|(known, _)| (edit_distance(&known, &general), known)).min();
+    let near = keys.into_iter().map(|(known, _)| (strsim::levenshtein(&known, &general), known)).min();
     let near = near.filter(|(distance, _)| *distance <= (key.len() / 3).clamp(1, 4)).map(|(_, known)| known);
     let nearest = near.map(|known| known.replace(NAME_WILDCARD, name.unwrap_or("NAME")));
     ConfigError::UnknownKey { key, origin, nearest }
-}
-
-/// Levenshtein edit distance.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.bytes().enumerate() {
-            let change = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = change.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

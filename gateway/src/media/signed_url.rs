@@ -13,10 +13,12 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use axum::extract::Query;
 use axum::http::Uri;
+use base16ct::lower::encode_string as hex;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use fanout::{Code, RequestError};
 use logstore::id::{MediaId, TimeMs};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::hmac;
 use sequencer::MediaAbout;
 use serde::Deserialize;
@@ -135,14 +137,6 @@ fn unsigned_url_prefix(media: MediaId, about: &MediaAbout, until: TimeMs) -> Str
     format!("/media/{:016x}?until={}&type={}", media.0, until.0, percent_encode(&about.mime))
 }
 
-/// Encodes bytes as hexadecimal.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut out, byte| {
-        let _ = write!(out, "{byte:02x}");
-        out
-    })
-}
-
 /// The `Content-Disposition` of a download, as in RFC 6266.
 pub(crate) fn content_disposition(name: &str) -> String {
     if name.is_empty() { "attachment".into() } else { format!("attachment; filename*=UTF-8''{}", percent_encode(name)) }
@@ -150,14 +144,8 @@ pub(crate) fn content_disposition(name: &str) -> String {
 
 /// Percent-encodes text for a URL or header, as in RFC 3986. Only letters, digits and `-._~` are left as they are.
 pub(super) fn percent_encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for &byte in text.as_bytes() {
-        match byte {
-            byte if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) => out.push(char::from(byte)),
-            byte => drop(write!(out, "%{byte:02X}")),
-        }
-    }
-    out
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

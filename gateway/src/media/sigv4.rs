@@ -6,11 +6,12 @@
 use std::fmt::Write;
 use std::time::{Duration, UNIX_EPOCH};
 
+use base16ct::lower::encode_string as hex;
 use logstore::id::TimeMs;
 use ring::digest::{SHA256, digest};
 use ring::hmac::{HMAC_SHA256, Key, Tag, sign};
 
-use super::signed_url::{hex, percent_encode};
+use super::signed_url::percent_encode;
 
 /// Signs S3 requests with AWS Signature Version 4. Holds the credentials and the location of the object store.
 pub(super) struct Signer {

@@ -178,7 +178,7 @@ impl NodeFiles {
 /// only the CA's key.
 fn ca_params(key: &KeyPair) -> CertificateParams {
     let public = key.public_key_raw();
-    let id: String = public[public.len() - 8..].iter().map(|byte| format!("{byte:02x}")).collect();
+    let id: String = base16ct::lower::encode_string(&public[public.len() - 8..]);
     let mut params = CertificateParams::default();
     params.distinguished_name = distinguished_name(&format!("skein cluster {id}"));
     // The CA signs only leaf certificates, never another CA.

@@ -1,6 +1,8 @@
 //! Splits protobuf messages into fields, so that one field can be dropped and all others, also unknown ones, stay as
 //! they are.
 
+use prost::encoding::encode_varint;
+
 /// One field of a protobuf message.
 #[derive(Clone, Copy)]
 pub(super) struct Field<'a> {
@@ -55,16 +57,17 @@ pub(super) fn read_delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// Appends a length-delimited field.
 pub(super) fn put_field(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
-    put_varint(out, number << 3 | 2);
+    encode_varint(number << 3 | 2, out);
     put_delimited(out, bytes);
 }
 
 /// Appends `bytes` to `out`, prefixed with their length, as in a length-delimited protobuf field.
 pub(super) fn put_delimited(out: &mut Vec<u8>, bytes: &[u8]) {
-    put_varint(out, bytes.len() as u64);
+    encode_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
+/// Ignores bits beyond the 64th. prost's decoder refuses them, which would change the bytes that a redaction keeps.
 fn read_varint(rest: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
@@ -77,10 +80,13 @@ fn read_varint(rest: &mut &[u8]) -> Option<u64> {
     None
 }
 
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_varint_that_overflows_does_not_hide_the_fields_after_it() {
+        let message = [&[1 << 3][..], &[0xff; 9], &[0x7f, 2 << 3, 5]].concat();
+        assert_eq!((integer_field(&message, 1), integer_field(&message, 2)), (u64::MAX, 5));
     }
-    out.push(value as u8);
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base16ct::lower::encode_string as hex;
 use futures::future::BoxFuture;
 use md5::{Digest as _, Md5};
 use sequencer::Clock;
@@ -187,7 +188,6 @@ impl AccessTokenRequest {
 }
 
 fn digest(with: Digest, text: &str) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     match with {
         Digest::Sha256 => hex(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref()),
         Digest::Md5 => hex(&Md5::digest(text.as_bytes())),

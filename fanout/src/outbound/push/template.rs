@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use logstore::id::TimeMs;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::Notification;
 use crate::outbound::http::redaction::escape_json;
@@ -202,15 +203,8 @@ fn escape(value: &str, place: Escaping) -> String {
 
 /// Percent-encodes everything except letters, digits and `-._~`.
 pub(super) fn percent_encode(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            escaped.push(char::from(byte));
-        } else {
-            escaped.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    escaped
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ fn shard_row(shard: Shard) -> ShardRow {
         unsealed_records: shard.unsealed_records,
         conversations: shard.conversations,
         buckets: shard.buckets,
-        digest: shard.digest.iter().map(|byte| format!("{byte:02x}")).collect(),
+        digest: base16ct::lower::encode_string(&shard.digest),
         troubles: shard.troubles,
     }
 }

@@ -1,5 +1,6 @@
 //! Generic output row of `skein log`: an item, its location, and its attributes in display order.
 
+pub use base16ct::lower::encode_string as hex;
 use fanout::extras;
 use logstore::RecordKind;
 use logstore::segment::SealedRecord;
@@ -113,11 +114,6 @@ impl Row for ItemRow {
     fn cells(&self) -> Vec<String> {
         vec![self.item.to_owned(), self.at.clone(), self.to_text()]
     }
-}
-
-/// Bytes as hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::io::{self, BufReader, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use base16ct::lower::encode_string as hex;
 use logstore::io::private;
 use ring::digest::{self, SHA256};
 use sequencer::MediaAbout;
@@ -121,8 +122,4 @@ impl Drop for Draft {
         // A finished draft no longer has this path.
         let _ = fs::remove_file(&self.path);
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
