@@ -22,6 +22,8 @@ mod lines;
 mod path;
 pub mod pem;
 mod size;
+#[doc(hidden)]
+pub mod table;
 mod text;
 mod time;
 mod wide;

@@ -1,20 +1,16 @@
-//! Splits a file of JSON or CSV into rows of named values. The format is recognized from the content.
+//! Turns the rows of a file of JSON or CSV into named values.
 //!
-//! Invariants: the input is read once, and only one row is in memory. A malformed row is reported with the line on
-//! which it begins, and reading goes on after it.
+//! Invariant: a malformed row is reported with the line on which it begins, and reading goes on after it.
 
-use std::io::{self, Read};
+use std::io::Read;
 
-use anyhow::Context;
-use skein_input::{Lines, Text};
+use skein_input::table::{Header, Layout, Table};
 
 mod csv;
 mod json;
 
-/// Maximum size of a file after decompression.
-const FILE_BYTES_MAX: u64 = 1 << 40;
-/// Maximum size of a line, and of a row that spans lines.
-const ROW_BYTES_MAX: usize = 16 << 20;
+const NO_HEADER: &str = "line 1: expected JSON objects, or CSV whose header row has the columns \
+    conversation, sender and text, or the column type";
 
 /// The content of a CSV cell or a JSON field.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,24 +33,31 @@ type Visitor<'a> = &'a mut dyn FnMut(u64, Cells) -> anyhow::Result<()>;
 
 /// Passes every row to `visit`, and returns the number of lines skipped above the first row or the header.
 pub fn read_rows(input: impl Read, visit: Visitor<'_>) -> anyhow::Result<usize> {
-    let mut source = Source(Lines::data(Text::new(input, FILE_BYTES_MAX)?, ROW_BYTES_MAX));
-    let mut skipped = Vec::new();
-    while skipped.len() < csv::HEADER_LINES_MAX {
-        if !source.advance()? {
-            anyhow::ensure!(skipped.is_empty(), csv::NO_HEADER);
-            return Ok(0);
-        }
-        if json::begins(source.line()) {
-            // A line above JSON is not a title, but probably a damaged row.
-            skipped.into_iter().try_for_each(|line| visit(line, Err(json::NOT_AN_OBJECT.into())))?;
-            return json::read(&mut source, visit).map(|()| 0);
-        }
-        if let Some(header) = csv::Header::recognize(source.line()) {
-            return csv::read(&mut source, header, visit).map(|()| skipped.len());
-        }
-        skipped.push(source.number());
+    match Table::<History>::open(input)? {
+        Table::Empty => Ok(0),
+        Table::Json(rows) => rows.read(&mut |line, row| visit(line, row.map(|json::Object(cells)| cells))).map(|()| 0),
+        Table::Csv(header, rows) => csv::read(&header, rows, visit).map(|()| header.skipped_lines),
+        Table::Unrecognized => anyhow::bail!(NO_HEADER),
     }
-    anyhow::bail!(csv::NO_HEADER)
+}
+
+/// The layout of another system's history.
+struct History;
+
+impl Layout for History {
+    const FILE_BYTES_MAX: u64 = 1 << 40;
+    const LINE_BYTES_MAX: usize = 16 << 20;
+    const IS_ONE_DOCUMENT: bool = false;
+    const NOT_AN_OBJECT: &str = "expected a JSON object";
+
+    fn choose_header(mut readings: impl Iterator<Item = Header>) -> Option<Header> {
+        readings.find(csv::is_header)
+    }
+
+    /// Any other line that begins with backticks may be a message.
+    fn is_fence(line: &[u8]) -> bool {
+        matches!(line, b"```" | b"```csv" | b"```tsv" | b"```json" | b"```jsonl")
+    }
 }
 
 /// Returns a column's name in snake case, so that `Sent At` and `sentAt` both mean `sent_at`.
@@ -71,38 +74,4 @@ fn normalize_name(name: String) -> String {
         previous = next;
     }
     normal
-}
-
-/// The lines of a file, whose errors name the line.
-struct Source<'a>(Lines<Text<'a>>);
-
-impl Source<'_> {
-    /// Moves to the next line that is neither blank nor a Markdown code fence.
-    fn advance(&mut self) -> anyhow::Result<bool> {
-        loop {
-            let advanced = self.0.advance();
-            let is_fence = matches!(self.line(), b"```" | b"```csv" | b"```tsv" | b"```json" | b"```jsonl");
-            if !is_fence || advanced.is_err() {
-                return self.located(advanced);
-            }
-        }
-    }
-
-    /// Moves to the next line, whatever it holds.
-    fn advance_within_cell(&mut self) -> anyhow::Result<bool> {
-        let advanced = self.0.advance_keeping_blank();
-        self.located(advanced)
-    }
-
-    fn located(&self, advanced: io::Result<bool>) -> anyhow::Result<bool> {
-        advanced.with_context(|| format!("line {}", self.number()))
-    }
-
-    fn line(&self) -> &[u8] {
-        self.0.line()
-    }
-
-    fn number(&self) -> u64 {
-        self.0.number()
-    }
 }

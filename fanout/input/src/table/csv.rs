@@ -1,0 +1,201 @@
+//! Reads CSV as databases and spreadsheets write it.
+//!
+//! The `csv` crate does not fit here. It accepts misplaced and unclosed quotes, which would silently change or swallow
+//! messages, and it does not tell `NULL` from `"NULL"`.
+//!
+//! Invariants: the header row determines the delimiter. A line break in a cell is read as `\n`, however the file was
+//! saved.
+
+use std::io;
+
+use super::source::{ROW_BYTES_MAX, Source};
+use super::{Layout, NOT_UTF8, unreadable};
+
+const DELIMITERS: [u8; 4] = *b"|\t;,";
+
+/// The rows below the header.
+pub struct CsvRows<'a, L> {
+    source: Source<'a, L>,
+    dialect: Dialect,
+}
+
+impl<'a, L: Layout> CsvRows<'a, L> {
+    pub(super) fn below(header: &Header, source: Source<'a, L>) -> CsvRows<'a, L> {
+        CsvRows { source, dialect: header.dialect }
+    }
+
+    /// Reads the next row that is not blank.
+    pub fn next_row(&mut self) -> io::Result<Option<CsvRow>> {
+        while self.source.advance()? {
+            let row = self.read_row()?;
+            if !row.has_only(Cell::is_blank) {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the row that begins on the current line. Fails if it never ends, because the next row cannot be found.
+    fn read_row(&mut self) -> io::Result<CsvRow> {
+        let (mut row, line, mut bytes) = (RowParser::new(self.dialect), self.source.number(), 0);
+        loop {
+            row.add_line(self.source.line());
+            bytes += self.source.line().len() + 1;
+            if row.state != State::Quoted {
+                return Ok(CsvRow { line, last_line: self.source.number(), cells: row.finish() });
+            }
+            if bytes > ROW_BYTES_MAX || !self.source.advance_within_cell()? {
+                return Err(unreadable(line, "a double quote is not closed"));
+            }
+        }
+    }
+}
+
+/// A line that is read as the header row.
+pub struct Header {
+    /// The number of the line.
+    pub line: u64,
+    /// The number of lines with text above it.
+    pub skipped_lines: usize,
+    /// The titles of the columns.
+    pub titles: Vec<Cell>,
+    dialect: Dialect,
+}
+
+impl Header {
+    /// Splits a line by each delimiter with which it is well-formed.
+    pub(super) fn readings(text: &[u8], line: u64, skipped_lines: usize) -> impl Iterator<Item = Header> {
+        DELIMITERS.into_iter().filter_map(move |delimiter| {
+            let is_padded = text.split(|byte| *byte == delimiter).skip(1).all(|cell| cell.starts_with(b" "));
+            let dialect = Dialect { delimiter, is_padded };
+            let mut row = RowParser::new(dialect);
+            row.add_line(text);
+            Some(Header { line, skipped_lines, titles: row.finish().ok()?, dialect })
+        })
+    }
+
+    /// The byte between two cells.
+    pub fn delimiter(&self) -> u8 {
+        self.dialect.delimiter
+    }
+}
+
+/// A row below the header.
+#[non_exhaustive]
+pub struct CsvRow {
+    /// The line on which the row begins.
+    pub line: u64,
+    /// The line on which it ends.
+    pub last_line: u64,
+    /// At least one cell, or the reason why the row is malformed.
+    pub cells: Result<Vec<Cell>, String>,
+}
+
+impl CsvRow {
+    /// Fails if the row is the rule below the header of a Markdown or terminal table, whose texts are padded.
+    pub fn refuse_rule(&self) -> io::Result<()> {
+        let is_rule = |text: &str| text.contains("---") && text.bytes().all(|byte| b"-+: ".contains(&byte));
+        match self.has_only(|cell| cell.is_blank() || is_rule(&cell.text)) {
+            true => Err(unreadable(self.line, "this is a table drawn for reading; export it as CSV")),
+            false => Ok(()),
+        }
+    }
+
+    fn has_only(&self, is_wanted: impl Fn(&Cell) -> bool) -> bool {
+        self.cells.as_ref().is_ok_and(|cells| cells.iter().all(is_wanted))
+    }
+}
+
+/// One value of a row.
+#[non_exhaustive]
+pub struct Cell {
+    /// The content, without the quotes around it.
+    pub text: String,
+    /// Whether the cell had quotes, and thus cannot be a database's spelling of NULL.
+    pub is_quoted: bool,
+}
+
+impl Cell {
+    /// Whether the cell has nothing but white space.
+    pub fn is_blank(&self) -> bool {
+        self.text.trim().is_empty()
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Dialect {
+    delimiter: u8,
+    /// Whether a space follows each delimiter.
+    is_padded: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    AfterDelimiter,
+    Start,
+    Bare,
+    Quoted,
+    /// After a quote within quotes, which either ends the cell or is doubled.
+    AfterQuote,
+    /// In the spaces after a quoted cell.
+    Closed,
+}
+
+/// A parser of one row of RFC 4180.
+struct RowParser {
+    dialect: Dialect,
+    state: State,
+    cell: Vec<u8>,
+    cells: Vec<Cell>,
+    error: Option<&'static str>,
+}
+
+impl RowParser {
+    fn new(dialect: Dialect) -> RowParser {
+        RowParser { dialect, state: State::Start, cell: Vec::new(), cells: Vec::new(), error: None }
+    }
+
+    fn add_line(&mut self, line: &[u8]) {
+        if self.state == State::Quoted {
+            self.cell.push(b'\n');
+        }
+        for byte in line {
+            self.state = self.next_state(*byte);
+        }
+    }
+
+    fn next_state(&mut self, byte: u8) -> State {
+        match (self.state, byte) {
+            (State::Quoted, b'"') => State::AfterQuote,
+            (State::Quoted, _) | (State::AfterQuote, b'"') => self.push(byte, State::Quoted),
+            _ if byte == self.dialect.delimiter => self.end_cell(),
+            (State::AfterDelimiter, b' ') if self.dialect.is_padded => State::Start,
+            (State::AfterDelimiter | State::Start, b'"') => State::Quoted,
+            (State::AfterQuote | State::Closed, b' ') => State::Closed,
+            (State::AfterQuote | State::Closed, _) => {
+                self.error = Some("text follows a closing quote; write a double quote within quotes as \"\"");
+                State::Bare
+            }
+            _ => self.push(byte, State::Bare),
+        }
+    }
+
+    fn push(&mut self, byte: u8, next: State) -> State {
+        self.cell.push(byte);
+        next
+    }
+
+    fn end_cell(&mut self) -> State {
+        let is_quoted = matches!(self.state, State::AfterQuote | State::Closed);
+        match String::from_utf8(std::mem::take(&mut self.cell)) {
+            Ok(text) => self.cells.push(Cell { text, is_quoted }),
+            Err(_) => self.error = Some(NOT_UTF8),
+        }
+        State::AfterDelimiter
+    }
+
+    fn finish(mut self) -> Result<Vec<Cell>, String> {
+        self.end_cell();
+        self.error.map_or(Ok(self.cells), |cause| Err(cause.into()))
+    }
+}
