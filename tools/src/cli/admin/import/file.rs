@@ -2,53 +2,44 @@
 //!
 //! Invariant: the file is read once, within the limits for its lines and for its whole size.
 
-use std::io::{BufRead, Read};
+use std::io::Read;
 
-use anyhow::Context;
-use skein_input::{Lines, Text};
+use anyhow::bail;
+use skein_input::table::{HEADER_LINES_MAX, Header, Layout, Table};
 
 use super::entry::{AccountEntry, ENTRY_BYTES_MAX};
 use super::{json, table};
 
-/// Maximum size of an import file: enough for more than a million accounts with password hashes.
-const FILE_BYTES_MAX: usize = 256 << 20;
-
 /// Reads every account.
 pub(super) fn read_accounts(input: impl Read) -> anyhow::Result<Vec<AccountEntry>> {
-    let mut input = Text::new(input, FILE_BYTES_MAX as u64)?;
-    let mut head = Vec::new();
-    input.by_ref().take(ENTRY_BYTES_MAX as u64).read_to_end(&mut head)?;
-    let is_array = is_array(&head);
-    // A JSON array may be written on a single line, so its lines may be as long as the whole file.
-    let line_bytes_max = if is_array { FILE_BYTES_MAX } else { ENTRY_BYTES_MAX };
-    let text = join_lines(Lines::data(head.as_slice().chain(input), line_bytes_max))?;
-    match text.trim_start().chars().next() {
-        None => Ok(Vec::new()),
-        Some('[') if is_array => json::read_array(&text),
-        Some('{') => json::read_objects(&text),
-        Some(_) => table::read(&text),
+    match Table::<Accounts>::open(input)? {
+        Table::Empty => Ok(Vec::new()),
+        Table::Json(rows) => json::read(rows),
+        Table::Csv(header, rows) => table::read(&header, rows),
+        Table::Unrecognized => bail!(
+            "expected JSON, or CSV that has a header row with a `name` column in its first {HEADER_LINES_MAX} lines"
+        ),
     }
 }
 
-/// Whether the text begins like a JSON array, rather than like a CSV title line in square brackets.
-fn is_array(head: &[u8]) -> bool {
-    let inside = head.trim_ascii_start().strip_prefix(b"[").map(|rest| rest.trim_ascii_start().first());
-    matches!(inside, Some(None | Some(b'{' | b']' | b'"')))
-}
+/// The layout of a file of accounts.
+struct Accounts;
 
-/// Joins the lines with `\n`, preserving line numbers. Drops Markdown code fences, which the CSV parser would read as
-/// account names.
-fn join_lines(mut lines: Lines<impl BufRead>) -> anyhow::Result<String> {
-    let (mut text, mut last) = (String::new(), 1);
-    while lines.advance().with_context(|| format!("line {}", lines.number()))? {
-        if lines.line().starts_with(b"```") {
-            continue;
-        }
-        text.extend((last..lines.number()).map(|_| '\n'));
-        text.push_str(lines.text().with_context(|| format!("line {}", lines.number()))?);
-        last = lines.number();
+impl Layout for Accounts {
+    /// Enough for more than a million accounts with password hashes.
+    const FILE_BYTES_MAX: u64 = 256 << 20;
+    const LINE_BYTES_MAX: usize = ENTRY_BYTES_MAX;
+    const IS_ONE_DOCUMENT: bool = true;
+    const NOT_AN_OBJECT: &str = r#"expected an object such as {"name": "erin"}"#;
+
+    fn choose_header(readings: impl Iterator<Item = Header>) -> Option<Header> {
+        // On a tie `max_by_key` picks the last delimiter, so a file with a single column is read as comma-separated.
+        readings.filter(table::is_header).max_by_key(|header| header.titles.len())
     }
-    Ok(text)
+
+    fn is_fence(line: &[u8]) -> bool {
+        line.starts_with(b"```")
+    }
 }
 
 #[cfg(test)]
@@ -76,6 +67,8 @@ mod tests {
             (format!("name,password_phc\nZoë,\n\n\nb,\"{PASSWORD_HASH}\"\n"), [2, 5]),
             (format!("[Staff], 2026;;\n;;\nPassword PHC;Name;\n;Zoë;\n;;\n{PASSWORD_HASH};b;\n"), [4, 6]),
             (format!("Username\tpassword_phc\nZoë\nUsername\tpassword_phc\nb\t{PASSWORD_HASH}"), [2, 4]),
+            (format!("name|password_phc\nZoë\nb|{PASSWORD_HASH}"), [2, 3]),
+            (format!("Staff | Name\n{{draft}}\nname;password_phc\n\"Zoë\n\"\nb; \"{PASSWORD_HASH}\""), [4, 6]),
             (format!("sep=;\n\"name\"; \"password_phc\"\n Zoë ;\nb; \"{PASSWORD_HASH}\""), [3, 4]),
         ];
         for (file, [first, second]) in files {
@@ -115,7 +108,12 @@ mod tests {
             ("Staff\nname,password\na,b\n", "line 2: unknown column \"password\""),
             ("name,username\na,b\n", "line 1: column \"username\" is given twice"),
             ("name,password_phc\na,$x$m=1,t=2\n", "line 2: cell 3 has no column"),
-            ("name\n\"a\nb\n", "line 2: a quote is not closed"),
+            ("name\n\"a\nb\n", "line 2: a double quote is not closed"),
+            ("name\n\"a\nb\"\n", "line 2: a quote is not closed"),
+            ("name\n\"ab\"cd\n", "line 2: text follows a closing quote"),
+            ("| name |\n|---|\n| a |\n", "line 2: this is a table drawn"),
+            ("{\"name\":5}", "line 1: invalid type"),
+            ("{\"\\u001b\":5}", "line 1: unknown field `\\u{1b}`"),
             ("name\na\nname\nb", "line 3: repeats the header row"),
             ("name;issuer;subject\na;i;2,48E+11", "line 2: the subject \"2,48E+11\" was rounded"),
         ];

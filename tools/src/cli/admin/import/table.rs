@@ -1,17 +1,13 @@
-//! Reads accounts from CSV, as spreadsheets save it: with commas, semicolons or tabs, and perhaps a title.
+//! Reads accounts from CSV, as spreadsheets save it: with commas, semicolons, tabs or `|`, and perhaps a title.
 //!
 //! Invariants: the header row determines the delimiter and the columns. A cell that belongs to no column is an error,
 //! and is never silently dropped.
 
-use anyhow::{Context, bail, ensure};
-use csv::{Reader, ReaderBuilder, StringRecord};
+use anyhow::{Context, anyhow, bail, ensure};
 use gateway::wire::proto::ImportUser;
+use skein_input::table::{Cell, CsvRows, Header, Layout};
 
 use super::entry::{AccountEntry, push};
-
-const DELIMITERS: [u8; 3] = *b"\t;,";
-/// How many lines are searched for the header row.
-const HEADER_LINES_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Column {
@@ -35,20 +31,27 @@ impl Column {
     }
 }
 
-/// Reads the rows below the header row. Lines must end with `\n`.
-pub(super) fn read(text: &str) -> anyhow::Result<Vec<AccountEntry>> {
-    let header = Header::find_header_row(text).with_context(|| {
-        format!(
-            "expected JSON, or CSV that has a header row with a `name` column in its first {HEADER_LINES_MAX} lines"
-        )
-    })?;
-    let columns = header.columns().with_context(|| format!("line {}", header.line))?;
-    let body = text.splitn(header.line + 1, '\n').nth(header.line).unwrap_or_default();
+/// Whether a row has the heading of the account name column.
+pub(super) fn is_header(header: &Header) -> bool {
+    let titles = trimmed_cells(&header.titles);
+    // `|` also separates the parts of a title, such as "Staff | Name".
+    let is_title = header.delimiter() == b'|' && columns(&titles).is_err();
+    !is_title && titles.iter().any(|title| Column::from_title(title) == Some(Column::Name))
+}
+
+/// Reads the rows below the header row.
+pub(super) fn read(header: &Header, mut rows: CsvRows<'_, impl Layout>) -> anyhow::Result<Vec<AccountEntry>> {
+    let titles = trimmed_cells(&header.titles);
+    let columns = columns(&titles).with_context(|| format!("line {}", header.line))?;
     let mut entries = Vec::new();
-    for record in csv_reader(body, header.delimiter).into_records() {
-        let record = record?;
-        let (line, cells) = (header.line as u64 + line_number_of(&record, body), trimmed_cells(&record));
-        if cells == header.titles {
+    while let Some(row) = rows.next_row()? {
+        // With another delimiter, a row of dashes is an account's name.
+        if header.delimiter() == b'|' {
+            row.refuse_rule()?;
+        }
+        let line = row.line;
+        let cells = trimmed_cells(&row.cells.map_err(|cause| anyhow!("line {line}: {cause}"))?);
+        if cells == titles {
             // A repeated header row is normal when CSV files have been concatenated. But with a single column it could
             // also be an account name, so reject it as ambiguous.
             ensure!(cells.len() > 1, "line {line}: repeats the header row; remove it");
@@ -59,42 +62,20 @@ pub(super) fn read(text: &str) -> anyhow::Result<Vec<AccountEntry>> {
     Ok(entries)
 }
 
-struct Header {
-    line: usize,
-    delimiter: u8,
-    titles: Vec<String>,
-}
-
-impl Header {
-    /// Finds the header row, which is the first row that contains the heading of the account name column.
-    fn find_header_row(text: &str) -> Option<Header> {
-        text.lines().take(HEADER_LINES_MAX).zip(1..).find_map(|(row, line)| {
-            let split = |delimiter| {
-                let titles = trimmed_cells(&csv_reader(row, delimiter).into_records().next()?.ok()?);
-                let has_name = titles.iter().any(|title| Column::from_title(title) == Some(Column::Name));
-                has_name.then_some(Header { line, delimiter, titles })
-            };
-            // On a tie `max_by_key` picks the last delimiter, the comma, so a file with a single column is read as
-            // comma-separated.
-            DELIMITERS.into_iter().filter_map(split).max_by_key(|header| header.titles.len())
-        })
+/// Returns the field that each column holds, or `None` for a column without a title.
+fn columns(titles: &[String]) -> anyhow::Result<Vec<Option<Column>>> {
+    let mut columns = Vec::new();
+    for title in titles {
+        let column = Column::from_title(title);
+        ensure!(
+            column.is_some() || title.is_empty(),
+            "unknown column {title:?}; remove it, or rename it to one of name, password_phc, external_id, issuer and \
+             subject"
+        );
+        ensure!(column.is_none() || !columns.contains(&column), "column {title:?} is given twice");
+        columns.push(column);
     }
-
-    /// Returns the field that each column holds, or `None` for a column without a title.
-    fn columns(&self) -> anyhow::Result<Vec<Option<Column>>> {
-        let mut columns = Vec::new();
-        for title in &self.titles {
-            let column = Column::from_title(title);
-            ensure!(
-                column.is_some() || title.is_empty(),
-                "unknown column {title:?}; remove it, or rename it to one of name, password_phc, external_id, issuer and \
-                 subject"
-            );
-            ensure!(column.is_none() || !columns.contains(&column), "column {title:?} is given twice");
-            columns.push(column);
-        }
-        Ok(columns)
-    }
+    Ok(columns)
 }
 
 fn account_from_cells(columns: &[Option<Column>], cells: Vec<String>) -> anyhow::Result<ImportUser> {
@@ -127,25 +108,12 @@ fn is_scientific_notation(cell: &str) -> bool {
     cell.contains("E+") && cell.replace(',', ".").parse::<f64>().is_ok()
 }
 
-fn csv_reader(text: &str, delimiter: u8) -> Reader<&[u8]> {
-    ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(text.as_bytes())
-}
-
 /// The cells without the spaces around them.
-fn trimmed_cells(record: &StringRecord) -> Vec<String> {
+fn trimmed_cells(cells: &[Cell]) -> Vec<String> {
     let tidy = |cell: &str| {
-        // Strip the quotes here, because the CSV parser does not recognize a quote that follows a space.
+        // The reader recognizes a quote after a space only if the header row has such spaces too.
         let quoted = cell.trim().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         quoted.filter(|_| cell.starts_with(' ')).unwrap_or(cell).trim().to_owned()
     };
-    record.iter().map(tidy).collect()
-}
-
-/// Returns the number of the line in `text` on which a CSV record begins. The parser's own position cannot be used
-/// directly, because it points at any empty lines before the record.
-fn line_number_of(record: &StringRecord, text: &str) -> u64 {
-    record.position().map_or(0, |position| {
-        let empty_lines = text.as_bytes()[position.byte() as usize..].iter().take_while(|byte| **byte == b'\n');
-        position.line() + empty_lines.count() as u64
-    })
+    cells.iter().map(|cell| tidy(&cell.text)).collect()
 }
