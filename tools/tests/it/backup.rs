@@ -10,16 +10,6 @@ use skein_test_support::wait_for_blocking;
 use crate::support::search::{found_in_bytes, secret};
 use crate::support::test_node::TestNode;
 
-impl TestNode {
-    pub fn restore(&self, backups: &Path, more: &[&str]) -> (TestNode, Value) {
-        let dir = tempfile::tempdir().unwrap();
-        let data = dir.path().join("data");
-        let args = ["backup", "restore", backups.to_str().unwrap(), "-o", "json", "--data-dir", data.to_str().unwrap()];
-        let restored = self.run(&[&args, more].concat()).done().json().remove(0);
-        (TestNode::with(dir, Vec::new()), restored)
-    }
-}
-
 /// Starts a node whose journal keeps the entries between two backups, although an export seals the shards in between.
 fn node_that_keeps_entries() -> TestNode {
     TestNode::with(tempfile::tempdir().unwrap(), vec!["--set".into(), "journal.keep_for_backups=true".into()])

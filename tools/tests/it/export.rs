@@ -1,7 +1,5 @@
 //! Tests that export and import round-trip byte for byte, and that a failed import leaves no files behind.
 
-use std::path::Path;
-
 use serde_json::{Value, json};
 
 use crate::support::test_node::TestNode;
@@ -34,16 +32,6 @@ impl TestNode {
         alice(&["message", "recall", &geese, "40"]);
         alice(&["group", "remove", "geese", "carol"]);
         bob(&["send", "--group", "geese", "she is gone"]);
-    }
-
-    /// Imports `input` into a new data directory, and starts a second node on it.
-    pub fn imported(&self, input: &Path, shards: u16) -> TestNode {
-        let dir = tempfile::tempdir().unwrap();
-        let (data, shards) = (dir.path().join("data"), shards.to_string());
-        let args =
-            ["import", input.to_str().unwrap(), "--dev", "--data-dir", data.to_str().unwrap(), "--shards", &shards];
-        self.run(&args).done();
-        TestNode::with(dir, Vec::new())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::support::test_node::{CommandOutput, run_to_exit, unconfigured};
 
-pub fn plan(args: &[&str]) -> CommandOutput {
+fn plan(args: &[&str]) -> CommandOutput {
     let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
     command.args(["plan", "--messages-per-second=18000000", "--online=100000000"]).args(args);
     run_to_exit(command, b"")

@@ -1,13 +1,12 @@
 //! The web client's files, as the binary serves them.
 
-use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Stdio};
 
 use rustix::process::Signal;
 
+use crate::support::http::{get, request};
 use crate::support::process::send_signal;
 use crate::support::test_node::{TestNode, unconfigured};
 use crate::support::three_nodes::free_addresses;
@@ -147,39 +146,4 @@ impl Drop for RunningDemo {
 
 fn start_with_setting(setting: &str) -> TestNode {
     TestNode::with(tempfile::tempdir().unwrap(), vec!["--set".into(), setting.into()])
-}
-
-pub struct Response {
-    pub status: u16,
-    headers: BTreeMap<String, String>,
-    pub body: String,
-    bytes: Vec<u8>,
-}
-
-fn get(http: &str, path: &str) -> Response {
-    request(http, &format!("GET {path}"), "", "")
-}
-
-/// Makes an HTTP request. Each line of `headers` must end in CRLF.
-pub fn request(http: &str, method_and_path: &str, headers: &str, body: &str) -> Response {
-    let mut stream = TcpStream::connect(http).unwrap();
-    let common = format!("Host: {http}\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
-    stream.write_all(format!("{method_and_path} HTTP/1.1\r\n{common}{headers}\r\n{body}").as_bytes()).unwrap();
-    let mut received = Vec::new();
-    stream.read_to_end(&mut received).unwrap();
-    let text = String::from_utf8_lossy(&received);
-    let (head, body) = text.split_once("\r\n\r\n").unwrap();
-    let mut headers = BTreeMap::<String, String>::new();
-    for (name, value) in head.lines().filter_map(|line| line.split_once(": ")) {
-        headers
-            .entry(name.to_lowercase())
-            .and_modify(|list| list.extend([", ", value]))
-            .or_insert_with(|| value.into());
-    }
-    Response {
-        status: head.split(' ').nth(1).unwrap().parse().unwrap(),
-        headers,
-        body: body.to_owned(),
-        bytes: received[head.len() + "\r\n\r\n".len()..].to_vec(),
-    }
 }

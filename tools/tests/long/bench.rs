@@ -3,7 +3,7 @@
 use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
-use crate::support::test_node::unconfigured;
+use crate::support::test_node::{run_to_exit, unconfigured};
 
 /// Runs a benchmark, which must report no findings. Other tests keep the cores busy, so its clients would not run within
 /// the measured second at idle priority.
@@ -195,7 +195,9 @@ fn each_node_does_less_of_the_work_as_the_cluster_grows() {
 
     let costs = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&costs, told.to_string()).unwrap();
-    let plan = crate::plan::plan(&["--costs", costs.path().to_str().unwrap(), "-o", "json"]).done().json().remove(0);
+    let mut plan = unconfigured(env!("CARGO_BIN_EXE_skein"));
+    plan.args(["plan", "--messages-per-second=18000000", "--online=100000000", "-o=json", "--costs"]).arg(costs.path());
+    let plan = run_to_exit(plan, b"").done().json().remove(0);
     assert_eq!(plan["fitted_nodes"], serde_json::json!([3, 6]));
     assert!(numeric_field(&plan, "nodes") > 6.0, "{plan}");
 }

@@ -7,8 +7,8 @@ use std::process::Child;
 use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
+use crate::support::http::{get, request};
 use crate::support::test_node::{TestNode, run_to_exit, unconfigured};
-use crate::web_client::request;
 
 const SAMPLE: &str = include_str!("../../sample/sample.jsonl");
 /// The beginning of the demo's last line, which is the URL of the web client.

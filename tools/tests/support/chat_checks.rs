@@ -2,7 +2,7 @@
 
 use crate::support::manual::Operator;
 
-const CLUSTER_PAGE: &str = include_str!("../../../../docs/operations/cluster.md");
+const CLUSTER_PAGE: &str = include_str!("../../../docs/operations/cluster.md");
 
 impl Operator {
     /// Creates the manual's cluster of three, with the users alice and bob.

@@ -1,6 +1,11 @@
 //! Shared test code: a node or a cluster to run commands against, generated input, and a search of data files.
+//!
+//! Both test programs declare this module as public, so that what only one of them uses is not dead code in the other.
+
+#![allow(clippy::new_without_default)]
 
 pub mod chat_checks;
+pub mod http;
 pub mod long_export;
 pub mod manual;
 pub mod minio;

@@ -229,6 +229,14 @@ impl TestNode {
         self.admin(&["backup", "save", backups.to_str().unwrap()]).remove(0)
     }
 
+    pub fn restore(&self, backups: &Path, more: &[&str]) -> (TestNode, Value) {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("data");
+        let args = ["backup", "restore", backups.to_str().unwrap(), "-o", "json", "--data-dir", data.to_str().unwrap()];
+        let restored = self.run(&[&args, more].concat()).done().json().remove(0);
+        (TestNode::with(dir, Vec::new()), restored)
+    }
+
     pub fn export(&self, name: &str) -> Vec<u8> {
         self.export_of(name, &[])
     }
@@ -240,6 +248,16 @@ impl TestNode {
         conversations.iter().for_each(|id| args.extend(["--conversation", id]));
         self.admin(&args);
         std::fs::read(out).unwrap()
+    }
+
+    /// Imports `input` into a new data directory, and starts a second node on it.
+    pub fn imported(&self, input: &Path, shards: u16) -> TestNode {
+        let dir = tempfile::tempdir().unwrap();
+        let (data, shards) = (dir.path().join("data"), shards.to_string());
+        let args =
+            ["import", input.to_str().unwrap(), "--dev", "--data-dir", data.to_str().unwrap(), "--shards", &shards];
+        self.run(&args).done();
+        TestNode::with(dir, Vec::new())
     }
 
     /// Runs `skein import` against the running node.

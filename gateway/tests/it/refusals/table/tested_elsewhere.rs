@@ -26,7 +26,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::NotAllowed],
         "account.delete user.create user.set_external_id admin.import_users admin.check_users admin.import_steps",
         "a cluster below format level 8",
-        "tools/tests/it/backend_users.rs",
+        "tools/tests/long/backend_users.rs",
         "external_ids_and_foreign_hashes_need_format_level_8",
     ),
     (
@@ -288,7 +288,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::RateLimited],
         "message.search",
         "a lower limit",
-        "tools/tests/it/search/requests.rs",
+        "tools/tests/long/search/requests.rs",
         "searches_are_rate_limited_for_each_user",
     ),
     (&[Code::RateLimited], "group.ban", "a lower limit", "fanout/tests/it/bans.rs", "bans_are_rate_limited"),
@@ -303,14 +303,14 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::IdempotencyConflict],
         "message.stream_append",
         "a stream that is still open",
-        "tools/tests/it/streams/pieces.rs",
+        "tools/tests/long/streams/pieces.rs",
         "every_request_can_be_repeated_and_a_wrong_one_changes_nothing",
     ),
     (
         &[Code::Declined, Code::Unchecked],
         "message.stream_open message.stream_finish message.stream_abort",
         "a pre-send hook",
-        "tools/tests/it/streams/endings.rs",
+        "tools/tests/long/streams/endings.rs",
         "the_hook_judges_every_text_that_a_writer_stores",
     ),
     (
@@ -402,7 +402,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::NotAllowed],
         "admin.import_media",
         "a node that keeps no media",
-        "tools/tests/it/top_up.rs",
+        "tools/tests/long/top_up.rs",
         "files_arrive_in_a_directory_and_a_refused_one_takes_its_message_with_it",
     ),
     (
@@ -479,7 +479,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         &[Code::NotAllowed],
         "system.send system.broadcast service_key.create",
         "a cluster below format level 4",
-        "tools/tests/it/backend_api.rs",
+        "tools/tests/long/backend_api.rs",
         "keys_and_system_messages_need_format_level_4",
     ),
     (

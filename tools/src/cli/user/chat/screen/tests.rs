@@ -1,4 +1,4 @@
-//! Tests of the screen on ratatui's test backend and a real store. `tools/tests/it/chat/` tests it against a node.
+//! Tests of the screen on ratatui's test backend and a real store. `tools/tests/long/chat/` tests it against a node.
 
 use bytes::Bytes;
 use fanout::text::is_terminal_control;
