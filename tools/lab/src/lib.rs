@@ -16,7 +16,7 @@ extern crate skein_cli_common as common;
 pub mod bench;
 pub mod demo;
 pub mod dev;
-mod harness;
+pub mod harness;
 mod load;
 mod platform;
 pub mod replay;

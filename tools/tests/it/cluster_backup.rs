@@ -4,14 +4,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::Value;
 
+use crate::support::cluster::TestCluster;
+use crate::support::http::get_json;
 use crate::support::test_node::TestNode;
-use crate::support::three_nodes::{Server, ThreeNodes, free_addresses, get_json};
 
 /// A node that serves a restored data directory.
 struct RestoredNode {
-    _server: Server,
     env: TestNode,
-    http: String,
     /// The output of the restore.
     summary: Value,
 }
@@ -20,20 +19,15 @@ impl RestoredNode {
     fn from(backups: &str, more: &[&str]) -> RestoredNode {
         let mut env = TestNode::unstarted(tempfile::tempdir().unwrap());
         let summary = env.admin(&[&["backup", "restore", backups], more].concat()).remove(0);
-        let [clients, http] = free_addresses();
-        let mut command = env.skein(&["server", "--dev", "--listen", &clients, "--http", &http]);
-        command.args(["--set", "journal.file_bytes=4MiB", "--data-dir"]).arg(env.data());
-        let server = Server::spawn(command);
-        server.wait_for_line("is ready");
-        env.listen = clients;
-        RestoredNode { _server: server, env, http, summary }
+        env.start();
+        RestoredNode { env, summary }
     }
 
     /// Asserts that the node has these messages, accepts new ones, and has a history id (data timeline) other than
     /// `old_history`.
     fn assert_restored_node_works(&self, texts: &[&str], old_history: &Value) {
-        assert_eq!(get_json(&self.http, "/readyz")["ready"], true);
-        let history = &get_json(&self.http, "/status")["history"];
+        assert_eq!(get_json(&self.env.http, "/readyz")["ready"], true);
+        let history = &get_json(&self.env.http, "/status")["history"];
         assert_eq!((history, &self.summary["restored_from"]), (&self.summary["history"], old_history));
         assert_ne!(history, old_history);
         self.env.sign_in("alice");
@@ -42,16 +36,16 @@ impl RestoredNode {
     }
 }
 
-fn path(cluster: &ThreeNodes, name: &str) -> String {
+fn path(cluster: &TestCluster, name: &str) -> String {
     cluster.env.path(name).to_str().unwrap().to_owned()
 }
 
 #[test]
 fn cluster_backups_points_in_time_and_native_exports_restore_to_a_working_node() {
-    let cluster = ThreeNodes::start(4);
+    let cluster = TestCluster::builder().shards(4).start();
     let history = get_json(cluster.http(1), "/status")["history"].clone();
     let (backups, exported) = (path(&cluster, "backups"), path(&cluster, "exported"));
-    let send = |node, text| cluster.run(node, &["send", "--to", "bob", text, "--profile", "alice"]).done();
+    let send = |node, text| cluster.run_on(node, &["send", "--to", "bob", text, "--profile", "alice"]).done();
     cluster.sign_in("alice");
     send(2, "one");
     cluster.admin(2, &["backup", "save", &backups]);
@@ -71,13 +65,13 @@ fn cluster_backups_points_in_time_and_native_exports_restore_to_a_working_node()
 
 #[test]
 fn a_restored_node_serves_the_media_that_other_nodes_of_the_cluster_had() {
-    let cluster = ThreeNodes::start(2);
+    let cluster = TestCluster::builder().shards(2).start();
     let (backups, file) = (path(&cluster, "backups"), path(&cluster, "duck.txt"));
     std::fs::write(&file, "quack").unwrap();
     cluster.sign_in("alice");
-    let media = cluster.run(3, &["media", "put", &file, "--to", "bob", "-o", "json"]).done().json().remove(0);
+    let media = cluster.run_on(3, &["media", "put", &file, "--to", "bob", "-o", "json"]).done().json().remove(0);
     let get = ["media", "get", media["media"].as_str().unwrap(), "--out", "-"];
-    skein_test_support::wait_for_blocking("node 1 to know node 3", || cluster.run(1, &get).0.status.success());
+    skein_test_support::wait_for_blocking("node 1 to know node 3", || cluster.run_on(1, &get).0.status.success());
     cluster.admin(1, &["backup", "save", &backups]);
 
     let restored = RestoredNode::from(&backups, &[]);

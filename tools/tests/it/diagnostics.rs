@@ -8,9 +8,11 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 
+use crate::support::binary::skein_binary;
+use crate::support::ports::free_addresses;
 use crate::support::search::secret;
+use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit, snapshot, unconfigured};
-use crate::support::three_nodes::{Server, free_addresses};
 
 /// A production node's keys and configuration file.
 struct Machine {
@@ -30,9 +32,7 @@ impl Machine {
     }
 
     fn start(&self) -> Server {
-        let server = Server::spawn(self.env.skein(&["server", "--config", self.config.to_str().unwrap()]));
-        server.wait_for_line("is ready");
-        server
+        Server::start(self.env.skein(&["server", "--config", self.config.to_str().unwrap()]))
     }
 
     fn run(&self, args: &[&str]) -> CommandOutput {
@@ -83,7 +83,7 @@ fn check_passes_a_sound_node_and_names_each_fault() {
     lock_file.set_modified(SystemTime::now() + Duration::from_secs(3600)).unwrap();
     let [cert, key] = write_certificate(machine.env.dir.path(), 2021).map(|line| line.replace('"', ""));
     let mut command = unconfigured("sh");
-    command.args(["-c", "ulimit -n 100 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_skein"), "check", "-o", "json"]);
+    command.args(["-c", "ulimit -n 100 && exec \"$@\"", "sh", skein_binary(), "check", "-o", "json"]);
     command.args(["--set", &cert, "--set", &key, "--config"]).arg(&machine.config);
     let faulty = run_to_exit(command, b"").ended_with(1);
     assert_finding(&faulty, "certificates", "failed", "expired at 2021-01-01");

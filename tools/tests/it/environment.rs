@@ -5,14 +5,16 @@ use std::fs::{File, Permissions};
 use std::io::Write;
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use rustix::process::Signal;
 use skein_test_support::wait_for_blocking;
 
+use crate::support::cluster::TestCluster;
+use crate::support::ports::free_addresses;
 use crate::support::process::{KillOnDrop, send_signal, wait_for_exit_code};
+use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, NORMAL_PRIORITY_VARIABLE, TestNode, run_to_exit};
-use crate::support::three_nodes::{Server, ThreeNodes, free_addresses};
 
 fn unstarted_node() -> TestNode {
     TestNode::unstarted(tempfile::tempdir().unwrap())
@@ -22,12 +24,6 @@ fn run_with_variables(env: &TestNode, variables: &[(&str, &str)], args: &[&str],
     let mut command = env.skein(args);
     command.envs(variables.iter().copied()).current_dir(env.dir.path());
     run_to_exit(command, input)
-}
-
-fn dev_server(env: &TestNode, clients: &str) -> Command {
-    let mut command = env.skein(&["server", "--dev", "--listen", clients, "--http", "127.0.0.1:0"]);
-    command.args(["--set", "journal.file_bytes=4MiB", "--data-dir"]).arg(env.data());
-    command
 }
 
 #[test]
@@ -52,8 +48,8 @@ fn backup_and_restore_accept_fresh_volumes_and_keys_as_kubernetes_mounts_them() 
 
 #[test]
 fn a_node_starts_with_variables_that_are_injected_unknown_empty_or_numeric_booleans() {
-    let (env, [clients]) = (unstarted_node(), free_addresses());
-    let mut command = dev_server(&env, &clients);
+    let env = unstarted_node();
+    let mut command = env.server_command(&[]);
     command.envs([("SKEIN_PORT", "tcp://127.0.0.1:1"), ("SKEIN_SERVICE_HOST", "127.0.0.1"), ("SKEIN_VERSION", "7")]);
     command.envs([("SKEIN_TLS", "1"), ("SKEIN_CA", ""), ("SKEIN_CONFIG", "")]);
     // This one node hashes its demo passwords at the default priority.
@@ -61,9 +57,9 @@ fn a_node_starts_with_variables_that_are_injected_unknown_empty_or_numeric_boole
     let server = Server::spawn(command);
     assert!(server.wait_for_line("Kubernetes").contains("SKEIN_SERVICE_HOST"));
     server.wait_for_line("SKEIN_VERSION");
-    server.wait_for_line("is ready");
+    server.wait_until_ready();
     let health = |tls: &str| {
-        let variables = [("SKEIN_TLS", tls), ("SKEIN_DATA_DIR", "data"), ("SKEIN_SERVER", clients.as_str())];
+        let variables = [("SKEIN_TLS", tls), ("SKEIN_DATA_DIR", "data"), ("SKEIN_SERVER", env.listen.as_str())];
         run_with_variables(&env, &variables, &["health", "--admin-key", "data/keys/admin.pem"], b"")
     };
     for off in ["0", "no", ""] {
@@ -123,10 +119,9 @@ fn a_node_serves_reloads_and_drains_with_a_closed_full_or_unread_stderr() {
     while stalled.write(&[b'\n'; 4096]).is_ok() {}
     rustix::io::ioctl_fionbio(&stalled, false).unwrap();
     for stderr in [closed_pipe(), full_disk_output(), stalled.into()] {
-        let (mut env, [clients]) = (unstarted_node(), free_addresses());
-        let mut node = KillOnDrop(dev_server(&env, &clients).stdout(closed_pipe()).stderr(stderr).spawn().unwrap());
-        wait_for_blocking("the node to listen", || TcpStream::connect(&clients).is_ok());
-        env.listen = clients;
+        let env = unstarted_node();
+        let mut node = KillOnDrop(env.server_command(&[]).stdout(closed_pipe()).stderr(stderr).spawn().unwrap());
+        wait_for_blocking("the node to listen", || TcpStream::connect(&env.listen).is_ok());
         for signal in [Signal::HUP, Signal::TERM] {
             env.sign_in("alice");
             send_signal(node.0.id(), signal);
@@ -153,7 +148,8 @@ fn a_command_fails_if_it_cannot_write_results_but_not_on_stderr_errors_or_a_clos
 
 #[test]
 fn below_level_5_a_changed_cluster_listen_address_is_reported_by_config_check_and_at_startup() {
-    let (cluster, [moved]) = (ThreeNodes::create_at_level(1, sequencer::Level::FOURTH), free_addresses());
+    let (cluster, [moved]) =
+        (TestCluster::builder().shards(1).level(sequencer::Level::FOURTH).create(), free_addresses());
     let command = |verb: &[&str]| {
         let mut command = cluster.env.skein(verb);
         command.args(["--dev", "--listen", cluster.clients(1), "--http", cluster.http(1)]);

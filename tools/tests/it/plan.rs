@@ -1,9 +1,10 @@
 //! `skein plan`: its output with the built-in costs, and its refusals.
 
+use crate::support::binary::skein_binary;
 use crate::support::test_node::{CommandOutput, run_to_exit, unconfigured};
 
 fn plan(args: &[&str]) -> CommandOutput {
-    let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
+    let mut command = unconfigured(skein_binary());
     command.args(["plan", "--messages-per-second=18000000", "--online=100000000"]).args(args);
     run_to_exit(command, b"")
 }

@@ -1,80 +1,33 @@
 //! The server process: its messages, its shutdown, and its restart after a kill.
 
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
 use skein_test_support::{ReservedPort, TIMEOUT, wait_for_blocking};
 
-use crate::support::process::{KillOnDrop, send_signal, wait_for_exit_code};
-use crate::support::test_node::unconfigured;
-
-struct Server {
-    child: Child,
-    said: Vec<String>,
-    http: String,
-}
+use crate::support::binary::skein_binary;
+use crate::support::http::{get, get_json};
+use crate::support::server::Server;
+use crate::support::test_node::{TestNode, run_to_exit, unconfigured};
 
 fn skein(args: &[&str]) -> Command {
-    let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
+    let mut command = unconfigured(skein_binary());
     command.args(args).stdin(Stdio::null());
     command
 }
 
-fn dev_args(data: &Path) -> Vec<&str> {
-    let data = data.to_str().unwrap();
-    let small = "journal.file_bytes=4MiB";
-    vec!["server", "--dev", "--data-dir", data, "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", small]
+fn unstarted_node() -> TestNode {
+    // No timeout may close a connection that a test holds open.
+    let timeouts = ["--set=drain_timeout=10m", "--set=abuse.hello_timeout=10m", "--set=limits.stalled_seconds=600"];
+    TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&timeouts)
 }
 
-impl Server {
-    /// Starts a node and reads its whole startup message.
-    fn start(data: &Path) -> Server {
-        // No timeout may close a connection that a test holds open.
-        let timeouts = ["drain_timeout=10m", "abuse.hello_timeout=10m", "limits.stalled_seconds=600"];
-        let mut child = skein(&dev_args(data))
-            .args(timeouts.map(|setting| format!("--set={setting}")))
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        let mut said = Vec::new();
-        while !said.last().is_some_and(|line: &String| line.contains(" send --to ")) {
-            said.push(lines.next().expect("the node ended while starting").unwrap());
-        }
-        // Keep reading the server's output, so that the server never blocks on a full pipe.
-        std::thread::spawn(move || lines.for_each(drop));
-        let http = said.iter().find_map(|line| line.trim().strip_prefix("http ")).unwrap().trim();
-        let http = http.strip_prefix("http://").unwrap().split(' ').next().unwrap().to_owned();
-        Server { child, said, http }
-    }
-
-    fn get(&self, path: &str) -> String {
-        let mut stream = TcpStream::connect(&self.http).unwrap();
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer
-    }
-
-    fn signal(&self, signal: Signal) {
-        send_signal(self.child.id(), signal);
-    }
-
-    fn exit_code(&mut self) -> Option<i32> {
-        wait_for_exit_code(&mut self.child)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+fn is_ready(http: &str) -> bool {
+    get(http, "/readyz").status == 200
 }
 
 /// Runs a command to completion, and returns its exit code and output.
@@ -85,33 +38,37 @@ fn run(args: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn the_start_message_lists_relaxed_settings_the_data_directory_and_next_steps() {
-    let dir = tempfile::tempdir().unwrap();
-    let server = Server::start(dir.path());
-    let said = server.said.join("\n");
-    for words in
-        ["every acknowledged message is fsynced", "relaxed", "alice-demo", "next", dir.path().to_str().unwrap()]
-    {
+    let env = unstarted_node();
+    let data = env.data();
+    let server =
+        Server::spawn(env.server_at("127.0.0.1:0", "127.0.0.1:0", &["--dev", "--data-dir", data.to_str().unwrap()]));
+    let said = server.lines_until(" send --to ").join("\n");
+    let address = |label| said.split_once(label).unwrap().1.split_whitespace().next().unwrap();
+    assert!(
+        TcpStream::connect(address("\n  clients ")).is_ok() && is_ready(address("\n  http        http://")),
+        "{said}"
+    );
+    for words in ["every acknowledged message is fsynced", "relaxed", "alice-demo", "next", data.to_str().unwrap()] {
         assert!(said.contains(words), "{words:?} is not in:\n{said}");
     }
 }
 
 #[test]
 fn sigterm_and_sigint_drain_and_exit_0() {
-    let dir = tempfile::tempdir().unwrap();
+    let env = unstarted_node();
     for signal in [Signal::TERM, Signal::INT] {
-        let mut server = Server::start(dir.path());
-        assert!(server.get("/readyz").starts_with("HTTP/1.1 200"));
+        let server = Server::start(env.server_command(&[]));
+        assert!(is_ready(&env.http));
         server.signal(signal);
-        assert_eq!(server.exit_code(), Some(0), "{signal:?}");
+        assert_eq!(server.wait_for_exit(), Some(0), "{signal:?}");
     }
 }
 
 #[test]
 fn a_second_signal_ends_a_drain_that_waits_for_a_client() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut server = Server::start(dir.path());
-    let clients = server.said.iter().find_map(|line| line.trim().strip_prefix("clients ")).unwrap();
-    let mut client = TcpStream::connect(clients.split_whitespace().next().unwrap()).unwrap();
+    let env = unstarted_node();
+    let mut server = Server::start(env.server_command(&[]));
+    let mut client = TcpStream::connect(&env.listen).unwrap();
     client.set_write_timeout(Some(Duration::from_millis(500))).unwrap();
     // Send pings without reading the responses, until the server stops reading.
     let pings = [10, 0, 0, 0, 1, 0, 2, 0, 1, 0, 0, 0, 8, 7].repeat(1000);
@@ -120,36 +77,31 @@ fn a_second_signal_ends_a_drain_that_waits_for_a_client() {
             .kind();
     assert!(matches!(ended, ErrorKind::WouldBlock | ErrorKind::TimedOut), "the client is still there: {ended}");
     server.signal(Signal::TERM);
-    wait_for_blocking("the drain to begin", || !server.get("/readyz").starts_with("HTTP/1.1 200"));
-    assert!(server.child.try_wait().unwrap().is_none(), "it waits for the client");
+    wait_for_blocking("the drain to begin", || !is_ready(&env.http));
+    assert!(server.is_running(), "it waits for the client");
     server.signal(Signal::TERM);
-    assert_eq!(server.exit_code(), Some(130));
+    assert_eq!(server.wait_for_exit(), Some(130));
 }
 
 #[test]
 fn a_second_node_on_the_same_directory_reports_the_lock_holder() {
-    let dir = tempfile::tempdir().unwrap();
-    let first = Server::start(dir.path());
-    let (code, said) = run(&dev_args(dir.path()));
-    assert_eq!(code, Some(1));
-    assert!(said.contains(&format!("is in use by skein pid {}", first.child.id())), "{said}");
+    let env = unstarted_node();
+    let first = Server::start(env.server_command(&[]));
+    let said = run_to_exit(env.server_command(&[]), b"").ended_with(1).stderr_text();
+    assert!(said.contains(&format!("is in use by skein pid {}", first.pid())), "{said}");
     assert_eq!(said.lines().count(), 1, "{said}");
 }
 
 #[test]
 fn a_killed_node_releases_its_directory_and_restarts_as_the_same_node() {
-    let dir = tempfile::tempdir().unwrap();
-    let history = |server: &Server| {
-        let status = server.get("/status");
-        status.split("\"history\":\"").nth(1).unwrap().split('"').next().unwrap().to_owned()
-    };
-    let mut first = Server::start(dir.path());
-    let before = history(&first);
-    first.signal(Signal::KILL);
-    first.exit_code();
-    let second = Server::start(dir.path());
-    assert_eq!(history(&second), before);
-    assert!(second.get("/readyz").starts_with("HTTP/1.1 200"));
+    let mut env = unstarted_node();
+    let history = |env: &TestNode| get_json(&env.http, "/status")["history"].as_str().unwrap().to_owned();
+    env.start();
+    let before = history(&env);
+    env.kill();
+    env.start();
+    assert_eq!(history(&env), before);
+    assert!(is_ready(&env.http));
 }
 
 #[test]
@@ -166,12 +118,7 @@ fn a_production_node_requires_keys_and_starts_with_them() {
     assert_eq!(code, Some(1));
     assert!(said.contains("skein config init-keys"), "{said}");
     assert_eq!(run(&["config", "init-keys", "--data-dir", dir.path().join("data").to_str().unwrap()]).0, Some(0));
-    let mut child = skein(&["server", "--config", file]).stderr(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
-    let said: Vec<String> = lines.by_ref().map(Result::unwrap).take_while(|line| !line.contains("next")).collect();
-    let _ = child.kill();
-    let _ = child.wait();
-    let said = said.join("\n");
+    let said = Server::spawn(skein(&["server", "--config", file])).wait_until_ready();
     assert!(said.contains("is ready") && !said.contains("relaxed"), "{said}");
 }
 
@@ -204,8 +151,8 @@ fn systemd_is_told_what_a_starting_process_waits_for() {
     systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
     let core = format!("--core={}", absent_core.address());
     let mut gateway = skein(&["server", "--roles=gateway", &core, "--listen=127.0.0.1:0", "--http=127.0.0.1:0"]);
-    let _gateway =
-        KillOnDrop(gateway.env("NOTIFY_SOCKET", dir.path().join("notify")).stderr(Stdio::null()).spawn().unwrap());
+    gateway.env("NOTIFY_SOCKET", dir.path().join("notify"));
+    let _gateway = Server::spawn(gateway);
     let mut message = [0; 4096];
     while !message.starts_with(b"STATUS=waiting for a core node") {
         systemd.recv(&mut message).unwrap();
@@ -217,9 +164,10 @@ fn systemd_is_told_what_a_starting_process_waits_for() {
 #[test]
 fn a_build_without_traces_warns_about_a_collector_unless_its_variable_is_empty() {
     // A file is no data directory, so the server exits once its log has started.
-    let (file, collector) = (tempfile::NamedTempFile::new().unwrap(), ReservedPort::any());
+    let (env, collector) = (unstarted_node(), ReservedPort::any());
+    std::fs::write(env.data(), "").unwrap();
     for endpoint in [String::new(), format!("http://{}", collector.address())] {
-        let output = skein(&dev_args(file.path())).env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).output().unwrap();
+        let output = env.server_command(&[]).env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stderr).contains("--features otlp"), !endpoint.is_empty());
     }
 }

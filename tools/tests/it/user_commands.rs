@@ -3,15 +3,16 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use serde_json::Value;
 use skein_test_support::reserve_port;
 
+use crate::support::binary::skein_binary;
 use crate::support::process::wait_for_exit_code;
-use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
+use crate::support::test_node::{CommandOutput, TestNode, run_to_exit, unconfigured};
 
 fn seq_ids(records: &[Value]) -> Vec<u64> {
     records.iter().map(|record| record["seq_id"].as_u64().unwrap()).collect()
@@ -568,7 +569,7 @@ fn a_push_provider_can_be_tested_without_a_node() {
 fn every_command_shows_examples() {
     let dir = tempfile::tempdir().unwrap();
     let help = |args: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_skein"));
+        let mut command = unconfigured(skein_binary());
         let output = command.args(args).arg("--help").env("XDG_CONFIG_HOME", dir.path()).output().unwrap();
         String::from_utf8(output.stdout).unwrap()
     };

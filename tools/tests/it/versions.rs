@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
+use crate::support::http::{get_json, get_text};
 use crate::support::manual::Operator;
-use crate::support::three_nodes::{get_json, get_text};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -6,10 +6,11 @@ use std::process::{Child, Stdio};
 
 use rustix::process::Signal;
 
+use crate::support::binary::skein_binary;
 use crate::support::http::{get, request};
+use crate::support::ports::free_addresses;
 use crate::support::process::send_signal;
 use crate::support::test_node::{TestNode, unconfigured};
-use crate::support::three_nodes::free_addresses;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
     media-src 'self' blob:; connect-src 'self'; worker-src 'self'; manifest-src 'self'; base-uri 'none'; \
@@ -113,7 +114,7 @@ fn the_content_security_policy_allows_connecting_to_the_media_store() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_demo_ends_with_a_url_and_two_accounts_that_can_log_in() {
-    let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
+    let mut command = unconfigured(skein_binary());
     command
         .args(["demo", "--port", "0", "--http-port", "0"])
         .stdin(Stdio::null())

@@ -2,9 +2,8 @@
 
 #![cfg(target_os = "linux")]
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Stdio;
 
 use bytes::BytesMut;
 use gateway::wire::operation::Operation;
@@ -14,7 +13,7 @@ use skein_test_support::TIMEOUT;
 use socket2::{Domain, Socket, Type};
 
 use crate::memory::heap_bytes;
-use crate::support::process::KillOnDrop;
+use crate::support::server::Server;
 use crate::support::test_node::TestNode;
 
 /// Connects from 127.0.0.`host`.
@@ -70,19 +69,13 @@ fn two_thousand_half_sent_frames_cost_less_than_32_mib() {
 #[test]
 fn password_guessing_is_logged_once_with_the_client_address_and_account_name() {
     let env = TestNode::unstarted(tempfile::tempdir().unwrap());
-    let mut command = env.skein(&["server", "--dev", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"]);
-    command.args(["--set", "journal.file_bytes=4MiB", "--set", "log.format=human", "--data-dir"]).arg(env.data());
-    let mut server = KillOnDrop(command.env_remove("SKEIN_SERVER").stderr(Stdio::piped()).spawn().unwrap());
-    let mut lines = BufReader::new(server.0.stderr.take().unwrap()).lines().map(Result::unwrap);
-    let address = |line: String| Some(line.trim().strip_prefix("clients ")?.split_whitespace().next()?.to_owned());
-    let listen = lines.find_map(address).unwrap();
+    let server = Server::start(env.server_command(&["--set=log.format=human"]));
 
     let login = proto::Login { name: "ali\nce".into(), password: "a secret guess".into() };
     for _ in 0..5 {
-        send_and_await_response(connect(2, &listen), &encode_request(Operation::Login, &login));
+        send_and_await_response(connect(2, &env.listen), &encode_request(Operation::Login, &login));
     }
-    drop(server);
-    let logged: Vec<String> = lines.filter(|line| line.contains("failed login")).collect();
+    let logged: Vec<String> = server.kill().into_iter().filter(|line| line.contains("failed login")).collect();
     let [line] = &logged[..] else { panic!("{logged:?}") };
     assert!(line.contains("127.0.0.2") && line.contains(r#""ali\nce""#) && !line.contains("secret"), "{line}");
 }

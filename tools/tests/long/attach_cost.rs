@@ -8,8 +8,8 @@ use gateway::client::{Connection, Greeting, MessageClock, Push};
 use skein_test_support::{wait_for, within_timeout};
 
 use crate::dev_cluster::DevCluster;
+use crate::support::http::get_text;
 use crate::support::test_node::{TestNode, client_options};
-use crate::support::three_nodes::get_text;
 
 const CONVERSATIONS: usize = 5;
 /// The home shard and one shard for each conversation. The counter may include the last subscription of the previous

@@ -8,8 +8,8 @@ use sequencer::Level;
 use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
+use crate::support::cluster::TestCluster;
 use crate::support::test_node::TestNode;
-use crate::support::three_nodes::ThreeNodes;
 
 const CREATE_KEY: &[&str] = &["service-key", "create", "shop", "--scope", "act-as,users,groups,moderation,system"];
 
@@ -110,7 +110,7 @@ fn a_broadcast_survives_kill_9_and_reaches_each_user_once() {
 
 #[test]
 fn every_node_honours_a_key_and_its_revocation_and_a_broadcast_outlives_its_node() {
-    let mut cluster = ThreeNodes::start(4);
+    let mut cluster = TestCluster::builder().shards(4).start();
     let key = cluster.admin(1, CREATE_KEY)[0]["key"].as_str().unwrap().to_owned();
     let names = ["ann", "ben", "cam"];
     for (node, name) in (1..=3).zip(names) {
@@ -130,9 +130,7 @@ fn every_node_honours_a_key_and_its_revocation_and_a_broadcast_outlives_its_node
 
 #[test]
 fn keys_and_system_messages_need_format_level_4() {
-    let mut cluster = ThreeNodes::create_at_level(1, Level::THIRD);
-    (1..=3).for_each(|node| cluster.spawn(node));
-    (1..=3).for_each(|node| drop(cluster.server(node).wait_for_line("is ready")));
+    let cluster = TestCluster::builder().shards(1).level(Level::THIRD).start();
     let data = cluster.data(1);
     let commands = [
         CREATE_KEY,
@@ -140,7 +138,7 @@ fn keys_and_system_messages_need_format_level_4() {
         &["call", "system.broadcast", r#"{"text": "hello"}"#],
     ];
     for command in commands {
-        let refused = cluster.run(1, &[command, &["--data-dir", data.to_str().unwrap()]].concat()).ended_with(3);
+        let refused = cluster.run_on(1, &[command, &["--data-dir", data.to_str().unwrap()]].concat()).ended_with(3);
         assert!(refused.to_string().contains("skein cluster upgrade"), "{refused}");
     }
     cluster.admin(1, &["cluster", "upgrade"]);

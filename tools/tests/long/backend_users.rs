@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
 use crate::backend_api;
+use crate::support::cluster::TestCluster;
 use crate::support::search::{found_in_files, secret};
 use crate::support::test_node::{TestNode, run_to_exit};
-use crate::support::three_nodes::ThreeNodes;
 
 /// Hashes of [`PASSWORD`].
 const BCRYPT: &str = "$2b$04$abcdefghijklmnopqrstuurp8gIuTR7jNLYUS2oWqlo53RjDCp7f6";
@@ -86,9 +86,7 @@ fn external_ids_and_foreign_hashes_survive_a_crash_a_backup_and_an_export() {
 
 #[test]
 fn external_ids_and_foreign_hashes_need_format_level_8() {
-    let mut cluster = ThreeNodes::create_at_level(1, Level::SEVENTH);
-    (1..=3).for_each(|node| cluster.spawn(node));
-    (1..=3).for_each(|node| drop(cluster.server(node).wait_for_line("is ready")));
+    let cluster = TestCluster::builder().shards(1).level(Level::SEVENTH).start();
     let (data, file) = (cluster.data(1), cluster.env.path("users.jsonl"));
     std::fs::write(&file, json!({"name": "ann", "password_phc": BCRYPT}).to_string()).unwrap();
     cluster.admin(1, &["call", "user.create", r#"{"name": "cam"}"#]);
@@ -100,7 +98,7 @@ fn external_ids_and_foreign_hashes_need_format_level_8() {
         &["user", "import", file.to_str().unwrap()],
     ];
     for command in commands {
-        let refused = cluster.run(1, &[command, &["--data-dir", data.to_str().unwrap()]].concat()).ended_with(3);
+        let refused = cluster.run_on(1, &[command, &["--data-dir", data.to_str().unwrap()]].concat()).ended_with(3);
         assert!(refused.to_string().contains("skein cluster upgrade"), "{refused}");
     }
     cluster.admin(1, &["cluster", "upgrade"]);

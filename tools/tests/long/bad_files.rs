@@ -2,12 +2,11 @@
 //! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Stdio;
 
-use crate::support::test_node::{CommandOutput, TestNode};
+use crate::support::server::Server;
+use crate::support::test_node::TestNode;
 
 /// The kind of invalid content that replaces a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -185,26 +184,10 @@ fn other_nodes_file(path: &str, other: &BTreeMap<String, Vec<u8>>) -> Option<Vec
         .map(|(_, bytes)| bytes.clone())
 }
 
-/// Starts the node, and stops it once it is ready. If the node refuses to start, returns its output as the error.
-fn start(env: &TestNode) -> Result<(), CommandOutput> {
-    let data = env.data();
-    let args = ["--set", "journal.file_bytes=4MiB", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir"];
-    let mut command = env.skein(&["server", "--dev"]);
-    command.args(args).arg(&data);
-    let mut child = command.stderr(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut said = String::new();
-    for line in BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap) {
-        said.push_str(&line);
-        said.push('\n');
-        if line.contains(" send --to ") {
-            child.kill().unwrap();
-            child.wait().unwrap();
-            return Ok(());
-        }
-    }
-    let mut output = child.wait_with_output().unwrap();
-    output.stderr = said.into_bytes();
-    Err(CommandOutput(output))
+/// Starts the node, and kills it once it is ready. If the node refuses to start, returns its output as the error.
+fn start(env: &TestNode) -> Result<(), String> {
+    let server = Server::spawn(env.server_command(&[]));
+    server.try_wait_until_ready().inspect_err(|said| assert_eq!(server.wait_for_exit(), Some(1), "{said}"))
 }
 
 /// Picks the files to corrupt: one of each kind, and one journal file for each role that a journal file can have.
@@ -253,8 +236,7 @@ fn every_invalid_file_is_refused_by_name_and_nothing_is_overwritten() {
                 (ExpectedStartup::Starts, Ok(())) => {}
                 (ExpectedStartup::Starts, Err(answer)) => panic!("{what}: {answer}"),
                 (ExpectedStartup::Refused(_), Ok(())) => panic!("{what}: it starts"),
-                (ExpectedStartup::Refused(words), Err(answer)) => {
-                    let said = answer.ended_with(1).stderr_text();
+                (ExpectedStartup::Refused(words), Err(said)) => {
                     let (name, words) = (path.rsplit('/').next().unwrap(), words);
                     let is_named = said.contains(&path) || (kind_of(&path).name != "segment" && said.contains(name));
                     assert!(is_named && said.contains(words), "{what}: not named, or not {words:?}:\n{said}");

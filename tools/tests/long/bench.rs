@@ -3,12 +3,13 @@
 use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
+use crate::support::binary::skein_binary;
 use crate::support::test_node::{run_to_exit, unconfigured};
 
 /// Runs a benchmark, which must report no findings. Other tests keep the cores busy, so its clients would not run within
 /// the measured second at idle priority.
 fn run_benchmark(args: &[&str]) -> Value {
-    let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
+    let mut command = unconfigured(skein_binary());
     command.args(["bench", "--normal-priority", "-o", "json"]).args(args);
     let output = command.arg("--set=journal.file_bytes=4MiB").output().unwrap();
     let words = String::from_utf8_lossy(&output.stderr);
@@ -195,7 +196,7 @@ fn each_node_does_less_of_the_work_as_the_cluster_grows() {
 
     let costs = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&costs, told.to_string()).unwrap();
-    let mut plan = unconfigured(env!("CARGO_BIN_EXE_skein"));
+    let mut plan = unconfigured(skein_binary());
     plan.args(["plan", "--messages-per-second=18000000", "--online=100000000", "-o=json", "--costs"]).arg(costs.path());
     let plan = run_to_exit(plan, b"").done().json().remove(0);
     assert_eq!(plan["fitted_nodes"], serde_json::json!([3, 6]));
@@ -211,7 +212,7 @@ fn cluster_sizes_that_cannot_be_compared_are_refused() {
         ("--replicas=2", "must be 3 or 5"),
         ("--rate=0", "--rate must be a number above 0"),
     ] {
-        let output = unconfigured(env!("CARGO_BIN_EXE_skein")).args(["bench", "scale", flag]).output().unwrap();
+        let output = unconfigured(skein_binary()).args(["bench", "scale", flag]).output().unwrap();
         let words = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && words.contains(why), "{flag}: {words}");
     }

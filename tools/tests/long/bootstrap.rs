@@ -3,8 +3,8 @@
 use serde_json::Value;
 use skein_test_support::reserve_port;
 
+use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
-use crate::support::three_nodes::Server;
 
 /// Four simulated machines, and the commands run on them.
 struct Machines {
@@ -109,7 +109,7 @@ fn a_cluster_starts_once_all_three_nodes_have_joined_even_if_one_joins_twice() {
     site.assert_join_refused(3, 1, "node 1 has already joined, with a different data directory");
     site.start(3, true).wait_for_line("admitted to the cluster");
     let all = [site.start(2, true), site.start(3, true), first];
-    all.iter().for_each(|node| drop(node.wait_for_line("is ready")));
+    all.iter().for_each(|node| drop(node.wait_until_ready()));
     site.assert_join_refused(4, 4, "certificate");
     let status = site.status();
     let nodes = status["nodes"].as_array().unwrap();
@@ -130,14 +130,14 @@ fn a_cluster_forms_again_at_new_addresses_and_a_wiped_member_does_not_start_alon
     };
     run_to_exit(command(&site, &["cluster", "init", "--nodes", "3"], 1), b"").done();
     let nodes = [site.start(1, false), site.start(2, true), site.start(3, true)];
-    nodes.iter().for_each(|node| drop(node.wait_for_line("is ready")));
+    nodes.iter().for_each(|node| drop(node.wait_until_ready()));
     drop(nodes);
 
     // Two of the nodes swap their addresses.
     (site.ports[0][2], site.ports[1][2], site.ports[2][2]) = (site.ports[1][2], site.ports[0][2], site.ports[3][2]);
     let join = [0, 1, 2].map(|at| format!("127.0.0.1:{}", site.ports[at][2])).join(",");
     let nodes = [1, 2, 3].map(|node| Server::spawn(command(&site, &["server", "--join", &join], node)));
-    nodes.iter().for_each(|node| drop(node.wait_for_line("is ready")));
+    nodes.iter().for_each(|node| drop(node.wait_until_ready()));
 
     let [first, second, third] = nodes;
     drop(first);
@@ -158,7 +158,7 @@ fn a_cluster_forms_again_at_new_addresses_and_a_wiped_member_does_not_start_alon
     // A node that asks to join does not keep node 1 from running alone, but a former peer stops it for good.
     let joining = Server::spawn(command(&site, &["server", "--join", &join], 3));
     let alone = Server::spawn(command(&site, &["server"], 1));
-    alone.wait_for_line("is ready");
+    alone.wait_until_ready();
     drop(joining);
     let second = Server::spawn(command(&site, &["server", "--join", &join], 2));
     alone.wait_for_line("has run as a single node");

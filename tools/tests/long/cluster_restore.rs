@@ -8,19 +8,19 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use logstore::id::ConversationId;
 use sequencer::ShardTable;
 
-use crate::membership::cluster::Cluster;
+use crate::support::cluster::TestCluster;
+use crate::support::http::{get_json, get_text};
 use crate::support::manual::Operator;
 use crate::support::minio;
 use crate::support::search::{found_in_files, secret};
 use crate::support::small_disk::SmallDisk;
 use crate::support::test_node::{SHARDS, TestNode, fixture, run_to_exit, snapshot};
-use crate::support::three_nodes::{get_json, get_text};
 
 const SHARE_IS_RESTORED: &str = "this node's share is restored";
 
 /// A cluster that is founded from a backup.
 pub struct Restore {
-    pub cluster: Cluster,
+    pub cluster: TestCluster,
     /// The options of all nodes, and those of the first.
     common: String,
     size: String,
@@ -29,7 +29,7 @@ pub struct Restore {
 
 impl Restore {
     pub fn new(backups: &Path, nodes: u64, replicas: Option<u8>, options: &str) -> Restore {
-        let cluster = Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
+        let cluster = TestCluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
         let replicas = replicas.map(|count| format!("--replicas {count}")).unwrap_or_default();
         let common = format!("--restore {} {options}", backups.display());
         Restore { cluster, common, size: format!("--nodes {nodes} {replicas}"), nodes }
@@ -57,7 +57,7 @@ impl Restore {
     }
 
     /// Starts the nodes that do not run and a gateway, and waits until all are ready.
-    pub fn finish(mut self) -> Cluster {
+    pub fn finish(mut self) -> TestCluster {
         for node in 1..=self.nodes {
             if !self.cluster.running.contains_key(&node) {
                 self.start(node);
@@ -260,7 +260,7 @@ fn a_backup_of_the_first_release_restores_onto_a_cluster() {
 }
 
 /// The bytes that the nodes have exchanged with each other and with the gateway.
-fn bytes_between_processes(cluster: &Cluster) -> u64 {
+fn bytes_between_processes(cluster: &TestCluster) -> u64 {
     let pages: String = cluster.machines.values().map(|machine| get_text(&machine.http, "/metrics")).collect();
     let counters = pages.lines().filter(|line| line.starts_with("skein_peer_bytes_total"));
     counters.map(|line| line.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()).sum()

@@ -5,25 +5,25 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
+use crate::support::cluster::TestCluster;
 use crate::support::search::{found_in_files, secret};
-use crate::support::three_nodes::ThreeNodes;
 
 /// A three-node cluster that holds two messages from bob, one of them already in a segment file, and one from alice.
 struct ClusterWithMessages {
-    cluster: ThreeNodes,
+    cluster: TestCluster,
     /// The texts of bob's two messages, then of alice's message.
     texts: [String; 3],
 }
 
 impl ClusterWithMessages {
     fn start_and_send_messages() -> ClusterWithMessages {
-        let cluster = ThreeNodes::start(2);
+        let cluster = TestCluster::builder().shards(2).start();
         ["alice", "bob"].iter().for_each(|name| cluster.sign_in(name));
         let texts = ["sealed", "unsealed", "kept"].map(secret);
-        cluster.run(1, &["send", "--to", "alice", &texts[0], "--profile", "bob"]).done();
+        cluster.run_on(1, &["send", "--to", "alice", &texts[0], "--profile", "bob"]).done();
         cluster.admin(1, &["shard", "seal", "--all"]);
-        cluster.run(1, &["send", "--to", "alice", &texts[1], "--profile", "bob"]).done();
-        cluster.run(1, &["send", "--to", "bob", &texts[2], "--profile", "alice"]).done();
+        cluster.run_on(1, &["send", "--to", "alice", &texts[1], "--profile", "bob"]).done();
+        cluster.run_on(1, &["send", "--to", "bob", &texts[2], "--profile", "alice"]).done();
         let chat = ClusterWithMessages { cluster, texts };
         wait_for_blocking("every node to store the messages", || {
             (1..=3).all(|node| chat.texts_on_disk(node).len() == 3)
@@ -31,15 +31,15 @@ impl ClusterWithMessages {
         chat
     }
 
-    fn texts_on_disk(&self, node: usize) -> BTreeSet<&str> {
+    fn texts_on_disk(&self, node: u64) -> BTreeSet<&str> {
         found_in_files(&self.cluster.data(node), &self.texts.each_ref().map(String::as_str))
     }
 
-    fn assert_only_alices_text_remains(&self, node: usize) {
+    fn assert_only_alices_text_remains(&self, node: u64) {
         assert_eq!(self.texts_on_disk(node), BTreeSet::from([self.texts[2].as_str()]), "node {node}");
     }
 
-    fn status(&self, node: usize) -> Vec<Value> {
+    fn status(&self, node: u64) -> Vec<Value> {
         self.cluster.admin(node, &["user", "erase", "--status"])
     }
 }
@@ -70,16 +70,16 @@ fn a_stopped_node_keeps_the_erasure_pending_until_it_returns() {
 
     let data = chat.cluster.data(1);
     let again = ["user", "erase", "bob", "--timeout", "1s", "--data-dir", data.to_str().unwrap()];
-    let text = chat.cluster.run(1, &again).ended_with(1);
+    let text = chat.cluster.run_on(1, &again).ended_with(1);
     assert!(
         [text.stdout_text(), text.stderr_text()].iter().all(|output| output.contains("node 3 (unreachable)")),
         "{text}"
     );
-    let row = chat.cluster.run(1, &[&again[..], &["-o", "json"]].concat()).ended_with(1).json().remove(0);
+    let row = chat.cluster.run_on(1, &[&again[..], &["-o", "json"]].concat()).ended_with(1).json().remove(0);
     assert_eq!(row["done"], false);
     assert!(row["nodes_pending"].as_array().unwrap().contains(&only_node_3[0]), "{row}");
 
-    chat.cluster.spawn(3);
+    chat.cluster.spawn(3, &[]);
     wait_for_blocking("the erasure to finish", || chat.status(1).is_empty());
     (1..=3).rev().for_each(|node| chat.assert_only_alices_text_remains(node));
 }

@@ -9,9 +9,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use crate::support::cluster::TestCluster;
 use crate::support::search::{found_in_bytes, found_in_files, secret};
 use crate::support::test_node::{CommandOutput, TestNode};
-use crate::support::three_nodes::ThreeNodes;
 
 /// The user who is erased, and two others.
 const USERS: [&str; 3] = ["erin", "olga", "pavel"];
@@ -330,7 +330,7 @@ fn at_level_1_copies_remain_until_the_user_is_erased_again_after_the_upgrade() {
 
 #[test]
 fn copies_are_erased_from_the_files_of_a_node_that_leads_no_shard() {
-    let mut cluster = ThreeNodes::start(2);
+    let mut cluster = TestCluster::builder().shards(2).start();
     cluster.env.listen = cluster.clients(1).to_owned();
     cluster.env.data_at(&cluster.data(1));
     let scenario = Scenario::write(&cluster.env);

@@ -16,8 +16,10 @@ use skein_test_support::{has_programs, wait_for_blocking, within_timeout};
 use tokio::net::TcpSocket;
 use tokio::sync::watch;
 
+use crate::support::http::get_json;
+use crate::support::ports::free_addresses;
+use crate::support::server::Server;
 use crate::support::test_node::{TestNode, client_options};
-use crate::support::three_nodes::{Server, free_addresses, get_json};
 
 /// The number of messages that must arrive before each fault, and after the last.
 const MESSAGES_PER_PHASE: usize = 20;
@@ -85,12 +87,9 @@ async fn no_message_is_lost_when_one_gateway_is_killed_and_the_other_is_drained(
 }
 
 fn start_gateway(core: &TestNode, core_port: &str, [tcp, http]: &Ports) -> Server {
-    let mut command = core.skein(&["server", "--dev", "--roles", "gateway", "--core", core_port]);
-    command.args(["--listen", tcp, "--http", http, "--set", "abuse.proxy_protocol_from=127.0.0.1"]);
-    command.args(["--set", "abuse.address_login_failures=1/1h"]);
-    let gateway = Server::spawn(command);
-    gateway.wait_for_line("is ready");
-    gateway
+    let mut command = core.server_at(tcp, http, &["--dev", "--roles", "gateway", "--core", core_port]);
+    command.args(["--set=abuse.proxy_protocol_from=127.0.0.1", "--set=abuse.address_login_failures=1/1h"]);
+    Server::start(command)
 }
 
 fn start_balancer(haproxy: &str, name: &str, [tcp, http]: &Ports, gateways: &[Ports; 2]) -> Server {

@@ -6,8 +6,9 @@ use std::net::TcpStream;
 use base64::Engine;
 use serde_json::{Value, json};
 
+use crate::support::ports::free_addresses;
+use crate::support::server::Server;
 use crate::support::test_node::TestNode;
-use crate::support::three_nodes::{Server, free_addresses};
 
 const PASSWORD: &str = "seeded-password-7f3a";
 const NEW_PASSWORD: &str = "seeded-new-password-91bc";
@@ -21,7 +22,7 @@ fn events_are_json_and_share_a_request_id_between_gateway_and_core_and_hold_no_s
     let mut env = TestNode::unstarted(tempfile::tempdir().unwrap());
     let [link, clients, http, core_clients, core_http] = free_addresses();
     let (data, core_listen) = (env.data(), format!("core.listen={link}"));
-    let storage = ["--dev", "--data-dir", data.to_str().unwrap(), "--set", "journal.file_bytes=4MiB"];
+    let storage = ["--dev", "--data-dir", data.to_str().unwrap()];
     // Development mode logs text by default. The gateway is not in that mode, so it must choose JSON by itself.
     let core_settings = ["--set", &core_listen, "--set", "log.format=json"];
     let (core, mut core_log) = start(&env, &core_clients, &core_http, &[&storage[..], &core_settings].concat());
@@ -49,8 +50,7 @@ fn events_are_json_and_share_a_request_id_between_gateway_and_core_and_hold_no_s
 
 /// Starts a server, and returns it with its log up to the startup message.
 fn start(env: &TestNode, clients: &str, http: &str, args: &[&str]) -> (Server, Vec<String>) {
-    let common = ["server", "--listen", clients, "--http", http, "--set", "log.level=trace"];
-    let server = Server::spawn(env.skein(&[&common, args].concat()));
+    let server = Server::spawn(env.server_at(clients, http, &[args, &["--set=log.level=trace"]].concat()));
     let log = server.lines_until(" is ready");
     (server, log)
 }

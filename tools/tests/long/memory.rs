@@ -6,8 +6,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
+use crate::support::http::get_text;
 use crate::support::test_node::TestNode;
-use crate::support::three_nodes::get_text;
 
 const MEMORY_BUDGET_BYTES: u64 = 128 << 20;
 const OVERLOAD_BUDGET_BYTES: u64 = 240 << 20;

@@ -8,8 +8,8 @@ use gateway::client::{Connection, Greeting, Outgoing};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use skein_test_support::{TIMEOUT, raise_open_file_limit, wait_for, wait_for_blocking};
 
+use crate::support::http::get_json;
 use crate::support::test_node::{TestNode, client_options};
-use crate::support::three_nodes::get_json;
 
 const OPEN_FILES_MAX: u64 = 256;
 

@@ -6,9 +6,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::binary::skein_binary;
+use crate::support::ports::free_addresses;
 use crate::support::ports::reserve_base_port;
+use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit, unconfigured};
-use crate::support::three_nodes::{Server, free_addresses};
 
 /// A working directory in which every command runs with umask 000.
 struct WorkDir {
@@ -24,7 +26,7 @@ impl WorkDir {
 
     fn skein(&self, args: &str) -> Command {
         let mut command = unconfigured("sh");
-        command.args(["-c", r#"umask 000; exec "$0" "$@""#, env!("CARGO_BIN_EXE_skein")]).args(args.split(' '));
+        command.args(["-c", r#"umask 000; exec "$0" "$@""#, skein_binary()]).args(args.split(' '));
         command.current_dir(self.dir.path()).env("XDG_CONFIG_HOME", self.path("config"));
         command.env("SKEIN_SERVER", &self.clients);
         command
@@ -89,7 +91,7 @@ fn a_node_and_its_tools_create_only_private_files_and_warn_about_open_directorie
     ["backups", "data", "imported", "restored"].into_iter().for_each(|name| place.mkdir(name));
     let server = place.start_server("data");
     place.assert_warns(&server.wait_for_line("accessible to other users"), "data");
-    server.wait_for_line("is ready");
+    server.wait_until_ready();
     run_to_exit(place.skein("login alice --password-stdin"), b"alice-demo\n").done();
     let upload = place.run("media put data/node.toml --to bob -o json").json().remove(0);
     place.run(&format!("media get {} --out download", upload["media"].as_str().unwrap()));

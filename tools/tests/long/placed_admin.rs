@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use serde_json::Value;
 use skein_test_support::{has_programs, wait_for_blocking};
 
+use crate::support::http::get_json;
 use crate::support::manual::{Operator, commands_of};
 use crate::support::test_node::snapshot;
-use crate::support::three_nodes::get_json;
 
 const LOST_MAJORITY_PAGE: &str = include_str!("../../../docs/operations/lost-majority.md");
 const SHARDS: usize = 6;

@@ -6,18 +6,21 @@ use std::path::Path;
 use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
+use crate::support::cluster::TestCluster;
+use crate::support::http::get_json;
+use crate::support::ports::free_addresses;
+use crate::support::server::Server;
 use crate::support::test_node::TestNode;
-use crate::support::three_nodes::{Server, ThreeNodes, free_addresses, get_json};
 
 /// All cases share one test so that they wait in parallel: each must wait ten seconds for its log line.
 #[test]
 fn a_process_that_stays_unready_logs_what_it_waits_for_and_readyz_says_the_same() {
     let env = TestNode::unstarted(tempfile::tempdir().unwrap());
-    let mut cut_off = ThreeNodes::start(2);
+    let mut cut_off = TestCluster::builder().shards(2).start();
     cut_off.kill(2);
     cut_off.kill(3);
-    let mut first_of_three = ThreeNodes::create(2);
-    first_of_three.spawn(1);
+    let mut first_of_three = TestCluster::builder().shards(2).create();
+    first_of_three.spawn(1, &[]);
     let [core, peers] = free_addresses();
     let gateway = start(&env, &["--roles", "gateway", "--core", &core]);
     let stray = start(&env, &["--dev", "--data-dir", remove_cluster_config(&cut_off.data(3))]);
@@ -38,15 +41,15 @@ fn a_process_that_stays_unready_logs_what_it_waits_for_and_readyz_says_the_same(
     assert_waits_for(&stray.0, &stray.1, "the votes of nodes 1, 2 for shard");
 
     // A node with an empty log needs answers from both other nodes before it is ready.
-    first_of_three.spawn(2);
-    first_of_three.spawn(3);
+    first_of_three.spawn(2, &[]);
+    first_of_three.spawn(3, &[]);
     first_of_three.server(1).wait_for_line("no longer waiting");
     assert_eq!(get_json(first_of_three.http(1), "/readyz").get("waiting_for"), None);
 }
 
 #[test]
 fn readiness_checks_of_an_idle_node_write_nothing() {
-    let (alone, cluster) = (TestNode::new(), ThreeNodes::start(3));
+    let (alone, cluster) = (TestNode::new(), TestCluster::builder().shards(3).start());
     for http in [&alone.http, cluster.http(2)] {
         let written = || get_json(http, "/status")["written_bytes"]["journal_blocks"].as_u64().unwrap();
         // Startup and elections also write, so the first attempts may fail.
@@ -69,9 +72,8 @@ fn next_ready_report(http: &str, cached: &Value) -> Value {
 
 /// Starts a server; also returns its HTTP address.
 fn start(env: &TestNode, args: &[&str]) -> (Server, String) {
-    let [http] = free_addresses();
-    let common = ["server", "--listen", "127.0.0.1:0", "--http", &http, "--set", "journal.file_bytes=4MiB"];
-    (Server::spawn(env.skein(&[&common, args].concat())), http)
+    let [clients, http] = free_addresses();
+    (Server::spawn(env.server_at(&clients, &http, args)), http)
 }
 
 /// Removes the cluster configuration from a node's data directory, so that it looks like a single node's. Skein's first

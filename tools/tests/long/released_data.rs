@@ -17,8 +17,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::dev_cluster::DevCluster;
+use crate::support::ports::free_addresses;
 use crate::support::test_node::{TestNode, client_options, run_to_exit};
-use crate::support::three_nodes::free_addresses;
 
 /// One module of tests for each released format.
 macro_rules! fixture_tests {

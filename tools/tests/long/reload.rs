@@ -1,7 +1,5 @@
 //! Tests reloading on SIGHUP, and certificate expiry, on nodes and standalone gateways.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
@@ -12,8 +10,10 @@ use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
 use skein_test_support::wait_for_blocking;
 
+use crate::support::http::get_text;
+use crate::support::ports::free_addresses;
+use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
-use crate::support::three_nodes::{Server, free_addresses};
 
 const RELOADED_LOG_TEXT: &str = "reloaded the certificates";
 const INCOMPLETE_RELOAD_LOG_TEXT: &str = "the reload is incomplete";
@@ -30,14 +30,14 @@ impl ServerProcess {
     /// Starts `skein server` in the test's directory, without waiting for it.
     fn spawn(env: &TestNode, args: &[&str]) -> ServerProcess {
         let [clients, http] = free_addresses();
-        let mut command = env.skein(&["server", "--listen", &clients, "--http", &http]);
-        command.args(["--set", "journal.file_bytes=4MiB", "--set", "shards=1"]).args(args).current_dir(env.dir.path());
+        let mut command = env.server_at(&clients, &http, args);
+        command.arg("--set=shards=1").current_dir(env.dir.path());
         ServerProcess { server: Server::spawn(command), clients, http }
     }
 
     fn start(env: &TestNode, args: &[&str]) -> ServerProcess {
         let process = ServerProcess::spawn(env, args);
-        process.server.wait_for_line("is ready");
+        process.server.wait_until_ready();
         process
     }
 
@@ -55,13 +55,6 @@ impl ServerProcess {
 
     fn sign_in(&self, env: &TestNode, more: &[&str]) -> CommandOutput {
         self.run(env, &[&["login", "alice", "--password-stdin"], more].concat(), b"alice-demo\n")
-    }
-
-    fn metrics(&self) -> String {
-        let (mut stream, mut page) = (TcpStream::connect(&self.http).unwrap(), String::new());
-        write!(stream, "GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
-        stream.read_to_string(&mut page).unwrap();
-        page
     }
 }
 
@@ -104,7 +97,7 @@ fn nodes_and_gateways_load_a_new_certificate_and_keep_the_old_one_if_the_new_is_
     for process in [&node, &gateway] {
         assert!(process.reload(INCOMPLETE_RELOAD_LOG_TEXT).contains("cert.pem"));
         process.sign_in(&env, &["--ca", "2200.pem"]).done();
-        let metrics = process.metrics();
+        let metrics = get_text(&process.http, "/metrics");
         assert!(
             metrics.contains("skein_certificate_expiry_timestamp_seconds{key=\"tls.cert\"} 7258118400"),
             "{metrics}"
@@ -124,7 +117,7 @@ fn an_expired_certificate_is_reported_by_config_check_and_at_startup_and_can_be_
     assert!(checked.stderr_text().contains(words), "{checked}");
     let node = ServerProcess::spawn(&env, &["--dev", TLS_ARGS[0], TLS_ARGS[1]]);
     node.server.wait_for_line(words);
-    node.server.wait_for_line("is ready");
+    node.server.wait_until_ready();
     issue_certificate(&env, 2100);
     node.reload(RELOADED_LOG_TEXT);
     node.sign_in(&env, &["--ca", "2100.pem"]).done();
@@ -241,7 +234,7 @@ fn a_node_calls_and_accepts_peers_and_gateways_with_its_new_cluster_certificate(
     issue_cluster_certificates(&env, "old");
     let (first, second) = (spawn(1), spawn(2));
     first.server.wait_for_line("(cluster.tls.cert) expires soon");
-    first.server.wait_for_line("is ready");
+    first.server.wait_until_ready();
     std::fs::rename(env.path("tls-1"), env.path("was-1")).unwrap();
     std::fs::rename(env.path("tls-gateway"), env.path("tls-1")).unwrap();
     assert!(first.reload(INCOMPLETE_RELOAD_LOG_TEXT).contains("not valid for node-1.skein"));
@@ -249,9 +242,9 @@ fn a_node_calls_and_accepts_peers_and_gateways_with_its_new_cluster_certificate(
     first.reload(RELOADED_LOG_TEXT);
     drop(second);
     let second = spawn(2);
-    second.server.wait_for_line("is ready");
+    second.server.wait_until_ready();
     let gateway = spawn_with_cluster_tls(&env, "tls-gateway", &["--roles=gateway", "--core", &cores[0]]);
-    gateway.server.wait_for_line("is ready");
+    gateway.server.wait_until_ready();
     // A commit needs both nodes. One of them may still be reconnecting.
     wait_for_blocking("the cluster to commit", || gateway.sign_in(&env, &[]).0.status.success());
 }

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 
-use crate::support::three_nodes::ThreeNodes;
+use crate::support::cluster::TestCluster;
 
 /// An offset within a segment file's first block.
 const IN_FIRST_BLOCK: u64 = 64 + 30;
 const MESSAGE: &str = "a message in a segment";
 
-fn segment_files(cluster: &ThreeNodes, node: usize) -> Vec<PathBuf> {
+fn segment_files(cluster: &TestCluster, node: u64) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(cluster.data(node).join("segments/00000")).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
     let mut files: Vec<_> = paths.filter(|path| path.extension().is_some_and(|ending| ending == "segment")).collect();
@@ -21,23 +21,23 @@ fn segment_files(cluster: &ThreeNodes, node: usize) -> Vec<PathBuf> {
 }
 
 /// Flips a bit in the node's oldest segment file.
-fn flip_bit(cluster: &ThreeNodes, node: usize) {
+fn flip_bit(cluster: &TestCluster, node: u64) {
     let file = std::fs::File::options().read(true).write(true).open(&segment_files(cluster, node)[0]).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, IN_FIRST_BLOCK).unwrap();
     file.write_all_at(&[byte[0] ^ 1], IN_FIRST_BLOCK).unwrap();
 }
 
-fn assert_reads_message(cluster: &ThreeNodes, node: usize) {
-    let history = cluster.run(node, &["history", "--with", "alice", "--profile", "bob"]).done().stdout_text();
+fn assert_reads_message(cluster: &TestCluster, node: u64) {
+    let history = cluster.run_on(node, &["history", "--with", "alice", "--profile", "bob"]).done().stdout_text();
     assert!(history.contains(MESSAGE), "{history}");
 }
 
 #[test]
 fn corruption_is_repaired_under_load_and_reported_when_no_copy_is_intact() {
-    let mut cluster = ThreeNodes::start(1);
+    let mut cluster = TestCluster::builder().shards(1).start();
     ["alice", "bob"].iter().for_each(|name| cluster.sign_in(name));
-    cluster.run(1, &["send", "--to", "alice", MESSAGE, "--profile", "bob"]).done();
+    cluster.run_on(1, &["send", "--to", "alice", MESSAGE, "--profile", "bob"]).done();
     (1..=3).for_each(|node| drop(cluster.admin(node, &["shard", "seal", "--all"])));
     let intact = std::fs::read(&segment_files(&cluster, 1)[0]).unwrap();
 
@@ -62,14 +62,14 @@ fn corruption_is_repaired_under_load_and_reported_when_no_copy_is_intact() {
     // A start finds a missing file.
     cluster.kill(3);
     std::fs::remove_file(&segment_files(&cluster, 3)[0]).unwrap();
-    cluster.spawn(3);
+    cluster.spawn(3, &[]);
     cluster.server(3).wait_for_line("repaired a corrupt file");
-    cluster.server(3).wait_for_line("is ready");
+    cluster.wait_until_ready(3);
     assert_reads_message(&cluster, 3);
 
     (1..=3).for_each(|node| flip_bit(&cluster, node));
     let data = cluster.data(1);
-    let as_admin = |args: &[&str]| cluster.run(1, &[args, &["--data-dir", data.to_str().unwrap()]].concat());
+    let as_admin = |args: &[&str]| cluster.run_on(1, &[args, &["--data-dir", data.to_str().unwrap()]].concat());
     as_admin(&["cluster", "scrub", "--wait"]).ended_with(5);
     as_admin(&["health"]).ended_with(5);
     let status = cluster.admin(1, &["cluster", "status"]).remove(0);

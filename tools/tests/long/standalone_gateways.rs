@@ -2,9 +2,6 @@
 //! restarted. Also tests access to media across nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -17,138 +14,60 @@ use rustix::process::Signal;
 use serde_json::Value;
 use skein_test_support::{wait_for, wait_for_blocking, within_timeout};
 
-use crate::dev_cluster::DevCluster;
-use crate::support::process::send_signal;
-use crate::support::test_node::{TestNode, client_options, unconfigured};
+use crate::support::cluster::TestCluster;
+use crate::support::http::{get_json, get_text};
+use crate::support::test_node::{CommandOutput, client_options};
 
-/// A test cluster of nodes and one standalone gateway, each in its own process.
-struct Cluster {
-    nodes: Vec<Node>,
-    gateway: Value,
-    processes: DevCluster,
+/// Starts three nodes and a gateway that knows all of them.
+fn start_cluster() -> TestCluster {
+    let mut cluster = TestCluster::builder().shards(4).tls().cores(|_| true).start();
+    cluster.start_gateway_with(&[1, 2, 3], &["--dev"]);
+    cluster
 }
 
-/// A node's process, with the information needed to restart it.
-struct Node {
-    pid: u32,
-    clients: String,
-    http: String,
-    command: Vec<String>,
-    again: Option<Child>,
+fn stop_with_signal(cluster: &mut TestCluster, node: u64, signal: Signal) {
+    let server = cluster.running.remove(&node).unwrap();
+    server.signal(signal);
+    server.wait_for_exit();
 }
 
-impl Cluster {
-    fn start() -> Cluster {
-        let env = TestNode::unstarted(tempfile::tempdir().unwrap());
-        let processes = DevCluster::start(env, &["-n", "3", "--gateways", "1", "--shards", "4"]);
-        let nodes = processes.rows[..3].iter().map(Node::from_row).collect();
-        Cluster { nodes, gateway: processes.rows[3].clone(), processes }
-    }
-
-    /// The output of `skein cluster`.
-    fn cluster_command(&self, words: &[&str]) -> Vec<u8> {
-        let mut command = self.processes.env.skein(&["cluster"]);
-        command.args(words).args(["-o", "json", "--data-dir"]).arg(self.processes.env.data());
-        command.output().unwrap().stdout
-    }
-
-    /// Returns the gateways that the cluster lists, or `None` while no node responds.
-    fn gateways(&self) -> Option<Value> {
-        let status: Value = serde_json::from_slice(&self.cluster_command(&["status"])).ok()?;
-        Some(status["gateways"].clone())
-    }
-
-    /// Returns, for each node, how many messages the gateway sent directly to it because it led the message's shard.
-    fn messages_sent_to_leaders(&self) -> BTreeMap<usize, usize> {
-        let metrics = get(self.gateway["http"].as_str().unwrap(), "/metrics").unwrap();
-        let of_node = |line: &str| {
-            let (node, count) = line.strip_prefix("skein_sends_to_leaders_total{node=\"")?.split_once("\"} ")?;
-            Some((node.parse().ok()?, count.parse().ok()?))
-        };
-        metrics.lines().filter_map(of_node).collect()
-    }
-
-    /// The number of subscription responses that the gateway's connections have received.
-    fn subscription_response_count(&self) -> Option<usize> {
-        let metrics = get(self.gateway["http"].as_str().unwrap(), "/metrics")?;
-        metrics.lines().find_map(|line| line.strip_prefix("skein_attaches_total ")?.parse().ok())
-    }
-
-    fn shard_count(&self) -> usize {
-        let status: Value =
-            wait_for_blocking("the node's status", || serde_json::from_str(&get(&self.nodes[0].http, "/status")?).ok());
-        status["shards"].as_array().unwrap().len()
-    }
-
-    fn gateway_client_address(&self) -> String {
-        self.gateway["clients"].as_str().unwrap().to_owned()
-    }
-
-    /// Returns the index of the node from which the gateway gets its live updates.
-    fn followed_node_index(&self) -> usize {
-        let http = self.gateway["http"].as_str().unwrap();
-        let status = wait_for_blocking("the gateway to follow a node", || {
-            let status: Value = serde_json::from_str(&get(http, "/status")?).ok()?;
-            status["core"].as_str().map(str::to_owned)
-        });
-        let node = status.split("node ").nth(1).unwrap().trim_end_matches(')');
-        node.parse::<usize>().unwrap() - 1
-    }
+/// Starts a node, and waits until it passes the check of a rolling restart.
+fn start_again(cluster: &mut TestCluster, node: u64) {
+    cluster.start_nodes(node..=node);
+    wait_for_blocking("the node to be ready", || get_json(cluster.http(node), "/readyz")["ready"] == true);
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for node in &mut self.nodes {
-            if let Some(mut again) = node.again.take() {
-                let _ = again.kill();
-                let _ = again.wait();
-            }
-        }
-    }
+/// Runs `skein cluster` against node 1.
+fn cluster_command(cluster: &TestCluster, words: &[&str]) -> CommandOutput {
+    cluster.run_on(1, &[&["cluster"], words, &["-o=json", "--data-dir", cluster.env.data().to_str().unwrap()]].concat())
 }
 
-impl Node {
-    fn from_row(row: &Value) -> Node {
-        let pid = row["pid"].as_u64().unwrap() as u32;
-        let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap();
-        let words = line.split(|byte| *byte == 0).filter(|word| !word.is_empty());
-        let command = words.map(|word| String::from_utf8(word.to_vec()).unwrap()).collect();
-        let [clients, http] = ["clients", "http"].map(|port| row[port].as_str().unwrap().to_owned());
-        Node { pid, clients, http, command, again: None }
-    }
-
-    fn stop_with_signal(&mut self, signal: Signal) {
-        send_signal(self.pid, signal);
-        match &mut self.again {
-            Some(child) => drop(child.wait().unwrap()),
-            // The node is another process's child and cannot be waited on, so poll until it is gone or a zombie.
-            None => wait_for_blocking("the node to exit", || {
-                match std::fs::read_to_string(format!("/proc/{}/stat", self.pid)) {
-                    Ok(stat) => stat.contains(") Z ").then_some(()),
-                    Err(_) => Some(()),
-                }
-            }),
-        }
-    }
-
-    fn start_again(&mut self) {
-        let mut command = unconfigured(&self.command[0]);
-        let mut child = command.args(&self.command[1..]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        wait_for_blocking("the node to be ready", || {
-            assert_eq!(child.try_wait().unwrap(), None, "it has ended by itself");
-            get(&self.http, "/readyz").filter(|answer| answer.contains("\"ready\":true"))
-        });
-        self.pid = child.id();
-        self.again = Some(child);
-    }
+/// Returns the gateways that the cluster lists, or `None` while no node responds.
+fn gateways(cluster: &TestCluster) -> Option<Value> {
+    Some(cluster_command(cluster, &["status"]).json().pop()?["gateways"].take())
 }
 
-fn get(http: &str, path: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(http).ok()?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned())
+/// Returns, for each node, how many messages the gateway sent directly to it because it led the message's shard.
+fn messages_sent_to_leaders(cluster: &TestCluster) -> BTreeMap<u64, usize> {
+    let of_node = |line: &str| {
+        let (node, count) = line.strip_prefix("skein_sends_to_leaders_total{node=\"")?.split_once("\"} ")?;
+        Some((node.parse().ok()?, count.parse().ok()?))
+    };
+    get_text(&cluster.env.http, "/metrics").lines().filter_map(of_node).collect()
+}
+
+/// The number of subscription responses that the gateway's connections have received.
+fn subscription_response_count(cluster: &TestCluster) -> Option<usize> {
+    let metrics = get_text(&cluster.env.http, "/metrics");
+    metrics.lines().find_map(|line| line.strip_prefix("skein_attaches_total ")?.parse().ok())
+}
+
+fn shard_count(cluster: &TestCluster) -> usize {
+    get_json(cluster.http(1), "/status")["shards"].as_array().unwrap().len()
+}
+
+fn wait_for_followed_node(cluster: &TestCluster) -> u64 {
+    wait_for_blocking("the gateway to follow a node", || cluster.followed_node())
 }
 
 /// Signs in as `name` and subscribes to live delivery. Returns the session and the id of the 1:1 conversation with
@@ -175,17 +94,17 @@ async fn send(session: &Session, conversation: ConversationId, numbers: std::ops
 /// Sends until a whole batch goes directly to the shard's current leader. Messages sent to a former leader do not
 /// count.
 async fn send_to_leader(
-    cluster: &Cluster,
+    cluster: &TestCluster,
     (session, conversation): (&Session, ConversationId),
     sent: &mut usize,
-    led_before: Option<usize>,
-) -> usize {
+    led_before: Option<u64>,
+) -> u64 {
     wait_for("a batch that goes directly to the leader", async || {
-        let before = tokio::task::block_in_place(|| cluster.messages_sent_to_leaders());
+        let before = tokio::task::block_in_place(|| messages_sent_to_leaders(cluster));
         send(session, conversation, *sent..*sent + BATCH_SIZE).await;
         *sent += BATCH_SIZE;
-        let now = tokio::task::block_in_place(|| cluster.messages_sent_to_leaders());
-        let went = |node: &usize, count: &usize| count - before.get(node).copied().unwrap_or(0) >= BATCH_SIZE;
+        let now = tokio::task::block_in_place(|| messages_sent_to_leaders(cluster));
+        let went = |node: &u64, count: &usize| count - before.get(node).copied().unwrap_or(0) >= BATCH_SIZE;
         match now.iter().find(|(node, count)| went(node, count)) {
             Some((node, _)) if Some(*node) != led_before => Ok(*node),
             _ => Err(now.clone()),
@@ -220,55 +139,55 @@ const BATCH_SIZE: usize = 40;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gateway_clients_are_unaffected_by_node_restarts_and_kills() {
-    let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
-    let (alice, conversation) = sign_in_and_subscribe(&cluster.gateway_client_address(), "alice", "bob").await;
-    let (mut bob, _) = sign_in_and_subscribe(&cluster.gateway_client_address(), "bob", "alice").await;
+    let mut cluster = tokio::task::spawn_blocking(start_cluster).await.unwrap();
+    let (alice, conversation) = sign_in_and_subscribe(&cluster.env.listen, "alice", "bob").await;
+    let (mut bob, _) = sign_in_and_subscribe(&cluster.env.listen, "bob", "alice").await;
     let hearing = tokio::spawn(async move { receive_until_end(&mut bob, conversation).await });
     let is_listed = |gateways: &Value| {
         let gateway = &gateways[0];
-        (gateway["gateway"] == cluster.gateway["clients"] && gateway["connections"] == 2).then_some(())
+        (gateway["gateway"] == cluster.env.listen && gateway["connections"] == 2).then_some(())
     };
-    tokio::task::block_in_place(|| wait_for_blocking("the gateway to be listed", || is_listed(&cluster.gateways()?)));
-    let attaches = 2 * tokio::task::block_in_place(|| cluster.shard_count());
+    tokio::task::block_in_place(|| wait_for_blocking("the gateway to be listed", || is_listed(&gateways(&cluster)?)));
+    let attaches = 2 * tokio::task::block_in_place(|| shard_count(&cluster));
     tokio::task::block_in_place(|| {
         wait_for_blocking("all subscriptions", || {
-            cluster.subscription_response_count().filter(|answers| *answers == attaches)
+            subscription_response_count(&cluster).filter(|answers| *answers == attaches)
         })
     });
 
     let mut sent = 0;
     let to_bob = (&alice, conversation);
     let leader = send_to_leader(&cluster, to_bob, &mut sent, None).await;
-    let moved = tokio::task::block_in_place(|| cluster.cluster_command(&["transfer", "--from", &leader.to_string()]));
-    assert!(String::from_utf8(moved).unwrap().contains("\"moved\":true"));
+    let moved = tokio::task::block_in_place(|| cluster_command(&cluster, &["transfer", "--from", &leader.to_string()]));
+    assert!(moved.stdout_text().contains("\"moved\":true"));
     send_to_leader(&cluster, to_bob, &mut sent, Some(leader)).await;
 
-    for at in 0..3 {
-        let stopped = async { tokio::task::block_in_place(|| cluster.nodes[at].stop_with_signal(Signal::TERM)) };
+    for node in 1..=3 {
+        let stopped = async { tokio::task::block_in_place(|| stop_with_signal(&mut cluster, node, Signal::TERM)) };
         tokio::join!(send(&alice, conversation, sent..sent + BATCH_SIZE), stopped);
         sent += BATCH_SIZE;
         send(&alice, conversation, sent..sent + BATCH_SIZE).await;
         sent += BATCH_SIZE;
-        tokio::task::block_in_place(|| cluster.nodes[at].start_again());
+        tokio::task::block_in_place(|| start_again(&mut cluster, node));
     }
-    let followed = tokio::task::block_in_place(|| cluster.followed_node_index());
-    let killed = async { tokio::task::block_in_place(|| cluster.nodes[followed].stop_with_signal(Signal::KILL)) };
+    let followed = tokio::task::block_in_place(|| wait_for_followed_node(&cluster));
+    let killed = async { tokio::task::block_in_place(|| stop_with_signal(&mut cluster, followed, Signal::KILL)) };
     tokio::join!(send(&alice, conversation, sent..sent + BATCH_SIZE), killed);
     sent += BATCH_SIZE;
     send(&alice, conversation, sent..sent + BATCH_SIZE).await;
     sent += BATCH_SIZE;
-    assert_ne!(tokio::task::block_in_place(|| cluster.followed_node_index()), followed, "another one is followed");
-    tokio::task::block_in_place(|| cluster.nodes[followed].start_again());
+    assert_ne!(tokio::task::block_in_place(|| wait_for_followed_node(&cluster)), followed, "another one is followed");
+    tokio::task::block_in_place(|| start_again(&mut cluster, followed));
 
     let leader = send_to_leader(&cluster, to_bob, &mut sent, None).await;
-    let killed = async { tokio::task::block_in_place(|| cluster.nodes[leader - 1].stop_with_signal(Signal::KILL)) };
+    let killed = async { tokio::task::block_in_place(|| stop_with_signal(&mut cluster, leader, Signal::KILL)) };
     tokio::join!(send(&alice, conversation, sent..sent + BATCH_SIZE), killed);
     sent += BATCH_SIZE;
     send_to_leader(&cluster, to_bob, &mut sent, Some(leader)).await;
     let end = Outgoing::text(conversation, LAST_MESSAGE_TEXT, alice.sender().clock());
     alice.sender().send_all(vec![end]).await.unwrap();
     assert_eq!(hearing.await.unwrap(), sent);
-    let attaches_now = tokio::task::block_in_place(|| cluster.subscription_response_count());
+    let attaches_now = tokio::task::block_in_place(|| subscription_response_count(&cluster));
     assert_eq!(attaches_now, Some(attaches), "live connections resumed without resubscribing");
 }
 
@@ -284,9 +203,9 @@ async fn next_matching<T>(session: &mut Session, pick: impl Fn(Event) -> Option<
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delivery_receipt_reaches_another_node_before_it_is_committed() {
-    let cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
-    let (mut alice, conversation) = sign_in_and_subscribe(&cluster.nodes[0].clients, "alice", "bob").await;
-    let (mut bob, _) = sign_in_and_subscribe(&cluster.nodes[1].clients, "bob", "alice").await;
+    let cluster = tokio::task::spawn_blocking(start_cluster).await.unwrap();
+    let (mut alice, conversation) = sign_in_and_subscribe(cluster.clients(1), "alice", "bob").await;
+    let (mut bob, _) = sign_in_and_subscribe(cluster.clients(2), "bob", "alice").await;
     let as_bob = bob.sender().connection().await.unwrap();
     let (mut sent, mut receipts) = (0, BTreeSet::new());
     wait_for("a receipt that bypasses the log", async || {
@@ -325,26 +244,26 @@ async fn download_via(server: &str, media: MediaId) -> Result<Vec<u8>, Error> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn media_is_available_through_any_node_while_the_node_storing_it_is_up() {
-    let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
-    let (alice, Welcome { user, clock, .. }) = sign_in_alice(&cluster.gateway_client_address()).await.unwrap();
+    let mut cluster = tokio::task::spawn_blocking(start_cluster).await.unwrap();
+    let (alice, Welcome { user, clock, .. }) = sign_in_alice(&cluster.env.listen).await.unwrap();
     let conversation = ConversationId::direct(user.id, user.id);
     let (size, hash) = sha256_of(&b"a duck"[..]).await.unwrap();
     let about = MediaAbout { conversation, size, hash, mime: "image/png".into(), name: "duck.png".into() };
     let upload = alice.create_media(&about, clock.id()).await.unwrap();
     Transfers::new(None).unwrap().upload(&upload.request, std::io::Cursor::new(b"a duck")).await.unwrap();
-    let holder = cluster.nodes.iter().position(|node| upload.request.url.contains(&node.http)).unwrap();
-    for node in &cluster.nodes {
+    let holder = (1..=3).find(|node| upload.request.url.contains(cluster.http(*node))).unwrap();
+    for node in cluster.machines.values() {
         assert_eq!(download_via(&node.clients, upload.media).await.unwrap(), b"a duck");
     }
 
-    tokio::task::block_in_place(|| cluster.nodes[holder].stop_with_signal(Signal::KILL));
-    let other = cluster.nodes[(holder + 1) % 3].clients.clone();
+    tokio::task::block_in_place(|| stop_with_signal(&mut cluster, holder, Signal::KILL));
+    let other = cluster.clients(holder % 3 + 1).to_owned();
     wait_for("the file to be reported as unavailable", async || {
         let error = download_via(&other, upload.media).await.unwrap_err();
         error.to_string().contains("which stores this file, is unavailable")
     })
     .await;
-    tokio::task::block_in_place(|| cluster.nodes[holder].start_again());
+    tokio::task::block_in_place(|| start_again(&mut cluster, holder));
     assert_eq!(wait_for("the file to be back", async || download_via(&other, upload.media).await).await, b"a duck");
 }
 
@@ -376,35 +295,35 @@ async fn wait_for_presence(pushes: &mut Pushes, user: UserId, standing: Standing
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watcher_sees_a_user_go_offline_when_their_gateway_or_node_dies() {
-    let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
-    let (bob, mut to_bob, _) = connect_device(&cluster.nodes[0].clients, "bob").await;
+    let mut cluster = tokio::task::spawn_blocking(start_cluster).await.unwrap();
+    let (bob, mut to_bob, _) = connect_device(cluster.clients(1), "bob").await;
     write_to(&bob, "alice").await;
     let user = bob.find_users(&["alice".to_owned()], &[]).await.unwrap().remove(0).id;
     assert_eq!(bob.watch_presence(&[user]).await.unwrap()[0].standing, Standing::Offline);
 
-    let _behind_the_gateway = connect_device(&cluster.gateway_client_address(), "alice").await;
+    let _behind_the_gateway = connect_device(&cluster.env.listen, "alice").await;
     wait_for_presence(&mut to_bob, user, Standing::Online).await;
-    send_signal(cluster.gateway["pid"].as_u64().unwrap() as u32, Signal::KILL);
+    cluster.gateway.take().unwrap().kill();
     wait_for_presence(&mut to_bob, user, Standing::Offline).await;
 
-    let _at_a_node = connect_device(&cluster.nodes[1].clients, "alice").await;
+    let _at_a_node = connect_device(cluster.clients(2), "alice").await;
     wait_for_presence(&mut to_bob, user, Standing::Online).await;
-    tokio::task::block_in_place(|| cluster.nodes[1].stop_with_signal(Signal::KILL));
+    tokio::task::block_in_place(|| stop_with_signal(&mut cluster, 2, Signal::KILL));
     wait_for_presence(&mut to_bob, user, Standing::Offline).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn background_presence_and_watches_survive_a_kill_of_the_gateways_core() {
-    let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
-    let (alice, _to_alice, user) = connect_device(&cluster.gateway_client_address(), "alice").await;
-    let (bob, mut to_bob, _) = connect_device(&cluster.gateway_client_address(), "bob").await;
+    let mut cluster = tokio::task::spawn_blocking(start_cluster).await.unwrap();
+    let (alice, _to_alice, user) = connect_device(&cluster.env.listen, "alice").await;
+    let (bob, mut to_bob, _) = connect_device(&cluster.env.listen, "bob").await;
     write_to(&bob, "alice").await;
     bob.watch_presence(&[user]).await.unwrap();
     alice.set_presence(true).await.unwrap();
     wait_for_presence(&mut to_bob, user, Standing::Background).await;
 
-    let followed = tokio::task::block_in_place(|| cluster.followed_node_index());
-    tokio::task::block_in_place(|| cluster.nodes[followed].stop_with_signal(Signal::KILL));
+    let followed = tokio::task::block_in_place(|| wait_for_followed_node(&cluster));
+    tokio::task::block_in_place(|| stop_with_signal(&mut cluster, followed, Signal::KILL));
     wait_for_presence(&mut to_bob, user, Standing::Background).await;
     alice.set_presence(false).await.unwrap();
     wait_for_presence(&mut to_bob, user, Standing::Online).await;

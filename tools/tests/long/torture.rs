@@ -6,10 +6,11 @@ use std::process::Output;
 use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
+use crate::support::binary::skein_binary;
 use crate::support::test_node::unconfigured;
 
 fn run_torture(args: &[&str]) -> Output {
-    unconfigured(env!("CARGO_BIN_EXE_skein")).arg("torture").args(args).output().unwrap()
+    unconfigured(skein_binary()).arg("torture").args(args).output().unwrap()
 }
 
 /// An idle run proves nothing, so a slow machine makes further runs. Each must pass, and returns its report.

@@ -7,6 +7,7 @@
 
 use serde_json::Value;
 
+use crate::support::binary::skein_binary;
 use crate::support::test_node::unconfigured;
 
 /// How many seeds to try before a bug counts as not found.
@@ -14,7 +15,7 @@ const SEEDS_TO_TRY_MAX: u64 = 10;
 
 /// Returns a run's exit code and its findings by guarantee.
 fn run_torture(nodes: u16, plant: &str, faults: &str, seed: u64) -> (Option<i32>, Value) {
-    let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
+    let mut command = unconfigured(skein_binary());
     command.args(["torture", "--shards=4", "--duration=12s", "--rate=800", "-o", "json", "--faults", faults]);
     command.args(["--nodes", &nodes.to_string(), "--plant", plant, "--seed", &seed.to_string()]);
     let run = command.output().unwrap();

@@ -12,6 +12,7 @@ use std::process::{Child, Stdio};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use skein_test_support::{has_programs, wait_for_blocking};
 
+use crate::support::binary::skein_binary;
 use crate::support::ports::reserve_base_port;
 use crate::support::test_node::unconfigured;
 
@@ -151,7 +152,7 @@ impl Shell {
     fn start(script: &str, home: &Path, port: u16) -> Shell {
         let work = home.join("work");
         std::fs::create_dir(&work).unwrap();
-        let binaries = Path::new(env!("CARGO_BIN_EXE_skein")).parent().unwrap();
+        let binaries = Path::new(skein_binary()).parent().unwrap();
         let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap());
         let [clients, http] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
         let mut bash = unconfigured("bash");

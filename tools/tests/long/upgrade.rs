@@ -8,8 +8,8 @@ use std::path::Path;
 use sequencer::Level;
 use serde_json::{Value, json};
 
+use crate::support::cluster::TestCluster;
 use crate::support::test_node::{TestNode, fixture};
-use crate::support::three_nodes::ThreeNodes;
 
 const NEWEST: u16 = Level::NEWEST.0;
 
@@ -122,17 +122,17 @@ fn a_new_node_and_an_offline_import_start_at_the_newest_level() {
     }
 }
 
-fn cluster_at_level_1() -> ThreeNodes {
-    let mut cluster = ThreeNodes::create_at_level(2, Level::FIRST);
-    (1..=3).for_each(|node| cluster.spawn(node));
+fn cluster_at_level_1() -> TestCluster {
+    let mut cluster = TestCluster::builder().shards(2).level(Level::FIRST).create();
+    (1..=3).for_each(|node| cluster.spawn(node, &[]));
     for node in 1..=3 {
         cluster.server(node).wait_for_line("run `skein cluster upgrade` to enable level 2");
-        cluster.server(node).wait_for_line("is ready");
+        cluster.wait_until_ready(node);
     }
     cluster
 }
 
-fn directory_levels(cluster: &ThreeNodes) -> [u16; 3] {
+fn directory_levels(cluster: &TestCluster) -> [u16; 3] {
     [1, 2, 3].map(|node| directory_level(&cluster.data(node)))
 }
 
@@ -140,7 +140,7 @@ fn directory_levels(cluster: &ThreeNodes) -> [u16; 3] {
 fn a_cluster_is_upgraded_through_any_node_and_goes_on_serving() {
     let cluster = cluster_at_level_1();
     let data = cluster.data(2);
-    let table = cluster.run(2, &["cluster", "status", "--data-dir", data.to_str().unwrap()]).done().stdout_text();
+    let table = cluster.run_on(2, &["cluster", "status", "--data-dir", data.to_str().unwrap()]).done().stdout_text();
     assert_eq!(table.matches(&format!("1 (supports {NEWEST})")).count(), 3, "{table}");
     cluster.admin(2, &["cluster", "upgrade", "--dry-run"]);
     assert_eq!(directory_levels(&cluster), [1; 3]);
@@ -150,7 +150,7 @@ fn a_cluster_is_upgraded_through_any_node_and_goes_on_serving() {
     assert_eq!(cluster.admin(2, &["cluster", "status"])[0]["level"], NEWEST);
     cluster.sign_in("alice");
     for node in 1..=3 {
-        cluster.run(node, &["send", "--to", "bob", "after the upgrade", "--profile", "alice"]).done();
+        cluster.run_on(node, &["send", "--to", "bob", "after the upgrade", "--profile", "alice"]).done();
     }
 }
 
@@ -160,16 +160,16 @@ fn a_dead_node_blocks_the_upgrade_unless_excluded_and_is_upgraded_when_it_return
     cluster.kill(3);
     let data = cluster.data(1);
     let upgrade = ["cluster", "upgrade", "--data-dir", data.to_str().unwrap()];
-    let refused = cluster.run(1, &upgrade).ended_with(3);
+    let refused = cluster.run_on(1, &upgrade).ended_with(3);
     assert!(refused.stderr_text().contains("--without 3"), "{refused}");
-    let unknown = cluster.run(1, &[&upgrade[..], &["--without", "4"]].concat()).ended_with(3);
+    let unknown = cluster.run_on(1, &[&upgrade[..], &["--without", "4"]].concat()).ended_with(3);
     assert!(unknown.stderr_text().contains("no node 4"), "{unknown}");
     assert_eq!(directory_levels(&cluster), [1; 3]);
 
     cluster.admin(1, &["cluster", "upgrade", "--without", "3"]);
     assert_eq!(directory_levels(&cluster), [NEWEST, NEWEST, 1]);
-    cluster.spawn(3);
-    cluster.server(3).wait_for_line("is ready");
+    cluster.spawn(3, &[]);
+    cluster.wait_until_ready(3);
     assert_eq!(directory_levels(&cluster), [NEWEST; 3]);
     assert_eq!(cluster.admin(3, &["cluster", "status"])[0]["nodes"][2]["level"], NEWEST);
 }
@@ -179,8 +179,7 @@ fn a_cluster_finishes_an_upgrade_that_was_killed_after_one_node_was_upgraded() {
     let mut cluster = cluster_at_level_1();
     (1..=3).for_each(|node| cluster.kill(node));
     raise_format_level_in_node_toml_only(&cluster.data(2));
-    (1..=3).for_each(|node| cluster.spawn(node));
-    (1..=3).for_each(|node| drop(cluster.server(node).wait_for_line("is ready")));
+    cluster.start_nodes(1..=3);
     cluster.admin(1, &["cluster", "upgrade"]);
     assert_eq!(directory_levels(&cluster), [NEWEST; 3]);
     assert_eq!(cluster.admin(1, &["cluster", "status"])[0]["level"], NEWEST);

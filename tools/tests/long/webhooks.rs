@@ -16,8 +16,8 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::Value;
 use skein_test_support::{TIMEOUT, reserve_port, wait_for_blocking};
 
+use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, TestNode};
-use crate::support::three_nodes::Server;
 
 const SECRET: &[u8] = b"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n";
 
@@ -275,22 +275,15 @@ fn a_webhook_that_is_behind_gets_only_what_it_missed_after_a_change_of_the_shard
 }
 
 /// Starts a node whose log the test reads.
-fn start_node_with_captured_log(env: &mut TestNode, receiver: &Receiver) -> Server {
-    let mut command = env.skein(&["server", "--dev", "--http", "127.0.0.1:0", "--listen", &env.listen]);
-    command.arg("--data-dir").arg(env.data()).args(["--set", "journal.file_bytes=4MiB"]);
-    command.arg("--set").arg(format!("webhook.ca_file={}", receiver.ca_file.display()));
-    let server = Server::spawn(command);
-    env.listen = server.wait_for_line("  clients ").split_whitespace().nth(1).unwrap().to_owned();
-    server.wait_for_line(" send --to ");
-    server
+fn start_node_with_captured_log(env: &TestNode, receiver: &Receiver) -> Server {
+    Server::start(env.server_command(&[&format!("--set=webhook.ca_file={}", receiver.ca_file.display())]))
 }
 
 #[test]
 fn a_failing_receiver_is_logged_once_with_its_position_and_410_disables_the_webhook() {
-    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap());
-    env.listen = reserve_port().to_string();
+    let env = TestNode::unstarted(tempfile::tempdir().unwrap());
     let receiver = Receiver::start(env.dir.path());
-    let server = start_node_with_captured_log(&mut env, &receiver);
+    let server = start_node_with_captured_log(&env, &receiver);
     ["alice", "bob"].iter().for_each(|name| env.sign_in(name));
     let url = receiver.url();
     let set = ["set", "archive", &url, "--events", "messages", "--secret-stdin"];
@@ -314,7 +307,7 @@ fn a_failing_receiver_is_logged_once_with_its_position_and_410_disables_the_webh
     // The webhook stays disabled across a restart, and no event is lost meanwhile.
     drop(server);
     receiver.told.try_iter().for_each(drop);
-    let _server = start_node_with_captured_log(&mut env, &receiver);
+    let _server = start_node_with_captured_log(&env, &receiver);
     env.send("two");
     assert!(is_disabled(&env));
     assert!(receiver.told.try_recv().is_err());
@@ -407,15 +400,13 @@ fn the_pre_send_hook_sees_messages_first_and_can_refuse_them_with_a_reason() {
 
 #[test]
 fn sighup_makes_the_pre_send_hook_sign_with_its_new_secret() {
-    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap());
+    let env = TestNode::unstarted(tempfile::tempdir().unwrap());
     let receiver = Receiver::start(env.dir.path());
-    let mut command = env.skein(&["server", "--dev", "--http", "127.0.0.1:0", "--listen", &env.listen]);
-    command.arg("--data-dir").arg(env.data()).args(["--set", "journal.file_bytes=4MiB"]);
+    let mut command = env.server_command(&[]);
     command.args(receiver_config_args("before_send", (env.dir.path(), &receiver), &[("deadline", "10s")]));
     // The receiver reports only requests that are signed with `SECRET`.
     std::fs::write(env.path("secret"), format!("whsec_{}", "A".repeat(44))).unwrap();
-    let server = Server::spawn(command);
-    env.listen = server.wait_for_line("  clients ").split_whitespace().nth(1).unwrap().to_owned();
+    let server = Server::start(command);
     std::fs::write(env.path("secret"), SECRET).unwrap();
     server.hang_up();
     server.wait_for_line("reloaded the certificates");

@@ -6,8 +6,9 @@ use std::time::{Duration, SystemTime};
 use serde_json::Value;
 use skein_test_support::{has_programs, wait_for_blocking};
 
+use crate::support::cluster::TestCluster;
+use crate::support::http::get_text;
 use crate::support::test_node::TestNode;
-use crate::support::three_nodes::{ThreeNodes, get_text};
 
 /// Far more than a test takes, and far less than the clocks are off.
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -72,12 +73,11 @@ fn a_majority_recovers_after_the_whole_cluster_ran_ahead() {
     if !has_programs(&["faketime"]) {
         return;
     }
-    let mut cluster = ThreeNodes::create(3);
+    let mut cluster = TestCluster::builder().shards(3).create();
     for (offset, running) in [("+0", 3), ("+40d", 3), ("+0", 2)] {
-        (1..=3).for_each(|node| cluster.kill(node));
+        cluster.running.clear();
         set_clock(&mut cluster.env, offset);
-        (1..=running).for_each(|node| cluster.spawn(node));
-        (1..=running).for_each(|node| drop(cluster.server(node).wait_for_line("is ready")));
+        cluster.start_nodes(1..=running);
         cluster.sign_in("alice");
         let sent = send(&cluster.env, &["hello", "--server", cluster.clients(1)]);
         assert_eq!(sent_at(&sent) > SystemTime::now() + DAY, offset == "+40d", "{sent}");

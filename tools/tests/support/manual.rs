@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_pro
 use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
+use crate::support::binary::skein_binary;
 use crate::support::test_node::unconfigured;
 
 /// An operator's working directory and shell. Dropping it kills everything that its commands started.
@@ -69,7 +70,7 @@ impl Operator {
     pub fn try_run(&mut self, commands: &str) -> (bool, String) {
         let log = self.path(&format!(".step-{}.out", self.shells.len()));
         let output = File::create(&log).unwrap();
-        let binaries = Path::new(env!("CARGO_BIN_EXE_skein")).parent().unwrap();
+        let binaries = Path::new(skein_binary()).parent().unwrap();
         let mut bash = unconfigured("bash");
         bash.args(["-euo", "pipefail", "-c", &self.localize(commands)]).current_dir(self.home.path()).process_group(0);
         bash.env("PATH", format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap()));

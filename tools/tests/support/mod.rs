@@ -4,7 +4,9 @@
 
 #![allow(clippy::new_without_default)]
 
+pub mod binary;
 pub mod chat_checks;
+pub mod cluster;
 pub mod http;
 pub mod long_export;
 pub mod manual;
@@ -13,6 +15,6 @@ pub mod placement;
 pub mod ports;
 pub mod process;
 pub mod search;
+pub mod server;
 pub mod small_disk;
 pub mod test_node;
-pub mod three_nodes;

@@ -4,23 +4,18 @@
 //! than that. The other nodes keep running while the test stops and starts its own.
 
 use std::path::Path;
-use std::sync::Mutex;
 
 use gateway::cluster_file::ClusterFile;
-use gateway::config::{admin_key_path, token_key_path};
 use sequencer::cluster::FoundingPlacement;
 
-use crate::support::test_node::{SHARDS, unconfigured};
-use crate::support::three_nodes::{Server, free_addresses};
+use crate::support::cluster::TestCluster;
+use crate::support::test_node::{SHARDS, TestNode};
 
 /// The nodes that run beside a test's own node.
 pub struct OtherNodes {
     /// The server arguments that make the test's node a member of the cluster.
     pub arguments_of_first: Vec<String>,
-    /// The mutex lets the threads of a test share its node.
-    _servers: Mutex<Vec<Server>>,
-    // Declared last, so that the directory is removed only after the nodes have been killed.
-    _dir: tempfile::TempDir,
+    _cluster: Box<TestCluster>,
 }
 
 impl OtherNodes {
@@ -29,25 +24,20 @@ impl OtherNodes {
     pub fn start_if_requested(first: &Path, server_args: &[String]) -> Option<OtherNodes> {
         let replicas = std::env::var("SKEIN_TEST_PLACEMENT").ok().filter(|_| !first.exists())?;
         let replicas: u8 = replicas.parse().expect("SKEIN_TEST_PLACEMENT must be a number of replicas");
-        let cluster = ClusterFile::plan(SHARDS, &free_addresses::<4>()[..=replicas.into()]);
-        let zones = cluster.nodes.iter().map(|node| (node.node, format!("zone-{}", node.node))).collect();
-        let (placement, dir) = (FoundingPlacement::new(replicas, zones).unwrap(), tempfile::tempdir().unwrap());
-        gateway::node::create_dev_keys(first).unwrap();
-        cluster.found_placed(first, cluster.nodes[0].node, &placement, true, "now").unwrap();
-        let membership = |node: &sequencer::ClusterNode| {
-            vec![format!("--set=cluster.listen={}", node.address), format!("--set=cluster.zone=zone-{}", node.node)]
-        };
-        let start = |node: &sequencer::ClusterNode| {
-            let data = dir.path().join(format!("node-{}", node.node));
-            cluster.found_placed(&data, node.node, &placement, true, "now").unwrap();
-            let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
-            command.args(["server", "--dev", "--listen=127.0.0.1:0", "--http=127.0.0.1:0", "--data-dir"]).arg(data);
-            command.arg("--set=journal.file_bytes=4MiB").args(membership(node));
-            command.arg(format!("--set=auth.token_key_file={}", token_key_path(first).display()));
-            command.arg(format!("--set=auth.admin_key_file={}", admin_key_path(first).display())).args(server_args);
-            Server::spawn(command)
-        };
-        let servers = Mutex::new(cluster.nodes[1..].iter().map(start).collect());
-        Some(OtherNodes { arguments_of_first: membership(&cluster.nodes[0]), _servers: servers, _dir: dir })
+        let env = TestNode::unstarted(tempfile::tempdir().unwrap());
+        let mut cluster = TestCluster::builder().server_args(server_args.to_vec()).without_founders(env);
+        let peers: Vec<String> = (1..=u64::from(replicas) + 1).map(|node| cluster.machine(node).peers).collect();
+        let plan = ClusterFile::plan(SHARDS, &peers);
+        // With only as many zones as replicas, a node that is alone in its zone would have every shard.
+        let zones = plan.nodes.iter().map(|node| (node.node, format!("zone-{}", node.node))).collect();
+        let placement = FoundingPlacement::new(replicas, zones).unwrap();
+        cluster.copy_keys_to(first);
+        plan.found_placed(first, plan.nodes[0].node, &placement, true, "now").unwrap();
+        for node in plan.nodes[1..].iter().map(|node| node.node) {
+            plan.found_placed(&cluster.data(node.0), node, &placement, true, "now").unwrap();
+            cluster.spawn(node.0, &[&format!("--set=cluster.zone=zone-{node}")]);
+        }
+        let arguments_of_first = vec![format!("--set=cluster.listen={}", peers[0]), "--set=cluster.zone=zone-1".into()];
+        Some(OtherNodes { arguments_of_first, _cluster: Box::new(cluster) })
     }
 }

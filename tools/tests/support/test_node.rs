@@ -1,27 +1,27 @@
 //! A test node with its own home directory, and helpers to run commands against it.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::SystemTime;
 
 use gateway::client::Options;
 use rustix::process::Signal;
 use serde_json::Value;
-use skein_test_support::TIMEOUT;
+use skein_lab::harness::child::command_without_settings;
+use skein_test_support::{ReservedPort, TIMEOUT, raise_open_file_limit};
 
+use crate::support::binary::skein_binary;
 use crate::support::placement::OtherNodes;
-use crate::support::ports::free_addresses;
-use crate::support::process::{send_signal, wait_for_exit_code};
+use crate::support::process::send_signal;
+use crate::support::server::Server;
 
 /// The shard count of a new test node. The server's default depends on the machine.
 pub const SHARDS: u16 = 4;
 /// Makes a node hash passwords at normal priority. Other tests would starve a low-priority thread.
 pub const NORMAL_PRIORITY_VARIABLE: &str = "TEST_SKEIN_NORMAL_PRIORITY";
-/// The client address of a node that has never started.
-const ANY_PORT: &str = "127.0.0.1:0";
 
 /// Connection options whose requests do not time out on a busy machine.
 pub fn client_options() -> Options {
@@ -30,20 +30,17 @@ pub fn client_options() -> Options {
 
 /// Returns a command for `program` that does not inherit Skein settings from the test's environment.
 pub fn unconfigured(program: &str) -> Command {
-    let mut command = Command::new(program);
+    let mut command = command_without_settings(Path::new(program));
     command.env(NORMAL_PRIORITY_VARIABLE, "1");
-    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SKEIN_")) {
-        command.env_remove(name);
-    }
     command
 }
 
 /// A test node and a home directory for its commands.
 pub struct TestNode {
     pub dir: tempfile::TempDir,
-    node: Option<Child>,
+    node: Option<Server>,
     pub listen: String,
-    /// The address of `/status` and `/metrics`, once the node has started.
+    /// The address of `/status` and `/metrics`.
     pub http: String,
     data: PathBuf,
     server_args: Vec<String>,
@@ -53,6 +50,9 @@ pub struct TestNode {
     others: Option<OtherNodes>,
     /// Environment variables for servers and commands that start from now on.
     pub variables: Vec<(&'static str, String)>,
+    /// The binary of servers and commands that start from now on.
+    pub binary: &'static str,
+    _ports: [ReservedPort; 2],
 }
 
 impl TestNode {
@@ -63,7 +63,9 @@ impl TestNode {
     /// Creates a `TestNode` in `dir` without starting its server process.
     pub fn unstarted(dir: tempfile::TempDir) -> TestNode {
         let data = dir.path().join("data");
-        let (listen, http) = (ANY_PORT.into(), String::new());
+        raise_open_file_limit();
+        let ports = [ReservedPort::any(), ReservedPort::any()];
+        let [listen, http] = ports.each_ref().map(|port| port.address().to_string());
         TestNode {
             dir,
             node: None,
@@ -74,6 +76,8 @@ impl TestNode {
             config: None,
             others: None,
             variables: Vec::new(),
+            binary: skein_binary(),
+            _ports: ports,
         }
     }
 
@@ -116,57 +120,45 @@ impl TestNode {
         env
     }
 
-    /// Starts the node. A restart reuses its client address.
+    /// Starts the node, and waits until it is ready. A restart reuses its addresses.
     pub fn start(&mut self) {
-        if self.listen == ANY_PORT {
-            [self.listen] = free_addresses();
-        }
-        let data = self.data();
+        self.node = Some(Server::start(self.server_command(&[])));
+    }
+
+    /// The command that runs the node, for a test that controls the process itself.
+    pub fn server_command(&self, more: &[&str]) -> Command {
         let mode = self.config.as_ref().map_or(vec!["--dev"], |file| vec!["--config", file.to_str().unwrap()]);
-        let args = [&["server", "--http", "127.0.0.1:0", "--set", "journal.file_bytes=4MiB"], &mode[..]].concat();
-        let mut command = self.skein(&args);
-        if self.config.is_none() && !data.join("node.toml").exists() {
+        let mut command = self.server_at(&self.listen, &self.http, &mode);
+        if self.config.is_none() && !self.data.join("node.toml").exists() {
             command.arg(format!("--set=shards={SHARDS}"));
         }
-        command.arg("--data-dir").arg(&data).args(["--listen", &self.listen]).args(&self.server_args);
-        command.args(self.others.iter().flat_map(|others| &others.arguments_of_first)).env_remove("SKEIN_SERVER");
-        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        loop {
-            let line = lines.next().expect("the node ended while starting").unwrap();
-            if let Some(clients) = line.trim().strip_prefix("clients ") {
-                self.listen = clients.split_whitespace().next().unwrap().to_owned();
-            }
-            if let Some((_, http)) = line.split_once(" http://").filter(|_| line.contains("/healthz")) {
-                self.http = http.split_whitespace().next().unwrap().to_owned();
-            }
-            if line.contains(" send --to ") || line.contains(" next        skein health ") {
-                break;
-            }
-        }
-        std::thread::spawn(move || lines.for_each(|line| eprintln!("node: {}", line.unwrap_or_default())));
-        self.node = Some(child);
+        command.arg("--data-dir").arg(&self.data).args(&self.server_args).args(more);
+        command.args(self.others.iter().flat_map(|others| &others.arguments_of_first));
+        command
+    }
+
+    /// The command that runs any node or gateway on these addresses.
+    pub fn server_at(&self, clients: &str, http: &str, args: &[&str]) -> Command {
+        let mut command = self.skein(&["server", "--listen", clients, "--http", http, "--set=journal.file_bytes=4MiB"]);
+        command.args(args).env_remove("SKEIN_SERVER");
+        command
     }
 
     /// Kills the node with SIGKILL.
     pub fn kill(&mut self) {
-        if let Some(mut node) = self.node.take() {
-            node.kill().unwrap();
-            node.wait().unwrap();
-        }
+        self.node = None;
     }
 
     /// Sends SIGTERM and waits for the node to exit.
     pub fn stop(&mut self) {
-        if let Some(mut node) = self.node.take() {
-            send_signal(node.id(), Signal::TERM);
-            assert_eq!(wait_for_exit_code(&mut node), Some(0));
+        if let Some(node) = self.node.take() {
+            node.stop();
         }
     }
 
     /// The node's process id.
     pub fn pid(&self) -> Option<u32> {
-        self.node.as_ref().map(Child::id)
+        self.node.as_ref().map(Server::pid)
     }
 
     pub fn data(&self) -> PathBuf {
@@ -174,7 +166,7 @@ impl TestNode {
     }
 
     pub fn skein(&self, args: &[&str]) -> Command {
-        let mut command = unconfigured(env!("CARGO_BIN_EXE_skein"));
+        let mut command = unconfigured(self.binary);
         command.args(args).stdin(Stdio::null()).envs(self.variables.clone());
         command.env("XDG_CONFIG_HOME", self.dir.path().join("config")).env("SKEIN_SERVER", &self.listen);
         command

@@ -70,13 +70,8 @@ impl ChildNode {
     ) -> anyhow::Result<ChildNode> {
         logstore::io::private::create_dir_all(data_dir)
             .with_context(|| format!("cannot create {}", data_dir.display()))?;
-        let mut command = Command::new(binary.map_or_else(std::env::current_exe, |path| Ok(path.to_owned()))?);
-        // Remove the inherited `SKEIN_*` variables. They are meant for another node or for client commands, and must
-        // not configure this node.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| is_skein_variable(name)) {
-            command.env_remove(name);
-        }
-        let child = command
+        let binary = binary.map_or_else(std::env::current_exe, |path| Ok(path.to_owned()))?;
+        let child = command_without_settings(&binary)
             .args(["server", "--dev", "--data-dir"])
             .arg(data_dir)
             .args(["--listen", &listen.to_string(), "--http", &http.to_string()])
@@ -163,6 +158,15 @@ impl Drop for ChildNode {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Returns a command that inherits no `SKEIN_*` variable. Those are meant for another node or for client commands.
+pub fn command_without_settings(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_skein_variable(name)) {
+        command.env_remove(name);
+    }
+    command
 }
 
 fn is_skein_variable(name: &std::ffi::OsStr) -> bool {

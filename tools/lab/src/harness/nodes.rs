@@ -165,7 +165,7 @@ pub fn prepare_alone(dir: &Path, shards: u16) -> anyhow::Result<ClusterChild> {
 }
 
 /// Returns the arguments that point a node at the shared keys.
-fn shared_key_arguments(dir: &Path) -> Vec<String> {
+pub fn shared_key_arguments(dir: &Path) -> Vec<String> {
     arguments([
         ("auth.token_key_file", token_key_path(dir).display().to_string()),
         ("auth.admin_key_file", admin_key_path(dir).display().to_string()),

@@ -8,6 +8,7 @@ use std::sync::mpsc::{self, Receiver, TryRecvError};
 use rustix::process::Signal;
 use skein_test_support::wait_for_blocking;
 
+use crate::support::binary::skein_binary;
 use crate::support::process::send_signal;
 use crate::support::test_node::{TestNode, unconfigured};
 
@@ -35,7 +36,7 @@ impl TestTerminal {
         );
         let mut command = unconfigured("script");
         command.args(["--quiet", "--command", &shell_script, "/dev/null"]);
-        command.env("BINARY", env!("CARGO_BIN_EXE_skein")).env("PID_FILE", pid_file.path());
+        command.env("BINARY", skein_binary()).env("PID_FILE", pid_file.path());
         command.env("XDG_CONFIG_HOME", node.path("config")).env("SKEIN_SERVER", &node.listen);
         command.env("SHELL", "/bin/sh").env("TERM", "xterm-256color");
         let mut script = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

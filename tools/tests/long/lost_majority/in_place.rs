@@ -6,10 +6,10 @@ use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
 use super::assert_fails;
+use crate::support::http::get_json;
 use crate::support::manual::{Operator, commands_of};
 use crate::support::search::{found_in_files, secret};
 use crate::support::test_node::snapshot;
-use crate::support::three_nodes::get_json;
 
 const PAGE: &str = include_str!("../../../../docs/operations/lost-majority.md");
 const USERS: [&str; 10] = ["bob", "cat", "dan", "eve", "fay", "gus", "hal", "ivy", "jon", "kim"];

@@ -1,6 +1,6 @@
 //! Membership changes of real processes, while clients send through a standalone gateway.
 
-pub mod cluster;
+mod cluster;
 mod files;
 pub mod load;
 mod placement;
@@ -11,16 +11,18 @@ use gateway::cluster_file::ClusterFile;
 use logstore::id::NodeId;
 use skein_test_support::wait_for_blocking;
 
-use self::cluster::Cluster;
 use self::load::{Load, stored_texts};
 use crate::recovery_mode::corrupt_journal;
 use crate::released_data::{assert_exports, unpack};
+use crate::support::cluster::TestCluster;
+use crate::support::http::get_json;
+use crate::support::ports::free_addresses;
+use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, TestNode};
-use crate::support::three_nodes::{Server, free_addresses, get_json};
 
 #[test]
 fn clients_of_a_gateway_notice_nothing_while_all_original_nodes_are_replaced() {
-    let mut cluster = Cluster::start();
+    let mut cluster = TestCluster::builder().gateway().start();
     cluster.wait_for_members(&[1, 2, 3]);
     cluster.env.sign_in("alice");
     let [inherited, lost] = [2, 3].map(|node| upload(&mut cluster, node));
@@ -47,7 +49,7 @@ fn clients_of_a_gateway_notice_nothing_while_all_original_nodes_are_replaced() {
     cluster.wait_until_ready(4);
 }
 
-fn drain_and_return_the_followed_node(cluster: &mut Cluster) {
+fn drain_and_return_the_followed_node(cluster: &mut TestCluster) {
     let node = cluster.followed_node().unwrap();
     let machine = cluster.machine(node);
     cluster.run(&format!("drain {node} --dry-run"));
@@ -58,8 +60,8 @@ fn drain_and_return_the_followed_node(cluster: &mut Cluster) {
     let turned_away = cluster.env.run(&["health", "--server", &machine.clients]).ended_with(3);
     assert!(turned_away.stderr_text().contains("this node is drained"), "{turned_away}");
     // A gateway whose only seed is drained learns the other cores from it.
-    let args = ["server", "--roles=gateway", "--core", &machine.gateways, "--listen=127.0.0.1:0", "--http=127.0.0.1:0"];
-    Server::spawn(cluster.env.skein(&args)).wait_for_line("is ready");
+    let [clients, http] = free_addresses();
+    Server::start(cluster.env.server_at(&clients, &http, &["--roles=gateway", "--core", &machine.gateways]));
     let other = node % 3 + 1;
     cluster.assert_refused(&format!("replace {other} --with {node} --give-up-media"), "because it is drained");
     cluster.assert_refused(&format!("transfer --shard 0 --to {node}"), "is drained");
@@ -74,7 +76,7 @@ fn drain_and_return_the_followed_node(cluster: &mut Cluster) {
     cluster.assert_refused("drain 9", "no node 9");
 }
 
-fn replace_node_1_although_its_replacement_is_killed(cluster: &mut Cluster) {
+fn replace_node_1_although_its_replacement_is_killed(cluster: &mut TestCluster) {
     cluster.assert_refused("replace 1 --media-heir 9", "no node 9");
     cluster.run("drain 1 --wait");
     cluster.run("replace 1");
@@ -91,7 +93,7 @@ fn replace_node_1_although_its_replacement_is_killed(cluster: &mut Cluster) {
     cluster.assert_start_refused(1, &[], "node 1 was removed from its cluster");
 }
 
-fn replace_node_2_with_a_media_heir(cluster: &mut Cluster) {
+fn replace_node_2_with_a_media_heir(cluster: &mut TestCluster) {
     cluster.join(5, 4);
     cluster.wait_for_members(&[2, 3, 4, 5]);
     assert_eq!(cluster.run("replace 2 --with 5 --media-heir 4 --wait")["state"], "removed");
@@ -99,38 +101,38 @@ fn replace_node_2_with_a_media_heir(cluster: &mut Cluster) {
 }
 
 /// The command waits on the very node that it removes.
-fn remove_node_3_through_itself(cluster: &mut Cluster) {
+fn remove_node_3_through_itself(cluster: &mut TestCluster) {
     let own = cluster.machine(3).clients;
     assert_eq!(cluster.run(&format!("remove 3 --give-up-media --wait --server {own}"))["state"], "removed");
     assert_has_left(cluster, 3);
     cluster.assert_refused("remove 3 --media-heir 4", "node 3 has been removed");
 }
 
-fn assert_has_left(cluster: &mut Cluster, node: u64) {
+fn assert_has_left(cluster: &mut TestCluster, node: u64) {
     assert_eq!(cluster.running.remove(&node).unwrap().wait_for_exit(), Some(0));
     assert_replicas_are_deleted(cluster, node);
 }
 
-fn assert_replicas_are_deleted(cluster: &Cluster, node: u64) {
+fn assert_replicas_are_deleted(cluster: &TestCluster, node: u64) {
     assert!(cluster.data(node).join("removed.toml").exists());
     assert!(!cluster.data(node).join("journal").exists() && !cluster.data(node).join("segments").exists());
 }
 
 /// Uploads a file through a node, which therefore stores it. Returns the file's id.
-fn upload(cluster: &mut Cluster, node: u64) -> String {
+fn upload(cluster: &mut TestCluster, node: u64) -> String {
     let (file, server) = (cluster.env.path("upload.txt"), cluster.machine(node).clients);
     std::fs::write(&file, format!("uploaded to node {node}")).unwrap();
     let put = ["media", "put", file.to_str().unwrap(), "--to", "bob", "-o", "json", "--server", &server];
     cluster.env.run(&put).done().json()[0]["media"].as_str().unwrap().to_owned()
 }
 
-fn download(cluster: &Cluster, node: u64, media: &str) -> CommandOutput {
+fn download(cluster: &TestCluster, node: u64, media: &str) -> CommandOutput {
     cluster.env.run(&["media", "get", media, "--out", "-", "--server", &cluster.machines[&node].clients])
 }
 
 #[test]
 fn nodes_return_after_losing_their_journal_or_address_and_strangers_are_refused() {
-    let mut cluster = Cluster::start();
+    let mut cluster = TestCluster::builder().gateway().start();
     cluster.wait_for_members(&[1, 2, 3]);
     cluster.env.sign_in("alice");
     let load = Load::start(&cluster.env);
@@ -157,7 +159,7 @@ fn nodes_return_after_losing_their_journal_or_address_and_strangers_are_refused(
     remove_node_3_while_it_is_down(&mut cluster);
 }
 
-fn move_node_2_to_a_host_name(cluster: &mut Cluster) {
+fn move_node_2_to_a_host_name(cluster: &mut TestCluster) {
     cluster.run("drain 2 --wait");
     cluster.kill(2);
     let [listen] = free_addresses();
@@ -169,7 +171,7 @@ fn move_node_2_to_a_host_name(cluster: &mut Cluster) {
     wait_for_blocking("the new address to be recorded", || cluster.run("status")["nodes"][1]["address"] == *address);
 }
 
-fn refuse_a_node_with_other_keys(cluster: &mut Cluster) {
+fn refuse_a_node_with_other_keys(cluster: &mut TestCluster) {
     let (other, through) = (cluster.env.path("other"), cluster.machine(1).peers);
     gateway::node::create_dev_keys(&other).unwrap();
     let key = format!("auth.token_key_file={}", other.join("keys/token.pem").display());
@@ -177,7 +179,7 @@ fn refuse_a_node_with_other_keys(cluster: &mut Cluster) {
     assert_eq!(cluster.states(), "1 active, 2 active, 3 active");
 }
 
-fn postpone_a_new_disk_until_the_node_is_replaced(cluster: &mut Cluster) {
+fn postpone_a_new_disk_until_the_node_is_replaced(cluster: &mut TestCluster) {
     cluster.kill(1);
     std::fs::remove_dir_all(cluster.data(1)).unwrap();
     cluster.join(1, 2);
@@ -186,7 +188,7 @@ fn postpone_a_new_disk_until_the_node_is_replaced(cluster: &mut Cluster) {
     cluster.wait_for_members(&[1, 2, 3]);
 }
 
-fn remove_node_3_while_it_is_down(cluster: &mut Cluster) {
+fn remove_node_3_while_it_is_down(cluster: &mut TestCluster) {
     cluster.kill(3);
     wait_for_blocking("node 3 to count as down", || {
         let answer = cluster.command("remove 2 --dry-run");
@@ -202,7 +204,7 @@ fn remove_node_3_while_it_is_down(cluster: &mut Cluster) {
 
 #[test]
 fn a_sole_founder_that_has_lost_its_journal_does_not_found_its_cluster_again() {
-    let mut cluster = Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
+    let mut cluster = TestCluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
     let (plan, data) = (ClusterFile::plan(2, &[cluster.machine(1).peers]), cluster.data(1));
     plan.found(&data, NodeId(1), true, "now").unwrap();
     cluster.spawn(1, &[]);
@@ -225,7 +227,7 @@ fn a_cluster_of_the_first_release_is_upgraded_and_then_grown() {
     let fixture = unpack("v1-full", "cluster");
     let mut env = TestNode::unstarted(tempfile::tempdir().unwrap());
     env.data_at(&fixture.path().join("data"));
-    let mut cluster = Cluster::in_env(env);
+    let mut cluster = TestCluster::in_env(env);
     let recorded = ClusterFile::read(&cluster.data(1)).unwrap().unwrap().nodes;
     for node in 1..=3 {
         let file = cluster.data(node).join("cluster.toml");
@@ -235,7 +237,8 @@ fn a_cluster_of_the_first_release_is_upgraded_and_then_grown() {
         }
         std::fs::write(file, text).unwrap();
     }
-    cluster.start_founders();
+    cluster.start_nodes(1..=3);
+    cluster.start_gateway();
     cluster.assert_refused("drain 1", "skein cluster upgrade");
     assert!(!cluster.data(1).join("peers.toml").exists());
 

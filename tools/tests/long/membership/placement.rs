@@ -3,8 +3,8 @@
 use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
-use super::cluster::Cluster;
 use super::load::{Load, stored_texts};
+use crate::support::cluster::TestCluster;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
 
 /// The zone of each node, by node id minus one.
@@ -15,11 +15,11 @@ fn column(rows: &[Value], name: &str) -> Vec<u64> {
     rows.iter().map(|row| row[name].as_u64().unwrap()).collect()
 }
 
-fn replicas(cluster: &Cluster) -> Vec<u64> {
+fn replicas(cluster: &TestCluster) -> Vec<u64> {
     column(&cluster.command("placement").done().json(), "replicas")
 }
 
-fn init(cluster: &mut Cluster, more: &[&str]) -> CommandOutput {
+fn init(cluster: &mut TestCluster, more: &[&str]) -> CommandOutput {
     let (peers, keys) = (cluster.machine(1).peers, cluster.env.data().join("keys"));
     let mut command = cluster.env.skein(&["cluster", "init", "--dev", "--set", "cluster.zone=a"]);
     for setting in [
@@ -34,14 +34,14 @@ fn init(cluster: &mut Cluster, more: &[&str]) -> CommandOutput {
 }
 
 /// Starts a node in its zone. Any but the first asks node 1 to admit it, unless it is a member already.
-fn spawn(cluster: &mut Cluster, node: u64) {
+fn spawn(cluster: &mut TestCluster, node: u64) {
     let (zone, first) = (format!("cluster.zone={}", ZONES[node as usize - 1]), cluster.machine(1).peers);
     let args = ["--set", &zone, "--set", "cluster.rebuild_after=5s", "--join", &first];
     cluster.spawn(node, if node == 1 { &args[..4] } else { &args[..] });
 }
 
-fn found_four_nodes_in_three_zones() -> Cluster {
-    let mut cluster = Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
+fn found_four_nodes_in_three_zones() -> TestCluster {
+    let mut cluster = TestCluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
     for (args, code, why) in [
         (&["--nodes=2", "--replicas=3"][..], 1, "at least 3 nodes, but the cluster would have 2"),
         (&["--nodes=4", "--replicas=2"][..], 1, "3 or 5 replicas"),
@@ -98,7 +98,7 @@ fn a_cluster_is_founded_with_a_replica_count_moves_a_replica_and_rebuilds_a_sile
 
 #[test]
 fn a_running_cluster_gets_a_replica_count() {
-    let mut cluster = Cluster::start();
+    let mut cluster = TestCluster::builder().gateway().start();
     cluster.join(4, 1);
     cluster.wait_for_members(&[1, 2, 3, 4]);
     cluster.env.sign_in("alice");

@@ -2,15 +2,15 @@
 
 use skein_test_support::wait_for_blocking;
 
-use super::cluster::Cluster;
 use super::load::Load;
-use crate::support::three_nodes::get_json;
+use crate::support::cluster::TestCluster;
+use crate::support::http::get_json;
 
 const SHARDS: u16 = 6;
 
 #[test]
 fn no_send_fails_while_three_nodes_become_six_and_then_four() {
-    let mut cluster = Cluster::start_in_zones(SHARDS);
+    let mut cluster = TestCluster::builder().shards(SHARDS).zones().gateway().start();
     cluster.wait_for_members(&[1, 2, 3]);
     let load = Load::start_on_every_shard(&cluster.env, SHARDS);
 
@@ -35,7 +35,7 @@ fn no_send_fails_while_three_nodes_become_six_and_then_four() {
 }
 
 /// Waits until each of these nodes has the given number of replicas.
-fn wait_for_replica_counts(cluster: &Cluster, expected: &[(u64, usize)]) {
+fn wait_for_replica_counts(cluster: &TestCluster, expected: &[(u64, usize)]) {
     let replicas_on = |node| get_json(&cluster.machines[&node].http, "/status")["shards"].as_array().unwrap().len();
     wait_for_blocking(format!("the nodes to have these numbers of replicas: {expected:?}"), || {
         expected.iter().all(|&(node, count)| replicas_on(node) == count)

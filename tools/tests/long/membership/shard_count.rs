@@ -4,25 +4,25 @@ use gateway::cluster_file::ClusterFile;
 use gateway::config::Config;
 use serde_json::Value;
 
-use super::cluster::Cluster;
+use crate::support::cluster::TestCluster;
+use crate::support::http::get_json;
 use crate::support::test_node::{TestNode, fixture};
-use crate::support::three_nodes::get_json;
 
 const TWO_CORES: &str = "--set=process.workers=2";
 const TEN_CORES: &str = "--set=process.workers=10";
 
-pub fn empty_cluster() -> Cluster {
-    Cluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()))
+pub fn empty_cluster() -> TestCluster {
+    TestCluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()))
 }
 
 /// Waits until a node is ready, and returns its number of shards.
-fn shards_of(cluster: &Cluster, node: u64) -> usize {
+fn shards_of(cluster: &TestCluster, node: u64) -> usize {
     cluster.wait_until_ready(node);
     get_json(&cluster.machines[&node].http, "/status")["shards"].as_array().unwrap().len()
 }
 
 /// Writes the configuration with which node 1 founds a cluster, and returns its path.
-fn founder_config(cluster: &mut Cluster) -> String {
+fn founder_config(cluster: &mut TestCluster) -> String {
     let (peers, data, file) = (cluster.machine(1).peers, cluster.data(1), cluster.env.path("skein.toml"));
     let [token, admin] = ["keys/token.pem", "keys/admin.pem"].map(|key| cluster.env.data().join(key));
     let keys = format!("auth.token_key_file = {token:?}\nauth.admin_key_file = {admin:?}\n");
@@ -31,7 +31,7 @@ fn founder_config(cluster: &mut Cluster) -> String {
 }
 
 /// Runs `skein cluster init`, and returns the number of shards that it reports.
-pub fn init(cluster: &mut Cluster, more: &[&str]) -> Value {
+pub fn init(cluster: &mut TestCluster, more: &[&str]) -> Value {
     let config = founder_config(cluster);
     let args = [&["cluster", "init", "--dev", "-o", "json", "--config", &config], more].concat();
     cluster.env.run(&args).done().json()[0]["shards"].take()
@@ -99,7 +99,7 @@ fn data_with_64_shards_converts_grows_and_restores_without_a_setting() {
     assert_eq!(ClusterFile::read(&restored).unwrap().unwrap().shards, 64);
 }
 
-fn assert_memory_is_planned_for_64_shards(cluster: &Cluster, node: u64) {
+fn assert_memory_is_planned_for_64_shards(cluster: &TestCluster, node: u64) {
     let data = format!("--data-dir={}", cluster.data(node).display());
     let checked = cluster.env.run(&["config", "check", "--dev", "--set=process.memory=128MiB", &data]).done();
     assert!(checked.stderr_text().contains("a node with 64 shards needs at least 160MiB"), "{checked}");

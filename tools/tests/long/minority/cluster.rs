@@ -1,30 +1,25 @@
 //! Three nodes and a gateway on free loopback ports. The gateway gets its live updates from node 3, which the test can
 //! disconnect from the other nodes.
 
-use std::net::TcpListener as StdListener;
-use std::process::{Child, Stdio};
+use std::net::{SocketAddr, TcpListener as StdListener};
 
-use gateway::cluster_file::ClusterFile;
-use logstore::id::NodeId;
 use skein_test_support::wait_for;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::support::ports::free_addresses;
-use crate::support::test_node::TestNode;
+use crate::support::cluster::TestCluster;
 
 pub struct Cluster {
     pub nodes: Vec<Process>,
     pub gateway: Process,
-    gateway_arguments: [String; 2],
+    pub servers: TestCluster,
+    seeds: &'static [u64],
     is_cut: watch::Sender<bool>,
-    pub env: TestNode,
 }
 
-/// A server process, which is killed on drop.
+/// The addresses of a node or of the gateway.
 pub struct Process {
-    child: Child,
     pub clients: String,
     pub http: String,
 }
@@ -36,41 +31,25 @@ impl Cluster {
 
     /// With `has_other_cores`, the gateway may use any of the nodes.
     pub async fn start_with(has_other_cores: bool) -> Cluster {
-        let env = TestNode::unstarted(tempfile::tempdir().unwrap());
-        let (peers, cores) = (free_addresses::<3>(), free_addresses::<3>());
-        // All cores are seeds, because a test may cut node 3 off before it has learned the others' addresses.
-        let cores = &cores[..if has_other_cores { 3 } else { 1 }];
-        let (plan, is_cut) = (ClusterFile::plan(4, &peers), watch::Sender::new(false));
-        gateway::node::create_dev_keys(env.dir.path()).unwrap();
+        let (is_cut, watched) = watch::channel(false);
+        let builder = TestCluster::builder().shards(4).proxied_peers(move |from, to, address| {
+            if from == 3 || to == 3 { start_proxy(address, watched.clone()) } else { address }
+        });
+        let mut servers = builder.cores(if has_other_cores { |_| true } else { |node| node == 3 }).start();
         let mut nodes = Vec::new();
-        for (node, listen) in (1..=3).zip(&peers) {
-            let (mut seen, name) = (plan.clone(), format!("node-{node}"));
-            for other in seen.nodes.iter_mut().filter(|other| (node == 3) != (other.node == NodeId(3))) {
-                other.address = start_proxy(other.address.clone(), is_cut.subscribe());
-            }
-            seen.found(&env.path(&name), NodeId(node), true, "now").unwrap();
-            let mut settings = vec![
-                format!("--set=cluster.listen={listen}"),
-                format!("--set=auth.token_key_file={}", env.path("keys/token.pem").display()),
-                format!("--set=auth.admin_key_file={}", env.path("keys/admin.pem").display()),
-                "--set=journal.file_bytes=4MiB".to_owned(),
-            ];
-            settings.extend(cores.get(3 - node as usize).map(|core| format!("--set=core.listen={core}")));
-            nodes.push(Process::spawn(&env, &name, &settings));
+        for machine in servers.machines.values() {
+            nodes.push(Process::when_ready(&machine.clients, &machine.http).await);
         }
-        let roles = ["--roles=gateway".to_owned(), format!("--core={}", cores.join(","))];
-        let gateway = Process::spawn(&env, "gateway", &roles);
-        for process in nodes.iter().chain([&gateway]) {
-            wait_for("a server to be ready", async || process.is_ready().await).await;
-        }
-        Cluster { nodes, gateway, gateway_arguments: roles, is_cut, env }
+        // All cores are seeds, because a test may cut node 3 off before it has learned the others' addresses.
+        let seeds: &[u64] = if has_other_cores { &[3, 2, 1] } else { &[3] };
+        let gateway = start_gateway(&mut servers, seeds).await;
+        Cluster { nodes, gateway, servers, seeds, is_cut }
     }
 
     /// Restarts the gateway until it follows node 3. It chooses its node at random.
     pub async fn make_gateway_follow_node_3(&mut self) {
-        while !self.gateway.request("GET /status", "", "").await.unwrap().contains("(node 3)") {
-            self.gateway = Process::spawn(&self.env, "gateway", &self.gateway_arguments);
-            wait_for("the gateway to be ready", async || self.gateway.is_ready().await).await;
+        while self.servers.followed_node() != Some(3) {
+            self.gateway = start_gateway(&mut self.servers, self.seeds).await;
         }
     }
 
@@ -81,12 +60,10 @@ impl Cluster {
 }
 
 impl Process {
-    fn spawn(env: &TestNode, name: &str, arguments: &[String]) -> Process {
-        let [clients, http] = free_addresses();
-        std::fs::create_dir_all(env.path(name)).unwrap();
-        let mut command = env.skein(&["server", "--dev", "--listen", &clients, "--http", &http]);
-        command.arg("--data-dir").arg(env.path(name)).args(arguments).env_remove("SKEIN_SERVER");
-        Process { child: command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(), clients, http }
+    async fn when_ready(clients: &str, http: &str) -> Process {
+        let process = Process { clients: clients.to_owned(), http: http.to_owned() };
+        wait_for("a server to be ready", async || process.is_ready().await).await;
+        process
     }
 
     pub async fn is_ready(&self) -> bool {
@@ -102,27 +79,21 @@ impl Process {
         stream.read_to_string(&mut answer).await?;
         Ok(answer)
     }
-
-    pub fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
-    }
+async fn start_gateway(servers: &mut TestCluster, seeds: &[u64]) -> Process {
+    servers.start_gateway_with(seeds, &["--dev"]);
+    Process::when_ready(&servers.env.listen, &servers.env.http).await
 }
 
 /// Starts a proxy to `target` that closes all connections while `is_cut` is true. Returns the proxy's address.
-fn start_proxy(target: String, is_cut: watch::Receiver<bool>) -> String {
+fn start_proxy(target: SocketAddr, is_cut: watch::Receiver<bool>) -> SocketAddr {
     let listener = StdListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let (address, listener) = (listener.local_addr().unwrap(), TcpListener::from_std(listener).unwrap());
     tokio::spawn(async move {
         while let Ok((incoming, _)) = listener.accept().await {
-            let (target, mut is_cut) = (target.clone(), is_cut.clone());
+            let mut is_cut = is_cut.clone();
             tokio::spawn(async move {
                 tokio::select! {
                     biased;
@@ -132,10 +103,10 @@ fn start_proxy(target: String, is_cut: watch::Receiver<bool>) -> String {
             });
         }
     });
-    address.to_string()
+    address
 }
 
-async fn forward_connection(mut incoming: TcpStream, target: String) -> std::io::Result<()> {
+async fn forward_connection(mut incoming: TcpStream, target: SocketAddr) -> std::io::Result<()> {
     let mut outgoing = TcpStream::connect(target).await?;
     incoming.set_nodelay(true)?;
     outgoing.set_nodelay(true)?;

@@ -203,7 +203,7 @@ async fn without_a_quorum_the_conversation_is_unavailable_on_every_path() {
     let token = Client::connect(&cluster.nodes[2]).await.0.register("ann").await;
     let server = cluster.nodes[2].clients.clone();
     let login = ["login", "ann", "--password-stdin", "--server", &server];
-    tokio::task::block_in_place(|| cluster.env.run_with_input(&login, b"long enough\n").done());
+    tokio::task::block_in_place(|| cluster.servers.env.run_with_input(&login, b"long enough\n").done());
     let clients =
         [Client::signed_in(&cluster.nodes[2], &token).await, Client::signed_in(&cluster.gateway, &token).await];
     let group = clients[0].create_group().await;
@@ -213,7 +213,7 @@ async fn without_a_quorum_the_conversation_is_unavailable_on_every_path() {
     for _ in 0..20 {
         sends.push((Operation::Send, message(&clients[0].create_group().await)));
     }
-    cluster.nodes[..2].iter_mut().for_each(Process::kill);
+    (1..=2).for_each(|node| cluster.servers.kill(node));
 
     let history = json!({"conversation": group});
     let requests = [
@@ -232,7 +232,7 @@ async fn without_a_quorum_the_conversation_is_unavailable_on_every_path() {
         vec!["send", "--group", group.as_str().unwrap(), "--retry-for=1ms", "hi"],
     ];
     let commands = join_all(commands.map(|words| {
-        let command = cluster.env.skein(&[&words[..], &["--server", &server]].concat());
+        let command = cluster.servers.env.skein(&[&words[..], &["--server", &server]].concat());
         tokio::task::spawn_blocking(move || crate::support::test_node::run_to_exit(command, b""))
     }));
     let ((), http, commands) = tokio::join!(assert_unavailable(&clients, &requests), http, commands);

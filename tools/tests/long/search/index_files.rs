@@ -7,8 +7,8 @@ use skein_test_support::wait_for_blocking;
 
 use super::{INDEXED, UNLIMITED, api, find, index_holds, records, start};
 use crate::backend_api::post;
+use crate::support::http::get_text;
 use crate::support::test_node::{TestNode, copy_dir};
-use crate::support::three_nodes::get_text;
 
 const ONE_SHARD: &[&str] = &[INDEXED, UNLIMITED, "--set=shards=1"];
 

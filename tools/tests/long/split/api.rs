@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
 use crate::backend_api::post;
-use crate::membership::cluster::Cluster;
+use crate::support::cluster::TestCluster;
 
 /// A service key, and the node that it calls.
 #[derive(Clone)]
@@ -24,7 +24,7 @@ pub struct User<'a> {
 }
 
 impl Api {
-    pub fn new(cluster: &Cluster, node: u64) -> Api {
+    pub fn new(cluster: &TestCluster, node: u64) -> Api {
         let scopes = "act-as,users,accounts,groups,system";
         let created = cluster.env.admin(&["service-key", "create", "shop", "--scope", scopes]);
         Api { http: cluster.machines[&node].http.clone(), key: created[0]["key"].as_str().unwrap().to_owned() }

@@ -13,8 +13,8 @@ use skein_test_support::within_timeout;
 use tokio::task::JoinHandle;
 
 use super::{split, start};
+use crate::support::http::get_json;
 use crate::support::test_node::{TestNode, client_options};
-use crate::support::three_nodes::get_json;
 
 const SEND_INTERVAL: Duration = Duration::from_millis(50);
 const READINESS_INTERVAL: Duration = Duration::from_millis(250);

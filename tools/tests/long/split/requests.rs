@@ -8,14 +8,14 @@ use fanout::{Code, RequestError};
 use gateway::config::Sources;
 use gateway::node::Node;
 use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
+use sequencer::Import;
 use sequencer::state::NameRow;
-use sequencer::{Import, SplitError};
 use serde_json::{Value, json};
 use skein_test_support::{TIMEOUT, wait_for};
 
 use super::api::{Api, User, message, new_id};
 use crate::backend_api::{count_system_messages, wait_for_broadcasts};
-use crate::membership::cluster::Cluster;
+use crate::support::cluster::TestCluster;
 
 #[test]
 fn requests_continue_at_the_children_and_none_is_left_half_done() {
@@ -60,7 +60,7 @@ fn requests_continue_at_the_children_and_none_is_left_half_done() {
 }
 
 /// Adds a node that runs in this process, so that the test can call its services.
-async fn join_in_process(cluster: &mut Cluster) -> Node {
+async fn join_in_process(cluster: &mut TestCluster) -> Node {
     let (machine, keys) = (cluster.machine(4), cluster.env.data().join("keys"));
     let settings = [
         ("data_dir", cluster.data(4).display().to_string()),

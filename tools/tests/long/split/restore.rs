@@ -7,8 +7,8 @@ use skein_test_support::wait_for_blocking;
 
 use super::{live_shards, split, start};
 use crate::cluster_restore::Restore;
-use crate::membership::cluster::Cluster;
 use crate::membership::shard_count::{empty_cluster, init};
+use crate::support::cluster::TestCluster;
 
 /// The shards after 0 and 1 have been split.
 const CHILDREN: [u16; 4] = [2, 3, 4, 5];
@@ -51,7 +51,7 @@ fn restore(backups: &Path, save: &Value, dir: &Path) -> Value {
     output.json().remove(0)
 }
 
-fn assert_restored(cluster: &Cluster, exported: &[u8], shards: &[u16]) {
+fn assert_restored(cluster: &TestCluster, exported: &[u8], shards: &[u16]) {
     assert_eq!(live_shards(cluster), shards);
     assert!(cluster.env.export("restored.jsonl") == exported);
     cluster.env.sign_in("alice");

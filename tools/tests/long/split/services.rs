@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
 use super::api::{Api, User, message};
-use crate::membership::cluster::Cluster;
+use crate::support::cluster::TestCluster;
 use crate::support::search::{found_in_files, secret};
 use crate::webhooks::{Receiver, receiver_config_args, run_webhook_command};
 
@@ -61,7 +61,7 @@ fn retries_blocks_receipts_files_and_erasures_hold_across_splits() {
 }
 
 /// Sends a file from alice to bob, and returns its id.
-fn send_file(cluster: &Cluster, content: &str) -> String {
+fn send_file(cluster: &TestCluster, content: &str) -> String {
     let (env, file) = (&cluster.env, cluster.env.path("upload.txt"));
     std::fs::write(&file, content).unwrap();
     let put = env.run(&["media", "put", file.to_str().unwrap(), "--to", "bob", "--profile", "alice", "-o", "json"]);
@@ -70,7 +70,7 @@ fn send_file(cluster: &Cluster, content: &str) -> String {
     media
 }
 
-fn download(cluster: &Cluster, media: &str) -> String {
+fn download(cluster: &TestCluster, media: &str) -> String {
     let file = cluster.env.path(media);
     cluster.env.run(&["media", "get", media, "--out", file.to_str().unwrap(), "--profile", "bob"]).done();
     std::fs::read_to_string(file).unwrap()

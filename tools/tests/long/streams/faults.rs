@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::support::{Chat, Device, FINISHED, INTERRUPTED, OPEN, append_until_received};
-use crate::membership::cluster::Cluster;
 use crate::split;
+use crate::support::cluster::TestCluster;
 use crate::support::test_node::TestNode;
 
 const SHORT_IDLE: &str = "--set=limits.stream_idle_seconds=1";
@@ -48,7 +48,7 @@ fn after_a_restart_a_stream_resumes_or_ends_and_in_a_copy_it_ends() {
 }
 
 /// Appends through each running node, until devices on all of them and on the standalone gateway have got pieces.
-fn append_everywhere(cluster: &Cluster, chat: &Chat, seq: u64, text: &mut String) {
+fn append_everywhere(cluster: &TestCluster, chat: &Chat, seq: u64, text: &mut String) {
     let token = cluster.env.mint("reader");
     let nodes = cluster.running.keys().map(|node| (&cluster.machines[node].clients, &cluster.machines[node].http));
     for (clients, http) in nodes.chain([(&cluster.env.listen, &cluster.env.http)]) {
@@ -59,7 +59,7 @@ fn append_everywhere(cluster: &Cluster, chat: &Chat, seq: u64, text: &mut String
 
 #[test]
 fn a_stream_keeps_its_text_through_the_loss_of_its_leader_and_a_split() {
-    let mut cluster = Cluster::bootstrap(1, true, vec![LONG_IDLE.into()]);
+    let mut cluster = TestCluster::builder().shards(1).zones().server_args(vec![LONG_IDLE.into()]).gateway().start();
     cluster.wait_for_members(&[1, 2, 3]);
     let chat = Chat::create(&cluster.env);
     let (seq, mut text) = (chat.open(), String::new());

@@ -6,18 +6,18 @@ mod s3;
 use skein_test_support::wait_for_blocking;
 
 use self::client::{File, SIZE, request};
-use super::cluster::Cluster;
+use crate::support::cluster::TestCluster;
 
 /// A cluster, and a user's token.
 struct Scene {
-    cluster: Cluster,
+    cluster: TestCluster,
     token: String,
 }
 
 impl Scene {
     /// Starts a cluster, and uploads one file to each node.
     fn start() -> (Scene, [File; 3]) {
-        let cluster = Cluster::start();
+        let cluster = TestCluster::builder().gateway().start();
         cluster.wait_for_members(&[1, 2, 3]);
         let scene = Scene { token: cluster.env.mint("alice"), cluster };
         let files = [1, 2, 3].map(|node| File::upload(scene.http(node), &scene.token));
