@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
 use crate::support::search::{found_in_bytes, secret};

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::support::cluster::TestCluster;
 use crate::support::http::get_json;
+use crate::support::process::wait_for_command;
 use crate::support::test_node::TestNode;
 
 /// A node that serves a restored data directory.
@@ -71,7 +72,7 @@ fn a_restored_node_serves_the_media_that_other_nodes_of_the_cluster_had() {
     cluster.sign_in("alice");
     let media = cluster.run_on(3, &["media", "put", &file, "--to", "bob", "-o", "json"]).done().json().remove(0);
     let get = ["media", "get", media["media"].as_str().unwrap(), "--out", "-"];
-    skein_test_support::wait_for_blocking("node 1 to know node 3", || cluster.run_on(1, &get).0.status.success());
+    wait_for_command("node 1 to know node 3", || cluster.run_on(1, &get).0.status.success());
     cluster.admin(1, &["backup", "save", &backups]);
 
     let restored = RestoredNode::from(&backups, &[]);

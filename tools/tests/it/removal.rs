@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use serde_json::Value;
-use skein_test_support::wait_for_blocking;
 
+use crate::support::process::wait_for_command;
 use crate::support::search::{found_in_files, secret};
 use crate::support::test_node::TestNode;
 
@@ -79,7 +79,7 @@ fn expired_messages_are_gone_for_both_users_and_leave_nothing_to_compact() {
 
     env.run(&["expire", "--with", "alice", "--after", "1s", "--profile", "bob"]).done();
     env.send("a second");
-    wait_for_blocking("the message to expire", || env.texts() == ["an hour"]);
+    wait_for_command("the message to expire", || env.texts() == ["an hour"]);
     env.run(&["log", "compact", "--data-dir", &data, "--timeout", "60s"]).done();
     let due = env.run(&["log", "compact", "--dry-run", "--data-dir", &data, "-o", "json"]).done().json();
     assert_eq!(due.len(), 0, "{due:?}");

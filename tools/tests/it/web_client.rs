@@ -1,16 +1,11 @@
 //! The web client's files, as the binary serves them.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::path::Path;
-use std::process::{Child, Stdio};
 
-use rustix::process::Signal;
-
-use crate::support::binary::skein_binary;
-use crate::support::http::{get, request};
+use crate::support::http::{Response, get, request};
 use crate::support::ports::free_addresses;
-use crate::support::process::send_signal;
-use crate::support::test_node::{TestNode, unconfigured};
+use crate::support::test_node::TestNode;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
     media-src 'self' blob:; connect-src 'self'; worker-src 'self'; manifest-src 'self'; base-uri 'none'; \
@@ -109,40 +104,6 @@ fn the_content_security_policy_allows_connecting_to_the_media_store() {
     let node = start_with_setting("media.url=https://media.example/skein");
     let expected = POLICY.replace("connect-src 'self'", "connect-src 'self' https://media.example");
     assert_eq!(get(&node.http, "/").headers["content-security-policy"], expected);
-}
-
-#[cfg(target_os = "linux")]
-#[test]
-fn the_demo_ends_with_a_url_and_two_accounts_that_can_log_in() {
-    let mut command = unconfigured(skein_binary());
-    command
-        .args(["demo", "--port", "0", "--http-port", "0"])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped());
-    let mut demo = RunningDemo(command.spawn().unwrap());
-    let output = BufReader::new(demo.0.stderr.as_mut().unwrap());
-    let lines = output.lines().map(Result::unwrap).inspect(|line| eprintln!("{line}"));
-    let ending: Vec<String> = lines.skip_while(|line| !line.contains("two people")).take(4).collect();
-    let [_, first, second, url] = &ending[..] else { panic!("the demo stopped early: {ending:?}") };
-
-    let http = url.trim().strip_prefix("http://").and_then(|rest| rest.strip_suffix('/')).unwrap();
-    assert!(get(http, "/").body.contains("<title>Skein</title>"));
-    for (line, name) in [(first, "alice"), (second, "bob")] {
-        let (_, password) = line.split_once(&format!("as {name} with the password ")).unwrap();
-        let login = serde_json::json!({"name": name, "password": password}).to_string();
-        assert_eq!(request(http, "POST /v1/account.login", "", &login).status, 200, "{line}");
-    }
-}
-
-/// A `skein demo` process. It is stopped by a signal, so that it also stops its node.
-struct RunningDemo(Child);
-
-impl Drop for RunningDemo {
-    fn drop(&mut self) {
-        send_signal(self.0.id(), Signal::TERM);
-        let _ = self.0.wait();
-    }
 }
 
 fn start_with_setting(setting: &str) -> TestNode {

@@ -5,6 +5,7 @@ use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
 use crate::support::cluster::TestCluster;
+use crate::support::process::wait_for_command;
 use crate::support::test_node::CommandOutput;
 
 fn run_as_admin(cluster: &TestCluster, node: u64, args: &[&str]) -> CommandOutput {
@@ -13,7 +14,7 @@ fn run_as_admin(cluster: &TestCluster, node: u64, args: &[&str]) -> CommandOutpu
 
 /// Waits until a node lists an entry for the operation, and returns all that it lists.
 fn wait_for_entries(cluster: &TestCluster, node: u64, operation: &str) -> Vec<Value> {
-    wait_for_blocking(format!("node {node} to list an entry for {operation}"), || {
+    wait_for_command(format!("node {node} to list an entry for {operation}"), || {
         Some(cluster.admin(node, &["audit", "--operation", operation])).filter(|entries| !entries.is_empty())
     })
 }

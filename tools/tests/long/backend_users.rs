@@ -2,10 +2,10 @@
 
 use sequencer::Level;
 use serde_json::{Value, json};
-use skein_test_support::wait_for_blocking;
 
 use crate::backend_api;
 use crate::support::cluster::TestCluster;
+use crate::support::process::wait_for_command;
 use crate::support::search::{found_in_files, secret};
 use crate::support::test_node::{TestNode, run_to_exit};
 
@@ -79,7 +79,7 @@ fn external_ids_and_foreign_hashes_survive_a_crash_a_backup_and_an_export() {
 
     let cam = format!("id/{}", cam.as_str().unwrap());
     node.admin(&["user", "erase", &cam, "--no-wait"]);
-    wait_for_blocking("the erasure", || node.admin(&["user", "erasure", &cam])[0]["done"] == true);
+    wait_for_command("the erasure", || node.admin(&["user", "erasure", &cam])[0]["done"] == true);
     assert!(found_in_files(&node.data(), &[&erased_id]).is_empty());
     assert_eq!(read(&node), expected);
 }

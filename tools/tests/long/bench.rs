@@ -181,13 +181,13 @@ fn idle_websockets_are_measured_on_a_node_of_their_own() {
 }
 
 #[test]
+#[ignore = "nine nodes need SKEIN_TEST_BINARY and a quiet machine; `.ci/run scale` runs it"]
 fn each_node_does_less_of_the_work_as_the_cluster_grows() {
     // The clients connect to the nodes, so that deliveries cross between nodes too. A broken bound fails the run.
-    // `.ci/run scale` adds nine nodes, which are too slow in a debug build.
-    let load = "scale --nodes 3,6 --shards 6 --gateways 0 --conversations 576 --connections 48 --rate 800 --seconds 4";
+    let load = "scale --nodes 3,6,9 --shards 18 --gateways 0 --rate 3000 --seconds 4";
     let told = run_benchmark(&load.split(' ').collect::<Vec<_>>());
-    assert_eq!(told["bounds"].as_array().unwrap().iter().filter(|bound| bound["met"] == true).count(), 2, "{told}");
-    for (cluster, replicas_per_node) in told["clusters"].as_array().unwrap().iter().zip([6, 3]) {
+    assert_eq!(told["bounds"].as_array().unwrap().iter().filter(|bound| bound["met"] == true).count(), 3, "{told}");
+    for (cluster, replicas_per_node) in told["clusters"].as_array().unwrap().iter().zip([18, 9, 6]) {
         let nodes = cluster["nodes"].as_array().unwrap();
         assert!(nodes.iter().all(|node| node["shards"] == replicas_per_node), "{cluster}");
         let applied: f64 = nodes.iter().map(|node| numeric_field(&node["load"], "messages_applied")).sum();
@@ -200,7 +200,7 @@ fn each_node_does_less_of_the_work_as_the_cluster_grows() {
     plan.args(["plan", "--messages-per-second=18000000", "--online=100000000", "-o=json", "--costs"]).arg(costs.path());
     let plan = run_to_exit(plan, b"").done().json().remove(0);
     assert_eq!(plan["fitted_nodes"], serde_json::json!([3, 6]));
-    assert!(numeric_field(&plan, "nodes") > 6.0, "{plan}");
+    assert!(numeric_field(&plan, "nodes") > 9.0, "{plan}");
 }
 
 #[test]

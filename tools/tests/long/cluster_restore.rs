@@ -12,6 +12,7 @@ use crate::support::cluster::TestCluster;
 use crate::support::http::{get_json, get_text};
 use crate::support::manual::Operator;
 use crate::support::minio;
+use crate::support::process::wait_for_command;
 use crate::support::search::{found_in_files, secret};
 use crate::support::small_disk::SmallDisk;
 use crate::support::test_node::{SHARDS, TestNode, fixture, run_to_exit, snapshot};
@@ -195,7 +196,7 @@ fn a_point_in_time_is_restored_with_its_media_and_without_erased_data() {
     let held = [1, 2, 3, 4].map(|node| snapshot(&cluster.data(node).join("media")).len());
     assert!(held.iter().sum::<usize>() == files.len() && !held.contains(&files.len()), "{held:?}");
     for (number, media) in files.iter().enumerate() {
-        skein_test_support::wait_for_blocking("the file's node to be known", || {
+        wait_for_command("the file's node to be known", || {
             cluster.env.run(&["media", "get", media, "--out", "-"]).stdout_text() == format!("file {number}")
         });
     }

@@ -7,6 +7,7 @@ use std::process::Child;
 use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
+use crate::support::binary::CARGO_BINARY;
 use crate::support::http::{get, request};
 use crate::support::test_node::{TestNode, run_to_exit, unconfigured};
 
@@ -17,7 +18,10 @@ const LAST_LINE: &str = "\n  http://";
 #[test]
 fn the_demo_opens_on_a_lived_in_app_and_its_instructions_work() {
     let mut env = new_directory();
-    let demo = Demo::start(&mut env, LAST_LINE);
+    // The README's first command runs an unoptimized binary, with the default output.
+    env.binary = CARGO_BINARY;
+    let demo = Demo::start_with(&mut env, &[], LAST_LINE);
+    assert_ends_with_a_url_and_two_accounts_that_can_log_in(&demo.output);
     assert_lived_in(&env);
     assert_eq!(demo.group_sizes(), expected_group_sizes());
     let users = demo.call_as_operator("admin.list_users");
@@ -79,6 +83,18 @@ fn new_directory() -> TestNode {
     env
 }
 
+fn assert_ends_with_a_url_and_two_accounts_that_can_log_in(output: &str) {
+    let ending: Vec<&str> = output.lines().skip_while(|line| !line.contains("two people")).collect();
+    let [_, first, second, url] = ending[..] else { panic!("{output}") };
+    let http = url.trim().strip_prefix("http://").and_then(|rest| rest.strip_suffix('/')).unwrap();
+    assert!(get(http, "/").body.contains("<title>Skein</title>"));
+    for (line, name) in [(first, "alice"), (second, "bob")] {
+        let (_, password) = line.split_once(&format!("as {name} with the password ")).unwrap();
+        let login = json!({"name": name, "password": password}).to_string();
+        assert_eq!(request(http, "POST /v1/account.login", "", &login).status, 200, "{line}");
+    }
+}
+
 fn assert_lived_in(env: &TestNode) {
     let mut conversations = Vec::new();
     for (name, expected) in [("carol", [0, 0, 1, 1]), ("bob", [2, 1, 0, 2]), ("alice", [4, 0, 1, 0])] {
@@ -116,9 +132,13 @@ struct Demo {
 impl Demo {
     /// Starts the demo, waits until it has printed `text`, and points the commands of `env` at its node.
     fn start(env: &mut TestNode, text: &str) -> Demo {
+        Demo::start_with(env, &["-o", "json"], text)
+    }
+
+    fn start_with(env: &mut TestNode, args: &[&str], text: &str) -> Demo {
         let log = File::create(env.path("demo.out")).unwrap();
-        let mut command = env.skein(&["demo", "--port", "0", "--http-port", "0", "-o", "json", "--data-dir"]);
-        command.arg(env.data()).env("TMPDIR", env.dir.path()).stdout(log.try_clone().unwrap()).stderr(log);
+        let mut command = env.skein(&["demo", "--port", "0", "--http-port", "0", "--data-dir"]);
+        command.arg(env.data()).args(args).env("TMPDIR", env.dir.path()).stdout(log.try_clone().unwrap()).stderr(log);
         let mut demo = Demo { process: command.spawn().unwrap(), output: String::new() };
         wait_for_blocking(format!("the demo to print {text:?}"), || {
             let status = demo.process.try_wait().unwrap();

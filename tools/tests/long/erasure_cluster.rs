@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use skein_test_support::wait_for_blocking;
 
 use crate::support::cluster::TestCluster;
+use crate::support::process::wait_for_command;
 use crate::support::search::{found_in_files, secret};
 
 /// A three-node cluster that holds two messages from bob, one of them already in a segment file, and one from alice.
@@ -80,6 +81,6 @@ fn a_stopped_node_keeps_the_erasure_pending_until_it_returns() {
     assert!(row["nodes_pending"].as_array().unwrap().contains(&only_node_3[0]), "{row}");
 
     chat.cluster.spawn(3, &[]);
-    wait_for_blocking("the erasure to finish", || chat.status(1).is_empty());
+    wait_for_command("the erasure to finish", || chat.status(1).is_empty());
     (1..=3).rev().for_each(|node| chat.assert_only_alices_text_remains(node));
 }

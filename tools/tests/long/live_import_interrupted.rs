@@ -4,17 +4,15 @@
 use std::io::Read;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Child;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use gateway::auth::AdminKey;
-use gateway::client::{Connection, Error, Greeting, HistoryQuery, ImportPlace};
-use logstore::id::{ConversationId, SeqId, TimeMs};
+use gateway::client::{Connection, Error, HistoryQuery, ImportPlace};
+use logstore::id::{ConversationId, SeqId};
 use serde_json::{Value, json};
 use skein_test_support::wait_for;
 
 use crate::support::long_export::{LongExport, PEOPLE};
-use crate::support::test_node::{TestNode, client_options, run_to_exit};
+use crate::support::test_node::{TestNode, run_to_exit};
 
 /// Records per conversation, enough for the import to need about forty requests.
 const RECORDS_PER_CONVERSATION: u64 = 1000;
@@ -36,18 +34,6 @@ impl TestNode {
         let data = self.data();
         let args = ["import", input.arg(), "--live", "--data-dir", data.to_str().unwrap()];
         self.skein(&args).args(["--server", &start_stalling_proxy(self.listen.clone())]).spawn().unwrap()
-    }
-
-    async fn connect_as_admin(&self) -> Connection {
-        let key = AdminKey::load(&self.data().join("keys/admin.pem")).unwrap();
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        self.connect_with_token(key.token(TimeMs(now.as_millis() as u64))).await
-    }
-
-    async fn connect_with_token(&self, token: String) -> Connection {
-        let (connection, _) = Connection::connect(&self.listen, client_options()).await.unwrap();
-        connection.hello(Greeting { token, device: "test".into(), ..Greeting::default() }).await.unwrap();
-        connection
     }
 
     /// Finds a message by id in a stopped node's files.

@@ -18,11 +18,12 @@ use tempfile::TempDir;
 
 use crate::dev_cluster::DevCluster;
 use crate::support::ports::free_addresses;
+use crate::support::process::wait_for_command;
 use crate::support::test_node::{TestNode, client_options, run_to_exit};
 
-/// One module of tests for each released format.
+/// One module of tests for each released format. Its attributes apply to the tests that restore or import.
 macro_rules! fixture_tests {
-    ($($module:ident = $name:literal;)*) => {$(
+    ($($(#[$rotation:meta])* $module:ident = $name:literal;)*) => {$(
         mod $module {
             #[test]
             fn a_node_opens_and_gives_the_same_answers() {
@@ -35,11 +36,13 @@ macro_rules! fixture_tests {
             }
 
             #[test]
+            $(#[$rotation])*
             fn backups_restore_to_a_node_that_gives_the_same_answers() {
                 super::FIXTURE_LAYOUTS.iter().for_each(|layout| super::assert_backups_restore(super::unpack($name, layout).path()));
             }
 
             #[test]
+            $(#[$rotation])*
             fn backups_restore_to_other_shard_counts_that_give_the_same_answers() {
                 super::assert_backups_reshard($name, "cluster", &["3"]);
             }
@@ -51,6 +54,7 @@ macro_rules! fixture_tests {
             }
 
             #[test]
+            $(#[$rotation])*
             fn released_exports_round_trip_through_import_and_export() {
                 super::FIXTURE_LAYOUTS.iter().for_each(|layout| super::assert_fixture_exports_can_be_imported(super::unpack($name, layout).path()));
             }
@@ -60,13 +64,20 @@ macro_rules! fixture_tests {
 
 fixture_tests! {
     level_1 = "v1-full";
+    #[ignore = "repeats levels 1, 6 and 10; .ci/nightly runs it"]
     level_2 = "v2-full";
+    #[ignore = "repeats levels 1, 6 and 10; .ci/nightly runs it"]
     level_3 = "v3-full";
+    #[ignore = "repeats levels 1, 6 and 10; .ci/nightly runs it"]
     level_4 = "v4-full";
+    #[ignore = "repeats levels 1, 6 and 10; .ci/nightly runs it"]
     level_5 = "v5-full";
     level_6 = "v6-full";
+    #[ignore = "repeats levels 1, 6 and 10; .ci/nightly runs it"]
     level_7 = "v7-full";
+    #[ignore = "repeats levels 1, 6 and 10; .ci/nightly runs it"]
     level_8 = "v8-full";
+    #[ignore = "repeats levels 1, 6 and 10; .ci/nightly runs it"]
     level_9 = "v9-full";
     level_10 = "v10-full";
 }
@@ -158,7 +169,7 @@ fn every_node_of_a_cluster_with_placed_shards_learns_of_its_upgrade() {
     let fixture = unpack("v6-full", "placed");
     let mut cluster = start_fixture_with(fixture.path(), &["-n", "4", "--replicas", "3", "--plain"]);
     assert_eq!(cluster.env.admin(&["cluster", "upgrade"])[0]["upgraded"], true);
-    skein_test_support::wait_for_blocking("all nodes to report the new level", || {
+    wait_for_command("all nodes to report the new level", || {
         let status = cluster.env.admin(&["cluster", "status", "--wait"]).remove(0);
         status["nodes"].as_array().unwrap().iter().all(|node| node["level"] == sequencer::Level::NEWEST.0)
     });
@@ -333,11 +344,11 @@ fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skippe
     }
     assert!(checks.len() > 30, "{} checks", checks.len());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let mut connections = HashMap::new();
+    let (admin, mut connections) = (runtime.block_on(env.connect_as_admin()), HashMap::new());
     for check in &checks {
         let (user, operation) = (check["user"].as_str(), check["operation"].as_str().unwrap());
         let answer = if user.is_none() && !operation.ends_with(".login") {
-            env.admin(&["call", operation, &check["request"].to_string()]).remove(0)
+            runtime.block_on(call(&admin, operation, &check["request"]))
         } else {
             let connection = connections.entry(user).or_insert_with(|| runtime.block_on(connect(env, user)));
             runtime.block_on(call(connection, operation, &check["request"]))

@@ -12,6 +12,7 @@ use skein_test_support::wait_for_blocking;
 
 use crate::support::http::get_text;
 use crate::support::ports::free_addresses;
+use crate::support::process::wait_for_command;
 use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
 
@@ -183,7 +184,7 @@ fn a_rotated_token_key_reaches_the_gateways_and_a_retired_one_works_until_it_is_
     node.reload(RELOADED_LOG_TEXT);
     for process in [&node, &gateway] {
         // A gateway learns of the change only when it reconnects to its core.
-        wait_for_blocking("the old token to be refused", || {
+        wait_for_command("the old token to be refused", || {
             whoami(process, &old).stderr_text().contains("unauthenticated")
         });
         whoami(process, &old).ended_with(3);

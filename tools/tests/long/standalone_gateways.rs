@@ -16,6 +16,7 @@ use skein_test_support::{wait_for, wait_for_blocking, within_timeout};
 
 use crate::support::cluster::TestCluster;
 use crate::support::http::{get_json, get_text};
+use crate::support::process::wait_for_command;
 use crate::support::test_node::{CommandOutput, client_options};
 
 /// Starts three nodes and a gateway that knows all of them.
@@ -147,7 +148,7 @@ async fn gateway_clients_are_unaffected_by_node_restarts_and_kills() {
         let gateway = &gateways[0];
         (gateway["gateway"] == cluster.env.listen && gateway["connections"] == 2).then_some(())
     };
-    tokio::task::block_in_place(|| wait_for_blocking("the gateway to be listed", || is_listed(&gateways(&cluster)?)));
+    tokio::task::block_in_place(|| wait_for_command("the gateway to be listed", || is_listed(&gateways(&cluster)?)));
     let attaches = 2 * tokio::task::block_in_place(|| shard_count(&cluster));
     tokio::task::block_in_place(|| {
         wait_for_blocking("all subscriptions", || {

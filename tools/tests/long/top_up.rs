@@ -6,10 +6,11 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
-use skein_test_support::{TIMEOUT, wait_for_blocking};
+use skein_test_support::TIMEOUT;
 
 use crate::support::manual::Operator;
 use crate::support::minio;
+use crate::support::process::wait_for_command;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit, snapshot};
 use crate::webhooks::{Receiver, run_webhook_command};
 
@@ -210,7 +211,7 @@ fn a_top_up_brings_back_nothing_that_was_removed() {
     dan.call_in_birds("group.leave", json!({}));
     env.admin(&["call", "admin.trim", &trim.to_string()]);
     env.admin(&["user", "erase", "cat"]);
-    wait_for_blocking("the erasure to finish", || {
+    wait_for_command("the erasure to finish", || {
         env.admin(&["call", "admin.list_erasures", "{}"])[0]["erasures"] == json!([])
     });
 

@@ -15,6 +15,7 @@ use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
 use crate::support::binary::skein_binary;
+use crate::support::process::wait_for_command;
 use crate::support::test_node::unconfigured;
 
 /// An operator's working directory and shell. Dropping it kills everything that its commands started.
@@ -88,7 +89,7 @@ impl Operator {
 
     /// Repeats shell commands until they succeed, and returns what they then printed.
     pub fn retry(&mut self, commands: &str) -> String {
-        wait_for_blocking(format!("these commands to succeed:\n{commands}"), || match self.try_run(commands) {
+        wait_for_command(format!("these commands to succeed:\n{commands}"), || match self.try_run(commands) {
             (true, output) => Ok(output),
             (false, output) => Err(output),
         })

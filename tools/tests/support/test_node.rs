@@ -5,9 +5,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use gateway::client::Options;
+use gateway::auth::AdminKey;
+use gateway::client::{Connection, Greeting, Options};
+use logstore::id::TimeMs;
 use rustix::process::Signal;
 use serde_json::Value;
 use skein_lab::harness::child::command_without_settings;
@@ -22,6 +24,8 @@ use crate::support::server::Server;
 pub const SHARDS: u16 = 4;
 /// Makes a node hash passwords at normal priority. Other tests would starve a low-priority thread.
 pub const NORMAL_PRIORITY_VARIABLE: &str = "TEST_SKEIN_NORMAL_PRIORITY";
+/// The default of `skein token mint`.
+const TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Connection options whose requests do not time out on a busy machine.
 pub fn client_options() -> Options {
@@ -185,9 +189,30 @@ impl TestNode {
         self.run_with_input(&["login", name, "--password-stdin"], password.as_bytes()).done();
     }
 
+    /// Returns an access token for a user's name, or for `external/ID`.
     pub fn mint(&self, name: &str) -> String {
-        let data = self.data();
-        self.run(&["token", "mint", name, "--data-dir", data.to_str().unwrap()]).done().stdout_text()
+        let mint = async || {
+            let admin = self.connect_as_admin().await;
+            match name.strip_prefix("external/") {
+                Some(id) => admin.mint_tokens_by_external_id(&[id.to_owned()], TOKEN_LIFETIME).await,
+                None => admin.mint_tokens(&[name.to_owned()], TOKEN_LIFETIME).await,
+            }
+        };
+        let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(mint());
+        // The caller's thread may already be in a runtime.
+        std::thread::scope(|scope| scope.spawn(run).join().unwrap()).unwrap().remove(0).access_token
+    }
+
+    pub async fn connect_as_admin(&self) -> Connection {
+        let key = AdminKey::load(&self.data().join("keys/admin.pem")).unwrap();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        self.connect_with_token(key.token(TimeMs(now.as_millis() as u64))).await
+    }
+
+    pub async fn connect_with_token(&self, token: String) -> Connection {
+        let (connection, _) = Connection::connect(&self.listen, client_options()).await.unwrap();
+        connection.hello(Greeting { token, device: "test".into(), ..Greeting::default() }).await.unwrap();
+        connection
     }
 
     /// A path next to the node's data directory.

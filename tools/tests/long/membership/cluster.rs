@@ -1,9 +1,9 @@
 //! Runs `skein cluster` through the gateway of a test cluster, and checks what the cluster refuses.
 
 use serde_json::Value;
-use skein_test_support::wait_for_blocking;
 
 use crate::support::cluster::TestCluster;
+use crate::support::process::wait_for_command;
 use crate::support::test_node::{CommandOutput, run_to_exit};
 
 impl TestCluster {
@@ -41,7 +41,7 @@ impl TestCluster {
 
     /// Waits until exactly these nodes are active voters that answer, and no change is in progress.
     pub fn wait_for_members(&self, nodes: &[u64]) {
-        wait_for_blocking(format!("nodes {nodes:?} to be the members"), || {
+        wait_for_command(format!("nodes {nodes:?} to be the members"), || {
             let Some(status) = self.command("status").json().pop() else { return false };
             let listed = status["nodes"].as_array().unwrap();
             let is_settled =

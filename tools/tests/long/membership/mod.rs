@@ -17,6 +17,7 @@ use crate::released_data::{assert_exports, unpack};
 use crate::support::cluster::TestCluster;
 use crate::support::http::get_json;
 use crate::support::ports::free_addresses;
+use crate::support::process::wait_for_command;
 use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, TestNode};
 
@@ -168,7 +169,7 @@ fn move_node_2_to_a_host_name(cluster: &mut TestCluster) {
     cluster.spawn(2, &["--set", &format!("cluster.address={address}")]);
     cluster.wait_until_ready(2);
     cluster.run("cancel 2 --wait");
-    wait_for_blocking("the new address to be recorded", || cluster.run("status")["nodes"][1]["address"] == *address);
+    wait_for_command("the new address to be recorded", || cluster.run("status")["nodes"][1]["address"] == *address);
 }
 
 fn refuse_a_node_with_other_keys(cluster: &mut TestCluster) {
@@ -190,7 +191,7 @@ fn postpone_a_new_disk_until_the_node_is_replaced(cluster: &mut TestCluster) {
 
 fn remove_node_3_while_it_is_down(cluster: &mut TestCluster) {
     cluster.kill(3);
-    wait_for_blocking("node 3 to count as down", || {
+    wait_for_command("node 3 to count as down", || {
         let answer = cluster.command("remove 2 --dry-run");
         answer.stderr_text().contains("no answer from 3")
     });

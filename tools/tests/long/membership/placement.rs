@@ -1,10 +1,10 @@
 //! Placement on real processes: founding with a replica count, setting one later, moves, silent nodes and bad input.
 
 use serde_json::Value;
-use skein_test_support::wait_for_blocking;
 
 use super::load::{Load, stored_texts};
 use crate::support::cluster::TestCluster;
+use crate::support::process::wait_for_command;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
 
 /// The zone of each node, by node id minus one.
@@ -79,13 +79,13 @@ fn a_cluster_is_founded_with_a_replica_count_moves_a_replica_and_rebuilds_a_sile
     assert_eq!(column(&moved, "replicas"), [1, 4, 4, 3]);
 
     cluster.kill(4);
-    wait_for_blocking("node 1 to have the replicas of node 4", || {
+    wait_for_command("node 1 to have the replicas of node 4", || {
         column(&cluster.command("placement").json(), "replicas") == [4, 4, 4, 0]
     });
     assert_eq!(cluster.command("placement").done().json()[3]["state"], "silent");
     spawn(&mut cluster, 4);
     cluster.wait_until_ready(4);
-    wait_for_blocking("node 4 to be back", || cluster.command("placement").done().json()[3]["state"] == "active");
+    wait_for_command("node 4 to be back", || cluster.command("placement").done().json()[3]["state"] == "active");
     let balanced = cluster.command("rebalance --wait").done().json();
     assert!(column(&balanced, "replicas")[3] > 0, "{balanced:?}");
     assert_eq!(column(&balanced, "leaders"), column(&balanced, "planned_leaders"));

@@ -5,6 +5,7 @@ use skein_test_support::wait_for_blocking;
 use super::load::Load;
 use crate::support::cluster::TestCluster;
 use crate::support::http::get_json;
+use crate::support::process::wait_for_command;
 
 const SHARDS: u16 = 6;
 
@@ -20,7 +21,7 @@ fn no_send_fails_while_three_nodes_become_six_and_then_four() {
         cluster.wait_until_ready(node);
     }
     // A node is ready before the cluster map lists it as active, and a rebalance gives shards only to active nodes.
-    wait_for_blocking("all six nodes to be active", || cluster.states().matches("active").count() == 6);
+    wait_for_command("all six nodes to be active", || cluster.states().matches("active").count() == 6);
     cluster.command("rebalance --wait").done();
     wait_for_replica_counts(&cluster, &[(1, 3), (2, 3), (3, 3), (4, 3), (5, 3), (6, 3)]);
 

@@ -8,6 +8,7 @@ use skein_test_support::wait_for_blocking;
 use super::{INDEXED, UNLIMITED, api, find, index_holds, records, start};
 use crate::backend_api::post;
 use crate::support::http::get_text;
+use crate::support::process::wait_for_command;
 use crate::support::test_node::{TestNode, copy_dir};
 
 const ONE_SHARD: &[&str] = &[INDEXED, UNLIMITED, "--set=shards=1"];
@@ -117,7 +118,7 @@ fn an_erasure_is_done_only_once_its_words_have_left_the_index() {
     bob.send(&chat, "later pear");
     node.kill();
     node.start();
-    wait_for_blocking("the erasure to finish", || node.admin(&["user", "erase", "--status"]).is_empty());
+    wait_for_command("the erasure to finish", || node.admin(&["user", "erase", "--status"]).is_empty());
     assert_eq!(on_disk(&node), [false; 3]);
     assert_eq!(pears(&node), ["later pear"]);
 }
@@ -134,7 +135,7 @@ fn recalled_trimmed_and_expired_words_leave_the_index() {
     assert_eq!(pears(&node).len(), 1);
     alice.call("conversation.expire", json!({"conversation": chat, "lifetime_ms": 1000}));
     alice.send(&chat, "echidna");
-    wait_for_blocking("the message to expire", || find(&alice, "echidna").is_empty());
+    wait_for_command("the message to expire", || find(&alice, "echidna").is_empty());
     let on_disk = |node: &TestNode| ["quokka", "wombat", "echidna"].map(|word| index_holds(&node.data(), word));
     assert_eq!(on_disk(&node), [true; 3]);
     alice.call("message.recall", json!({"conversation": chat, "seq_id": 2}));

@@ -6,6 +6,7 @@ use skein_test_support::wait_for_blocking;
 use super::{INDEXED, UNLIMITED, all_pages, api, find, records, start};
 use crate::backend_api::post;
 use crate::split::api::User;
+use crate::support::process::wait_for_command;
 
 /// Returns the matched parts of the first result, joined by `|`.
 fn highlights(reply: &Value) -> String {
@@ -153,7 +154,7 @@ fn only_a_moderation_key_searches_everything_and_that_is_audited() {
     assert_eq!(records(&api.call("message.search", request.clone())).len(), 1);
     let is_search = |entry: &String| entry.contains("message.search") && entry.contains("sender");
     let entry =
-        wait_for_blocking("the audit entry", || node.admin(&["audit"]).iter().map(Value::to_string).find(is_search));
+        wait_for_command("the audit entry", || node.admin(&["audit"]).iter().map(Value::to_string).find(is_search));
     assert!(entry.contains(alice.id.as_str().unwrap()) && !entry.contains("contraband"), "{entry}");
 
     let other = node.admin(&["service-key", "create", "other", "--scope", "users,operator,reports"]);

@@ -3,12 +3,12 @@
 use logstore::id::ShardId;
 use sequencer::ShardTable;
 use serde_json::{Value, json};
-use skein_test_support::wait_for_blocking;
 
 use super::{live_shards, split, start};
 use crate::membership::load::Load;
 use crate::released_data::{assert_every_node_answers, expect_slots_of, start_fixture_with, unpack};
 use crate::support::manual::Operator;
+use crate::support::process::wait_for_command;
 use crate::support::small_disk::SmallDisk;
 
 const PAGE: &str = include_str!("../../../../docs/operations/growing.md");
@@ -27,9 +27,9 @@ fn a_split_names_the_node_that_it_waits_for_and_can_be_cancelled() {
     assert_eq!(live_shards(&cluster), [0, 1]);
 
     cluster.kill(3);
-    wait_for_blocking("the cluster map to have a leader", || !cluster.command("placement").json().is_empty());
+    wait_for_command("the cluster map to have a leader", || !cluster.command("placement").json().is_empty());
     cluster.command("split --all").done();
-    let waiting = wait_for_blocking("the other nodes to copy shard 0", || {
+    let waiting = wait_for_command("the other nodes to copy shard 0", || {
         Some(cluster.run("status")["splits"].clone()).filter(|splits| splits[0]["replicas_ready"] == 2)
     });
     assert_eq!(column(waiting.as_array().unwrap(), "stage"), json!(["copying", "queued"]));
@@ -92,7 +92,7 @@ fn no_send_fails_while_one_shard_on_three_nodes_becomes_four_on_six() {
     // The command returns at once, so the cluster must rebalance by itself.
     cluster.command("rebalance --split --shards 4").done();
     assert_eq!(live_shards(&cluster), [3, 4, 5, 6]);
-    wait_for_blocking("every node to have its share", || {
+    wait_for_command("every node to have its share", || {
         column(&cluster.command("placement").json(), "replicas") == json!([2, 2, 2, 2, 2, 2])
     });
     assert!(load.finish().len() > 4);

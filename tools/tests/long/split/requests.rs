@@ -8,8 +8,8 @@ use fanout::{Code, RequestError};
 use gateway::config::Sources;
 use gateway::node::Node;
 use logstore::id::{ClientMsgId, ConversationId, TimeMs, UserId};
-use sequencer::Import;
 use sequencer::state::NameRow;
+use sequencer::{Import, SplitError};
 use serde_json::{Value, json};
 use skein_test_support::{TIMEOUT, wait_for};
 

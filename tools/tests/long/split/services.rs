@@ -9,6 +9,7 @@ use skein_test_support::wait_for_blocking;
 
 use super::api::{Api, User, message};
 use crate::support::cluster::TestCluster;
+use crate::support::process::wait_for_command;
 use crate::support::search::{found_in_files, secret};
 use crate::webhooks::{Receiver, receiver_config_args, run_webhook_command};
 
@@ -56,7 +57,7 @@ fn retries_blocks_receipts_files_and_erasures_hold_across_splits() {
     let audited = Value::from(env.admin(&["audit"])).to_string();
     assert!(audited.contains("admin.erase_user"), "{audited}");
     assert_eq!(env.admin(&["user", "erase", "peer-0"])[0]["done"], true);
-    wait_for_blocking("the first erasure to finish", || env.admin(&["user", "erase", "--status"]).is_empty());
+    wait_for_command("the first erasure to finish", || env.admin(&["user", "erase", "--status"]).is_empty());
     (1..=3).for_each(|node| assert_eq!(on_disk(node), BTreeSet::from([kept.as_str()]), "node {node}"));
 }
 

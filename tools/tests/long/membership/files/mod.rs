@@ -7,6 +7,7 @@ use skein_test_support::wait_for_blocking;
 
 use self::client::{File, SIZE, request};
 use crate::support::cluster::TestCluster;
+use crate::support::process::wait_for_command;
 
 /// A cluster, and a user's token.
 struct Scene {
@@ -46,7 +47,7 @@ impl Scene {
     }
 
     fn wait_for_obstacle(&self, words: &str) {
-        wait_for_blocking(format!("the change to wait for: {words}"), || {
+        wait_for_command(format!("the change to wait for: {words}"), || {
             let status = self.cluster.command("status").json().pop().unwrap_or_default();
             status["changes"].to_string().contains(words)
         });

@@ -8,6 +8,7 @@ use super::Scene;
 use super::client::{File, SIZE};
 use crate::support::manual::Operator;
 use crate::support::minio;
+use crate::support::process::wait_for_command;
 
 #[test]
 fn files_stay_readable_while_a_cluster_moves_them_to_s3() {
@@ -40,7 +41,7 @@ fn files_stay_readable_while_a_cluster_moves_them_to_s3() {
     scene.wait_until_readable(&files);
     assert_eq!(move_while_reading(&scene, &files[2]), [0, 0, 1]);
     assert!(!stored.exists());
-    wait_for_blocking("the notice to go", || scene.cluster.run("status")["notices"][0].is_null());
+    wait_for_command("the notice to go", || scene.cluster.run("status")["notices"][0].is_null());
     assert_eq!(files[2].download_url(scene.http(1)).unwrap().0, store.localize(minio::ADDRESS));
     let saved = scene.cluster.env.save(&scene.cluster.env.path("backups"));
     assert!(saved["media_files"] == 0 && saved["missing_media_files"] == 0, "{saved}");
