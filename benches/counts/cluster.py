@@ -2,17 +2,15 @@
 
 import json
 import os
-import random
-import signal
-import socket
 import subprocess
 import tempfile
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
+
+from launcher import NodeProcess, free_port
 
 from .errors import Disturbed, Failure
 
@@ -47,47 +45,25 @@ admin_key_file = "{root}/keys/admin.pem"
 class Node:
     """One server process, with a directory for its data, its log and the files of a meter."""
 
-    def __init__(self, skein: Path, root: Path, number: int, ports: list[int], shards: int) -> None:
+    def __init__(self, skein: Path, root: Path, number: int, shards: int) -> None:
         self.skein, self.directory = skein, root / f"node-{number}"
         self.config, self.log = self.directory / "skein.toml", self.directory / "log"
-        self.port, self.http_port, self.peer_port = ports
+        self.port, self.http_port, self.peer_port = (free_port(PORTS) for _ in range(3))
         self.directory.mkdir()
         addresses = {"clients": self.port, "http": self.http_port, "peers": self.peer_port}
         self.config.write_text(CONFIG.format(root=root, directory=self.directory, shards=shards, **addresses))
 
     def start(self, wrapper: list[str], flags: list[str]) -> None:
         command = [*wrapper, str(self.skein), "server", "--config", str(self.config), *flags]
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, env=environment(), stdout=log, stderr=log)
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
+        self.process = NodeProcess(command, self.http_port, self.log, environment(), Failure)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        self.process.send_signal(signal.SIGSTOP)
+        self.process.set_paused(True)
         try:
             yield
         finally:
-            self.process.send_signal(signal.SIGCONT)
-
-    def require_running(self) -> None:
-        if self.process.poll() is not None:
-            raise Failure(f"a node exited with {self.process.returncode}:\n{self.log.read_text()}")
-
-    def is_ready(self) -> bool:
-        self.require_running()
-        try:
-            self.get("/readyz")
-        except OSError:
-            return False
-        return True
-
-    def get(self, path: str) -> str:
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://127.0.0.1:{self.http_port}{path}", timeout=30) as response:
-            return str(response.read().decode())
+            self.process.set_paused(False)
 
     def is_asleep(self) -> bool:
         """Whether every thread waits for an event, and none for a CPU, the disk or a tracer."""
@@ -104,8 +80,7 @@ class Cluster:
 
     def __init__(self, skein: Path, root: Path, size: int, shards: int) -> None:
         self.skein, self.root, self.shards = skein, root, shards
-        ports = free_ports(3 * size)
-        self.nodes = [Node(skein, root, index + 1, ports[3 * index : 3 * index + 3], shards) for index in range(size)]
+        self.nodes = [Node(skein, root, index + 1, shards) for index in range(size)]
 
     @staticmethod
     @contextmanager
@@ -121,8 +96,8 @@ class Cluster:
             for node in cluster.nodes:
                 join = [] if node is first else ["--join", f"127.0.0.1:{first.peer_port}"]
                 node.start(wrapper(node), join)
-                stack.callback(node.kill)
-            wait_until(lambda: all([node.is_ready() for node in cluster.nodes]), "the nodes to be ready")
+                stack.callback(node.process.kill)
+            wait_until(lambda: all([node.process.is_ready() for node in cluster.nodes]), "the nodes to be ready")
             wait_until(cluster.has_preferred_leaders, "every shard to be led by its preferred leader")
             try:
                 yield cluster
@@ -130,7 +105,7 @@ class Cluster:
                 # If a node has crashed, its log explains more than the broken connection does.
                 time.sleep(EXIT_DELAY_S)
                 for node in cluster.nodes:
-                    node.require_running()
+                    node.process.require_running()
                 raise
 
     def has_preferred_leaders(self) -> bool:
@@ -173,20 +148,6 @@ def run(*command: str | Path) -> str:
 def environment() -> dict[str, str]:
     """Leaves out the caller's variables, which could configure a node, its allocator or a tool."""
     return {"PATH": os.environ["PATH"], "TMPDIR": tempfile.gettempdir()}
-
-
-def free_ports(count: int) -> list[int]:
-    ports: list[int] = []
-    for port in random.sample(PORTS, len(PORTS)):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        ports.append(port)
-        if len(ports) == count:
-            return ports
-    raise Failure(f"fewer than {count} ports are free from {PORTS.start} to {PORTS.stop}")
 
 
 def wait_until(condition: Callable[[], bool], what: str, pause_s: float = 0.2) -> None:

@@ -80,7 +80,7 @@ class Callgrind(Meter):
     def begin(self) -> None:
         self.command("instrumentation", "on")
         # An HTTP connection gets a task. The first profile must show it, or a count of zero would prove nothing.
-        self.node.get("/healthz")
+        self.node.process.get("/healthz")
 
     def read(self) -> dict[str, int]:
         self.command("dump")
@@ -142,7 +142,7 @@ class Metrics(Meter):
         return []
 
     def read(self) -> dict[str, int]:
-        page = self.node.get("/metrics")
+        page = self.node.process.get("/metrics")
         counts = {"disk_bytes": metrics.total(page, "skein_written_bytes_total")}
         if self.is_clustered:
             counts["peer_messages"] = metrics.total(page, "skein_peer_messages_total", link="node", direction="sent")

@@ -2,7 +2,6 @@
 
 import json
 import os
-import socket
 import subprocess
 import time
 import urllib.request
@@ -10,6 +9,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+
+from launcher import NodeProcess, free_port, loopback_http
 
 Json = dict[str, Any]
 
@@ -25,7 +26,9 @@ SETTINGS = [
 ]
 # Commands of these operations are sent without the admin key.
 ANONYMOUS = {"account.register", "account.login", "account.refresh", "bot.login"}
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+TIMEOUT_SECONDS = 300
+# Above the ports on which the nodes of a cluster listen for each other.
+PORTS = range(24_000, 32_000)
 
 
 class Skein:
@@ -59,7 +62,7 @@ class Skein:
 
         def post(request: Json) -> None:
             url, headers = f"http://{self.http}/v1/{operation}", {"Authorization": f"Bearer {token}"}
-            HTTP.open(urllib.request.Request(url, json.dumps(request).encode(), headers), timeout=60).close()
+            loopback_http.open(urllib.request.Request(url, json.dumps(request).encode(), headers), timeout=60).close()
 
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(post, requests))
@@ -71,7 +74,7 @@ class Server:
     def __init__(self, skein: Skein, nodes: int, dev: bool = True, replicas: int | None = None) -> None:
         self.skein, self.nodes, self.replicas = skein, nodes, replicas
         self.mode = ["--dev"] if dev else ["--config", os.devnull]
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.processes: list[NodeProcess] = []
         if not dev:
             skein.admin("config", "init-keys")
         if nodes > 1:
@@ -93,13 +96,14 @@ class Server:
         return ["--base-port", str(22100 + 100 * self.nodes)] if has_base_port else []
 
     def start(self) -> None:
-        addresses = [(free_address(), free_address()) for _ in range(self.nodes)]
-        for number, (listen, http) in enumerate(addresses, 1):
-            command = [self.skein.binary, "server", *self.mode, "--listen", listen, "--http", http, *self.flags(number)]
-            with (self.skein.home / f"node-{number}.log").open("ab") as log:
-                self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
-        wait_until(lambda: all(is_ready(http) for _, http in addresses), "the nodes to be ready")
-        self.skein.server, self.skein.http = addresses[0]
+        ports = [(free_port(PORTS), free_port(PORTS)) for _ in range(self.nodes)]
+        for number, (listen, http) in enumerate(ports, 1):
+            addresses = ["--listen", f"127.0.0.1:{listen}", "--http", f"127.0.0.1:{http}"]
+            command = [self.skein.binary, "server", *self.mode, *addresses, *self.flags(number)]
+            self.processes.append(NodeProcess(command, http, self.skein.home / f"node-{number}.log"))
+        for process in self.processes:
+            process.wait_until_ready(TIMEOUT_SECONDS)
+        self.skein.server, self.skein.http = (f"127.0.0.1:{port}" for port in ports[0])
 
     def flags(self, number: int) -> list[str]:
         root, settings = Path(self.skein.data_dir), list(SETTINGS)
@@ -115,27 +119,14 @@ class Server:
 
     def kill(self) -> None:
         for process in self.processes:
-            process.kill()
+            # So that no node reacts to the end of another.
+            process.set_paused(True)
         while self.processes:
-            self.processes.pop().wait()
-
-
-def free_address() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
-
-
-def is_ready(http: str) -> bool:
-    try:
-        with HTTP.open(f"http://{http}/readyz", timeout=5):
-            return True
-    except OSError:
-        return False
+            self.processes.pop().kill()
 
 
 def wait_until(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + 300
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while not condition():
         if time.monotonic() > deadline:
             raise TimeoutError(f"gave up waiting for {what}")

@@ -8,7 +8,8 @@ from typing import Any
 from urllib.parse import urlsplit
 from urllib.request import Request
 
-from cluster import Cluster, loopback_http
+from cluster import Cluster
+from launcher import loopback_http
 from waiting import DEADLINE_SECONDS, Failure, NotYet, eventually
 
 Json = dict[str, Any]

@@ -1,20 +1,13 @@
 """The nodes of a scenario, as real processes. A node keeps its ports when it is restarted or restored."""
 
-import itertools
 import os
 import shutil
 import signal
-import socket
 import subprocess
-import urllib.request
 from pathlib import Path
 
-from waiting import DEADLINE_SECONDS, Failure, NotYet, eventually
-
-# Below the ephemeral range, so that no outgoing connection takes the port of a node that is down.
-PORTS = range(20_000, 32_000)
-port_numbers = itertools.count(os.getpid() * 211)
-loopback_http = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+from launcher import NodeProcess, free_port
+from waiting import DEADLINE_SECONDS, Failure
 
 
 class Server:
@@ -38,42 +31,32 @@ class Node:
         self.config = directory.with_suffix(".toml")
         self.tcp_port, self.http_port, self.peer_port = free_port(), free_port(), free_port()
         self.arguments: list[str] = []
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: NodeProcess | None = None
         self.is_paused = False
 
     @property
     def is_serving(self) -> bool:
         return self.process is not None and not self.is_paused
 
-    def spawn(self) -> None:
+    def spawn(self) -> NodeProcess:
         command = [self.skein, "server", "--config", str(self.config), "--data-dir", str(self.data), *self.arguments]
         # At its usual idle priority, password hashing would starve on a busy machine.
         environment = os.environ | {"TEST_SKEIN_NORMAL_PRIORITY": "1"}
-        with self.config.with_suffix(".log").open("ab") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
-
-    def check_ready(self) -> None:
-        if self.process is None or self.process.poll() is not None:
-            raise Failure(f"the node has exited: see {self.config.with_suffix('.log')}")
-        try:
-            loopback_http.open(f"http://127.0.0.1:{self.http_port}/readyz", timeout=DEADLINE_SECONDS).close()
-        except OSError as error:
-            raise NotYet(f"the node is not ready: {error}") from error
+        self.process = NodeProcess(command, self.http_port, self.config.with_suffix(".log"), environment, Failure)
+        return self.process
 
     def start(self) -> None:
-        self.spawn()
-        eventually(self.check_ready)
+        self.spawn().wait_until_ready(DEADLINE_SECONDS)
 
     def end(self, signal_number: int) -> None:
         if self.process:
-            self.process.send_signal(signal_number)
-            self.process.wait()
+            self.process.kill(signal_number)
         self.process, self.is_paused = None, False
 
     def set_paused(self, paused: bool) -> None:
         if self.process is None:
             raise Failure("the node is not running")
-        self.process.send_signal(signal.SIGSTOP if paused else signal.SIGCONT)
+        self.process.set_paused(paused)
         self.is_paused = paused
 
 
@@ -98,10 +81,9 @@ class Cluster:
             node.arguments += ["--join", f"127.0.0.1:{first.peer_port}"]
         if count > 1:
             self.server.run_command("cluster", "init", "--nodes", str(count), "--config", first.config)
-        for node in self.nodes:
-            node.spawn()
-        for node in self.nodes:
-            eventually(node.check_ready)
+        processes = [node.spawn() for node in self.nodes]
+        for process in processes:
+            process.wait_until_ready(DEADLINE_SECONDS)
 
     def administer(self, *arguments: str) -> None:
         """Runs a `skein cluster` command through node 1."""
@@ -146,14 +128,3 @@ huge_pages = false
 [journal]
 file_bytes = "4MiB"
 {peers}"""
-
-
-def free_port() -> int:
-    while True:
-        port = PORTS[next(port_numbers) % len(PORTS)]
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        return port

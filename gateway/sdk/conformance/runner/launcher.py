@@ -1,0 +1,1 @@
+../../../../tools/compat/launcher.py
