@@ -1,58 +1,17 @@
 // A real development node, with the accounts alice, bob and carol, and their group "welcome".
 
-import { execFileSync, spawn, type ChildProcess } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { once } from "node:events";
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { NodeProcess } from "../../../../gateway/sdk/typescript/test/support/launcher.ts";
 
 export const BINARY = process.env.SKEIN ?? join(import.meta.dirname, "../../../../target/debug/skein");
 
-export class Server {
-  /** The HTTP listener's address. It stays the same across restarts. */
-  url = "http://127.0.0.1:0";
-  private process?: ChildProcess;
-
-  private constructor(
-    private readonly directory: string,
-    private readonly settings: string[],
-  ) {}
-
+export class Server extends NodeProcess {
   static async create(settings: string[]): Promise<Server> {
-    const server = new Server(await mkdtemp(join(tmpdir(), "skein-web-")), settings);
+    const server = new Server(BINARY, settings);
     await server.start();
     return server;
-  }
-
-  async start(): Promise<void> {
-    const addresses = ["--listen", "127.0.0.1:0", "--http", new URL(this.url).host];
-    const settings = this.settings.flatMap((setting) => ["--set", setting]);
-    // At its usual idle priority, password hashing would starve beside a browser.
-    const env = { ...process.env, TEST_SKEIN_NORMAL_PRIORITY: "1" };
-    const node = spawn(BINARY, ["server", "--dev", "--data-dir", this.directory, ...addresses, ...settings], { env });
-    this.process = node;
-    this.url = await new Promise((resolve, reject) => {
-      let output = "";
-      const readOutput = (chunk: Buffer) => {
-        output += chunk.toString();
-        const url = /is ready[^]*?(http:\/\/127\.0\.0\.1:\d+)\D/.exec(output)?.[1];
-        if (url) resolve(url);
-      };
-      node.stdout.on("data", readOutput);
-      node.stderr.on("data", readOutput);
-      node.on("error", reject);
-      node.on("exit", () => reject(new Error(`the node stopped before it was ready:\n${output}`)));
-    });
-  }
-
-  async kill(): Promise<void> {
-    if (this.process?.kill("SIGKILL")) await once(this.process, "exit");
-  }
-
-  async remove(): Promise<void> {
-    await this.kill();
-    await rm(this.directory, { recursive: true, force: true });
   }
 
   /** Creates a service key, to act as an application's backend. */

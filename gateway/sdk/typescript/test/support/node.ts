@@ -1,11 +1,7 @@
 // A real development node, for the tests of one file.
 
-import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, rm } from "node:fs/promises";
-import { type AddressInfo, type Server, createServer } from "node:net";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import type { AddressInfo, Server } from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import {
   MemoryStore,
@@ -16,52 +12,21 @@ import {
   type proto,
   register,
 } from "skein-client";
+import { NodeProcess } from "./launcher.js";
 
-export class TestNode {
-  readonly url: string;
+export class TestNode extends NodeProcess {
   readonly #sessions: Session[] = [];
-  #process: ChildProcess | undefined;
   #users = 0;
 
-  private constructor(
-    private readonly directory: string,
-    readonly port: number,
-    private readonly settings: string[],
-  ) {
-    this.url = `http://127.0.0.1:${port}`;
-  }
-
   static async create(...settings: string[]): Promise<TestNode> {
-    const node = new TestNode(await mkdtemp(join(tmpdir(), "skein-sdk-")), await freePort(), settings);
+    const node = new TestNode(process.env.SKEIN ?? "skein", ["log.level=error", ...settings]);
     await node.start();
     return node;
   }
 
-  async start(): Promise<void> {
-    const addresses = ["--listen", "127.0.0.1:0", "--http", `127.0.0.1:${this.port}`];
-    const settings = ["log.level=error", ...this.settings].flatMap((setting) => ["--set", setting]);
-    const command = ["server", "--dev", "--data-dir", this.directory, ...addresses, ...settings];
-    // At its usual idle priority, password hashing would starve beside a browser.
-    const env = { ...process.env, TEST_SKEIN_NORMAL_PRIORITY: "1" };
-    const child = (this.#process = spawn(process.env.SKEIN ?? "skein", command, { stdio: "ignore", env }));
-    await once(child, "spawn");
-    await eventually(async () => {
-      if (child.exitCode !== null) throw new Error(`\`skein ${command.join(" ")}\` exited with ${child.exitCode}`);
-      return fetch(`${this.url}/readyz`).then(
-        (response) => response.ok,
-        () => false,
-      );
-    });
-  }
-
-  async kill(): Promise<void> {
-    if (this.#process?.kill("SIGKILL")) await once(this.#process, "exit");
-  }
-
   async close(): Promise<void> {
     await Promise.all(this.#sessions.map((session) => session.close()));
-    await this.kill();
-    await rm(this.directory, { recursive: true });
+    await this.remove();
   }
 
   register(): Promise<proto.Tokens> {
@@ -126,11 +91,4 @@ export async function eventually(holds: () => boolean | Promise<boolean>): Promi
 export async function listen(server: Server): Promise<number> {
   await once(server.listen(0, "127.0.0.1"), "listening");
   return (server.address() as AddressInfo).port;
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer();
-  const port = await listen(server);
-  await once(server.close(), "close");
-  return port;
 }
