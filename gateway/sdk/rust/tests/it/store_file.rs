@@ -1,6 +1,8 @@
 //! Tests of the client store's database file: which files the store opens or refuses, and what a failed write leaves in
 //! the file.
 
+use std::path::Path;
+
 use skein_client::store::{Page, Store, StoreError};
 use skein_client::{ConversationId, SeqId};
 
@@ -43,6 +45,32 @@ fn a_store_of_the_first_release_opens_whole_and_gets_the_new_search_index() {
         let hits = ["ΚΑΛΗΜΕΡΑ", "कीमा", "北京", "काम"].map(|query| store.search(query, None, 10).unwrap().len());
         assert_eq!(hits, [1, 1, 1, 0]);
     }
+}
+
+/// Release 0.3.0 wrote the file, with version 3 of the schema, and the directory beside it. They must never be written
+/// again.
+#[test]
+fn a_store_of_version_3_keeps_its_members_its_open_stream_and_its_queued_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it");
+    std::fs::copy(fixtures.join("store_v3.sqlite"), dir.path().join("store")).unwrap();
+    std::fs::create_dir(dir.path().join("store-files")).unwrap();
+    for file in std::fs::read_dir(fixtures.join("store_v3.sqlite-files")).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), dir.path().join("store-files").join(file.file_name())).unwrap();
+    }
+
+    let store = Store::open(dir.path().join("store")).unwrap();
+    let conversations = store.conversations(10).unwrap();
+    let titled = |title| conversations.iter().find(|it| store.title(it).unwrap() == title).unwrap().conversation;
+    let team = titled("team");
+    assert_eq!(store.user().unwrap().unwrap().name, "alice");
+    assert_eq!(texts_of(store.messages(team, Page::Newest, 10).unwrap()), ["καλημέρα κόσμε", "明天北京见"]);
+    assert_eq!(["ΚΑΛΗΜΕΡΑ", "北京"].map(|query| store.search(query, None, 10).unwrap().len()), [1, 1]);
+    assert_eq!(store.members(team).unwrap().len(), 2);
+    assert_eq!(store.open_streams().unwrap(), [(titled("assistant"), SeqId(1))]);
+    let queued = store.queued(Some(team)).unwrap().remove(0);
+    assert_eq!(queued.message.content, "still queued");
+    assert_eq!(std::fs::read(&queued.files[0].path).unwrap(), b"some notes\n");
 }
 
 #[cfg(unix)]
