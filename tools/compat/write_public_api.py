@@ -22,6 +22,8 @@ UNPINNED_TRAITS = set("Drop Freeze RefUnwindSafe StructuralPartialEq TrivialClon
 NO_GENERICS: Json = {"params": [], "where_predicates": []}
 # Matches a type that has no public path, and therefore cannot appear in a signature.
 INFERRED = re.compile(r"(?<![\w'])_(?!\w)")
+# Matches a file that a build script wrote. Its types grow with the protocol.
+GENERATED = re.compile(r"/build/[^/]+/out/")
 
 
 def pin_item(syntax: Syntax, path: str, item: Json) -> Iterator[str]:
@@ -38,6 +40,8 @@ def pin_item(syntax: Syntax, path: str, item: Json) -> Iterator[str]:
             yield from pin_fields(syntax, path, definition)
             blocks = [it["inner"]["impl"] for it in syntax.crate.items(definition["impls"])]
             yield from pin_implementations(syntax, [it for it in blocks if it["trait"]])
+            if "non_exhaustive" not in item["attrs"] and not GENERATED.search(item["span"]["filename"]):
+                yield from pin_exhaustive(syntax, path, definition)
             for block in blocks:
                 if not block["trait"]:
                     yield from pin_members(syntax, block)
@@ -70,6 +74,43 @@ def typed_fields(syntax: Syntax, shape: Json | str) -> str:
     kind, inner = tagged(shape)
     fields = syntax.crate.items(inner if kind == "tuple" else inner["fields"])
     return ", ".join(f"{escaped(it['name'])}: {syntax.type(it['inner']['struct_field'])}" for it in fields)
+
+
+def pin_exhaustive(syntax: Syntax, path: str, definition: Json) -> Iterator[str]:
+    """Writes a match or a literal that a new variant or field breaks, if a program can write one."""
+    owner, generics = instance(path, definition), definition["generics"]
+    head, where = f"fn f{syntax.parameters(generics)}", syntax.where(generics)
+    if "variants" in definition:
+        patterns = [variant_pattern(syntax.crate, it) for it in syntax.crate.items(definition["variants"])]
+        body = f"use {path} as Enum; match it {{ {' | '.join(patterns)} => {{}} }}"
+        yield f"const _: () = {{ {head}(it: {owner}){where} {{ {body} }} }};"
+    elif not has_hidden_fields(definition["kind"]):
+        literal = path + all_fields(syntax.crate, definition["kind"], "any()")
+        yield f"const _: () = {{ {head}() -> {owner}{where} {{ {literal} }} }};"
+
+
+def variant_pattern(crate: Crate, variant: Json) -> str:
+    shape = variant["inner"]["variant"]["kind"]
+    is_open = "non_exhaustive" in variant["attrs"] or has_hidden_fields(shape)
+    return f"Enum::{variant['name']}" + (" { .. }" if is_open else all_fields(crate, shape, "_"))
+
+
+def has_hidden_fields(shape: Json | str) -> bool:
+    if isinstance(shape, str):
+        return False
+    kind, inner = tagged(shape)
+    return None in inner if kind == "tuple" else bool(inner["has_stripped_fields"])
+
+
+def all_fields(crate: Crate, shape: Json | str, value: str) -> str:
+    """Writes what follows the name in a pattern or a literal, with `value` for each field."""
+    if isinstance(shape, str):
+        return ""
+    kind, inner = tagged(shape)
+    if kind == "tuple":
+        return f"({', '.join(value for _ in inner)})"
+    fields = [f"{escaped(it['name'])}: {value}" for it in crate.items(inner["fields"])]
+    return f" {{ {', '.join(fields)} }}"
 
 
 def pin_implementations(syntax: Syntax, blocks: list[Json]) -> Iterator[str]:

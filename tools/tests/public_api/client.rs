@@ -2,6 +2,10 @@
 //!
 //! The lists cover paths, signatures, the types of fields and constants, variants, trait implementations, what a trait
 //! requires, and that futures are `Send`. Nothing here is called, so it is only type-checked.
+//!
+//! From 0.3.0, they also have a full match of each enum and a literal of each struct whose fields are all public, unless
+//! the type is `non_exhaustive` or generated from `client.proto`. A new variant or field breaks these, as it would break
+//! a user's program.
 
 #![allow(dead_code, forgetting_copy_types, forgetting_references, clippy::all)]
 
@@ -49,3 +53,4 @@ fn sendable<F: Send>(future: F) -> F {
 }
 
 include!("client_0_2.rs");
+include!("client_0_3.rs");
