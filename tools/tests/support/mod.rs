@@ -2,7 +2,8 @@
 //!
 //! Both test programs declare this module as public, so that what only one of them uses is not dead code in the other.
 
-#![allow(clippy::new_without_default)]
+// These lints are meant for the interface of a library.
+#![allow(missing_docs, clippy::new_without_default)]
 
 pub mod binary;
 pub mod chat_checks;
