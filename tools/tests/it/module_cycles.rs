@@ -48,6 +48,8 @@ fn a_cycle_is_found_however_its_imports_are_written() {
     assert!(cycle_with("mod nested { use super::super::super::high::*; }"));
     assert!(cycle_with("fn f() { super::super::high::call() }"));
     assert!(cycle_with("fn f() { assert!(crate::high::call()) }"));
+    assert!(cycle_with("rows! {\n/// A row.\ncrate::high::High,\n/// Another.\nLow }"));
+    assert!(!cycle_with("rows! {\n/// See [`High`](crate::high::High).\nLow }"));
     assert!(!cycle_with("use super::Low;"));
     assert!(!cycle_with("#[cfg(test)] mod tests { use crate::high::High; }"));
 }
@@ -178,12 +180,19 @@ impl Visit<'_> for ImportScanner {
 
     /// A macro's arguments have no syntax tree, so paths are picked out of their text.
     fn visit_macro(&mut self, call: &syn::Macro) {
-        let text = call.tokens.to_string().replace(" :: ", "::");
+        let text = without_doc_comments(&call.tokens.to_string()).replace(" :: ", "::");
         for word in text.split(|it: char| !(it.is_alphanumeric() || it == '_' || it == ':')) {
             self.record_module_dependency(&word.split("::").map(str::to_owned).collect::<Vec<_>>());
         }
         visit::visit_macro(self, call);
     }
+}
+
+/// A link in a doc comment is no import, inside a macro call as elsewhere.
+fn without_doc_comments(tokens: &str) -> String {
+    let mut parts = tokens.split("[doc = \"");
+    let before_first = parts.next();
+    before_first.into_iter().chain(parts.map(|part| part.split_once("\"]").unwrap().1)).collect()
 }
 
 fn is_test(attributes: &[syn::Attribute]) -> bool {
