@@ -9,7 +9,7 @@
 use std::io;
 
 use super::source::{ROW_BYTES_MAX, Source};
-use super::{Layout, NOT_UTF8, unreadable};
+use super::{Layout, NOT_UTF8, strip_space, unreadable};
 
 const DELIMITERS: [u8; 4] = *b"|\t;,";
 
@@ -155,12 +155,17 @@ impl RowParser {
         RowParser { dialect, state: State::Start, cell: Vec::new(), cells: Vec::new(), error: None }
     }
 
-    fn add_line(&mut self, line: &[u8]) {
+    fn add_line(&mut self, mut line: &[u8]) {
         if self.state == State::Quoted {
             self.cell.push(b'\n');
         }
-        for byte in line {
-            self.state = self.next_state(*byte);
+        while let Some((&byte, rest)) = line.split_first() {
+            let may_be_padding = self.is_after_quote() && byte != self.dialect.delimiter;
+            if may_be_padding && let Some(rest) = strip_space(line) {
+                (self.state, line) = (State::Closed, rest);
+            } else {
+                (self.state, line) = (self.next_state(byte), rest);
+            }
         }
     }
 
@@ -171,13 +176,16 @@ impl RowParser {
             _ if byte == self.dialect.delimiter => self.end_cell(),
             (State::AfterDelimiter, b' ') if self.dialect.is_padded => State::Start,
             (State::AfterDelimiter | State::Start, b'"') => State::Quoted,
-            (State::AfterQuote | State::Closed, b' ') => State::Closed,
             (State::AfterQuote | State::Closed, _) => {
                 self.error = Some("text follows a closing quote; write a double quote within quotes as \"\"");
-                State::Bare
+                self.push(byte, State::Bare)
             }
             _ => self.push(byte, State::Bare),
         }
+    }
+
+    fn is_after_quote(&self) -> bool {
+        matches!(self.state, State::AfterQuote | State::Closed)
     }
 
     fn push(&mut self, byte: u8, next: State) -> State {
@@ -186,7 +194,7 @@ impl RowParser {
     }
 
     fn end_cell(&mut self) -> State {
-        let is_quoted = matches!(self.state, State::AfterQuote | State::Closed);
+        let is_quoted = self.is_after_quote();
         match String::from_utf8(std::mem::take(&mut self.cell)) {
             Ok(text) => self.cells.push(Cell { text, is_quoted }),
             Err(_) => self.error = Some(NOT_UTF8),

@@ -7,7 +7,7 @@ use std::io;
 use serde::de::DeserializeOwned;
 
 use super::source::{ROW_BYTES_MAX, Source};
-use super::{Layout, NOT_UTF8, unreadable};
+use super::{Layout, NOT_UTF8, trim_start, unreadable};
 
 /// Maximum number of lines of one object. It is parsed again for each of them.
 const OBJECT_LINES_MAX: usize = 500;
@@ -43,7 +43,7 @@ impl<L: Layout> JsonRows<'_, L> {
 
 /// Whether JSON begins on the current line.
 pub(super) fn begins_here<L: Layout>(source: &Source<'_, L>, is_first_line: bool) -> bool {
-    let line = source.line().trim_ascii();
+    let line = trim_start(source.line());
     match L::IS_ONE_DOCUMENT {
         true => is_first_line && (source.is_one_array || line.starts_with(b"{")),
         false => line.starts_with(b"{") || begins_array(line),
@@ -52,7 +52,7 @@ pub(super) fn begins_here<L: Layout>(source: &Source<'_, L>, is_first_line: bool
 
 /// Whether a text begins an array of objects, and is not a title in square brackets.
 fn begins_array(text: &[u8]) -> bool {
-    text.strip_prefix(b"[").is_some_and(|rest| matches!(rest.trim_ascii_start(), [] | [b'{' | b']', ..]))
+    text.strip_prefix(b"[").is_some_and(|rest| matches!(trim_start(rest), [] | [b'{' | b']', ..]))
 }
 
 struct Reader<'a, T, E> {
@@ -158,7 +158,7 @@ impl Place {
 
     fn skip_punctuation<'t>(&mut self, mut text: &'t [u8], line: u64) -> io::Result<&'t [u8]> {
         loop {
-            text = text.trim_ascii_start();
+            text = trim_start(text);
             *self = match (*self, text.first()) {
                 (Place::Anywhere { .. }, _) if begins_array(text) => Place::Anywhere { open_array: Some(line) },
                 (Place::Anywhere { .. }, Some(b']')) => Place::Anywhere { open_array: None },
@@ -179,7 +179,7 @@ fn describe(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let cause = message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause);
     if !error.is_data() {
-        return format!("not valid JSON: {cause} at column {}", error.column());
+        return format!("not valid JSON: {message} of the object");
     }
     // A field's name comes from the file, and may have control characters.
     let escape = |c: char| if c == '"' { c.to_string() } else { c.escape_debug().to_string() };

@@ -21,7 +21,7 @@ use source::Source;
 pub const HEADER_LINES_MAX: usize = 20;
 const NOT_UTF8: &str = "not UTF-8; save the text as UTF-8";
 
-/// What one kind of file looks like.
+/// The limits and conventions of one kind of file.
 pub trait Layout {
     /// Maximum size of the file after decompression.
     const FILE_BYTES_MAX: u64;
@@ -61,7 +61,10 @@ impl<'a, L: Layout> Table<'a, L> {
             if json::begins_here(&source, skipped.is_empty()) {
                 return Ok(Table::Json(JsonRows { source, skipped }));
             }
-            if let Some(header) = L::choose_header(Header::readings(source.line(), source.number(), skipped.len())) {
+            // A header row in another encoding is still recognized by its ASCII titles.
+            let text = String::from_utf8_lossy(source.line());
+            if let Some(header) = L::choose_header(Header::readings(text.as_bytes(), source.number(), skipped.len())) {
+                str::from_utf8(source.line()).map_err(|_| unreadable(header.line, NOT_UTF8))?;
                 let rows = CsvRows::below(&header, source);
                 return Ok(Table::Csv(header, rows));
             }
@@ -73,4 +76,17 @@ impl<'a, L: Layout> Table<'a, L> {
 
 fn unreadable(line: u64, cause: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, format!("line {line}: {cause}"))
+}
+
+/// Removes one leading character of white space, such as the no-break space in text that was copied from a page.
+fn strip_space(text: &[u8]) -> Option<&[u8]> {
+    let first = text[..text.len().min(char::MAX.len_utf8())].utf8_chunks().next()?.valid().chars().next()?;
+    first.is_whitespace().then(|| &text[first.len_utf8()..])
+}
+
+fn trim_start(mut text: &[u8]) -> &[u8] {
+    while let Some(rest) = strip_space(text) {
+        text = rest;
+    }
+    text
 }

@@ -5,7 +5,7 @@
 use std::io::{self, Chain, Cursor, Read};
 use std::marker::PhantomData;
 
-use super::Layout;
+use super::{Layout, trim_start};
 use crate::{Lines, Text};
 
 /// Maximum size of a row that spans lines.
@@ -33,7 +33,7 @@ impl<'a, L: Layout> Source<'a, L> {
     /// Moves to the next line that is neither blank nor a Markdown code fence.
     pub fn advance(&mut self) -> io::Result<bool> {
         while self.lines.advance().map_err(|error| self.located(&error))? {
-            if !L::is_fence(self.line()) {
+            if !trim_start(self.line()).is_empty() && !L::is_fence(self.line()) {
                 return Ok(true);
             }
         }
@@ -60,6 +60,6 @@ impl<'a, L: Layout> Source<'a, L> {
 
 /// Whether the text begins like a JSON array, rather than like a CSV title line in square brackets.
 fn is_array(head: &[u8]) -> bool {
-    let inside = head.trim_ascii_start().strip_prefix(b"[").map(|rest| rest.trim_ascii_start().first());
+    let inside = trim_start(head).strip_prefix(b"[").map(|rest| trim_start(rest).first());
     matches!(inside, Some(None | Some(b'{' | b']' | b'"')))
 }

@@ -60,6 +60,25 @@ fn reading_goes_on_after_a_malformed_row() {
 }
 
 #[test]
+fn any_white_space_may_surround_a_row_or_follow_a_quote() {
+    for space in [" ", "\t", "\u{a0}", "\u{3000}"] {
+        let read = |file: &str| rows::<true>(&file.replace('_', space)).unwrap();
+        assert_eq!(read("_\na,b\n\"1\"_,\"2\"__"), ["3 <1>/<2>"]);
+        assert_eq!(read("_\n_{\"a\":1}_\n_\n{\"a\":2}"), ["2 1", "4 2"]);
+        assert_eq!(read("_[_{\"a\":1}_,_{\"a\":2}]_"), ["1 1", "1 2"]);
+    }
+}
+
+#[test]
+fn an_error_names_its_own_cause_and_place() {
+    assert!(rows::<false>("a,b\n\"x\"，1").unwrap()[0].starts_with("2 text follows a closing quote"));
+    let json = rows::<false>("{\"a\":1}{\n\"a\" 1}").unwrap();
+    assert_eq!(json[1], "1 not valid JSON: expected `:` at line 2 column 5 of the object");
+    let latin_1 = Table::<Letters<false>>::open(&b"\xe9t\xe9\na,pr\xe9nom\n1,2"[..]);
+    assert_eq!(latin_1.err().unwrap().to_string(), format!("line 2: {NOT_UTF8}"));
+}
+
+#[test]
 fn the_header_must_be_near_the_top() {
     let below = |titles| rows::<false>(&format!("{}a,b\n1,2", "title\n".repeat(titles)));
     assert_eq!(below(HEADER_LINES_MAX - 1).unwrap(), ["21 1/2"]);

@@ -68,6 +68,7 @@ mod tests {
             (format!("[Staff], 2026;;\n;;\nPassword PHC;Name;\n;Zoë;\n;;\n{PASSWORD_HASH};b;\n"), [4, 6]),
             (format!("Username\tpassword_phc\nZoë\nUsername\tpassword_phc\nb\t{PASSWORD_HASH}"), [2, 4]),
             (format!("name|password_phc\nZoë\nb|{PASSWORD_HASH}"), [2, 3]),
+            (format!("Name |\nname;password_phc\nZoë\nb;{PASSWORD_HASH}"), [3, 4]),
             (format!("Staff | Name\n{{draft}}\nname;password_phc\n\"Zoë\n\"\nb; \"{PASSWORD_HASH}\""), [4, 6]),
             (format!("sep=;\n\"name\"; \"password_phc\"\n Zoë ;\nb; \"{PASSWORD_HASH}\""), [3, 4]),
         ];
@@ -106,6 +107,7 @@ mod tests {
             ("[]\n[]", "line 2: text after the end"),
             ("erin\nfrank\n", "header row with a `name` column"),
             ("Staff\nname,password\na,b\n", "line 2: unknown column \"password\""),
+            ("name|external_id|email\na|b|c\n", "line 1: unknown column \"email\""),
             ("name,username\na,b\n", "line 1: column \"username\" is given twice"),
             ("name,password_phc\na,$x$m=1,t=2\n", "line 2: cell 3 has no column"),
             ("name\n\"a\nb\n", "line 2: a double quote is not closed"),

@@ -34,9 +34,10 @@ impl Column {
 /// Whether a row has the heading of the account name column.
 pub(super) fn is_header(header: &Header) -> bool {
     let titles = trimmed_cells(&header.titles);
-    // `|` also separates the parts of a title, such as "Staff | Name".
-    let is_title = header.delimiter() == b'|' && columns(&titles).is_err();
-    !is_title && titles.iter().any(|title| Column::from_title(title) == Some(Column::Name))
+    let known: Vec<Column> = titles.iter().filter_map(|title| Column::from_title(title)).collect();
+    // `|` also separates the parts of a title, such as "Staff | Name". A title does not begin with it.
+    let is_title = header.delimiter() == b'|' && known.len() < 2 && !titles[0].is_empty();
+    !is_title && known.contains(&Column::Name)
 }
 
 /// Reads the rows below the header row.
