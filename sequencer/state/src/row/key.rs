@@ -1,4 +1,4 @@
-//! What the key of a state row says about the row. `tables.rs` declares the keys.
+//! Constructors and properties of the keys of state rows. `tables.rs` declares the keys.
 
 use logstore::id::LogIndex;
 use logstore::id::{Bucket, ConversationId, MediaId, SeqId, UserId};

@@ -18,7 +18,7 @@ pub struct Builder {
     has_gateway: bool,
 }
 
-/// What applies to every start of a node.
+/// The options for every start of a node.
 pub(super) struct NodeOptions {
     pub accepts_gateways: fn(u64) -> bool,
     pub has_zones: bool,
