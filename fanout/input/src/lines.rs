@@ -6,7 +6,7 @@
 
 use std::io::{self, BufRead, ErrorKind};
 
-use crate::text::without_bom;
+use crate::text::{trim_start, without_bom};
 
 /// Maximum total size of consecutive blank lines in a data file. Without this limit, rejecting a file of only blank
 /// lines would take a long time.
@@ -51,7 +51,7 @@ impl<R: BufRead> Lines<R> {
     pub fn advance(&mut self) -> io::Result<bool> {
         let start = self.consumed;
         while self.read_line()? {
-            if !(self.is_data && self.line().trim_ascii_start().is_empty()) {
+            if !(self.is_data && trim_start(self.line()).is_empty()) {
                 return Ok(true);
             }
             if self.consumed - start > BLANK_BYTES_MAX {
@@ -174,6 +174,11 @@ mod tests {
             let input = BufReader::with_capacity(buffer_bytes, "a\r\n\r\n \t\nb\rc\n\n".as_bytes());
             assert_eq!(describe_lines(Lines::data(input, 10)), ["1@0 a", "4@8 b", "5@10 c"]);
         }
+    }
+
+    #[test]
+    fn a_line_of_unicode_spaces_is_blank() {
+        assert_eq!(describe_lines(Lines::data("\u{a0}\n \u{3000}\na".as_bytes(), 10)), ["3@8 a"]);
     }
 
     #[test]

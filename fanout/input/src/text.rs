@@ -115,6 +115,19 @@ pub fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix(BOM).unwrap_or(bytes)
 }
 
+/// Removes one leading character of white space, such as the no-break space in text that was copied from a page.
+pub(crate) fn strip_space(text: &[u8]) -> Option<&[u8]> {
+    let first = text[..text.len().min(char::MAX.len_utf8())].utf8_chunks().next()?.valid().chars().next()?;
+    first.is_whitespace().then(|| &text[first.len_utf8()..])
+}
+
+pub(crate) fn trim_start(mut text: &[u8]) -> &[u8] {
+    while let Some(rest) = strip_space(text) {
+        text = rest;
+    }
+    text
+}
+
 pub(crate) fn read_bytes(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     Text::new(input, bytes_max)?.read_to_end(&mut bytes)?;

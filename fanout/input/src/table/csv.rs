@@ -9,7 +9,8 @@
 use std::io;
 
 use super::source::{ROW_BYTES_MAX, Source};
-use super::{Layout, NOT_UTF8, strip_space, unreadable};
+use super::{Layout, NOT_UTF8, unreadable};
+use crate::text::strip_space;
 
 const DELIMITERS: [u8; 4] = *b"|\t;,";
 

@@ -7,7 +7,8 @@ use std::io;
 use serde::de::DeserializeOwned;
 
 use super::source::{ROW_BYTES_MAX, Source};
-use super::{Layout, NOT_UTF8, trim_start, unreadable};
+use super::{Layout, NOT_UTF8, unreadable};
+use crate::text::trim_start;
 
 /// Maximum number of lines of one object. It is parsed again for each of them.
 const OBJECT_LINES_MAX: usize = 500;

@@ -77,16 +77,3 @@ impl<'a, L: Layout> Table<'a, L> {
 fn unreadable(line: u64, cause: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, format!("line {line}: {cause}"))
 }
-
-/// Removes one leading character of white space, such as the no-break space in text that was copied from a page.
-fn strip_space(text: &[u8]) -> Option<&[u8]> {
-    let first = text[..text.len().min(char::MAX.len_utf8())].utf8_chunks().next()?.valid().chars().next()?;
-    first.is_whitespace().then(|| &text[first.len_utf8()..])
-}
-
-fn trim_start(mut text: &[u8]) -> &[u8] {
-    while let Some(rest) = strip_space(text) {
-        text = rest;
-    }
-    text
-}

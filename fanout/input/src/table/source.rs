@@ -5,7 +5,8 @@
 use std::io::{self, Chain, Cursor, Read};
 use std::marker::PhantomData;
 
-use super::{Layout, trim_start};
+use super::Layout;
+use crate::text::trim_start;
 use crate::{Lines, Text};
 
 /// Maximum size of a row that spans lines.
@@ -33,7 +34,7 @@ impl<'a, L: Layout> Source<'a, L> {
     /// Moves to the next line that is neither blank nor a Markdown code fence.
     pub fn advance(&mut self) -> io::Result<bool> {
         while self.lines.advance().map_err(|error| self.located(&error))? {
-            if !trim_start(self.line()).is_empty() && !L::is_fence(self.line()) {
+            if !L::is_fence(self.line()) {
                 return Ok(true);
             }
         }
