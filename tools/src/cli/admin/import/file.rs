@@ -17,7 +17,8 @@ pub(super) fn read_accounts(input: impl Read) -> anyhow::Result<Vec<AccountEntry
         Table::Json(rows) => json::read(rows),
         Table::Csv(header, rows) => table::read(&header, rows),
         Table::Unrecognized => bail!(
-            "expected JSON, or CSV that has a header row with a `name` column in its first {HEADER_LINES_MAX} lines"
+            "expected JSON, or CSV that has a header row with a `name` column in its first {HEADER_LINES_MAX} lines; \
+             if `|` separates the columns, remove all but name, password_phc, external_id, issuer and subject"
         ),
     }
 }
@@ -107,6 +108,7 @@ mod tests {
             ("[]\n[]", "line 2: text after the end"),
             ("erin\nfrank\n", "header row with a `name` column"),
             ("Staff\nname,password\na,b\n", "line 2: unknown column \"password\""),
+            ("name|email\na|b\n", "if `|` separates the columns, remove all but name,"),
             ("name|external_id|email\na|b|c\n", "line 1: unknown column \"email\""),
             ("name,username\na,b\n", "line 1: column \"username\" is given twice"),
             ("name,password_phc\na,$x$m=1,t=2\n", "line 2: cell 3 has no column"),
