@@ -150,6 +150,11 @@ impl ClusterIdentity {
         list.node(self.node()).map(|own| self.recorded_address(&list, own))
     }
 
+    /// Whether this node has moved to the last known address of `peer`, which must therefore be somewhere else.
+    pub(super) fn has_displaced(&self, peer: &ClusterNode) -> bool {
+        self.peers.current().moved.contains(&self.node()) && self.own_recorded_address().as_ref() == Some(&peer.address)
+    }
+
     /// Returns the address at which this node reaches the peer `listed`. The address in this node's cluster file takes
     /// precedence over the one in the peer list, because different nodes may reach the same peer by different routes.
     /// If the peer has since moved to a new address, the address in the peer list is used instead.

@@ -17,11 +17,12 @@ use crate::sort::cold_sort_by_key;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Announces this node's new address at each of `seeds`, until the cluster has recorded it.
-pub(crate) async fn announce_at_seeds(us: Arc<ClusterIdentity>, seeds: Vec<String>) {
-    let Some(own) = us.new_address() else { return };
-    let mut seeds: Vec<String> = seeds.into_iter().filter(|seed| seed != own).collect();
-    while !seeds.is_empty() && !us.has_stopped() && us.own_recorded_address().as_deref() != Some(own) {
+/// Calls each of `seeds` until the cluster has recorded this node's new address, and no peer is still listed there.
+pub(crate) async fn announce_at_seeds(us: Arc<ClusterIdentity>, mut seeds: Vec<String>) {
+    let own = us.new_address().map(str::to_owned).or_else(|| us.own_recorded_address());
+    seeds.retain(|seed| Some(seed) != own.as_ref());
+    let is_moving = || us.own_recorded_address() != own || us.other_nodes().any(|peer| us.has_displaced(&peer));
+    while !seeds.is_empty() && !us.has_stopped() && is_moving() {
         let calls: Vec<_> = seeds.iter().map(|seed| announce_at(&us, seed)).collect();
         join_all(calls).await;
         tokio::time::sleep(RETRY_INTERVAL).await;

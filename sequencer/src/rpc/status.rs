@@ -130,6 +130,7 @@ impl RpcClient {
             if is_node_removed_refusal(&status) {
                 self.us.peers().note_refused_as_removed();
             }
+            let is_confirmed = is_confirmed || self.us.has_displaced(&way.peer);
             match permanent_handshake_failure_reason(way, &status).await {
                 Some(what) if is_confirmed && status.code() != Code::PermissionDenied => {
                     tracing::warn!(

@@ -1,7 +1,9 @@
 //! Manual cluster bootstrap: certificates, the first node, joining nodes and refusals.
 
+use std::process::Command;
+
 use serde_json::Value;
-use skein_test_support::reserve_port;
+use skein_test_support::{reserve_port, wait_for_blocking};
 
 use crate::support::server::Server;
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
@@ -69,11 +71,33 @@ impl Machines {
         format!("127.0.0.1:{}", self.ports[0][2])
     }
 
+    /// The peer addresses of the first three nodes, as `--join` takes them.
+    fn peer_addresses(&self) -> String {
+        [0, 1, 2].map(|at| format!("127.0.0.1:{}", self.ports[at][2])).join(",")
+    }
+
+    fn command(&self, words: &[&str], node: usize) -> Command {
+        let arguments = self.node_args(node, node);
+        self.env.skein(&words.iter().copied().chain(arguments.iter().map(String::as_str)).collect::<Vec<_>>())
+    }
+
     fn start(&self, node: usize, joins: bool) -> Server {
         let first = self.first_node_peer_address();
-        let (says, join) = (self.node_args(node, node), if joins { vec!["--join", &first] } else { Vec::new() });
-        let args: Vec<&str> = ["server"].into_iter().chain(says.iter().map(String::as_str)).chain(join).collect();
-        Server::spawn(self.env.skein(&args))
+        let words = if joins { vec!["server", "--join", &first] } else { vec!["server"] };
+        Server::spawn(self.command(&words, node))
+    }
+
+    fn start_cluster(&self) -> [Server; 3] {
+        run_to_exit(self.command(&["cluster", "init", "--nodes", "3"], 1), b"").done();
+        let nodes = [self.start(1, false), self.start(2, true), self.start(3, true)];
+        nodes.iter().for_each(|node| drop(node.wait_until_ready()));
+        nodes
+    }
+
+    /// Leaves node 1 with nothing but the shared keys.
+    fn wipe_first_node(&self) {
+        std::fs::rename(self.path("data-1"), self.path("lost")).unwrap();
+        std::fs::rename(self.path("data-4"), self.path("data-1")).unwrap();
     }
 
     /// Checks that a node's attempt to join the cluster is refused with the message `why`, and leaves no file behind
@@ -124,26 +148,18 @@ fn a_cluster_starts_once_all_three_nodes_have_joined_even_if_one_joins_twice() {
 #[test]
 fn a_cluster_forms_again_at_new_addresses_and_a_wiped_member_does_not_start_alone() {
     let mut site = Machines::new();
-    let command = |site: &Machines, words: &[&str], node| {
-        let arguments = site.node_args(node, node);
-        site.env.skein(&words.iter().copied().chain(arguments.iter().map(String::as_str)).collect::<Vec<_>>())
-    };
-    run_to_exit(command(&site, &["cluster", "init", "--nodes", "3"], 1), b"").done();
-    let nodes = [site.start(1, false), site.start(2, true), site.start(3, true)];
-    nodes.iter().for_each(|node| drop(node.wait_until_ready()));
-    drop(nodes);
+    drop(site.start_cluster());
 
     // Two of the nodes swap their addresses.
     (site.ports[0][2], site.ports[1][2], site.ports[2][2]) = (site.ports[1][2], site.ports[0][2], site.ports[3][2]);
-    let join = [0, 1, 2].map(|at| format!("127.0.0.1:{}", site.ports[at][2])).join(",");
-    let nodes = [1, 2, 3].map(|node| Server::spawn(command(&site, &["server", "--join", &join], node)));
+    let join = site.peer_addresses();
+    let nodes = [1, 2, 3].map(|node| Server::spawn(site.command(&["server", "--join", &join], node)));
     nodes.iter().for_each(|node| drop(node.wait_until_ready()));
 
     let [first, second, third] = nodes;
     drop(first);
-    std::fs::rename(site.path("data-1"), site.path("lost")).unwrap();
-    std::fs::rename(site.path("data-4"), site.path("data-1")).unwrap();
-    let refusal = run_to_exit(command(&site, &["server"], 1), b"").ended_with(1);
+    site.wipe_first_node();
+    let refusal = run_to_exit(site.command(&["server"], 1), b"").ended_with(1);
     assert!(refusal.stderr_text().contains("skein cluster replace"), "{refusal}");
     assert!(!site.env.path("data-1/node.toml").exists());
 
@@ -152,18 +168,37 @@ fn a_cluster_forms_again_at_new_addresses_and_a_wiped_member_does_not_start_alon
     std::fs::rename(site.path("data-3"), site.path("lost-3")).unwrap();
     std::fs::create_dir(site.path("data-3")).unwrap();
     std::fs::rename(site.path("lost-3/keys"), site.path("data-3/keys")).unwrap();
-    let refusal = run_to_exit(command(&site, &["server"], 3), b"").ended_with(1);
+    let refusal = run_to_exit(site.command(&["server"], 3), b"").ended_with(1);
     assert!(refusal.stderr_text().contains("belongs to node 3"), "{refusal}");
 
     // A node that asks to join does not keep node 1 from running alone, but a former peer stops it for good.
-    let joining = Server::spawn(command(&site, &["server", "--join", &join], 3));
-    let alone = Server::spawn(command(&site, &["server"], 1));
+    let joining = Server::spawn(site.command(&["server", "--join", &join], 3));
+    let alone = Server::spawn(site.command(&["server"], 1));
     alone.wait_until_ready();
     drop(joining);
-    let second = Server::spawn(command(&site, &["server", "--join", &join], 2));
+    let second = Server::spawn(site.command(&["server", "--join", &join], 2));
     alone.wait_for_line("has run as a single node");
     assert_eq!(alone.wait_for_exit(), Some(1));
     drop(second);
-    let refusal = run_to_exit(command(&site, &["server"], 1), b"").ended_with(1);
+    let refusal = run_to_exit(site.command(&["server"], 1), b"").ended_with(1);
     assert!(refusal.stderr_text().contains("has run as a single node"), "{refusal}");
+}
+
+#[test]
+fn a_node_that_took_the_address_of_a_stopped_peer_restarts_first_and_looks_for_that_peer() {
+    let mut site = Machines::new();
+    drop(site.start_cluster());
+    (site.ports[0][2], site.ports[1][2]) = (site.ports[1][2], site.ports[0][2]);
+    let nodes = [site.start(2, false), site.start(3, false)];
+    wait_for_blocking("node 2 to store its new address", || {
+        std::fs::read_to_string(site.path("data-2/peers.toml")).is_ok_and(|peers| peers.contains("moved = [2]"))
+    });
+    drop(nodes);
+
+    let second = Server::spawn(site.command(&["server", "--join", &site.peer_addresses()], 2));
+    second.wait_for_line("other than the expected node answers");
+    site.wipe_first_node();
+    site.start(1, false).wait_for_line("expect a member at");
+    let _third = site.start(3, false);
+    second.wait_until_ready();
 }
