@@ -1,5 +1,7 @@
 //! Small runs of the benchmarks, to check that they work and verify their results. The measurements are ignored.
 
+use std::os::unix::fs::PermissionsExt;
+
 use serde_json::Value;
 use skein_test_support::wait_for_blocking;
 
@@ -39,6 +41,43 @@ fn the_shard_count_can_be_chosen_and_the_baselines_skipped() {
         let told = run_benchmark(&[&load[..], &["--shards", "7", "--nodes", nodes]].concat());
         assert_eq!(numeric_field(&told, "shards"), 7.0);
         assert!(numeric_field(&told, "received") > 0.0 && told.get("floors").is_none(), "{told}");
+    }
+}
+
+#[test]
+fn a_webhook_receives_the_messages() {
+    let load = ["send", "--no-baselines", "--rate", "200", "--batch", "4", "--seconds", "1", "--conversations", "10"];
+    wait_for_blocking("an event within the measured second", || {
+        let report = run_benchmark(&[&load[..], &["--webhook"]].concat());
+        let [requests, events] = ["requests_per_s", "events_per_s"].map(|name| numeric_field(&report["webhook"], name));
+        assert!(requests <= events && events <= numeric_field(&report, "sent"), "{report}");
+        requests > 0.0
+    });
+}
+
+#[test]
+fn the_nodes_can_be_started_from_another_binary() {
+    let load = ["send", "--no-baselines", "--rate", "200", "--batch", "1", "--seconds", "0.5", "--conversations", "10"];
+    for (nodes, commands) in [("1", "server\n"), ("3", "server\nserver\nserver\ncluster\n")] {
+        let dir = tempfile::tempdir().unwrap();
+        let other = dir.path().join("other");
+        std::os::unix::fs::symlink(skein_binary(), other.with_extension("real")).unwrap();
+        std::fs::write(&other, "#!/bin/sh\necho $1 >>\"$0.log\"\nexec \"$0.real\" \"$@\"\n").unwrap();
+        std::fs::set_permissions(&other, PermissionsExt::from_mode(0o700)).unwrap();
+        let options = ["--nodes", nodes, "--server-binary", other.to_str().unwrap()];
+        assert!(numeric_field(&run_benchmark(&[&load[..], &options].concat()), "received") > 0.0);
+        assert_eq!(std::fs::read_to_string(other.with_extension("log")).unwrap(), commands);
+    }
+}
+
+#[test]
+fn a_running_server_gets_no_webhook_and_no_other_binary() {
+    let server = skein_test_support::reserve_port().to_string();
+    for option in ["--webhook", "--server-binary=skein"] {
+        let mut command = unconfigured(skein_binary());
+        command.args(["bench", "send", "--server", &server, option]);
+        let refusal = run_to_exit(command, b"").ended_with(2);
+        assert!(refusal.stderr_text().contains("already running"), "{refusal}");
     }
 }
 

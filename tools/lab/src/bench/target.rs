@@ -37,6 +37,9 @@ pub struct TargetArgs {
     /// Admin key of an existing server
     #[command(flatten)]
     pub admin: AdminArgs,
+    /// The binary from which the nodes are started, if it is not the running one.
+    #[arg(skip)]
+    pub binary: Option<PathBuf>,
 }
 
 /// The server under load.
@@ -73,7 +76,7 @@ impl Target {
         settings: &[String],
     ) -> Result<Target, Failure> {
         let (globals, admin) = (globals.clone(), args.admin.clone());
-        if globals.server.is_some() || admin.is_given() {
+        if args.names_running_server(&globals) {
             refuse_tls(&globals)?;
             if nodes > 1 || !args.all_settings().is_empty() {
                 eprintln!("bench: --nodes, --shards and --set have no effect on a server that is already running");
@@ -83,13 +86,13 @@ impl Target {
             let http = args.http.into_iter().collect();
             return Ok(Target { globals, admin, listen: Vec::new(), http, pids, dir, _own: None });
         }
-        let settings = args.arguments(settings);
+        let (settings, binary) = (args.arguments(settings), args.binary.as_deref());
         if nodes > 1 {
-            let cluster = LocalCluster::start(nodes, args.shard_count(nodes)?, &settings)?;
+            let cluster = LocalCluster::start_binary(binary, nodes, args.shard_count(nodes)?, &settings)?;
             let target = Target::of_all(&globals, &cluster);
             return Ok(Target { _own: Some(OwnedProcesses::Cluster(cluster)), ..target });
         }
-        let node = LocalNode::start_with(None, None, None, &[], &settings)?;
+        let node = LocalNode::start_binary(binary, None, None, None, &[], &settings)?;
         let target = Target::of(&globals, &node);
         Ok(Target { _own: Some(OwnedProcesses::Node(node)), ..target })
     }
@@ -137,6 +140,11 @@ impl TargetArgs {
     /// Returns the options of a benchmark that always starts its own nodes.
     pub fn for_own_nodes(settings: &[String], shards: ShardsArg) -> TargetArgs {
         TargetArgs { settings: settings.to_vec(), shards, ..TargetArgs::default() }
+    }
+
+    /// Whether the benchmark uses a server that is already running, instead of starting its own.
+    pub fn names_running_server(&self, globals: &GlobalOptions) -> bool {
+        globals.server.is_some() || self.admin.is_given()
     }
 
     /// The settings from the command line, including the one that `--shards` stands for.

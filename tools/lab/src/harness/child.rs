@@ -35,31 +35,8 @@ pub struct ChildNode {
 }
 
 impl ChildNode {
-    /// Starts `skein server --dev` with these settings and arguments, and waits until it is ready.
-    pub fn start(
-        data_dir: &Path,
-        listen: SocketAddr,
-        http: SocketAddr,
-        settings: &[Setting],
-        arguments: &[String],
-    ) -> anyhow::Result<ChildNode> {
-        let mut node = ChildNode::spawn(data_dir, listen, http, settings, arguments)?;
-        node.wait_until_ready()?;
-        Ok(node)
-    }
-
-    /// Like `start`, but does not wait for the process to become ready.
-    pub fn spawn(
-        data_dir: &Path,
-        listen: SocketAddr,
-        http: SocketAddr,
-        settings: &[Setting],
-        arguments: &[String],
-    ) -> anyhow::Result<ChildNode> {
-        ChildNode::spawn_binary(None, data_dir, listen, http, settings, arguments)
-    }
-
-    /// Like `spawn`, but runs another `skein` binary if one is given.
+    /// Starts `skein server --dev` with these settings and arguments, without waiting for it to become ready.
+    /// Runs this process's own binary unless another is given.
     pub fn spawn_binary(
         binary: Option<&Path>,
         data_dir: &Path,
@@ -82,7 +59,7 @@ impl ChildNode {
             .stderr(open_log_file(data_dir)?)
             .process_group(0)
             .spawn()
-            .context("cannot start the server")?;
+            .with_context(|| format!("cannot start the server {}", binary.display()))?;
         Ok(ChildNode { child, listen, http, data_dir: data_dir.to_owned() })
     }
 

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context;
+use sequencer::Level;
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::child::{ChildNode, Setting, free_port};
+use super::child::{ChildNode, Setting, command_without_settings, free_port};
 use super::nodes::{self, ClusterSpec};
 use super::ports::PortAllocation;
 
@@ -85,6 +86,18 @@ impl LocalNode {
         settings: &[Setting],
         arguments: &[String],
     ) -> anyhow::Result<LocalNode> {
+        LocalNode::start_binary(None, data_dir, port, http_port, settings, arguments)
+    }
+
+    /// Like `start_with`, but runs another `skein` binary if one is given.
+    pub fn start_binary(
+        binary: Option<&Path>,
+        data_dir: Option<&Path>,
+        port: Option<u16>,
+        http_port: Option<u16>,
+        settings: &[Setting],
+        arguments: &[String],
+    ) -> anyhow::Result<LocalNode> {
         let temporary = match data_dir {
             Some(_) => None,
             None => Some(create_temp_dir()?),
@@ -94,8 +107,10 @@ impl LocalNode {
             (None, Some(made)) => made.path().join("data"),
             (None, None) => std::env::temp_dir(),
         };
-        let node = ChildNode::start(&data_dir, free_port(port)?, free_port(http_port)?, settings, arguments)?;
-        let (listen, http, pid) = (node.listen, node.http, node.pid());
+        let (listen, http) = (free_port(port)?, free_port(http_port)?);
+        let mut node = ChildNode::spawn_binary(binary, &data_dir, listen, http, settings, arguments)?;
+        node.wait_until_ready()?;
+        let pid = node.pid();
         let beside = ChildProcesses::new(RunningNodes { nodes: vec![node], _temporary: temporary })?;
         Ok(LocalNode { listen, http, data_dir, pid, beside })
     }
@@ -128,16 +143,32 @@ impl LocalCluster {
         LocalCluster::start_on_shared_cores(ClusterSpec { shards, ..ClusterSpec::dev(nodes) }, 0, arguments)
     }
 
+    /// Like `start`, but runs another `skein` binary if one is given, at the newest format level that it knows.
+    pub fn start_binary(
+        binary: Option<&Path>,
+        nodes: u16,
+        shards: u16,
+        arguments: &[String],
+    ) -> anyhow::Result<LocalCluster> {
+        let Some(binary) = binary else { return LocalCluster::start(nodes, shards, arguments) };
+        let spec = ClusterSpec { shards, level: Level::FIRST, ..ClusterSpec::dev(nodes) };
+        let cluster = LocalCluster::start_processes(Some(binary), spec, 0, &sharing_cores(nodes, arguments)?)?;
+        let upgrade = command_without_settings(binary)
+            .args(["cluster", "upgrade", "--server", &cluster.nodes[0].listen.to_string(), "--data-dir"])
+            .arg(&cluster.data_dir)
+            .output()?;
+        let cause = String::from_utf8_lossy(&upgrade.stderr);
+        anyhow::ensure!(upgrade.status.success(), "cannot raise the cluster's format level: {}", cause.trim());
+        Ok(cluster)
+    }
+
     /// Like `start`, for any kind of cluster and with standalone gateways.
     pub fn start_on_shared_cores(
         spec: ClusterSpec,
         gateways: u16,
         arguments: &[String],
     ) -> anyhow::Result<LocalCluster> {
-        let workers = LocalCluster::workers_per_node(spec.nodes)?;
-        let sharing =
-            nodes::arguments([("process.workers", workers.to_string()), ("process.huge_pages", "false".into())]);
-        LocalCluster::start_processes(spec, gateways, &[&sharing, arguments].concat())
+        LocalCluster::start_processes(None, spec, gateways, &sharing_cores(spec.nodes, arguments)?)
     }
 
     /// Each node's share of this machine's CPU cores.
@@ -153,10 +184,15 @@ impl LocalCluster {
         shards: u16,
         arguments: &[String],
     ) -> anyhow::Result<LocalCluster> {
-        LocalCluster::start_processes(ClusterSpec { shards, ..ClusterSpec::dev(nodes) }, gateways, arguments)
+        LocalCluster::start_processes(None, ClusterSpec { shards, ..ClusterSpec::dev(nodes) }, gateways, arguments)
     }
 
-    fn start_processes(spec: ClusterSpec, gateways: u16, arguments: &[String]) -> anyhow::Result<LocalCluster> {
+    fn start_processes(
+        binary: Option<&Path>,
+        spec: ClusterSpec,
+        gateways: u16,
+        arguments: &[String],
+    ) -> anyhow::Result<LocalCluster> {
         let temporary = create_temp_dir()?;
         let data_dir = temporary.path().to_owned();
         let mut children = match spec.nodes {
@@ -164,10 +200,10 @@ impl LocalCluster {
             _ => nodes::prepare(&data_dir, spec)?,
         };
         let placed = nodes::place_gateways(&data_dir, &mut children, gateways, PortAllocation::Any)?;
-        let mut nodes = nodes::start_all(&children, &[], arguments)?;
+        let mut nodes = nodes::start_all(binary, &children, arguments)?;
         let mut addresses: Vec<LocalAddress> = nodes.iter().map(LocalAddress::from_child).collect();
         for gateway in placed {
-            let mut gateway = gateway.spawn(arguments)?;
+            let mut gateway = gateway.spawn_binary(binary, arguments)?;
             gateway.wait_until_ready()?;
             addresses.push(LocalAddress::from_child(&gateway));
             nodes.push(gateway);
@@ -191,6 +227,13 @@ impl LocalAddress {
             .context("cannot kill the process: its process id is invalid")?;
         Ok(rustix::process::kill_process(pid, rustix::process::Signal::KILL)?)
     }
+}
+
+/// Puts the settings with which `nodes` nodes share this machine before `arguments`.
+fn sharing_cores(nodes: u16, arguments: &[String]) -> std::io::Result<Vec<String>> {
+    let workers = LocalCluster::workers_per_node(nodes)?.to_string();
+    let sharing = nodes::arguments([("process.workers", workers), ("process.huge_pages", "false".into())]);
+    Ok([&sharing, arguments].concat())
 }
 
 fn create_temp_dir() -> std::io::Result<TempDir> {

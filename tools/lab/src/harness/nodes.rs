@@ -350,11 +350,11 @@ impl ClusterChild {
 
 /// Starts all nodes, and waits until they are ready.
 pub fn start_all(
+    binary: Option<&Path>,
     children: &[ClusterChild],
-    settings: &[Setting],
     arguments: &[String],
 ) -> anyhow::Result<Vec<ChildNode>> {
-    let nodes = children.iter().map(|child| child.spawn(settings, arguments));
+    let nodes = children.iter().map(|child| child.spawn_binary(binary, &[], arguments));
     let mut nodes = nodes.collect::<anyhow::Result<Vec<_>>>()?;
     nodes.iter_mut().try_for_each(ChildNode::wait_until_ready)?;
     Ok(nodes)

@@ -25,15 +25,19 @@ pub use report::Report;
 use report::{Baselines, CpuReport, JournalReport, WebSocketReport};
 use sender::{LoadParameters, Senders};
 pub use traffic::SendersAndReceivers;
+use webhook::{WebhookCounts, WebhookReceiver, WebhookReport};
 
 mod backfill;
+mod due_queue;
 pub mod plan;
+mod receipt_turns;
 mod receiver;
 mod report;
 pub mod sender;
 pub mod setup;
 mod single;
 mod traffic;
+mod webhook;
 
 pub use receiver::run as run_receiver;
 
@@ -114,6 +118,12 @@ pub struct Args {
     /// Repeat the load over WebSocket, and compare the throughput. The repetition gets new nodes
     #[arg(long)]
     with_websocket: bool,
+    /// Also send every message to a webhook that answers at once
+    #[arg(long)]
+    webhook: bool,
+    /// Start the nodes from this skein binary [default: the running one]
+    #[arg(long, value_name = "FILE")]
+    server_binary: Option<PathBuf>,
     /// Skip the measurements of the disk, the loopback network and a lone send
     #[arg(long)]
     no_baselines: bool,
@@ -126,8 +136,14 @@ pub struct Args {
 /// Runs the benchmark.
 pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let load = args.load_parameters()?;
+    if (args.webhook || args.server_binary.is_some()) && args.target.names_running_server(globals) {
+        return Err(Failure::Usage(
+            "--webhook and --server-binary cannot be used with a server that is already running".into(),
+        ));
+    }
+    let nodes = TargetArgs { binary: args.server_binary.clone(), ..args.target.clone() };
     let measure_once = |load: LoadParameters| -> Result<Report, Failure> {
-        let target = Target::open(&args.target, globals, args.nodes, &[])?;
+        let target = Target::open(&nodes, globals, args.nodes, &[])?;
         if args.with_websocket && target.http.is_empty() {
             return Err(Failure::Usage("--with-websocket needs the server's HTTP address: --http ADDR".into()));
         }
@@ -179,6 +195,8 @@ impl Args {
             window: None,
             receipts_ms: RECEIPT_INTERVAL_MS,
             with_websocket: false,
+            webhook: false,
+            server_binary: None,
             no_baselines: false,
             even_spread: false,
             target: TargetArgs::default(),
@@ -238,6 +256,7 @@ struct CpuAndMetricsSample {
     receiver: CpuSecondsByThread,
     stolen: StealTime,
     page: MetricsPage,
+    webhook: Option<WebhookCounts>,
 }
 
 fn measure_send_load(args: &Args, load: LoadParameters, target: &Target) -> Result<Report, Failure> {
@@ -252,13 +271,14 @@ fn measure_send_load(args: &Args, load: LoadParameters, target: &Target) -> Resu
     let mut floors =
         baseline_file.as_ref().map(|file| measure_baselines(file, servers[0], &participants)).transpose()?;
 
+    let webhook = args.webhook.then(|| WebhookReceiver::subscribe(target)).transpose()?;
     let mut traffic =
         SendersAndReceivers::open(args, load, &participants, if load.websocket { &target.http } else { &servers })?;
     let window = Window::after(args.warmup, args.seconds);
     eprintln!("bench: {} s of load after {} s of warm-up", args.seconds, args.warmup);
     let mut edges = Vec::with_capacity(2);
     let receiver = traffic.receiver();
-    let received = traffic.run(window, || edges.push(sample_cpu_and_metrics(target, receiver)))?;
+    let received = traffic.run(window, || edges.push(sample_cpu_and_metrics(target, receiver, webhook.as_ref())))?;
     let senders = &traffic.senders;
 
     let journal = journal_report(&edges, window, senders.counts().acked_in_window);
@@ -271,12 +291,13 @@ fn measure_send_load(args: &Args, load: LoadParameters, target: &Target) -> Resu
     Ok(Report { shards: target.shards(), ..report })
 }
 
-fn sample_cpu_and_metrics(target: &Target, receiver: u32) -> CpuAndMetricsSample {
+fn sample_cpu_and_metrics(target: &Target, receiver: u32, webhook: Option<&WebhookReceiver>) -> CpuAndMetricsSample {
     CpuAndMetricsSample {
         server: (!target.pids.is_empty()).then(|| CpuSecondsByThread::of_all(&target.pids)),
         sender: CpuSecondsByThread::of(std::process::id()),
         receiver: CpuSecondsByThread::of(receiver),
         stolen: StealTime::now(),
+        webhook: webhook.map(WebhookReceiver::counts),
         page: MetricsPage::of_all(&target.http),
     }
 }
@@ -315,6 +336,11 @@ fn journal_report(edges: &[CpuAndMetricsSample], window: Window, messages: u64) 
     })
 }
 
+fn webhook_report(edges: &[CpuAndMetricsSample], window: Window) -> Option<WebhookReport> {
+    let [before, after] = edges else { return None };
+    Some(after.webhook?.rates_since(before.webhook?, window.seconds()))
+}
+
 #[allow(clippy::too_many_arguments)]
 fn build_report(
     args: &Args,
@@ -348,6 +374,7 @@ fn build_report(
         send_to_receive_ms: received.send_to_receive,
         cpu: cpu_report(edges, counts.acked_in_window),
         journal,
+        webhook: webhook_report(edges, window),
         floors,
     }
 }

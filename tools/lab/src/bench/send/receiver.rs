@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backfill::{Backfill, Read};
 use super::plan::{MessageTexts, ReceiverCommand, ReceiverPlan, Window};
+use super::receipt_turns::ReceiptTurns;
 use crate::bench::check::{Checker, Findings};
 use crate::bench::helper::{listen, reply};
 use crate::bench::stamp::MessageStamp;
@@ -152,8 +153,8 @@ impl ReceiverProcess {
     }
 
     fn receive(&mut self, orders: &Receiver<ReceiverCommand>) -> anyhow::Result<ReceiverReport> {
-        let interval = Duration::from_millis(self.plan.receipts_ms.max(1));
-        let (mut receipted, mut moved, mut received) = (Instant::now(), Instant::now(), 0);
+        let mut turns = ReceiptTurns::new(self.connections.len(), self.plan.receipts_ms);
+        let (began, mut moved, mut received) = (Instant::now(), Instant::now(), 0);
         let mut finish: Option<Vec<(u64, u64)>> = None;
         loop {
             self.poll_once()?;
@@ -166,10 +167,7 @@ impl ReceiverProcess {
                 Err(TryRecvError::Disconnected) if finish.is_some() => {}
                 Err(TryRecvError::Disconnected) => bail!("the sender process has exited"),
             }
-            if self.plan.receipts_ms > 0 && receipted.elapsed() >= interval {
-                receipted = Instant::now();
-                self.send_receipts()?;
-            }
+            turns.take(began.elapsed()).try_for_each(|at| self.send_receipts(at))?;
             if self.checker.findings.received != received {
                 (received, moved) = (self.checker.findings.received, Instant::now());
             }
@@ -310,24 +308,21 @@ impl ReceiverProcess {
         }
     }
 
-    /// Sends delivered and read receipts for every conversation with new messages since the last call.
-    fn send_receipts(&mut self) -> anyhow::Result<()> {
-        for at in 0..self.connections.len() {
-            let mut dirty = std::mem::take(&mut self.connections[at].dirty);
-            for some in dirty.chunks(CONVERSATIONS_PER_RECEIPT_MAX) {
-                let moves = some.iter().map(|&conversation| self.build_receipt(conversation as usize)).collect();
-                let cursors = proto::Cursors { moves };
-                let connection = &mut self.connections[at];
-                for operation in [Operation::Delivered, Operation::Read] {
-                    connection.last_request += 1;
-                    connection.link.outbox.put(operation, connection.last_request, &cursors);
-                }
+    /// Sends delivered and read receipts for each conversation of a connection that has had new messages.
+    fn send_receipts(&mut self, at: usize) -> anyhow::Result<()> {
+        let mut dirty = std::mem::take(&mut self.connections[at].dirty);
+        for some in dirty.chunks(CONVERSATIONS_PER_RECEIPT_MAX) {
+            let moves = some.iter().map(|&conversation| self.build_receipt(conversation as usize)).collect();
+            let cursors = proto::Cursors { moves };
+            let connection = &mut self.connections[at];
+            for operation in [Operation::Delivered, Operation::Read] {
+                connection.last_request += 1;
+                connection.link.outbox.put(operation, connection.last_request, &cursors);
             }
-            dirty.clear();
-            self.connections[at].dirty = dirty;
-            self.flush(at)?;
         }
-        Ok(())
+        dirty.clear();
+        self.connections[at].dirty = dirty;
+        self.flush(at)
     }
 
     fn flush(&mut self, at: usize) -> anyhow::Result<()> {

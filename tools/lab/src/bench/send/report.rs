@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use super::webhook::WebhookReport;
 use crate::bench::baselines::SyncBaseline;
 use crate::bench::machine::Machine;
 use crate::bench::report::MeasurementTarget;
@@ -58,6 +59,9 @@ pub struct Report {
     /// Journal activity during the measured time, if the server's metrics are available.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal: Option<JournalReport>,
+    /// What the webhook received, if the run had one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<WebhookReport>,
     /// Machine baselines, measured before and after the run, unless they were skipped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub floors: Option<Baselines>,
@@ -201,6 +205,9 @@ impl Report {
             );
             rows.push(("journal", words));
             rows.push(("syncs", disk_syncs::to_text(&journal.syncs)));
+        }
+        if let Some(WebhookReport { requests_per_s, events_per_s }) = &self.webhook {
+            rows.push(("webhook", format!("{events_per_s:.0} events/s in {requests_per_s:.0} requests/s")));
         }
         rows.extend(self.floors.iter().flat_map(|floors| floors.rows(self.cpu.stolen)));
         if let Some(WebSocketReport { share_of_tcp, run }) = &self.websocket {

@@ -2,7 +2,8 @@
 //!
 //! Invariants: a connection sends frames in order of their scheduled times. After the server refuses a message, the
 //! connection sends nothing until all frames in flight are answered. It then increments its send epoch, which tells the
-//! server that it is resuming. A refused message is counted but not retried.
+//! server that it is resuming. A refused message is counted but not retried. Every connection that may write, and has
+//! a frame left in its schedule, is in the queue of due frames.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -16,6 +17,7 @@ use gateway::wire::proto;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
+use super::due_queue::DueQueue;
 use super::plan::{MessageTexts, Pair, Window};
 use crate::bench::arrivals::SendSchedule;
 use crate::bench::stamp::{MessageStamp, NUMBERS};
@@ -107,6 +109,7 @@ pub struct Senders {
     poller: Poller,
     ready: Vec<usize>,
     sockets: Vec<SenderConnection>,
+    due: DueQueue,
     pairs: Vec<Pair>,
     texts: MessageTexts,
     load: LoadParameters,
@@ -137,6 +140,7 @@ impl Senders {
             poller: Poller::new()?,
             ready: Vec::new(),
             sockets: Vec::with_capacity(parties.len()),
+            due: DueQueue::new(parties.len()),
             numbers: vec![0; pairs.len()],
             acked: pairs.iter().map(|pair| (0, pair.base_seq)).collect(),
             ack: SendAck::default(),
@@ -217,16 +221,7 @@ impl Senders {
         mut through: Option<&mut dyn FnMut() -> u64>,
     ) -> anyhow::Result<()> {
         self.window = window;
-        let begin_ns = monotonic_ns();
-        let connections = self.sockets.len();
-        for (at, connection) in self.sockets.iter_mut().enumerate() {
-            connection.arrivals = match self.load.rate {
-                Some(rate) => {
-                    SendSchedule::open(rate / self.load.batch as f64, at, connections, begin_ns, window.to_ns)
-                }
-                None => SendSchedule::closed(begin_ns, window.to_ns),
-            };
-        }
+        self.start_schedules();
         let mut edges = [window.from_ns, window.to_ns].into_iter().peekable();
         self.moved = Instant::now();
         loop {
@@ -236,16 +231,24 @@ impl Senders {
             }
             let room = through.as_mut().map(|through| self.remaining_frame_allowance(through()));
             self.write_due_frames(now_ns, room.unwrap_or(u64::MAX))?;
-            let idle = self.sockets.iter().all(|connection| connection.in_flight.is_empty());
-            if edges.peek().is_none() && (idle || self.moved.elapsed() > ACK_TIMEOUT) {
-                break;
+            self.counts.unanswered = self.counts.sent - self.counts.acked - self.counts.refused;
+            if edges.peek().is_none() && (self.counts.unanswered == 0 || self.moved.elapsed() > ACK_TIMEOUT) {
+                return Ok(());
             }
             self.poll_once(if room.is_some() { DELIVERY_POLL_INTERVAL } else { self.next_poll_timeout(now_ns) })?;
         }
-        let unanswered =
-            self.sockets.iter().flat_map(|connection| &connection.in_flight).map(|flight| flight.conversations.len());
-        self.counts.unanswered = unanswered.sum::<usize>() as u64;
-        Ok(())
+    }
+
+    fn start_schedules(&mut self) {
+        let (begin_ns, end_ns, connections) = (monotonic_ns(), self.window.to_ns, self.sockets.len());
+        self.due = DueQueue::new(connections);
+        for at in 0..connections {
+            self.sockets[at].arrivals = match self.load.rate {
+                Some(rate) => SendSchedule::open(rate / self.load.batch as f64, at, connections, begin_ns, end_ns),
+                None => SendSchedule::closed(begin_ns, end_ns),
+            };
+            self.queue_next_frame(at, begin_ns);
+        }
     }
 
     /// Returns the counters.
@@ -265,9 +268,7 @@ impl Senders {
     }
 
     fn next_poll_timeout(&self, now_ns: u64) -> Duration {
-        let room = |connection: &&SenderConnection| connection.may_write(&self.load);
-        let due = self.sockets.iter().filter(room).filter_map(|connection| connection.arrivals.next_due(now_ns)).min();
-        due.map_or(POLL_TIMEOUT, |due| {
+        self.due.next_due_ns().map_or(POLL_TIMEOUT, |due| {
             Duration::from_nanos(due.saturating_sub(now_ns).max(SEND_CHECK_INTERVAL_NS)).min(POLL_TIMEOUT)
         })
     }
@@ -284,18 +285,27 @@ impl Senders {
 
     fn write_due_frames(&mut self, now_ns: u64, mut room: u64) -> anyhow::Result<()> {
         self.unix_ms = now_ms().saturating_add_signed(self.clock_ahead_ms);
-        for at in 0..self.sockets.len() {
-            let mut wrote = false;
+        while room > 0
+            && let Some(at) = self.due.pop_due(now_ns)
+        {
             while room > 0 && self.sockets[at].may_write(&self.load) {
                 let Some(due_ns) = self.sockets[at].arrivals.take(now_ns) else { break };
                 self.write_frame(at, due_ns);
-                (wrote, room) = (true, room - 1);
+                room -= 1;
             }
-            if wrote {
-                self.flush(at)?;
-            }
+            self.flush(at)?;
+            self.queue_next_frame(at, now_ns);
         }
         Ok(())
+    }
+
+    fn queue_next_frame(&mut self, at: usize, now_ns: u64) {
+        let connection = &self.sockets[at];
+        if connection.may_write(&self.load)
+            && let Some(due_ns) = connection.arrivals.next_due(now_ns)
+        {
+            self.due.push(at, due_ns);
+        }
     }
 
     fn write_frame(&mut self, at: usize, due_ns: u64) {
@@ -350,6 +360,7 @@ impl Senders {
             self.read_frames(at, &header, inbox.body(body), now_ns)?;
         }
         self.sockets[at].link.inbox = inbox;
+        self.queue_next_frame(at, now_ns);
         Ok(())
     }
 
