@@ -1,5 +1,10 @@
-//! Parses the four Redis commands that the load generator sends.
+//! The four Redis commands that the load generator sends, and the commands between replicas, which have the same syntax.
 
+use std::io::Write;
+
+use crate::Result;
+
+pub const UNKNOWN: &str = "a command is not XADD, PUBLISH, SUBSCRIBE or ECHO";
 const WORDS_MAX: usize = 5;
 
 pub enum Command<'a> {
@@ -7,7 +12,26 @@ pub enum Command<'a> {
     Publish { channel: &'a [u8], message: &'a [u8] },
     Subscribe { channel: &'a [u8] },
     Echo { text: &'a [u8] },
+    Peer(PeerCommand<'a>),
     Unknown,
+}
+
+/// A log has the number of the node that leads it. A length counts its entries.
+#[derive(Clone, Copy)]
+pub enum PeerCommand<'a> {
+    Hello { node: usize },
+    Forward { log: usize, entry: Entry<'a> },
+    Append { log: usize, entry: Entry<'a> },
+    Synced { log: usize, node: usize, length: usize },
+    Commit { log: usize, length: usize },
+}
+
+#[derive(Clone, Copy)]
+pub struct Entry<'a> {
+    /// Identifies the sender's node and connection.
+    pub origin: usize,
+    pub channel: &'a [u8],
+    pub message: &'a [u8],
 }
 
 impl<'a> Command<'a> {
@@ -28,10 +52,46 @@ impl<'a> Command<'a> {
             [b"PUBLISH", channel, message, ..] => Command::Publish { channel, message },
             [b"SUBSCRIBE", channel, ..] => Command::Subscribe { channel },
             [b"ECHO", text, ..] => Command::Echo { text },
-            _ => Command::Unknown,
+            _ => PeerCommand::from_words(words).map_or(Command::Unknown, Command::Peer),
         };
         Some((command, input))
     }
+}
+
+impl<'a> PeerCommand<'a> {
+    pub fn put(self, output: &mut Vec<u8>) -> Result<()> {
+        let (name, numbers, strings): (&[u8], &[usize], &[&[u8]]) = match self {
+            PeerCommand::Hello { node } => (b"HELLO", &[node], &[]),
+            PeerCommand::Forward { log, entry } => (b"FORWARD", &[log, entry.origin], &[entry.channel, entry.message]),
+            PeerCommand::Append { log, entry } => (b"APPEND", &[log, entry.origin], &[entry.channel, entry.message]),
+            PeerCommand::Synced { log, node, length } => (b"SYNCED", &[log, node, length], &[]),
+            PeerCommand::Commit { log, length } => (b"COMMIT", &[log, length], &[]),
+        };
+        write!(output, "*{}\r\n", 1 + numbers.len() + strings.len())?;
+        put_bulk_string(output, name)?;
+        numbers.iter().try_for_each(|number| put_bulk_string(output, &number.to_le_bytes()))?;
+        strings.iter().try_for_each(|string| put_bulk_string(output, string))
+    }
+
+    fn from_words(words: [&'a [u8]; WORDS_MAX]) -> Option<PeerCommand<'a>> {
+        let number = |at: usize| words[at].try_into().ok().map(usize::from_le_bytes);
+        let entry = || Some(Entry { origin: number(2)?, channel: words[3], message: words[4] });
+        Some(match words[0] {
+            b"HELLO" => PeerCommand::Hello { node: number(1)? },
+            b"FORWARD" => PeerCommand::Forward { log: number(1)?, entry: entry()? },
+            b"APPEND" => PeerCommand::Append { log: number(1)?, entry: entry()? },
+            b"SYNCED" => PeerCommand::Synced { log: number(1)?, node: number(2)?, length: number(3)? },
+            b"COMMIT" => PeerCommand::Commit { log: number(1)?, length: number(2)? },
+            _ => return None,
+        })
+    }
+}
+
+pub fn put_bulk_string(output: &mut Vec<u8>, string: &[u8]) -> Result<()> {
+    write!(output, "${}\r\n", string.len())?;
+    output.extend_from_slice(string);
+    output.extend_from_slice(b"\r\n");
+    Ok(())
 }
 
 fn take_line<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {

@@ -3,6 +3,9 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
+use std::os::unix::net::UnixStream;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::{iter, process, thread};
 
 const FILE_BYTES: usize = 64 << 20;
 const PAGE_BYTES: usize = 4096;
@@ -11,6 +14,12 @@ pub struct Journal {
     file: File,
     offset: usize,
     block: Vec<u8>,
+}
+
+/// Messages to store, and the notice to give once they are durable.
+pub struct Block {
+    pub messages: Vec<u8>,
+    pub notice: Vec<u8>,
 }
 
 impl Journal {
@@ -38,5 +47,30 @@ impl Journal {
         self.offset += self.block.len().next_multiple_of(PAGE_BYTES);
         self.block.clear();
         self.file.sync_data()
+    }
+
+    /// Moves the journal to a thread. Returns where to send blocks, and the socket on which their notices arrive.
+    pub fn sync_in_background(self) -> io::Result<(Sender<Block>, UnixStream)> {
+        let ((sender, blocks), (notices, socket)) = (channel(), UnixStream::pair()?);
+        thread::spawn(move || {
+            if let Err(error) = self.sync_all_waiting(&blocks, socket) {
+                eprintln!("cannot write the journal: {error}");
+                process::exit(1);
+            }
+        });
+        Ok((sender, notices))
+    }
+
+    fn sync_all_waiting(mut self, blocks: &Receiver<Block>, mut socket: UnixStream) -> io::Result<()> {
+        for first in blocks {
+            let mut notices = Vec::new();
+            for block in iter::once(first).chain(blocks.try_iter()) {
+                self.append(&block.messages);
+                notices.extend(block.notice);
+            }
+            self.sync()?;
+            socket.write_all(&notices)?;
+        }
+        Ok(())
     }
 }

@@ -34,6 +34,8 @@ class Contestant:
     fsync: bool = True
     shards: int | None = None
     """Overrides --shards."""
+    options: tuple[str, ...] = ()
+    """Further options of `skein bench send`."""
 
     @property
     def is_skein(self) -> bool:
@@ -43,6 +45,8 @@ class Contestant:
 SKEIN = Contestant("skein", "Skein, fsync", "skein")
 SKEIN_64_SHARDS = Contestant("skein-64-shards", "Skein, 64 shards", "skein", shards=64)
 SKEIN_4_SHARDS = Contestant("skein-4-shards", "Skein, 4 shards", "skein", shards=4)
+SKEIN_WEBHOOK = Contestant("skein-webhook", "Skein, one webhook", "skein", options=("--webhook",))
+SKEIN_SEARCH = Contestant("skein-search", "Skein, search", "skein", options=("--set", "search.enabled=true"))
 BASELINE = Contestant("baseline-64-shards", "Baseline, 64 shards", "baseline", shards=64)
 REDIS = Contestant("redis-fsync", "Redis, fsync", "redis")
 FLOOR = Contestant("floor", "Floor, fsync", "floor")
@@ -102,7 +106,7 @@ class Case:
 
 
 ONE_NODE = (SKEIN, REDIS, FLOOR)
-THREE_NODES = (SKEIN, NATS_NO_FSYNC, NATS_FSYNC)
+THREE_NODES = (SKEIN, NATS_NO_FSYNC, NATS_FSYNC, FLOOR)
 
 CASES = {
     case.name: case
@@ -150,6 +154,13 @@ CASES = {
             (Comparison(P50, target=1), Comparison(P99, target=1)),
         ),
         Case(
+            "three-light",
+            "Three nodes, 1,000 single messages/s",
+            Load(nodes=3, connections=24, rate=1000),
+            THREE_NODES,
+            (Comparison(P50), Comparison(P99)),
+        ),
+        Case(
             "three-many",
             "Three nodes, 5,000 connections, 5,000 messages/s",
             Load(nodes=3, connections=5000, rate=5000),
@@ -169,6 +180,27 @@ CASES = {
             Load(nodes=1, connections=50),
             (SKEIN_64_SHARDS, SKEIN_4_SHARDS),
             (Comparison(CPU, target=1.3),),
+        ),
+        Case(
+            "webhook-cost",
+            "Cost of a webhook: one node, single messages",
+            Load(nodes=1, connections=50),
+            (SKEIN_WEBHOOK, SKEIN),
+            (Comparison(ACKED, target=0.8), Comparison(DELIVERED, target=0.8), Comparison(CPU)),
+        ),
+        Case(
+            "search-cost",
+            "Cost of search: one node, single messages",
+            Load(nodes=1, connections=50),
+            (SKEIN_SEARCH, SKEIN),
+            (Comparison(ACKED, target=0.85), Comparison(CPU)),
+        ),
+        Case(
+            "search-paced",
+            "Cost of search: one node, 10,000 single messages/s",
+            Load(nodes=1, connections=50, rate=10_000),
+            (SKEIN_SEARCH, SKEIN),
+            (Comparison(P50), Comparison(P99, target=1.5)),
         ),
     )
 }

@@ -4,7 +4,7 @@ Every bar starts at zero on a linear scale.
 """
 
 from . import svg, text
-from .cases import DELIVERED, Contestant
+from .cases import DELIVERED, SKEIN, Contestant
 from .results import Results
 from .summary import Row, Spread, summarize
 from .svg import LINE_HEIGHT, MARGIN, WIDTH
@@ -36,8 +36,8 @@ def render(results: Results) -> str:
 
 
 def _is_charted(row: Row) -> bool:
-    """Leaves out cases that fix the shard count, and the delivery rates, which repeat the acknowledgement rates."""
-    return row.case.contestants[0].shards is None and row.comparison.metric != DELIVERED
+    """Keeps Skein's defaults against a peer, without the delivery rates, which repeat the acknowledgement rates."""
+    return row.case.contestants[0] == SKEIN and row.comparison.metric != DELIVERED
 
 
 def _panel(row: Row, x: int, y: int) -> list[str]:

@@ -40,6 +40,7 @@ def _parse_options() -> argparse.Namespace:
     add = parser.add_argument
     add("--skein", type=Path, metavar="BIN", help="the skein binary (default: build it with cargo, in release mode)")
     add("--baseline", type=Path, metavar="BIN", help="another skein binary, which the *-baseline cases need")
+    add("--generator", type=Path, metavar="BIN", help="the skein binary that sends the load (default: each its own)")
     add("--cases", nargs="+", choices=CASES, metavar="CASE", help="%(choices)s (default: all that can run)")
     add("--pairs-only", action="store_true", help="leave out the contestants that are in no ratio")
     add("--rounds", type=int, default=5, metavar="N", help="rounds per case; capacity cases run half (default: 5)")
@@ -64,7 +65,7 @@ def _race(options: argparse.Namespace, out: Path) -> Results:
     ]
     machine.raise_open_file_limit(max(case.load.connections for case in cases))
     out.mkdir(parents=True, exist_ok=True)
-    found = _find_programs(cases, options.skein, options.baseline)
+    found = _find_programs(cases, options)
     versions = {name: program.version for name, program in found.items()}
     started = datetime.now(UTC).isoformat(timespec="seconds")
     results = Results(started, machine.describe(), versions, options.seconds, options.shards)
@@ -81,14 +82,16 @@ def _race(options: argparse.Namespace, out: Path) -> Results:
     return results
 
 
-def _find_programs(cases: list[Case], skein: Path | None, baseline: Path | None) -> dict[str, programs.Program]:
+def _find_programs(cases: list[Case], options: argparse.Namespace) -> dict[str, programs.Program]:
     """Looks for the peers first, so that a missing one is reported before the long build of Skein."""
     servers = {contestant.server for case in cases for contestant in case.contestants}
     finders = {"Redis": programs.redis, "NATS": programs.nats}
     peers = {name: find() for name, find in finders.items() if name.lower() in servers}
     if BASELINE.server in servers:
-        peers["Baseline"] = programs.skein(baseline)
-    return {"Skein": programs.skein(skein)} | peers
+        peers["Baseline"] = programs.skein(options.baseline)
+    if options.generator:
+        peers["Generator"] = programs.skein(options.generator)
+    return {"Skein": programs.skein(options.skein)} | peers
 
 
 def _run_rounds(runner: Runner, cases: list[Case], rounds: int, results: Results, out: Path) -> None:

@@ -5,6 +5,7 @@ import platform
 import re
 import resource
 import tempfile
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -12,6 +13,10 @@ from .errors import SetupError
 
 # Files that a server opens besides its connections.
 OTHER_OPEN_FILES = 1024
+# The disk is at rest once this many syncs in a row have been quick.
+QUICK_SYNCS = 100
+QUICK_SYNC_SECONDS = 0.01
+DISK_WAIT_SECONDS_MAX = 3
 
 
 @dataclass(frozen=True)
@@ -45,6 +50,17 @@ def raise_open_file_limit(connections: int) -> None:
     if hard < needed:
         raise SetupError(f"{connections} connections need {needed} open files, but the limit (ulimit -Hn) is {hard}")
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def wait_for_disk() -> None:
+    """Waits until deleted files have been discarded, which would otherwise stall the syncs of the next run."""
+    deadline, quick = time.monotonic() + DISK_WAIT_SECONDS_MAX, 0
+    with tempfile.NamedTemporaryFile(prefix="skein-race-", buffering=0) as file:
+        while quick < QUICK_SYNCS and (began := time.monotonic()) < deadline:
+            # The file grows, so its sync also commits the filesystem's journal, which holds the deletions.
+            file.write(b"\0")
+            os.fsync(file.fileno())
+            quick = quick + 1 if time.monotonic() - began < QUICK_SYNC_SECONDS else 0
 
 
 def _filesystem(directory: Path) -> str:

@@ -1,6 +1,7 @@
 """The contents of results.json: the outcome of every run, and the conditions of the race."""
 
 import json
+import statistics
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
@@ -12,6 +13,8 @@ Figures = dict[str, float]
 """Values by metric key."""
 SHARDS_KEY = "shards"
 """The figure that holds the number of shards that Skein reported."""
+STOLEN_KEY = "stolen"
+"""The figure that holds the share of the measured time for which the hypervisor stopped the machine."""
 
 
 @dataclass(frozen=True)
@@ -43,7 +46,18 @@ class Results:
         return [
             f"{versions}. Skein has {self._shards()}. Runs of {self.seconds:g} s on {self.started[:10]}.",
             f"Servers and load share {self.machine}.",
+            *self._steal_time(),
         ]
+
+    def _steal_time(self) -> list[str]:
+        shares = [100 * each.figures[STOLEN_KEY] for each in self._outcomes() if STOLEN_KEY in each.figures]
+        if not shares:
+            return []
+        median, worst = statistics.median(shares), max(shares)
+        return [f"The machine stood still for {median:.1f} % of the median run, and {worst:.1f} % of the worst."]
+
+    def _outcomes(self) -> list[Outcome]:
+        return [outcome for rounds in self.cases.values() for each in rounds for outcome in each.values()]
 
     def _shards(self) -> str:
         if self.shards:
@@ -53,7 +67,7 @@ class Results:
         return f"its default {counts or 'number of'} shards unless noted"
 
     def has_failures(self) -> bool:
-        return any(outcome.failure for rounds in self.cases.values() for each in rounds for outcome in each.values())
+        return any(outcome.failure for outcome in self._outcomes())
 
     def save(self, path: Path) -> None:
         """Replaces the file atomically, so that an interruption keeps the previous version."""

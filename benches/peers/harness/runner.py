@@ -8,11 +8,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from . import capacity, servers
+from . import capacity, machine, servers
 from .cases import ACKED, CAPACITY, CPU, DELIVERED, P50, P99, Case, Contestant, Load
 from .errors import Overloaded, RunFailed
 from .processes import Child
-from .results import SHARDS_KEY, Figures, Outcome
+from .results import SHARDS_KEY, STOLEN_KEY, Figures, Outcome
 
 BENCH_SEND = ("bench", "send", "--no-baselines", "-o", "json")
 WARMUP_SECONDS = 1.0
@@ -30,7 +30,7 @@ Report = Mapping[str, Any]
 @dataclass(frozen=True)
 class Runner:
     binaries: Mapping[str, Path]
-    """By server name, and "load" for the load generator."""
+    """By server name, "load" for the peers' load generator, and perhaps "generator" for Skein's."""
     seconds: float
     shards: int | None
     """None leaves the number to Skein."""
@@ -56,13 +56,17 @@ class Runner:
     def _run(self, contestant: Contestant, load: Load, warmup: float, seconds: float) -> Figures:
         arguments = load_arguments(load, warmup, seconds)
         run = self._run_skein if contestant.is_skein else self._run_peer
+        machine.wait_for_disk()
         with tempfile.TemporaryDirectory(prefix="skein-race-") as directory, ExitStack() as cleanup:
             return figures_of(run(contestant, load.nodes, arguments, Path(directory), cleanup), load)
 
     def _run_skein(
         self, contestant: Contestant, nodes: int, arguments: list[str], directory: Path, cleanup: ExitStack
     ) -> Report:
-        command = [self.binaries[contestant.server], *BENCH_SEND, *arguments]
+        server = self.binaries[contestant.server]
+        command = [self.binaries.get("generator", server), *BENCH_SEND, *arguments, *contestant.options]
+        if "generator" in self.binaries:
+            command += ["--server-binary", server]
         command += ["--nodes", str(nodes)]
         if shards := contestant.shards or self.shards:
             command += ["--shards", str(shards)]
@@ -75,7 +79,7 @@ class Runner:
         if contestant.server == "redis":
             cluster = servers.start_redis(self.binaries["redis"], directory, cleanup)
         elif contestant.server == "floor":
-            cluster = servers.start_floor(self.binaries["floor"], directory, cleanup)
+            cluster = servers.start_floor(self.binaries["floor"], nodes, directory, cleanup)
         else:
             cluster = servers.start_nats(self.binaries["nats"], nodes, contestant.fsync, directory, cleanup)
         protocol = "nats" if contestant.server == "nats" else "redis"
@@ -115,6 +119,9 @@ def checked_report(bench: Child, timeout_seconds: float) -> Report:
 def figures_of(report: Report, load: Load) -> Figures:
     """Extracts the figures that are valid for this load. The latency of a closed loop is not, as it hides queueing."""
     figures = {ACKED.key: report["sends_per_s"], DELIVERED.key: report["deliveries_per_s"]}
+    if webhook := report.get("webhook"):
+        # A server whose webhook falls behind would otherwise look fast.
+        figures[DELIVERED.key] = min(figures[DELIVERED.key], webhook["events_per_s"])
     if load.rate is not None:
         _ensure_rate_was_met(report, load.rate)
         figures |= {P50.key: report["send_to_receive_ms"]["p50"], P99.key: report["send_to_receive_ms"]["p99"]}
@@ -122,6 +129,8 @@ def figures_of(report: Report, load: Load) -> Figures:
         raise RunFailed("no message was acknowledged and delivered in the measured time")
     if cpu := report.get("cpu", {}).get("server_us_per_msg"):
         figures[CPU.key] = cpu
+    if (stolen := report.get("cpu", {}).get("stolen")) is not None:
+        figures[STOLEN_KEY] = stolen
     if shards := report.get("shards"):
         figures[SHARDS_KEY] = shards
     return figures

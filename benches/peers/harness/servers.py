@@ -54,10 +54,13 @@ def start_skein(binary: Path, memory: str, directory: Path, cleanup: ExitStack) 
     return cluster
 
 
-def start_floor(binary: Path, directory: Path, cleanup: ExitStack) -> Cluster:
-    [port] = _free_ports(1)
-    cluster = Cluster([Child("floor", [binary, port, "journal"], directory, cleanup)], [port])
-    cluster.wait_for_log("is ready")
+def start_floor(binary: Path, nodes: int, directory: Path, cleanup: ExitStack) -> Cluster:
+    """Starts the nodes one by one, because each connects to those before it."""
+    cluster = Cluster([], _free_ports(nodes))
+    for index, port in enumerate(cluster.ports):
+        name, peers = f"floor-{index + 1}", ["--replica", *cluster.ports[:index]] if nodes > 1 else []
+        cluster.nodes.append(Child(name, [binary, port, f"{name}.journal", *peers], directory, cleanup))
+        cluster.wait_for_log("is ready")
     return cluster
 
 

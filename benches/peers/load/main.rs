@@ -19,6 +19,7 @@ mod receivers;
 mod redis;
 mod schedule;
 mod senders;
+mod steal;
 
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
@@ -64,10 +65,13 @@ fn run<P: Peer>(peer: P, options: &Options) -> Result<String> {
     let acked = Arc::new(OnceLock::new());
     let expected = Arc::clone(&acked);
     let receiving = thread::spawn(move || receivers.run(schedule, &expected).unwrap_or_else(fail));
+    let Options { warmup, seconds, .. } = *options;
+    let watching = thread::spawn(move || steal::share_after(warmup, seconds));
     let counts = senders.run(schedule)?;
     acked.get_or_init(|| counts.acked);
     let deliveries = receiving.join().map_err(|_| "the receiving thread panicked")?;
-    Ok(to_json(&counts, deliveries, options.seconds))
+    let stolen = watching.join().map_err(|_| "the thread that reads the steal time panicked")??;
+    Ok(to_json(&counts, deliveries, seconds, stolen))
 }
 
 /// Ends the program from either thread, because the other one's figures would be meaningless.
@@ -76,12 +80,13 @@ fn fail<T>(error: Box<dyn std::error::Error + Send + Sync>) -> T {
     std::process::exit(1)
 }
 
-fn to_json(counts: &Counts, mut deliveries: Deliveries, seconds: f64) -> String {
+fn to_json(counts: &Counts, mut deliveries: Deliveries, seconds: f64, stolen: f64) -> String {
     let latency = deliveries.percentile_ms(0.5).zip(deliveries.percentile_ms(0.99));
     let fields = [
         ("sends_per_s", (counts.acked_in_window as f64 / seconds).to_string()),
         ("deliveries_per_s", (deliveries.received_in_window as f64 / seconds).to_string()),
         ("send_to_receive_ms", latency.map_or("null".into(), |(p50, p99)| format!(r#"{{"p50":{p50},"p99":{p99}}}"#))),
+        ("cpu", format!(r#"{{"stolen":{stolen}}}"#)),
         ("refused", counts.refused.to_string()),
         ("unsent", counts.unsent.to_string()),
     ];

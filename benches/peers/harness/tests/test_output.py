@@ -38,6 +38,13 @@ class TableTest(unittest.TestCase):
         results.cases["one-single"][0]["skein"].figures["shards"] = 3
         self.assertIn("Skein has its default 3 shards", table.render(results))
 
+    def test_the_steal_time_is_shown_if_it_was_measured(self) -> None:
+        results = results_of("one-single", (1, 1, 1))
+        self.assertNotIn("stood still", table.render(results))
+        for outcome, share in zip(results.cases["one-single"][0].values(), (0.13, 0, 0.02), strict=True):
+            outcome.figures["stolen"] = share
+        self.assertIn("2.0 % of the median run, and 13.0 % of the worst", table.render(results))
+
     def test_a_missed_target_is_bold(self) -> None:
         self.assertIn("**at most 1.3 ×: missed**", table.render(results_of("shard-cost", (20, 10))))
 

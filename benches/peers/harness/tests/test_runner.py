@@ -4,7 +4,9 @@ import json
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
+from .. import machine
 from ..cases import CASES, SKEIN
 from ..results import Outcome
 from ..runner import Runner
@@ -26,6 +28,7 @@ def is_running(pid: int) -> bool:
 class RunnerTest(unittest.TestCase):
     def setUp(self) -> None:
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.enterContext(mock.patch.object(machine, "QUICK_SYNCS", 0))
 
     def measure(self, case: str, script: str) -> Outcome:
         skein = self.directory / "skein"
@@ -41,6 +44,16 @@ class RunnerTest(unittest.TestCase):
         runner, case = Runner(binaries, seconds=1, shards=None), CASES["one-single-baseline"]
         endings = [str(runner.measure(case, each).failure).split(": ")[1] for each in (SKEIN, *case.contestants)]
         self.assertEqual(endings, ["skein --nodes 1", "skein --shards 64", "baseline --shards 64"])
+
+    def test_a_generator_drives_another_binary_with_the_options_of_the_contestant(self) -> None:
+        self.measure("one-single", 'echo "$@" >&2; exit 1')
+        runner = Runner({"skein": Path("/old"), "generator": self.directory / "skein"}, seconds=1, shards=None)
+        case = CASES["webhook-cost"]
+        self.assertIn("--webhook --server-binary /old", str(runner.measure(case, case.contestants[0]).failure))
+
+    def test_a_message_is_not_delivered_until_the_webhook_has_it(self) -> None:
+        outcome = self.measure("one-single", print_report(webhook={"events_per_s": 4000}, cpu={"stolen": 0}))
+        self.assertEqual(outcome, Outcome({"acked_per_s": 10_000, "delivered_per_s": 4000, "stolen": 0}))
 
     def test_only_an_open_loop_has_latencies(self) -> None:
         rates = {"acked_per_s": 10_000.0, "delivered_per_s": 9990.0}

@@ -3,7 +3,7 @@
 import math
 import unittest
 
-from ..cases import CASES, NATS_FSYNC, NATS_NO_FSYNC, REDIS, SKEIN
+from ..cases import CASES, FLOOR, NATS_FSYNC, NATS_NO_FSYNC, REDIS, SKEIN
 from ..summary import Spread, paired_ratio, summarize
 from .examples import results_of
 
@@ -11,8 +11,8 @@ from .examples import results_of
 class PairingTest(unittest.TestCase):
     def test_the_compared_pair_is_adjacent_and_alternates(self) -> None:
         case = CASES["three-batched"]
-        self.assertEqual(case.running_order(0), (SKEIN, NATS_NO_FSYNC, NATS_FSYNC))
-        self.assertEqual(case.running_order(1), (NATS_FSYNC, NATS_NO_FSYNC, SKEIN))
+        self.assertEqual(case.running_order(0), (SKEIN, NATS_NO_FSYNC, NATS_FSYNC, FLOOR))
+        self.assertEqual(case.running_order(1), (FLOOR, NATS_FSYNC, NATS_NO_FSYNC, SKEIN))
         self.assertEqual(case.running_order(2), case.running_order(0))
 
     def test_a_search_gets_half_of_the_rounds_and_at_least_one(self) -> None:
