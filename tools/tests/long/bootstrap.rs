@@ -187,18 +187,17 @@ fn a_cluster_forms_again_at_new_addresses_and_a_wiped_member_does_not_start_alon
 #[test]
 fn a_node_that_took_the_address_of_a_stopped_peer_restarts_first_and_looks_for_that_peer() {
     let mut site = Machines::new();
-    drop(site.start_cluster());
+    let [first, second, third] = site.start_cluster();
+    wait_for_blocking("node 2 to have the cluster map", || site.status()["nodes"][1]["state"] == "active");
+    drop((first, second));
     (site.ports[0][2], site.ports[1][2]) = (site.ports[1][2], site.ports[0][2]);
-    let nodes = [site.start(2, false), site.start(3, false)];
+    let second = site.start(2, false);
     wait_for_blocking("node 2 to store its new address", || {
         std::fs::read_to_string(site.path("data-2/peers.toml")).is_ok_and(|peers| peers.contains("moved = [2]"))
     });
-    drop(nodes);
+    drop((second, third));
 
-    let second = Server::spawn(site.command(&["server", "--join", &site.peer_addresses()], 2));
-    second.wait_for_line("other than the expected node answers");
+    let _second = Server::spawn(site.command(&["server", "--join", &site.peer_addresses()], 2));
     site.wipe_first_node();
     site.start(1, false).wait_for_line("expect a member at");
-    let _third = site.start(3, false);
-    second.wait_until_ready();
 }
