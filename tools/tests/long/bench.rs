@@ -66,7 +66,8 @@ fn the_nodes_can_be_started_from_another_binary() {
         std::fs::set_permissions(&other, PermissionsExt::from_mode(0o700)).unwrap();
         let options = ["--nodes", nodes, "--server-binary", other.to_str().unwrap()];
         assert!(numeric_field(&run_benchmark(&[&load[..], &options].concat()), "received") > 0.0);
-        assert_eq!(std::fs::read_to_string(other.with_extension("log")).unwrap(), commands);
+        let log = std::fs::read_to_string(other.with_extension("log")).unwrap();
+        assert!(log.starts_with(commands), "{log}");
     }
 }
 

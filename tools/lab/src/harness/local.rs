@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 use anyhow::Context;
 use sequencer::Level;
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::child::{ChildNode, Setting, command_without_settings, free_port};
+use super::child::{ChildNode, POLL_INTERVAL, START_TIMEOUT, Setting, command_without_settings, free_port};
 use super::nodes::{self, ClusterSpec};
 use super::ports::PortAllocation;
 
@@ -153,13 +154,24 @@ impl LocalCluster {
         let Some(binary) = binary else { return LocalCluster::start(nodes, shards, arguments) };
         let spec = ClusterSpec { shards, level: Level::FIRST, ..ClusterSpec::dev(nodes) };
         let cluster = LocalCluster::start_processes(Some(binary), spec, 0, &sharing_cores(nodes, arguments)?)?;
-        let upgrade = command_without_settings(binary)
-            .args(["cluster", "upgrade", "--server", &cluster.nodes[0].listen.to_string(), "--data-dir"])
-            .arg(&cluster.data_dir)
-            .output()?;
-        let cause = String::from_utf8_lossy(&upgrade.stderr);
-        anyhow::ensure!(upgrade.status.success(), "cannot raise the cluster's format level: {}", cause.trim());
+        cluster.raise_format_level(binary)?;
         Ok(cluster)
+    }
+
+    /// Repeats `cluster upgrade`, which an election or a slow node can interrupt.
+    fn raise_format_level(&self, binary: &Path) -> anyhow::Result<()> {
+        let (mut upgrade, deadline) = (command_without_settings(binary), Instant::now() + START_TIMEOUT);
+        upgrade.args(["cluster", "upgrade", "--server", &self.nodes[0].listen.to_string(), "--data-dir"]);
+        upgrade.arg(&self.data_dir);
+        loop {
+            let output = upgrade.output()?;
+            if output.status.success() {
+                return Ok(());
+            }
+            let cause = String::from_utf8_lossy(&output.stderr);
+            anyhow::ensure!(Instant::now() < deadline, "cannot raise the cluster's format level: {}", cause.trim());
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     /// Like `start`, for any kind of cluster and with standalone gateways.
