@@ -139,6 +139,8 @@ pub struct History {
     pub shards: u16,
     /// Number of splits that the run plans. Split `k` is that of shard `k`.
     pub splits: u16,
+    /// When the test started its clients, in nanoseconds. Earlier events belong to the set-up.
+    pub begin_ns: u64,
     /// When the test stopped generating load, in nanoseconds.
     pub end_ns: u64,
 }
@@ -285,7 +287,7 @@ mod tests {
         let fault = Fault { kind: FaultKind::Kill, replica: Replica(1), from_ns: 9, healed_ns: None, shards: vec![0] };
         let events = vec![of(Op::Invoke { pipeline: 2 }, 0), of(Op::Final(Replica(1), Some(Box::new(change))), 6)];
         let mut out = Vec::new();
-        History { events, faults: vec![fault], shards: 4, splits: 0, end_ns: 10 }.write(&mut out).unwrap();
+        History { events, faults: vec![fault], shards: 4, splits: 0, begin_ns: 0, end_ns: 10 }.write(&mut out).unwrap();
         let lines: Vec<serde_json::Value> =
             String::from_utf8(out).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let (conversation, id) = ("80000000000000000000000000000005", "00000000-0000-0000-0000-000000000001");

@@ -103,6 +103,11 @@ impl Recorder {
         faults.insert(faults.partition_point(|other| other.from_ns <= fault.from_ns), fault);
     }
 
+    /// Records the time at which the test clients are started.
+    pub fn begin_load(&self) {
+        self.history.lock().begin_ns = self.now_ns();
+    }
+
     /// Records the time at which the test clients stopped generating load.
     pub fn end_load(&self) {
         self.history.lock().end_ns = self.now_ns();

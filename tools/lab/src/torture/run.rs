@@ -107,6 +107,7 @@ async fn run_load_and_faults(
     let (settled, mut settling) = mpsc::channel(population.people.len());
     let entries = cluster.lock().all_client_addresses();
     let balancer = args.failover.then(|| LoadBalancer::new(entries.iter().copied())).transpose()?;
+    recorder.begin_load();
     let mut devices =
         spawn_clients(args, seed, (&population, &entries, balancer.as_ref()), recorder, &phases, &settled)?;
     let end = args.duration.saturating_sub(FAULT_FREE_MARGIN);

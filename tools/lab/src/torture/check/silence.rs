@@ -65,13 +65,14 @@ fn excused_periods(faults: &[Fault], can_fail_over: bool) -> Vec<Range<u64>> {
     merged
 }
 
-/// The time from the ack to the delivery, for each delivery that came after its ack.
+/// The time from the ack to the delivery, for each delivery that came after its ack. No device runs during the
+/// set-up, so the wait for its records begins with the load.
 fn silences(history: &History) -> impl Iterator<Item = (UserId, Range<u64>)> {
     let mut acked_at = HashMap::new();
     history.events.iter().filter_map(move |event| {
         let record = (event.conversation, event.seq_id);
         if event.op == Op::Ack {
-            acked_at.entry(record).or_insert(event.t_ns);
+            acked_at.entry(record).or_insert(event.t_ns.max(history.begin_ns));
         }
         let Op::Deliver(_) = event.op else { return None };
         Some((event.user, *acked_at.get(&record)?..event.t_ns))
@@ -104,13 +105,22 @@ mod tests {
     /// Checks a message that is acknowledged at 2 s, during faults that last from 1 s to 21 s. Returns the first fault's
     /// silence in seconds, and the number of findings.
     fn checked(kinds: &[FaultKind], can_fail_over: bool, delivered_at: u64) -> (u64, u64) {
+        checked_with_load_from(0, kinds, can_fail_over, delivered_at)
+    }
+
+    fn checked_with_load_from(begin: u64, kinds: &[FaultKind], can_fail_over: bool, delivered_at: u64) -> (u64, u64) {
         let (conversation, client_msg_id) = (ConversationId::group(1), ClientMsgId(1));
         let event =
             |at, op| Event { t_ns: at * SECOND, user: UserId(1), conversation, client_msg_id, seq_id: SeqId(1), op };
         let fault =
             |&kind| Fault { kind, replica: Replica(1), from_ns: SECOND, healed_ns: Some(21 * SECOND), shards: vec![] };
         let events = vec![event(2, Op::Ack), event(delivered_at, Op::Deliver(None))];
-        let history = History { events, faults: kinds.iter().map(fault).collect(), ..History::default() };
+        let history = History {
+            events,
+            faults: kinds.iter().map(fault).collect(),
+            begin_ns: begin * SECOND,
+            ..History::default()
+        };
         let mut findings = Findings::default();
         (check_silences(&history, can_fail_over, &mut findings)[0] / SECOND, findings.total())
     }
@@ -120,6 +130,12 @@ mod tests {
         assert_eq!(checked(&[Partition], true, 17), (15, 0));
         assert_eq!(checked(&[Partition], true, 18), (16, 1));
         assert_eq!(checked(&[Pause], true, 18), (16, 1), "the device could have left the frozen process");
+    }
+
+    #[test]
+    fn a_slow_set_up_is_no_silence() {
+        assert_eq!(checked_with_load_from(17, &[Partition], true, 18), (1, 0));
+        assert_eq!(checked_with_load_from(17, &[Partition], true, 33), (16, 1));
     }
 
     #[test]

@@ -77,7 +77,7 @@ fn build_history(lines: Vec<EventRow>) -> History {
         seq_id: SeqId(seq),
         op,
     };
-    History { events: lines.into_iter().map(event).collect(), faults: Vec::new(), shards: 1, splits: 0, end_ns: 29 }
+    History { events: lines.into_iter().map(event).collect(), shards: 1, end_ns: 29, ..History::default() }
 }
 
 /// Applies `change` to the event at time `t_ns` of the valid history, and returns the names of the violated checks.
