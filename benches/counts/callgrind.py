@@ -18,6 +18,14 @@ HEAP_CLEAN_UP = "skein::allocator::collect_if_due"
 RAFT_VALIDATION = "<validit::valid::Valid<*> as core::ops::deref::Deref>::deref"
 # Where that function is inlined, callgrind counts its callees. Their instructions are subtracted afterwards.
 RAFT_VALIDATORS = " as validit::validate::Validate>::validate"
+# The costliest work that only a timer starts. A loaded node skips rounds of it, so the idle rate would subtract too much.
+TIMERS = (
+    "gateway::backend::combined::CombinedCore<G>::find_sources::{{closure}}",
+    "sequencer::node::maintenance::monitor::DiskHealthMonitor::run::{{closure}}",
+    "sequencer::node::maintenance::repair::task::run::{{closure}}",
+    "sequencer::node::memory::governor::MemoryGovernor::run::{{closure}}",
+    "sequencer::raft::ticker::tick_all",
+)
 # The recursion depth or callers that callgrind appends to a name, and the type arguments of Rust's v0 mangling.
 NAME_SUFFIX = re.compile(r"(::<|').*")
 
@@ -51,7 +59,9 @@ class Profile:
                 instructions = int(value.split()[0])
         if instructions is None:
             raise Failure("the callgrind profile is incomplete: it has no totals")
-        return Profile(instructions - instructions_within(text, RAFT_VALIDATORS), calls)
+        costs = read_costs(text)
+        timers = sum(cost for (caller, _), cost in costs.items() if caller in TIMERS)
+        return Profile(instructions - timers - instructions_within(costs, RAFT_VALIDATORS), calls)
 
     def allocations(self) -> int:
         return self.calls[ALLOCATE] + self.calls[ALLOCATE_ZEROED] + self.calls[REALLOCATE]
@@ -69,10 +79,8 @@ class Profile:
                 raise Failure(f"callgrind saw no call of {name}: the function has been inlined or renamed")
 
 
-def instructions_within(text: str, name: str) -> int:
-    """Returns the instructions of the functions whose names contain `name`, and of their callees. A callee that leads
-    back to such a function is left out, so that nothing counts twice."""
-    # By caller and callee. A function's own instructions have no callee.
+def read_costs(text: str) -> Counter[tuple[str, str]]:
+    """Returns the instructions by caller and callee. A function's own instructions have no callee."""
     costs: Counter[tuple[str, str]] = Counter()
     caller = callee = ""
     for key, value in re.findall(r"^(fn=|cfn=|[-+*\d]* (?=\d+$))(.*)$", text, re.MULTILINE):
@@ -83,6 +91,12 @@ def instructions_within(text: str, name: str) -> int:
         else:
             costs[caller, callee] += int(value)
             callee = ""
+    return costs
+
+
+def instructions_within(costs: Counter[tuple[str, str]], name: str) -> int:
+    """Returns the instructions of the functions whose names contain `name`, and of their callees. A callee that leads
+    back to such a function is left out, so that nothing counts twice."""
     leading_back = {caller for caller, _ in costs if name in caller}
     while more := {caller for caller, callee in costs if callee in leading_back} - leading_back:
         leading_back |= more
