@@ -223,8 +223,9 @@ const SETUP_REQUESTS: &[(&str, &str, &str, By, &str)] = &[
 ];
 
 /// The operations that the table lists as not allowed only because the node runs alone.
-const NEED_A_CLUSTER: [&str; 7] = [
+const NEED_A_CLUSTER: [&str; 8] = [
     "admin.remove_node",
+    "admin.replace_node",
     "admin.cancel_node_change",
     "admin.get_node_change",
     "admin.rebalance",
@@ -232,6 +233,8 @@ const NEED_A_CLUSTER: [&str; 7] = [
     "admin.get_placement",
     "admin.split_shards",
 ];
+/// The operations that a cluster allows only if it has three replicas.
+const NEED_THREE_REPLICAS: [&str; 2] = ["admin.drain_node", "admin.set_replicas"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_operation_refuses_with_the_errors_that_the_table_lists() {
@@ -259,7 +262,9 @@ async fn every_operation_refuses_with_the_errors_that_the_table_lists() {
             Who::User => &[alike[0], alike[2]],
             Who::Anybody | Who::Server => &alike[2..],
         };
-        let is_allowed_here = node.sequencer().replica_count().is_some() && NEED_A_CLUSTER.contains(operation);
+        let is_allowed_here = node.sequencer().replica_count().is_some_and(|replicas| {
+            NEED_A_CLUSTER.contains(operation) || (replicas == 3 && NEED_THREE_REPLICAS.contains(operation))
+        });
         let refusals = refusals.iter().filter(|(.., code)| !(is_allowed_here && *code == Code::NotAllowed));
         for (by, request, code) in alike.iter().chain(refusals) {
             let answer = scene.call(&node, operation, by, request).await;
