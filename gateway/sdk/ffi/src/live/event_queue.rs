@@ -3,7 +3,10 @@
 //! A full queue does not hold up the client. It notes which messages it has skipped, as one range for each
 //! conversation, and is refilled with them from the store. It only counts other events.
 //!
-//! Invariant: each message enters a queue once, after all earlier messages of its conversation.
+//! Invariants:
+//!
+//! - Each message enters a queue once, after all earlier messages of its conversation.
+//! - The last connection state that a reader gets is the current one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -15,7 +18,9 @@ use tokio::sync::watch;
 
 use crate::records::ClientEvent;
 
-const ENTRIES_MAX: usize = 1024;
+const ENTRIES_MAX: usize = 2048;
+/// A queue of this length takes no more messages, so that a backlog leaves room for events that cannot be read again.
+const MESSAGES_MAX: usize = 1024;
 /// The number of messages that one refill reads.
 pub(crate) const REFILL_MESSAGES_MAX: u32 = 100;
 
@@ -34,6 +39,8 @@ pub(crate) struct EventQueue {
     /// The conversation that was refilled last, so that all take turns.
     last_refilled: ConversationId,
     dropped: i64,
+    /// The current connection state, if the queue had no room for it.
+    waiting_state: Option<Entry>,
     /// The final event, which waits until all others have been read.
     last_entry: Option<Entry>,
     is_closed: bool,
@@ -137,13 +144,16 @@ impl EventQueue {
 
     pub(crate) fn remove_first(&mut self, count: usize) {
         self.entries.drain(..count);
+        if self.entries.len() < ENTRIES_MAX {
+            self.entries.extend(self.waiting_state.take());
+        }
     }
 
     /// Returns the messages to read from the store, if the queue has room for them.
     pub(crate) fn next_gap(&self) -> Option<Gap> {
         let later = self.gaps.range((Bound::Excluded(self.last_refilled), Bound::Unbounded));
         let (_, gap) = later.chain(&self.gaps).next()?;
-        (self.entries.len() + REFILL_MESSAGES_MAX as usize <= ENTRIES_MAX).then_some(*gap)
+        (self.entries.len() + REFILL_MESSAGES_MAX as usize <= MESSAGES_MAX).then_some(*gap)
     }
 
     /// Adds skipped messages. `page` has the first [`REFILL_MESSAGES_MAX`] stored messages after `gap.after`.
@@ -165,10 +175,13 @@ impl EventQueue {
     fn push(&mut self, entry: Entry) {
         let is_full = self.entries.len() >= ENTRIES_MAX;
         match entry {
-            Entry::Message(record) if is_full || !self.gaps.is_empty() => {
+            Entry::Message(record) if self.entries.len() >= MESSAGES_MAX || !self.gaps.is_empty() => {
                 let (conversation, last) = (record.conversation, record.seq_id);
                 let after = SeqId(last.0.saturating_sub(1));
                 self.gaps.entry(conversation).or_insert(Gap { conversation, after, last }).last = last;
+            }
+            Entry::Other(event) if is_full && matches!(*event, ClientEvent::ConnectionChanged { .. }) => {
+                self.dropped += i64::from(self.waiting_state.replace(Entry::Other(event)).is_some());
             }
             Entry::Other(_) if is_full => self.dropped += 1,
             entry => self.entries.push_back(entry),
@@ -234,8 +247,8 @@ mod tests {
             matches!(
                 others[..],
                 [
+                    ClientEvent::ConnectionChanged { state: ConnectionState::Online },
                     ClientEvent::ServerRestored,
-                    ClientEvent::EventsDropped { count: 1 },
                     ClientEvent::ConnectionChanged { state: ConnectionState::Suspended },
                 ]
             ),
@@ -244,5 +257,31 @@ mod tests {
 
         let (messages, others) = read_all(&mut queues.open().send_replace(EventQueue::default()));
         assert_eq!((messages.len(), others.len()), (0, 1), "a later reader gets only the final event");
+    }
+
+    #[test]
+    fn a_full_queue_counts_dropped_events_but_keeps_a_restore_and_the_current_state() {
+        let queues = EventQueues::default();
+        queues.keep_early_events();
+        (0..ENTRIES_MAX + 2).for_each(|_| queues.publish(ClientEvent::MessageSent { queue_id: 1, seq: 1 }));
+        queues.publish(ClientEvent::ConnectionChanged { state: ConnectionState::Syncing });
+        queues.publish(ClientEvent::ConnectionChanged { state: ConnectionState::Online });
+        queues.publish_restore(&[]);
+        queues.close(ClientEvent::ConnectionChanged { state: ConnectionState::Suspended });
+
+        let (_, others) = read_all(&mut queues.open().send_replace(EventQueue::default()));
+        let last = &others[ENTRIES_MAX..];
+        assert!(
+            matches!(
+                last,
+                [
+                    ClientEvent::ServerRestored,
+                    ClientEvent::ConnectionChanged { state: ConnectionState::Online },
+                    ClientEvent::EventsDropped { count: 3 },
+                    ClientEvent::ConnectionChanged { state: ConnectionState::Suspended },
+                ]
+            ),
+            "{last:?}"
+        );
     }
 }

@@ -22,7 +22,8 @@ const BATCH_EVENTS_MAX: usize = 64;
 ///
 /// A slow reader does not hold up the client. Once 1,024 events wait, the stream reads further messages from the store
 /// when their turn comes: still once and in order, but in their newest version, and possibly after later events of
-/// other kinds. It drops those other events while it is full, and reports their number.
+/// other kinds. While 2,048 wait, it drops those other events and reports their number, but it keeps the current
+/// connection state.
 #[derive(uniffi::Object)]
 pub struct EventStream {
     reader: Arc<Reader>,
