@@ -1,6 +1,7 @@
 //! Small runs of the benchmarks, to check that they work and verify their results. The measurements are ignored.
 
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use serde_json::Value;
 use skein_test_support::wait_for_blocking;
@@ -11,8 +12,12 @@ use crate::support::test_node::{run_to_exit, unconfigured};
 /// Runs a benchmark, which must report no findings. Other tests keep the cores busy, so its clients would not run within
 /// the measured second at idle priority.
 fn run_benchmark(args: &[&str]) -> Value {
+    run_benchmark_in(Path::new("."), args)
+}
+
+fn run_benchmark_in(dir: &Path, args: &[&str]) -> Value {
     let mut command = unconfigured(skein_binary());
-    command.args(["bench", "--normal-priority", "-o", "json"]).args(args);
+    command.current_dir(dir).args(["bench", "--normal-priority", "-o", "json"]).args(args);
     let output = command.arg("--set=journal.file_bytes=4MiB").output().unwrap();
     let words = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{args:?}: {words}");
@@ -64,8 +69,8 @@ fn the_nodes_can_be_started_from_another_binary() {
         std::os::unix::fs::symlink(skein_binary(), other.with_extension("real")).unwrap();
         std::fs::write(&other, "#!/bin/sh\necho $1 >>\"$0.log\"\nexec \"$0.real\" \"$@\"\n").unwrap();
         std::fs::set_permissions(&other, PermissionsExt::from_mode(0o700)).unwrap();
-        let options = ["--nodes", nodes, "--server-binary", other.to_str().unwrap()];
-        assert!(numeric_field(&run_benchmark(&[&load[..], &options].concat()), "received") > 0.0);
+        let options = ["--nodes", nodes, "--server-binary", "other"];
+        assert!(numeric_field(&run_benchmark_in(dir.path(), &[&load[..], &options].concat()), "received") > 0.0);
         let log = std::fs::read_to_string(other.with_extension("log")).unwrap();
         assert!(log.starts_with(commands), "{log}");
     }

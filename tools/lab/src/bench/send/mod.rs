@@ -141,7 +141,8 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
             "--webhook and --server-binary cannot be used with a server that is already running".into(),
         ));
     }
-    let nodes = TargetArgs { binary: args.server_binary.clone(), ..args.target.clone() };
+    let binary = args.server_binary.as_ref().map(std::path::absolute).transpose()?;
+    let nodes = TargetArgs { binary, ..args.target.clone() };
     let measure_once = |load: LoadParameters| -> Result<Report, Failure> {
         let target = Target::open(&nodes, globals, args.nodes, &[])?;
         if args.with_websocket && target.http.is_empty() {
