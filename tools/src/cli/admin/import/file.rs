@@ -18,7 +18,8 @@ pub(super) fn read_accounts(input: impl Read) -> anyhow::Result<Vec<AccountEntry
         Table::Csv(header, rows) => table::read(&header, rows),
         Table::Unrecognized => bail!(
             "expected JSON, or CSV that has a header row with a `name` column in its first {HEADER_LINES_MAX} lines; \
-             if `|` separates the columns, remove all but name, password_phc, external_id, issuer and subject"
+             if `|` separates the columns, remove all but {}",
+            table::COLUMN_TITLES
         ),
     }
 }

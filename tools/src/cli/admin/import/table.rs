@@ -9,6 +9,8 @@ use skein_input::table::{Cell, CsvRows, Header, Layout};
 
 use super::entry::{AccountEntry, push};
 
+pub(super) const COLUMN_TITLES: &str = "name, password_phc, external_id, issuer and subject";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Column {
     Name,
@@ -70,8 +72,7 @@ fn columns(titles: &[String]) -> anyhow::Result<Vec<Option<Column>>> {
         let column = Column::from_title(title);
         ensure!(
             column.is_some() || title.is_empty(),
-            "unknown column {title:?}; remove it, or rename it to one of name, password_phc, external_id, issuer and \
-             subject"
+            "unknown column {title:?}; remove it, or rename it to one of {COLUMN_TITLES}"
         );
         ensure!(column.is_none() || !columns.contains(&column), "column {title:?} is given twice");
         columns.push(column);
