@@ -20,7 +20,7 @@ const READ_BYTES: usize = 512 << 10;
 /// The load generator takes any stream entry id as an ack.
 pub const ACK: &[u8] = b"1-1";
 
-/// What a node does with messages.
+/// A node's handling of messages.
 pub trait Server {
     fn execute(&mut self, from: usize, command: Command<'_>, connections: &mut Connections) -> Result<()>;
 

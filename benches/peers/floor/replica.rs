@@ -37,7 +37,7 @@ struct Log {
     has_grown: bool,
 }
 
-/// What this node's clients get when an entry is committed.
+/// The ack and the delivery that this node's clients get when an entry is committed.
 struct Effects {
     sender: Option<usize>,
     delivery: Option<(usize, Vec<u8>)>,

@@ -59,7 +59,7 @@ pub struct Report {
     /// Journal activity during the measured time, if the server's metrics are available.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub journal: Option<JournalReport>,
-    /// What the webhook received, if the run had one.
+    /// The webhook's traffic, if the run had a webhook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub webhook: Option<WebhookReport>,
     /// Machine baselines, measured before and after the run, unless they were skipped.

@@ -19,7 +19,7 @@ use crate::common::exit::Failure;
 /// Well above the size of a batch of events.
 const BODY_BYTES_MAX: usize = 64 << 20;
 
-/// What the webhook received during the measured time.
+/// The webhook's traffic during the measured time.
 #[derive(Clone, Debug, Serialize)]
 pub struct WebhookReport {
     /// Requests per second.
