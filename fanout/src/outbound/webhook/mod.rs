@@ -517,7 +517,9 @@ fn follower(name: &str) -> String {
     if name.starts_with(BOT_PREFIX) { name.to_owned() } else { format!("{PREFIX}{name}") }
 }
 
-fn new_secret() -> String {
+/// Returns a random signing secret.
+#[doc(hidden)]
+pub fn new_secret() -> String {
     format!("whsec_{}", BASE64_STANDARD.encode(rand::random::<[u8; 32]>()))
 }
 

@@ -53,9 +53,7 @@ impl WebhookReceiver {
         let (url, counts) = (format!("http://{}/", listener.local_addr()?), Arc::<Mutex<WebhookCounts>>::default());
         runtime.spawn(axum::serve(listener, counting_router(counts.clone())).into_future());
         let (connection, _) = runtime.block_on(connect(&target.admin, &target.globals))?;
-        // Hexadecimal digits are valid base64, which a secret must be.
-        let secret = format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>());
-        runtime.block_on(connection.set_webhook("bench", &url, &secret, [true, false, false]))?;
+        runtime.block_on(connection.set_webhook("bench", &url, &fanout::hook::new_secret(), [true, false, false]))?;
         Ok(WebhookReceiver { counts, _runtime: runtime })
     }
 
