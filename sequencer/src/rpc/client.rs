@@ -48,7 +48,7 @@ use crate::rpc::codec::raft::{
 use crate::{Error, Malformed};
 
 /// Fallback timeout for a call to a peer. It is longer than any timeout that callers set themselves.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for queries to a peer's replicas, which may read many files. Keep-alive pings detect a dead peer sooner.
 const SHARD_QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -23,7 +23,7 @@ pub(crate) async fn announce_at_seeds(us: Arc<ClusterIdentity>, mut seeds: Vec<S
     seeds.retain(|seed| Some(seed) != own.as_ref());
     let is_moving = || us.own_recorded_address() != own || us.other_nodes().any(|peer| us.has_displaced(&peer));
     while !seeds.is_empty() && !us.has_stopped() && is_moving() {
-        let calls: Vec<_> = seeds.iter().map(|seed| announce_at(&us, seed)).collect();
+        let calls: Vec<_> = seeds.iter().map(|seed| is_peer_at(&us, seed, CALL_TIMEOUT)).collect();
         join_all(calls).await;
         tokio::time::sleep(RETRY_INTERVAL).await;
         let has_moved_to =
@@ -32,15 +32,17 @@ pub(crate) async fn announce_at_seeds(us: Arc<ClusterIdentity>, mut seeds: Vec<S
     }
 }
 
-/// Calls `seed` as each peer in turn, starting with the one that was last known to be there, until one accepts.
-async fn announce_at(us: &Arc<ClusterIdentity>, seed: &str) {
+/// Whether any peer accepts a call at `address`. Tries each in turn, starting with the one that was last known to be
+/// there, and gives up if a call takes longer than `timeout`.
+pub(super) async fn is_peer_at(us: &Arc<ClusterIdentity>, address: &str, timeout: Duration) -> bool {
     let mut peers: Vec<_> = us.other_nodes().collect();
-    cold_sort_by_key(&mut peers, |peer| peer.address != seed);
+    cold_sort_by_key(&mut peers, |peer| peer.address != address);
     for peer in peers {
-        let Ok(channel) = LazyChannel::for_peer(us, peer.node, seed) else { return };
-        let answer = tokio::time::timeout(CALL_TIMEOUT, channel.call(HELLO_PATH, Bytes::new())).await;
-        if !matches!(answer, Ok(Err(_))) {
-            return;
+        let Ok(channel) = LazyChannel::for_peer(us, peer.node, address) else { return false };
+        match tokio::time::timeout(timeout, channel.call(HELLO_PATH, Bytes::new())).await {
+            Ok(Err(_)) => {}
+            answer => return answer.is_ok(),
         }
     }
+    false
 }

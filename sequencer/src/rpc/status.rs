@@ -12,14 +12,15 @@ use bytes::Bytes;
 use futures::future::{join, join_all, join3};
 use tonic::{Code, Status};
 
-use super::client::{LazyChannel, RpcClient, is_permanent_peer_refusal};
+use super::client::{CALL_TIMEOUT, LazyChannel, RpcClient, is_permanent_peer_refusal};
 use super::connections::PeerConnections;
 use super::diagnosis::diagnose_refusal;
 use super::identity::is_node_removed_refusal;
 use super::node_level::is_from_older_build;
 use super::reachability::Reachability;
+use super::seeds::is_peer_at;
 use super::tls::server_name;
-use super::{HELLO_PATH, Replicas, STATUS_PATH};
+use super::{ClusterNode, HELLO_PATH, Replicas, STATUS_PATH};
 use crate::rpc::codec::peers::{decode_node_status, encode_peer_list};
 use crate::runtime;
 use crate::sort::cold_sort_by_key;
@@ -130,20 +131,25 @@ impl RpcClient {
             if is_node_removed_refusal(&status) {
                 self.us.peers().note_refused_as_removed();
             }
-            let is_confirmed = is_confirmed || self.us.has_displaced(&way.peer);
-            match permanent_handshake_failure_reason(way, &status).await {
-                Some(what) if is_confirmed && status.code() != Code::PermissionDenied => {
-                    tracing::warn!(
-                        node = way.peer.node.0,
-                        what,
-                        "a process other than the expected node answers at that node's address"
-                    );
-                }
-                Some(what) => return Err(Error::NotOneOfThem { node: way.peer.node, what }),
-                None => {}
+            let Some(what) = permanent_handshake_failure_reason(way, &status).await else { continue };
+            let is_tolerated =
+                status.code() != Code::PermissionDenied && (is_confirmed || self.is_displaced(&way.peer).await);
+            let node = way.peer.node;
+            if !is_tolerated {
+                return Err(Error::NotOneOfThem { node, what });
             }
+            tracing::warn!(
+                node = node.0,
+                what,
+                "a process other than the expected node answers at that node's address"
+            );
         }
         Ok(())
+    }
+
+    /// Whether a member has moved to the last known address of `peer`. Another may have done so while this node was down.
+    async fn is_displaced(&self, peer: &ClusterNode) -> bool {
+        self.us.has_displaced(peer) || is_peer_at(&self.us, &peer.address, CALL_TIMEOUT).await
     }
 
     /// Checks that no other process is running with this node's id, by calling the address that the cluster has

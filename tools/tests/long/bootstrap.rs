@@ -201,3 +201,17 @@ fn a_node_that_took_the_address_of_a_stopped_peer_restarts_first_and_looks_for_t
     site.wipe_first_node();
     site.start(1, false).wait_for_line("expect a member at");
 }
+
+#[test]
+fn a_node_starts_although_one_peer_took_the_address_of_another_while_it_was_down() {
+    let mut site = Machines::new();
+    let nodes = site.start_cluster();
+    wait_for_blocking("node 2 to have the cluster map", || site.status()["nodes"][1]["state"] == "active");
+    drop(nodes);
+    site.ports[1][2] = site.ports[0][2];
+    let second = site.start(2, false);
+    second.wait_for_line("a node is not reachable yet");
+    let third = site.start(3, false);
+    third.wait_until_ready();
+    second.wait_until_ready();
+}

@@ -103,6 +103,18 @@ async fn a_server_with_another_nodes_identity_is_refused() {
 }
 
 #[tokio::test]
+async fn a_member_at_another_members_address_does_not_stop_a_start() {
+    for authority in [Some(Authority::generate()), None] {
+        let tls_of = |node| authority.as_ref().map(|authority| issue_tls(authority, node));
+        let called = TestServer::start_with_tls(tls_of(1)).await;
+        let mut outdated = identity_of("127.0.0.1:1", 2, tls_of(2)).peering().clone();
+        outdated.nodes[2].address.clone_from(&called.address);
+        let caller = RpcClient::new(&Arc::new(ClusterIdentity::new(outdated))).unwrap();
+        caller.check_accepted_by_peers().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_node_with_certificates_refuses_a_plaintext_peer() {
     let called = TestServer::start_with_tls(None).await;
     let refused = called.send_hello_as(2, Some(issue_tls(&Authority::generate(), 2))).await;
