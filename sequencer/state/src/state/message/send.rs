@@ -39,7 +39,7 @@ impl ShardState {
         self.check_shard_owns_conversation(conversation)?;
         let known = self.dedup.find(keys.id, &key);
         #[cfg(feature = "plants")]
-        let known = known.filter(|_| !logstore::plants::is_planted(logstore::plants::InjectedBug::SkipDedup));
+        let known = known.filter(|_| !logstore::plants::is_planted(logstore::plants::Plant::SkipDedup));
         if let Some((stored, body_hash)) = known {
             self.check_not_hidden_by_import(conversation)?;
             return if body_hash == send.body_hash() {
