@@ -1,7 +1,8 @@
 //! The events that wait for the readers of event streams.
 //!
 //! A full queue does not hold up the client. It notes which messages it has skipped, as one range for each
-//! conversation, and is refilled with them from the store. It only counts other events.
+//! conversation, and is refilled with them from the store. Other events have further room, and beyond that they are
+//! only counted.
 //!
 //! Invariants:
 //!
