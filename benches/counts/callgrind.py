@@ -18,7 +18,7 @@ HEAP_CLEAN_UP = "skein::allocator::collect_if_due"
 RAFT_VALIDATION = "<validit::valid::Valid<*> as core::ops::deref::Deref>::deref"
 # Where that function is inlined, callgrind counts its callees. Their instructions are subtracted afterwards.
 RAFT_VALIDATORS = " as validit::validate::Validate>::validate"
-# The costliest work that only a timer starts. A loaded node skips rounds of it, so the idle rate would subtract too much.
+# The costliest work that only a timer starts. A loaded node skips ticks, so the idle rate would subtract too much.
 TIMERS = (
     "gateway::backend::combined::CombinedCore<G>::find_sources::{{closure}}",
     "sequencer::node::maintenance::monitor::DiskHealthMonitor::run::{{closure}}",
