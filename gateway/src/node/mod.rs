@@ -439,6 +439,7 @@ impl PreparedNode {
             let shards = shards.upgrade()?;
             shards.waiting_for().or_else(|| shards.replicas_waiting_for())
         });
+        membership::announce_to_gateways(&components, &identity).await;
         // Only one node of a cluster needs to create the demo accounts.
         if config.dev && !components.sequencer.is_read_only() && identity.node == NodeId(1) {
             seed::seed(&components.services).await.map_err(error::from_demo_data_error)?;

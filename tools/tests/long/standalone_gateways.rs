@@ -329,3 +329,10 @@ async fn background_presence_and_watches_survive_a_kill_of_the_gateways_core() {
     alice.set_presence(false).await.unwrap();
     wait_for_presence(&mut to_bob, user, Standing::Online).await;
 }
+
+#[test]
+fn a_gateway_outlives_its_only_seed_in_a_cluster_that_has_just_become_ready() {
+    let mut cluster = TestCluster::builder().shards(1).gateway().start();
+    cluster.kill(1);
+    wait_for_blocking("the gateway to follow another node", || cluster.followed_node().is_some_and(|node| node != 1));
+}

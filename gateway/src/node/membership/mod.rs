@@ -30,7 +30,7 @@ pub use convert::convert_to_cluster;
 pub(super) use peers_file::CachedPeers;
 pub use removal::is_removed_directory;
 pub(super) use removal::refuse_removed_directory;
-pub(super) use service::follow_cluster_map;
+pub(super) use service::{announce_to_gateways, follow_cluster_map};
 
 use super::cluster_file::{ClusterFile, NODES_MAX};
 use super::data_dir::{io, write_synced};

@@ -15,12 +15,23 @@ use super::rejoin::DAMAGED_DIR;
 use crate::backend::link::LinkServer;
 use crate::backend::local::{about, core_addresses};
 use crate::edge::http::Readiness;
-use crate::node::{Node, StorageAndDelivery};
+use crate::node::{Identity, Node, StorageAndDelivery};
 
 /// Interval at which a node checks whether it is drained. The check reads only memory.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which a node checks the cluster metadata, and retries a failed update.
 const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a starting node waits for its address to be published. The shard that stores it may have no quorum.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Publishes this node's address for gateways before the node is ready, so that a gateway can fail over to every ready
+/// node. A new cluster is ready before it has a cluster map.
+pub(in crate::node) async fn announce_to_gateways(components: &StorageAndDelivery, identity: &Identity) {
+    if let Some(key) = identity.key.filter(|_| components.gateways.is_some() && !components.sequencer.is_read_only()) {
+        // After a timeout, the maintenance loop tries again.
+        let _ = tokio::time::timeout(PUBLISH_TIMEOUT, publish_core_address(components, identity.node, key)).await;
+    }
+}
 
 /// Starts the tasks that react to changes in the cluster map. They end when the node stops.
 pub(in crate::node) fn follow_cluster_map(node: &Node) {
@@ -92,12 +103,10 @@ async fn run_membership_maintenance_loop(
 ) {
     let mut has_damaged_replicas = damaged.exists();
     while let Some(components) = components.upgrade() {
+        publish_core_address(&components, node, key).await;
         if let Some(map) = components.sequencer.cluster_map()
             && let Some(own) = map.node(node).filter(|own| own.key == key)
         {
-            let listen = components.gateways.as_ref().and_then(LinkServer::address);
-            let address = listen.map(|listen| core_addresses::advertised(listen, &own.address));
-            set_metadata(&components.sequencer, &core_addresses::metadata_key(node), address.as_deref()).await;
             forget_removed_nodes(&components.sequencer, &map).await;
             if has_damaged_replicas && own.state != NodeState::Joining {
                 has_damaged_replicas = false;
@@ -107,6 +116,15 @@ async fn run_membership_maintenance_loop(
         drop(components);
         tokio::time::sleep(UPKEEP_INTERVAL).await;
     }
+}
+
+/// Publishes where this node accepts gateways, or that it accepts none, unless it has been removed or replaced.
+async fn publish_core_address(components: &StorageAndDelivery, node: NodeId, key: u128) {
+    let members = components.sequencer.nodes();
+    let Some(own) = members.iter().find(|member| (member.node, member.key) == (node, key)) else { return };
+    let listen = components.gateways.as_ref().and_then(LinkServer::address);
+    let address = listen.map(|listen| core_addresses::advertised(listen, &own.address));
+    set_metadata(&components.sequencer, &core_addresses::metadata_key(node), address.as_deref()).await;
 }
 
 /// Deletes the cluster metadata that removed nodes had published about themselves. Only the leader of the shard that
