@@ -260,7 +260,7 @@ fn a_webhook_that_is_behind_gets_only_what_it_missed_after_a_change_of_the_shard
         .done();
     groups.iter().for_each(|group| drop(env.run(&["send", "--group", group, "missed"]).done()));
     env.save(&env.path("backups"));
-    env.stop();
+    env.stop_cluster();
     receiver.open();
     crate::reshard::restart_with_shards(&mut env, 1);
     let mut told = Vec::new();

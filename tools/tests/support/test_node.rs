@@ -160,6 +160,12 @@ impl TestNode {
         }
     }
 
+    /// Stops the node, and ends for good any other nodes that `SKEIN_TEST_PLACEMENT` has added.
+    pub fn stop_cluster(&mut self) {
+        self.stop();
+        self.others = None;
+    }
+
     /// The node's process id.
     pub fn pid(&self) -> Option<u32> {
         self.node.as_ref().map(Server::pid)
