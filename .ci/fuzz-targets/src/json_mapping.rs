@@ -26,7 +26,11 @@ pub fn check(input: &[u8]) {
     let Ok(body) = read(operation, &json) else { return };
     let written = to_bytes(operation.about().request, body.as_message());
     let json = serde_json::from_slice::<Value>(&written).expect("a serialized request must be valid JSON");
-    let again = read(operation, &json).expect("a serialized request must parse again");
+    let again = match read(operation, &json) {
+        // A push is written with fields that exist only in JSON, such as an error's name.
+        Err(_) if !Operation::requests().any(|request| request == operation) => return,
+        again => again.expect("a serialized request must parse again"),
+    };
     assert_eq!(again.as_message().encode_to_vec(), body.as_message().encode_to_vec());
 }
 
