@@ -126,6 +126,9 @@ async fn a_journal_and_segments_from_different_times_are_refused() {
         world.send(text(group, 10, format!("{n}"))).await;
         world.shard_of(group).seal().await.unwrap();
     }
+    // Until the purge, the journal alone holds the whole log, and the node opens without its segments.
+    let shard = world.shard_of(group).id();
+    wait_for("sealed entries to be purged", async || world.journal.shard_log(shard).purged.is_some()).await;
     world.stop().await;
     for gone in ["journal", "segments"] {
         let (here, away) = (dir.path().join(gone), dir.path().join("away"));
