@@ -87,8 +87,9 @@ fn remove_cluster_config(data: &Path) -> &str {
 }
 
 fn assert_waits_for(server: &Server, http: &str, expected: &str) {
-    let line = server.wait_for_line("not ready for");
-    assert!(line.contains(&format!("waiting for {expected}")), "{line}");
+    // After a slow start, the first warning can come before the test's fault has been noticed.
+    let line = server.wait_for_line(&format!(" s, waiting for {expected}"));
+    assert!(line.contains("not ready for"), "{line}");
     let report = get_json(http, "/readyz");
     assert_eq!(report["ready"], false);
     assert!(report["waiting_for"].as_str().unwrap().starts_with(expected), "{report}");
