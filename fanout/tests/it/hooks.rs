@@ -165,6 +165,18 @@ async fn a_receiver_gets_every_event_in_order_and_a_dead_receiver_delays_no_othe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_caught_up_reports_presence_to_a_webhook_that_was_set_elsewhere() {
+    let world = World::new().await;
+    let ((here, _), (elsewhere, mut told)) = (start_webhooks(&world), start_webhooks(&world));
+    let wanted = Wanted { presence: true, ..Wanted::default() };
+    here.set(Hook { wanted, ..mock_webhook("people", 0) }).await.unwrap();
+    let elsewhere = elsewhere.0.last().unwrap();
+    elsewhere.catch_up().await.unwrap();
+    elsewhere.visited(&[Presence::gone(UserId(1), TimeMs(1))]);
+    assert_eq!(told.collect_until_text("people").await, "people: 1 people");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_replay_from_a_log_position_includes_records_in_segments_and_survives_a_restart() {
     let world = World::new().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;

@@ -340,19 +340,14 @@ fn webhooks_are_validated_listed_without_secrets_and_removed() {
 
     // A user comes online and goes offline.
     env.sign_in("alice");
+    let mut tail = env.skein(&["tail"]).stdout(std::process::Stdio::null()).spawn().unwrap();
     let standing = |(_, body): (String, Value)| {
         assert_eq!(body["events"][0]["type"], "user.presence");
         body["events"][0]["presence"]["standing"].as_u64().unwrap_or(0)
     };
-    // In a cluster, the user's home node may learn of the webhook only after the first visit has begun.
-    wait_for_blocking("a visit to be reported", || {
-        let mut tail = env.skein(&["tail"]).stdout(std::process::Stdio::null()).spawn().unwrap();
-        let mut requests = std::iter::from_fn(|| receiver.told.recv_timeout(TIMEOUT / 10).ok());
-        let is_reported = requests.any(|request| standing(request) == 2);
-        tail.kill().unwrap();
-        tail.wait().unwrap();
-        is_reported
-    });
+    while standing(receiver.next()) != 2 {}
+    tail.kill().unwrap();
+    tail.wait().unwrap();
     assert_eq!(standing(receiver.next()), 0, "each change is told once");
     assert!(run_webhook_command(&env, &["remove", "people"]).done().json().is_empty());
 }

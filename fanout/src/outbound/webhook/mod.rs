@@ -303,8 +303,15 @@ impl Hooks {
         on_all_shards(&self.sequencer, |shard| update_follower(shard, &name, follows_logs, is_new)).await?;
         self.sequencer.tell(&name, Some(&hook.to_metadata_value(wants_reports))).await?;
         DisabledFlag::of(&self.sequencer, &hook).clear().await?;
-        // Start the webhook's delivery tasks now, so that events right after this call returns are reported. Other
-        // nodes notice the webhook within a second.
+        // Start the webhook's delivery tasks now, so that events right after this call returns are reported.
+        self.reconcile_tasks();
+        Ok(())
+    }
+
+    /// Applies the changes that other nodes have made to the webhooks, without waiting for the next poll.
+    #[doc(hidden)]
+    pub async fn catch_up(&self) -> Result<(), RequestError> {
+        self.sequencer.current_facts().await?;
         self.reconcile_tasks();
         Ok(())
     }
@@ -423,9 +430,10 @@ impl Hooks {
 
     /// Starts and stops delivery tasks so that they match the webhooks that currently exist.
     fn reconcile_tasks(&self) {
+        // Lock first, so that a concurrent call cannot apply an older list afterwards.
+        let mut running = self.running.lock();
         let hooks: Vec<(bool, Hook)> =
             self.all_hooks().into_iter().map(|hook| (self.wants_reports(&hook), hook)).collect();
-        let mut running = self.running.lock();
         running.retain(|_, old| hooks.iter().any(|(reports, hook)| *reports == old.wants_reports && *hook == old.hook));
         for (wants_reports, hook) in hooks {
             if running.contains_key(&hook.name) {

@@ -20,7 +20,7 @@ use sequencer::{ClusterNode, NodeHealth, Sequencer, Shard};
 
 use super::account::device;
 use super::admin::placement::{encode_split, growth_notice};
-use super::admin::{leadership, media, media_heir, membership, replica_queries};
+use super::admin::{leadership, media, media_heir, membership, replica_queries, webhook};
 use super::member::receipt;
 use super::{Answer, presence};
 use crate::backend::Caller;
@@ -60,6 +60,7 @@ async fn handle_peer_request(core: Weak<LocalCore>, mut question: Bytes) -> Resu
         Some(Operation::ListDevices) => device::list_devices_for_peer(&core, question),
         Some(Operation::CloseDevices) => device::close_devices_for_peer(&core, question),
         Some(Operation::RemoveNode) => media_heir::stored_media_for_peer(&core, question).await,
+        Some(Operation::SetWebhook) => webhook::handle_announcement(&core).await,
         _ => return Err("unknown request from a node that runs a newer version".into()),
     };
     answer.map(BytesMut::freeze).map_err(|fault| fault.message)

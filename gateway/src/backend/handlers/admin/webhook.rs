@@ -1,15 +1,24 @@
 //! Admin handlers for webhooks.
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use fanout::hook::{Hook, Position, Wanted};
 use fanout::{Code, RequestError};
+use futures::future::join_all;
 use logstore::id::TimeMs;
 
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
+use crate::backend::handlers::cluster::request_from_node;
+use crate::backend::handlers::concerned_nodes::all_peers;
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
+use crate::wire::operation::Operation;
 use crate::wire::proto;
+
+/// How long a change waits for another node to apply it.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates or updates a webhook. An empty URL removes it.
 pub(crate) async fn set(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
@@ -20,8 +29,23 @@ pub(crate) async fn set(core: &LocalCore, caller: Caller, body: Bytes) -> Answer
     } else {
         let wanted = Wanted { messages, groups, presence };
         core.hooks().set_with_reports(Hook { name, url, secret, wanted }, reports).await?;
+        announce_to_peers(core).await;
     }
     list(core, caller, Bytes::new()).await
+}
+
+/// Has the other nodes apply a new or changed webhook. Presence changes are not stored, so a node drops them until then.
+/// A node that does not answer, or runs an older release, finds the change when it next polls.
+async fn announce_to_peers(core: &LocalCore) {
+    let announce = |node| request_from_node::<()>(core, node, Operation::SetWebhook, &());
+    let announcements: Vec<_> = all_peers(core).into_iter().map(announce).collect();
+    let _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, join_all(announcements)).await;
+}
+
+/// Handles another node's announcement of a webhook.
+pub(crate) async fn handle_announcement(core: &LocalCore) -> Answer {
+    core.hooks().catch_up().await?;
+    Ok(BytesMut::new())
 }
 
 /// Lists the webhooks, without their secrets.
