@@ -6,6 +6,7 @@ use std::process::{Child, Stdio};
 
 use rustix::process::Signal;
 use serde_json::Value;
+use skein_test_support::wait_for_blocking;
 
 use crate::support::ports::reserve_base_port;
 use crate::support::process::send_signal;
@@ -97,6 +98,19 @@ fn one_process_is_stopped_killed_and_started_again_on_its_ports() {
     assert_eq!(cluster.env.texts(), ["before", "after"]);
     assert!(cluster.stop());
     assert!(cluster.dev(&["list"]).ended_with(4).stderr_text().contains("is not running"));
+}
+
+#[test]
+fn ctrl_c_ends_the_wait_for_a_cluster_that_is_slow_to_start() {
+    let (env, base) = (unstarted_node(), reserve_base_port(false).to_string());
+    let mut command = env.skein(&["dev", "cluster", "-n", "2", "--replicas", "1", "--shards", "1024"]);
+    command.args(["--base-port", &base, "--data-dir"]);
+    let supervisor = command.arg(env.data()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    wait_for_blocking("a node to be spawned", || env.data().join("node-1.log").exists());
+    send_signal(supervisor.id(), Signal::INT);
+    let output = supervisor.wait_with_output().unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && stderr.contains("node-1: stopped before the server was ready"), "{stderr}");
 }
 
 #[test]

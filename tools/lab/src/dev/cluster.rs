@@ -84,7 +84,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     let stop = stop_on_signals()?;
     let (nodes, gateways) = prepare_processes(args)?;
     let hints = suggested_commands(args, &nodes, &gateways);
-    let mut supervisor = Supervisor::start(nodes, gateways)?;
+    let mut supervisor = Supervisor::start(nodes, gateways, &stop)?;
     let control = ControlPort::open(&args.data_dir)?;
     table::print(&supervisor.rows(), globals.output)?;
     eprintln!("{hints}");

@@ -20,8 +20,10 @@ const CONTROL_FILE_NAME: &str = "control.json";
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Timeout for reading a request. It is short, because the supervisor does nothing else meanwhile.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for a process to become ready. All nodes share one machine, on which a thousand shards can take minutes.
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for a response; longer than the supervisor waits for a process to start or stop.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = READY_TIMEOUT.saturating_mul(2);
 
 /// A request to the dev cluster's supervisor. Every variant except `List` names a process.
 #[derive(Serialize, Deserialize)]

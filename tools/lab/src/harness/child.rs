@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -113,8 +114,16 @@ impl ChildNode {
 
     /// Waits until the node accepts clients. Fails if it exits first.
     pub fn wait_until_ready(&mut self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + START_TIMEOUT;
+        self.wait_until_ready_within(START_TIMEOUT, &AtomicBool::new(false))
+    }
+
+    /// Like `wait_until_ready`, with another timeout. Also fails once `stop` is set.
+    pub(crate) fn wait_until_ready_within(&mut self, timeout: Duration, stop: &AtomicBool) -> anyhow::Result<()> {
+        let deadline = Instant::now() + timeout;
         while Instant::now() < deadline {
+            if stop.load(Ordering::Relaxed) {
+                bail!("stopped before the server was ready{}", last_log_line(&self.data_dir));
+            }
             if let Some(status) = self.child.try_wait()? {
                 bail!("the server exited with {status}{}", last_log_line(&self.data_dir));
             }
@@ -125,7 +134,7 @@ impl ChildNode {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        bail!("the server was not ready within {} s{}", START_TIMEOUT.as_secs(), last_log_line(&self.data_dir))
+        bail!("the server was not ready within {} s{}", timeout.as_secs(), last_log_line(&self.data_dir))
     }
 }
 
