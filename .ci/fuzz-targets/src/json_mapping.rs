@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
-use skein_protocol::json::{Body, NotABody, Written, to_bytes};
+use skein_protocol::json::{Body, DecodedField, NotABody, Written, to_bytes};
 use skein_protocol::operation::Operation;
 use skein_protocol::schema;
 
@@ -25,13 +25,31 @@ pub fn check(input: &[u8]) {
     let Ok(json) = serde_json::from_slice::<Value>(rest) else { return };
     let Ok(body) = read(operation, &json) else { return };
     let written = to_bytes(operation.about().request, body.as_message());
-    let json = serde_json::from_slice::<Value>(&written).expect("a serialized request must be valid JSON");
-    let again = match read(operation, &json) {
-        // A push is written with fields that exist only in JSON, such as an error's name.
-        Err(_) if !Operation::requests().any(|request| request == operation) => return,
-        again => again.expect("a serialized request must parse again"),
-    };
+    let mut json = serde_json::from_slice::<Value>(&written).expect("a serialized request must be valid JSON");
+    if !Operation::requests().any(|request| request == operation) {
+        remove_json_only_fields(&schema::message(operation.about().request), &mut json);
+    }
+    let again = read(operation, &json).expect("a serialized request must parse again");
     assert_eq!(again.as_message().encode_to_vec(), body.as_message().encode_to_vec());
+}
+
+/// Removes an error's name and decoded content. A push may have them, but they are only written.
+fn remove_json_only_fields(of: &MessageDescriptor, json: &mut Value) {
+    match json {
+        Value::Array(items) => items.iter_mut().for_each(|item| remove_json_only_fields(of, item)),
+        Value::Object(object) => {
+            let decoded = DecodedField::of(of.name()).map(|field| field.name);
+            for name in decoded.chain((of.name() == "Error").then_some("name")) {
+                object.remove(name);
+            }
+            for field in of.fields() {
+                if let (Kind::Message(inner), Some(value)) = (field.kind(), object.get_mut(field.name())) {
+                    remove_json_only_fields(&inner, value);
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 /// The fuzzer's seed inputs: each request with every field set, in JSON and in protobuf. The protobuf form is also a
