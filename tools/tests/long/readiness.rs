@@ -30,11 +30,14 @@ fn a_process_that_stays_unready_logs_what_it_waits_for_and_readyz_says_the_same(
     env.run(&[&["cluster", "init", "--nodes", "3"], &founder[..]].concat()).done();
     let founder = start(&env, &founder);
 
-    for cluster in [&first_of_three, &cut_off] {
-        let silent = format!("no answer from node 2 at {}, node 3 at {}", cluster.peers(2), cluster.peers(3));
-        let expected = format!("a majority of the cluster's nodes for shards 0, 1; {silent}");
-        assert_waits_for(cluster.server(1), cluster.http(1), &expected);
-    }
+    assert_waits_for(first_of_three.server(1), first_of_three.http(1), &missing_majority(&first_of_three));
+    // This node's start may count towards its first warning, which can then precede its peers' silence.
+    let expected = missing_majority(&cut_off);
+    assert_reports(
+        &cut_off.server(1).wait_for_line(&format!(" s, waiting for {expected}")),
+        cut_off.http(1),
+        &expected,
+    );
     assert_waits_for(&gateway.0, &gateway.1, &format!("a core node to answer (tried {core})"));
     assert_waits_for(&founder.0, &founder.1, "all 3 nodes to join the new cluster");
     // The node must wait for the other nodes, instead of starting as the only Raft voter.
@@ -86,10 +89,18 @@ fn remove_cluster_config(data: &Path) -> &str {
     data.to_str().unwrap()
 }
 
+fn missing_majority(cluster: &TestCluster) -> String {
+    let silent = format!("no answer from node 2 at {}, node 3 at {}", cluster.peers(2), cluster.peers(3));
+    format!("a majority of the cluster's nodes for shards 0, 1; {silent}")
+}
+
+/// Checks the server's first warning, and its `/readyz`.
 fn assert_waits_for(server: &Server, http: &str, expected: &str) {
-    // After a slow start, the first warning can come before the test's fault has been noticed.
-    let line = server.wait_for_line(&format!(" s, waiting for {expected}"));
-    assert!(line.contains("not ready for"), "{line}");
+    assert_reports(&server.wait_for_line("not ready for"), http, expected);
+}
+
+fn assert_reports(warning: &str, http: &str, expected: &str) {
+    assert!(warning.contains("not ready for") && warning.contains(&format!("waiting for {expected}")), "{warning}");
     let report = get_json(http, "/readyz");
     assert_eq!(report["ready"], false);
     assert!(report["waiting_for"].as_str().unwrap().starts_with(expected), "{report}");
