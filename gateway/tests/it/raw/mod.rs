@@ -57,6 +57,14 @@ pub fn new_id() -> Bytes {
     convert::id_bytes(uuid::Uuid::now_v7().as_u128())
 }
 
+fn close_reason(frame: &Frame) -> Option<String> {
+    match Operation::from_number(frame.header.operation)? {
+        Operation::Drain => Some(proto::Drain::decode(frame.body.clone()).ok()?.reason),
+        Operation::Closing => Some(proto::Error::decode(frame.body.clone()).ok()?.message),
+        _ => None,
+    }
+}
+
 /// A plain TCP or TLS stream.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
@@ -69,6 +77,8 @@ pub struct Raw {
     request_id: u32,
     /// Server pushes that arrived while waiting for a response.
     pushes: Vec<Frame>,
+    /// The last reason that the server gave for ending the connection.
+    close_reason: Option<String>,
 }
 
 impl Raw {
@@ -103,7 +113,7 @@ impl Raw {
     }
 
     pub fn from_stream(stream: Box<dyn Stream>) -> Raw {
-        Raw { stream, buffer: BytesMut::new(), request_id: 0, pushes: Vec::new() }
+        Raw { stream, buffer: BytesMut::new(), request_id: 0, pushes: Vec::new(), close_reason: None }
     }
 
     /// A connection that has completed `hello`.
@@ -181,7 +191,7 @@ impl Raw {
 
     pub async fn answer<T: Message + Default>(&mut self, id: u32) -> Result<T, proto::Error> {
         loop {
-            let frame = self.frame().await.expect("the connection stays open");
+            let frame = self.expect_frame().await;
             if frame.header.flags & FLAG_PUSH != 0 {
                 self.pushes.push(frame);
                 continue;
@@ -199,7 +209,7 @@ impl Raw {
         if !self.pushes.is_empty() {
             return self.pushes.remove(0);
         }
-        let frame = self.frame().await.expect("the connection stays open");
+        let frame = self.expect_frame().await;
         assert_eq!(frame.header.flags, FLAG_PUSH);
         frame
     }
@@ -233,7 +243,14 @@ impl Raw {
                 }
             }
         };
-        within_timeout("a frame", read).await
+        let frame = within_timeout("a frame", read).await?;
+        self.close_reason = close_reason(&frame).or(self.close_reason.take());
+        Some(frame)
+    }
+
+    async fn expect_frame(&mut self) -> Frame {
+        let frame = self.frame().await;
+        frame.unwrap_or_else(|| panic!("the server closed the connection; its reason: {:?}", self.close_reason))
     }
 
     /// Returns the next bytes received, or `None` if the server has closed the connection.
