@@ -442,7 +442,7 @@ impl PreparedNode {
         membership::announce_to_gateways(&components, &identity).await;
         // Only one node of a cluster needs to create the demo accounts.
         if config.dev && !components.sequencer.is_read_only() && identity.node == NodeId(1) {
-            seed::seed(&components.services).await.map_err(error::from_demo_data_error)?;
+            seed::seed(&components.services, identity.key.is_some()).await.map_err(error::from_demo_data_error)?;
         }
         let listener = client_port.map(BoundPort::listen).transpose()?;
         let accepting = listener.map(|listener| tokio::spawn(components.gateway.clone().serve(listener, tls)));

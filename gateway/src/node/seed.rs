@@ -14,7 +14,7 @@ pub const DEMO_GROUP: &str = "welcome";
 /// How many of a demo user's conversations are searched to see whether the demo group exists. If the group is not
 /// found, the request that creates it is sent again. That is harmless, because the request is idempotent.
 const DEMO_GROUP_SEARCH_LIMIT: usize = 100;
-/// Maximum number of attempts to create the demo data. If a temporary failure outlasts them, the node fails to start.
+/// Maximum number of attempts to create the demo data. If a failure of this node outlasts them, it fails to start.
 const DEMO_DATA_ATTEMPTS_MAX: u32 = 5;
 /// The base of the fixed request ids used to create the demo data. Fixed ids make those requests idempotent.
 const REQUEST_ID_BASE: u128 = 0x0000_0000_0000_7000_8000_5eed_5eed_0000;
@@ -22,17 +22,24 @@ const REQUEST_ID_BASE: u128 = 0x0000_0000_0000_7000_8000_5eed_5eed_0000;
 /// Creates any demo accounts and group that are missing. Writes nothing if they all exist, so a full disk cannot stop a
 /// node from serving reads.
 ///
-/// Retries temporary failures, because a new cluster may still be electing its leaders.
-pub(super) async fn seed(services: &Services) -> Result<(), RequestError> {
-    let mut attempts = 1;
+/// Retries temporary failures. A cluster's node waits for an unavailable shard without limit, because the nodes that
+/// hold it may start later.
+pub(super) async fn seed(services: &Services, is_clustered: bool) -> Result<(), RequestError> {
+    let mut attempts = 0u32;
     loop {
-        match try_create_demo_data(services).await {
-            Err(fault) if !fault.retry_after.is_zero() && attempts < DEMO_DATA_ATTEMPTS_MAX => {
-                attempts += 1;
-                tokio::time::sleep(fault.retry_after).await;
-            }
+        let fault = match try_create_demo_data(services).await {
+            Err(fault) if !fault.retry_after.is_zero() => fault,
             outcome => return outcome,
+        };
+        attempts = attempts.saturating_add(1);
+        let awaits_peers = is_clustered && fault.code == Code::Unavailable;
+        if attempts >= DEMO_DATA_ATTEMPTS_MAX && !awaits_peers {
+            return Err(fault);
         }
+        if attempts == DEMO_DATA_ATTEMPTS_MAX {
+            tracing::warn!(%fault, "waiting for the other nodes, to create the demo accounts");
+        }
+        tokio::time::sleep(fault.retry_after).await;
     }
 }
 

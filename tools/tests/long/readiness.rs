@@ -51,6 +51,18 @@ fn a_process_that_stays_unready_logs_what_it_waits_for_and_readyz_says_the_same(
 }
 
 #[test]
+fn the_node_that_creates_the_demo_accounts_waits_for_a_shard_whose_node_starts_late() {
+    let mut cluster = TestCluster::builder().shards(3).replicas(1).start();
+    cluster.kill(3);
+    cluster.kill(1);
+    cluster.spawn(1, &[]);
+    cluster.server(1).wait_for_line("waiting for the other nodes, to create the demo accounts");
+    cluster.spawn(3, &[]);
+    cluster.wait_until_ready(1);
+    cluster.sign_in("alice");
+}
+
+#[test]
 fn readiness_checks_of_an_idle_node_write_nothing() {
     let (alone, cluster) = (TestNode::new(), TestCluster::builder().shards(3).start());
     for http in [&alone.http, cluster.http(2)] {

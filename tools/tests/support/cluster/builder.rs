@@ -21,7 +21,7 @@ pub struct Builder {
 /// The options for every start of a node.
 pub(super) struct NodeOptions {
     pub accepts_gateways: fn(u64) -> bool,
-    pub has_zones: bool,
+    pub zone_count: Option<u64>,
     pub has_tls: bool,
     pub args: Vec<String>,
 }
@@ -31,13 +31,20 @@ impl Builder {
         Builder {
             spec: ClusterSpec { shards: 2, ..ClusterSpec::dev(3) },
             peer_address: Box::new(|_, _, address| Ok(address)),
-            options: NodeOptions { accepts_gateways: |_| false, has_zones: false, has_tls: false, args: Vec::new() },
+            options: NodeOptions { accepts_gateways: |_| false, zone_count: None, has_tls: false, args: Vec::new() },
             has_gateway: false,
         }
     }
 
     pub fn shards(mut self, shards: u16) -> Builder {
         self.spec.shards = shards;
+        self
+    }
+
+    /// Places each shard on this many nodes, and the machines in as many zones.
+    pub fn replicas(mut self, count: u8) -> Builder {
+        self.spec.replicas = Some(count);
+        self.options.zone_count = Some(count.into());
         self
     }
 
@@ -48,7 +55,7 @@ impl Builder {
 
     /// Puts machines 1 and 4 in one zone, 2 and 5 in a second, and 3 and 6 in a third.
     pub fn zones(mut self) -> Builder {
-        self.options.has_zones = true;
+        self.options.zone_count = Some(3);
         self
     }
 

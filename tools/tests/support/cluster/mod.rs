@@ -104,7 +104,7 @@ impl TestCluster {
         let mut command = self.env.server_at(&clients, &http, &["--dev", &format!("--set=cluster.listen={peers}")]);
         command.args(shared_key_arguments(&self.dir)).args(self.tls_arguments(&format!("node-{node}")));
         command.args((options.accepts_gateways)(node).then(|| format!("--set=core.listen={gateways}")));
-        command.args(options.has_zones.then(|| format!("--set=cluster.zone=zone-{}", (node - 1) % 3 + 1)));
+        command.args(options.zone_count.map(|count| format!("--set=cluster.zone=zone-{}", (node - 1) % count + 1)));
         command.arg("--data-dir").arg(self.data(node)).args(&options.args).args(more);
         command
     }
