@@ -6,6 +6,7 @@ use std::any::Any;
 use std::io;
 
 use logstore::id::ShardId;
+use tokio::task::JoinError;
 
 use super::{simulation, sleep};
 use crate::{Error, Result};
@@ -32,7 +33,10 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     shard: ShardId,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    blocking(work).await.map_err(|_| node_stopping_error(shard))?
+    blocking(work).await.map_err(|error| match error.downcast::<JoinError>() {
+        Ok(cause) if cause.is_panic() => Error::Raft { shard, what: cause.to_string() },
+        _ => node_stopping_error(shard),
+    })?
 }
 
 /// The error for work on `shard` that was abandoned because the node stops.
@@ -62,5 +66,7 @@ mod tests {
         assert_eq!(blocking(|| "done".to_string()).await.unwrap(), "done");
         let failed = run_blocking::<()>(ShardId(3), || panic!("on purpose")).await;
         assert!(matches!(failed, Err(Error::Raft { shard: ShardId(3), .. })), "{failed:?}");
+        let message = failed.unwrap_err().to_string();
+        assert!(message.contains("on purpose"), "{message}");
     }
 }
