@@ -38,7 +38,8 @@ pub(super) fn is_header(header: &Header) -> bool {
     let titles = trimmed_cells(&header.titles);
     let known: Vec<Column> = titles.iter().filter_map(|title| Column::from_title(title)).collect();
     // `|` also separates the parts of a title, such as "Staff | Name". A title does not begin with it.
-    let is_title = header.delimiter() == b'|' && known.len() < 2 && !titles[0].is_empty();
+    let begins_with_phrase = || header.titles[0].text.ends_with(' ') && Column::from_title(&titles[0]).is_none();
+    let is_title = header.delimiter() == b'|' && !titles[0].is_empty() && (known.len() < 2 || begins_with_phrase());
     !is_title && known.contains(&Column::Name)
 }
 
