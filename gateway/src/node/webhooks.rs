@@ -1,6 +1,7 @@
 //! HTTP delivery of webhooks. It uses the same signed requests as push notifications sent to the operator's own server.
 
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use fanout::hook::{Outside, Post, WebhookEvent};
@@ -14,40 +15,48 @@ use super::error::StartError;
 use crate::config::Config;
 use crate::wire::webhook;
 
+/// An HTTP client that is created on first use, because loading the system's root certificates would delay every start.
+type LazyCaller = LazyLock<Result<Caller, String>, Box<dyn FnOnce() -> Result<Caller, String> + Send>>;
+type OpenCaller = fn(&Path, Bounds, Arc<dyn Clock>) -> Result<Caller, String>;
+
 /// The HTTP clients for all webhook receivers.
 pub(super) struct WebhookClients {
     /// Whether dev mode is on. In dev mode, a webhook may write its events to the node's log output instead of sending
     /// them.
     dev: bool,
     /// The HTTP client. An error here, such as missing root certificates, matters only once a webhook exists.
-    caller: Result<Caller, String>,
+    caller: LazyCaller,
     /// The HTTP client for user-supplied URLs, restricted to public IP addresses. `None` if those URLs are
     /// unrestricted.
-    public: Option<Result<Caller, String>>,
+    public: Option<LazyCaller>,
     plain_http_hosts: Vec<String>,
 }
 
 impl WebhookClients {
-    /// Loads the trusted certificates. Makes no requests.
+    /// Checks `webhook.ca_file`, if it is set. Makes no requests.
     pub fn open(config: &Config, clock: Arc<dyn Clock>) -> Result<WebhookClients, StartError> {
         let ca_file = &config.webhook.ca_file;
         // Set no limit on the request size, because an event over that limit would be retried forever. The size limits
         // on messages already bound the size of a webhook event.
         let bounds = Bounds { request_bytes: usize::MAX, ..Bounds::from(&config.limits) };
+        let lazily = |open: OpenCaller| {
+            let (ca_file, clock) = (ca_file.clone(), clock.clone());
+            LazyCaller::new(Box::new(move || open(&ca_file, bounds, clock)))
+        };
+        let caller = lazily(|roots, bounds, clock| Caller::open("webhook", roots, Http::Any, bounds, clock));
         let public = (!config.webhook.bots_reach_private_addresses)
-            .then(|| Caller::open_to_public("webhook", ca_file, bounds, clock.clone()));
-        let caller = Caller::open("webhook", ca_file, Http::Any, bounds, clock);
-        match &caller {
-            Err(why) if !ca_file.as_os_str().is_empty() => {
-                Err(StartError::new(format!("key \"webhook.ca_file\": {why}"), "correct the configuration"))
-            }
-            _ => Ok(WebhookClients {
-                dev: config.dev,
-                caller,
-                public,
-                plain_http_hosts: config.webhook.plain_http_hosts.clone(),
-            }),
+            .then(|| lazily(|roots, bounds, clock| Caller::open_to_public("webhook", roots, bounds, clock)));
+        if !ca_file.as_os_str().is_empty()
+            && let Some(why) = public.iter().chain([&caller]).find_map(|opened| opened.as_ref().err())
+        {
+            return Err(StartError::new(format!("key \"webhook.ca_file\": {why}"), "correct the configuration"));
         }
+        Ok(WebhookClients {
+            dev: config.dev,
+            caller,
+            public,
+            plain_http_hosts: config.webhook.plain_http_hosts.clone(),
+        })
     }
 }
 
