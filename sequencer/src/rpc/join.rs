@@ -119,7 +119,7 @@ impl NodeIdAllocator {
             None => true,
         };
         let entered = runtime::blocking(move || places.register_node(&who, &zone, known, may_be)).await;
-        entered.map_err(|_| Status::unavailable("the node is stopping"))?
+        entered.map_err(|cause| Status::unavailable(cause.to_string()))?
     }
 
     fn register_node(

@@ -66,8 +66,7 @@ impl NodeLevel {
             return Err(io::Error::other(crate::Error::UnknownLevel(level)));
         }
         let node = self.clone();
-        let raised = runtime::blocking(move || node.persist_level(level)).await;
-        raised.map_err(|_| io::Error::other("the node is stopping"))?
+        runtime::blocking(move || node.persist_level(level)).await?
     }
 
     fn persist_level(&self, level: Level) -> io::Result<()> {

@@ -35,7 +35,9 @@ use futures::FutureExt;
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 
-pub(crate) use blocking_work::{blocking, blocking_unboxed, drop_in_background, node_stopping_error, run_blocking};
+pub(crate) use blocking_work::{
+    blocking, blocking_unboxed, drop_in_background, node_stopping_error, run_blocking, unfinished_work_error,
+};
 pub(crate) use cpu::CpuTimeCounter;
 pub use delay::DoublingDelay;
 pub(crate) use read_threads::ReadThreads;

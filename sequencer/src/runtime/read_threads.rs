@@ -1,14 +1,19 @@
-//! The threads on which a node reads history from disk. State rows are loaded elsewhere, so that sends do not wait here.
+//! The threads on which a node reads history from disk, or loads its replicas. State rows are loaded elsewhere, so that
+//! sends do not wait here.
 //!
-//! In the shared blocking pool, every device that catches up would get a thread of its own. Each has a heap of about a
-//! megabyte, which the memory budget does not count. A semaphore would not bound them: that pool also starts a thread when
-//! another has finished its job but has not yet been scheduled again.
+//! In the shared blocking pool, every device that catches up and every replica that starts would get a thread of its own.
+//! Each has a heap of a megabyte or more, which the memory budget does not count. A semaphore would not bound them: that
+//! pool also starts a thread when another has finished its job but has not yet been scheduled again.
 
 use std::io;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use logstore::id::ShardId;
 use tokio::runtime::{Builder, Handle, Runtime};
+
+use super::blocking_work::{unfinished_work_error, why_unfinished};
+use crate::Result;
 
 /// One thread can decompress while another waits for the disk.
 const THREADS_PER_WORKER: usize = 2;
@@ -26,7 +31,16 @@ impl ReadThreads {
         if super::is_simulated() {
             return super::blocking(read).await;
         }
-        self.0.get_or_init(build_pool).spawn_blocking(read).await.map_err(io::Error::other)
+        self.0.get_or_init(build_pool).spawn_blocking(read).await.map_err(why_unfinished)
+    }
+
+    /// Like [`run_blocking`](super::run_blocking), but on one of these threads.
+    pub(crate) async fn run_for_shard<T: Send + 'static>(
+        &self,
+        shard: ShardId,
+        read: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.run(read).await.map_err(|cause| unfinished_work_error(shard, &cause))?
     }
 }
 

@@ -31,7 +31,7 @@ use crate::node::Sequencer;
 use crate::raft::transport::Transport;
 use crate::rpc::RequestHandler;
 use crate::rpc::codec::maintenance::MaintenanceRequest;
-use crate::runtime::Task;
+use crate::runtime::{ReadThreads, Task};
 use crate::shard::core::ShardCore;
 use crate::shard::repair::quarantined_segments;
 
@@ -48,6 +48,8 @@ pub(crate) struct Maintenance {
     journal: Journal,
     peers: MaintenancePeers,
     replicas: Mutex<BTreeMap<ShardId, Weak<ShardCore>>>,
+    /// The threads that read the files of starting replicas.
+    loading_threads: ReadThreads,
     scrubber: Scrubber,
     disk: Mutex<DiskHealth>,
     load_source: OnceLock<Box<LoadSource>>,
@@ -70,6 +72,7 @@ impl Maintenance {
             journal,
             peers: MaintenancePeers::new(transport),
             replicas: Mutex::default(),
+            loading_threads: ReadThreads::default(),
             scrubber: Scrubber::default(),
             disk: Mutex::default(),
             load_source: OnceLock::new(),

@@ -112,7 +112,7 @@ async fn handle_maintenance_request(maintenance: Weak<Maintenance>, request: Byt
         MaintenanceRequest::Manifest(shard) => runtime::blocking(move || read_manifest(&journal, shard)).await,
         MaintenanceRequest::Chunk(chunk) => runtime::blocking(move || read_chunk(&**journal.disk(), &chunk)).await,
     };
-    let bytes = read.map_err(|_| "the node is stopping")?.unwrap_or_else(|error| {
+    let bytes = read.map_err(|cause| cause.to_string())?.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read a file that another node needs for a repair");
         Vec::new()
     });

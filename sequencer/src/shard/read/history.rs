@@ -157,7 +157,7 @@ async fn read_sealed_records(
     };
     let (shard, segments) = (core.shard(), look.sealed.clone());
     let page = core.read_threads.run(move || segments.page(&request)).await;
-    let page = page.map_err(|_| runtime::node_stopping_error(shard))??;
+    let page = page.map_err(|cause| runtime::unfinished_work_error(shard, &cause))??;
     Ok((
         page.records.into_iter().map(|record| look.removed.hide_body_if_removed(from_sealed(record))).collect(),
         page.complete.map_or(SEQ_ID_MAX, |(_, last)| last),
@@ -240,7 +240,7 @@ async fn read_entries_from_disk(
         let entries = indexes.into_iter().map(one).collect::<Result<Vec<_>>>()?;
         Ok(entries.into_iter().flatten().collect())
     });
-    read.await.map_err(|_| runtime::node_stopping_error(shard))?
+    read.await.map_err(|cause| runtime::unfinished_work_error(shard, &cause))?
 }
 
 fn record_from_entries(

@@ -102,7 +102,9 @@ async fn status(shard: Arc<Shard>, request: proto::ListShards) -> Result<proto::
     }
     let _one_at_a_time = DIGEST_LOCK.lock().await;
     let status = tokio::task::spawn_blocking(move || shard.status_with_digest()).await;
-    Ok(convert::shard_info(&status.map_err(|_| RequestError::new(Code::Internal, "the node is stopping"))??))
+    let status =
+        status.map_err(|cause| RequestError::new(Code::Internal, format!("the digest was not computed: {cause}")))?;
+    Ok(convert::shard_info(&status?))
 }
 
 async fn seal(shard: Arc<Shard>) -> Result<proto::SealedShard, RequestError> {

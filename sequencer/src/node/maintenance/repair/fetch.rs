@@ -56,7 +56,7 @@ impl SegmentDownloader {
         &self,
         work: impl FnOnce() -> logstore::Result<T> + Send + 'static,
     ) -> Result<T, RepairError> {
-        let done = runtime::blocking(work).await.map_err(|_| node_stopping_error())?;
+        let done = runtime::blocking(work).await.map_err(|cause| RepairError::Local(cause.to_string()))?;
         done.map_err(|error| {
             if let logstore::Error::Io { operation: "sync", .. } = error {
                 self.journal.fail(&error);
@@ -67,7 +67,7 @@ impl SegmentDownloader {
 
     async fn next_chunk(&self, node: NodeId, info: &SegmentInfo, offset: u64) -> Result<bytes::Bytes, RepairError> {
         if (self.is_stopped)() {
-            return Err(node_stopping_error());
+            return Err(RepairError::Local("the node is stopping".to_string()));
         }
         if offset > 0 {
             runtime::sleep(Duration::from_secs(1) * CHUNK_BYTES / BYTES_PER_SECOND_MAX).await;
@@ -78,8 +78,4 @@ impl SegmentDownloader {
             Err(_) => Err(RepairError::Unreachable(node)),
         }
     }
-}
-
-fn node_stopping_error() -> RepairError {
-    RepairError::Local("the node is stopping".to_string())
 }

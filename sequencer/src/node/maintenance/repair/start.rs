@@ -55,7 +55,7 @@ impl Maintenance {
                 }
                 sealing::restore(&journal, shard, &blocks, store_bytes)
             };
-            let error = match runtime::run_blocking(shard, load).await {
+            let error = match self.loading_threads.run_for_shard(shard, load).await {
                 Err(error) if has_peers => error,
                 done => return done,
             };
@@ -72,7 +72,7 @@ impl Maintenance {
     /// the shard's Raft voters from the manifest.
     pub(crate) async fn repair_manifest(&self, shard: ShardId, cache: &Arc<BlockCache>) -> Result<()> {
         let disk = self.journal.disk().clone();
-        match runtime::run_blocking(shard, move || Ok(Manifest::load(&*disk, shard)?)).await {
+        match self.loading_threads.run_for_shard(shard, move || Ok(Manifest::load(&*disk, shard)?)).await {
             Err(error) if corrupt_file(&error).is_some() && !self.peers.nodes().is_empty() => {
                 self.repair_file(shard, &Manifest::path(shard), error, cache).await
             }
