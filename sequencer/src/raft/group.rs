@@ -23,8 +23,10 @@ use crate::raft::checkpoint::Checkpoint;
 use crate::raft::leader_policy::LeaderPolicy;
 use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
+use crate::raft::membership::StoredVote;
 use crate::raft::network::Peers;
 use crate::raft::progress::ApplyProgress;
+use crate::raft::restart::FirstElection;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::transport::Transport;
 use crate::raft::types::{RaftLeader, RaftLogId, TypeConfig, log_index_from_raft};
@@ -65,6 +67,8 @@ pub(crate) struct Group {
     progress: Arc<Mutex<ApplyProgress>>,
     /// When this replica may start voting. `None` means immediately.
     votes_from: Option<Instant>,
+    /// Set if the replica has started together with a majority of the voters.
+    first_election: Option<Arc<FirstElection>>,
     /// Tracks the progress of lagging replicas as they catch up.
     behind: Arc<CatchUpProgress>,
     /// Receives segments from the leader.
@@ -143,6 +147,7 @@ impl Group {
             heard,
             progress: Arc::default(),
             votes_from,
+            first_election: None,
             behind,
             receiving,
             memory,
@@ -151,9 +156,17 @@ impl Group {
         })
     }
 
-    /// Lets a replica that has never run vote at once, because it cannot have granted a lease.
+    /// Lets the replica vote at once, because the group has no leader whose lease it would break.
     pub(crate) fn without_voting_delay(self) -> Group {
         Group { votes_from: None, ..self }
+    }
+
+    /// Lets the replica take part in an election at once, because a majority of the voters is starting.
+    pub(crate) fn with_first_election(self) -> Group {
+        let stored = StoredVote::of(&self.journal.shard_log(self.shard));
+        let election =
+            FirstElection::new(stored.map_or(0, |stored| stored.vote.leader_id.term), self.last_leader_contact());
+        Group { first_election: Some(Arc::new(election)), ..self.without_voting_delay() }
     }
 
     /// Initializes the Raft group with these voters, unless it already has members. Every node of a new group may call
@@ -357,6 +370,11 @@ impl Group {
     /// When this replica may start voting. `None` if it has been allowed to vote since startup.
     pub(super) fn voting_allowed_from(&self) -> Option<Instant> {
         self.votes_from
+    }
+
+    /// The replica's part in the election after a majority of the voters has restarted.
+    pub(super) fn first_election(&self) -> Option<&FirstElection> {
+        self.first_election.as_deref()
     }
 
     /// The watch channel of openraft's server metrics, which is read without a call into Raft.

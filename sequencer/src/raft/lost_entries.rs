@@ -32,9 +32,11 @@ use parking_lot::Mutex;
 use crate::raft::acknowledged::{AckReport, ReplicaAck};
 use crate::raft::log_store::run_until_durable;
 use crate::raft::membership::StoredVote;
+use crate::raft::restart::Leadership;
 use crate::raft::transport::{Replica, Transport};
 use crate::raft::types::RaftVote;
 use crate::raft::witness::{ReplicaReport, StartupPeerResponses};
+use crate::runtime::ReadThreads;
 use crate::{Error, Result, runtime};
 
 /// Timeout for each round of queries that ask the peers which log entries this replica has acknowledged. A running node
@@ -77,19 +79,22 @@ impl LostEntries {
 /// Detects whether this replica has lost log entries that it had acknowledged, by asking its peers what it
 /// acknowledged. If entries are missing from the local log, stores the position up to which the replica must recover.
 /// Returns once enough peers have responded. `founders` are the nodes that founded the Raft group, or are about to.
+///
+/// The responses also show whether the group may have a leader, which is the result.
 pub(crate) async fn detect_lost_entries(
     transport: &dyn Transport,
     us: Replica,
     founders: &[NodeId],
     journal: &Journal,
-) -> Result<()> {
+    threads: &ReadThreads,
+) -> Result<Leadership> {
     let log = journal.shard_log(us.shard);
     let kept = StoredVote::of(&log);
     let vote = kept.map(|kept| kept.vote);
-    let own = ReplicaReport::from_stored_replica(journal, us.shard).await?;
+    let own = ReplicaReport::from_stored_replica(journal, us.shard, threads).await?;
     let has_lost_data = |answers: &[AckReport]| has_lost_acknowledged_data(&log, vote, answers);
-    let answers = query_peers_until_enough_respond(transport, us, founders, &own, has_lost_data).await?;
-    let Some((term, owed)) = position_to_recover(&log, vote, &answers) else { return Ok(()) };
+    let (answers, leadership) = query_peers_until_enough_respond(transport, us, founders, &own, has_lost_data).await?;
+    let Some((term, owed)) = position_to_recover(&log, vote, &answers) else { return Ok(leadership) };
     let (shard, upto, held) = (us.shard.0, owed.last, last_log_position(&log).last);
     match vote {
         Some(_) => {
@@ -117,7 +122,8 @@ pub(crate) async fn detect_lost_entries(
     let owed = kept.and_then(|kept| kept.owed).max(Some(owed));
     let vote = Vote(StoredVote { vote, owed, generation: us.generation }.encode());
     let saved = run_until_durable(|done| journal.save_vote(us.shard, vote, done)).await;
-    saved.map_err(|error| Error::Raft { shard: us.shard, what: error.to_string() })
+    saved.map_err(|error| Error::Raft { shard: us.shard, what: error.to_string() })?;
+    Ok(leadership)
 }
 
 /// Asks the peers what they know about this replica's log, until enough of them have responded. The number of responses
@@ -128,7 +134,7 @@ async fn query_peers_until_enough_respond(
     founders: &[NodeId],
     own: &ReplicaReport,
     has_lost_data: impl Fn(&[AckReport]) -> bool,
-) -> Result<Vec<AckReport>> {
+) -> Result<(Vec<AckReport>, Leadership)> {
     let is_empty = own.generation.is_none();
     loop {
         let reports = query_peers(transport, us, founders).await;
@@ -141,7 +147,7 @@ async fn query_peers_until_enough_respond(
         // learner (a non-voting replica), which can tell it that the shard is not new.
         let awaits_learner = is_empty && acks.is_empty() && !transport.other_nodes().is_empty();
         if answers.suffice(has_lost_data(&acks)) && !awaits_learner {
-            return Ok(acks);
+            return Ok((acks, answers.leadership()));
         }
         runtime::sleep(RETRY_DELAY).await;
     }

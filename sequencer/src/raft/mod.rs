@@ -1,7 +1,8 @@
 //! The facade over openraft: log storage, networking, elections and catch-up.
 //!
 //! A [`group`] replicates one shard. It reaches the shard through [`application`], and other nodes through
-//! [`transport`]. One [`ticker`] per node drives the heartbeats and elections of all groups.
+//! [`transport`]. One [`ticker`] per node drives the heartbeats and elections of all groups. The first election
+//! after a [`restart`] of most voters does not wait for it.
 //!
 //! Raft knows replicas by their [`replica_id`], and a [`change`] of membership adds, promotes and removes them.
 //!
@@ -28,6 +29,7 @@ mod preferred_leader;
 mod progress;
 mod receive;
 pub(crate) mod replica_id;
+pub(crate) mod restart;
 pub(crate) mod state_machine;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,8 +1,9 @@
 //! The receiving half of a Raft group: handles requests from replicas on other nodes.
 //!
 //! Invariants: contact with a valid leader is recorded as soon as its message arrives, before anything is synced to
-//! disk. A restarted replica grants no vote until one leader lease period has passed. Before the restart it may have
-//! granted a lease (a promise not to vote for another node), and openraft keeps leases only in memory.
+//! disk. A restarted replica grants no vote until one leader lease period has passed, unless it knows that the group has
+//! no leader. Before the restart it may have granted a lease (a promise not to vote for another node), and openraft keeps
+//! leases only in memory. Leases only prevent needless elections: no read or write relies on one.
 
 use std::future::ready;
 use std::time::Duration;
@@ -90,6 +91,7 @@ impl Group {
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
         match self.vote_rejection() {
             Some(refused) => Ok(refused),
+            None if self.contests_pre_vote(&request).await => Ok(self.refusal()),
             None => self.raft().pre_vote(request).await,
         }
     }
@@ -123,10 +125,14 @@ impl Group {
     /// The response that rejects a vote request while this replica may not vote. `None` if it may vote.
     fn vote_rejection(&self) -> Option<VoteResponse<TypeConfig>> {
         let is_bound = self.voting_allowed_from().is_some_and(|votes_from| Instant::runtime_now() < votes_from);
-        (is_bound || self.has_lost_entries()).then(|| VoteResponse::new(self.vote(), None, false))
+        (is_bound || self.has_lost_entries()).then(|| self.refusal())
     }
 
-    fn vote(&self) -> VoteOf<TypeConfig> {
+    fn refusal(&self) -> VoteResponse<TypeConfig> {
+        VoteResponse::new(self.vote(), None, false)
+    }
+
+    pub(super) fn vote(&self) -> VoteOf<TypeConfig> {
         self.server_metrics().borrow_watched().vote
     }
 

@@ -370,11 +370,16 @@ fn election_action(only_voter: bool, silent: Duration, patience: Duration) -> Ti
     if only_voter || silent >= patience { TickAction::Election } else { TickAction::Nothing }
 }
 
-/// This node's election timeout for a shard. Voters are ranked with the preferred leader first and the rest in a
+/// The key by which voters take turns to stand for election. The preferred leader `home` is first, and the rest are in a
 /// different order for each shard, so that a dead node's shards do not all go to one peer.
+pub(super) fn election_order(node: NodeId, home: Option<NodeId>, shard: ShardId) -> impl Ord {
+    (Some(node) != home, node_rank_hash(node, shard), node)
+}
+
+/// This node's election timeout for a shard, which grows with its place in the [`election_order`].
 fn election_timeout(node: NodeId, voters: &[NodeId], home: Option<NodeId>, shard: ShardId) -> Duration {
     let own = node_rank_hash(node, shard);
-    let place = |node: NodeId| (Some(node) != home, node_rank_hash(node, shard), node);
+    let place = |node: NodeId| election_order(node, home, shard);
     let rank = voters.iter().filter(|other| place(**other) < place(node)).count() as u64;
     let jitter = (own >> 8) % ELECTION_JITTER_MS;
     Duration::from_millis(

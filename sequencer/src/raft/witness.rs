@@ -23,7 +23,9 @@ use crate::raft::group::Group;
 use crate::raft::lost_entries::{last_log_position, newest_term_in_log};
 use crate::raft::membership::decode_membership;
 use crate::raft::replica_id::stored_generation;
-use crate::{Error, Result, runtime};
+use crate::raft::restart::Leadership;
+use crate::runtime::ReadThreads;
+use crate::{Error, Result};
 
 /// One set of voters, or the two sets of a joint configuration. Empty if no membership is known.
 pub(crate) type VoterSets = Vec<BTreeSet<ReplicaId>>;
@@ -39,7 +41,8 @@ pub(crate) struct ReplicaReport {
     pub(crate) generation: Option<u32>,
     /// The voters of the newest membership in the replica's log.
     pub(crate) voter_sets: VoterSets,
-    /// The index of the last log entry that the replica has applied. `None` unless the replica is running and intact.
+    /// The index of the last log entry that the replica has applied. `None` if the replica is not running, has lost
+    /// entries, or awaits the first election after a restart.
     pub(crate) applied: Option<LogIndex>,
     /// Whether the node had a replica of the shard, and deleted it after the shard had moved away.
     pub(crate) is_deleted: bool,
@@ -50,16 +53,20 @@ impl ReplicaReport {
     pub(crate) fn from_running_replica(group: &Group, journal: &Journal, by: ReplicaId) -> ReplicaReport {
         let mut report = ReplicaReport::from_shard_log(journal, group.shard(), group.membership().voter_sets);
         report.acks.of_you = group.acknowledged_by(by);
-        ReplicaReport { applied: group.applied_index(), ..report }
+        ReplicaReport { applied: group.applied_index().filter(|_| !group.awaits_first_election()), ..report }
     }
 
     /// Builds the report for a replica that is not running, by reading its files.
-    pub(crate) async fn from_stored_replica(journal: &Journal, shard: ShardId) -> Result<ReplicaReport> {
+    pub(crate) async fn from_stored_replica(
+        journal: &Journal,
+        shard: ShardId,
+        threads: &ReadThreads,
+    ) -> Result<ReplicaReport> {
         if journal.tombstone(shard).is_some() {
             return Ok(ReplicaReport::from_shard_log(journal, shard, Vec::new()));
         }
         let files = journal.clone();
-        let voter_sets = runtime::run_blocking(shard, move || read_voter_sets(&files, shard)).await?;
+        let voter_sets = threads.run_for_shard(shard, move || read_voter_sets(&files, shard)).await?;
         Ok(ReplicaReport::from_shard_log(journal, shard, voter_sets))
     }
 
@@ -120,6 +127,22 @@ impl StartupPeerResponses<'_> {
             voters.iter().filter(has_answered).count() >= needed
         };
         !voter_sets.is_empty() && voter_sets.iter().all(has_enough)
+    }
+
+    /// Whether the group may have a leader. A new group and a sole voter elect one at once in any case.
+    pub(super) fn leadership(&self) -> Leadership {
+        let is_starting = |id: &&ReplicaId| {
+            let report = if **id == self.us { Some(self.own) } else { self.reports.get(&id.node()) };
+            report.is_some_and(|report| report.generation == Some(id.generation()) && report.applied.is_none())
+        };
+        let lacks_quorum = |voters: &BTreeSet<ReplicaId>| {
+            voters.len() > 1 && voters.iter().filter(is_starting).count() > voters.len() / 2
+        };
+        if !self.own.voter_sets.is_empty() && self.newest_voter_sets().iter().any(lacks_quorum) {
+            Leadership::Vacant
+        } else {
+            Leadership::Unknown
+        }
     }
 
     /// Whether the Raft voters are known to differ from the cluster's initial nodes (its founders).
@@ -208,6 +231,22 @@ mod tests {
     fn a_sole_founder_that_has_joined_again_needs_witnesses() {
         let (us, own) = (ReplicaId::new(NodeId(1), 1), &ReplicaReport::default());
         assert!(!StartupPeerResponses { us, own, founders: &[NodeId(1)], reports: BTreeMap::new() }.suffice(false));
+    }
+
+    #[test]
+    fn a_group_has_no_leader_if_a_majority_of_its_voters_is_starting() {
+        let starting = |node| report(node, 9, &[&[1, 2, 3]]);
+        let running = |node| (NodeId(node), ReplicaReport { applied: Some(LogIndex(9)), ..starting(node).1 });
+        let is_vacant = |own: &ReplicaReport, reports: &[(NodeId, ReplicaReport)]| {
+            let reports = reports.iter().cloned().collect();
+            StartupPeerResponses { us: id(1), own, founders: &FOUNDERS, reports }.leadership() == Leadership::Vacant
+        };
+        let (_, own) = starting(1);
+        assert!(is_vacant(&own, &[starting(2)]));
+        assert!(is_vacant(&own, &[starting(2), running(3)]));
+        assert!(!is_vacant(&own, &[running(2)]), "node 3 may lead");
+        assert!(!is_vacant(&own, &[running(2), starting(4)]), "node 4 is no voter");
+        assert!(!is_vacant(&ReplicaReport::default(), &[absent(2), absent(3)]), "the group is new");
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::effect_gate::CrossShardDeliveryGate;
 use crate::raft::group::Group;
 use crate::raft::transport::ErasedUptoByShard;
 use crate::raft::witness::ReplicaReport;
+use crate::runtime::ReadThreads;
 
 /// The local replicas, by shard. Cheap to clone.
 #[derive(Clone, Default)]
@@ -26,6 +27,7 @@ pub(crate) struct Replicas {
     by_shard: Arc<RwLock<BTreeMap<ShardId, LocalReplica>>>,
     /// The journal that holds the Raft logs of the local replicas. `None` on a standalone node.
     journal: Option<Journal>,
+    report_threads: Arc<ReadThreads>,
     effect_gate: Arc<CrossShardDeliveryGate>,
     maintenance_requests: super::RequestHandler,
     shard_queries: super::RequestHandler,
@@ -55,6 +57,11 @@ impl Replicas {
     /// Creates an empty registry of local replicas, for a cluster node that uses `journal`.
     pub(crate) fn with_journal(journal: Journal) -> Replicas {
         Replicas { journal: Some(journal), ..Replicas::default() }
+    }
+
+    /// The threads that read the reports on replicas that are not running. A starting cluster needs all of them at once.
+    pub(crate) fn report_threads(&self) -> &ReadThreads {
+        &self.report_threads
     }
 
     /// The gate that pauses delivery of effects (messages between shards) for all local replicas.
@@ -135,7 +142,7 @@ impl Replicas {
     pub(crate) async fn report(&self, shard: ShardId, by: ReplicaId) -> crate::Result<ReplicaReport> {
         match (&self.journal, self.group(shard)) {
             (Some(journal), Some(group)) => Ok(ReplicaReport::from_running_replica(&group, journal, by)),
-            (Some(journal), None) => ReplicaReport::from_stored_replica(journal, shard).await,
+            (Some(journal), None) => ReplicaReport::from_stored_replica(journal, shard, &self.report_threads).await,
             (None, _) => Ok(ReplicaReport::default()),
         }
     }

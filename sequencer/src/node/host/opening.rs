@@ -24,6 +24,7 @@ use crate::node::{Sequencer, SequencerOptions, erasure};
 use crate::raft::clock::{ClusterClock, PollGuard};
 use crate::raft::lost_entries;
 use crate::raft::network::Peers;
+use crate::raft::restart::Leadership;
 use crate::raft::ticker::Ticker;
 use crate::raft::transport::{Replica, Transport};
 use crate::rpc::Replicas;
@@ -286,12 +287,12 @@ impl ShardOpener {
     }
 
     /// Asks the peers which log entries this node's replica of a shard has acknowledged, to detect entries that it has
-    /// lost. Call it before that replica starts.
-    pub(super) async fn detect_lost_entries(&self, shard: ShardId, replica: ReplicaId) -> Result<()> {
-        let Some(transport) = &self.others.transport else { return Ok(()) };
+    /// lost. Call it before that replica starts, and pass the result to it.
+    pub(super) async fn detect_lost_entries(&self, shard: ShardId, replica: ReplicaId) -> Result<Leadership> {
+        let Some(transport) = &self.others.transport else { return Ok(Leadership::Unknown) };
         self.maintenance.repair_manifest(shard, &self.cache).await?;
-        let us = Replica::new(replica, shard);
-        lost_entries::detect_lost_entries(&**transport, us, self.founders_of(shard), &self.journal).await
+        let (us, threads) = (Replica::new(replica, shard), self.others.replicas.report_threads());
+        lost_entries::detect_lost_entries(&**transport, us, self.founders_of(shard), &self.journal, threads).await
     }
 
     /// The nodes that were, or are about to be, a shard's first voters.

@@ -166,7 +166,8 @@ impl Scenario {
 async fn run_replica(id: ReplicaId, journal: Journal, replicas: Replicas, net: Arc<Net>) -> Result<()> {
     let transport = Arc::new(SimulatedTransport::new(id.node(), net));
     if !create_replica(&journal, SHARD, id).await? {
-        detect_lost_entries(&*transport, Replica::new(id, SHARD), &FOUNDERS, &journal).await?;
+        detect_lost_entries(&*transport, Replica::new(id, SHARD), &FOUNDERS, &journal, replicas.report_threads())
+            .await?;
     }
     let core = Arc::new(ShardCore::new(SHARD, Arc::new(NothingSealed), 1 << 20, 1 << 20));
     let clock = ClusterClock::new(Arc::new(SimulatedClock));

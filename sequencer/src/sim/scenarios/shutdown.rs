@@ -1,6 +1,6 @@
 //! Simulates graceful shutdowns, as in an upgrade, while clients write. In a rolling restart of the leaders, no shard
 //! may have to wait for an election. When all nodes stop, the last must stop even though it cannot commit its pending
-//! proposals.
+//! proposals. When all start again, none waits for an election timeout.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,6 +83,25 @@ async fn stop_all_nodes() {
     finish_clients_and_verify(&cluster, clients).await;
 }
 
+/// Cuts the power of all nodes, and starts `first` of them within a moment of each other, and the rest later.
+async fn restart_after_power_loss(first: usize) {
+    let (mut cluster, clients) = start_cluster(PAUSE_BETWEEN_STOPS).await;
+    Simulation::sleep(PAUSE_BETWEEN_STOPS / 2).await;
+    let nodes = cluster.nodes().to_vec();
+    nodes.iter().for_each(|node| cluster.power_off(*node));
+    for node in &nodes[..first] {
+        Simulation::sleep(Duration::from_millis(Simulation::draw() % 300)).await;
+        cluster.power_on(*node);
+    }
+    Simulation::sleep(Duration::from_millis(LEASE_MS)).await;
+    for shard in [ShardId(0), ShardId(1)] {
+        let has_leader = cluster.net.groups(shard).iter().any(|group| group.current_term_if_leader().is_some());
+        assert!(has_leader, "{shard:?} waits for an election timeout");
+    }
+    nodes[first..].iter().for_each(|node| cluster.power_on(*node));
+    finish_clients_and_verify(&cluster, clients).await;
+}
+
 #[test]
 fn a_stopping_node_transfers_leadership_first() {
     for seed in seeds() {
@@ -96,5 +115,15 @@ fn the_last_node_stops_without_a_quorum() {
     for seed in seeds() {
         let _replay = PrintSeedOnPanic(seed, "sim::scenarios::shutdown");
         Simulation::new(seed).run(stop_all_nodes());
+    }
+}
+
+#[test]
+fn a_majority_that_restarts_together_elects_leaders_at_once() {
+    for seed in seeds() {
+        let _replay = PrintSeedOnPanic(seed, "sim::scenarios::shutdown");
+        for first in [2, 3] {
+            Simulation::new(seed).run(restart_after_power_loss(first));
+        }
     }
 }

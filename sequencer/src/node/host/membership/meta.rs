@@ -21,6 +21,7 @@ use crate::node::host::bucket_table::ShardLayout;
 use crate::node::host::opening::ShardOpener;
 use crate::node::host::replicas::running::RunningReplica;
 use crate::node::host::stored_map::{StoredMetaState, read_meta_state};
+use crate::raft::restart::Leadership;
 use crate::rpc::ClusterNode;
 use crate::shard::Shard;
 use crate::{Command, Error, Level, MapStep, PeerList, Result, runtime};
@@ -51,14 +52,15 @@ impl Membership {
         opener: &ShardOpener,
         may_have_lost_log: bool,
     ) -> Result<RunningReplica> {
+        let mut leadership = Leadership::Unknown;
         if may_have_lost_log && self.identity.peers.current().nodes.len() > 1 {
-            opener.detect_lost_entries(ShardId::META, self.replica()).await?;
+            leadership = opener.detect_lost_entries(ShardId::META, self.replica()).await?;
         }
         let may_exist = opener.journal.shards().contains(&ShardId::META) || self.is_cluster_map_known_to_exist();
         if !may_exist && self.founding().is_none() {
             self.wait_for_meta_shard_format_level().await;
         }
-        opener.start_meta_replica(self.replica()).await
+        opener.start_meta_replica(self.replica(), leadership).await
     }
 
     /// Reads the stored replica of the meta shard before that replica starts. If the cluster has a replica count,

@@ -169,6 +169,9 @@ impl Membership {
                 return self.replicas.changed().notify_waiters();
             }
         };
+        if let Some(group) = &meta.group {
+            group.stand_in_first_election().await;
+        }
         let movers = join3(
             self.split_shards(&meta),
             self.sync_raft_group_with_cluster_map(&meta, &meta),

@@ -21,6 +21,7 @@ use crate::node::host::opening::ShardOpener;
 use crate::node::host::startup::StartupStage;
 use crate::node::route::ShardRouter;
 use crate::raft::replica_id::check_log_belongs_to_replica;
+use crate::raft::restart::Leadership;
 use crate::runtime::{self, Instant};
 use crate::shard::Shard;
 use crate::{Error, Level, Result};
@@ -157,16 +158,17 @@ impl ShardOpener {
     ) -> Result<Option<RunningReplica>> {
         let OpenRequest { shard, replica, is_new, .. } = request;
         check_log_belongs_to_replica(&self.journal, shard, replica)?;
+        let mut leadership = Leadership::Unknown;
         if !is_new {
             self.startup.set_stage(shard, StartupStage::AskingPeers);
             let Some(asked) = unless_cancelled(cancelled, self.detect_lost_entries(shard, replica)).await else {
                 return Ok(None);
             };
-            asked?;
+            leadership = asked?;
         }
         self.startup.set_stage(shard, StartupStage::Loading);
         let opener = self.clone();
-        let loaded = runtime::spawn(async move { opener.load_replica(shard, replica).await }).done().await;
+        let loaded = runtime::spawn(async move { opener.load_replica(shard, replica, leadership).await }).done().await;
         let panicked = || Error::Thread { what: "opening", source: std::io::Error::other("a shard's replay panicked") };
         loaded.ok_or_else(panicked)?.map(Some)
     }
@@ -185,6 +187,7 @@ impl ShardOpener {
         if replica.campaigns {
             replica.group.campaign().await;
         }
+        replica.group.stand_in_first_election().await;
         replica.group.wait_until_recovered().await?;
         self.start_proposer_and_segment_writers(replica);
         if request.is_placed {

@@ -12,6 +12,7 @@ use crate::node::host::opening::{ShardOpener, forward_limits};
 use crate::node::route::ShardRouter;
 use crate::node::{SequencerOptions, outbox};
 use crate::raft::group::Group;
+use crate::raft::restart::Leadership;
 use crate::runtime::{self, Task};
 use crate::shard::Shard;
 use crate::shard::core::{CoreOptions, ShardCore};
@@ -47,8 +48,12 @@ pub(in crate::node::host) struct Inheritance {
 
 impl ShardOpener {
     /// Starts the local replica of the meta shard with its tasks. Does not wait for a leader.
-    pub(in crate::node::host) async fn start_meta_replica(&self, id: ReplicaId) -> Result<RunningReplica> {
-        let mut replica = self.load_replica(ShardId::META, id).await?;
+    pub(in crate::node::host) async fn start_meta_replica(
+        &self,
+        id: ReplicaId,
+        leadership: Leadership,
+    ) -> Result<RunningReplica> {
+        let mut replica = self.load_replica(ShardId::META, id, leadership).await?;
         self.register(&replica);
         self.start_proposer_and_segment_writers(&mut replica);
         self.accept_forwarded_proposals(&replica);
@@ -57,7 +62,12 @@ impl ShardOpener {
     }
 
     /// Reads a replica's segments, replays its log and starts its Raft group.
-    pub(super) async fn load_replica(&self, shard: ShardId, id: ReplicaId) -> Result<RunningReplica> {
+    pub(super) async fn load_replica(
+        &self,
+        shard: ShardId,
+        id: ReplicaId,
+        leadership: Leadership,
+    ) -> Result<RunningReplica> {
         let row_cache_bytes = (self.options.row_cache_bytes / self.expected_replica_count()) as usize;
         let store_bytes = row_cache_bytes / ROW_CACHE_TO_PAGE_CACHE_RATIO;
         let inheritance = self.replicas.inheritances.lock().remove(&(shard, id));
@@ -75,6 +85,9 @@ impl ShardOpener {
             Ok(group) => Ok(match campaigns {
                 Some(campaigns) => {
                     RunningReplica { campaigns, ..self.assemble(&own, core, group.without_voting_delay(), repairs) }
+                }
+                None if leadership == Leadership::Vacant => {
+                    self.assemble(&own, core, group.with_first_election(), repairs)
                 }
                 None => self.assemble(&own, core, group, repairs),
             }),

@@ -1,0 +1,102 @@
+//! The first election after a majority of a group's voters has restarted. No leader can have a quorum then, so nobody
+//! waits for an election timeout.
+//!
+//! Each replica asks for pre-votes as soon as it answers its peers. A replica that is the better candidate refuses such a
+//! request and makes its own. So two replicas elect a leader as soon as both run, and do not split their votes.
+//!
+//! Invariant: this only saves time. A pre-vote deposes no leader that has a majority, and the refusals end before the
+//! ticker's election timeout takes over.
+
+use std::cmp::Reverse;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use logstore::id::{NodeId, ReplicaId};
+use openraft::raft::VoteRequest;
+
+use crate::raft::acknowledged::ReplicaAck;
+use crate::raft::group::{Group, LEASE};
+use crate::raft::lost_entries::last_log_position;
+use crate::raft::ticker::election_order;
+use crate::raft::types::{TypeConfig, log_id_from_raft};
+use crate::runtime::{self, Instant};
+
+/// Whether a group may have a leader when one of its replicas starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leadership {
+    /// A leader may be running.
+    Unknown,
+    /// A majority of the voters is starting.
+    Vacant,
+}
+
+/// A replica's part in the first election.
+pub(super) struct FirstElection {
+    /// The replica's term when it started. A higher one means that an election has begun.
+    term: u64,
+    /// The replica's initial time of contact with a leader. A later one means that there is a leader after all.
+    leader_contact: Instant,
+    /// When the replica began to answer its peers.
+    answers_since: OnceLock<Instant>,
+}
+
+impl FirstElection {
+    pub(super) fn new(term: u64, leader_contact: Instant) -> FirstElection {
+        FirstElection { term, leader_contact, answers_since: OnceLock::new() }
+    }
+}
+
+impl Group {
+    /// Whether the replica has started with a majority, and has seen neither an election nor a leader since.
+    pub(super) fn awaits_first_election(&self) -> bool {
+        self.first_election().is_some_and(|election| {
+            self.vote().leader_id.term <= election.term && self.last_leader_contact() == election.leader_contact
+        })
+    }
+
+    /// Asks for pre-votes if the first election has not begun. Call it once the replica answers its peers.
+    pub(crate) async fn stand_in_first_election(&self) {
+        if self.recent_first_election().is_some() {
+            // openraft skips a pre-vote until the clock has moved on from its start, which a simulated one may not have.
+            runtime::sleep(Duration::from_micros(1)).await;
+            self.stand_if_able().await;
+        }
+    }
+
+    /// Whether this replica refuses a request for a pre-vote for the sake of the first election. If that is because it is
+    /// the better candidate, it asks for pre-votes itself.
+    pub(super) async fn contests_pre_vote(&self, request: &VoteRequest<TypeConfig>) -> bool {
+        let Some(election) = self.recent_first_election() else { return false };
+        // A second election would depose the winner of one that has begun, here or at the rival.
+        if self.vote().leader_id.term > election.term {
+            return true;
+        }
+        if request.vote.leader_id.term > election.term + 1 {
+            // The rival is also ahead if this replica was down while the group had other leaders.
+            let has_missed_terms = request.last_log_id.as_ref().is_some_and(|last| *last.leader_id > election.term);
+            return !has_missed_terms;
+        }
+        self.is_better_candidate(request) && self.stand_if_able().await
+    }
+
+    fn is_better_candidate(&self, rival: &VoteRequest<TypeConfig>) -> bool {
+        let home = self.preferred_leader();
+        let merit = |log: ReplicaAck, node: NodeId| (log, Reverse(election_order(node, home, self.shard())));
+        let their_log = rival.last_log_id.as_ref().map(log_id_from_raft);
+        let their_log = their_log.map(|id| ReplicaAck { term: id.term, last: id.index }).unwrap_or_default();
+        let our_log = last_log_position(&self.journal.shard_log(self.shard()));
+        merit(our_log, self.node()) > merit(their_log, ReplicaId(rival.vote.leader_id.voted_for).node())
+    }
+
+    /// Returns whether the replica has asked for pre-votes.
+    async fn stand_if_able(&self) -> bool {
+        let is_able = self.may_stand_for_election() && !self.has_lost_entries() && !self.should_not_lead(self.node());
+        is_able && self.awaits_first_election() && self.raft().trigger().elect(true).await.is_ok()
+    }
+
+    /// The first election, for one lease from the first call.
+    fn recent_first_election(&self) -> Option<&FirstElection> {
+        let now = Instant::runtime_now();
+        self.first_election().filter(|election| now < *election.answers_since.get_or_init(|| now) + LEASE)
+    }
+}
