@@ -4,8 +4,8 @@
 //! Each replica asks for pre-votes as soon as it answers its peers. A replica that is the better candidate refuses such a
 //! request and makes its own. So two replicas elect a leader as soon as both run, and do not split their votes.
 //!
-//! Invariant: this only saves time. A pre-vote deposes no leader that has a majority, and the refusals end before the
-//! ticker's election timeout takes over.
+//! Invariants: this only saves time. A pre-vote deposes no leader that has a majority, and the refusals end before the
+//! ticker's election timeout takes over. A node takes part only if its peers have confirmed its clock.
 
 use std::cmp::Reverse;
 use std::sync::OnceLock;
@@ -24,7 +24,7 @@ use crate::runtime::{self, Instant};
 /// Whether a group may have a leader when one of its replicas starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leadership {
-    /// A leader may be running.
+    /// A leader may be running, or this node's clock may be wrong. The replica waits for an election timeout.
     Unknown,
     /// A majority of the voters is starting.
     Vacant,

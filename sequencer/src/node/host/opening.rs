@@ -292,7 +292,11 @@ impl ShardOpener {
         let Some(transport) = &self.others.transport else { return Ok(Leadership::Unknown) };
         self.maintenance.repair_manifest(shard, &self.cache).await?;
         let (us, threads) = (Replica::new(replica, shard), self.others.replicas.report_threads());
-        lost_entries::detect_lost_entries(&**transport, us, self.founders_of(shard), &self.journal, threads).await
+        let founders = self.founders_of(shard);
+        let leadership = lost_entries::detect_lost_entries(&**transport, us, founders, &self.journal, threads).await?;
+        // A leader writes its time into the log, and a clock is most likely to be wrong after a power loss.
+        let may_stand_at_once = leadership == Leadership::Vacant && self.clock.is_confirmed(&**transport).await;
+        Ok(if may_stand_at_once { Leadership::Vacant } else { Leadership::Unknown })
     }
 
     /// The nodes that were, or are about to be, a shard's first voters.

@@ -9,10 +9,12 @@ mod offsets;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use logstore::id::{NodeId, TimeMs};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{OnceCell, oneshot};
 
 use crate::clock::Clock;
 use crate::raft::transport::Transport;
@@ -21,8 +23,8 @@ use offsets::{ClockMedianBounds, ClockOffset, PeerClocks, SKEW_TOLERANCE_MS};
 
 /// How often the peers' clocks are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Polling interval at startup, until every peer's clock has been sampled. A Raft group elects no leader in its first
-/// 600 ms, which leaves time to check this node's clock before the node can become a leader.
+/// Polling interval at startup, until every peer's clock has been sampled. A node whose clock is not confirmed stands
+/// for no election in its first 600 ms, which leaves time to check that clock.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of polls at the short startup interval. A peer that has not responded by then may be down for a long
 /// time.
@@ -38,6 +40,8 @@ pub(crate) struct ClusterClock {
     own: Arc<dyn Clock>,
     peers: Mutex<PeerClocks>,
     agreement: Mutex<Option<ClockMedianBounds>>,
+    /// The one poll that starting replicas share, so that they need not wait for the next regular one.
+    early_poll: OnceCell<()>,
 }
 
 /// Guard that keeps the polling task running until it is dropped.
@@ -60,7 +64,12 @@ impl Clock for ClusterClock {
 impl ClusterClock {
     /// Wraps the local clock. Until the peers' clocks have been polled, the local time is reported without correction.
     pub(crate) fn new(own: Arc<dyn Clock>) -> Arc<ClusterClock> {
-        Arc::new(ClusterClock { own, peers: Mutex::default(), agreement: Mutex::default() })
+        Arc::new(ClusterClock {
+            own,
+            peers: Mutex::default(),
+            agreement: Mutex::default(),
+            early_poll: OnceCell::new(),
+        })
     }
 
     /// Milliseconds by which this node's clock is ahead of the median of all known clocks, its own included. `None` if
@@ -73,6 +82,12 @@ impl ClusterClock {
     /// Whether the local clock differs so much from the cluster's median that other nodes should lead the shards.
     pub(crate) fn is_skewed(&self) -> bool {
         self.offset_from_median_ms().is_some_and(|off| off.abs() > SKEW_TOLERANCE_MS)
+    }
+
+    /// Whether some peer's clock is known, and the local clock agrees with all that are.
+    pub(crate) async fn is_confirmed(&self, transport: &dyn Transport) -> bool {
+        self.early_poll.get_or_init(|| self.poll_until_a_clock_is_known(transport)).await;
+        self.largest_difference_ms().is_some_and(|difference| difference <= SKEW_TOLERANCE_MS as u64)
     }
 
     /// Whether the peer has answered recently.
@@ -126,6 +141,17 @@ impl ClusterClock {
             }
         });
         PollGuard { _until: until }
+    }
+
+    async fn poll_until_a_clock_is_known(&self, transport: &dyn Transport) {
+        let mut polls: FuturesUnordered<_> =
+            transport.other_nodes().into_iter().map(|other| self.poll_peer(other, transport)).collect();
+        while self.largest_difference_ms().is_none() && polls.next().await.is_some() {}
+    }
+
+    fn largest_difference_ms(&self) -> Option<u64> {
+        let now = Instant::runtime_now();
+        self.peers.lock().largest_difference_ms(ClockOffset::from_reading(self.own.now(), now), now)
     }
 
     async fn poll_peer(&self, other: NodeId, transport: &dyn Transport) {

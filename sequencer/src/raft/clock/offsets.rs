@@ -126,6 +126,11 @@ impl PeerClocks {
             .any(|(known, ahead)| known == peer && ahead.0.abs_diff(median.0) <= SKEW_TOLERANCE_MS as u64)
     }
 
+    /// The largest difference between this node's clock and a peer's. `None` if no peer's clock is known.
+    pub(crate) fn largest_difference_ms(&self, own: ClockOffset, now: Instant) -> Option<u64> {
+        self.recent_peer_offsets(now).map(|(_, ahead)| ahead.0.abs_diff(own.0)).max()
+    }
+
     fn recent_peer_offsets(&self, now: Instant) -> impl Iterator<Item = (NodeId, ClockOffset)> {
         self.all_peer_offsets()
             .filter(move |(.., heard)| now - *heard <= SAMPLE_LIFETIME)

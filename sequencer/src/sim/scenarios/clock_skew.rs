@@ -1,13 +1,13 @@
 //! Simulates a three-node cluster whose leader's clock is repeatedly set an hour ahead or behind. Clients must not be
-//! affected, even if another node has been down for a long time.
+//! affected, even if another node has been down for a long time, or all nodes have just restarted.
 
 use std::time::Duration;
 
-use logstore::id::NodeId;
+use logstore::id::{NodeId, ShardId};
 
 use crate::Clock;
-use crate::runtime::{self, Simulation};
-use crate::sim::clients::{CLIENT_COUNT, Client, make_groups};
+use crate::runtime::{self, Simulation, Task};
+use crate::sim::clients::{CLIENT_COUNT, Client, ClientStats, make_groups};
 use crate::sim::cluster::Cluster;
 use crate::sim::faults::FaultTarget;
 use crate::sim::{PrintSeedOnPanic, SimulatedClock, seeds};
@@ -29,12 +29,14 @@ async fn start_cluster() -> Cluster {
     cluster
 }
 
+fn start_clients(cluster: &Cluster, until: Duration) -> Vec<Task<ClientStats>> {
+    (0..CLIENT_COUNT).map(|number| runtime::spawn(Client::new(number, cluster.open.clone()).write(until))).collect()
+}
+
 /// Applies each offset in turn to the current leader's clock, while clients write.
 async fn skew_leader_clocks(cluster: &Cluster, all_ahead_ms: &[i64]) {
     let until = Simulation::elapsed() + (SKEW_DURATION + ALL_CLOCKS_POLLED_WITHIN) * all_ahead_ms.len() as u32;
-    let clients =
-        (0..CLIENT_COUNT).map(|number| runtime::spawn(Client::new(number, cluster.open.clone()).write(until)));
-    let clients: Vec<_> = clients.collect();
+    let clients = start_clients(cluster, until);
     for ahead_ms in all_ahead_ms {
         let leader = cluster.leaders()[0];
         cluster.set_clock(leader, *ahead_ms);
@@ -92,5 +94,47 @@ fn an_hour_of_skew_affects_no_client_when_only_two_nodes_are_up() {
             cluster.heal();
             cluster.check_final_state(&[]).await;
         });
+    }
+}
+
+/// Cuts the power of all nodes. `wrong` returns an hour ahead with one peer, and the other peer a little later.
+async fn restart_with_a_wrong_clock(wrong: NodeId) {
+    let mut cluster = start_cluster().await;
+    // The logs become equal, so that every node can win an election.
+    Simulation::sleep(ALL_CLOCKS_POLLED_WITHIN).await;
+    let until = Simulation::elapsed() + SKEW_DURATION * 2;
+    let clients = start_clients(&cluster, until);
+    let nodes = cluster.nodes().to_vec();
+    nodes.iter().for_each(|node| cluster.power_off(*node));
+    cluster.set_clock(wrong, HOUR_MS);
+    cluster.power_on(wrong);
+    for (node, delay_ms) in nodes.into_iter().filter(|node| *node != wrong).zip([0, 150]) {
+        Simulation::sleep(Duration::from_millis(delay_ms)).await;
+        cluster.power_on(node);
+    }
+    while Simulation::elapsed() < until {
+        for group in [ShardId(0), ShardId(1)].into_iter().flat_map(|shard| cluster.net.groups(shard)) {
+            let leads = group.node() == wrong && group.current_term_if_leader().is_some();
+            assert!(!leads, "the node with the wrong clock leads {:?}", group.shard());
+        }
+        Simulation::sleep(Duration::from_millis(10)).await;
+    }
+    assert_log_time_is_right(&cluster);
+    for client in clients {
+        let written = client.done().await.expect("the client task finishes");
+        assert!(written.stored > 0 && written.skewed == 0, "{written:?}");
+    }
+    cluster.heal();
+    cluster.check_final_state(&[]).await;
+}
+
+#[test]
+fn a_clock_that_is_wrong_after_a_power_loss_affects_no_client() {
+    for seed in seeds() {
+        let _replay = PrintSeedOnPanic(seed, "sim::scenarios::clock_skew");
+        // These are the preferred leaders of the two shards.
+        for wrong in [NodeId(1), NodeId(2)] {
+            Simulation::new(seed).run(restart_with_a_wrong_clock(wrong));
+        }
     }
 }
