@@ -7,8 +7,10 @@ use super::block::{BLOCK_HEADER_BYTES, BlockHeader};
 use super::file::{self, FileHeader};
 use super::position::{BLOCK_ALIGNMENT, JournalPosition};
 
-/// The size of one read. Blocks are normally smaller.
-const CHUNK_BYTES: usize = 4 << 20;
+/// The size of the first read. It is small, because opening a file takes only its first block.
+const CHUNK_BYTES_MIN: usize = 64 << 10;
+/// Each read is twice as large as the one before, up to this size. Blocks are normally smaller.
+const CHUNK_BYTES_MAX: usize = 4 << 20;
 
 /// A sequential reader of one journal file, with the chunk of the file that is buffered in memory.
 pub(crate) struct JournalScan<'a> {
@@ -70,7 +72,8 @@ impl<'a> JournalScan<'a> {
     fn read_bytes_at(&mut self, offset: u64, len: usize) -> Result<&[u8]> {
         let inside = offset >= self.start && offset + len as u64 <= self.start + self.filled as u64;
         if !inside {
-            self.window.resize(len.max(CHUNK_BYTES), 0);
+            let chunk_bytes = (self.window.len() * 2).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
+            self.window.resize(len.max(chunk_bytes), 0);
             self.start = offset;
             self.filled = read_full(self.file, &mut self.window, offset).context("read", &self.path)?;
         }

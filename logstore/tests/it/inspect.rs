@@ -1,7 +1,7 @@
 //! Inspecting a journal reports what recovery would, and changes nothing.
 
 use logstore::id::{LogIndex, ShardId};
-use logstore::io::faulty::{FaultyDisk, Survives};
+use logstore::io::faulty::{FaultyDisk, Operation, Survives};
 use logstore::{Error, JournalFileRole, JournalInspection, JournalOptions, JournalReplay};
 use skein_test_support::TIMEOUT;
 
@@ -124,4 +124,20 @@ fn files_blocks_and_frames_are_shown_as_they_were_written() {
     journal.replay(&mut |block| seen += block.frame_count()).unwrap();
     assert!(seen >= 32);
     assert_eq!((replay.shards[&ShardId(1)].purged, replay.torn), (Some(id(2, 1)), None));
+}
+
+#[test]
+fn opening_a_file_reads_only_its_beginning() {
+    let disk = FaultyDisk::new();
+    let journal = open(&disk.handle(), JournalOptions { file_bytes: 1 << 20, ..options() }).unwrap();
+    for n in 1..=40 {
+        append(&journal, 1, entries(1, n..n + 1, 1, 10_000)).unwrap();
+    }
+    let disk = disk.crash(Survives::Nothing);
+    disk.shorten_reads(BLOCK_BYTES);
+    disk.fail(Operation::Read, 64, std::io::ErrorKind::Other);
+    let inspection = JournalInspection::open(&*disk.handle()).unwrap();
+    assert!(inspection.damaged().is_empty(), "a quarter of the file was read");
+    disk.heal();
+    assert_eq!(inspection.replay(&mut |_| {}).unwrap().shards[&ShardId(1)].last, Some(id(40, 1)));
 }
