@@ -98,11 +98,13 @@ impl OwnRow {
         self.table_epoch = epoch;
         self.table = table;
         self.owned.fill(0);
-        let own_ranges = self.table.iter().filter(|(_, _, shard)| *shard == self.shard);
-        for bucket in own_ranges.flat_map(|(from, to, _)| from.0..=to.0).map(Bucket) {
+        for (at, (from, to, _)) in self.table.iter().enumerate().filter(|(_, range)| range.2 == self.shard) {
             // If bucket ranges overlap, the first matching range decides which shard owns the bucket.
-            if self.shard_of(bucket) == Some(self.shard) {
-                self.owned[usize::from(bucket.0 / 64)] |= 1 << (bucket.0 % 64);
+            let overlaps = self.table[..at].iter().any(|(first, last, _)| first <= to && from <= last);
+            for bucket in (from.0..=to.0).map(Bucket) {
+                if !overlaps || self.shard_of(bucket) == Some(self.shard) {
+                    self.owned[usize::from(bucket.0 / 64)] |= 1 << (bucket.0 % 64);
+                }
             }
         }
     }

@@ -713,3 +713,12 @@ fn any_report_key() -> impl Strategy<Value = skein_state::state::ReportKey> {
         Just(ReportKey::Queue),
     ]
 }
+
+#[test]
+fn the_first_range_that_holds_a_bucket_decides_its_owner() {
+    let ranges = [(0, 9, 1), (10, 19, 2), (19, 29, 1), (25, 39, 2), (50, 59, 2), (45, 50, 1)];
+    let mut own = OwnRow::new(ShardId(1));
+    own.set_table(1, ranges.map(|(from, to, shard)| (Bucket(from), Bucket(to), ShardId(shard))).to_vec());
+    let owned: Vec<u16> = (0..100).filter(|bucket| own.owns(Bucket(*bucket))).collect();
+    assert_eq!(owned, Vec::from_iter((0..10).chain(20..30).chain(45..50)));
+}
