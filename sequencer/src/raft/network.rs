@@ -39,8 +39,11 @@ use crate::raft::transport::{
 use crate::raft::types::{TypeConfig, log_index_from_raft};
 use crate::runtime;
 
-/// Delay before retrying an unreachable peer.
-const UNREACHABLE_PEER_BACKOFF: Duration = Duration::from_millis(500);
+/// Delay before the first retry of an unreachable peer. It is short, because the peer may be the only other replica that
+/// runs, or may just be starting.
+const BACKOFF_INITIAL: Duration = Duration::from_millis(125);
+/// The delay doubles up to this.
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// Creates connections to a shard's other replicas.
 #[derive(Clone)]
@@ -283,6 +286,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(UNREACHABLE_PEER_BACKOFF)))
+        Some(Backoff::new(std::iter::successors(Some(BACKOFF_INITIAL), |delay| Some(BACKOFF_MAX.min(*delay * 2)))))
     }
 }
