@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use logstore::id::{ShardId, TimeMs};
 
+use crate::runtime::Instant;
 use crate::shard::Shard;
 use crate::shard::log_time::LogTimeMonitor;
 use crate::{Command, runtime};
@@ -22,6 +23,9 @@ const JOURNAL_PINNING_AGE_MIN_MS: u64 = 10_000;
 /// Interval for checking the age of the entries that are not yet in a segment file. All shards of a node check at the
 /// same moment.
 const AGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a restarted replica seals only by size. The downtime counts as age, so otherwise every shard would write a
+/// segment just when the clients reconnect.
+const RESTART_GRACE: Duration = Duration::from_secs(1);
 
 /// Minimum delay before proposing `Seal` again after a proposal was refused.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -47,6 +51,7 @@ pub(crate) struct SealPolicy {
 pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
     let mut current = shard.read(|state, _| Generation { number: state.generation(), began: state.time() });
     let mut log_time = LogTimeMonitor::default();
+    let grace_ends = (current.began > TimeMs(0)).then(|| Instant::runtime_now() + RESTART_GRACE);
     while !shard.core.is_stopped() {
         if !shard.is_retired() {
             log_time.check(&shard).await;
@@ -61,8 +66,9 @@ pub(crate) async fn run(shard: Arc<Shard>, when: SealPolicy) {
         }
         journal_retention::retry_journal_purge_if_retaining(&shard).await;
         let holds_back = shard.journal.is_held_back_by(shard.id());
-        let is_stuck = shard.core.sealing().is_stuck();
-        let weight = SealInputs { entry_bytes: shard.core.generation_bytes(), record_bytes, holds_back, is_stuck };
+        let only_by_size =
+            shard.core.sealing().is_stuck() || grace_ends.is_some_and(|end| Instant::runtime_now() < end);
+        let weight = SealInputs { entry_bytes: shard.core.generation_bytes(), record_bytes, holds_back, only_by_size };
         if shard.leads() && !shard.is_retired() && is_seal_due(current, now, weight, when) {
             propose_seal(&shard, number).await;
         } else {
@@ -88,9 +94,9 @@ struct SealInputs {
     record_bytes: u64,
     /// Whether the journal has more files than its limit, and this shard's entries keep old files from being freed.
     holds_back: bool,
-    /// Whether writing an earlier segment keeps failing. If so, starting another segment with a `Seal` command would
-    /// free no space.
-    is_stuck: bool,
+    /// Set during the [`RESTART_GRACE`], and while writing an earlier segment keeps failing: another `Seal` command
+    /// would then free no space.
+    only_by_size: bool,
 }
 
 fn is_seal_due(generation: Generation, now: TimeMs, weight: SealInputs, when: SealPolicy) -> bool {
@@ -98,7 +104,7 @@ fn is_seal_due(generation: Generation, now: TimeMs, weight: SealInputs, when: Se
     let is_worth_it = weight.record_bytes > 0 || weight.entry_bytes > SKIP_EMPTY_SEGMENT_BYTES_MAX;
     let holds_back = weight.holds_back && age_ms >= JOURNAL_PINNING_AGE_MIN_MS && weight.entry_bytes > 0;
     let is_early = (age_ms >= when.age_ms && is_worth_it) || holds_back;
-    weight.entry_bytes >= when.bytes || (is_early && !weight.is_stuck)
+    weight.entry_bytes >= when.bytes || (is_early && !weight.only_by_size)
 }
 
 #[cfg(test)]
@@ -114,7 +120,7 @@ mod tests {
             is_seal_due(
                 generation,
                 now,
-                SealInputs { entry_bytes, record_bytes, holds_back: false, is_stuck: false },
+                SealInputs { entry_bytes, record_bytes, holds_back: false, only_by_size: false },
                 when,
             )
         };
@@ -129,7 +135,7 @@ mod tests {
     fn a_generation_that_pins_journal_files_is_sealed_early_but_not_repeatedly() {
         let generation = Generation { number: 1, began: TimeMs(1_000) };
         let when = SealPolicy { bytes: 1 << 20, age_ms: 600_000 };
-        let weight = SealInputs { entry_bytes: 40, record_bytes: 0, holds_back: true, is_stuck: false };
+        let weight = SealInputs { entry_bytes: 40, record_bytes: 0, holds_back: true, only_by_size: false };
         assert!(is_seal_due(generation, TimeMs(11_000), weight, when));
         assert!(!is_seal_due(generation, TimeMs(10_999), weight, when));
         assert!(!is_seal_due(generation, TimeMs(11_000), SealInputs { holds_back: false, ..weight }, when));
@@ -139,7 +145,7 @@ mod tests {
     fn a_stuck_shard_is_sealed_only_by_size() {
         let generation = Generation { number: 1, began: TimeMs(1_000) };
         let when = SealPolicy { bytes: 1 << 20, age_ms: 600_000 };
-        let weight = SealInputs { entry_bytes: 1 << 19, record_bytes: 9, holds_back: true, is_stuck: true };
+        let weight = SealInputs { entry_bytes: 1 << 19, record_bytes: 9, holds_back: true, only_by_size: true };
         assert!(!is_seal_due(generation, TimeMs(9_000_000), weight, when));
         assert!(is_seal_due(generation, TimeMs(1_001), SealInputs { entry_bytes: 1 << 20, ..weight }, when));
     }

@@ -10,6 +10,7 @@ use logstore::id::ShardId;
 
 use crate::raft::group::LEASE_MS;
 use crate::runtime::{self, Simulation, Task};
+use crate::shard::Shard;
 use crate::sim::clients::{CLIENT_COUNT, Client, ClientStats, make_groups};
 use crate::sim::cluster::{Cluster, RunningNodes};
 use crate::sim::faults::FaultTarget;
@@ -102,6 +103,30 @@ async fn restart_after_power_loss(first: usize) {
     finish_clients_and_verify(&cluster, clients).await;
 }
 
+/// Restarts all nodes after twice the seal age, while one client writes too little for a seal by size.
+async fn restart_after_two_days() {
+    const SECOND: Duration = Duration::from_secs(1);
+    let (mut cluster, _) = start_cluster(Duration::ZERO).await;
+    let open = cluster.open.clone();
+    let seals = || {
+        let of_shard = |shard: &Arc<Shard>| shard.read(|state, _| state.generation());
+        open.all().iter().map(|node| node.shards().iter().map(of_shard).sum::<u64>()).max()
+    };
+    let (before, nodes) = (seals(), cluster.nodes().to_vec());
+    nodes.iter().for_each(|node| cluster.power_off(*node));
+    // Ages are checked at each full second.
+    Simulation::sleep(runtime::time_until_next_tick(SECOND) + SECOND / 5).await;
+    for node in nodes {
+        cluster.set_clock(node, 2 * 86_400_000);
+        cluster.power_on(node);
+    }
+    runtime::spawn(Client::new(0, cluster.open.clone()).write(Simulation::elapsed() + SECOND * 2));
+    Simulation::sleep(SECOND).await;
+    assert!(seals() <= before, "a shard was sealed in its first second");
+    Simulation::sleep(SECOND * 3).await;
+    assert!(seals() > before, "no shard was sealed afterwards");
+}
+
 #[test]
 fn a_stopping_node_transfers_leadership_first() {
     for seed in seeds() {
@@ -125,5 +150,13 @@ fn a_majority_that_restarts_together_elects_leaders_at_once() {
         for first in [2, 3] {
             Simulation::new(seed).run(restart_after_power_loss(first));
         }
+    }
+}
+
+#[test]
+fn a_long_downtime_causes_no_seal_while_clients_reconnect() {
+    for seed in seeds() {
+        let _replay = PrintSeedOnPanic(seed, "sim::scenarios::shutdown");
+        Simulation::new(seed).run(restart_after_two_days());
     }
 }
