@@ -440,12 +440,20 @@ impl PreparedNode {
             shards.waiting_for().or_else(|| shards.replicas_waiting_for())
         });
         membership::announce_to_gateways(&components, &identity).await;
-        // Only one node of a cluster needs to create the demo accounts.
-        if config.dev && !components.sequencer.is_read_only() && identity.node == NodeId(1) {
-            seed::seed(&components.services, identity.key.is_some()).await.map_err(error::from_demo_data_error)?;
+        // Only one node of a cluster needs to create the demo accounts. That takes every shard, so it serves meanwhile.
+        let seeds = config.dev && !components.sequencer.is_read_only() && identity.node == NodeId(1);
+        if seeds && identity.key.is_none() {
+            seed::seed(&components.services, false).await.map_err(error::from_demo_data_error)?;
         }
         let listener = client_port.map(BoundPort::listen).transpose()?;
         let accepting = listener.map(|listener| tokio::spawn(components.gateway.clone().serve(listener, tls)));
+        if seeds
+            && identity.key.is_some()
+            && let Err(fault) = seed::seed(&components.services, true).await
+        {
+            accepting.iter().for_each(JoinHandle::abort);
+            return Err(error::from_demo_data_error(fault));
+        }
         if accepting.is_some() {
             http_server.calls.set_gateway(&components.gateway);
         }

@@ -57,6 +57,7 @@ fn the_node_that_creates_the_demo_accounts_waits_for_a_shard_whose_node_starts_l
     cluster.kill(1);
     cluster.spawn(1, &[]);
     cluster.server(1).wait_for_line("waiting for the other nodes, to create the demo accounts");
+    std::net::TcpStream::connect(cluster.clients(1)).expect("it accepts clients meanwhile");
     cluster.spawn(3, &[]);
     cluster.wait_until_ready(1);
     cluster.sign_in("alice");
