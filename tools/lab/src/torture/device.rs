@@ -127,6 +127,11 @@ impl Device {
             if let SessionEnd::Done = self.run_session(&mut life, pipeline, &mut progress).await? {
                 break;
             }
+            // A session that is merely dropped goes on sending. Its reconnects would use up the next session's turns,
+            // which could then be led to the same frozen process twice in a row.
+            if self.failover.is_some() {
+                life.session.close();
+            }
             // If this is a probe client (one that measures recovery time), make it write to every shard again.
             // Restarting the client loses the acks of its messages in flight.
             self.probe.iter_mut().for_each(|probe| probe.faults.mark_changed());
