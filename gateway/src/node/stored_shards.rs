@@ -35,9 +35,9 @@ pub fn memory_plan_for_data_dir(config: &Config) -> MemoryPlan {
     let shards = match ClusterFile::read(&config.data_dir) {
         // A node of a large cluster may hold only a small part of the shards, and must not reserve memory for the rest.
         // A retired parent runs until it is deleted, so it counts among the replicas.
-        Ok(Some(cluster)) => live_shard_count(&cluster, &config.data_dir)
-            .min(DEFAULT_SHARDS_MAX.max(config.shards))
-            .max(journal.replicas),
+        Ok(Some(cluster)) => {
+            live_shard_count(&cluster, &config.data_dir, DEFAULT_SHARDS_MAX.max(config.shards)).max(journal.replicas)
+        }
         _ => journal.standalone_count(config),
     };
     MemoryPlan::of(&Config { shards, ..config.clone() })
@@ -58,10 +58,14 @@ pub(super) fn standalone_table(config: &Config) -> logstore::Result<ShardTable> 
     }
 }
 
-/// The number of live shards in a cluster, as far as the files of one node show.
-fn live_shard_count(cluster: &ClusterFile, dir: &Path) -> u16 {
+/// The number of live shards in a cluster, as far as the files of one node show, and at most `limit`.
+fn live_shard_count(cluster: &ClusterFile, dir: &Path, limit: u16) -> u16 {
+    // Splits only add shards, and finding them takes a segment of each.
+    if cluster.shards >= limit {
+        return limit;
+    }
     let tables = cluster.table(dir).ok().into_iter().chain(sealed_table(&logstore::io::read_only(dir)));
-    tables.map(|table| table.live_count()).max().unwrap_or(cluster.shards)
+    tables.map(|table| table.live_count()).max().unwrap_or(cluster.shards).min(limit)
 }
 
 impl JournalShards {
