@@ -447,15 +447,15 @@ impl PreparedNode {
         }
         let listener = client_port.map(BoundPort::listen).transpose()?;
         let accepting = listener.map(|listener| tokio::spawn(components.gateway.clone().serve(listener, tls)));
+        if accepting.is_some() {
+            http_server.calls.set_gateway(&components.gateway);
+        }
         if seeds
             && identity.key.is_some()
             && let Err(fault) = seed::seed(&components.services, true).await
         {
             accepting.iter().for_each(JoinHandle::abort);
             return Err(error::from_demo_data_error(fault));
-        }
-        if accepting.is_some() {
-            http_server.calls.set_gateway(&components.gateway);
         }
         http_server
             .readiness
