@@ -48,7 +48,7 @@ impl FirstElection {
 
 impl Group {
     /// Whether the replica has started with a majority, and has seen neither an election nor a leader since.
-    pub(super) fn awaits_first_election(&self) -> bool {
+    pub(crate) fn awaits_first_election(&self) -> bool {
         self.first_election().is_some_and(|election| {
             self.vote().leader_id.term <= election.term && self.last_leader_contact() == election.leader_contact
         })

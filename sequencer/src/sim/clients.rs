@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::cluster::RunningNodes;
 use super::invariants::{Ack, body};
 use crate::node::{Sequencer, ShardHandle};
-use crate::runtime::{self, Simulation};
+use crate::runtime::{self, Simulation, Task};
 use crate::{Command, Outcome, PipelineSlot, Proposal, ProposalResult, Refusal, Send, Stored};
 
 /// The number of groups. Each client writes to one.
@@ -31,6 +31,11 @@ pub(crate) struct ClientStats {
     pub(crate) repeated: usize,
     /// The number of messages refused because the timestamp in their id was ahead of the shard's log time.
     pub(crate) skewed: usize,
+}
+
+/// Starts all clients, which write up to the simulated time `until`.
+pub(crate) fn start_clients(open: &Arc<RunningNodes>, until: Duration) -> Vec<Task<ClientStats>> {
+    (0..CLIENT_COUNT).map(|number| runtime::spawn(Client::new(number, open.clone()).write(until))).collect()
 }
 
 /// A simulated client that sends to one conversation. Whenever a message is not accepted, the client resends it with a

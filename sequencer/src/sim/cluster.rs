@@ -17,7 +17,7 @@ use super::members::{NodeFiles, run_member};
 use super::network::{Net, SimulatedTransport};
 use super::try_open_journal;
 use crate::node::host::opening::ShardOpener;
-use crate::node::{RemoteReplicas, Sequencer, SequencerOptions};
+use crate::node::{RemoteReplicas, Sequencer, SequencerOptions, Startup};
 use crate::rpc::Replicas;
 use crate::runtime::{self, Machine, Simulation};
 use crate::shard::Shard;
@@ -69,6 +69,7 @@ pub(super) struct MachineState {
     pub(super) disk: FaultyDisk,
     clock: WallClock,
     is_rotten: bool,
+    first_elections: Arc<Mutex<u32>>,
     /// The node's files beside its log. `None` in a cluster whose members never change.
     pub(super) files: Option<Arc<Mutex<NodeFiles>>>,
 }
@@ -94,6 +95,11 @@ impl Cluster {
         let cluster = Cluster { nodes, net, machines, open, unsound: None };
         cluster.nodes.iter().for_each(|node| cluster.power_on(*node));
         cluster
+    }
+
+    /// How many of a node's starts have reported a first election.
+    pub(crate) fn first_elections(&self, node: NodeId) -> u32 {
+        *self.machines[&node].first_elections.lock()
     }
 
     /// Sets a machine's clock offset.
@@ -244,8 +250,10 @@ async fn run_node(node: NodeId, voters: Vec<NodeId>, parts: MachineState, net: A
             run_member(node, files, others, journal, clock, &net, &open).await;
             return Ok(());
         }
+        let (startup, count) = (Startup::default(), parts.first_elections.clone());
+        startup.on_first_election(Box::new(move || *count.lock() += 1));
         let opener = ShardOpener::begin(options(node), None, others, journal, clock);
-        let opener = Arc::new(opener.map_err(|error| error.to_string())?);
+        let opener = Arc::new(opener.map_err(|error| error.to_string())?.reporting_to(&startup));
         open.register_starting_node(node, &opener);
         open.register_node(node, Arc::new(opener.open().await.map_err(|error| error.to_string())?));
         failed.notified().await;

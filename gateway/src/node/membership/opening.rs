@@ -79,6 +79,10 @@ impl PreparedNode {
             return Err(OpenError::Lost(ReplicaLossCause::Missing, self.founder_without_journal_error()));
         }
         self.report_progress(member, member_options.startup.clone(), written.clone());
+        // No other node can serve before that election either, and a client that is refused backs off for seconds.
+        if let Some(clients) = &self.client_port {
+            member_options.startup.on_first_election(Box::new(clients.queue_opener()));
+        }
         let options = SequencerOptions { shards: member.file.shards, ..sequencer_options(config, &self.identity) };
         let listener = port.listen()?;
         peer_address::report(config);

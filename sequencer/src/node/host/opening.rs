@@ -140,7 +140,7 @@ impl ShardOpener {
     }
 
     /// Sets `startup` as the place where progress is reported while the shards are opened.
-    pub(in crate::node) fn reporting_to(self, startup: &Startup) -> ShardOpener {
+    pub(crate) fn reporting_to(self, startup: &Startup) -> ShardOpener {
         startup.set_clock(self.clock.clone());
         ShardOpener { startup: startup.clone(), ..self }
     }

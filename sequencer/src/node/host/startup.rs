@@ -31,6 +31,7 @@ struct StartupProgress {
     peers: Vec<ClusterNode>,
     /// The cluster clock. It polls the peers' clocks, which also shows which peers respond.
     clock: Option<Arc<ClusterClock>>,
+    on_first_election: Option<Box<dyn FnOnce() + Send>>,
 }
 
 /// A shard's startup stage.
@@ -67,6 +68,18 @@ impl Startup {
         let causes =
             progress.stages.iter().filter_map(|(shard, stage)| Some((*shard, stage.not_ready_cause(&progress.peers)?)));
         describe_wait(causes, &progress.peers, progress.clock.as_deref()?)
+    }
+
+    /// Has `notify` called once if this node restarts together with a majority, when it has loaded a shard and begins to
+    /// elect its leader.
+    #[doc(hidden)]
+    pub fn on_first_election(&self, notify: Box<dyn FnOnce() + Send>) {
+        self.0.lock().on_first_election = Some(notify);
+    }
+
+    pub(in crate::node) fn report_first_election(&self) {
+        let notify = self.0.lock().on_first_election.take();
+        notify.into_iter().for_each(|notify| notify());
     }
 
     pub(in crate::node) fn set_peers(&self, nodes: &[ClusterNode], this: NodeId) {

@@ -1,13 +1,14 @@
 //! Simulates a three-node cluster whose leader's clock is repeatedly set an hour ahead or behind. Clients must not be
-//! affected, even if another node has been down for a long time, or all nodes have just restarted.
+//! affected, even if another node has been down for a long time. A node that restarts with a wrong clock must not lead
+//! if both of its peers return with it.
 
 use std::time::Duration;
 
 use logstore::id::{NodeId, ShardId};
 
 use crate::Clock;
-use crate::runtime::{self, Simulation, Task};
-use crate::sim::clients::{CLIENT_COUNT, Client, ClientStats, make_groups};
+use crate::runtime::{self, Simulation};
+use crate::sim::clients::{make_groups, start_clients};
 use crate::sim::cluster::Cluster;
 use crate::sim::faults::FaultTarget;
 use crate::sim::{PrintSeedOnPanic, SimulatedClock, seeds};
@@ -29,14 +30,10 @@ async fn start_cluster() -> Cluster {
     cluster
 }
 
-fn start_clients(cluster: &Cluster, until: Duration) -> Vec<Task<ClientStats>> {
-    (0..CLIENT_COUNT).map(|number| runtime::spawn(Client::new(number, cluster.open.clone()).write(until))).collect()
-}
-
 /// Applies each offset in turn to the current leader's clock, while clients write.
 async fn skew_leader_clocks(cluster: &Cluster, all_ahead_ms: &[i64]) {
     let until = Simulation::elapsed() + (SKEW_DURATION + ALL_CLOCKS_POLLED_WITHIN) * all_ahead_ms.len() as u32;
-    let clients = start_clients(cluster, until);
+    let clients = start_clients(&cluster.open, until);
     for ahead_ms in all_ahead_ms {
         let leader = cluster.leaders()[0];
         cluster.set_clock(leader, *ahead_ms);
@@ -119,7 +116,7 @@ async fn restart_with_a_wrong_clock(wrong: NodeId) {
         Simulation::sleep(Duration::from_millis(10)).await;
     }
     // Until a node knows three clocks, it gives its clients its own time.
-    for client in start_clients(&cluster, until + SKEW_DURATION) {
+    for client in start_clients(&cluster.open, until + SKEW_DURATION) {
         let written = client.done().await.expect("the client task finishes");
         assert!(written.stored > 0 && written.skewed == 0, "{written:?}");
     }

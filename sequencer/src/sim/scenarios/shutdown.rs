@@ -11,7 +11,7 @@ use logstore::id::ShardId;
 use crate::raft::group::LEASE_MS;
 use crate::runtime::{self, Simulation, Task};
 use crate::shard::Shard;
-use crate::sim::clients::{CLIENT_COUNT, Client, ClientStats, make_groups};
+use crate::sim::clients::{Client, ClientStats, make_groups, start_clients};
 use crate::sim::cluster::{Cluster, RunningNodes};
 use crate::sim::faults::FaultTarget;
 use crate::sim::{PrintSeedOnPanic, seeds};
@@ -28,10 +28,7 @@ async fn start_cluster(writes_for: Duration) -> (Cluster, Vec<Task<ClientStats>>
     runtime::spawn(cluster.open.clone().check_invariants_periodically());
     make_groups(&cluster.open).await;
     Simulation::sleep(PAUSE_BETWEEN_STOPS).await;
-    let until = Simulation::elapsed() + writes_for;
-    let clients =
-        (0..CLIENT_COUNT).map(|number| runtime::spawn(Client::new(number, cluster.open.clone()).write(until)));
-    let clients = clients.collect();
+    let clients = start_clients(&cluster.open, Simulation::elapsed() + writes_for);
     (cluster, clients)
 }
 
@@ -66,6 +63,7 @@ async fn rolling_restart() {
         runtime::within(SHUTDOWN_TIMEOUT, cluster.stop(leader)).await.expect("the leader stops in time");
         cluster.power_on(leader);
         Simulation::sleep(PAUSE_BETWEEN_STOPS).await;
+        assert_eq!(cluster.first_elections(leader), 0, "its clients must be refused, because the other nodes serve");
     }
     let longest = unled.done().await.expect("the task that monitors leadership must finish");
     // Electing a new leader would have taken at least one leader lease period.
@@ -99,6 +97,7 @@ async fn restart_after_power_loss(first: usize) {
         let has_leader = cluster.net.groups(shard).iter().any(|group| group.current_term_if_leader().is_some());
         assert!(has_leader, "{shard:?} waits for an election timeout");
     }
+    assert!(nodes.iter().any(|node| cluster.first_elections(*node) == 1), "no node has reported the election");
     nodes[first..].iter().for_each(|node| cluster.power_on(*node));
     finish_clients_and_verify(&cluster, clients).await;
 }

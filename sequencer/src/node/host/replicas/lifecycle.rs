@@ -178,6 +178,9 @@ impl ShardOpener {
         self.startup.set_stage(request.shard, StartupStage::Recovering(replica.group.clone()));
         // The gate has no permits, so this returns when the gate is closed.
         let _ = self.replicas.peer_gate.acquire().await;
+        if replica.group.awaits_first_election() {
+            self.startup.report_first_election();
+        }
         let founders = self.founders_of(request.shard);
         if request.is_placed {
             replica.group.set_preferred_leader(founders.first().copied());
