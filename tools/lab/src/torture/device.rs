@@ -38,6 +38,9 @@ const UNACKED_MESSAGES_MAX: usize = 64;
 const REQUESTS_IN_FLIGHT_MAX: usize = 8;
 /// Delay between retries.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long a client that fails over keeps a new connection before it may drop it on purpose. If it left before catching
+/// up, it could wait for a frozen process a second time, and no server would be to blame for that silence.
+const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 /// An error code below this value means that the request was definitely refused. With any other code, the outcome is
 /// unknown.
 const DEFINITE_REFUSAL_CODES_END: u32 = 400;
@@ -96,6 +99,8 @@ struct ClientSession {
     session: Session,
     sender: SessionSender,
     endpoint: Endpoint,
+    /// When the latest connection was made.
+    connected_at: Instant,
     tickets: FuturesUnordered<BoxedFuture<SendResult>>,
     requests: FuturesUnordered<BoxedFuture<()>>,
     /// Messages that were sent but not yet acknowledged or refused.
@@ -162,6 +167,7 @@ impl Device {
                         session,
                         sender,
                         endpoint,
+                        connected_at: Instant::now(),
                         tickets,
                         requests,
                         under_way: HashMap::new(),
@@ -194,7 +200,7 @@ impl Device {
                 _ => {}
             }
             tokio::select! {
-                group = life.session.next_group() => self.handle_events(group?, progress)?,
+                group = life.session.next_group() => self.handle_events(life, group?, progress)?,
                 Some(settled) = life.tickets.next(), if !life.tickets.is_empty() => self.record_send_result(&mut life.under_way, settled),
                 Some(()) = life.requests.next(), if !life.requests.is_empty() => {}
                 changed = self.phase.changed() => {
@@ -235,7 +241,12 @@ impl Device {
         })
     }
 
-    fn handle_events(&mut self, events: Vec<Event>, progress: &mut Progress) -> anyhow::Result<()> {
+    fn handle_events(
+        &mut self,
+        life: &mut ClientSession,
+        events: Vec<Event>,
+        progress: &mut Progress,
+    ) -> anyhow::Result<()> {
         for event in events {
             match &event {
                 Event::Record(record) => {
@@ -246,6 +257,7 @@ impl Device {
                     let op = Op::Deliver(change);
                     self.recorder.note(self.user, record.conversation, record.client_msg_id, record.seq_id, op);
                 }
+                Event::Online { .. } => life.connected_at = Instant::now(),
                 Event::Reset { .. } => {
                     anyhow::bail!("the server reset the session of user {} with a different history id", self.user)
                 }
@@ -294,6 +306,7 @@ impl Device {
 
     /// Makes the simulated device perform a random action. Returns `true` if the action requires its client to restart.
     async fn perform_random_action(&mut self, life: &mut ClientSession, pipeline: u32) -> anyhow::Result<bool> {
+        let is_catching_up = self.failover.is_some() && life.connected_at.elapsed() < CATCH_UP_TIME;
         match choose(&mut self.chance, self.user, &self.rooms, |at| self.inside.contains(&at)) {
             Action::Send(conversation, count) if life.tickets.len() + count <= UNACKED_MESSAGES_MAX => {
                 self.send(life, pipeline, conversation, if self.sends_singly { 1 } else { count }).await?;
@@ -304,7 +317,7 @@ impl Device {
             Action::Change(conversation, who) if life.requests.len() < REQUESTS_IN_FLIGHT_MAX => {
                 life.requests.push(Box::pin(self.change_membership(life, conversation, who)));
             }
-            Action::Cut | Action::Die if self.keeps_connection => {}
+            Action::Cut | Action::Die if self.keeps_connection || is_catching_up => {}
             Action::Cut => {
                 // Close the connection if there is one. The zero timeout avoids waiting for a new one.
                 if let Ok(Ok(connection)) = timeout(Duration::ZERO, life.sender.connection()).await {

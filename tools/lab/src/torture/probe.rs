@@ -5,7 +5,8 @@
 //! two clients are both connected to the paused node.
 //!
 //! Invariant: the probe clients stay connected to two different nodes, if the cluster has two. These are in different
-//! zones, so only a fault of all nodes hits both.
+//! zones, so only a fault of all nodes hits both. If clients fail over, these two do too, but never to the same one of
+//! three or more processes.
 
 use logstore::id::ConversationId;
 use tokio::sync::watch;

@@ -10,11 +10,14 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::runtime::ForwardingRuntime;
 use crate::torture::history::Replica;
+use crate::torture::probe::PROBES;
 
 /// Forwards each of its loopback ports to one node. The ports close when it is dropped.
 pub struct LoadBalancer {
     /// Each port's address, and the address to which its new connections go.
     ports: Vec<(SocketAddr, Arc<Mutex<SocketAddr>>)>,
+    /// The index of the process that got each probe client's latest connection.
+    probe_targets: Arc<Mutex<[usize; PROBES]>>,
     forwarding: ForwardingRuntime,
 }
 
@@ -49,16 +52,22 @@ impl LoadBalancer {
             ports.push((listener.local_addr()?, target.clone()));
             forwarding.spawn(accept_and_relay_connections(listener, std::iter::repeat_with(move || *target.lock())));
         }
-        Ok(LoadBalancer { ports, forwarding })
+        let probe_targets = Arc::new(Mutex::new(std::array::from_fn(|probe| probe)));
+        Ok(LoadBalancer { ports, probe_targets, forwarding })
     }
 
-    /// Opens a further port for one client. Its connections go to each target in turn, starting at the index `first`.
-    pub fn open_round_robin_port(&self, first: usize) -> std::io::Result<Endpoint> {
+    /// Opens a further port for the client with the index `client`. Its connections go to each target in turn, starting
+    /// at that index. A probe client skips the other one's target, if there is a third.
+    pub fn open_round_robin_port(&self, client: usize) -> std::io::Result<Endpoint> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
-        let endpoint = Endpoint::new(listener.local_addr()?, first % self.ports.len());
+        let endpoint = Endpoint::new(listener.local_addr()?, client % self.ports.len());
         let (latest, targets) = (endpoint.target.clone(), Vec::from_iter(self.ports.iter().map(|(_, to)| *to.lock())));
-        let turns = targets.into_iter().enumerate().cycle().skip(first).map(move |(index, target)| {
+        let probes = (client < PROBES && targets.len() > PROBES).then(|| self.probe_targets.clone());
+        let may_use = move |(index, _): &(usize, SocketAddr)| {
+            probes.as_ref().is_none_or(|probes| claim_target(&mut probes.lock(), client, *index))
+        };
+        let turns = targets.into_iter().enumerate().cycle().skip(client).filter(may_use).map(move |(index, target)| {
             latest.store(index, Ordering::SeqCst);
             target
         });
@@ -75,6 +84,14 @@ impl LoadBalancer {
     pub fn redirect(&self, index: usize, target: SocketAddr) {
         *self.ports[index].1.lock() = target;
     }
+}
+
+/// Moves a probe client to the process at `index`, unless the other one is there.
+fn claim_target(targets: &mut [usize; PROBES], probe: usize, index: usize) -> bool {
+    if !targets.contains(&index) {
+        targets[probe] = index;
+    }
+    targets[probe] == index
 }
 
 async fn accept_and_relay_connections(listener: std::net::TcpListener, mut targets: impl Iterator<Item = SocketAddr>) {
@@ -103,6 +120,18 @@ mod tests {
             let _client = std::net::TcpStream::connect(endpoint.address).unwrap();
             processes[usize::from(number) - 1].accept().unwrap();
             assert_eq!(endpoint.replica(), Replica(number));
+        }
+    }
+
+    #[test]
+    fn the_probe_clients_never_share_a_process() {
+        let process = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let balancer = LoadBalancer::new([process.local_addr().unwrap(); 3].into_iter()).unwrap();
+        let probes = [0, 1].map(|probe| balancer.open_round_robin_port(probe).unwrap());
+        for (probe, number) in [(0, 1), (1, 2), (0, 3), (1, 1), (0, 2), (0, 3)] {
+            let _client = std::net::TcpStream::connect(probes[probe].address).unwrap();
+            process.accept().unwrap();
+            assert_eq!(probes[probe].replica(), Replica(number));
         }
     }
 }
