@@ -7,6 +7,8 @@
 //!   groups are unaffected.
 //! - The ticker starts elections only with `elect(true)`. That runs a pre-vote first, so a leader is deposed only if
 //!   the pre-vote succeeds.
+//! - A transfer that the ticker starts is requested again at every tick until the term ends. openraft sends the request
+//!   once and takes no write afterwards, yet its replication can still renew the followers' leases.
 //! - A watchdog reports stalls of the ticker, because a stall longer than the leader lease stops every idle group on
 //!   the node. If the ticker panics, the process exits so that other nodes take over.
 
@@ -17,7 +19,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use futures::FutureExt;
-use logstore::id::{NodeId, ShardId};
+use logstore::id::{NodeId, ReplicaId, ShardId};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
@@ -94,6 +96,8 @@ struct TickedGroup {
     /// The shard's preferred leader, and whether it is ready to take over. Set only while this node is the leader.
     home: Option<(NodeId, PreferredLeader)>,
     unanswered: QuorumAckTracker,
+    /// The term and the successor of the last transfer that the ticker started.
+    transfer: Option<(u64, ReplicaId)>,
 }
 
 /// Tracks how long a leader has gone without a response from a majority.
@@ -115,6 +119,8 @@ enum TickAction {
     Election,
     /// This node should transfer its leadership to the given node.
     Heir(NodeId),
+    /// This node still leads after it has begun a transfer to the given replica, so the request may have been lost.
+    RepeatTransfer(ReplicaId),
 }
 
 impl Ticker {
@@ -151,6 +157,7 @@ impl Ticker {
             retry_at: now,
             home: None,
             unanswered: QuorumAckTracker::default(),
+            transfer: None,
         });
         self.shared.wake();
     }
@@ -303,9 +310,13 @@ impl TickedGroup {
     }
 
     fn next_action(&mut self, now: Instant, more_patience: Duration) -> TickAction {
-        if self.group.current_term_if_leader().is_some() {
+        if let Some(term) = self.group.current_term_if_leader() {
             self.heard = now;
-            return if self.group.has_followers() { TickAction::Beat } else { TickAction::Nothing };
+            return match self.transfer {
+                Some((begun_in, heir)) if begun_in == term => TickAction::RepeatTransfer(heir),
+                _ if self.group.has_followers() => TickAction::Beat,
+                _ => TickAction::Nothing,
+            };
         }
         if now < self.retry_at || !self.group.may_stand_for_election() || self.group.has_lost_entries() {
             return TickAction::Nothing;
@@ -340,9 +351,11 @@ impl TickedGroup {
             TickAction::Heir(heir) => {
                 let Some(heir) = self.group.voter_on(heir) else { return };
                 self.retry_at = now + LEADER_TRANSFER_RETRY_INTERVAL;
+                self.transfer = self.group.current_term_if_leader().map(|term| (term, heir));
                 metrics::counter!("skein_leads_given_up_total").increment(1);
                 trigger.transfer_leader(heir.0).now_or_never()
             }
+            TickAction::RepeatTransfer(heir) => trigger.transfer_leader(heir.0).now_or_never(),
         };
         if !matches!(given, Some(Ok(()))) {
             metrics::counter!("skein_ticker_missed_total").increment(1);

@@ -5,6 +5,7 @@ mod catch_up;
 mod clock_skew;
 mod effects;
 mod hundred_nodes;
+mod lost_transfer;
 mod membership;
 mod mixed_faults;
 mod obstacles;
