@@ -25,6 +25,10 @@ use super::plan::{Injection, RECOVERY_GAP};
 use super::recorder::Recorder;
 use crate::harness::child::{POLL_INTERVAL, START_TIMEOUT};
 
+/// A longer pause is healed only once the node has caught up. Otherwise a device could wait through two pauses without
+/// being served in between, which the limit on silence does not allow for.
+const BRIEF_PAUSE_MAX: Duration = Duration::from_secs(5);
+
 /// Injects faults into a cluster.
 pub struct Injector {
     pub(super) cluster: Arc<Mutex<Cluster>>,
@@ -173,6 +177,9 @@ impl Injector {
                 restart_and_wait_until_ready(replica, kind, cluster).await?
             }
             _ => with_cluster(cluster, move |cluster| cluster.heal(replica, kind)).await?,
+        }
+        if kind == FaultKind::Pause && lasts > BRIEF_PAUSE_MAX && !self.may_overlap {
+            self.retry(|| self.with_node(replica, |node| node.ensure_caught_up())).await?;
         }
         if kind == FaultKind::SyncLies && self.with_node(replica, |node| Ok(node.binary.is_none())).await? {
             // A node that finds its journal corrupt joins the cluster again. It reports ready shortly before it becomes

@@ -371,6 +371,14 @@ impl Node {
         Ok(())
     }
 
+    /// Fails unless every shard makes progress on this node. A node that has been ready stays so while it catches up.
+    pub fn ensure_caught_up(&self) -> anyhow::Result<()> {
+        let report: serde_json::Value =
+            serde_json::from_str(&self.location.inside(|| get(self.of.http, "/readyz"))?.body)?;
+        ensure!(report["state"] == "ready", "node {} has not caught up: {report}", self.id());
+        Ok(())
+    }
+
     /// Fails unless the node reports this value for a gauge.
     pub fn ensure_gauge(&self, name: &str, expected: f64) -> anyhow::Result<()> {
         let value = self.location.inside(|| MetricsPage::scrape(self.of.http))?.get(name);
