@@ -18,6 +18,8 @@ use crate::sim::placement::{Layout, zone_mate};
 
 /// The time that a change gets between two looks at it. An undisturbed one ends sooner.
 const LOOK_INTERVAL: Duration = Duration::from_secs(4);
+/// A node that stays in the cluster and stays up, so that it can be asked.
+const ASKED: NodeId = NodeId(3);
 
 #[test]
 fn changes_of_members_end_or_name_their_obstacle() {
@@ -36,11 +38,12 @@ fn changes_of_a_placed_cluster_end_or_name_their_obstacle() {
         let mut operator = Operator::start_placed(Layout::placed(), 0, Faults::None).await;
         let from = operator.nodes_of(ShardId(0)).await[0];
         let to = zone_mate(from);
-        operator
-            .change_placement(move |node| async move { node.move_replica(ShardId(0), from, to, false).await })
-            .await
-            .unwrap();
+        begin_move(&mut operator, from, to).await;
         let mut waits = suffer_outage(&mut operator).await;
+        operator.wait_until_settled().await;
+        // Random outages can miss every change, but this one hits the target of a move that has just begun.
+        begin_move(&mut operator, to, from).await;
+        waits += suffer_outage_of(&mut operator, &[from]).await;
         operator.wait_until_settled().await;
         waits += change_members_during_outages(&mut operator, [7, 8]).await;
         operator.change_placement(|node| async move { node.rebalance(false).await }).await.unwrap();
@@ -49,6 +52,11 @@ fn changes_of_a_placed_cluster_end_or_name_their_obstacle() {
         waits
     });
     assert!(waits.iter().sum::<usize>() > 0, "no change had to wait");
+}
+
+async fn begin_move(operator: &mut Operator, from: NodeId, to: NodeId) {
+    let request = move |node: Arc<Sequencer>| async move { node.move_replica(ShardId(0), from, to, false).await };
+    operator.change_placement(request).await.unwrap();
 }
 
 /// Drains node 3, adds a node, removes node 1 and replaces node 2. Returns the number of obstacles that were named.
@@ -83,22 +91,24 @@ async fn wait_until_done(operator: &mut Operator, node: u64) {
         .await;
 }
 
-/// Powers off one or two nodes at a random step, until every change has ended or names an obstacle. Returns the number
-/// of obstacles.
+/// Powers off one or two nodes at a random step. Returns the number of obstacles.
 async fn suffer_outage(operator: &mut Operator) -> usize {
     Simulation::sleep(Duration::from_millis(Simulation::draw() % 600)).await;
     let mut others = operator.cluster.nodes().to_vec();
-    // One node that stays in the cluster stays up, so that it can be asked.
-    let asked = NodeId(3);
-    others.retain(|node| *node != asked);
+    others.retain(|node| *node != ASKED);
     let mut down = Vec::from([(); 2].map(|()| others[Simulation::draw() as usize % others.len()]));
     down.dedup();
+    suffer_outage_of(operator, &down).await
+}
+
+/// Powers off nodes until every change has ended or names an obstacle. Returns the number of obstacles.
+async fn suffer_outage_of(operator: &mut Operator, down: &[NodeId]) -> usize {
     down.iter().for_each(|node| operator.cluster.power_off(*node));
     let deadline = Simulation::elapsed() + STAGE_TIMEOUT;
     let obstacles = loop {
         Simulation::sleep(LOOK_INTERVAL).await;
-        let node = operator.cluster.open.get(asked).unwrap();
-        if let Some(obstacles) = call_on(asked, obstacles_at(node)).await.unwrap() {
+        let node = operator.cluster.open.get(ASKED).unwrap();
+        if let Some(obstacles) = call_on(ASKED, obstacles_at(node)).await.unwrap() {
             break obstacles;
         }
         assert!(
@@ -109,7 +119,7 @@ async fn suffer_outage(operator: &mut Operator) -> usize {
     };
     down.iter().for_each(|node| operator.cluster.power_on(*node));
     operator
-        .wait_until(asked, "the nodes are back", |cluster| {
+        .wait_until(ASKED, "the nodes are back", |cluster| {
             down.iter().all(|node| cluster.open.get(*node).is_some() || cluster.has_left(*node))
         })
         .await;
