@@ -9,6 +9,7 @@ use gateway::node::{DEMO_ACCOUNTS, DEMO_GROUP, GatewayNode, Node, StartError, pe
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use self::huge_pages::DeferredHugePages;
 use self::reload::SighupListener;
 use self::web_client::WEB_FILES;
 use crate::cli::config::{SourceArgs, environment};
@@ -16,6 +17,7 @@ use crate::common::exit::{Failure, Outcome};
 use crate::common::{open_files, optimization};
 use crate::data::backup::founder::RestoreArgs;
 
+mod huge_pages;
 mod logging;
 mod reload;
 mod systemd;
@@ -99,11 +101,8 @@ pub fn run(mut args: Args) -> Outcome {
     if std::env::var_os("TEST_SKEIN_NORMAL_PRIORITY").is_some() {
         fanout::hash_passwords_at_normal_priority();
     }
-    // Use huge pages only with the core role, because a standalone gateway has no large tables that would benefit from
-    // them.
-    if !(MemoryPlan::of(&config).effective().process.huge_pages && config.has_role(RoleName::Core)) {
-        disable_huge_pages();
-    }
+    // A standalone gateway never resumes them, because it has no large tables that would benefit.
+    let huge_pages = DeferredHugePages::new(MemoryPlan::of(&config).effective().process.huge_pages);
     gateway::node::observe_waiting(systemd::report_waiting);
     open_files::grow_descriptor_table(config.limits.connections);
     let runtime = build_runtime(config.process.workers)?;
@@ -123,7 +122,7 @@ pub fn run(mut args: Args) -> Outcome {
     runtime.block_on(async {
         let hangups = SighupListener::listen(args.sources, config.clone(), level)?;
         match config.has_role(RoleName::Core) {
-            true => serve(config, start, hangups).await,
+            true => serve(config, start, hangups, huge_pages).await,
             false if args.recover => Err(Failure::Usage("a standalone gateway has no data to --recover".into())),
             false => serve_standalone_gateway(config, hangups).await,
         }
@@ -140,17 +139,6 @@ fn exit_with_parent(parent: u32) -> anyhow::Result<()> {
     // The parent may have ended before the signal was set.
     anyhow::ensure!(std::os::unix::process::parent_id() == parent, "process {parent} is not this process's parent");
     Ok(())
-}
-
-/// Disables transparent huge pages, because the first access to each such page stalls a worker thread for up to 5 ms.
-fn disable_huge_pages() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::warn!(
-            %error,
-            "cannot disable transparent huge pages; messages may be delayed while this process grows"
-        );
-    }
 }
 
 /// Builds a tokio runtime with `workers` threads, or one per CPU core if `workers` is 0. A single worker runs tasks
@@ -177,13 +165,14 @@ async fn restore_until_signal(config: &Config, role: Role, backup: &Backup) -> O
     }
 }
 
-async fn serve(config: Config, start: Start, hangups: SighupListener) -> Result<(), Failure> {
+async fn serve(config: Config, start: Start, hangups: SighupListener, huge_pages: DeferredHugePages) -> Outcome {
     let mut signals = ShutdownSignals::new()?;
     let node = tokio::select! {
         node = start_node(config.clone(), start) => node?,
         // Exit at once on a signal. No connection has been accepted yet, so there is nothing to drain.
         () = signals.next() => return Ok(()),
     };
+    huge_pages.resume();
     tokio::spawn(hangups.serve(node.reloader()));
     let describe = if start == Start::AroundDamage { read_only_start_message } else { start_message };
     print_start_message(&describe(&node, &config), &config);
