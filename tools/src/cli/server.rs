@@ -18,6 +18,7 @@ use crate::common::{open_files, optimization};
 use crate::data::backup::founder::RestoreArgs;
 
 mod huge_pages;
+mod log_throttle;
 mod logging;
 mod reload;
 mod systemd;

@@ -4,7 +4,7 @@
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::IsTerminal;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::anyhow;
 use gateway::config::{Config, LogFormat};
@@ -12,9 +12,11 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
+use super::log_throttle::PeerWarningThrottle;
 use crate::common::log_escape::{EscapedFields, EscapedJson};
 use crate::common::stdio;
 
+const PEER_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 const COLLECTOR_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];
 
 /// A handle for changing the log level while the server runs.
@@ -45,7 +47,8 @@ pub fn start(config: &Config) -> anyhow::Result<LogLevel> {
     } else {
         lines.json().flatten_event(true).with_span_list(false).map_event_format(EscapedJson).boxed()
     };
-    let subscriber = tracing_subscriber::registry().with(filter).with(lines);
+    let throttle = PeerWarningThrottle::new(PEER_WARNING_INTERVAL);
+    let subscriber = tracing_subscriber::registry().with(filter).with(throttle).with(lines);
     let collector = COLLECTOR_VARIABLES.into_iter().find(|name| otel_variable(name).is_some());
     #[cfg(feature = "otlp")]
     let subscriber =
