@@ -1,14 +1,17 @@
 //! Runs openraft's storage test suite against Skein's log store and state machine.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use bytes::Bytes;
-use logstore::id::ShardId;
+use logstore::id::{ReplicaId, ShardId};
 use logstore::{Journal, JournalOptions};
 use openraft::StorageError;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::testing::log::{StoreBuilder, Suite};
 
+use crate::raft::group::Group;
 use crate::raft::log_store::LogStore;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{
@@ -16,6 +19,12 @@ use crate::raft::types::{
 };
 use crate::shard::core::ShardCore;
 use crate::store::NothingSealed;
+
+/// The log id and members of the newest membership that a replica knows to be committed. Its log may hold a later one.
+pub(crate) fn committed_members(group: &Group) -> (Option<RaftLogId>, BTreeSet<ReplicaId>) {
+    let stored = group.server_metrics().borrow_watched().committed_membership_config.clone();
+    (*stored.log_id(), stored.membership().nodes().map(|(id, _)| ReplicaId(*id)).collect())
+}
 
 /// Gives each test of openraft's storage suite a separate shard in one shared journal.
 struct TestStoreBuilder {

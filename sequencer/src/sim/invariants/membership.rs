@@ -14,6 +14,8 @@ use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
 use crate::cluster::ClusterMap;
 use crate::raft::change::MembershipView;
 use crate::raft::group::Group;
+use crate::raft::tests::committed_members;
+use crate::raft::types::RaftLogId;
 
 /// Checks samples of the replicas' memberships.
 #[derive(Default)]
@@ -25,8 +27,11 @@ pub(crate) struct MembershipChecker {
 #[derive(Default)]
 struct ShardHistory {
     leaders: BTreeMap<u64, ReplicaId>,
-    /// The newest membership that any replica knew to be committed.
+    /// The newest membership that was seen committed, with no later one in that replica's log.
     committed: Option<MembershipView>,
+    /// The newest committed members, even if the next change had begun by the time of the sample.
+    members: BTreeSet<ReplicaId>,
+    members_log_id: Option<RaftLogId>,
     /// For each replica, the index of the first committed membership in which it was seen as a learner.
     added_at: BTreeMap<ReplicaId, LogIndex>,
     /// The highest index that each replica's log has had.
@@ -67,6 +72,10 @@ impl MembershipChecker {
             assert!(!history.gone.contains(&id), "replica id {id:?} of shard {shard} is used for a second log");
             let reached = history.reached.entry(group.replica()).or_default();
             *reached = group.status().last_index.max(*reached);
+            let (log_id, members) = committed_members(group);
+            if log_id > history.members_log_id {
+                (history.members_log_id, history.members) = (log_id, members);
+            }
             if let Some(term) = group.current_term_if_leader() {
                 let leader = *history.leaders.entry(term).or_insert(group.replica());
                 assert_eq!(leader, group.replica(), "shard {shard} has two leaders in term {term}");
@@ -78,7 +87,7 @@ impl MembershipChecker {
     /// Records that a node deletes its replicas.
     pub(crate) fn observe_deletion(&self, node: NodeId) {
         for (shard, history) in &self.shards {
-            let is_member = history.committed.as_ref().is_some_and(|view| view.replica_on(node).is_some());
+            let is_member = history.members.iter().any(|member| member.node() == node);
             assert!(
                 !is_member || history.is_unneeded,
                 "node {node} deletes its replica of shard {shard} before its removal is committed"
@@ -89,7 +98,7 @@ impl MembershipChecker {
     /// Records that a journal has a tombstone for `replica`.
     pub(crate) fn observe_tombstone(&mut self, shard: ShardId, replica: ReplicaId) {
         let history = self.shards.entry(shard).or_default();
-        let is_member = history.committed.as_ref().is_some_and(|view| view.contains(replica));
+        let is_member = history.members.contains(&replica);
         assert!(
             !is_member || history.is_unneeded,
             "{replica:?} of shard {shard} is deleted before its removal is committed"
