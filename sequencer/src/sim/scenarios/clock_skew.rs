@@ -69,6 +69,7 @@ fn an_hour_of_skew_on_the_leaders_clock_affects_no_client() {
         let _replay = PrintSeedOnPanic(seed, "sim::scenarios::clock_skew");
         Simulation::new(seed).run(async {
             let mut cluster = start_cluster().await;
+            Simulation::sleep(ALL_CLOCKS_POLLED_WITHIN).await;
             skew_leader_clocks(&cluster, &[HOUR_MS, -HOUR_MS, 600, -HOUR_MS]).await;
             cluster.heal();
             cluster.check_final_state(&[]).await;
