@@ -9,6 +9,7 @@
 
 use std::cmp::Reverse;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use logstore::id::{NodeId, ReplicaId};
@@ -20,6 +21,10 @@ use crate::raft::lost_entries::last_log_position;
 use crate::raft::ticker::election_order;
 use crate::raft::types::{TypeConfig, log_id_from_raft};
 use crate::runtime::{self, Instant};
+
+/// How often a replica asks for pre-votes. Each request makes all better candidates ask, so the best of five may do so
+/// 16 times. Replicas that disagree on the voters or the preferred leader would provoke each other without end.
+const PRE_VOTE_ROUNDS_MAX: u32 = 16;
 
 /// Whether a group may have a leader when one of its replicas starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,11 +43,17 @@ pub(super) struct FirstElection {
     leader_contact: Instant,
     /// When the replica began to answer its peers.
     answers_since: OnceLock<Instant>,
+    pre_vote_rounds: AtomicU32,
 }
 
 impl FirstElection {
     pub(super) fn new(term: u64, leader_contact: Instant) -> FirstElection {
-        FirstElection { term, leader_contact, answers_since: OnceLock::new() }
+        FirstElection { term, leader_contact, answers_since: OnceLock::new(), pre_vote_rounds: AtomicU32::new(0) }
+    }
+
+    /// Counts a round of pre-votes. Returns whether it is within the limit.
+    fn admit_round(&self) -> bool {
+        self.pre_vote_rounds.fetch_add(1, Ordering::Relaxed) < PRE_VOTE_ROUNDS_MAX
     }
 }
 
@@ -91,7 +102,10 @@ impl Group {
     /// Returns whether the replica has asked for pre-votes.
     async fn stand_if_able(&self) -> bool {
         let is_able = self.may_stand_for_election() && !self.has_lost_entries() && !self.should_not_lead(self.node());
-        is_able && self.awaits_first_election() && self.raft().trigger().elect(true).await.is_ok()
+        is_able
+            && self.awaits_first_election()
+            && self.first_election().is_some_and(FirstElection::admit_round)
+            && self.raft().trigger().elect(true).await.is_ok()
     }
 
     /// The first election, for one lease from the first call.

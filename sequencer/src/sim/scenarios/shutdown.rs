@@ -102,6 +102,28 @@ async fn restart_after_power_loss(first: usize) {
     finish_clients_and_verify(&cluster, clients).await;
 }
 
+/// Restarts all nodes with equal logs. Each replica takes itself for the preferred leader, as can happen during a change
+/// of the voters.
+async fn restart_with_rival_candidates() {
+    const PRE_VOTES_MAX: u64 = 300;
+    let (mut cluster, _) = start_cluster(Duration::ZERO).await;
+    Simulation::sleep(Duration::from_secs(2)).await;
+    let nodes = cluster.nodes().to_vec();
+    nodes.iter().for_each(|node| cluster.power_off(*node));
+    *cluster.net.pre_votes.lock() = 0;
+    nodes.iter().for_each(|node| cluster.power_on(*node));
+    let until = Simulation::elapsed() + Duration::from_millis(LEASE_MS);
+    while Simulation::elapsed() < until {
+        for group in [ShardId(0), ShardId(1)].into_iter().flat_map(|shard| cluster.net.groups(shard)) {
+            group.set_preferred_leader(Some(group.node()));
+        }
+        assert!(*cluster.net.pre_votes.lock() <= PRE_VOTES_MAX, "the requests for pre-votes multiply");
+        Simulation::sleep(Duration::from_micros(100)).await;
+    }
+    println!("{} pre-votes", *cluster.net.pre_votes.lock());
+    cluster.check_final_state(&[]).await;
+}
+
 /// Restarts all nodes after twice the seal age, while one client writes too little for a seal by size.
 async fn restart_after_two_days() {
     const SECOND: Duration = Duration::from_secs(1);
@@ -149,6 +171,14 @@ fn a_majority_that_restarts_together_elects_leaders_at_once() {
         for first in [2, 3] {
             Simulation::new(seed).run(restart_after_power_loss(first));
         }
+    }
+}
+
+#[test]
+fn rival_candidates_in_the_first_election_ask_for_few_pre_votes() {
+    for seed in seeds() {
+        let _replay = PrintSeedOnPanic(seed, "sim::scenarios::shutdown");
+        Simulation::new(seed).run(restart_with_rival_candidates());
     }
 }
 
