@@ -91,7 +91,7 @@ pub type Interval = (SeqId, Option<SeqId>);
 /// The users who observed records anywhere in the run. Shared by the checks of all conversations.
 #[derive(Clone, Debug, Default)]
 pub struct Observers {
-    /// Users who received any delivery.
+    /// Users who received any delivery, or who read a record back and so should have received it.
     pub listeners: BTreeSet<UserId>,
     /// The (user, replica) pairs that read all conversations back at the end of the run.
     pub readers: BTreeSet<(UserId, Replica)>,
@@ -136,6 +136,7 @@ pub fn collect_observers(history: &History) -> Observers {
         }
     }
     let readers = users.iter().flat_map(|&user| replicas.iter().map(move |&replica| (user, replica))).collect();
+    listeners.extend(users);
     Observers { listeners, readers }
 }
 

@@ -147,6 +147,11 @@ fn each_corrupted_event_violates_the_expected_guarantees() {
 }
 
 #[test]
+fn a_user_who_receives_nothing_is_detected() {
+    assert_eq!(violations_without_events(|line| line.1 == ANN && matches!(line.4, Op::Deliver(_))), ["no-gap"]);
+}
+
+#[test]
 fn a_message_with_an_unknown_outcome_may_be_stored_or_not() {
     assert_eq!(violations_without_events(|line| line.0 == 15), Vec::<&str>::new());
     assert_eq!(violations_without_events(|line| line.2 == 13 && line.0 != 14 || line.0 == 21), Vec::<&str>::new());

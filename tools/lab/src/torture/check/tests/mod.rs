@@ -130,9 +130,8 @@ proptest! {
     fn a_missing_delivery_is_found(seed: u64) {
         check_corrupted(seed, "no-gap", |history, chance| {
             let at = pick_random_event(history, chance, is_deliver)?;
-            let user = history.events.remove(at).user;
-            // A history shows that a user listens only by a delivery, so it is valid without the user's only one.
-            history.events.iter().any(|event| is_deliver(event) && event.user == user).then_some(())
+            history.events.remove(at);
+            Some(())
         })?;
     }
 
