@@ -9,7 +9,7 @@
 
 use std::cmp::Reverse;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use logstore::id::{NodeId, ReplicaId};
@@ -44,11 +44,19 @@ pub(super) struct FirstElection {
     /// When the replica began to answer its peers.
     answers_since: OnceLock<Instant>,
     pre_vote_rounds: AtomicU32,
+    /// Whether a better candidate has asked for a pre-vote. Its request for a vote may be on the way.
+    has_yielded: AtomicBool,
 }
 
 impl FirstElection {
     pub(super) fn new(term: u64, leader_contact: Instant) -> FirstElection {
-        FirstElection { term, leader_contact, answers_since: OnceLock::new(), pre_vote_rounds: AtomicU32::new(0) }
+        FirstElection {
+            term,
+            leader_contact,
+            answers_since: OnceLock::new(),
+            pre_vote_rounds: AtomicU32::new(0),
+            has_yielded: AtomicBool::new(false),
+        }
     }
 
     /// Counts a round of pre-votes. Returns whether it is within the limit.
@@ -75,7 +83,7 @@ impl Group {
     }
 
     /// Whether this replica refuses a request for a pre-vote for the sake of the first election. If that is because it is
-    /// the better candidate, it asks for pre-votes itself.
+    /// the better candidate, it asks for pre-votes itself, unless it knows of a still better one.
     pub(super) async fn contests_pre_vote(&self, request: &VoteRequest<TypeConfig>) -> bool {
         let Some(election) = self.recent_first_election() else { return false };
         // A second election would depose the winner of one that has begun, here or at the rival.
@@ -87,7 +95,11 @@ impl Group {
             let has_missed_terms = request.last_log_id.as_ref().is_some_and(|last| *last.leader_id > election.term);
             return !has_missed_terms;
         }
-        self.is_better_candidate(request) && self.stand_if_able().await
+        if !self.is_better_candidate(request) {
+            election.has_yielded.store(true, Ordering::Relaxed);
+            return false;
+        }
+        election.has_yielded.load(Ordering::Relaxed) || self.stand_if_able().await
     }
 
     fn is_better_candidate(&self, rival: &VoteRequest<TypeConfig>) -> bool {
