@@ -40,8 +40,8 @@ const APPENDS_IN_FLIGHT_MAX: usize = 4;
 #[derive(Default)]
 pub(crate) struct Net {
     lives: Mutex<BTreeMap<NodeId, ConnectedNode>>,
-    /// The nodes that have ever been powered on.
-    known: Mutex<BTreeSet<NodeId>>,
+    /// The nodes that their peers know of. A node is added when it is first powered on.
+    pub(crate) known: Mutex<BTreeSet<NodeId>>,
     /// The nodes that were removed from the cluster.
     pub(crate) removed: Mutex<BTreeSet<NodeId>>,
     /// The directed links that drop everything.

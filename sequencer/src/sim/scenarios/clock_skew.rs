@@ -25,6 +25,8 @@ const DOWNTIME: Duration = Duration::from_secs(11 * 60);
 
 async fn start_cluster() -> Cluster {
     let cluster = Cluster::start(3);
+    // A real node has the founders in its configuration, so its first poll of the clocks includes them all.
+    cluster.net.known.lock().extend(cluster.nodes());
     runtime::spawn(cluster.open.clone().check_invariants_periodically());
     make_groups(&cluster.open).await;
     cluster
@@ -69,7 +71,6 @@ fn an_hour_of_skew_on_the_leaders_clock_affects_no_client() {
         let _replay = PrintSeedOnPanic(seed, "sim::scenarios::clock_skew");
         Simulation::new(seed).run(async {
             let mut cluster = start_cluster().await;
-            Simulation::sleep(ALL_CLOCKS_POLLED_WITHIN).await;
             skew_leader_clocks(&cluster, &[HOUR_MS, -HOUR_MS, 600, -HOUR_MS]).await;
             cluster.heal();
             cluster.check_final_state(&[]).await;

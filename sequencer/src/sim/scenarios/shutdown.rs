@@ -120,7 +120,6 @@ async fn restart_with_rival_candidates() {
         assert!(*cluster.net.pre_votes.lock() <= PRE_VOTES_MAX, "the requests for pre-votes multiply");
         Simulation::sleep(Duration::from_micros(100)).await;
     }
-    println!("{} pre-votes", *cluster.net.pre_votes.lock());
     cluster.check_final_state(&[]).await;
 }
 
