@@ -68,15 +68,16 @@ async fn a_banned_users_recent_messages_are_removed_in_bounded_steps() {
     let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
     let (services, group) = (&world.services, world.group(ann, &[ben, cam]).await);
     let old = world.say(ben, group, "old").await;
-    world.later(Duration::from_secs(100)).await;
+    // The ids keep the system's time. From an age of 80 s, each message of a batch would wait for the one before.
+    world.later(Duration::from_secs(60)).await;
     let others = world.say(cam, group, "innocent").await;
     for _ in 0..17 {
         let sent = world.send(ben, world.connection(), vec![(group, "spam"); 60]).await;
-        assert!(sent.iter().all(Result::is_ok));
+        assert!(sent.iter().all(Result::is_ok), "{sent:?}");
     }
     let (last, _) = services.groups.ban(ann, group, vec![ben], BanTerms::default(), id_now()).await.unwrap();
     for (actor, expected) in [(ann, (1000, true)), (SYSTEM_USER, (20, false)), (ann, (0, false))] {
-        let removed = services.removals.recall_messages_of_banned(actor, group, &[ben, cam], 90).await.unwrap();
+        let removed = services.removals.recall_messages_of_banned(actor, group, &[ben, cam], 55).await.unwrap();
         assert_eq!((removed.count, removed.has_more), expected);
     }
     let shard = world.sequencer.handle_of(group);
