@@ -28,6 +28,8 @@ mod format_v1;
 mod frozen_node;
 mod full_disk;
 mod installation;
+#[cfg(target_os = "linux")]
+mod interrupted_commands;
 mod json_output;
 mod live_import_interrupted;
 mod load_balancer;

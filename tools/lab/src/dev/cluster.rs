@@ -1,19 +1,17 @@
 //! `skein dev cluster`: runs a cluster on this machine, one process for each node and gateway, until it is stopped.
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
 use gateway::node::{DEMO_ACCOUNTS, is_removed_directory};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::control::ControlPort;
 use super::supervisor::Supervisor;
 use super::table;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
+use crate::harness::interrupt::{EXIT_INTERRUPTED, Interrupts, is_interrupted};
 use crate::harness::nodes::{ClusterChild, ClusterSpec, GatewayChild, enable_cluster_tls, place_gateways, prepare};
 use crate::harness::ports::{BASE_PORT_MAX, PortAllocation};
 
@@ -81,14 +79,14 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     if args.gateways > GATEWAYS_MAX {
         return Err(Failure::Usage(format!("--gateways can be at most {GATEWAYS_MAX}")));
     }
-    let stop = stop_on_signals()?;
+    exit_on_second_interrupt()?;
     let (nodes, gateways) = prepare_processes(args)?;
     let hints = suggested_commands(args, &nodes, &gateways);
-    let mut supervisor = Supervisor::start(nodes, gateways, &stop)?;
+    let mut supervisor = Supervisor::start(nodes, gateways)?;
     let control = ControlPort::open(&args.data_dir)?;
     table::print(&supervisor.rows(), globals.output)?;
     eprintln!("{hints}");
-    while !stop.load(Ordering::Relaxed) && !args.exit {
+    while !is_interrupted() && !args.exit {
         supervisor.reap()?;
         control.answer_pending_request(|request| supervisor.handle(request));
         std::thread::sleep(POLL_INTERVAL);
@@ -148,25 +146,12 @@ fn suggested_commands(args: &Args, children: &[ClusterChild], gateways: &[Gatewa
     .join("\n")
 }
 
-/// Returns a flag that SIGINT or SIGTERM sets.
-fn stop_on_signals() -> anyhow::Result<Arc<AtomicBool>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let (mut interrupt, mut terminate) = {
-        let _inside = runtime.enter();
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
-    };
-    let stop = Arc::new(AtomicBool::new(false));
-    let stopping = stop.clone();
-    std::thread::spawn(move || {
-        runtime.block_on(async {
-            tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} }
-        });
-        stopping.store(true, Ordering::Relaxed);
-        // Exit immediately on a second signal.
-        runtime.block_on(async {
-            tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} }
-        });
-        std::process::exit(130);
-    });
-    Ok(stop)
+/// Listens for interrupts, of which the second ends the process immediately.
+fn exit_on_second_interrupt() -> std::io::Result<()> {
+    let mut is_second = false;
+    Interrupts::for_each(move || {
+        if std::mem::replace(&mut is_second, true) {
+            std::process::exit(EXIT_INTERRUPTED);
+        }
+    })
 }

@@ -3,7 +3,6 @@
 //! A process keeps its ports and its directory for as long as the supervisor runs, and is restarted only on request.
 
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicBool;
 
 use anyhow::{Context, bail, ensure};
 use gateway::node::is_removed_directory;
@@ -14,10 +13,8 @@ use crate::harness::child::{ChildNode, get, last_log_line};
 use crate::harness::nodes::{ClusterChild, GatewayChild, drain_all};
 
 /// The processes of a cluster: nodes first, then gateways. Dropping it kills them.
-pub struct Supervisor<'a> {
+pub struct Supervisor {
     processes: Vec<Process>,
-    /// Set by Ctrl-C, which ends any wait for a process to become ready.
-    stop: &'a AtomicBool,
 }
 
 struct Process {
@@ -33,19 +30,19 @@ enum ProcessRole {
     Gateway(GatewayChild),
 }
 
-impl<'a> Supervisor<'a> {
+impl Supervisor {
     /// Starts every process and waits until all are ready.
-    pub fn start(nodes: Vec<ClusterChild>, gateways: Vec<GatewayChild>, stop: &'a AtomicBool) -> anyhow::Result<Self> {
+    pub fn start(nodes: Vec<ClusterChild>, gateways: Vec<GatewayChild>) -> anyhow::Result<Self> {
         let nodes = nodes.into_iter().map(|node| Process::new(format!("node-{}", node.node), ProcessRole::Node(node)));
         let gateways =
             (1..).zip(gateways).map(|(n, one)| Process::new(format!("gateway-{n}"), ProcessRole::Gateway(one)));
         let (mut nodes, mut gateways): (Vec<_>, Vec<_>) = (nodes.collect(), gateways.collect());
         for group in [&mut nodes, &mut gateways] {
             group.iter_mut().try_for_each(Process::spawn)?;
-            group.iter_mut().try_for_each(|process| process.wait_until_ready(stop))?;
+            group.iter_mut().try_for_each(Process::wait_until_ready)?;
         }
         nodes.append(&mut gateways);
-        Ok(Supervisor { processes: nodes, stop })
+        Ok(Supervisor { processes: nodes })
     }
 
     /// The current state of every process.
@@ -93,7 +90,7 @@ impl<'a> Supervisor<'a> {
         self.processes[index].spawn()?;
         let nodes = self.processes.iter().filter(|process| matches!(process.role, ProcessRole::Node(_)));
         if 2 * nodes.clone().filter(|node| node.running.is_some()).count() > nodes.count() {
-            self.processes[index].wait_until_ready(self.stop)?;
+            self.processes[index].wait_until_ready()?;
         }
         Ok(())
     }
@@ -116,8 +113,8 @@ impl Process {
         Ok(())
     }
 
-    fn wait_until_ready(&mut self, stop: &AtomicBool) -> anyhow::Result<()> {
-        let wait = |node: &mut ChildNode| node.wait_until_ready_within(READY_TIMEOUT, stop);
+    fn wait_until_ready(&mut self) -> anyhow::Result<()> {
+        let wait = |node: &mut ChildNode| node.wait_until_ready_within(READY_TIMEOUT);
         self.running.iter_mut().try_for_each(wait).with_context(|| self.name.clone())
     }
 

@@ -5,13 +5,15 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::net::TcpSocket;
+
+use super::interrupt::is_interrupted;
 
 /// Timeout for a node to become ready. On an empty directory that takes well under a second; replaying a large journal
 /// takes longer.
@@ -27,6 +29,7 @@ pub type Setting = (&'static str, &'static str);
 /// A dev node in its own process group, so that Ctrl-C reaches only the parent. Dropping it kills it.
 pub struct ChildNode {
     child: Child,
+    _parent_thread: mpsc::Sender<()>,
     /// The node's client address.
     pub listen: SocketAddr,
     /// The node's HTTP address.
@@ -37,7 +40,8 @@ pub struct ChildNode {
 
 impl ChildNode {
     /// Starts `skein server --dev` with these settings and arguments, without waiting for it to become ready.
-    /// Runs this process's own binary unless another is given.
+    /// Runs this process's own binary unless another is given. On Linux, a node of its own binary ends with this
+    /// process, even after `kill -9`. Another binary may be too old for that.
     pub fn spawn_binary(
         binary: Option<&Path>,
         data_dir: &Path,
@@ -48,20 +52,23 @@ impl ChildNode {
     ) -> anyhow::Result<ChildNode> {
         logstore::io::private::create_dir_all(data_dir)
             .with_context(|| format!("cannot create {}", data_dir.display()))?;
+        let exit_with_parent = binary.is_none().then(|| format!("--exit-with-parent={}", std::process::id()));
         let binary = binary.map_or_else(std::env::current_exe, |path| Ok(path.to_owned()))?;
-        let child = command_without_settings(&binary)
+        let mut command = command_without_settings(&binary);
+        command
             .args(["server", "--dev", "--data-dir"])
             .arg(data_dir)
             .args(["--listen", &listen.to_string(), "--http", &http.to_string()])
             .args(settings.iter().flat_map(|(key, value)| ["--set".to_owned(), format!("{key}={value}")]))
+            .args(exit_with_parent)
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(open_log_file(data_dir)?)
             .stderr(open_log_file(data_dir)?)
-            .process_group(0)
-            .spawn()
-            .with_context(|| format!("cannot start the server {}", binary.display()))?;
-        Ok(ChildNode { child, listen, http, data_dir: data_dir.to_owned() })
+            .process_group(0);
+        let (child, _parent_thread) =
+            spawn_on_own_thread(command).with_context(|| format!("cannot start the server {}", binary.display()))?;
+        Ok(ChildNode { child, _parent_thread, listen, http, data_dir: data_dir.to_owned() })
     }
 
     /// Returns the node's process id.
@@ -112,16 +119,16 @@ impl ChildNode {
         bail!("the server did not exit within {} s of being asked to stop", STOP_TIMEOUT.as_secs())
     }
 
-    /// Waits until the node accepts clients. Fails if it exits first.
+    /// Waits until the node accepts clients. Fails if it exits first, or if this process is interrupted.
     pub fn wait_until_ready(&mut self) -> anyhow::Result<()> {
-        self.wait_until_ready_within(START_TIMEOUT, &AtomicBool::new(false))
+        self.wait_until_ready_within(START_TIMEOUT)
     }
 
-    /// Like `wait_until_ready`, with another timeout. Also fails once `stop` is set.
-    pub(crate) fn wait_until_ready_within(&mut self, timeout: Duration, stop: &AtomicBool) -> anyhow::Result<()> {
+    /// Like `wait_until_ready`, with another timeout.
+    pub(crate) fn wait_until_ready_within(&mut self, timeout: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + timeout;
         while Instant::now() < deadline {
-            if stop.load(Ordering::Relaxed) {
+            if is_interrupted() {
                 bail!("stopped before the server was ready{}", last_log_line(&self.data_dir));
             }
             if let Some(status) = self.child.try_wait()? {
@@ -144,6 +151,20 @@ impl Drop for ChildNode {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Spawns a process from a thread that lives until the returned sender is dropped. For `--exit-with-parent`, Linux takes
+/// the spawning thread to be the parent. A new thread inherits the caller's network namespace.
+fn spawn_on_own_thread(mut command: Command) -> anyhow::Result<(Child, mpsc::Sender<()>)> {
+    let (report, spawned) = mpsc::channel();
+    let (keep_alive, released) = mpsc::channel::<()>();
+    std::thread::Builder::new().spawn(move || {
+        let _ = report.send(command.spawn());
+        // An open log file would keep its disk from being unmounted.
+        drop(command);
+        let _ = released.recv();
+    })?;
+    Ok((spawned.recv()??, keep_alive))
 }
 
 /// Returns a command that inherits no `SKEIN_*` variable. Those are meant for another node or for client commands.

@@ -2,24 +2,21 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use sequencer::Level;
 use tempfile::TempDir;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::child::{ChildNode, POLL_INTERVAL, START_TIMEOUT, Setting, command_without_settings, free_port};
+use super::interrupt::{EXIT_INTERRUPTED, Interrupts, is_interrupted};
 use super::nodes::{self, ClusterSpec};
 use super::ports::PortAllocation;
 
-/// The shell's exit code for a program ended by Ctrl-C.
-const EXIT_INTERRUPTED: i32 = 130;
-
-/// Number of running nodes and clusters. The signal handler that stops the last of them also exits the process.
-static RUNNING_CLUSTER_COUNT: AtomicUsize = AtomicUsize::new(0);
+/// The nodes and clusters that this process has started, or `None` for those that have stopped.
+static RUNNING: Mutex<Vec<Option<RunningNodes>>> = Mutex::new(Vec::new());
 /// Set once this process has finished its work and only keeps a node running. From then on, a stop signal is not a
 /// failure.
 static IS_IDLE: AtomicBool = AtomicBool::new(false);
@@ -61,7 +58,8 @@ pub struct LocalAddress {
 
 /// Child processes that exit when this process does.
 struct ChildProcesses {
-    running: Arc<Mutex<Option<RunningNodes>>>,
+    /// Their position in `RUNNING`.
+    index: usize,
 }
 
 struct RunningNodes {
@@ -72,14 +70,11 @@ struct RunningNodes {
 
 impl LocalNode {
     /// Starts a node with search, in a temporary directory unless one is given. Uses the given ports if they are free.
-    ///
-    /// The node ends with the calling thread, even after `kill -9`, so that it does not keep its directory locked.
     pub fn start(data_dir: Option<&Path>, port: Option<u16>, http_port: Option<u16>) -> anyhow::Result<LocalNode> {
-        let arguments = [format!("--exit-with-parent={}", std::process::id()), "--set=search.enabled=true".into()];
-        LocalNode::start_with(data_dir, port, http_port, &[], &arguments)
+        LocalNode::start_with(data_dir, port, http_port, &[("search.enabled", "true")], &[])
     }
 
-    /// Like `start`, with the given settings and arguments instead. The node may outlive the calling thread.
+    /// Like `start`, with the given settings and arguments instead.
     pub fn start_with(
         data_dir: Option<&Path>,
         port: Option<u16>,
@@ -99,26 +94,24 @@ impl LocalNode {
         settings: &[Setting],
         arguments: &[String],
     ) -> anyhow::Result<LocalNode> {
-        let temporary = match data_dir {
-            Some(_) => None,
-            None => Some(create_temp_dir()?),
-        };
-        let data_dir = match (data_dir, &temporary) {
-            (Some(given), _) => given.to_owned(),
-            (None, Some(made)) => made.path().join("data"),
-            (None, None) => std::env::temp_dir(),
-        };
         let (listen, http) = (free_port(port)?, free_port(http_port)?);
-        let mut node = ChildNode::spawn_binary(binary, &data_dir, listen, http, settings, arguments)?;
-        node.wait_until_ready()?;
-        let pid = node.pid();
-        let beside = ChildProcesses::new(RunningNodes { nodes: vec![node], _temporary: temporary })?;
+        let (beside, (data_dir, pid)) = ChildProcesses::start(|| {
+            let (data_dir, temporary) = match data_dir {
+                Some(given) => (given.to_owned(), None),
+                None => create_temp_dir().map(|made| (made.path().join("data"), Some(made)))?,
+            };
+            let mut node = ChildNode::spawn_binary(binary, &data_dir, listen, http, settings, arguments)?;
+            node.wait_until_ready()?;
+            let pid = node.pid();
+            Ok((RunningNodes { nodes: vec![node], _temporary: temporary }, (data_dir, pid)))
+        })?;
         Ok(LocalNode { listen, http, data_dir, pid, beside })
     }
 
     /// Shuts the node down gracefully.
     pub fn drain(self) -> anyhow::Result<()> {
-        drain(&self.beside.running)
+        let mut all = RUNNING.lock();
+        drain(&mut all[self.beside.index])
     }
 
     /// Keeps the node running until a signal ends both it and this process. Fails if the node exits by itself.
@@ -126,9 +119,8 @@ impl LocalNode {
         IS_IDLE.store(true, Ordering::Relaxed);
         loop {
             std::thread::sleep(std::time::Duration::from_millis(200));
-            let mut running = self.beside.running.lock().unwrap_or_else(PoisonError::into_inner);
-            // If `running` is `None`, a signal has arrived, and the signal handler's thread will exit this process.
-            for node in running.iter_mut().flat_map(|running| &mut running.nodes) {
+            let mut all = RUNNING.lock();
+            for node in all[self.beside.index].iter_mut().flat_map(|running| &mut running.nodes) {
                 if let Some(status) = node.ended()? {
                     anyhow::bail!("the server exited with {status}");
                 }
@@ -205,24 +197,25 @@ impl LocalCluster {
         gateways: u16,
         arguments: &[String],
     ) -> anyhow::Result<LocalCluster> {
-        let temporary = create_temp_dir()?;
-        let data_dir = temporary.path().to_owned();
-        let mut children = match spec.nodes {
-            1 => vec![nodes::prepare_alone(&data_dir, spec.shards)?],
-            _ => nodes::prepare(&data_dir, spec)?,
-        };
-        let placed = nodes::place_gateways(&data_dir, &mut children, gateways, PortAllocation::Any)?;
-        let mut nodes = nodes::start_all(binary, &children, arguments)?;
-        let mut addresses: Vec<LocalAddress> = nodes.iter().map(LocalAddress::from_child).collect();
-        for gateway in placed {
-            let mut gateway = gateway.spawn_binary(binary, arguments)?;
-            gateway.wait_until_ready()?;
-            addresses.push(LocalAddress::from_child(&gateway));
-            nodes.push(gateway);
-        }
-        let gateways = addresses.split_off(children.len());
-        let beside = ChildProcesses::new(RunningNodes { nodes, _temporary: Some(temporary) })?;
-        Ok(LocalCluster { nodes: addresses, gateways, data_dir, _beside: beside })
+        let (beside, (mut nodes, data_dir)) = ChildProcesses::start(|| {
+            let temporary = create_temp_dir()?;
+            let data_dir = temporary.path().to_owned();
+            let mut children = match spec.nodes {
+                1 => vec![nodes::prepare_alone(&data_dir, spec.shards)?],
+                _ => nodes::prepare(&data_dir, spec)?,
+            };
+            let placed = nodes::place_gateways(&data_dir, &mut children, gateways, PortAllocation::Any)?;
+            let mut nodes = nodes::start_all(binary, &children, arguments)?;
+            for gateway in placed {
+                let mut gateway = gateway.spawn_binary(binary, arguments)?;
+                gateway.wait_until_ready()?;
+                nodes.push(gateway);
+            }
+            let addresses: Vec<LocalAddress> = nodes.iter().map(LocalAddress::from_child).collect();
+            Ok((RunningNodes { nodes, _temporary: Some(temporary) }, (addresses, data_dir)))
+        })?;
+        let gateways = nodes.split_off(spec.nodes.into());
+        Ok(LocalCluster { nodes, gateways, data_dir, _beside: beside })
     }
 }
 
@@ -254,54 +247,48 @@ fn create_temp_dir() -> std::io::Result<TempDir> {
 }
 
 impl ChildProcesses {
-    fn new(running: RunningNodes) -> anyhow::Result<ChildProcesses> {
-        let beside = ChildProcesses { running: Arc::new(Mutex::new(Some(running))) };
-        RUNNING_CLUSTER_COUNT.fetch_add(1, Ordering::SeqCst);
-        beside.stop_on_signals()?;
-        Ok(beside)
-    }
-
-    /// Installs a handler for Ctrl-C and SIGTERM that shuts the nodes down gracefully, removes their directory if it is
-    /// temporary, and exits this process.
-    fn stop_on_signals(&self) -> anyhow::Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-        let (mut interrupt, mut terminate) = {
-            let _inside = runtime.enter();
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
-        };
-        let running = self.running.clone();
-        std::thread::spawn(move || {
-            runtime.block_on(async {
-                tokio::select! { _ = interrupt.recv() => {} _ = terminate.recv() => {} }
-            });
-            if running.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
-                eprintln!("skein: stopping the node");
-            }
-            let drained = drain(&running);
-            if let Err(error) = &drained {
-                eprintln!("skein: {error:#}");
-            }
-            let code = if IS_IDLE.load(Ordering::Relaxed) { i32::from(drained.is_err()) } else { EXIT_INTERRUPTED };
-            if RUNNING_CLUSTER_COUNT.load(Ordering::SeqCst) == 0 {
-                std::process::exit(code);
-            }
+    /// Runs `start`, which must drop whatever it has created if it fails. Does not return after an interrupt.
+    fn start<T>(start: impl FnOnce() -> anyhow::Result<(RunningNodes, T)>) -> anyhow::Result<(ChildProcesses, T)> {
+        let mut all = RUNNING.lock();
+        let index = all.len();
+        if index == 0 {
+            Interrupts::for_each(drain_all_and_exit)?;
+        }
+        all.push(None);
+        let started = start().map(|(running, details)| {
+            all[index] = Some(running);
+            (ChildProcesses { index }, details)
         });
-        Ok(())
+        drop(all);
+        while is_interrupted() {
+            std::thread::park();
+        }
+        started
     }
 }
 
 impl Drop for ChildProcesses {
     fn drop(&mut self) {
         // Dropping the running nodes kills their processes. Call `drain` first for a graceful shutdown.
-        if self.running.lock().unwrap_or_else(PoisonError::into_inner).take().is_some() {
-            RUNNING_CLUSTER_COUNT.fetch_sub(1, Ordering::SeqCst);
-        }
+        RUNNING.lock()[self.index] = None;
     }
 }
 
-fn drain(running: &Mutex<Option<RunningNodes>>) -> anyhow::Result<()> {
-    let Some(running) = running.lock().unwrap_or_else(PoisonError::into_inner).take() else { return Ok(()) };
-    let drained = nodes::drain_all(running.nodes);
-    RUNNING_CLUSTER_COUNT.fetch_sub(1, Ordering::SeqCst);
-    drained
+/// Keeps the lock until the exit, so that no other thread can end the process before the directories are removed.
+fn drain_all_and_exit() {
+    let mut all = RUNNING.lock();
+    let mut has_failed = false;
+    for running in all.iter_mut().filter(|running| running.is_some()) {
+        eprintln!("skein: stopping the node");
+        if let Err(error) = drain(running) {
+            eprintln!("skein: {error:#}");
+            has_failed = true;
+        }
+    }
+    std::process::exit(if IS_IDLE.load(Ordering::Relaxed) { i32::from(has_failed) } else { EXIT_INTERRUPTED });
+}
+
+/// Shuts the nodes down gracefully, and then removes their directory if it is temporary.
+fn drain(running: &mut Option<RunningNodes>) -> anyhow::Result<()> {
+    running.take().map_or(Ok(()), |running| nodes::drain_all(running.nodes))
 }

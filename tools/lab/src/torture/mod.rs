@@ -50,6 +50,7 @@ use sequencer::Level;
 
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
+use crate::harness::child::START_TIMEOUT;
 use crate::harness::nodes::ClusterSpec;
 use fault::FaultKind;
 use history::{History, Op};
@@ -343,8 +344,8 @@ pub fn run(mut args: Args, globals: &GlobalOptions) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let recorder = Arc::new(recorder::Recorder::new(founders, splits));
     let ran = runtime.block_on(run::run(&args, globals, seed, plan, &recorder));
-    // Cancel tasks that still wait for a node that no longer exists.
-    runtime.shutdown_timeout(Duration::from_secs(1));
+    // A blocking task may still own the cluster, whose processes, disks and files go only when that task ends.
+    runtime.shutdown_timeout(START_TIMEOUT);
     // Write the history even if the run failed, which is when it is most useful.
     let history = recorder.take();
     if let Some(path) = &args.history {

@@ -3,13 +3,13 @@
 //! Invariant: the cluster's mutex is never held while waiting, because a step may complete only after another fault is
 //! healed. Every step is repeated until it succeeds, for the same reason.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
 use gateway::client::{Connection, Error, NodeChange};
 use logstore::id::NodeId;
 use rand::seq::IndexedRandom;
+use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::Cluster;
@@ -64,7 +64,7 @@ impl Injector {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("cluster").args(arguments.split_whitespace());
         command.args(["--server", &server.to_string(), "--data-dir"]).arg(dir);
-        let output = tokio::task::spawn_blocking(move || command.output()).await?.context("cannot run skein")?;
+        let output = command.kill_on_drop(true).output().await.context("cannot run skein")?;
         let complaint = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "`skein cluster {}` failed: {}", arguments.trim(), complaint.trim());
         Ok(())

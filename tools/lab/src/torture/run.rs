@@ -10,7 +10,6 @@ use hashbrown::HashSet;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -32,6 +31,7 @@ use super::upgrade::RollingUpgrade;
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
 use crate::harness::disk_syncs::SyncBucket;
+use crate::harness::interrupt::Interrupts;
 
 /// How long after the planned end of the load the remaining faults may take to be healed. The load continues meanwhile.
 const LAST_FAULT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -59,11 +59,10 @@ pub async fn run(
     recorder: &Arc<Recorder>,
 ) -> Result<RunOutcome, Failure> {
     // Install the signal handlers first, so that an interrupt cannot leave processes or files behind.
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupts = Interrupts::listen()?;
     tokio::select! {
         outcome = start_cluster_and_run(args, globals, seed, plan, recorder) => outcome,
-        _ = interrupt.recv() => Err(Failure::Interrupted),
-        _ = terminate.recv() => Err(Failure::Interrupted),
+        () = interrupts.recv() => Err(Failure::Interrupted),
     }
 }
 

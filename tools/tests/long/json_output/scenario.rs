@@ -108,7 +108,7 @@ impl Runner {
 }
 
 impl Drop for Runner {
-    /// Stops background commands gracefully. The operator would kill them, and `dev cluster` would leave its nodes.
+    /// Stops background commands gracefully. The operator would kill them, and not wait for their nodes to end.
     fn drop(&mut self) {
         for pid in read_to_string(self.operator.path("background")).unwrap_or_default().lines() {
             self.operator.try_run(&format!("kill {pid}"));
