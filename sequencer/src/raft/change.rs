@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use logstore::id::{LogIndex, NodeId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{BasicNode, ChangeMembers, Precondition};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::{BasicNode, Precondition};
 
 use crate::raft::group::{Group, leader_id_for_term};
-use crate::raft::types::{RaftLogId, RaftMembership, log_index_from_raft};
+use crate::raft::types::{RaftLogId, RaftMembership, RaftPayload, log_index_from_raft};
 use crate::runtime;
 
 /// Timeout for committing one step of a Raft membership change. A healthy group needs two round trips and two syncs.
@@ -53,6 +53,11 @@ impl MembershipView {
     /// The voters. In a joint configuration (during a change of voters), the new voters.
     pub(crate) fn voters(&self) -> BTreeSet<ReplicaId> {
         self.voter_sets.last().cloned().unwrap_or_default()
+    }
+
+    /// The voters, unless they are changing.
+    fn settled_voters(&self) -> Result<BTreeSet<ReplicaId>, MembershipChangeError> {
+        if self.is_joint() { Err(MembershipChangeError::InProgress) } else { Ok(self.voters()) }
     }
 
     /// Whether the replica is in any voter set.
@@ -101,7 +106,7 @@ impl Group {
             index: log_id.map_or(LogIndex(0), |id| log_index_from_raft(id.index)),
             term: server.vote.leader_id.term,
             voter_sets: voter_sets_of(members),
-            learners: members.learner_ids().map(ReplicaId).collect(),
+            learners: members.non_write_voter_ids().map(ReplicaId).collect(),
             is_committed: log_id.is_some() && *server.committed_membership_config.log_id() == log_id,
             log_id,
         }
@@ -114,11 +119,7 @@ impl Group {
                 "cannot add replica {id} while replica {other} is a member"
             )));
         }
-        self.change_membership_unless_joint(
-            view,
-            ChangeMembers::AddNodes(BTreeMap::from([(id.0, BasicNode::default())])),
-        )
-        .await
+        self.set_members(view, view.members().into_iter().chain([id]).collect()).await
     }
 
     /// Makes exactly these members the voters. The other members become or stay learners.
@@ -127,12 +128,14 @@ impl Group {
         view: &MembershipView,
         voters: BTreeSet<ReplicaId>,
     ) -> Result<(), MembershipChangeError> {
-        self.change_membership_unless_joint(view, ChangeMembers::ReplaceAllVoters(raft_ids(&voters))).await
+        let voter_sets = vec![view.settled_voters()?, voters];
+        let joint = self.commit_membership(view, &voter_sets, view.members()).await?;
+        self.finish_joint_change(&MembershipView { voter_sets, log_id: Some(joint), ..view.clone() }).await
     }
 
     /// Ends a Raft joint configuration, so that only the new set of voters remains.
     pub(crate) async fn finish_joint_change(&self, view: &MembershipView) -> Result<(), MembershipChangeError> {
-        self.change(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
+        self.commit_membership(view, &[view.voters()], view.members()).await.map(drop)
     }
 
     /// Removes learners from the Raft group. A leader that was demoted to a learner cannot remove itself, and must
@@ -145,45 +148,50 @@ impl Group {
         if let Some(id) = learners.iter().find(|id| view.is_voter(**id) || **id == self.replica()) {
             return Err(MembershipChangeError::Invalid(format!("cannot remove replica {id} while it votes or leads")));
         }
-        self.change_membership_unless_joint(view, ChangeMembers::RemoveNodes(raft_ids(&learners))).await
+        self.set_members(view, &view.members() - &learners).await
     }
 
     /// Commits the current Raft membership again, unchanged. Afterwards, any membership change that is based on an
     /// earlier view of the membership fails.
     pub(crate) async fn recommit_current_membership(&self, view: &MembershipView) -> Result<(), MembershipChangeError> {
-        self.change_membership_unless_joint(view, ChangeMembers::AddVoterIds(BTreeSet::new())).await
+        self.set_members(view, view.members()).await
     }
 
-    /// Changes the Raft membership, unless the group is in a joint configuration (between two sets of voters). In that
-    /// case it fails, because openraft would end the joint configuration as a side effect.
-    async fn change_membership_unless_joint(
+    /// Commits a membership with the same voters as `view`, and these members.
+    async fn set_members(
         &self,
         view: &MembershipView,
-        change: ChangeMembers<u64, BasicNode>,
+        members: BTreeSet<ReplicaId>,
     ) -> Result<(), MembershipChangeError> {
-        if view.is_joint() { Err(MembershipChangeError::InProgress) } else { self.change(view, change).await }
+        self.commit_membership(view, &[view.settled_voters()?], members).await.map(drop)
     }
 
-    async fn change(
+    /// Commits one membership entry. openraft's `change_membership` is not used, because it skips the joint
+    /// configuration if it can, and [witnesses](super::witness) rely on it.
+    async fn commit_membership(
         &self,
         view: &MembershipView,
-        change: ChangeMembers<u64, BasicNode>,
-    ) -> Result<(), MembershipChangeError> {
+        voter_sets: &[BTreeSet<ReplicaId>],
+        members: BTreeSet<ReplicaId>,
+    ) -> Result<RaftLogId, MembershipChangeError> {
         if !view.is_committed {
             return Err(MembershipChangeError::InProgress);
         }
+        let nodes: BTreeMap<_, _> = members.iter().map(|id| (id.0, BasicNode::default())).collect();
+        let membership = RaftMembership::new(voter_sets.iter().map(raft_ids).collect(), nodes)
+            .map_err(|error| MembershipChangeError::Invalid(error.to_string()))?;
         let preconditions = [
             Precondition::CommittedLeaderId { committed_leader_id: leader_id_for_term(view.term) },
             Precondition::LastMembershipLogId { last_membership_log_id: view.log_id },
         ];
-        let keep_demoted_voters = true;
-        let changed = self.raft().change_membership_if(change, keep_demoted_voters, preconditions);
-        match runtime::within(CHANGE_TIMEOUT, changed).await.ok_or(MembershipChangeError::TimedOut)? {
-            Ok(_) => Ok(()),
+        let appended = self.raft().append_membership(membership, RaftPayload::Blank, preconditions);
+        match runtime::within(CHANGE_TIMEOUT, appended).await.ok_or(MembershipChangeError::TimedOut)? {
+            Ok(committed) => Ok(committed.log_id),
             Err(RaftError::APIError(ClientWriteError::PreconditionFailed(_))) => Err(MembershipChangeError::Outdated),
-            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
-                Err(MembershipChangeError::Invalid(error.to_string()))
-            }
+            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => Err(match error {
+                ChangeMembershipError::UncommittedLeaderLog(_) => MembershipChangeError::NotLeading,
+                error => MembershipChangeError::Invalid(error.to_string()),
+            }),
             Err(_) => Err(MembershipChangeError::NotLeading),
         }
     }

@@ -9,9 +9,7 @@ use logstore::Journal;
 use logstore::id::{LogIndex, NodeId, ReplicaId, ShardId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
-use openraft::metrics::RaftServerMetrics;
 use openraft::raft::ReadPolicy;
-use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{BasicNode, Config, RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -29,7 +27,7 @@ use crate::raft::progress::ApplyProgress;
 use crate::raft::restart::FirstElection;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::transport::Transport;
-use crate::raft::types::{RaftLeader, RaftLogId, TypeConfig, log_index_from_raft};
+use crate::raft::types::{RaftLeader, RaftLogId, ServerWatch, TypeConfig, log_index_from_raft};
 use crate::raft::{receive, replica_id};
 use crate::runtime::{self, Instant};
 use crate::{Error, Result};
@@ -61,7 +59,7 @@ pub(crate) struct Group {
     transport: Option<Arc<dyn Transport>>,
     /// Which nodes should lead the shard, and which should not.
     policy: Arc<Mutex<LeaderPolicy>>,
-    server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    server: ServerWatch,
     /// When this replica last heard from a leader.
     heard: Arc<Mutex<Instant>>,
     progress: Arc<Mutex<ApplyProgress>>,
@@ -121,7 +119,8 @@ impl Group {
     ) -> Result<Group> {
         let shard = core.shard();
         replica_id::check_log_belongs_to_replica(&journal, shard, replica)?;
-        let votes_from = receive::voting_allowed_from(journal.shard_log(shard).vote.is_none());
+        let stored = StoredVote::of(&journal.shard_log(shard));
+        let votes_from = receive::voting_allowed_from(stored.is_none());
         let log = LogStore::new(journal.clone(), core.clone());
         if let Some(checkpoint) = &checkpoint {
             log.align_with_checkpoint(checkpoint).await.map_err(|e| raft_error(shard, &e))?;
@@ -131,8 +130,12 @@ impl Group {
         let (queued, transport) = (peers.queued_command_count().clone(), peers.transport().cloned());
         let policy = peers.leader_policy().clone();
         let config = Arc::new(raft_config().validate().map_err(|e| raft_error(shard, &e))?);
-        let raft = Raft::new(replica.0, config, peers, log, StateMachine::new(core.clone(), checkpoint)).await;
+        let raft = Raft::new(replica.0, config, peers.clone(), log, StateMachine::new(core.clone(), checkpoint)).await;
         let raft = raft.map_err(|e| raft_error(shard, &e))?;
+        peers.attach(raft.server_metrics());
+        if let Some(stored) = stored {
+            receive::end_restored_lease(&raft, replica, stored.vote).await.map_err(|e| raft_error(shard, &e))?;
+        }
         let receiving = catch_up::spawn_segment_receiver(core, journal.clone(), raft.clone());
         let heard = Arc::new(Mutex::new(Instant::runtime_now()));
         let server = raft.server_metrics();
@@ -378,7 +381,7 @@ impl Group {
     }
 
     /// The watch channel of openraft's server metrics, which is read without a call into Raft.
-    pub(super) fn server_metrics(&self) -> &WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>> {
+    pub(super) fn server_metrics(&self) -> &ServerWatch {
         &self.server
     }
 
@@ -427,7 +430,7 @@ impl Group {
 
     /// Stops Raft.
     pub(crate) async fn stop(&self) {
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::warn!(shard = self.shard.0, %error, "a Raft group did not stop cleanly");
         }
     }
@@ -451,6 +454,7 @@ fn raft_config() -> Config {
         // One timer per node drives heartbeats and elections for all groups. Separate timers for 64 groups cost 11-16 %
         // of a CPU core.
         enable_tick: false,
+        enable_elect: false,
         election_timeout_min: 500,
         election_timeout_max: LEASE_MS,
         // Allow a follower's log to shrink. A replica that comes back with a shorter log is sent the missing entries
@@ -459,8 +463,7 @@ fn raft_config() -> Config {
         // With openraft's own timer disabled, this is only the timeout of one heartbeat call.
         heartbeat_interval: 400,
         enable_pre_vote: Some(true),
-        // Do not let a restarted leader resume leading in the same term. If it had lost unsynced entries in a crash, it
-        // would reuse their log ids.
+        // A restarted leader would stand for election without a pre-vote, even if it has lost entries.
         enable_leader_restore: Some(false),
         // A snapshot here is just the list of segment files, and each `Seal` command produces a new list without
         // involving openraft. openraft sends a snapshot exactly when the follower's next entry has been purged or is

@@ -3,30 +3,30 @@
 //! Invariants:
 //!
 //! - Every call has the timeout that openraft gives it.
-//! - An append stream takes one request from openraft before it reports a failure. openraft applies its retry backoff
-//!   only when a request is taken. Without this rule, 80,000 attempts a second were measured.
+//! - An append stream ends with its leader's term, or when Raft stops. openraft would wait for the outstanding
+//!   responses, so a peer with a hung disk would keep this replica's files open.
 //! - An unreachable peer never counts as granting a vote.
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::stream::{self, Stream};
-use futures::{FutureExt, StreamExt, future};
+use futures::{FutureExt, StreamExt, TryStreamExt, future};
 use logstore::id::{LogIndex, ReplicaId, ShardId, Term};
 use openraft::alias::{SnapshotOf, VoteOf};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
 use crate::raft::acknowledged::{AckTracker, ReplicaAck};
 use crate::raft::catch_up::{self, CatchUpProgress};
@@ -36,7 +36,7 @@ use crate::raft::state_machine::SnapshotContents;
 use crate::raft::transport::{
     AppendRequestStream, AppendResponseStream, Replica, RpcError, RpcFuture, Transport, unreachable,
 };
-use crate::raft::types::{TypeConfig, log_index_from_raft};
+use crate::raft::types::{ServerWatch, TypeConfig, log_index_from_raft};
 use crate::runtime;
 
 /// Delay before the first retry of an unreachable peer. It is short, because the peer may be the only other replica that
@@ -55,6 +55,7 @@ pub(crate) struct Peers {
     memory: Arc<AckTracker>,
     queued: Arc<AtomicUsize>,
     policy: Arc<Mutex<LeaderPolicy>>,
+    server: Arc<OnceLock<ServerWatch>>,
 }
 
 impl Peers {
@@ -67,6 +68,7 @@ impl Peers {
             memory: Arc::default(),
             queued: Arc::default(),
             policy: Arc::default(),
+            server: Arc::default(),
         }
     }
 
@@ -100,6 +102,11 @@ impl Peers {
         &self.policy
     }
 
+    /// Connects this layer and its clones to the Raft group that has started with it.
+    pub(super) fn attach(&self, server: ServerWatch) {
+        self.server.get_or_init(|| server);
+    }
+
     fn new_peer_client(&self, target: u64, is_for_beats: bool) -> Peer {
         let to = Replica::new(ReplicaId(target), self.shard);
         let (behind, memory, queued) = (self.behind.clone(), self.memory.clone(), self.queued.clone());
@@ -111,6 +118,7 @@ impl Peers {
             memory,
             queued,
             policy: self.policy.clone(),
+            server: self.server.get().expect("no election is triggered before the group is attached").clone(),
         }
     }
 }
@@ -136,6 +144,7 @@ pub(crate) struct Peer {
     memory: Arc<AckTracker>,
     queued: Arc<AtomicUsize>,
     policy: Arc<Mutex<LeaderPolicy>>,
+    server: ServerWatch,
 }
 
 impl Peer {
@@ -178,24 +187,21 @@ impl Peer {
             return stream::iter([answer]).boxed();
         }
         let term = Term(first.vote.leader_id.term);
-        let (session, ended) = oneshot::channel::<()>();
         let rest = coalesce_commit_notices(requests, self.queued.clone());
-        let requests = stream::iter([first]).chain(rest).take_until(ended).boxed();
+        let requests = stream::iter([first]).chain(rest).boxed();
         match self.call(option, |transport, to| transport.append(to, requests)).await {
-            Ok(answers) => end_session_on_drop(self.track_acknowledgements(answers, term), session),
+            Ok(answers) => self.end_with_term(self.track_acknowledgements(answers, term), term),
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }
-}
 
-/// Ends the replication session when the response stream is dropped. openraft takes all requests for a replica from one
-/// source. If the transport kept reading the old request stream, it would consume requests that the next session needs.
-fn end_session_on_drop(answers: AppendResponseStream, session: oneshot::Sender<()>) -> AppendResponseStream {
-    answers
-        .inspect(move |_| {
-            let _held = &session;
-        })
-        .boxed()
+    /// Ends a stream of responses once this replica has left `term` or has stopped.
+    fn end_with_term(&self, answers: AppendResponseStream, term: Term) -> AppendResponseStream {
+        let mut server = self.server.clone();
+        answers
+            .take_until(async move { server.wait_until(|now| now.vote.leader_id.term > term.0).await.is_ok() })
+            .boxed()
+    }
 }
 
 impl RaftNetworkV2<TypeConfig> for Peer {
@@ -205,10 +211,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let mut answers = self.append(stream::iter([request]).boxed(), option).await;
         match answers.next().await {
-            Some(answer) => answer.map(AppendEntriesResponse::from),
+            Some(answer) => Ok(answer?.map_err(Into::into)),
             None => Err(unreachable(self.to, "the append stream ended without an answer from the peer")),
         }
     }
@@ -217,11 +223,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &'s mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        async move { Ok(self.append(requests.boxed(), option).await as BoxStream<'s, _>) }.boxed()
+        let answers = self.append(requests.boxed(), option);
+        answers.map(|answers| Ok(answers.map_ok(|answer| answer.map_err(Into::into)).boxed())).boxed()
     }
 
     async fn vote(

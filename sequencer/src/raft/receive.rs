@@ -8,8 +8,8 @@
 use std::future::ready;
 use std::time::Duration;
 
-use futures::StreamExt;
-use logstore::id::Term;
+use futures::{StreamExt, TryStreamExt};
+use logstore::id::{ReplicaId, Term};
 use logstore::{Journal, Refused};
 use openraft::alias::VoteOf;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -21,7 +21,7 @@ use openraft::raft::{
 };
 
 use crate::raft::catch_up::{CatchUpRequest, CatchUpResponse};
-use crate::raft::group::{Group, LEASE};
+use crate::raft::group::{Group, LEASE, Raft};
 use crate::raft::transport::{AppendRequestStream, TransferCause};
 use crate::raft::types::{RaftLogId, TypeConfig};
 use crate::runtime::{self, Instant};
@@ -55,7 +55,7 @@ impl Group {
                 !is_refused
             }
         });
-        self.raft().stream_append(accepted.boxed()).boxed()
+        self.raft().stream_append(accepted.boxed()).map_ok(|answer| answer.map_err(Into::into)).boxed()
     }
 
     /// Handles a heartbeat with a direct call to Raft. Passing it through an append stream would cost an extra task for
@@ -67,10 +67,8 @@ impl Group {
         if !self.validate_append(&beat) {
             return None;
         }
-        // A heartbeat has no entries, so its last log id equals its `prev_log_id`.
-        let at = beat.prev_log_id;
         let answer = self.raft().append_entries(beat).await.ok()?;
-        Some(answer.into_stream_result(at, at))
+        Some(answer.map_err(Into::into))
     }
 
     /// Handles a vote request.
@@ -80,7 +78,7 @@ impl Group {
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
         match self.vote_rejection() {
             Some(refused) => Ok(refused),
-            None => self.raft().vote(request).await,
+            None => self.raft().vote(with_transferring_leader(request, self.vote())).await,
         }
     }
 
@@ -170,7 +168,47 @@ fn could_be_in_same_raft_log(one: &RaftLogId, other: &RaftLogId) -> bool {
     terms.is_eq() || terms == one.index.cmp(&other.index)
 }
 
+/// Names the leader that has asked for an election, because the wire only says that there is one. It led the term before
+/// the candidate's, so a voter that is in another term keeps to its lease.
+fn with_transferring_leader(request: VoteRequest<TypeConfig>, own: VoteOf<TypeConfig>) -> VoteRequest<TypeConfig> {
+    let is_next_term = request.vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+    VoteRequest {
+        leadership_transfer_from: request.leadership_transfer_from.and(is_next_term.then_some(own)),
+        ..request
+    }
+}
+
+/// Ends the lease that openraft gives a restarted follower's last leader, even if the group is known to have none.
+/// [`voting_allowed_from`] takes its place. A transfer to another replica ends a lease, and has no other effect.
+pub(super) async fn end_restored_lease(
+    raft: &Raft,
+    replica: ReplicaId,
+    vote: VoteOf<TypeConfig>,
+) -> Result<(), Fatal<TypeConfig>> {
+    let leader = vote.leader_id.voted_for;
+    if leader == replica.0 {
+        return Ok(());
+    }
+    raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.map(drop)
+}
+
 /// The time from which a replica that starts now may vote. `None` for a new replica, which may vote immediately.
 pub(super) fn voting_allowed_from(is_new: bool) -> Option<Instant> {
     (!is_new).then(|| Instant::runtime_now() + LEASE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::RaftVote;
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_term_before_the_candidates() {
+        let (own, candidate) = (RaftVote::new_committed(7, 1), |term| RaftVote::new(term, 2));
+        for (term, is_transfer, from) in [(8, true, Some(own)), (8, false, None), (9, true, None), (0, true, None)] {
+            let mut request = VoteRequest::new(candidate(term), None);
+            request.leadership_transfer_from = is_transfer.then_some(request.vote);
+            assert_eq!(with_transferring_leader(request, own).leadership_transfer_from, from, "term {term}");
+        }
+    }
 }

@@ -32,7 +32,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Payload, u64, BasicNode>;
+    type Membership = RaftMembership;
+    type MembershipEdit = openraft::ChangeMembers<u64, BasicNode>;
+    type Payload = openraft::EntryPayload<Payload, RaftMembership>;
     type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
@@ -58,6 +60,9 @@ pub(crate) type RaftVote = openraft::alias::VoteOf<TypeConfig>;
 pub(crate) type RaftLeader = openraft::alias::CommittedLeaderIdOf<TypeConfig>;
 /// A group's membership.
 pub(crate) type RaftMembership = openraft::Membership<u64, BasicNode>;
+/// A watch of a replica's vote, role and membership, which is read without a call into Raft.
+pub(crate) type ServerWatch =
+    openraft::alias::WatchReceiverOf<TypeConfig, openraft::metrics::RaftServerMetrics<TypeConfig>>;
 /// The result of proposing an entry to Raft.
 pub(crate) type WriteResult = openraft::raft::ClientWriteResult<TypeConfig>;
 

@@ -52,6 +52,14 @@ impl openraft::Instant for Instant {
     fn now() -> Instant {
         Instant::runtime_now()
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Instant> {
+        Some(Instant { since_start_ns: self.since_start_ns.checked_add(duration.as_nanos().try_into().ok()?)? })
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Instant> {
+        self.since_start().checked_sub(duration).map(Instant::from_duration_since_start)
+    }
 }
 
 impl Add<Duration> for Instant {

@@ -138,7 +138,7 @@ impl ElectionRequest {
             ElectionRequest::Vote(request) | ElectionRequest::PreVote(request) => {
                 put_vote(&mut out, &request.vote);
                 put_log_id(&mut out, request.last_log_id.as_ref());
-                out.bool(request.leadership_transfer);
+                out.bool(request.leadership_transfer_from.is_some());
             }
             ElectionRequest::Transfer(request) => {
                 put_vote(&mut out, request.from_leader());
@@ -159,7 +159,8 @@ impl ElectionRequest {
         let ask = match kind {
             KIND_VOTE | KIND_PRE_VOTE => {
                 let mut request = VoteRequest::new(vote, read_log_id(&mut fields)?);
-                request.leadership_transfer = fields.bool()?;
+                // The candidate's vote is a placeholder, which the voter replaces with its leader's.
+                request.leadership_transfer_from = fields.bool()?.then_some(vote);
                 if kind == KIND_VOTE { ElectionRequest::Vote(request) } else { ElectionRequest::PreVote(request) }
             }
             KIND_TRANSFER_LEADER => {
@@ -425,7 +426,7 @@ mod tests {
 
     fn election_request() -> impl Strategy<Value = ElectionRequest> {
         (vote(), option::of(log_id()), any::<bool>(), any::<u64>(), 0..3).prop_map(|(vote, last, by, to, kind)| {
-            let request = VoteRequest { leadership_transfer: by, ..VoteRequest::new(vote, last) };
+            let request = VoteRequest { leadership_transfer_from: by.then_some(vote), ..VoteRequest::new(vote, last) };
             match kind {
                 0 => ElectionRequest::Vote(request),
                 1 => ElectionRequest::PreVote(request),

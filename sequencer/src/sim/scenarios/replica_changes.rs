@@ -306,6 +306,35 @@ fn a_step_that_is_based_on_an_outdated_view_changes_nothing() {
 }
 
 #[test]
+fn even_one_more_voter_goes_through_a_joint_configuration() {
+    Scenario::run(|scenario| async move {
+        scenario.add_learners(&[joined(4)]).await;
+        let leader = scenario.leader().await;
+        let before = leader.membership();
+        leader.set_voters(&before, before.members()).await.unwrap();
+        let after = leader.membership();
+        assert_eq!((after.index.0, after.voter_sets), (before.index.0 + 2, vec![before.members()]));
+    });
+}
+
+#[test]
+fn a_stopped_leader_keeps_no_task_that_waits_for_a_silent_follower() {
+    Scenario::run(|scenario| async move {
+        let leader = scenario.leader().await;
+        let silent = FOUNDERS.into_iter().find(|node| *node != leader.node()).unwrap();
+        scenario.net.cut.lock().extend([(silent, leader.node())]);
+        leader.recommit_current_membership(&leader.membership()).await.unwrap();
+        leader.stop().await;
+        // Each task that calls a peer holds this counter. A heartbeat times out after 400 ms, and a cut link after 1 s.
+        let holders = || Arc::strong_count(leader.queued_command_count());
+        Simulation::sleep(Duration::from_millis(500)).await;
+        let soon = holders();
+        Simulation::sleep(PATIENCE).await;
+        assert_eq!(soon, holders());
+    });
+}
+
+#[test]
 fn the_next_leader_finishes_an_interrupted_change_of_voters() {
     Scenario::run(|scenario| async move {
         scenario.add_learners(&[joined(4), joined(5)]).await;

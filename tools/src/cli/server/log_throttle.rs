@@ -11,8 +11,11 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-const REPETITIVE_MODULES: [&str; 3] =
-    ["openraft::core::heartbeat::worker", "openraft::engine::handler::replication_handler", "openraft::replication"];
+const REPETITIVE_MODULES: [&str; 3] = [
+    "openraft::core::heartbeat::failure_log",
+    "openraft::engine::handler::replication_handler",
+    "openraft::replication",
+];
 
 /// A layer that passes each of these warnings at most once in an interval.
 pub struct PeerWarningThrottle {
