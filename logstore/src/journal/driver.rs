@@ -6,19 +6,16 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use crate::io::Context;
 use crate::{Error, Result};
 
+use super::pacer::Pacer;
 use super::state::SharedJournalState;
 use super::writer::{Writer, WriterNext};
-
-/// The writer does not pause after a block of this size or more. Padding is a small share of such a block, and a pause
-/// would limit throughput.
-const LARGE_BLOCK_BYTES: u32 = 64 << 10;
 
 /// Stops the writer when the last handle is dropped.
 pub(super) struct WriterGuard {
@@ -79,13 +76,15 @@ fn run(mut writer: Writer, shared: &SharedJournalState) {
 }
 
 fn run_until_closed(writer: &mut Writer, shared: &SharedJournalState) -> Result<()> {
-    let pause = shared.options.commit_pause;
+    let (started, mut pacer) = (Instant::now(), Pacer::new(shared.options.commit_pause));
     loop {
-        let syncs_small_block = writer.unsynced_block_bytes().is_some_and(|bytes| bytes < LARGE_BLOCK_BYTES);
+        let unsynced = writer.unsynced_block_bytes();
         if writer.step_or_wait()? == WriterNext::Ended {
             return Ok(());
         }
-        if syncs_small_block && !pause.is_zero() && !shared.state.lock().closing {
+        let Some(block_bytes) = unsynced else { continue };
+        let pause = pacer.pause_after_sync(started.elapsed(), block_bytes, writer.has_concurrent_operations());
+        if !pause.is_zero() && !shared.state.lock().closing {
             // Appends do not wake a parked thread, but closing the journal does.
             std::thread::park_timeout(pause);
         }

@@ -25,7 +25,7 @@ pub struct JournalOptions {
     pub tail_cache_bytes: usize,
     /// The maximum number of bytes that may be queued for the journal's writer.
     pub queue_bytes_max: usize,
-    /// How long the writer's thread pauses after it has synced a small block, so that the next block collects more
+    /// The shortest pause of the writer's thread after it has synced a small block, so that the next block collects more
     /// operations. This trades latency for fewer syncs and fewer bytes written. A stepped writer does not pause.
     pub commit_pause: Duration,
     /// After this much idle time, the journal's writer appends an empty block, called a proof block. Its presence

@@ -164,6 +164,11 @@ impl Writer {
         self.unsynced.map(|block| block.bytes)
     }
 
+    /// Whether operations have recently shared a block more than once.
+    pub fn has_concurrent_operations(&self) -> bool {
+        self.had_company.count_ones() > 1
+    }
+
     /// Performs the writer's next action, and blocks the thread until there is work to do.
     pub fn step_or_wait(&mut self) -> Result<WriterNext> {
         if let Some(unsynced) = self.unsynced {
