@@ -21,6 +21,9 @@ use crate::{Applied, CommittedRecord, Outcome};
 /// tail.
 const ENTRIES_PER_READ_MAX: usize = 256;
 
+/// How far back a busy shard's tail reaches. A gateway leaves a hung node after 3 s, and resumes from another's tail.
+const BUSY_SPAN: Duration = Duration::from_secs(7);
+
 /// One applied log entry, as seen by readers of the buffer of recently applied entries (the tail).
 #[derive(Clone, Debug)]
 pub struct TailBatch {
@@ -88,6 +91,8 @@ struct RecentBatchRing {
     /// The size limit set by the memory budget. To meet this limit, entries are evicted only after they have been read
     /// for delivery to connections.
     share_bytes: usize,
+    /// Above this size, entries that were applied [`BUSY_SPAN`] before the newest are evicted once they have been read.
+    busy_bytes: usize,
     /// The last log index that the priority reader has read, or `None` if there is no such reader. The priority reader
     /// is the one that delivers entries to connections.
     priority_read: Option<LogIndex>,
@@ -111,6 +116,7 @@ impl AppliedLogTail {
             bytes: 0,
             bytes_max,
             share_bytes: usize::MAX,
+            busy_bytes: usize::MAX,
             priority_read: None,
             floor: LogIndex(0),
             stopped: false,
@@ -153,6 +159,11 @@ impl AppliedLogTail {
         }
     }
 
+    /// Keeps only the last seconds of entries while the tail is larger than `busy_bytes`.
+    pub(crate) fn limit_span_above(&self, busy_bytes: usize) {
+        self.kept.ring.lock().busy_bytes = busy_bytes;
+    }
+
     /// Wakes the readers that are waiting for new entries.
     pub(crate) fn wake(&self) {
         self.kept.grown.notify_waiters();
@@ -190,7 +201,14 @@ impl RecentBatchRing {
 
     fn should_evict_oldest_batch(&self) -> bool {
         let is_oldest_read = || self.priority_read.is_none_or(|read| read > self.floor);
-        self.bytes > self.bytes_max || (self.bytes > self.share_bytes && is_oldest_read())
+        let is_surplus = self.bytes > self.share_bytes || (self.bytes > self.busy_bytes && self.span() > BUSY_SPAN);
+        self.bytes > self.bytes_max || (is_surplus && is_oldest_read())
+    }
+
+    /// The time from the oldest entry to the newest.
+    fn span(&self) -> Duration {
+        let ends = self.batches.front().zip(self.batches.back());
+        ends.map_or(Duration::ZERO, |(oldest, newest)| newest.applied_at - oldest.applied_at)
     }
 
     fn drop_oldest_entry(&mut self) {
@@ -420,6 +438,22 @@ mod tests {
             matches!(reader.try_next(), Some(TailStep::Reset { floor: LogIndex(11) })),
             "the configured size holds"
         );
+    }
+
+    #[test]
+    fn a_busy_tail_keeps_seven_seconds_and_whatever_is_not_delivered() {
+        for (entry_bytes, delivered, floor) in [(10, 20, 0), (50_000, 20, 12), (50_000, 5, 5)] {
+            crate::runtime::Simulation::new(1).run(async {
+                let tail = AppliedLogTail::new(1 << 30);
+                tail.limit_span_above(100_000);
+                let _reader = tail.reader(LogIndex(delivered)).with_priority();
+                for index in 1..=20 {
+                    tail.push(batch(index, entry_bytes));
+                    crate::runtime::sleep(Duration::from_secs(1)).await;
+                }
+                assert_eq!(tail.kept.ring.lock().floor, LogIndex(floor));
+            });
+        }
     }
 
     #[test]

@@ -45,6 +45,9 @@ const DEDUP_WINDOW_BURST_THRESHOLD_BYTES: u64 = 2048 * StateMemory::DEDUP_ID_BYT
 /// that the last objects of a burst are scattered over the allocator's pages, and each would keep a whole page
 /// resident.
 const BURST_CLEANUP_TURNOVERS: u32 = 4;
+/// The size up to which the tails together, and the journal's cache, keep more than the last seconds of entries. Larger
+/// caches save few reads, and make every message touch fresh memory.
+const QUIET_CACHE_BYTES: u64 = 32 << 20;
 /// The retry delay after a proposal was refused.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The node logs that it has stopped refusing messages for lack of memory only after this long without such a refusal.
@@ -154,6 +157,7 @@ impl MemoryGovernor {
         let decision = self.policy.decide(&usage, resident, &loads);
         let rate = || self.policy.admission_rate(&usage, resident, &loads, &self.dedup_expiries());
         self.throttle.set_rate(self.policy.is_throttling().then(rate), now);
+        self.limit_caches(&decision, &usage);
         self.apply_decision(&decision);
         self.expire_dedup_windows(now, decision.pressure);
         usage.pressure = decision.pressure;
@@ -202,13 +206,26 @@ impl MemoryGovernor {
         expiries
     }
 
-    fn apply_decision(&mut self, decision: &MemoryDecision) {
+    fn limit_caches(&self, decision: &MemoryDecision, usage: &MemoryUsage) {
+        let MemoryBudget { tail, journal_cache, .. } = *self.policy.budget();
         let length = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
-        self.journal.limit_cache(length(decision.journal_cache_bytes));
+        self.journal.limit_cache(length(match journal_cache {
+            // Payloads are about half of the tails, so both reach about equally far back, and share those bytes.
+            CacheLimit::AtMost(_) => decision.journal_cache_bytes.min(QUIET_CACHE_BYTES.max(usage.tails / 2)),
+            CacheLimit::Fixed(bytes) => bytes,
+        }));
         self.blocks.set_capacity(decision.block_cache_bytes);
-        let (CacheLimit::AtMost(tail_bytes_max) | CacheLimit::Fixed(tail_bytes_max)) = self.policy.budget().tail;
+        let (CacheLimit::AtMost(tail_bytes_max) | CacheLimit::Fixed(tail_bytes_max)) = tail;
         for (watched, tail_bytes) in self.shards.iter().zip(&decision.tail_bytes) {
             watched.shard.core.tail().limit(length(*tail_bytes), length(tail_bytes_max));
+            if let CacheLimit::AtMost(_) = tail {
+                watched.shard.core.tail().limit_span_above(length(QUIET_CACHE_BYTES) / self.shards.len());
+            }
+        }
+    }
+
+    fn apply_decision(&mut self, decision: &MemoryDecision) {
+        for watched in &self.shards {
             watched.shard.proposer.admission.set(&self.throttle, self.policy.is_throttling());
         }
         metrics::counter!("skein_memory_seals_total").increment(decision.seals.len() as u64);

@@ -5,6 +5,7 @@
 //!
 //! 1. Caches get the part of the budget left over by the dedup window, state rows and data not yet in segment files.
 //!    They get less while the process's resident size is high, or while a burst is about to need the memory (`growth`).
+//!    Under load, the caches of log entries keep only the last seconds, however large the budget.
 //! 2. Entries are written to segment files (sealed) early. This happens in the shards with the most unsealed data. It
 //!    also happens in shards with old unsealed entries, which would keep message ids in the dedup window for too long.
 //! 3. New messages are throttled once the memory that cannot be evicted nears its limit. `rate` computes how many the
@@ -56,7 +57,7 @@ pub struct MemoryBudget {
     pub seals_early: bool,
     /// How long a shard's log entries stay in the journal before they are written to a segment file, provided that they
     /// hold many records. This duration also limits the age of entries in the buffer of recently applied entries: each
-    /// is evicted at an age between half the duration and the full duration.
+    /// is evicted at an age between half the duration and the full duration, or sooner under load.
     pub turnover: Duration,
 }
 
