@@ -141,7 +141,8 @@ async fn check_webhook_concurrency(shards: u16, expected: usize) {
         !receiver.is_withholding()
     })
     .await;
-    for text in ["a", "b", "c"] {
+    // Each group has more than a request holds, so that the replay needs as many requests as there are groups.
+    for text in &["a", "b", "c"].map(|letter| letter.repeat(11 << 10)) {
         join_all(groups.iter().map(|group| world.say(ann, *group, text))).await;
     }
     receiver.expect_events(&groups, 4).await;
@@ -177,6 +178,7 @@ async fn a_refused_event_holds_back_the_position_and_survives_a_restart_although
     receiver.0.lock().refused = Some(stuck);
     world.say(ann, stuck, "refused").await;
     let after_refused = world.replica_of(stuck).applied();
+    wait_for("a request with that event alone", async || receiver.0.lock().refusals > 0).await;
     join_all((0..8).map(|_| create_group(&world, ann))).await;
     wait_for("an event of another conversation", async || receiver.0.lock().accepted.len() > 1).await;
     // The position is stored every second, which is less than the delay before the third attempt.

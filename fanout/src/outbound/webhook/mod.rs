@@ -14,9 +14,9 @@
 
 mod bot_filter;
 mod disabled;
-mod partitions;
 mod position;
 mod presence_changes;
+mod queue;
 mod sender;
 
 use std::fmt;

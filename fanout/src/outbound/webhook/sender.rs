@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - A request is retried until the receiver accepts it, and only then is the next request of its
-//!   [partition](super::partitions) sent.
+//! - A request is retried until the receiver accepts it, and only then are the [next events](super::queue) of its
+//!   conversations sent.
 //! - Delivery restarts from the stored position only after all requests in flight have ended.
 //! - A failed request is logged with the log position of its events, once and not for every retry.
 //! - Nothing is sent while the hook is disabled.
@@ -16,19 +16,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use logstore::RecordKind;
 use logstore::id::{ConversationName, LogIndex, TimeMs};
 use sequencer::state::ReportLog;
 use sequencer::{Record, Sequencer, Shard};
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::bot_filter::{BotAccount, BotFilter};
 use super::disabled::DisabledFlag;
-use super::partitions::{PartitionId, Partitions};
 use super::presence_changes::PresenceChanges;
+use super::queue::{EventQueue, Request};
 use super::{Hook, Outside, Position, Post, Wanted, WebhookEvent, follower};
 use crate::RequestError;
 use crate::outbound::follower::{LogBatch, LogReader, is_moved_or_removed};
@@ -68,8 +68,8 @@ struct DeliveryPeriod<'a> {
     has_ended: watch::Sender<bool>,
 }
 
-/// The requests in flight. Each yields its partition once it is accepted, or `None` if delivery must stop.
-type Requests<'a> = FuturesUnordered<BoxFuture<'a, Result<Option<PartitionId>, RequestError>>>;
+/// The requests in flight. Each is yielded once it is accepted, or `None` if delivery must stop.
+type Requests<'a> = FuturesUnordered<BoxFuture<'a, Result<Option<Request>, RequestError>>>;
 
 /// The failed attempts to deliver one webhook request.
 #[derive(Default)]
@@ -152,7 +152,7 @@ impl HookSender {
         result
     }
 
-    /// Reads the log, and keeps a request in flight for each partition that has events, until the period ends.
+    /// Reads the log, and sends each request when it is due, until the period ends.
     async fn read_and_send<'a>(
         &'a self,
         period: &'a DeliveryPeriod<'a>,
@@ -161,35 +161,38 @@ impl HookSender {
         requests: &mut Requests<'a>,
     ) -> Result<(), RequestError> {
         let shard = period.shard;
-        let mut partitions =
-            Partitions::new(self.sequencer.shard_scale().apply(REQUESTS_IN_FLIGHT_MAX), reader.begins_after());
+        let mut queue =
+            EventQueue::new(self.sequencer.shard_scale().apply(REQUESTS_IN_FLIGHT_MAX), reader.begins_after());
         // Store the webhook's log position periodically. Storing it after every request would cost one log entry per
         // request.
         let mut look = tokio::time::interval(POLL_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while period.is_current() {
-            for (partition, records) in partitions.start_requests() {
-                requests.push(Box::pin(async move { Ok(self.deliver(period, &records).await?.then_some(partition)) }));
+            while let Some(request) = queue.start_request(Instant::now()) {
+                requests.push(Box::pin(
+                    async move { Ok(self.deliver(period, &request.records).await?.then_some(request)) },
+                ));
             }
             tokio::select! {
                 _ = look.tick() => {
                     if !self.is_active().await? {
                         return Ok(());
                     }
-                    reader.reached(partitions.delivered_upto()).await?;
+                    reader.reached(queue.delivered_upto()).await?;
                     self.report_lag(shard, reader.lag_entries());
                 }
                 Some(accepted) = requests.next() => {
-                    let Some(partition) = accepted? else { return Ok(()) };
-                    partitions.finish_request(partition);
+                    let Some(request) = accepted? else { return Ok(()) };
+                    queue.finish_request(request);
                 }
-                batch = reader.next(), if partitions.wants_records() => {
+                Some(()) = OptionFuture::from(queue.next_request_at().map(tokio::time::sleep_until)) => {}
+                batch = reader.next(), if queue.wants_records() => {
                     let Some(LogBatch { mut records, upto }) = batch? else { return Ok(()) };
                     records.retain(|record| self.subscribes_to_record(record));
                     if let Some(event_filter) = &mut event_filter {
                         records = event_filter.filter(shard, records).await?;
                     }
-                    partitions.push(records, upto);
+                    queue.push(records, upto, Instant::now());
                 }
             }
         }
