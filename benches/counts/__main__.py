@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from . import ceilings, check, report
+from . import ceilings, check, report, steady
 from .errors import Failure
 from .estimate import Estimate
 from .measure import measure
@@ -29,6 +29,8 @@ def main() -> int:
     try:
         if args.command == "report":
             print_report(args, measure_binary)
+        elif args.command == "steady":
+            steady.check(args.skein)
         elif args.update:
             update_ceilings(args.ceilings, args.workload, measure_binary)
         else:
@@ -68,14 +70,15 @@ def parse_arguments() -> argparse.Namespace:
     meters = [meter.__name__.lower() for meter in METERS]
     reporting.add_argument("--meter", action="append", choices=meters, help="only this source; can be repeated")
     reporting.add_argument("--profiles", type=Path, metavar="DIR", help="keep callgrind's profile of each median round")
-    parser.set_defaults(profiles=None)
+    parser.set_defaults(profiles=None, workload=None)
     checking = commands.add_parser("check", help="fail if a count is above its ceiling")
     checking.add_argument("--ceilings", type=Path, metavar="FILE", default=ceilings.FILE, help="default: ceilings.json")
     checking.add_argument("--update", action="store_true", help="rewrite the ceilings from new measurements")
+    loading = commands.add_parser("steady", help="fail if a count under a steady load is above its limit")
     names = [workload.name for workload in WORKLOADS]
     for each in (reporting, checking):
         each.add_argument("--workload", action="append", choices=names, help="only this workload; can be repeated")
-    for each in (parser, reporting, checking):
+    for each in (parser, reporting, checking, loading):
         each.add_argument("--skein", type=executable, metavar="BIN", default=argparse.SUPPRESS, help="the binary")
     args = parser.parse_args()
     if "skein" not in args:
