@@ -4,12 +4,13 @@ import os
 import socket
 import struct
 import time
+from collections.abc import Callable
 
 from .errors import Disturbed, Failure
 from .protobuf import Message, fixed64, nested, number
 
 HELLO, PING, SEND, DELIVERED, READ, OPEN_DIRECT, LIST_CONVERSATIONS, CREATE_GROUP = 1, 2, 20, 30, 31, 40, 41, 50
-PUSH_DELIVER, PUSH_CAUGHT_UP, PUSH_CLOSING = 200, 202, 207
+PUSH_DELIVER, PUSH_CAUGHT_UP, PUSH_RECEIPTS, PUSH_CLOSING = 200, 202, 205, 207
 FLAG_REPLY, FLAG_ERROR = 1, 2
 KIND_TEXT = 1
 # Length, version, flags, operation and request id. The length counts the bytes after itself.
@@ -19,6 +20,8 @@ TIMEOUT_S = 60
 
 # An operation and its body.
 Request = tuple[int, bytes]
+# Takes the replies that arrive while a push is awaited.
+OnReply = Callable[[Message], None] | None
 
 
 class Client:
@@ -60,16 +63,18 @@ class Client:
         require_no_refusal(self.call(*send(ids, text)).messages(4))
         return set(ids)
 
-    def receive(self, ids: set[bytes], text: bytes) -> None:
-        """Waits until these messages have been delivered. Fails if any other text message arrives."""
-        missing = set(ids)
+    def receive(self, ids: set[bytes], text: bytes, on_reply: OnReply = None) -> int:
+        """Waits for these messages, and returns the last one's seq_id. Fails if any other text message arrives."""
+        missing, seq_id = set(ids), 0
         while missing:
-            for record in self.next_push(PUSH_DELIVER).messages(1):
+            for record in self.next_push(PUSH_DELIVER, on_reply).messages(1):
                 if record.numbers[4] != KIND_TEXT:
                     continue
                 if record.bytes_of(7) not in missing or record.bytes_of(9) != text:
                     raise Failure("a message was delivered twice, or altered")
                 missing.remove(record.bytes_of(7))
+                seq_id = record.numbers[2]
+        return seq_id
 
     def call(self, operation: int, body: bytes) -> Message:
         self.write([(operation, body)])
@@ -89,9 +94,11 @@ class Client:
             if flags & FLAG_REPLY:
                 return Message(reply)
 
-    def next_push(self, wanted: int) -> Message:
+    def next_push(self, wanted: int, on_reply: OnReply = None) -> Message:
         while True:
-            _, operation, body = self.read_frame()
+            flags, operation, body = self.read_frame()
+            if flags & FLAG_REPLY and on_reply:
+                on_reply(Message(body))
             if operation == wanted:
                 return Message(body)
 

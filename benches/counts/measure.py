@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from .bursts import Crowd, Messages, Receipts
+from .chat import Chat
 from .cluster import Cluster, Node
 from .errors import Disturbed
 from .estimate import Estimate, Window, per_message
@@ -49,7 +50,7 @@ def measure(skein: Path, workload: Workload, kind: type[Meter], profiles: Path |
 
 def record_frames(cluster: Cluster, workload: Workload, meters: list[Meter]) -> Recording:
     frames = meters[0].frames[workload.name]
-    with Load.connect(cluster, workload) as load:
+    with Chat.connect(cluster, workload.pace) if workload.pace else Load.connect(cluster, workload) as load:
         terms = [cluster.terms_led_by(node) for node in cluster.nodes]
         for meter in meters:
             meter.begin()

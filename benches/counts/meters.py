@@ -20,6 +20,7 @@ TITLES = {
     "task_wakeups": "Task wake-ups",
     "tasks": "Tasks spawned",
     "peer_messages": "Peer messages",
+    "syncs": "Journal syncs",
     "disk_bytes": "Bytes written to disk",
 }
 
@@ -107,7 +108,7 @@ class Callgrind(Meter):
 class Strace(Meter):
     counts = ("system_calls",)
     programs = {"strace": "strace"}
-    frames = {"lone": 128, "frames": 16, "replicated": 44}
+    frames = {"lone": 128, "frames": 16, "replicated": 44, "forwarded": 90, "chat": 90}
 
     def wrapper(self) -> list[str]:
         return ["strace", "--daemonize", "--follow-forks", "--raw=all", f"--output={self.node.directory}/trace"]
@@ -119,7 +120,7 @@ class Strace(Meter):
 class Copies(Meter):
     counts = ("bytes_copied",)
     programs = {"cc": "gcc"}
-    frames = {"lone": 256, "frames": 32, "replicated": 88}
+    frames = {"lone": 256, "frames": 32, "replicated": 88, "forwarded": 90, "chat": 90}
 
     def wrapper(self) -> list[str]:
         library, counter = self.node.directory / "copies.so", self.node.directory / "copied"
@@ -135,8 +136,8 @@ class Copies(Meter):
 
 
 class Metrics(Meter):
-    counts = ("peer_messages", "disk_bytes")
-    frames = {"lone": 256, "frames": 32, "replicated": 88}
+    counts = ("peer_messages", "syncs", "disk_bytes")
+    frames = {"lone": 256, "frames": 32, "replicated": 88, "forwarded": 90, "chat": 90}
 
     def wrapper(self) -> list[str]:
         return []
@@ -144,6 +145,7 @@ class Metrics(Meter):
     def read(self) -> dict[str, int]:
         page = self.node.process.get("/metrics")
         counts = {"disk_bytes": metrics.total(page, "skein_written_bytes_total")}
+        counts["syncs"] = metrics.total(page, "skein_journal_syncs_total")
         if self.is_clustered:
             counts["peer_messages"] = metrics.total(page, "skein_peer_messages_total", link="node", direction="sent")
         return counts

@@ -18,14 +18,23 @@ class Bursts:
 
 
 @dataclass(frozen=True)
+class Pace:
+    """Lone messages to one conversation, through a follower."""
+
+    per_second: int = 50
+    with_receipts: bool = False
+
+
+@dataclass(frozen=True)
 class Workload:
     name: str
     title: str
     nodes: int = 1
     shards: int = 64
     messages_per_frame: int = 1
-    # None: one sender writes to each shard in turn.
+    # Without either, one sender writes to each shard in turn.
     bursts: Bursts | None = None
+    pace: Pace | None = None
 
 
 # The closed loop of `skein bench send --connections 50`.
@@ -35,6 +44,8 @@ WORKLOADS = [
     Workload("lone", "One node, lone messages"),
     Workload("frames", "One node, frames of 64", messages_per_frame=64),
     Workload("replicated", "Three nodes, lone messages", nodes=3),
+    Workload("forwarded", "Through a follower", nodes=3, shards=3, pace=Pace()),
+    Workload("chat", "Through a follower, with receipts", nodes=3, shards=3, pace=Pace(with_receipts=True)),
     Workload("saturated", "Saturated, single messages", shards=2, bursts=SATURATING),
     Workload("receipts", "Saturated, receipts", shards=2, bursts=replace(SATURATING, of_receipts=True)),
     Workload(
