@@ -1,13 +1,13 @@
 //! The real disk: positioned reads and writes, `fdatasync`, `fallocate`.
 
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{DataFile, Disk, private};
+use super::{DataFile, Disk, Parts, private};
 use crate::descriptors::wait_for_descriptor;
 
 /// A `Disk` backed by a directory of the real file system.
@@ -110,6 +110,19 @@ impl DataFile for RealFile {
         self.file.write_all_at(bytes, offset)
     }
 
+    /// One system call takes up to 1,024 slices.
+    fn write_vectored_as(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64, _: Parts) -> io::Result<()> {
+        while slices.iter().any(|slice| !slice.is_empty()) {
+            let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(&self.file, slices, offset))?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            IoSlice::advance_slices(&mut slices, written);
+            offset += written as u64;
+        }
+        Ok(())
+    }
+
     fn sync_data(&self) -> io::Result<Duration> {
         let begun = Instant::now();
         self.file.sync_data()?;
@@ -160,5 +173,15 @@ mod tests {
         assert_eq!(disk.list_dirs("").unwrap(), Vec::<String>::new());
         assert_eq!(again.read_at(&mut buffer, 4096).unwrap(), 5, "an open file outlives its name");
         assert_eq!(disk.open("journal/b").err().unwrap().kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn more_slices_than_one_system_call_takes_are_written_in_order() {
+        let file = RealFile { file: tempfile::tempfile().unwrap() };
+        let (bytes, mut read): (Vec<_>, _) = ((0..9000).map(|n| (n % 251) as u8).collect(), [0; 9001]);
+        let mut slices: Vec<_> = bytes.chunks(3).chain([&[][..]]).map(IoSlice::new).collect();
+        file.write_vectored_as(&mut slices, 5, Parts::all(crate::io::Part::JournalBlocks)).unwrap();
+        let count = file.read_at(&mut read, 5).unwrap();
+        assert_eq!(read[..count], bytes);
     }
 }

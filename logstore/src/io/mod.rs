@@ -15,7 +15,7 @@ mod scratch;
 pub mod volume;
 mod written;
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,6 +61,11 @@ pub trait DataFile: Send + Sync {
     fn write_as(&self, bytes: &[u8], offset: u64, _parts: Parts) -> io::Result<()> {
         self.write_at(bytes, offset)
     }
+    /// Like [`DataFile::write_as`], for the bytes of several slices, which it may consume.
+    #[doc(hidden)]
+    fn write_vectored_as(&self, slices: &mut [IoSlice<'_>], offset: u64, parts: Parts) -> io::Result<()> {
+        self.write_as(&concat(slices), offset, parts)
+    }
     /// Makes all bytes written before the call durable, and returns how long the device took.
     fn sync_data(&self) -> io::Result<Duration>;
     /// Returns the length of the file in bytes.
@@ -73,6 +78,10 @@ pub trait DataFile: Send + Sync {
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Allocates space for the first `len` bytes, so that writing them cannot fail for lack of space.
     fn allocate(&self, len: u64) -> io::Result<()>;
+}
+
+pub(crate) fn concat(slices: &[IoSlice<'_>]) -> Vec<u8> {
+    slices.iter().map(|slice| &**slice).collect::<Vec<_>>().concat()
 }
 
 /// The real file system, rooted at a directory.

@@ -4,7 +4,7 @@
 //! once, under one [`Part`] (a category of writes). The file's path determines the category, unless the writer
 //! specifies it. File system overhead, such as its own journal or rounding to whole pages, is not visible here.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -217,6 +217,11 @@ impl DataFile for CountedFile {
     fn write_as(&self, bytes: &[u8], offset: u64, parts: Parts) -> io::Result<()> {
         self.written.record_write(bytes.len() as u64, parts);
         self.file.write_at(bytes, offset)
+    }
+
+    fn write_vectored_as(&self, slices: &mut [IoSlice<'_>], offset: u64, parts: Parts) -> io::Result<()> {
+        self.written.record_write(slices.iter().map(|slice| slice.len() as u64).sum(), parts);
+        self.file.write_vectored_as(slices, offset, parts)
     }
 
     fn sync_data(&self) -> io::Result<Duration> {

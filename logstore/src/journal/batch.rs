@@ -1,10 +1,11 @@
 //! A batch: the operations that are written as one block.
 //!
 //! Invariant: the operations' frames are contiguous in the block, in the order of the operations. Callers compute the
-//! frames' CRCs outside the lock, and each payload is copied once, into the block. The writer only adds the header and
-//! the block's own CRC.
+//! frames' CRCs outside the lock, and no payload is copied. The writer only adds the header and the block's own CRC.
 
 use std::ops::Range;
+
+use bytes::Bytes;
 
 use crate::id::{LogId, LogIndex, ShardId};
 
@@ -50,12 +51,12 @@ impl OperationKind {
     }
 
     /// Encodes the frame of an operation other than an append.
-    pub fn encode_frame(&self, shard: ShardId) -> Option<EncodedFrame<'_>> {
-        let (head, payload): (_, &[u8]) = match self {
-            OperationKind::Vote(vote) => (FrameHeader::vote(shard, vote.0.len()), &vote.0),
-            OperationKind::Truncate(last) => (FrameHeader::mark(FrameKind::Truncate, shard, *last), &[]),
-            OperationKind::Purge(upto) => (FrameHeader::mark(FrameKind::Purge, shard, Some(*upto)), &[]),
-            OperationKind::Tombstone(generation) => (FrameHeader::tombstone(shard, *generation), &[]),
+    pub fn encode_frame(&self, shard: ShardId) -> Option<EncodedFrame> {
+        let (head, payload) = match self {
+            OperationKind::Vote(vote) => (FrameHeader::vote(shard, vote.0.len()), vote.0.clone()),
+            OperationKind::Truncate(last) => (FrameHeader::mark(FrameKind::Truncate, shard, *last), Bytes::new()),
+            OperationKind::Purge(upto) => (FrameHeader::mark(FrameKind::Purge, shard, Some(*upto)), Bytes::new()),
+            OperationKind::Tombstone(generation) => (FrameHeader::tombstone(shard, *generation), Bytes::new()),
             OperationKind::Append { .. } | OperationKind::Nothing => return None,
         };
         Some(EncodedFrame::new(&head, payload))
@@ -82,7 +83,7 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub fn new() -> Batch {
-        Batch { block: BlockBuilder::new(BLOCK_HEADER_BYTES), works: Vec::new() }
+        Batch { block: BlockBuilder::new(), works: Vec::new() }
     }
 
     /// Empties the batch, keeping its buffers.
@@ -97,16 +98,16 @@ impl Batch {
     }
 
     /// Adds a journal operation and its frames to the batch.
-    pub fn add(&mut self, work: QueuedOperation, frames: &[EncodedFrame<'_>]) {
+    pub fn add(&mut self, work: QueuedOperation, frames: &[EncodedFrame]) {
         self.works.push(QueuedOperation { frames: self.block.add_encoded(frames), ..work });
     }
 
     /// Moves all operations and frames of `other` into this batch.
     pub fn append(&mut self, other: &mut Batch) {
-        let by = self.block.add_frames(other.block.frames(), other.block.count()) - BLOCK_HEADER_BYTES as u32;
-        let moved =
-            |work: QueuedOperation| QueuedOperation { frames: work.frames.start + by..work.frames.end + by, ..work };
-        self.works.extend(other.works.drain(..).map(moved));
+        for work in other.works.drain(..) {
+            let frames = other.block.at(&work.frames);
+            self.add(work, frames);
+        }
         other.clear();
     }
 }

@@ -17,10 +17,13 @@
 //! Everything below `durable upto` was synced when the block was built. `header crc` covers bytes 8 to 64; `body crc`
 //! covers the salt (8 bytes) followed by the frames.
 
+use std::io::IoSlice;
 use std::ops::Range;
 
-use super::frame::{self, FrameHeader, u32_at, u64_at};
-use super::position::{JournalPosition, align_up};
+use bytes::Bytes;
+
+use super::frame::{EncodedFrame, FrameHeader, u32_at, u64_at};
+use super::position::{BLOCK_ALIGNMENT, JournalPosition, align_up};
 
 /// Size of the block header in bytes.
 pub(crate) const BLOCK_HEADER_BYTES: usize = 64;
@@ -86,7 +89,8 @@ impl BlockHeader {
 
     /// Whether `body` (all bytes after the header, up to `len`) matches the header's length and checksum.
     pub fn matches_body(&self, body: &[u8]) -> bool {
-        body.len() + BLOCK_HEADER_BYTES == self.len as usize && body_crc(self.salt, body) == self.body_crc
+        body.len() + BLOCK_HEADER_BYTES == self.len as usize
+            && body_crc(self.salt, &[IoSlice::new(body)]) == self.body_crc
     }
 
     /// Bytes from the start of this block to the start of the next.
@@ -114,98 +118,87 @@ impl BlockHeader {
     }
 }
 
-/// Collects frames into a block. The buffer is reused for the next block.
+/// Collects frames into a block, which is written from where their payloads are.
 pub(crate) struct BlockBuilder {
-    bytes: Vec<u8>,
-    frames: u32,
+    header: [u8; BLOCK_HEADER_BYTES],
+    frames: Vec<EncodedFrame>,
+    /// The offset of each frame from the start of the block.
+    starts: Vec<u32>,
+    len: usize,
 }
 
 impl BlockBuilder {
-    /// A builder whose buffer fits `capacity` bytes without growing.
-    pub fn new(capacity: usize) -> BlockBuilder {
-        let mut builder = BlockBuilder { bytes: Vec::with_capacity(capacity), frames: 0 };
-        builder.clear();
-        builder
+    pub fn new() -> BlockBuilder {
+        BlockBuilder { header: [0; _], frames: Vec::new(), starts: Vec::new(), len: BLOCK_HEADER_BYTES }
     }
 
     /// Removes all frames.
     pub fn clear(&mut self) {
-        self.bytes.clear();
-        self.bytes.resize(BLOCK_HEADER_BYTES, 0);
-        self.frames = 0;
+        self.frames.clear();
+        self.starts.clear();
+        self.len = BLOCK_HEADER_BYTES;
     }
 
     /// Adds a frame and returns its offset from the start of the block.
-    pub fn add(&mut self, head: &FrameHeader, payload: &[u8]) -> u32 {
-        self.add_encoded(&[frame::EncodedFrame::new(head, payload)]).start
+    pub fn add(&mut self, head: &FrameHeader, payload: Bytes) -> u32 {
+        self.push(EncodedFrame::new(head, payload))
     }
 
     /// Adds frames and returns their byte range in the block.
-    pub fn add_encoded(&mut self, frames: &[frame::EncodedFrame<'_>]) -> Range<u32> {
-        let start = self.bytes.len();
-        frames.iter().for_each(|frame| frame.write_to(&mut self.bytes));
-        self.frames += frames.len() as u32;
-        start as u32..self.bytes.len() as u32
+    pub fn add_encoded(&mut self, frames: &[EncodedFrame]) -> Range<u32> {
+        let start = self.len;
+        for frame in frames {
+            self.push(frame.clone());
+        }
+        start as u32..self.len as u32
     }
 
-    /// Adds the frames of another block and returns the offset of the first.
-    pub fn add_frames(&mut self, frames: &[u8], count: u32) -> u32 {
-        let offset = self.bytes.len();
-        self.bytes.extend_from_slice(frames);
-        self.frames += count;
-        offset as u32
+    fn push(&mut self, frame: EncodedFrame) -> u32 {
+        let start = self.len as u32;
+        self.len += frame.len();
+        self.starts.push(start);
+        self.frames.push(frame);
+        start
     }
 
-    /// The bytes of all frames that have been added to the block so far, without the block header.
-    pub fn frames(&self) -> &[u8] {
-        &self.bytes[BLOCK_HEADER_BYTES..]
-    }
-
-    /// Returns the encoded journal frames that lie in the byte range `offsets` of this block.
-    pub fn at(&self, offsets: &Range<u32>) -> &[u8] {
-        &self.bytes[offsets.start as usize..offsets.end as usize]
+    /// Returns the frames that lie in the byte range `offsets` of this block.
+    pub fn at(&self, offsets: &Range<u32>) -> &[EncodedFrame] {
+        let frames_before = |offset| self.starts.partition_point(|start| *start < offset);
+        &self.frames[frames_before(offsets.start)..frames_before(offsets.end)]
     }
 
     /// The number of frames in the block.
     pub fn count(&self) -> u32 {
-        self.frames
-    }
-
-    /// The capacity of the buffer in bytes.
-    pub fn capacity(&self) -> usize {
-        self.bytes.capacity()
+        self.frames.len() as u32
     }
 
     /// The current size of the block in bytes: its header plus the frames added so far.
     pub fn len(&self) -> usize {
-        self.bytes.len()
+        self.len
     }
 
     /// Bytes the finished block will take in the file.
     pub fn stride(&self) -> u64 {
-        align_up(self.bytes.len() as u64)
+        align_up(self.len as u64)
     }
 
-    /// Writes the header and returns the whole block, including the zero padding.
+    /// Writes the header and returns the slices of the whole block, including the zero padding.
     pub fn finish(
         &mut self,
         kind: BlockKind,
         position: JournalPosition,
         durable_upto: JournalPosition,
         salt: u64,
-    ) -> &[u8] {
-        let head = BlockHeader {
-            kind,
-            len: self.bytes.len() as u32,
-            frames: self.frames,
-            position,
-            durable_upto,
-            salt,
-            body_crc: body_crc(salt, &self.bytes[BLOCK_HEADER_BYTES..]),
-        };
-        self.bytes[..BLOCK_HEADER_BYTES].copy_from_slice(&head.encode());
-        self.bytes.resize(self.stride() as usize, 0);
-        &self.bytes
+    ) -> Vec<IoSlice<'_>> {
+        let mut slices = Vec::with_capacity(3 * self.frames.len() + 2);
+        for frame in &self.frames {
+            slices.extend(frame.slices().into_iter().filter(|slice| !slice.is_empty()).map(IoSlice::new));
+        }
+        let (len, frames, body_crc) = (self.len as u32, self.count(), body_crc(salt, &slices));
+        self.header = BlockHeader { kind, len, frames, position, durable_upto, salt, body_crc }.encode();
+        slices.insert(0, IoSlice::new(&self.header));
+        slices.push(IoSlice::new(&[0; BLOCK_ALIGNMENT as usize][..self.stride() as usize - self.len]));
+        slices
     }
 }
 
@@ -228,10 +221,10 @@ impl ProofBlock {
 
 /// The CRC of a block's body. It is seeded with the salt, so that data left from a previous use of the file never
 /// verifies.
-fn body_crc(salt: u64, body: &[u8]) -> u32 {
+fn body_crc(salt: u64, body: &[IoSlice<'_>]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&salt.to_le_bytes());
-    hasher.update(body);
+    body.iter().for_each(|slice| hasher.update(slice));
     hasher.finalize()
 }
 
@@ -247,12 +240,12 @@ mod tests {
     const DURABLE_UPTO: JournalPosition = JournalPosition { file: 3, offset: 8192 };
 
     fn build_block(payloads: &[Vec<u8>], salt: u64) -> Vec<u8> {
-        let mut builder = BlockBuilder::new(0);
+        let mut builder = BlockBuilder::new();
         for (index, payload) in payloads.iter().enumerate() {
             let id = LogId { index: LogIndex(index as u64), ..LogId::default() };
-            builder.add(&FrameHeader::entry(ShardId(1), id, EntryKind::Normal, payload.len()), payload);
+            builder.add(&FrameHeader::entry(ShardId(1), id, EntryKind::Normal, payload.len()), payload.clone().into());
         }
-        builder.finish(BlockKind::Commit, BLOCK_POSITION, DURABLE_UPTO, salt).to_vec()
+        crate::io::concat(&builder.finish(BlockKind::Commit, BLOCK_POSITION, DURABLE_UPTO, salt))
     }
 
     fn decode_payloads(bytes: &[u8], salt: u64) -> Option<Vec<Vec<u8>>> {

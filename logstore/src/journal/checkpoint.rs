@@ -12,6 +12,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use crate::id::{LogId, LogIndex, ShardId};
 
 use super::Vote;
@@ -65,23 +67,23 @@ impl Checkpoint {
 
     /// Encodes the checkpoint as the frames of a block.
     pub fn block(&self) -> BlockBuilder {
-        let mut block = BlockBuilder::new(0);
+        let mut block = BlockBuilder::new();
         for (shard, marks) in &self.shards {
             if let Some(generation) = marks.tombstone {
-                block.add(&FrameHeader::tombstone(*shard, generation), &[]);
+                block.add(&FrameHeader::tombstone(*shard, generation), Bytes::new());
                 continue;
             }
             if let Some(vote) = &marks.vote {
-                block.add(&FrameHeader::vote(*shard, vote.0.len()), &vote.0);
+                block.add(&FrameHeader::vote(*shard, vote.0.len()), vote.0.clone());
             }
-            block.add(&FrameHeader::mark(FrameKind::Committed, *shard, marks.committed), &[]);
+            block.add(&FrameHeader::mark(FrameKind::Committed, *shard, marks.committed), Bytes::new());
             if marks.purged.is_some() {
-                block.add(&FrameHeader::mark(FrameKind::Purge, *shard, marks.purged), &[]);
+                block.add(&FrameHeader::mark(FrameKind::Purge, *shard, marks.purged), Bytes::new());
             } else if marks.first.is_some() {
                 let first = marks.first.map(|index| LogId { index, ..LogId::default() });
-                block.add(&FrameHeader::mark(FrameKind::First, *shard, first), &[]);
+                block.add(&FrameHeader::mark(FrameKind::First, *shard, first), Bytes::new());
             }
-            block.add(&FrameHeader::mark(FrameKind::Truncate, *shard, marks.last), &[]);
+            block.add(&FrameHeader::mark(FrameKind::Truncate, *shard, marks.last), Bytes::new());
         }
         block
     }

@@ -16,7 +16,9 @@
 //! The flag value 1 marks a copy of an entry from an older journal file. The entry was still part of the log when the
 //! copy was written. All other flags are 0.
 
-use bytes::BufMut;
+use std::ops::Deref;
+
+use bytes::{BufMut, Bytes};
 
 use crate::id::{LogId, LogIndex, NodeId, ShardId, Term};
 
@@ -160,19 +162,20 @@ impl FrameHeader {
     }
 }
 
-/// Appends an aligned frame to `out`, which is a block or a message to another node.
+/// Appends an aligned frame to `out`, which is a message to another node.
 pub(crate) fn encode(out: &mut impl BufMut, head: &FrameHeader, payload: &[u8]) {
-    EncodedFrame::new(head, payload).write_to(out);
+    EncodedFrame::new(head, payload).slices().iter().for_each(|slice| out.put_slice(slice));
 }
 
 /// A frame with its header encoded and its CRC computed. The payload stays where it is until the frame is written.
-pub(crate) struct EncodedFrame<'a> {
+#[derive(Clone)]
+pub(crate) struct EncodedFrame<P = Bytes> {
     header: [u8; FRAME_HEADER_BYTES],
-    payload: &'a [u8],
+    payload: P,
 }
 
-impl<'a> EncodedFrame<'a> {
-    pub fn new(head: &FrameHeader, payload: &'a [u8]) -> EncodedFrame<'a> {
+impl<P: Deref<Target = [u8]>> EncodedFrame<P> {
+    pub fn new(head: &FrameHeader, payload: P) -> EncodedFrame<P> {
         debug_assert_eq!(head.len as usize, payload.len());
         let mut header = [0; FRAME_HEADER_BYTES];
         header[4..8].copy_from_slice(&head.len.to_le_bytes());
@@ -185,24 +188,9 @@ impl<'a> EncodedFrame<'a> {
         header[32..40].copy_from_slice(&head.id.leader.0.to_le_bytes());
         let mut crc = crc32fast::Hasher::new();
         crc.update(&header[4..]);
-        crc.update(payload);
+        crc.update(&payload);
         header[..4].copy_from_slice(&crc.finalize().to_le_bytes());
         EncodedFrame { header, payload }
-    }
-
-    /// The frame of a log entry.
-    pub fn of_entry(shard: ShardId, Entry { id, kind, payload }: &'a Entry) -> EncodedFrame<'a> {
-        EncodedFrame::new(&FrameHeader::entry(shard, *id, *kind, payload.len()), payload)
-    }
-
-    /// Iterates over `frames`, which must be complete frames written by this process.
-    pub fn split(mut frames: &'a [u8]) -> impl Iterator<Item = EncodedFrame<'a>> {
-        std::iter::from_fn(move || {
-            let (header, rest) = frames.split_first_chunk::<FRAME_HEADER_BYTES>()?;
-            let frame = EncodedFrame { header: *header, payload: &rest[..u32_at(header, 4) as usize] };
-            frames = &frames[frame.len()..];
-            Some(frame)
-        })
     }
 
     /// The size of the frame, including alignment.
@@ -210,10 +198,16 @@ impl<'a> EncodedFrame<'a> {
         frame_len(self.payload.len())
     }
 
-    pub fn write_to(&self, out: &mut impl BufMut) {
-        out.put_slice(&self.header);
-        out.put_slice(self.payload);
-        out.put_bytes(0, self.len() - FRAME_HEADER_BYTES - self.payload.len());
+    /// The frame's header, payload and padding.
+    pub fn slices(&self) -> [&[u8]; 3] {
+        [&self.header, &self.payload, &[0; FRAME_ALIGN][..self.len() - FRAME_HEADER_BYTES - self.payload.len()]]
+    }
+}
+
+impl EncodedFrame {
+    /// The frame of a log entry.
+    pub fn of_entry(shard: ShardId, Entry { id, kind, payload }: &Entry) -> EncodedFrame {
+        EncodedFrame::new(&FrameHeader::entry(shard, *id, *kind, payload.len()), payload.clone())
     }
 }
 

@@ -156,6 +156,7 @@ impl Journal {
             options,
             work,
             syncs: Mutex::default(),
+            synced_bytes: 0.into(),
             files_changed: Condvar::new(),
             on_fatal,
         });
@@ -407,7 +408,7 @@ fn queue_append_in_parts(
     state: &mut State,
     shard: ShardId,
     mut entries: &[Entry],
-    mut frames: &[EncodedFrame<'_>],
+    mut frames: &[EncodedFrame],
     (round, part_bytes): (u32, usize),
     done: Completion,
 ) {

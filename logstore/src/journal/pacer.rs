@@ -1,5 +1,5 @@
-//! Decides how long the writer pauses after a sync, so that a busy journal writes fewer and fuller blocks. It reads no
-//! clock.
+//! Decides how long the writer pauses after a sync, so that a busy journal writes fewer and fuller blocks, and how fast
+//! a new file is zeroed beside it. It reads no clock.
 //!
 //! Invariants:
 //!
@@ -16,6 +16,8 @@ const SYNC_INTERVAL: Duration = Duration::from_micros(750);
 const CREDIT_MAX: Duration = SYNC_INTERVAL.saturating_mul(8);
 /// Padding is a small share of a block of this size or more, and a pause would limit throughput.
 const LARGE_BLOCK_BYTES: u32 = 64 << 10;
+/// Limits how long the jobs behind a new file wait for it: 13 s at the default size.
+const ZEROS_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// A token bucket for syncs. Its times count from any fixed moment.
 pub(super) struct Pacer {
@@ -38,6 +40,15 @@ impl Pacer {
             _ if is_concurrent => self.due.saturating_sub(now).max(self.pause_min),
             _ => self.pause_min,
         }
+    }
+}
+
+/// The time in which to write `zero_bytes` at twice the rate of a writer that has synced `synced_bytes` in `elapsed`. At
+/// full speed, zeroing would delay every sync for as long as it lasts.
+pub(super) fn time_for_zeros(zero_bytes: u64, synced_bytes: u64, elapsed: Duration) -> Duration {
+    match synced_bytes {
+        0 => Duration::ZERO,
+        _ => elapsed.mul_f64(zero_bytes as f64 / (2 * synced_bytes) as f64).min(ZEROS_TIME_MAX),
     }
 }
 
@@ -64,6 +75,13 @@ mod tests {
             assert_eq!(pauses[..8], [Duration::ZERO; 8]);
             assert!(pauses.iter().all(|pause| *pause <= SYNC_INTERVAL));
         }
+    }
+
+    #[test]
+    fn zeros_stay_ahead_of_the_writer_and_do_not_wait_for_an_idle_one() {
+        let times =
+            [0, 4096, 1 << 20, 20 << 20].map(|synced| time_for_zeros(1 << 20, synced, Duration::from_millis(40)));
+        assert_eq!(times, [0, 50, 20, 1].map(Duration::from_millis));
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! Invariant: the operations of one shard are dequeued in the order they arrived. Votes, truncations and purges move
 //! ahead of the appends of *other* shards, together with the earlier appends of their own shard.
 //!
-//! Frames are queued directly in the buffer that will be written. The writer takes a batch together with its buffer,
-//! and hands back the previous batch's buffer for reuse.
+//! Frames are queued directly in the block that will be written. The writer takes a batch, and hands back the previous
+//! one for reuse.
 
 use std::collections::VecDeque;
 
@@ -46,14 +46,14 @@ impl Queue {
     }
 
     /// Adds an append at the end of the queue.
-    pub fn push(&mut self, work: QueuedOperation, frames: &[EncodedFrame<'_>]) {
+    pub fn push(&mut self, work: QueuedOperation, frames: &[EncodedFrame]) {
         self.bytes += total_len(frames);
         let Queue { appends, spares, batch_bytes_max, .. } = self;
         add_to_last_batch(appends, spares, *batch_bytes_max, work, frames);
     }
 
     /// Queues an operation ahead of the waiting appends of other shards.
-    pub fn push_urgent(&mut self, work: QueuedOperation, frames: &[EncodedFrame<'_>]) {
+    pub fn push_urgent(&mut self, work: QueuedOperation, frames: &[EncodedFrame]) {
         self.bytes += total_len(frames);
         if self.appends.iter().any(|batch| batch.works.iter().any(|append| append.shard == work.shard)) {
             self.move_appends_to_urgent_queue(work.shard);
@@ -98,19 +98,16 @@ impl Queue {
     fn move_appends_to_urgent_queue(&mut self, shard: ShardId) {
         for batch in std::mem::take(&mut self.appends) {
             for work in batch.works {
-                let frames: Vec<_> = EncodedFrame::split(batch.block.at(&work.frames)).collect();
+                let frames = batch.block.at(&work.frames);
                 let to = if work.shard == shard { &mut self.urgent } else { &mut self.appends };
-                add_to_last_batch(to, &mut self.spares, self.batch_bytes_max, work, &frames);
+                add_to_last_batch(to, &mut self.spares, self.batch_bytes_max, work, frames);
             }
         }
     }
 
-    /// Keeps a batch's buffer for reuse, unless enough buffers are kept already or this buffer grew for an oversized
-    /// append.
+    /// Keeps a batch's buffer for reuse, unless enough buffers are kept already.
     fn keep_buffer_for_reuse(&mut self, mut spent: Batch) {
-        if self.spares.len() < SPARE_BUFFERS_MAX
-            && spent.block.capacity() <= 2 * (self.batch_bytes_max + BLOCK_HEADER_BYTES)
-        {
+        if self.spares.len() < SPARE_BUFFERS_MAX {
             spent.clear();
             self.spares.push(spent);
         }
@@ -123,7 +120,7 @@ fn add_to_last_batch(
     spares: &mut Vec<Batch>,
     batch_bytes_max: usize,
     work: QueuedOperation,
-    frames: &[EncodedFrame<'_>],
+    frames: &[EncodedFrame],
 ) {
     match to.back_mut().filter(|last| last.fits(total_len(frames), batch_bytes_max)) {
         Some(last) => last.add(work, frames),
@@ -135,7 +132,7 @@ fn add_to_last_batch(
     }
 }
 
-fn total_len(frames: &[EncodedFrame<'_>]) -> usize {
+fn total_len(frames: &[EncodedFrame]) -> usize {
     frames.iter().map(EncodedFrame::len).sum()
 }
 
@@ -183,7 +180,8 @@ mod tests {
             queue.take(&mut batch);
             assert_eq!(batch.block.count() as usize, batch.works.len());
             for work in &batch.works {
-                let (head, _) = FrameHeader::decode_verified(batch.block.at(&work.frames)).unwrap();
+                let (head, _) =
+                    FrameHeader::decode_verified(&batch.block.at(&work.frames)[0].slices().concat()).unwrap();
                 assert_eq!(head.shard, work.shard);
                 assert!(!matches!(&work.what, OperationKind::Append { first, .. } if *first != head.id.index));
             }

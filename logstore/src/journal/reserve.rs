@@ -12,11 +12,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use crate::io::{Context, DataFile, Disk, Part, Parts};
 use crate::{Error, Result};
 
 use super::file::{self, DIRECTORY, FIRST_BLOCK_OFFSET, FileHeader};
+use super::pacer::time_for_zeros;
 use super::position::JournalPosition;
 use super::recovery;
 use super::state::SharedJournalState;
@@ -348,9 +351,7 @@ pub(crate) fn allocate_file_number(files: &mut JournalFiles) -> u32 {
 impl PrepareStep {
     fn run(self, shared: &SharedJournalState) -> std::result::Result<Option<ReadyFile>, FailedStep> {
         match self {
-            PrepareStep::Create { number } => {
-                Ok(create_zeroed_file(shared, number, || shared.state.lock().running()).map(Some)?)
-            }
+            PrepareStep::Create { number } => Ok(create_zeroed_file(shared, number, pace_zeros(shared)).map(Some)?),
             PrepareStep::Recycle { number, old } => match old.file.len().context("measure", &old.path()) {
                 Ok(len) if len == shared.options.file_bytes => recycle(shared, number, old).map(Some),
                 Ok(_) => remove_retired_file(shared, old).map(|()| None),
@@ -424,11 +425,25 @@ fn remove_partly_prepared_file(shared: &SharedJournalState, number: u32) {
     let _ = shared.disk.remove(&file::in_preparation_file_path(number));
 }
 
+/// Returns the pause between two syncs of a new file, which fails once the journal stops. A writer that is idle, or
+/// waits for this file, causes no pause.
+fn pace_zeros(shared: &SharedJournalState) -> impl FnMut() -> io::Result<()> {
+    let synced_bytes = || shared.synced_bytes.load(Ordering::Relaxed);
+    let (mut sample, mut resumed) = ((Instant::now(), synced_bytes()), Instant::now());
+    move || {
+        let (since, before) = std::mem::replace(&mut sample, (Instant::now(), synced_bytes()));
+        let due = time_for_zeros(ZERO_CHUNKS_PER_SYNC * ZERO_CHUNK_BYTES as u64, sample.1 - before, sample.0 - since);
+        std::thread::sleep(due.saturating_sub(resumed.elapsed()));
+        resumed = Instant::now();
+        shared.state.lock().running()
+    }
+}
+
 /// Creates a zero-filled file. Stops early if `go_on` returns an error.
 fn create_zeroed_file(
     shared: &SharedJournalState,
     number: u32,
-    go_on: impl Fn() -> io::Result<()>,
+    go_on: impl FnMut() -> io::Result<()>,
 ) -> Result<ReadyFile> {
     let path = file::in_preparation_file_path(number);
     let file = shared.disk.create(&path).context("create", &path)?;
@@ -440,7 +455,7 @@ fn write_zeros(
     shared: &SharedJournalState,
     file: &dyn DataFile,
     path: &str,
-    go_on: impl Fn() -> io::Result<()>,
+    mut go_on: impl FnMut() -> io::Result<()>,
 ) -> Result<()> {
     let file_bytes = shared.options.file_bytes;
     file.allocate(file_bytes).context("allocate space for", path)?;

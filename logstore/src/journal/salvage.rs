@@ -79,6 +79,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: JournalOptions) -> Result<(
         state: Mutex::new(state),
         work: Wakeup::default(),
         syncs: Mutex::default(),
+        synced_bytes: 0.into(),
         files_changed: Condvar::new(),
         on_fatal: Box::new(|_| {}),
     });

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use hashbrown::HashMap;
 use parking_lot::{Condvar, Mutex};
@@ -35,6 +36,8 @@ pub(crate) struct SharedJournalState {
     pub journal: u64,
     pub state: Mutex<State>,
     pub syncs: Mutex<super::SyncTotals>,
+    /// The bytes of all blocks that the writer has synced.
+    pub synced_bytes: AtomicU64,
     /// Wakes the writer.
     pub work: Wakeup,
     /// Wakes threads that wait for a file to be ready or for a preparation job to end.

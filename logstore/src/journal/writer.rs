@@ -13,9 +13,12 @@
 //! The writer runs as a sequence of steps, such as one write or one sync. A step never waits for work and never reads
 //! the clock. The `driver` module determines which thread runs the steps and how it waits between them.
 
+use std::io::IoSlice;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::MutexGuard;
 
 use crate::id::{LogId, ShardId};
@@ -28,7 +31,7 @@ use super::block::{BLOCK_HEADER_BYTES, BlockKind, ProofBlock};
 use super::checkpoint::Checkpoint;
 use super::copy_forward::{self, Copy};
 use super::file::{self, FIRST_BLOCK_OFFSET, FileHeader};
-use super::frame::{self, FrameHeader, FrameKind};
+use super::frame::{EncodedFrame, FrameHeader, FrameKind};
 use super::position::JournalPosition;
 use super::reserve::{self, ReadyFile};
 use super::state::{SharedJournalState, State};
@@ -145,7 +148,7 @@ impl Writer {
         let mut bytes = vec![0; (self.tail - from) as usize];
         let path = file::path(self.active.head.number);
         let read = read_full(&*self.active.file, &mut bytes, u64::from(from)).context("read", &path)?;
-        write_to_file(&self.active, &bytes[..read], from, Parts::all(Part::JournalBlocks))
+        write_to_file(&self.active, &mut [IoSlice::new(&bytes[..read])], from, Parts::all(Part::JournalBlocks))
     }
 
     /// Performs the writer's next action, such as one write or one sync. `is_idle` means that the timeout returned by
@@ -269,17 +272,17 @@ impl Writer {
     /// `share`.
     fn write_block(&mut self, share: usize) -> Result<()> {
         for (shard, committed) in &self.committed {
-            self.batch.block.add(&FrameHeader::mark(FrameKind::Committed, *shard, *committed), &[]);
+            self.batch.block.add(&FrameHeader::mark(FrameKind::Committed, *shard, *committed), Bytes::new());
         }
         self.rotate_file_if_full()?;
         self.add_copied_entries(share.max(copy_forward::copy_budget(self.batch.block.len(), &self.shared.options)));
         let at = JournalPosition { file: self.active.head.number, offset: self.tail };
-        let bytes = self.batch.block.finish(BlockKind::Commit, at, at, self.active.head.salt);
-        let unsynced = UnsyncedBlock { at, bytes: bytes.len() as u32 };
+        let unsynced = UnsyncedBlock { at, bytes: self.batch.block.stride() as u32 };
+        let block = &mut self.batch.block.finish(BlockKind::Commit, at, at, self.active.head.salt);
         let copied = self.copies.iter().map(|copy| copy.frame_bytes() as u64).sum();
         #[cfg(feature = "plants")]
         acknowledge_before_sync(&mut self.batch.works);
-        write_to_file(&self.active, bytes, self.tail, Parts::but(Part::JournalBlocks, copied, Part::JournalCopies))?;
+        write_to_file(&self.active, block, self.tail, Parts::but(Part::JournalBlocks, copied, Part::JournalCopies))?;
         self.unsynced = Some(unsynced);
         Ok(())
     }
@@ -289,6 +292,7 @@ impl Writer {
         sync_and_record_stats(&self.shared, &self.active)?;
         self.unsynced = None;
         metrics::counter!("skein_journal_bytes_total").increment(u64::from(bytes));
+        self.shared.synced_bytes.fetch_add(u64::from(bytes), Ordering::Relaxed);
         self.tail += bytes;
         self.proof = ProofBlockState::Missing;
         self.apply_batch_to_checkpoint();
@@ -352,7 +356,8 @@ impl Writer {
         }
         for copy in &self.copies {
             let Entry { id, kind, payload } = &copy.entry;
-            let start = self.batch.block.add(&FrameHeader::copy(copy.shard, *id, *kind, payload.len()), payload);
+            let start =
+                self.batch.block.add(&FrameHeader::copy(copy.shard, *id, *kind, payload.len()), payload.clone());
             self.copy_starts.push(start);
         }
     }
@@ -448,7 +453,7 @@ impl Writer {
         let at = JournalPosition { file: self.active.head.number, offset: self.tail };
         if u64::from(self.tail) < self.active.head.file_bytes {
             let bytes = self.proof_block.at(at, self.active.head.salt);
-            write_to_file(&self.active, bytes, self.tail, Parts::all(Part::JournalProofs))?;
+            write_to_file(&self.active, &mut [IoSlice::new(bytes)], self.tail, Parts::all(Part::JournalProofs))?;
         }
         self.proof = ProofBlockState::Written;
         Ok(())
@@ -486,10 +491,10 @@ pub(crate) fn write_initial_checkpoint_block(
     let FileHeader { salt, number, .. } = ready.head;
     let mut block = checkpoint.block();
     let at = JournalPosition { file: number, offset: FIRST_BLOCK_OFFSET as u32 };
-    let bytes = block.finish(BlockKind::Checkpoint, at, before, salt);
-    write_to_file(ready, bytes, at.offset, Parts::all(Part::JournalCheckpoints))?;
+    let slices = &mut block.finish(BlockKind::Checkpoint, at, before, salt);
+    write_to_file(ready, slices, at.offset, Parts::all(Part::JournalCheckpoints))?;
     sync_file(ready)?;
-    Ok(at.offset + bytes.len() as u32)
+    Ok(at.offset + block.stride() as u32)
 }
 
 /// A deliberate bug for testing: acknowledges operations before anything is written, and then delays the write.
@@ -504,8 +509,8 @@ fn acknowledge_before_sync(works: &mut [QueuedOperation]) {
     }
 }
 
-fn write_to_file(to: &ReadyFile, bytes: &[u8], offset: u32, parts: Parts) -> Result<()> {
-    to.file.write_as(bytes, u64::from(offset), parts).map_err(|source| io_error("write", to, source))
+fn write_to_file(to: &ReadyFile, slices: &mut [IoSlice<'_>], offset: u32, parts: Parts) -> Result<()> {
+    to.file.write_vectored_as(slices, u64::from(offset), parts).map_err(|source| io_error("write", to, source))
 }
 
 fn io_error(operation: &'static str, on: &ReadyFile, source: std::io::Error) -> Error {
@@ -540,9 +545,9 @@ fn record_copied_entry_position(state: &mut State, copy: &Copy, to: JournalPosit
 
 /// After an append has been synced, stores the file position of each of its entries in the shard's index. `frames`
 /// holds the encoded entries.
-fn index_synced_entries(state: &mut State, work: &QueuedOperation, frames: &[u8], block: JournalPosition) {
+fn index_synced_entries(state: &mut State, work: &QueuedOperation, frames: &[EncodedFrame], block: JournalPosition) {
     let OperationKind::Append { first, round, .. } = work.what else { return };
     let Some(shard) = state.shards.get_mut(&work.shard) else { return };
     let at = JournalPosition { offset: block.offset + work.frames.start, ..block };
-    shard.index.settle(first, round, at, frame::EncodedFrame::split(frames).map(|frame| frame.len()));
+    shard.index.settle(first, round, at, frames.iter().map(EncodedFrame::len));
 }
