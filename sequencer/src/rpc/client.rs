@@ -22,6 +22,7 @@ use super::dialer::{Dialer, TlsDialer};
 use super::identity::write_target_generation;
 use super::raw::RawCodec;
 use super::tls::server_name;
+use super::tunnel::Tunnels;
 use super::{
     ACK_QUERY_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, ClusterIdentity,
     ELECTION_PATH, ERASURE_PROGRESS_PATH, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
@@ -310,6 +311,10 @@ impl LazyChannel {
         self.to
     }
 
+    pub(super) fn tunnels(&self) -> &Tunnels {
+        self.us.tunnels()
+    }
+
     fn request_with_identity<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         self.us.add_identity_headers(self.to, request.metadata_mut());
@@ -349,9 +354,17 @@ impl LazyChannel {
         path: &'static str,
         messages: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Streaming<Bytes>, Status> {
+        self.stream_with_headers(path, MetadataMap::new(), messages.boxed()).await
+    }
+
+    pub(super) async fn stream_with_headers(
+        &self,
+        path: &'static str,
+        mut metadata: MetadataMap,
+        messages: stream::BoxStream<'static, Bytes>,
+    ) -> Result<Streaming<Bytes>, Status> {
         let opened = async {
             let mut grpc = self.ready().await?;
-            let mut metadata = MetadataMap::new();
             let level = self.us.add_identity_headers(self.to, &mut metadata);
             write_target_generation(self.generation, &mut metadata);
             let mut messages = Request::new(self.us.level().forward_until_level_exceeds(level, messages).boxed());

@@ -19,7 +19,7 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::oneshot;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use crate::runtime;
+use crate::runtime::{self, Gatherer};
 
 /// Maximum bytes combined into one socket write: enough for a few full log entries. A larger buffer would not further
 /// reduce the system call overhead.
@@ -62,12 +62,11 @@ impl CoalescingSocket {
 }
 
 async fn write_coalesced(mut written: DuplexStream, mut leaving: impl AsyncWrite + Unpin) -> io::Result<()> {
-    let mut bytes = Vec::with_capacity(COALESCED_BYTES_MAX);
+    let (mut bytes, mut gatherer) = (Vec::with_capacity(COALESCED_BYTES_MAX), Gatherer::default());
     while written.read_buf(&mut bytes).await? > 0 {
-        tokio::task::yield_now().await;
-        if bytes.len() < bytes.capacity() {
-            written.read_buf(&mut bytes).now_or_never().transpose()?;
-        }
+        let read_more =
+            || bytes.len() < bytes.capacity() && matches!(written.read_buf(&mut bytes).now_or_never(), Some(Ok(1..)));
+        gatherer.gather(read_more).await;
         leaving.write_all(&bytes).await?;
         bytes.clear();
     }

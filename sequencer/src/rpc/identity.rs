@@ -15,6 +15,7 @@ use tonic::{Request, Status};
 use super::node_level::{FormatLevelHeaders, NodeLevel};
 use super::peer_list::{PeerDirectory, PeerList};
 use super::tls::{PeerTls, is_certificate_of};
+use super::tunnel::Tunnels;
 use crate::Level;
 use crate::cluster::join::ClusterNode;
 
@@ -60,6 +61,12 @@ pub(crate) struct ClusterIdentity {
     /// of the same data directory.
     life: u128,
     level: NodeLevel,
+    tunnels: Tunnels,
+}
+
+/// The node that made an accepted call.
+pub(super) fn caller_of(metadata: &MetadataMap) -> NodeId {
+    decimal_header(metadata, SOURCE_NODE_HEADER).map(NodeId).unwrap_or_default()
 }
 
 impl ClusterIdentity {
@@ -81,7 +88,15 @@ impl ClusterIdentity {
         new_address: Option<String>,
     ) -> ClusterIdentity {
         let has_stopped = AtomicBool::new(false);
-        ClusterIdentity { peering, peers, new_address, has_stopped, life: rand::random(), level }
+        ClusterIdentity {
+            peering,
+            peers,
+            new_address,
+            has_stopped,
+            life: rand::random(),
+            level,
+            tunnels: Tunnels::default(),
+        }
     }
 
     /// The peer directory, which lists the cluster's current nodes.
@@ -100,6 +115,10 @@ impl ClusterIdentity {
 
     pub(super) fn mark_stopped(&self) {
         self.has_stopped.store(true, Ordering::Release);
+    }
+
+    pub(super) fn tunnels(&self) -> &Tunnels {
+        &self.tunnels
     }
 
     pub(super) fn level(&self) -> &NodeLevel {
@@ -209,7 +228,7 @@ impl ClusterIdentity {
     /// Completes when the caller of an accepted request is no longer a member: it was removed, or its data directory
     /// was replaced.
     pub(super) fn wait_until_caller_not_member(&self, metadata: &MetadataMap) -> impl Future<Output = ()> + use<> {
-        let from = decimal_header(metadata, SOURCE_NODE_HEADER).map(NodeId).unwrap_or_default();
+        let from = caller_of(metadata);
         let (key, mut lists) = (hexadecimal_header(metadata, NODE_KEY_HEADER).ok(), self.peers.subscribe());
         async move { drop(lists.wait_for(|list| list.node(from).map(|one| one.key) != key).await) }
     }

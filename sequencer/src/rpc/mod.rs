@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   connection   carries                                            stream or call
-//!   bulk         entries, proposals and their responses             one stream for all entries, one for all proposals
+//!   bulk         entries, proposals and their responses             one stream; without a tunnel, one more for proposals
 //!                requests of higher layers                          calls
 //!   urgent       votes, leadership transfers, heartbeats, time,     calls, one stream for all shards' heartbeats
 //!                peer lists
@@ -52,6 +52,7 @@ mod status;
 mod tests;
 mod tls;
 mod traffic;
+mod tunnel;
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 //! Forwards proposals to one peer, on one stream for all shards, and matches responses to proposals by request number.
 //! Queued proposals are sent in batches, because the overhead of an RPC message exceeds the cost of its contents.
+//! The stream is the peer's [tunnel](super::tunnel) if it has offered one, and otherwise a call of its own.
 //!
 //! Invariants: proposals are sent in the order submitted. Those in flight when the stream breaks fail and are never
 //! resent, because their outcome is unknown.
@@ -7,16 +8,21 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt};
+use futures::future::OptionFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::client::{LazyChannel, receiver_stream, rpc_error_from_status};
-use super::{PROPOSALS_PATH, RECONNECT_DELAY};
+use super::raw::decode_stream;
+use super::{PROPOSALS_PATH, RECONNECT_DELAY, Replicas};
 use crate::raft::transport::{Replica, RpcError, RpcFuture, unreachable};
-use crate::rpc::codec::proposals::{ProposalFrame, ResponseFrame, decode_proposal_answers, encode_proposals};
-use crate::runtime;
+use crate::rpc::codec::proposals::{
+    ProposalFrame, ResponseFrame, decode_proposal_answers, decode_proposals, encode_proposals,
+};
+use crate::runtime::{self, Gatherer};
 
 /// Maximum proposals queued for one peer.
 const QUEUED_PROPOSALS_MAX: usize = 4096;
@@ -27,6 +33,47 @@ const OUTGOING_BATCHES_MAX: usize = 64;
 /// Maximum proposals per message, and the size in bytes after which no more are added.
 const BATCH_PROPOSALS_MAX: usize = 1024;
 const BATCH_BYTES_TARGET: usize = 256 << 10;
+/// Maximum proposal responses per message. Each takes a few bytes per command, and a proposal has at most a few hundred
+/// commands.
+pub(super) const PROPOSAL_RESPONSES_MAX: usize = 256;
+
+/// Answers a peer's proposals. Each is handed to its proposer before the next is read.
+pub(super) fn serve_proposals(
+    replicas: Replicas,
+    messages: impl Stream<Item = Bytes> + Send,
+) -> impl Stream<Item = ResponseFrame> + Send {
+    let proposals = decode_stream(messages, decode_proposals).flat_map(stream::iter);
+    let answers = proposals.map(move |ProposalFrame { shard, number, bytes }| {
+        OptionFuture::from(replicas.propose(shard, bytes)).map(move |bytes| ResponseFrame { number, bytes })
+    });
+    answers.buffer_unordered(PROPOSALS_IN_FLIGHT_MAX)
+}
+
+/// Carries batches of proposals to a peer, and its responses back.
+pub(super) struct ProposalLink {
+    pub(super) leaving: mpsc::Sender<Bytes>,
+    pub(super) answers: BoxStream<'static, Result<Bytes, Status>>,
+}
+
+impl ProposalLink {
+    /// Creates the queue of a link's outgoing batches.
+    pub(super) fn queue() -> (mpsc::Sender<Bytes>, BoxStream<'static, Bytes>) {
+        let (leaving, batches) = mpsc::channel(OUTGOING_BATCHES_MAX);
+        (leaving, receiver_stream(batches).boxed())
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !self.leaving.is_closed()
+    }
+
+    async fn open(line: &LazyChannel) -> Result<ProposalLink, Status> {
+        if let Some(tunnel) = line.tunnels().take(line.node()) {
+            return Ok(tunnel);
+        }
+        let (leaving, batches) = ProposalLink::queue();
+        Ok(ProposalLink { leaving, answers: line.stream(PROPOSALS_PATH, batches).await?.boxed() })
+    }
+}
 
 /// The proposal sender for one peer.
 pub(super) struct ProposalSender {
@@ -78,11 +125,10 @@ impl ProposalSender {
 async fn run_sender(line: LazyChannel, mut queue: mpsc::Receiver<QueuedProposal>) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, BATCH_PROPOSALS_MAX).await > 0 {
-        let (leaving, leaves) = mpsc::channel(OUTGOING_BATCHES_MAX);
-        match line.stream(PROPOSALS_PATH, receiver_stream(leaves)).await {
-            Ok(answers) => {
-                let stream = ProposalStream { answers, leaving, in_flight: HashMap::new(), numbers: 0 };
-                stream.run_stream(&mut waiting, &mut queue).await;
+        match ProposalLink::open(&line).await {
+            Ok(link) => {
+                let stream = ProposalStream { link, in_flight: HashMap::new(), numbers: 0 };
+                stream.run_stream(&line, &mut waiting, &mut queue).await;
             }
             Err(status) => {
                 tracing::debug!(node = line.node().0, %status, "cannot open the proposal stream");
@@ -96,14 +142,20 @@ async fn run_sender(line: LazyChannel, mut queue: mpsc::Receiver<QueuedProposal>
     }
 }
 
+/// Adds the queued proposals to a batch, and returns whether it has several.
+fn take_queued(queue: &mut mpsc::Receiver<QueuedProposal>, batch: &mut Vec<QueuedProposal>) -> bool {
+    let room = BATCH_PROPOSALS_MAX - batch.len();
+    batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+    batch.len() > 1
+}
+
 fn fail_proposal(sent: QueuedProposal, status: &Status) {
     let _ = sent.answer.send(Err(rpc_error_from_status(sent.to, status)));
 }
 
 /// An open stream of proposals to one peer.
 struct ProposalStream {
-    answers: Streaming<Bytes>,
-    leaving: mpsc::Sender<Bytes>,
+    link: ProposalLink,
     in_flight: PendingResponses,
     numbers: u64,
 }
@@ -111,28 +163,35 @@ struct ProposalStream {
 impl ProposalStream {
     /// Runs the stream until it breaks, or until all senders are gone and every proposal is answered. `waiting` is
     /// empty on return.
-    async fn run_stream(mut self, waiting: &mut Vec<QueuedProposal>, queue: &mut mpsc::Receiver<QueuedProposal>) {
-        let mut is_over = false;
+    async fn run_stream(
+        mut self,
+        line: &LazyChannel,
+        waiting: &mut Vec<QueuedProposal>,
+        queue: &mut mpsc::Receiver<QueuedProposal>,
+    ) {
+        let (mut is_over, mut gatherer) = (false, Gatherer::default());
         while !is_over || !self.in_flight.is_empty() || !waiting.is_empty() {
             let (has_more, has_room) = (!waiting.is_empty(), self.in_flight.len() < PROPOSALS_IN_FLIGHT_MAX);
+            // While nothing is in flight, a change of link cannot reorder proposals.
+            if self.in_flight.is_empty()
+                && let Some(tunnel) = line.tunnels().take(line.node())
+            {
+                self.link = tunnel;
+            }
             tokio::select! {
                 biased;
-                answer = self.answers.next() => match answer {
+                answer = self.link.answers.next() => match answer {
                     Some(Ok(bytes)) => self.handle_responses(&bytes),
                     Some(Err(status)) => return self.fail_unsent_and_in_flight(waiting, &status),
                     None => return self.fail_unsent_and_in_flight(waiting, &Status::unavailable("the peer closed the proposal stream")),
                 },
-                room = self.leaving.clone().reserve_owned(), if has_more && has_room => match room {
+                room = self.link.leaving.clone().reserve_owned(), if has_more && has_room => match room {
                     Ok(room) => { room.send(self.encode_batch(waiting)); }
                     Err(_) => return self.fail_unsent_and_in_flight(waiting, &Status::unavailable("cannot send: the proposal stream has closed")),
                 },
                 came = queue.recv_many(waiting, BATCH_PROPOSALS_MAX), if !has_more && !is_over => {
                     is_over = came == 0;
-                    // Yield, so that tasks about to submit a proposal can join this batch.
-                    runtime::yield_now().await;
-                    while waiting.len() < BATCH_PROPOSALS_MAX && let Ok(sent) = queue.try_recv() {
-                        waiting.push(sent);
-                    }
+                    gatherer.gather(|| take_queued(queue, waiting)).await;
                 }
             }
         }

@@ -1,10 +1,12 @@
 //! A pass-through tonic codec. Messages are raw bytes, which `rpc/codec/` interprets.
 
 use bytes::{Buf, BufMut, Bytes};
+use futures::{Stream, StreamExt, future};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use super::TrafficCounter;
+use crate::Malformed;
 
 /// A tonic codec that sends and receives raw bytes unchanged.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,4 +49,15 @@ impl Decoder for RawHalf {
         self.0.count(bytes.remaining());
         Ok(Some(bytes.copy_to_bytes(bytes.remaining())))
     }
+}
+
+/// Decodes messages until one fails to decode or the stream ends.
+pub(super) fn decode_stream<T: Send>(
+    messages: impl Stream<Item = Bytes> + Send,
+    decode: impl Fn(&Bytes) -> Result<T, Malformed> + Send,
+) -> impl Stream<Item = T> + Send {
+    messages.scan((), move |(), message| {
+        let warn = |wrong: &Malformed| tracing::warn!(?wrong, "cannot decode a message from another node");
+        future::ready(decode(&message).inspect_err(warn).ok())
+    })
 }

@@ -25,12 +25,13 @@ use tonic::{Request, Response, Status, Streaming};
 use super::admission::handle_admission;
 use super::batching::stream_ready_batches;
 use super::coalescing::CoalescingSocket;
-use super::identity::read_target_generation;
+use super::identity::{caller_of, read_target_generation};
 use super::link::{LINK_PATH_PREFIX, handle_link_call};
 use super::node_level::FormatLevelHeaders;
-use super::proposals::PROPOSALS_IN_FLIGHT_MAX;
-use super::raw::RawCodec;
+use super::proposals::{PROPOSAL_RESPONSES_MAX, serve_proposals};
+use super::raw::{RawCodec, decode_stream};
 use super::replication::serve_sessions;
+use super::tunnel::TUNNEL_HEADER;
 use super::{
     ACK_QUERY_PATH, ADMISSION_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECTION_WINDOW_BYTES, ClusterIdentity,
     ELECTION_PATH, ERASURE_PROGRESS_PATH, HEARTBEATS_PATH, HELLO_PATH, JOIN_PATH, KEEP_ALIVE_INTERVAL,
@@ -48,7 +49,7 @@ use crate::rpc::codec::clean_shards::encode_shard_erasure_progress;
 use crate::rpc::codec::hold::decode_effect_pause_request;
 use crate::rpc::codec::join::decode_join_request;
 use crate::rpc::codec::peers::{decode_peer_list, encode_node_status};
-use crate::rpc::codec::proposals::{ProposalFrame, ResponseFrame, decode_proposals, encode_proposal_answers};
+use crate::rpc::codec::proposals::encode_proposal_answers;
 use crate::rpc::codec::raft::{
     Append, ElectionRequest, Heartbeat, HeartbeatResponse, decode_append, decode_heartbeats, encode_append_result,
     encode_heartbeat_responses, encode_time, encode_transfer_response, encode_vote_response,
@@ -63,9 +64,6 @@ const CONCURRENT_HEARTBEATS_MAX: usize = 4096;
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum heartbeat responses per message.
 const HEARTBEAT_RESPONSES_MAX: usize = 1024;
-/// Maximum proposal responses per message. Each takes a few bytes per command, and a proposal has at most a few hundred
-/// commands.
-const PROPOSAL_RESPONSES_MAX: usize = 256;
 
 type MessageStream = BoxStream<'static, Result<Bytes, Status>>;
 
@@ -87,6 +85,7 @@ impl RpcServer {
         clock: Arc<dyn Clock>,
     ) -> RpcServer {
         let (stop, stopping) = watch::channel(false);
+        us.tunnels().serve(Some(replicas.clone()));
         let called = PeerService {
             us: us.clone(),
             replicas,
@@ -118,6 +117,7 @@ impl RpcServer {
 impl Drop for RpcServer {
     fn drop(&mut self) {
         self.us.mark_stopped();
+        self.us.tunnels().serve(None);
         self.stop.send_replace(true);
         self.task.abort();
     }
@@ -232,7 +232,7 @@ struct StreamHandler<F>(PeerService, F);
 
 impl<F, T> StreamingService<Bytes> for StreamHandler<F>
 where
-    F: Fn(PeerService, Streaming<Bytes>) -> T + Copy + Send + 'static,
+    F: Fn(PeerService, Request<Streaming<Bytes>>) -> T + Copy + Send + 'static,
     T: Future<Output = Result<MessageStream, Status>> + Send + 'static,
 {
     type Response = Bytes;
@@ -247,7 +247,7 @@ where
                 .await
                 .inspect_err(|refused| tracing::warn!(%refused, "rejected a stream from another node"))?;
             let (level, stopping) = (called.us.level().clone(), called.stopping.clone());
-            let answers = level.forward_until_level_exceeds(caller.known, take(called, request.into_inner()).await?);
+            let answers = level.forward_until_level_exceeds(caller.known, take(called, request).await?);
             Ok(Response::new(answers.take_until(wait_for_stop(stopping)).take_until(caller_leaves).boxed()))
         }
         .boxed()
@@ -340,9 +340,12 @@ impl PeerService {
     }
 
     /// Handles the stream of Raft appends for all shards.
-    async fn handle_replication(self, messages: Streaming<Bytes>) -> Result<MessageStream, Status> {
-        let messages = messages.scan((), |(), message| future::ready(message.ok()));
-        let responses = serve_sessions(messages, move |shard, generation, requests| {
+    async fn handle_replication(self, messages: Request<Streaming<Bytes>>) -> Result<MessageStream, Status> {
+        let (headers, own) = (messages.metadata(), self.us.level());
+        let level = FormatLevelHeaders::read_and_validate(own.get(), headers)?.level;
+        let tunnel =
+            headers.contains_key(TUNNEL_HEADER).then(|| self.us.tunnels().accept(caller_of(headers), level, own));
+        let responses = serve_sessions(until_broken(messages), tunnel, move |shard, generation, requests| {
             let group = self.replicas.raft_group_if_generation_matches(shard, generation);
             Ok(group.ok_or_else(|| missing_replica_reason(shard))?.receive_appends(requests))
         });
@@ -350,7 +353,8 @@ impl PeerService {
     }
 
     /// Handles a stream of Raft appends for one shard, from an older release. The first message identifies the shard.
-    async fn handle_appends(self, mut messages: Streaming<Bytes>) -> Result<MessageStream, Status> {
+    async fn handle_appends(self, messages: Request<Streaming<Bytes>>) -> Result<MessageStream, Status> {
+        let mut messages = messages.into_inner();
         // Return the stream at once, because the caller sends only after it knows that the stream is open.
         let opened = async move {
             let Some(first) = messages.next().await else { return stream::empty().boxed() };
@@ -474,8 +478,8 @@ impl PeerService {
 
     /// Handles a stream of heartbeats. Each response is sent as soon as it is ready, so that one slow Raft group cannot
     /// make the leader lease of another group expire.
-    async fn handle_heartbeats(self, messages: Streaming<Bytes>) -> Result<MessageStream, Status> {
-        let beats = decode_stream(messages, |bytes| decode_heartbeats(bytes)).map(stream::iter).flatten();
+    async fn handle_heartbeats(self, messages: Request<Streaming<Bytes>>) -> Result<MessageStream, Status> {
+        let beats = decode_stream(until_broken(messages), |bytes| decode_heartbeats(bytes)).map(stream::iter).flatten();
         let answers = beats
             .map(move |beat| self.replicas.clone().answer_heartbeat(beat))
             .buffer_unordered(CONCURRENT_HEARTBEATS_MAX);
@@ -484,20 +488,10 @@ impl PeerService {
             .boxed())
     }
 
-    /// Handles forwarded proposals. Each is handed to its proposer before the next is read.
-    async fn handle_proposals(self, messages: Streaming<Bytes>) -> Result<MessageStream, Status> {
-        let proposals = decode_stream(messages, decode_proposals).map(stream::iter).flatten();
-        let answers = proposals.map(move |ProposalFrame { shard, number, bytes }| {
-            let answer = self.replicas.propose(shard, bytes);
-            async move {
-                let bytes = match answer {
-                    Some(answer) => Some(answer.await),
-                    None => None,
-                };
-                ResponseFrame { number, bytes }
-            }
-        });
-        let answers = stream_ready_batches(answers.buffer_unordered(PROPOSALS_IN_FLIGHT_MAX), PROPOSAL_RESPONSES_MAX);
+    /// Handles the proposals of a node that has no tunnel to this one.
+    async fn handle_proposals(self, messages: Request<Streaming<Bytes>>) -> Result<MessageStream, Status> {
+        let answers = serve_proposals(self.replicas, until_broken(messages));
+        let answers = stream_ready_batches(answers, PROPOSAL_RESPONSES_MAX);
         Ok(answers.map(|answers| Ok(encode_proposal_answers(&answers))).boxed())
     }
 }
@@ -512,18 +506,8 @@ impl Replicas {
     }
 }
 
-/// Decodes messages until one fails to decode or the stream ends.
-fn decode_stream<T: Send>(
-    messages: Streaming<Bytes>,
-    decode: impl Fn(&Bytes) -> Result<T, Malformed> + Send,
-) -> impl Stream<Item = T> + Send {
-    messages.scan((), move |(), message| {
-        let decoded = message.ok().map(|bytes| decode(&bytes));
-        if let Some(Err(wrong)) = &decoded {
-            tracing::warn!(?wrong, "cannot decode a message from another node");
-        }
-        future::ready(decoded.and_then(Result::ok))
-    })
+fn until_broken(messages: Request<Streaming<Bytes>>) -> impl Stream<Item = Bytes> + Send {
+    messages.into_inner().scan((), |(), message| future::ready(message.ok()))
 }
 
 /// Decodes the next Raft append of a stream. Returns `None` if the stream must end.

@@ -6,6 +6,7 @@
 //! | `blocking_work` | work off the async workers |
 //! | `time` | instants, sleeps and timeouts |
 //! | `delay` | a delay that doubles between attempts |
+//! | `batching` | when to wait for a fuller batch |
 //! | `rng` | random numbers |
 //! | `watch` | a watch channel with a deterministic wakeup order |
 //! | `cpu` | CPU time per stage |
@@ -16,6 +17,7 @@
 //! on one thread, deterministically from a seed. The runtime is chosen whenever a task, sleep or random number
 //! generator is created: inside [`Simulation::run`] it is the simulation, elsewhere tokio.
 
+mod batching;
 mod blocking_work;
 mod cpu;
 mod delay;
@@ -35,6 +37,7 @@ use futures::FutureExt;
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
 
+pub(crate) use batching::{Gatherer, Speculation};
 pub(crate) use blocking_work::{
     blocking, blocking_unboxed, drop_in_background, node_stopping_error, run_blocking, unfinished_work_error,
 };

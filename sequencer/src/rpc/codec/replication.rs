@@ -6,10 +6,12 @@
 //!               kind 0 (open): shard u16 | generation of the target replica u32
 //!               kind 1 (append): bytes u32 | append (`raft.rs`)
 //!               kind 2 (close)
+//!               kind 3 (tunnel, in session 0): bytes u32 | responses to proposals (`proposals.rs`)
 //! responses     version u8 | 0 u8 | any number of (session u64 | kind u8 | ...)
 //!               kind 0 (appended): appended (`raft.rs`)
 //!               kind 1 (failed): bytes u32 | the reason, in UTF-8
 //!               kind 2 (closed)
+//!               kind 3 (tunnel, in session 0): bytes u32 | proposals (`proposals.rs`)
 //! ```
 //!
 //! Invariants: decoding never panics on any input, and checks each length before allocating. A decoded append keeps at
@@ -26,6 +28,8 @@ const VERSION: u8 = 1;
 
 /// Identifies a session, that is, the appends of one leader to one replica, within its replication stream.
 pub(crate) type SessionId = u64;
+/// The id under which the tunnel's messages travel. No session has it.
+pub(crate) const TUNNEL_SESSION: SessionId = 0;
 
 /// A leader's request in a session.
 #[derive(Clone, Debug)]
@@ -36,6 +40,8 @@ pub(crate) enum SessionRequest {
     Append(ShardId, Append),
     /// Says that no more appends follow.
     Close,
+    /// Responses to the proposals that came through the tunnel.
+    Tunnel(Bytes),
 }
 
 /// A follower's response in a session.
@@ -47,6 +53,8 @@ pub(crate) enum SessionResponse {
     Failed(String),
     /// Ends the session.
     Closed,
+    /// Proposals for the leader.
+    Tunnel(Bytes),
 }
 
 /// One item of a message on the replication stream.
@@ -111,6 +119,10 @@ impl SessionItem for SessionRequest {
                 out[start - size_of::<u32>()..start].copy_from_slice(&len.to_le_bytes());
             }
             SessionRequest::Close => out.u8(2),
+            SessionRequest::Tunnel(responses) => {
+                out.u8(3);
+                out.sized_bytes(responses);
+            }
         }
     }
 
@@ -124,6 +136,7 @@ impl SessionItem for SessionRequest {
                 decode_append(bytes).map(|(shard, append)| SessionRequest::Append(shard, append))
             }
             2 => Ok(SessionRequest::Close),
+            3 => Ok(SessionRequest::Tunnel(message.slice_ref(fields.sized_bytes()?))),
             _ => fields.expected("a known request of a replication session"),
         }
     }
@@ -141,14 +154,19 @@ impl SessionItem for SessionResponse {
                 out.text(reason);
             }
             SessionResponse::Closed => out.u8(2),
+            SessionResponse::Tunnel(proposals) => {
+                out.u8(3);
+                out.sized_bytes(proposals);
+            }
         }
     }
 
-    fn read(fields: &mut Fields<'_>, _: &Bytes) -> Result<SessionResponse, Malformed> {
+    fn read(fields: &mut Fields<'_>, message: &Bytes) -> Result<SessionResponse, Malformed> {
         match fields.u8()? {
             0 => read_append_result(fields).map(SessionResponse::Appended),
             1 => fields.text().map(SessionResponse::Failed),
             2 => Ok(SessionResponse::Closed),
+            3 => Ok(SessionResponse::Tunnel(message.slice_ref(fields.sized_bytes()?))),
             _ => fields.expected("a known response of a replication session"),
         }
     }
@@ -170,6 +188,7 @@ mod tests {
             (7, SessionRequest::Append(ShardId(3), append_at(5, Some(b"first")))),
             (u64::MAX, SessionRequest::Append(ShardId(4), append_at(9, None))),
             (7, SessionRequest::Close),
+            (TUNNEL_SESSION, SessionRequest::Tunnel("responses".into())),
         ];
         let decoded = decode_message::<SessionRequest>(&encode_message(&requests)).unwrap();
         assert_eq!(format!("{decoded:?}"), format!("{requests:?}"));
@@ -181,6 +200,7 @@ mod tests {
             (8, SessionResponse::Appended(Err(StreamAppendError::HigherVote(request.vote)))),
             (9, SessionResponse::Failed("no such replica".into())),
             (7, SessionResponse::Closed),
+            (TUNNEL_SESSION, SessionResponse::Tunnel("proposals".into())),
         ];
         assert_eq!(decode_message(&encode_message(&responses)), Ok(responses));
     }
@@ -202,7 +222,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_never_panics(kind in 0..4u8, bytes in vec(any::<u8>(), 0..200)) {
+        fn garbage_never_panics(kind in 0..5u8, bytes in vec(any::<u8>(), 0..200)) {
             // Try the random bytes both alone and as the contents of an item.
             for bytes in [bytes.clone(), [&[VERSION, 0][..], &[0; 8], &[kind], &bytes].concat()].map(Bytes::from) {
                 let _ = (decode_message::<SessionRequest>(&bytes), decode_message::<SessionResponse>(&bytes));

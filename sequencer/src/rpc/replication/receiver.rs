@@ -10,13 +10,14 @@ use futures::{Stream, StreamExt, stream};
 use logstore::id::ShardId;
 use tokio::sync::mpsc;
 
-use super::combine_into_messages;
+use super::{combine_into_messages, with_tunnel};
 use crate::raft::commit_notices::{NoticeDetector, skip_repeated_acks};
 use crate::raft::transport::AppendRequestStream;
 use crate::rpc::appends::APPENDS_IN_FLIGHT_MAX;
 use crate::rpc::client::receiver_stream;
 use crate::rpc::codec::raft::{Append, AppendResult};
 use crate::rpc::codec::replication::{SessionId, SessionRequest, SessionResponse, decode_message};
+use crate::rpc::tunnel::TunnelEnd;
 
 /// Maximum sessions on one stream. Each shard needs one, and briefly a second while its leader starts a new session.
 const SESSIONS_MAX: usize = 8192;
@@ -29,20 +30,30 @@ pub(super) const QUEUED_REQUESTS_MAX: usize = 32;
 /// returns the results, or the reason why there is no such replica.
 pub(in crate::rpc) fn serve_sessions<E, F>(
     messages: impl Stream<Item = Bytes> + Send + 'static,
+    tunnel: Option<TunnelEnd>,
     open: F,
 ) -> impl Stream<Item = Bytes> + Send
 where
     E: Display + Send + 'static,
     F: FnMut(ShardId, u32, AppendRequestStream) -> Result<BoxStream<'static, Result<AppendResult, E>>, String> + Send,
 {
-    let mut receiver =
-        Receiver { messages: Some(messages.boxed()), open, sessions: HashMap::new(), responses: SelectAll::new() };
-    combine_into_messages(stream::poll_fn(move |context| receiver.poll_response(context)))
+    let (tunnel, proposals) = tunnel.map(|end| (end.incoming, end.outgoing)).unzip();
+    let mut receiver = Receiver {
+        messages: Some(messages.boxed()),
+        tunnel,
+        open,
+        sessions: HashMap::new(),
+        responses: SelectAll::new(),
+    };
+    let responses = stream::poll_fn(move |context| receiver.poll_response(context));
+    combine_into_messages(with_tunnel(responses, proposals, SessionResponse::Tunnel))
 }
 
 struct Receiver<F> {
     /// The leader's messages. `None` once they have ended.
     messages: Option<BoxStream<'static, Bytes>>,
+    /// Takes the responses to this node's proposals.
+    tunnel: Option<mpsc::Sender<Bytes>>,
     open: F,
     /// The sessions that take requests.
     sessions: HashMap<SessionId, Session>,
@@ -73,7 +84,7 @@ where
             let Some(messages) = &mut self.messages else { return polled };
             let message = std::task::ready!(messages.poll_next_unpin(context));
             if !message.is_some_and(|message| self.handle_message(&message)) {
-                self.messages = None;
+                (self.messages, self.tunnel) = (None, None);
                 self.sessions.clear();
             }
         }
@@ -98,6 +109,9 @@ where
                 }
             }
             SessionRequest::Close => drop(self.sessions.remove(&id)),
+            SessionRequest::Tunnel(responses) => {
+                drop(self.tunnel.take_if(|tunnel| tunnel.try_send(responses).is_err()))
+            }
         }
         true
     }

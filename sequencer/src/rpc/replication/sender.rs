@@ -11,14 +11,16 @@ use futures::{FutureExt, Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
+use tonic::metadata::MetadataMap;
 
-use super::combine_into_messages;
+use super::{combine_into_messages, with_tunnel};
 use crate::raft::transport::{AppendRequestStream, AppendResponseStream, Replica};
 use crate::rpc::REPLICATION_PATH;
 use crate::rpc::appends::{APPENDS_IN_FLIGHT_MAX, InFlightWindow};
 use crate::rpc::client::LazyChannel;
 use crate::rpc::codec::raft::AppendResult;
 use crate::rpc::codec::replication::{SessionId, SessionRequest, SessionResponse, decode_message};
+use crate::rpc::tunnel::{TUNNEL_HEADER, TunnelEnd};
 use crate::runtime;
 
 /// Maximum sessions that wait for the stream to start reading their requests. A node has fewer shards.
@@ -54,6 +56,8 @@ pub(in crate::rpc) struct ReplicationStream {
 struct Sessions {
     last_id: SessionId,
     responders: HashMap<SessionId, Responder>,
+    /// Takes the peer's proposals.
+    tunnel: Option<mpsc::Sender<Bytes>>,
     has_ended: bool,
 }
 
@@ -75,10 +79,14 @@ impl ReplicationSender {
 
 /// Opens a stream in a task of its own, so that it does not depend on the session that happened to ask first.
 fn open_stream(line: LazyChannel) -> OpeningStream {
-    let (stream, requests, reader) = ReplicationStream::new();
+    let (tunnel, mut headers) = (line.tunnels().offer(), MetadataMap::new());
+    if tunnel.is_some() {
+        headers.insert(TUNNEL_HEADER, 1.into());
+    }
+    let (stream, requests, reader) = ReplicationStream::new(tunnel);
     let (report, opened) = oneshot::channel();
     runtime::spawn(async move {
-        match line.stream(REPLICATION_PATH, requests).await {
+        match line.stream_with_headers(REPLICATION_PATH, headers, requests.boxed()).await {
             Ok(responses) => {
                 let _ = report.send(Ok(()));
                 reader.run(responses).await;
@@ -95,11 +103,15 @@ fn open_stream(line: LazyChannel) -> OpeningStream {
 
 impl ReplicationStream {
     /// Returns a handle, the messages to send to the peer, and the reader for the messages that the peer returns.
-    pub(super) fn new() -> (ReplicationStream, impl Stream<Item = Bytes> + Send + 'static, ResponseReader) {
+    pub(super) fn new(
+        tunnel: Option<TunnelEnd>,
+    ) -> (ReplicationStream, impl Stream<Item = Bytes> + Send + 'static, ResponseReader) {
         let (new_sessions, arriving) = mpsc::channel(NEW_SESSIONS_MAX);
         let (is_reading, reader_ended) = oneshot::channel();
-        let sessions = Arc::<Mutex<Sessions>>::default();
-        let messages = combine_into_messages(merge_sessions(arriving)).take_until(reader_ended);
+        let (tunnel, responses) = tunnel.map(|end| (end.incoming, end.outgoing)).unzip();
+        let sessions = Arc::new(Mutex::new(Sessions { tunnel, ..Sessions::default() }));
+        let requests = with_tunnel(merge_sessions(arriving), responses, SessionRequest::Tunnel);
+        let messages = combine_into_messages(requests).take_until(reader_ended);
         let reader = ResponseReader { sessions: sessions.clone(), _is_reading: is_reading };
         (ReplicationStream { new_sessions, sessions }, messages, reader)
     }
@@ -186,9 +198,9 @@ impl ResponseReader {
             let undecodable = |wrong| Status::internal(format!("cannot decode the peer's response: {wrong:?}"));
             let responses = message.and_then(|message| decode_message(&message).map_err(undecodable));
             let mut sessions = self.sessions.lock();
-            match responses {
-                Ok(responses) => responses.into_iter().for_each(|(id, response)| sessions.deliver(id, response)),
-                Err(status) => return sessions.fail_all(&status),
+            let deliver = |(id, response)| sessions.deliver(id, response);
+            if let Err(status) = responses.and_then(|responses| responses.into_iter().try_for_each(deliver)) {
+                return sessions.fail_all(&status);
             }
         }
     }
@@ -203,20 +215,25 @@ impl Drop for ResponseReader {
 }
 
 impl Sessions {
-    fn deliver(&mut self, id: SessionId, response: SessionResponse) {
-        let Some(responder) = self.responders.get(&id) else { return };
+    fn deliver(&mut self, id: SessionId, response: SessionResponse) -> Result<(), Status> {
+        let respond = |result| self.responders.get(&id).is_some_and(|responder| responder.try_send(result).is_ok());
         let continues = match response {
             // The queue is full only if the peer answers requests that were never sent.
-            SessionResponse::Appended(result) => responder.try_send(Ok(result)).is_ok(),
+            SessionResponse::Appended(result) => respond(Ok(result)),
             SessionResponse::Failed(reason) => {
-                let _ = responder.try_send(Err(Status::unavailable(reason)));
+                respond(Err(Status::unavailable(reason)));
                 false
             }
             SessionResponse::Closed => false,
+            SessionResponse::Tunnel(proposals) => {
+                let taken = self.tunnel.as_ref().and_then(|tunnel| tunnel.try_send(proposals).ok());
+                return taken.ok_or_else(|| Status::unavailable("the tunnel takes no more proposals"));
+            }
         };
         if !continues {
             self.responders.remove(&id);
         }
+        Ok(())
     }
 
     fn fail_all(&mut self, status: &Status) {

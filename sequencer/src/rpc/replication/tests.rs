@@ -16,12 +16,16 @@ use tonic::Status;
 use super::receiver::QUEUED_REQUESTS_MAX;
 use super::sender::ReplicationStream;
 use super::{MESSAGE_BYTES_TARGET, serve_sessions};
+use crate::Level;
 use crate::raft::tests::append_at;
 use crate::raft::transport::{AppendRequestStream, AppendResponseStream, Replica};
 use crate::raft::types::StreamAppendError;
+use crate::rpc::NodeLevel;
 use crate::rpc::appends::APPENDS_IN_FLIGHT_MAX;
 use crate::rpc::client::receiver_stream;
 use crate::rpc::codec::raft::{Append, AppendResult};
+use crate::rpc::proposals::ProposalLink;
+use crate::rpc::tunnel::{TunnelEnd, Tunnels};
 use crate::runtime::{self, Simulation};
 
 /// The follower has no replica of this shard.
@@ -67,7 +71,11 @@ fn result_of(shard: ShardId, append: &Append) -> AppendResult {
 
 impl Link {
     fn new() -> Link {
-        let (stream, messages, reader) = ReplicationStream::new();
+        Link::with_tunnel(None, None)
+    }
+
+    fn with_tunnel(at_leader: Option<TunnelEnd>, at_follower: Option<TunnelEnd>) -> Link {
+        let (stream, messages, reader) = ReplicationStream::new(at_leader);
         let (connection, broken) = oneshot::channel();
         let link = Link {
             stream,
@@ -93,7 +101,7 @@ impl Link {
             };
             Ok(results)
         };
-        let responses = carry(serve_sessions(carry(messages, &link.sent), open), &link.returned);
+        let responses = carry(serve_sessions(carry(messages, &link.sent), at_follower, open), &link.returned);
         let reset = stream::iter([Err(Status::unavailable("connection reset"))]);
         runtime::spawn(reader.run(responses.map(Ok).take_until(broken).chain(reset).boxed()));
         link
@@ -251,6 +259,73 @@ fn an_undecodable_message_ends_the_stream() {
     Simulation::new(1).run(async {
         let messages = stream::iter([Bytes::from_static(b"garbage")]).chain(stream::pending());
         let open = |_, _, _| -> Result<BoxStream<'static, Result<AppendResult, String>>, String> { unreachable!() };
-        assert_eq!(serve_sessions(messages, open).count().await, 0);
+        assert_eq!(serve_sessions(messages, None, open).count().await, 0);
+    });
+}
+
+/// Returns a link, the follower's side of its tunnel, and the leader's queues of proposals and responses.
+fn link_with_tunnel(level: &NodeLevel) -> (Link, ProposalLink, mpsc::Receiver<Bytes>, mpsc::Sender<Bytes>) {
+    let ((incoming, proposals), (responses, outgoing)) = (mpsc::channel(1), ProposalLink::queue());
+    let tunnels = Tunnels::default();
+    let link =
+        Link::with_tunnel(Some(TunnelEnd { incoming, outgoing }), Some(tunnels.accept(NodeId(1), Level::FIRST, level)));
+    (link, tunnels.take(NodeId(1)).unwrap(), proposals, responses)
+}
+
+#[test]
+fn the_response_to_a_proposal_shares_a_message_with_the_commit_notice() {
+    Simulation::new(1).run(async {
+        let (link, mut follower, mut proposals, responses) = link_with_tunnel(&NodeLevel::in_memory());
+        let (requests, _acks) = link.session(1);
+        requests.send(append_at(1, Some(b"entry"))).await.unwrap();
+        link.settle().await;
+        follower.leaving.try_send("proposal".into()).unwrap();
+        assert_eq!(proposals.recv().await.unwrap(), "proposal");
+
+        requests.try_send(append_at(2, None)).unwrap();
+        responses.try_send("response".into()).unwrap();
+        assert_eq!(follower.answers.next().await.unwrap().unwrap(), "response");
+        assert_eq!(link.settle().await, (1, 1));
+    });
+}
+
+#[test]
+fn a_tunnel_ends_with_its_stream_even_while_a_replica_is_stalled() {
+    for overflows in [false, true] {
+        Simulation::new(1).run(async {
+            let (mut link, mut follower, _proposals, _responses) = link_with_tunnel(&NodeLevel::in_memory());
+            let (_requests, mut acks) = link.session(STALLED);
+            link.settle().await;
+            if overflows {
+                (0..2).for_each(|_| follower.leaving.try_send("proposal".into()).unwrap());
+            } else {
+                link.connection = None;
+            }
+            assert!(failure(&mut acks).await.contains(if overflows { "no more proposals" } else { "reset" }));
+            assert!(follower.answers.next().await.is_none());
+        });
+    }
+}
+
+#[test]
+fn a_tunnel_does_not_keep_its_stream_open() {
+    Simulation::new(1).run(async {
+        let (Link { stream, connection: _connection, .. }, follower, _proposals, responses) =
+            link_with_tunnel(&NodeLevel::in_memory());
+        drop(stream);
+        assert!(runtime::within(Duration::from_secs(1), follower.leaving.closed()).await.is_some());
+        assert!(responses.is_closed());
+    });
+}
+
+#[test]
+fn a_follower_above_the_leaders_format_level_proposes_nothing_through_the_tunnel() {
+    Simulation::new(1).run(async {
+        let level = NodeLevel::in_memory();
+        let (link, mut follower, mut proposals, _responses) = link_with_tunnel(&level);
+        level.raise(Level::NEWEST).await.unwrap();
+        let _ = follower.leaving.try_send("a newer command".into());
+        link.settle().await;
+        assert!(proposals.try_recv().is_err() && !follower.is_open() && follower.answers.next().await.is_none());
     });
 }

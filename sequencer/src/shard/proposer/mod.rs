@@ -17,6 +17,7 @@ mod member_lookup;
 mod pause;
 mod pending;
 mod pipeline;
+mod receipts;
 pub(crate) mod reply;
 mod task;
 

@@ -58,6 +58,11 @@ impl PendingProposal {
         self.commands.get_mut(self.at).map(|command| (command, slot))
     }
 
+    /// The commands that have not been processed yet.
+    pub(super) fn remaining(&self) -> &[Command] {
+        &self.commands[self.at..]
+    }
+
     /// Records that the next command was added to the entry being built.
     pub(super) fn mark_command_added_to_entry(&mut self) {
         let (at, slot) = (self.at, self.slots.get(self.at).copied());

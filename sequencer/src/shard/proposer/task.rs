@@ -12,6 +12,7 @@ use logstore::{Journal, Refused};
 use crate::raft::clock::ClusterClock;
 use crate::raft::group::{Group, leader_id_for_term};
 use crate::raft::types::{OnComplete, Payload};
+use crate::runtime::{Gatherer, Speculation};
 use crate::shard::core::ShardCore;
 use crate::shard::log_time::Timestamp;
 use crate::shard::proposer::hold::passes_hold;
@@ -22,7 +23,7 @@ use crate::shard::proposer::member_lookup::{MemberLookupResult, MemberLookups};
 use crate::shard::proposer::pending::PendingProposal;
 use crate::shard::proposer::pipeline::{Pipelines, SendOrderVerdict};
 use crate::shard::proposer::reply::{CommandResult, ReplyTicket};
-use crate::shard::proposer::{Proposer, ProposerEvent};
+use crate::shard::proposer::{Proposer, ProposerEvent, receipts};
 use crate::state::{RecordHeaderFields, duplicate_or_conflict, head_fields_of};
 use crate::{
     BatchBuilder, Clock, Command, GroupChange, Level, Outcome, PipelineSlot, ProposalError, Refusal, Send, Stored,
@@ -54,6 +55,8 @@ pub(crate) struct ProposerTask {
     refusal: Option<ProposalError>,
     closed: bool,
     handed_over: SubmittedEntries,
+    /// Whether receipts get to share a message's entry if they wait. They do not if the next message waits for their reply.
+    receipt_wait: Speculation<2>,
 }
 
 /// The log entries that were submitted to Raft in one term.
@@ -108,13 +111,14 @@ impl ProposerTask {
             refusal: None,
             closed: false,
             handed_over: SubmittedEntries::default(),
+            receipt_wait: Speculation::default(),
         }
     }
 
     /// Proposes entries until the proposer is closed, then refuses queued proposals and waits for the entries in
-    /// flight. An entry costs several times as much as a message, so the task yields after each wakeup to let other
-    /// senders join the batch.
+    /// flight. An entry costs several times as much as a message, so the task lets other senders join the batch.
     pub(crate) async fn run(mut self) {
+        let (mut gatherer, mut have_receipts_waited) = (Gatherer::default(), false);
         loop {
             self.process_events();
             self.drain_queue();
@@ -123,11 +127,15 @@ impl ProposerTask {
             }
             if self.pending.is_empty() {
                 self.wait_for_work().await;
-                runtime::yield_now().await;
+                gatherer.gather(|| self.drain_queue()).await;
             } else if self.is_full() {
                 self.proposer.wake.notified().await;
-                runtime::yield_now().await;
+                gatherer.gather(|| self.drain_queue()).await;
+            } else if !have_receipts_waited && let Some(left) = self.time_left_for_receipts() {
+                have_receipts_waited = true;
+                self.wait_for_message(left).await;
             } else if let Some((entry, term)) = self.build_entry() {
+                have_receipts_waited = false;
                 self.submit_entry(entry, term).await;
             }
         }
@@ -152,10 +160,37 @@ impl ProposerTask {
         self.proposer.idle.store(false, Ordering::SeqCst);
     }
 
-    fn drain_queue(&mut self) {
+    /// Receipts do not wait behind an entry in flight, because its commit notice would wait for them.
+    fn time_left_for_receipts(&self) -> Option<Duration> {
+        let is_quiet = self.proposer.in_flight.load(Ordering::SeqCst) == 0;
+        is_quiet.then(|| receipts::time_left(&self.core, &self.pending, &*self.clock)).flatten()
+    }
+
+    /// Keeps the pending receipts for up to `limit`, until a proposal arrives that must not wait.
+    async fn wait_for_message(&mut self, limit: Duration) {
+        if !self.receipt_wait.should_try() {
+            return;
+        }
+        let arrival = async {
+            while !self.closed && self.time_left_for_receipts().is_some() {
+                self.wait_for_work().await;
+                self.process_events();
+                self.drain_queue();
+            }
+        };
+        runtime::within(limit, arrival).await;
+        self.proposer.idle.store(false, Ordering::SeqCst);
+        self.receipt_wait.record(self.pending.iter().any(|work| receipts::receipts_in(work).is_none()));
+    }
+
+    /// Returns whether several proposals are now pending.
+    fn drain_queue(&mut self) -> bool {
         let mut queue = self.proposer.queue.lock();
         self.closed |= queue.closed;
-        self.pending.extend(queue.waiting.drain(..).map(PendingProposal::from_queued));
+        if !queue.waiting.is_empty() {
+            self.pending.extend(queue.waiting.drain(..).map(PendingProposal::from_queued));
+        }
+        self.pending.len() > 1
     }
 
     fn process_events(&mut self) {

@@ -1,6 +1,7 @@
 //! The simulation tests. Each runs a cluster, or a bare Raft group, under one kind of fault from several seeds, then
 //! heals the faults and checks the invariants. `SKEIN_SEEDS=from..to` chooses the seeds.
 
+mod batching;
 mod catch_up;
 mod clock_skew;
 mod effects;

@@ -257,6 +257,7 @@ impl OwnRow {
     }
 
     /// Adds an accepted record to the shard's chained digest of all accepted records.
+    #[inline]
     pub fn note_accepted(&mut self, seq: SeqId, id: ServerMsgId, body_hash: BodyHash, is_countable: bool) {
         self.stored += u64::from(is_countable);
         let mixed = u128::from(self.accepted ^ id.0) * u128::from(body_hash.0 ^ seq.0 ^ 0x9e37_79b9_7f4a_7c15);

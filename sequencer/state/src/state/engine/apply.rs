@@ -290,6 +290,7 @@ pub(crate) fn keys_of_entry(payload: &Bytes, touch: &mut impl FnMut(Key)) {
 
 /// Appends a record to its conversation, assigning the next seq_id, the next server_msg_id and, if the record counts as
 /// unread, the next ordinal (its position among such records).
+#[inline(always)]
 pub(in crate::state) fn append(
     own: &mut OwnRow,
     row: &mut ConversationRow,

@@ -88,6 +88,7 @@ impl Index {
     }
 
     /// Returns the first position stored under `hash` that the predicate `is_it` accepts.
+    #[inline(always)]
     pub fn find(&self, hash: u64, mut is_it: impl FnMut(u32) -> bool) -> Option<u32> {
         let (part, tag) = (&self.parts[partition_of_hash(hash, TABLE_COUNT)], slot_tag_from_hash(hash));
         let mut at = part.first_probe_cache_line(tag);

@@ -262,6 +262,7 @@ impl Dedup {
         self.left.front().map_or(self.window_start(), |oldest| oldest.first)
     }
 
+    #[inline(always)]
     fn find_accepted_id_from_position(&self, start: u64, hash: u64, key: &MessageKey) -> Option<(Stored, BodyHash)> {
         let found = self.index.find(hash, |position| self.result_at_position(position, start, key).is_some())?;
         self.result_at_position(found, start, key)
