@@ -60,6 +60,7 @@ async fn a_blocked_user_sees_neither_read_receipts_nor_typing() {
     let (anns, bens) = (world.connection(), world.connection());
     world.attach(ann, anns).await;
     world.attach(ben, bens).await;
+    let _forwarded = world.tails.passed_on();
     let (receipts, conversations) = (&world.services.receipts, &world.services.conversations);
     assert!(conversations.tells_of_typing(ann, direct).await.unwrap());
     world.services.relations.block(ben, ann, true).await.unwrap();

@@ -45,7 +45,7 @@ use self::webhooks::WebhookClients;
 use crate::auth::{RegistrationPolicy, Verifier};
 use crate::backend::combined::{CombinedCore, NodeLinks};
 use crate::backend::handlers::cluster::serve_peers;
-use crate::backend::handlers::{ClusterPresence, forward_receipts, maintain_watches, publish_presence_changes};
+use crate::backend::handlers::{ClusterPresence, maintain_watches, publish_presence_changes};
 use crate::backend::link::LinkServer;
 use crate::backend::local::about::NodeInfo;
 use crate::backend::local::{LocalCore, auditor};
@@ -394,7 +394,6 @@ impl PreparedNode {
         let core = self.core(&sequencer, &credentials)?;
         serve_peers(&core);
         serve_backup_uploads(&self.config, &sequencer);
-        forward_receipts(&core);
         tokio::spawn(publish_presence_changes(Arc::downgrade(&core)));
         tokio::spawn(maintain_watches(Arc::downgrade(&core)));
         let backend = Arc::downgrade(&core);

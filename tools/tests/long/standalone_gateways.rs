@@ -1,7 +1,7 @@
 //! Standalone gateway processes. Their clients stay connected and miss nothing while the nodes are stopped, killed and
 //! restarted. Also tests access to media across nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -203,15 +203,13 @@ async fn next_matching<T>(session: &mut Session, pick: impl Fn(Event) -> Option<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_delivery_receipt_reaches_another_node_before_it_is_committed() {
+async fn a_delivery_receipt_reaches_another_node_once() {
     let cluster = tokio::task::spawn_blocking(start_cluster).await.unwrap();
     let (mut alice, conversation) = sign_in_and_subscribe(cluster.clients(1), "alice", "bob").await;
     let (mut bob, _) = sign_in_and_subscribe(cluster.clients(2), "bob", "alice").await;
     let as_bob = bob.sender().connection().await.unwrap();
-    let (mut sent, mut receipts) = (0, BTreeSet::new());
-    wait_for("a receipt that bypasses the log", async || {
+    for sent in 0..10 {
         send(&alice, conversation, sent..sent + 1).await;
-        sent += 1;
         let seq_id = |event| match event {
             Event::Record(record) if record.conversation == conversation => Some(record.seq_id),
             _ => None,
@@ -219,11 +217,8 @@ async fn a_delivery_receipt_reaches_another_node_before_it_is_committed() {
         let upto = next_matching(&mut bob, seq_id).await;
         assert!(as_bob.delivered(&[(conversation, upto)]).await.unwrap().is_empty());
         let delivered = |event| if let Event::Receipt(receipt) = event { Some(receipt.delivered) } else { None };
-        // A receipt can arrive in two ways: forwarded directly before it is committed, and from the replicated log. The
-        // log reports each position only once, so a duplicate proves that the direct path was used too.
-        !receipts.insert(next_matching(&mut alice, delivered).await)
-    })
-    .await;
+        assert_eq!(next_matching(&mut alice, delivered).await, upto);
+    }
 }
 
 /// Signs alice in on a new connection.

@@ -1,5 +1,5 @@
 //! Receipts: each member's cursors, which mark how far messages were delivered to them and read by them. Cursor updates
-//! are buffered immediately, forwarded to connected members, and replicated in merged batches.
+//! are buffered, and replicated in merged batches. Connected members learn of them from the log.
 //!
 //! Invariants:
 //!
@@ -9,7 +9,7 @@
 //! - A cursor update is acknowledged once it is stored, so the user's next read on any node includes it. The exception
 //!   is a node that has lost contact with the shard's leader: it acknowledges a buffered update, and stores it when the
 //!   leader is back.
-//! - Each shard has one batch of cursor updates in flight. The pause after a batch grows with its size, up to a second,
+//! - Each shard has one batch of cursor updates in flight. The pause after a batch grows with its size, up to 25 ms,
 //!   so the more receipts arrive, the more of them are merged.
 //! - The updates that wait in the buffer of a retired shard are stored on its children.
 
@@ -34,10 +34,12 @@ use crate::service::{CROSS_SHARD_EFFECTS_TIMEOUT, ServiceContext, parse_conversa
 use crate::tail::Tails;
 use crate::{Code, RequestError};
 
-/// The shortest and longest pause between two batches of cursor updates on one shard. A failed batch is retried after
-/// the longest pause.
+/// The shortest and longest time between the starts of two batches on one shard. The shard's leader may keep a batch for
+/// another 25 ms, to store it with the next message.
 const BATCH_PAUSE_MIN: Duration = Duration::from_millis(10);
-const BATCH_PAUSE_MAX: Duration = Duration::from_secs(1);
+const BATCH_PAUSE_MAX: Duration = Duration::from_millis(25);
+/// The delay before a failed batch is retried.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// After a batch of delivered and read positions is stored, the pause lasts this duration, times the number of updates,
 /// times the number of shards. A node can thus store 5,000 updates a second before its pauses get longer.
@@ -127,8 +129,8 @@ impl Receipts {
         let _ = self.inner.badges.set(badges);
     }
 
-    /// Advances the user's delivered cursors, and returns once they are stored. The other members are notified
-    /// immediately. Returns (index in `moves`, reason) for each rejected update.
+    /// Advances the user's delivered cursors, and returns once they are stored. Returns (index in `moves`, reason) for
+    /// each rejected update.
     pub async fn delivered(&self, user: UserId, moves: &[(ConversationId, SeqId)]) -> Vec<(u32, RequestError)> {
         self.inner.check_and_store(user, moves, CursorKind::Delivered).await
     }
@@ -187,8 +189,8 @@ impl Receipts {
 }
 
 impl CheckedRequest<'_> {
-    /// Buffers the updates, and forwards new delivered cursors to the other members. Calls `reply` with the updates that
-    /// failed, once the others are stored. An urgent request cuts the pause between batches short.
+    /// Buffers the updates. Calls `reply` with those that failed, once the others are stored. An urgent request cuts the
+    /// pause between batches short.
     pub fn store(mut self, is_urgent: bool, reply: impl FnOnce(Refusals) + Send + 'static) {
         let request = PendingRequest::new(Box::new(reply));
         self.updates.sort_by_key(|update| update.shard);
@@ -242,12 +244,12 @@ impl ReceiptsInner {
         run_concurrently(batches).await;
     }
 
-    /// Stores a shard's pending receipt cursors (how far members have received and read) as one batch, and returns how
-    /// long to wait before the next batch. Cursors that the shard cannot accept now are kept for the next batch.
-    async fn store_batch(&self, buffer: &CursorBuffer) -> Duration {
+    /// Stores a shard's pending receipt cursors (how far members have received and read) as one batch, and returns when
+    /// the next batch is due. Cursors that the shard cannot accept now are kept for the next batch.
+    async fn store_batch(&self, buffer: &CursorBuffer) -> Instant {
         let (sequencer, shard, pending) = (&self.core.sequencer, self.core.shard(buffer.shard), &buffer.pending);
         let (cursors, batch) = pending.lock().take_batch();
-        let mut stored = Ok(());
+        let (began, mut stored) = (Instant::now(), Ok(()));
         for chunk in cursors.chunks(CURSOR_UPDATES_PER_COMMAND) {
             if stored.is_ok() {
                 stored = sequencer.across_splits(|| self.store_on_owners(shard, chunk)).await;
@@ -263,7 +265,10 @@ impl ReceiptsInner {
         };
         let waiters = pending.lock().waiters.take_batch(batch);
         waiters.into_iter().for_each(|waiter| waiter.complete(&outcome));
-        stored.map_or(BATCH_PAUSE_MAX, |()| pause_after_batch(cursors.len(), sequencer.handles().len()))
+        match stored {
+            Ok(()) => began + pause_after_batch(cursors.len(), sequencer.handles().len()),
+            Err(_) => Instant::now() + RETRY_AFTER,
+        }
     }
 
     /// Stores the cursors that were buffered for `shard` there, or on its descendants.
@@ -313,14 +318,16 @@ impl ReceiptsInner {
 /// Stores one shard's buffered delivered and read positions in batches, until the services are dropped.
 async fn run_replication_loop(inner: Weak<ReceiptsInner>, buffer: Arc<CursorBuffer>) {
     loop {
-        let _ = tokio::time::timeout(BATCH_PAUSE_MAX, buffer.filled.notified()).await;
+        let _ = tokio::time::timeout(RETRY_AFTER, buffer.filled.notified()).await;
         let Some(inner) = inner.upgrade() else { return };
         if buffer.pending.lock().cursors.is_empty() {
             continue;
         }
-        let pause = inner.store_batch(&buffer).await;
+        let due = inner.store_batch(&buffer).await;
         drop(inner);
-        let _ = tokio::time::timeout(pause, buffer.crowded.notified()).await;
+        if due > Instant::now() {
+            let _ = tokio::time::timeout_at(due, buffer.crowded.notified()).await;
+        }
     }
 }
 
@@ -416,7 +423,7 @@ impl PendingCursors {
     /// Merges a cursor update into the buffer. Returns `false` if it does not advance the buffered cursor.
     fn buffer_update(&mut self, key: MemberKey, new: BufferedCursors) -> Result<bool, RequestError> {
         if self.cursors.len() >= self.scale.apply(PENDING_CURSORS_MAX) && !self.cursors.contains_key(&key) {
-            return Err(RequestError::later(Code::Busy, "too many receipt updates are pending", BATCH_PAUSE_MAX));
+            return Err(RequestError::later(Code::Busy, "too many receipt updates are pending", RETRY_AFTER));
         }
         let kept = self.cursors.entry(key).or_default();
         let is_news = new.delivered > kept.delivered || new.read > kept.read;
@@ -471,8 +478,8 @@ mod tests {
 
     #[test]
     fn the_pause_between_batches_is_short_until_there_are_many_updates() {
-        let pauses = [1, 500, PENDING_CURSORS_MAX].map(|moves| pause_after_batch(moves, 4));
-        assert_eq!(pauses, [BATCH_PAUSE_MIN, Duration::from_millis(400), BATCH_PAUSE_MAX]);
+        let pauses = [1, 25, PENDING_CURSORS_MAX].map(|moves| pause_after_batch(moves, 4));
+        assert_eq!(pauses, [BATCH_PAUSE_MIN, Duration::from_millis(20), BATCH_PAUSE_MAX]);
     }
 
     #[test]

@@ -230,6 +230,7 @@ pub fn check_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Opt
 
 /// Validates a message that the server builds on the sender's behalf. Unlike `check_message`, it allows any record
 /// kind.
+#[inline(always)]
 pub(super) fn check_server_built_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<RequestError> {
     match check_body(limits, message.kind, &message.body) {
         None if !is_uuid_v7(message.client_msg_id) => {

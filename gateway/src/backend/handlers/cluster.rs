@@ -21,7 +21,6 @@ use sequencer::{ClusterNode, NodeHealth, Sequencer, Shard};
 use super::account::device;
 use super::admin::placement::{encode_split, growth_notice};
 use super::admin::{leadership, media, media_heir, membership, replica_queries, webhook};
-use super::member::receipt;
 use super::{Answer, presence};
 use crate::backend::Caller;
 use crate::backend::ipconf::{LISTINGS_REQUEST, listings_for_peer};
@@ -56,7 +55,8 @@ async fn handle_peer_request(core: Weak<LocalCore>, mut question: Bytes) -> Resu
         Some(Operation::AskPresence) => presence::local_presence(&core, question),
         Some(Operation::PresenceHint) => presence::handle_peer_presence_change(&core, question).await,
         Some(Operation::Typing) => presence::handle_peer_typing(&core, question).await,
-        Some(Operation::Receipts) => receipt::handle_forwarded_receipts(&core, question).await,
+        // Releases before 0.4.0 announce receipts ahead of the log, which repeats them.
+        Some(Operation::Receipts) => Ok(bytes::BytesMut::new()),
         Some(Operation::ListDevices) => device::list_devices_for_peer(&core, question),
         Some(Operation::CloseDevices) => device::close_devices_for_peer(&core, question),
         Some(Operation::RemoveNode) => media_heir::stored_media_for_peer(&core, question).await,

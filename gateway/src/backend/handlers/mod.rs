@@ -37,7 +37,7 @@ use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
 pub(crate) use account::device::enforce_device_limits;
-pub(crate) use member::receipt::{check_receipts, cursors_reply, forward_receipts};
+pub(crate) use member::receipt::{check_receipts, cursors_reply};
 pub(crate) use presence::{ClusterPresence, maintain_watches, publish_presence_changes};
 
 type Answer = Result<BytesMut, RequestError>;
