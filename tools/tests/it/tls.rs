@@ -99,13 +99,15 @@ fn tls_to_a_plain_port_is_reported() {
 }
 
 #[test]
-fn commands_without_tls_support_refuse_it_before_doing_anything() {
+fn load_generators_use_tls_and_commands_of_a_server_refuse_its_options() {
     let (env, cert) = start_tls_node();
     let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/sample/sample.jsonl");
     let data = env.data();
     let data = data.to_str().unwrap();
-    for args in [&["replay", sample, "--data-dir", data][..], &["bench", "send", "--data-dir", data]] {
-        assert_refused(env.run(&[args, &["--ca", &cert]].concat()), 2, &["plain TCP only"]);
+    // Each fails if a message is lost or altered. A frame of 256 messages takes several TLS records.
+    let send = "bench send --connections 2 --conversations 2 --batch 256 --seconds 0.2 --warmup 0 --no-baselines";
+    for args in [vec!["replay", sample], send.split(' ').collect()] {
+        env.run(&[&args[..], &["--data-dir", data, "--ca", &cert]].concat()).done();
     }
     assert_refused(env.run(&["replay", sample, "--data-dir", data]), 4, &["the server requires TLS"]);
     // `--tls` and `--ca` are client options, and do not configure a node's own certificate.

@@ -84,8 +84,9 @@ impl Tls {
         &self.roots
     }
 
-    /// A copy of the configuration, for an HTTP client.
-    pub(crate) fn client_config(&self) -> ClientConfig {
+    /// A copy of the configuration, for an HTTP client or a load generator.
+    #[doc(hidden)]
+    pub fn client_config(&self) -> ClientConfig {
         ClientConfig::clone(&self.config)
     }
 

@@ -147,7 +147,7 @@ fn measure_one_user(args: &Args, target: &Target, cluster: &LocalCluster) -> Res
     reader.write(target, args.conversations as u64 * MESSAGES_PER_CONVERSATION, MESSAGES_PER_S)?;
     let attaches = args.attaches as usize;
     let members = vec![reader.account.clone(); attaches];
-    let servers = vec![cluster.gateways[0].listen];
+    let servers = vec![cluster.gateways[0].listen.into()];
     let mut crowd = ClientWorkerPool::start(&CrowdPlan { servers, members, ..CrowdPlan::default() }, 1)?;
     let testbed = MeasuredProcesses::with_idle_baseline(cluster);
     let first = testbed.measure_attach_cost(&mut crowd, attaches, 1)?;
@@ -167,7 +167,7 @@ fn measure_many_users(
     eprintln!("bench: measuring {} users with one conversation each", args.users);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let group = runtime.block_on(Group::create(target, args.users as usize))?;
-    let mut crowd = ClientWorkerPool::start(&group.plan(vec![cluster.gateways[0].listen]), 1)?;
+    let mut crowd = ClientWorkerPool::start(&group.plan(vec![cluster.gateways[0].listen.into()]), 1)?;
     let testbed = MeasuredProcesses::with_idle_baseline(cluster);
     let (half, all) = (args.users as usize / 2, args.users as usize);
     let mut resident = Vec::with_capacity(MEMORY_SAMPLES + 1);

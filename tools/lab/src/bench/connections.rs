@@ -1,7 +1,7 @@
 //! `skein bench connections`: measures the cost of an idle connection.
 //!
-//! Every connection is subscribed to live delivery and belongs to a different user. Connections without TLS send
-//! heartbeats. Memory is sampled after the node has released the buffers used for connecting.
+//! Every connection is subscribed to live delivery, belongs to a different user and sends heartbeats. Memory is
+//! sampled after the node has released the buffers used for connecting.
 
 use std::time::{Duration, SystemTime};
 
@@ -29,8 +29,6 @@ const TARGET_WEBSOCKET_CONNECTION_KIB: f64 = 12.0;
 /// Target for the number of clients that are connected and caught up per second of server CPU time, with full TLS
 /// handshakes.
 const TARGET_TLS_ATTACHES_PER_CPU_S: f64 = 1000.0;
-/// An idle timeout longer than any run, because the TLS connections send no heartbeats.
-const LONG_IDLE_TIMEOUT_SETTING: &str = "limits.idle_seconds=86400";
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Arguments of `skein bench connections`.
@@ -176,7 +174,7 @@ impl IdleNode {
         transport: Transport<'_>,
     ) -> Result<IdleNode, Failure> {
         let tls = if let Transport::Tls(certificate) = transport { Some(certificate) } else { None };
-        let mut settings = vec![LONG_IDLE_TIMEOUT_SETTING.to_owned()];
+        let mut settings = Vec::new();
         if let Some(Certificate { files, .. }) = tls {
             settings.push(format!("tls.cert={}", files.cert.display()));
             settings.push(format!("tls.key={}", files.key.display()));
@@ -187,11 +185,10 @@ impl IdleNode {
         target.globals.ca = tls.map(|tls| tls.files.ca.clone());
         let names: Vec<String> = (1..=members).map(|n| format!("bench-idle-{n}")).collect();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (_, members) = runtime.block_on(accounts::prepare(&target.admin, &target.globals, &names))?;
-        let ca = target.globals.ca.clone();
+        let (server, members) = runtime.block_on(accounts::prepare(&target.admin, &target.globals, &names))?;
         let websocket = matches!(transport, Transport::WebSocket);
-        let servers = vec![if websocket { node.http } else { node.listen }];
-        let crowd = ClientWorkerPool::start(&CrowdPlan { servers, members, ca, websocket, ..CrowdPlan::default() }, 1)?;
+        let servers = vec![if websocket { node.http.into() } else { server }];
+        let crowd = ClientWorkerPool::start(&CrowdPlan { servers, members, websocket, ..CrowdPlan::default() }, 1)?;
         Ok(IdleNode { crowd, node, resident: Vec::new(), connecting_cpu_s: 0.0 })
     }
 }

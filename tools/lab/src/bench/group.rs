@@ -1,7 +1,5 @@
 //! Sets up a benchmark group of any size, with its members and its writer.
 
-use std::net::SocketAddr;
-
 use gateway::client::{Connection, MessageClock, Outgoing};
 use logstore::id::{ConversationId, LogIndex, UserId};
 
@@ -12,6 +10,7 @@ use super::target::Target;
 use crate::common::admin::connect;
 use crate::common::exit::Failure;
 use crate::load::accounts::{self, Account};
+use crate::load::endpoint::Endpoint;
 use crate::load::wire::Id;
 
 /// Number of members added per request. This is below the server's limit, and such a request takes an eighth of the
@@ -26,7 +25,7 @@ const LOG_READ_BYTES_MAX: usize = 64 << 10;
 /// A benchmark group chat, with its members and the owner who sends the messages.
 pub struct Group {
     /// The server's address.
-    pub server: String,
+    pub server: Endpoint,
     /// The group's owner, who sends the messages and is also a member.
     pub owner: Account,
     /// The members other than the owner.
@@ -71,7 +70,7 @@ impl Group {
     }
 
     /// Builds the plan for the worker processes that receive the group's messages.
-    pub fn plan(&self, servers: Vec<SocketAddr>) -> CrowdPlan {
+    pub fn plan(&self, servers: Vec<Endpoint>) -> CrowdPlan {
         let group = Some((self.id, self.head));
         CrowdPlan { servers, members: self.members.clone(), group, ..CrowdPlan::default() }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args as ClapArgs;
 use fanout::Code;
-use gateway::client::{Connection, Error, MessageClock, Options};
+use gateway::client::{Connection, Error, MessageClock};
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -22,6 +22,7 @@ use super::target::{Target, TargetArgs};
 use crate::common::admin::connect;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
+use crate::load::endpoint::Endpoint;
 use crate::load::latency::{Latency, Percentiles};
 use crate::load::poll::monotonic_ns;
 
@@ -101,7 +102,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
         args.beside, args.rate
     );
     let answers = Arc::new(Mutex::new(LoginOutcomes::default()));
-    let beside = measure_alternating((args.beside, args.seconds), &target, &target.servers(&server)?, |window| {
+    let beside = measure_alternating((args.beside, args.seconds), &target, &target.servers(&server), |window| {
         priority::apply_to_thread();
         runtime.block_on(send_logins(&connections, &name, args.rate, window, &answers));
         Ok(())
@@ -110,19 +111,20 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
 }
 
 /// Registers a new user with a password. Returns the name and the server address.
-async fn register_bench_account(target: &Target) -> Result<(Arc<str>, String), Failure> {
+async fn register_bench_account(target: &Target) -> Result<(Arc<str>, Endpoint), Failure> {
     let (_, server) = connect(&target.admin, &target.globals).await?;
-    let (connection, _) = Connection::connect(&server, Options::default()).await?;
+    let server = Endpoint::resolve(server, &target.globals)?;
+    let (connection, _) = Connection::connect(&server.name, server.options()?).await?;
     let request = MessageClock::default().id();
     let name = format!("bench-login-{:016x}", request.0 as u64);
     connection.register(&name, PASSWORD, request).await?;
     Ok((name.into(), server))
 }
 
-async fn connect_all(server: &str) -> Result<Vec<Connection>, Failure> {
+async fn connect_all(server: &Endpoint) -> Result<Vec<Connection>, Failure> {
     let mut connections = Vec::new();
     for _ in 0..LOGIN_CONNECTIONS {
-        connections.push(Connection::connect(server, Options::default()).await?.0);
+        connections.push(Connection::connect(&server.name, server.options()?).await?.0);
     }
     Ok(connections)
 }

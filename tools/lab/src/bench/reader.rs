@@ -6,6 +6,7 @@ use super::send::setup::open_pairs;
 use super::target::Target;
 use crate::common::exit::Failure;
 use crate::load::accounts::{self, Account};
+use crate::load::endpoint::Endpoint;
 
 /// Number of writers, with one connection each.
 const WRITERS: usize = 20;
@@ -13,7 +14,7 @@ const WRITERS: usize = 20;
 /// The user whose catch-up is measured (the reader), and their conversations.
 pub struct Reader {
     /// The server's address.
-    pub server: String,
+    pub server: Endpoint,
     /// The reader's account.
     pub account: Account,
     /// The reader's conversations: a 1:1 with each writer, plus groups of two.
@@ -35,7 +36,7 @@ impl Reader {
     /// Sends about `messages` messages, skewed towards the busiest conversations. Returns each conversation's count and
     /// last seq_id.
     pub fn write(&self, target: &Target, messages: u64, rate: f64) -> Result<Vec<(u64, u64)>, Failure> {
-        let (servers, texts) = (target.servers(&self.server)?, MessageTexts::open(None)?);
+        let (servers, texts) = (target.servers(&self.server), MessageTexts::open(None)?);
         let load =
             LoadParameters { batch: 16, rate: Some(rate), window_frames: 1024, websocket: false, even_spread: false };
         let mut senders = Senders::connect(&servers, &self.writers, self.pairs.clone(), texts, load)?;

@@ -144,9 +144,9 @@ impl ReconnectStormTotals {
         let (core, dies, lives) = (cluster.nodes[0], cluster.gateways[0], cluster.gateways[1]);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let group = runtime.block_on(Group::create(target, args.members as usize))?;
-        let mut crowd = ClientWorkerPool::start(&group.plan(vec![dies.listen]), 1)?;
+        let mut crowd = ClientWorkerPool::start(&group.plan(vec![dies.listen.into()]), 1)?;
         crowd.connect(args.members as usize)?;
-        crowd.send(&WorkerCommand::ComeBack { servers: vec![lives.listen], within_ms: args.within_ms })?;
+        crowd.send(&WorkerCommand::ComeBack { servers: vec![lives.listen.into()], within_ms: args.within_ms })?;
 
         let load = LoadParameters {
             batch: 1,
@@ -156,18 +156,19 @@ impl ReconnectStormTotals {
             even_spread: false,
         };
         let (owner, texts) = (std::slice::from_ref(&group.owner), MessageTexts::open(None)?);
-        let mut senders = Senders::connect(&[lives.listen], owner, vec![group.pair()], texts, load)?;
+        let mut senders = Senders::connect(&[lives.listen.into()], owner, vec![group.pair()], texts, load)?;
         eprintln!("bench: the gateway will be killed after {} s", args.seconds * KILL_AT_FRACTION);
         let before = MetricsPage::of(core.http);
-        let stayed = measure_around_heavy_load((args.beside, args.seconds), target, &[lives.listen], |window| {
-            std::thread::scope(|scope| {
-                let writes = scope.spawn(|| senders.run(window, || (), None));
-                let storm =
-                    ReconnectStorm::kill_gateway_and_await_reconnects(cluster, &mut crowd, args.members, window);
-                writes.join().map_err(|_| anyhow::anyhow!("the group's sender panicked"))??;
-                Ok(self.record_reconnect_storm(storm?, window))
-            })
-        })?;
+        let stayed =
+            measure_around_heavy_load((args.beside, args.seconds), target, &[lives.listen.into()], |window| {
+                std::thread::scope(|scope| {
+                    let writes = scope.spawn(|| senders.run(window, || (), None));
+                    let storm =
+                        ReconnectStorm::kill_gateway_and_await_reconnects(cluster, &mut crowd, args.members, window);
+                    writes.join().map_err(|_| anyhow::anyhow!("the group's sender panicked"))??;
+                    Ok(self.record_reconnect_storm(storm?, window))
+                })
+            })?;
         self.stayed.push(stayed);
         self.grown.add_growth(&before, &MetricsPage::of(core.http));
 

@@ -1,6 +1,5 @@
 //! Measures the latency of 1:1 messages on other connections while a heavy workload runs.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -10,6 +9,7 @@ use crate::bench::send::{self, OpenLoopParams, SendersAndReceivers};
 use crate::bench::target::Target;
 use crate::bench::verdict::Verdict;
 use crate::common::exit::Failure;
+use crate::load::endpoint::Endpoint;
 use crate::load::latency::{Latency, Percentiles};
 use crate::load::poll::monotonic_ns;
 
@@ -75,7 +75,7 @@ fn side_load_args(rate: f64, seconds: f64) -> send::Args {
 pub fn measure_around_heavy_load(
     (rate, seconds): (f64, f64),
     target: &Target,
-    servers: &[SocketAddr],
+    servers: &[Endpoint],
     large: impl FnOnce(Window) -> Result<LoadWindows, Failure> + Send,
 ) -> Result<SideLoad, Failure> {
     let mut traffic = SendersAndReceivers::beside(&side_load_args(rate, seconds), target, servers)?;
@@ -99,7 +99,7 @@ pub fn measure_around_heavy_load(
 pub fn measure_alternating(
     (rate, seconds): (f64, f64),
     target: &Target,
-    servers: &[SocketAddr],
+    servers: &[Endpoint],
     mut large: impl FnMut(Window) -> Result<(), Failure> + Send,
 ) -> Result<SideLoadReport, Failure> {
     let turn = PERIOD_SECONDS.min(seconds / 2.0);

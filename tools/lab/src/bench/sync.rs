@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use anyhow::Context;
 use clap::Args as ClapArgs;
-use gateway::client::{Connection, Conversation, Greeting, Options, Push, Pushes, Record, Step};
+use gateway::client::{Connection, Conversation, Greeting, Push, Pushes, Record, Step};
 use gateway::wire::proto;
 use hashbrown::HashMap;
 use logstore::id::TimeMs;
@@ -116,7 +116,7 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
     if let Some(rate) = args.beside {
         eprintln!("bench: {rate} messages/s between two users, alternately with and without a device catching up");
         let mut times = 0;
-        let beside = measure_alternating((rate, args.seconds), &target, &target.servers(&reader.server)?, |window| {
+        let beside = measure_alternating((rate, args.seconds), &target, &target.servers(&reader.server), |window| {
             priority::apply_to_thread();
             while monotonic_ns() < window.to_ns {
                 runtime.block_on(connect_and_catch_up(&reader, Some(before.cursor.clone())))?;
@@ -142,7 +142,7 @@ struct CatchUpData {
 
 /// Sends `hello` and no other request, then collects pushes until the connection is caught up.
 async fn connect_and_catch_up(reader: &Reader, cursor: Option<proto::Cursor>) -> Result<CatchUpData, Failure> {
-    let (connection, mut pushes) = Connection::connect(&reader.server, Options::default()).await?;
+    let (connection, mut pushes) = Connection::connect(&reader.server.name, reader.server.options()?).await?;
     let (token, bodies) = (reader.account.token.clone(), cursor.is_some());
     let greeting =
         Greeting { token, device: "bench-reader".into(), cursor, attach: true, bodies, ..Greeting::default() };

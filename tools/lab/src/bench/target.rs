@@ -7,12 +7,11 @@ use clap::Args as ClapArgs;
 use gateway::config::{Sources, load};
 
 use crate::common::admin::AdminArgs;
-use crate::common::connect::resolve_server_address;
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
 use crate::harness::child::get;
 use crate::harness::local::{LocalCluster, LocalNode};
-use crate::load::accounts::refuse_tls;
+use crate::load::endpoint::Endpoint;
 
 /// The `--shards` option.
 #[derive(ClapArgs, Clone, Copy, Debug, Default)]
@@ -77,7 +76,6 @@ impl Target {
     ) -> Result<Target, Failure> {
         let (globals, admin) = (globals.clone(), args.admin.clone());
         if args.names_running_server(&globals) {
-            refuse_tls(&globals)?;
             if nodes > 1 || !args.all_settings().is_empty() {
                 eprintln!("bench: --nodes, --shards and --set have no effect on a server that is already running");
             }
@@ -85,6 +83,9 @@ impl Target {
             let dir = admin.data_dir.clone().unwrap_or_else(std::env::temp_dir);
             let http = args.http.into_iter().collect();
             return Ok(Target { globals, admin, listen: Vec::new(), http, pids, dir, _own: None });
+        }
+        if globals.tls || globals.ca.is_some() {
+            eprintln!("bench: --tls and --ca have no effect without --server: the nodes of this run use plain TCP");
         }
         let (settings, binary) = (args.arguments(settings), args.binary.as_deref());
         if nodes > 1 {
@@ -131,8 +132,8 @@ impl Target {
     }
 
     /// Returns the addresses that clients connect to.
-    pub fn servers(&self, named: &str) -> Result<Vec<SocketAddr>, Failure> {
-        if self.listen.is_empty() { Ok(vec![resolve_server_address(named)?]) } else { Ok(self.listen.clone()) }
+    pub fn servers(&self, named: &Endpoint) -> Vec<Endpoint> {
+        if self.listen.is_empty() { vec![named.clone()] } else { self.listen.iter().map(|&one| one.into()).collect() }
     }
 }
 

@@ -48,7 +48,7 @@ pub async fn seed(scripts: &[Script], admin: &AdminArgs, globals: &GlobalOptions
 async fn seed_with_retries(script: &Script, admin: &AdminArgs, globals: &GlobalOptions) -> Outcome {
     let (server, accounts) = accounts::prepare(admin, globals, &script.members).await?;
     let mut attempts = 1;
-    while let Err(error) = seed_conversation(script, &server, &accounts).await {
+    while let Err(error) = seed_conversation(script, &server.name, &accounts).await {
         match error.downcast_ref() {
             Some(Error::Refused(refusal)) if refusal.is_of_the_moment() && attempts < ATTEMPTS_MAX => {
                 attempts += 1;

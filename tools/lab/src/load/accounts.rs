@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::endpoint::Endpoint;
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
@@ -27,7 +28,7 @@ pub async fn prepare(
     admin: &AdminArgs,
     globals: &GlobalOptions,
     names: &[String],
-) -> Result<(String, Vec<Account>), Failure> {
+) -> Result<(Endpoint, Vec<Account>), Failure> {
     let (connection, server) = connect(admin, globals).await?;
     let mut accounts = Vec::with_capacity(names.len());
     for some in names.chunks(NAMES_PER_REQUEST) {
@@ -42,20 +43,7 @@ pub async fn prepare(
         let tokens = connection.mint_tokens(some, TOKEN_LIFETIME).await?;
         accounts.extend(tokens.into_iter().map(|t| Account { user: t.user.id.0, token: t.access_token }));
     }
-    Ok((server, accounts))
-}
-
-/// Rejects TLS options, because the load generators parse frames in place and have no TLS layer. Call this before doing
-/// any work.
-pub fn refuse_tls(globals: &GlobalOptions) -> Result<(), Failure> {
-    if globals.tls || globals.ca.is_some() {
-        return Err(Failure::Usage(
-            "replay and bench support plain TCP only: omit --tls and --ca (SKEIN_TLS, SKEIN_CA), and use a server \
-             without TLS"
-                .into(),
-        ));
-    }
-    Ok(())
+    Ok((Endpoint::resolve(server, globals)?, accounts))
 }
 
 /// The client name that the load generators send in the `hello` request.

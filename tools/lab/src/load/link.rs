@@ -9,8 +9,11 @@ use std::time::Duration;
 
 use gateway::wire::frame::{HEADER_BYTES, Header, SERVER_FRAME_BYTES_MAX, VERSION};
 use gateway::wire::operation::Operation;
+use rustls::ClientConnection;
 use socket2::{Domain, Socket, Type};
 
+use super::endpoint::Endpoint;
+use super::tls;
 use super::websocket::{FrameSocket, Framing};
 use super::wire::{Id, Malformed};
 
@@ -25,6 +28,8 @@ pub struct Link {
     stream: TcpStream,
     /// Present if the connection is a WebSocket.
     websocket: Option<Box<Framing>>,
+    /// Present if the connection uses TLS, which a WebSocket does not.
+    tls: Option<Box<ClientConnection>>,
     /// Frames received.
     pub inbox: ReceiveBuffer,
     /// Frames to send.
@@ -33,18 +38,23 @@ pub struct Link {
 
 impl Link {
     /// Connects, waiting at most `timeout`.
-    pub fn connect(addr: SocketAddr, timeout: Duration) -> io::Result<Link> {
-        let stream = TcpStream::connect_timeout(&addr, timeout)?;
-        stream.set_nodelay(true)?;
+    pub fn connect(server: &Endpoint, timeout: Duration) -> io::Result<Link> {
+        let stream = TcpStream::connect_timeout(&server.address, timeout)?;
         stream.set_nonblocking(true)?;
-        Ok(Link { stream, websocket: None, inbox: ReceiveBuffer::default(), outbox: SendBuffer::default() })
+        Link::over(stream, server)
+    }
+
+    fn over(stream: TcpStream, server: &Endpoint) -> io::Result<Link> {
+        stream.set_nodelay(true)?;
+        let tls = server.start_tls()?.map(Box::new);
+        Ok(Link { stream, websocket: None, tls, inbox: ReceiveBuffer::default(), outbox: SendBuffer::default() })
     }
 
     /// Starts a non-blocking connect, from the local address `from` if given. The connection is established once the
     /// socket is writable. If `far` is set, the kernel's socket buffers are kept as small as they would be for a peer
     /// on another machine.
-    pub fn begin(addr: SocketAddr, from: Option<IpAddr>, far: bool) -> io::Result<Link> {
-        let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
+    pub fn begin(server: &Endpoint, from: Option<IpAddr>, far: bool) -> io::Result<Link> {
+        let socket = Socket::new(Domain::for_address(server.address), Type::STREAM, None)?;
         socket.set_nonblocking(true)?;
         if far {
             socket.set_recv_buffer_size(REMOTE_PEER_RECEIVE_BUFFER_BYTES)?;
@@ -53,13 +63,9 @@ impl Link {
         if let Some(from) = from {
             socket.bind(&SocketAddr::new(from, 0).into())?;
         }
-        match socket.connect(&addr.into()) {
+        match socket.connect(&server.address.into()) {
             Err(error) if error.raw_os_error() != Some(rustix::io::Errno::INPROGRESS.raw_os_error()) => Err(error),
-            _ => {
-                let stream = TcpStream::from(socket);
-                stream.set_nodelay(true)?;
-                Ok(Link { stream, websocket: None, inbox: ReceiveBuffer::default(), outbox: SendBuffer::default() })
-            }
+            _ => Link::over(socket.into(), server),
         }
     }
 
@@ -76,6 +82,9 @@ impl Link {
 
     /// Reads once, and returns 0 if no data was available. End of stream is an error.
     pub fn receive(&mut self) -> io::Result<usize> {
+        if let Some(tls) = &mut self.tls {
+            return tls::receive(tls, &self.stream, &mut self.inbox);
+        }
         self.inbox.receive(&mut FrameSocket { socket: &self.stream, framing: self.websocket.as_deref_mut() })
     }
 
@@ -83,11 +92,17 @@ impl Link {
     /// keeps an incomplete frame between reads.
     pub fn receive_into_shared(&mut self, shared: &mut ReceiveBuffer) -> io::Result<usize> {
         self.inbox.hand_over(shared);
+        if let Some(tls) = &mut self.tls {
+            return tls::receive(tls, &self.stream, shared);
+        }
         shared.receive(&mut FrameSocket { socket: &self.stream, framing: self.websocket.as_deref_mut() })
     }
 
     /// Writes as much as the socket accepts. Returns `false` if data remains.
     pub fn flush(&mut self) -> io::Result<bool> {
+        if let Some(tls) = &mut self.tls {
+            return tls::flush(tls, &self.stream, &mut self.outbox);
+        }
         self.outbox.flush(&mut FrameSocket { socket: &self.stream, framing: self.websocket.as_deref_mut() })
     }
 }
@@ -106,7 +121,7 @@ const RECEIVE_BUFFER_INITIAL_BYTES: usize = 8 << 10;
 const RECEIVE_BUFFER_BUSY_BYTES: usize = 256 << 10;
 
 impl ReceiveBuffer {
-    fn receive(&mut self, stream: &mut impl Read) -> io::Result<usize> {
+    pub(super) fn receive(&mut self, stream: &mut impl Read) -> io::Result<usize> {
         self.make_room();
         match stream.read(&mut self.buffer[self.end..]) {
             Ok(0) => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed the connection")),
@@ -130,7 +145,8 @@ impl ReceiveBuffer {
         let wanted = match self.frame_length() {
             Some(length) if length > self.buffer.len() => length.min(SERVER_FRAME_BYTES_MAX),
             _ if self.end == self.buffer.len() => {
-                (self.buffer.len() * 4).clamp(RECEIVE_BUFFER_INITIAL_BYTES, SERVER_FRAME_BYTES_MAX)
+                // With TLS, one turn may read past the end of the largest frame.
+                (self.buffer.len() * 4).clamp(RECEIVE_BUFFER_INITIAL_BYTES, 2 * SERVER_FRAME_BYTES_MAX)
             }
             _ => return,
         };
@@ -199,7 +215,7 @@ pub struct SendBuffer {
 }
 
 impl SendBuffer {
-    fn flush(&mut self, stream: &mut impl Write) -> io::Result<bool> {
+    pub(super) fn flush(&mut self, stream: &mut impl Write) -> io::Result<bool> {
         while self.written < self.buffer.len() {
             match stream.write(&self.buffer[self.written..]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),

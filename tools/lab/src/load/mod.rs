@@ -5,9 +5,11 @@
 
 pub mod accounts;
 pub mod chat;
+pub mod endpoint;
 pub mod ids;
 pub mod latency;
 pub mod link;
 pub mod poll;
+mod tls;
 mod websocket;
 pub mod wire;

@@ -5,7 +5,6 @@
 //! Invariants: an iteration reads all available input before the next write, so that related messages are batched. The
 //! loop ends after [`STALL_TIMEOUT`] without progress.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
@@ -17,6 +16,7 @@ use super::schedule::{Pacer, Schedule};
 use crate::common::exit::Failure;
 use crate::load::accounts::Account;
 use crate::load::chat::Chat;
+use crate::load::endpoint::Endpoint;
 use crate::load::ids::MessageIds;
 use crate::load::poll::Poller;
 use crate::load::wire::{Id, Link, Malformed, SendAck};
@@ -129,7 +129,7 @@ pub struct ReplayDriver {
     accounts: Vec<Account>,
     phase: Phase,
     play_begun: Instant,
-    server: SocketAddr,
+    server: Endpoint,
     run: String,
     poller: Poller,
     ready: Vec<usize>,
@@ -142,7 +142,7 @@ impl ReplayDriver {
     pub fn new(
         chat: Chat,
         accounts: Vec<Account>,
-        server: SocketAddr,
+        server: Endpoint,
         run: String,
         rate: Option<f64>,
     ) -> Result<ReplayDriver, DriverError> {
@@ -371,7 +371,7 @@ impl ReplayDriver {
 
     fn connect(&mut self, user: u32) -> Result<(), DriverError> {
         let player = &mut self.players[user as usize];
-        match Link::connect(self.server, CONNECT_TIMEOUT) {
+        match Link::connect(&self.server, CONNECT_TIMEOUT) {
             Ok(link) => {
                 self.poller.add(link.stream(), user as usize)?;
                 player.greet(link);
@@ -424,7 +424,7 @@ impl ReplayDriver {
         let player = &mut self.players[user as usize];
         player.pump(self.now, &mut shared);
         let Some(link) = &mut player.link else { return Ok(()) };
-        if link.outbox.pending_bytes() == 0 {
+        if link.outbox.pending_bytes() == 0 && !player.watching_writes {
             return Ok(());
         }
         player.quiet_since = self.now;

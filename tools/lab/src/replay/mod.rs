@@ -13,7 +13,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 use logstore::id::ConversationId;
 
 use crate::common::admin::AdminArgs;
-use crate::common::connect::resolve_server_address;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{Format, GlobalOptions, print_speeds};
 use crate::load::accounts;
@@ -55,7 +54,6 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
     if args.rate.is_some_and(|rate| !(rate.is_finite() && rate > 0.0)) {
         return Err(Failure::Usage("--rate must be above 0".into()));
     }
-    accounts::refuse_tls(globals)?;
     let chat = if args.file.as_os_str() == "-" {
         Chat::read(std::io::stdin().lock()).context("standard input")?
     } else {
@@ -83,8 +81,7 @@ pub fn replay(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (server, accounts) = runtime.block_on(accounts::prepare(admin, globals, &chat.users))?;
     drop(runtime);
-    let addr = resolve_server_address(&server)?;
-    let driver = ReplayDriver::new(chat, accounts, addr, group_prefix, rate).map_err(DriverError::into_failure)?;
+    let driver = ReplayDriver::new(chat, accounts, server, group_prefix, rate).map_err(DriverError::into_failure)?;
     let mut show = ProgressDisplay { map, bar: ProgressBar::hidden(), said: 0, failed: None };
     let tally = driver.play(&mut show).map_err(DriverError::into_failure)?;
     show.bar.finish_and_clear();

@@ -8,6 +8,7 @@ use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 
 use crate::load::accounts::client_name;
+use crate::load::endpoint::Endpoint;
 use crate::load::link::Link;
 
 /// Connections per source address. Each address has about 28,000 ephemeral ports.
@@ -45,12 +46,12 @@ impl Member {
     /// Starts connecting. `hello` is buffered until the connection is established.
     pub fn begin(
         &mut self,
-        server: SocketAddr,
+        server: &Endpoint,
         number: usize,
         far: bool,
         hello: &proto::Hello,
     ) -> io::Result<&mut Link> {
-        let mut link = Link::begin(server, source_address(server, number), far)?;
+        let mut link = Link::begin(server, source_address(server.address, number), far)?;
         link.outbox.put(Operation::Hello, 1, hello);
         self.watching_writes = true;
         Ok(self.link.insert(link))

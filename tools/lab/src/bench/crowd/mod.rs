@@ -17,7 +17,6 @@ pub use worker::run as run_worker;
 mod member;
 pub mod plan;
 mod tally;
-mod tls;
 mod worker;
 
 /// The number of file descriptors that a process needs in addition to those of its connections.

@@ -1,20 +1,18 @@
 //! Messages between the benchmark's main process and its worker processes, which run the simulated clients.
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
-
 use serde::{Deserialize, Serialize};
 
 use crate::bench::check::Findings;
 use crate::bench::send::plan::Window;
 use crate::load::accounts::Account;
+use crate::load::endpoint::Endpoint;
 use crate::load::wire::Id;
 
 /// Configuration of a worker process: its simulated clients and the group whose messages they receive.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CrowdPlan {
     /// Servers to connect to, round-robin.
-    pub servers: Vec<SocketAddr>,
+    pub servers: Vec<Endpoint>,
     /// The accounts, with one connection each.
     pub members: Vec<Account>,
     /// Total number of clients in the worker processes before this one. It is used as an offset when choosing the
@@ -22,8 +20,6 @@ pub struct CrowdPlan {
     pub before: usize,
     /// The id and the latest seq_id of the group that all clients are members of.
     pub group: Option<(Id, u64)>,
-    /// If set, connect with TLS and trust the certificates in this file.
-    pub ca: Option<PathBuf>,
     /// Whether to simulate a remote client. This limits the socket buffers, so that the kernel holds no more unread
     /// data than it would for a remote machine.
     pub far: bool,
@@ -41,7 +37,7 @@ pub enum WorkerCommand {
     /// From now on, disconnected members reconnect after a random delay.
     ComeBack {
         /// The servers to reconnect to.
-        servers: Vec<SocketAddr>,
+        servers: Vec<Endpoint>,
         /// The upper bound of the random delay before reconnecting, in milliseconds.
         within_ms: u64,
     },

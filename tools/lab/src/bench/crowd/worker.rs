@@ -7,8 +7,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
@@ -17,19 +15,18 @@ use bytes::Bytes;
 use gateway::wire::frame::Header;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
-use rustls::ClientConfig;
 
 use super::member::{ConnectionState, Member};
 use super::plan::{ConnectParams, ConnectProgress, CrowdPlan, CrowdReport, WorkerCommand, WorkerMessage};
 use super::tally::DeliveryTracker;
-use super::tls;
 use crate::bench::check::Checker;
 use crate::bench::helper::{listen, reply};
 use crate::bench::priority;
 use crate::bench::send::plan::{MessageTexts, Window};
 use crate::bench::stamp::MessageStamp;
+use crate::load::endpoint::Endpoint;
 use crate::load::latency::Latency;
-use crate::load::link::{Link, ReceiveBuffer};
+use crate::load::link::ReceiveBuffer;
 use crate::load::poll::{Poller, monotonic_ns};
 use crate::load::wire::{Malformed, RecordView, decode, error_of, for_each_record, parse_step};
 
@@ -63,10 +60,6 @@ fn wait_for_parent(orders: &Receiver<WorkerCommand>) -> anyhow::Result<()> {
 
 struct Worker {
     plan: CrowdPlan,
-    tls: Option<Arc<ClientConfig>>,
-    /// TLS connections that still have to send their hello and catch up, as (client index, server address, hello
-    /// request).
-    greeting: Vec<(usize, SocketAddr, proto::Hello)>,
     poller: Poller,
     ready: Vec<usize>,
     members: Vec<Member>,
@@ -96,8 +89,6 @@ impl Worker {
         let mut inbox = ReceiveBuffer::default();
         inbox.reserve_large();
         Ok(Worker {
-            tls: plan.ca.as_deref().map(tls::client_config).transpose()?,
-            greeting: Vec::new(),
             poller: Poller::new()?,
             ready: Vec::new(),
             members: plan.members.iter().map(|_| Member::default()).collect(),
@@ -224,7 +215,7 @@ impl Worker {
             self.connect_member(at, due_ns)?;
             priority::yield_to_server();
         }
-        self.attach_over_tls()
+        Ok(())
     }
 
     fn connect_member(&mut self, at: usize, due_ns: u64) -> anyhow::Result<()> {
@@ -232,40 +223,17 @@ impl Worker {
         let member = &mut self.members[at];
         let hello = member.hello(&self.plan.members[at].token, &self.history);
         (member.place, self.coming) = (ConnectionState::Coming(due_ns), self.coming + 1);
-        let link = member.begin(server, self.plan.before + at, self.plan.far, &hello).context("cannot connect")?;
+        let link = member.begin(&server, self.plan.before + at, self.plan.far, &hello).context("cannot connect")?;
         if self.plan.websocket {
             link.upgrade_to_websocket().context("cannot connect")?;
-        }
-        if self.tls.is_some() {
-            self.greeting.push((at, server, hello));
-            return Ok(link.stream().set_nonblocking(false)?);
         }
         self.poller.add(link.stream(), at)?;
         Ok(self.poller.watch_writing(link.stream(), at, true)?)
     }
 
-    /// Sends the `hello` request on each pending TLS connection, using one thread per connection. Returns once all
-    /// these connections have caught up.
-    fn attach_over_tls(&mut self) -> anyhow::Result<()> {
-        let greeting = std::mem::take(&mut self.greeting);
-        let Some(config) = &self.tls else { return Ok(()) };
-        let link = |at: usize| self.members[at].link.as_ref().map(Link::stream);
-        let links = greeting.iter().filter_map(|(at, server, hello)| Some((link(*at)?, server.ip(), hello)));
-        std::thread::scope(|scope| {
-            let attach =
-                links.map(|(socket, server, hello)| scope.spawn(move || tls::attach(socket, server, config, hello)));
-            let attaching: Vec<_> = attach.collect();
-            attaching
-                .into_iter()
-                .try_for_each(|thread| thread.join().expect("a thread that connects a TLS client panicked"))
-        })?;
-        self.now_ns = monotonic_ns();
-        greeting.iter().try_for_each(|(at, ..)| self.mark_caught_up(*at))
-    }
-
-    fn server_for_member(&self, at: usize) -> anyhow::Result<SocketAddr> {
+    fn server_for_member(&self, at: usize) -> anyhow::Result<Endpoint> {
         let servers = &self.plan.servers;
-        servers.get(at % servers.len().max(1)).copied().context("there is no server to connect to")
+        servers.get(at % servers.len().max(1)).cloned().context("there is no server to connect to")
     }
 
     /// Records that the simulated member at index `at` has caught up on the messages that it missed while disconnected.
@@ -302,7 +270,7 @@ impl Worker {
     fn send_heartbeats(&mut self, beat: usize) -> anyhow::Result<()> {
         for at in (beat..self.members.len()).step_by(TICKS_PER_HEARTBEAT) {
             let member = &mut self.members[at];
-            if let (ConnectionState::Here, Some(link), None) = (member.place, &mut member.link, &self.tls) {
+            if let (ConnectionState::Here, Some(link)) = (member.place, &mut member.link) {
                 link.outbox.put(Operation::Ping, 2, &proto::Ping { echo: 0 });
                 if let Err(error) = self.flush_member_output(at) {
                     self.on_connection_lost(at, error)?;

@@ -27,7 +27,7 @@ const MESSAGES_PER_SECOND_MAX: f64 = 5.0;
 /// Stands in for the server for `seconds`: writes each message directly to the socket of every group member.
 pub fn measure(group: &Group, rate: Option<f64>, seconds: f64, processes: usize) -> anyhow::Result<CrowdReport> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let mut crowd = ClientWorkerPool::start(&group.plan(vec![listener.local_addr()?]), processes)?;
+    let mut crowd = ClientWorkerPool::start(&group.plan(vec![listener.local_addr()?.into()]), processes)?;
     let members = group.members.len();
     let accepting = std::thread::spawn(move || accept(&listener, members));
     crowd.connect(members)?;

@@ -130,7 +130,7 @@ fn measure(args: &Args, load: LoadParameters, target: &Target) -> Result<Report,
     let mut group = runtime.block_on(Group::create(target, args.members as usize))?;
     let log_bytes = runtime.block_on(group.measure_log_bytes(target))?;
     drop(runtime);
-    let servers = target.servers(&group.server)?;
+    let servers = target.servers(&group.server);
 
     eprintln!("bench: measuring the baseline, a bare loop that writes to the same number of sockets");
     let floor = baseline::measure(&group, load.rate, BASELINE_SECONDS, args.receivers)?;

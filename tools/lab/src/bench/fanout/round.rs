@@ -1,6 +1,5 @@
 //! One round (a single run) of the fan-out load: the members connect, receive every message and disconnect.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::Args;
@@ -14,6 +13,7 @@ use crate::bench::side_load::{SideLoadReport, measure_alternating};
 use crate::bench::target::Target;
 use crate::bench::verdict::Verdict;
 use crate::common::exit::Failure;
+use crate::load::endpoint::Endpoint;
 use crate::load::latency::{Latency, Percentiles};
 
 /// How long to wait for all members to receive the messages sent in one period of load. After this time, the delivery
@@ -40,7 +40,7 @@ impl Round {
         load: LoadParameters,
         target: &Target,
         group: &mut Group,
-        servers: &[SocketAddr],
+        servers: &[Endpoint],
     ) -> Result<Round, Failure> {
         eprintln!("bench: connecting {} members", args.members);
         let mut crowd = ClientWorkerPool::start(&group.plan(servers.to_vec()), args.receivers)?;

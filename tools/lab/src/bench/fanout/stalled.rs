@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use gateway::client::{Connection, Greeting, MessageClock, Options, Outgoing, Push, Pushes};
+use gateway::client::{Connection, Greeting, MessageClock, Outgoing, Push, Pushes};
 use logstore::id::{ConversationId, SeqId};
 use serde::Serialize;
 
@@ -69,7 +69,7 @@ impl StalledMembers {
         eprintln!("bench: connecting {members} more members");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let others = runtime.block_on(Group::create_with_label(target, "stalled", members))?;
-        let plan = CrowdPlan { far: true, ..others.plan(target.servers(&others.server)?) };
+        let plan = CrowdPlan { far: true, ..others.plan(target.servers(&others.server)) };
         let mut crowd = ClientWorkerPool::start(&plan, 1)?;
         crowd.connect(members)?;
         let before = load(group).map(|round| (round.receive_ms(), round.faults()))?;
@@ -97,7 +97,7 @@ impl StalledMembers {
 /// once the previous one has been dispatched to all members.
 async fn fill_socket_buffers(group: &Group) -> Result<(), Failure> {
     let (writer, clock) = (greet(&group.server, &group.owner).await?, MessageClock::default());
-    let (probe, mut pushes) = Connection::connect(&group.server, Options::default()).await?;
+    let (probe, mut pushes) = Connection::connect(&group.server.name, group.server.options()?).await?;
     let token = group.owner.token.clone();
     probe.hello(Greeting { token, device: "bench-witness".into(), attach: true, ..Greeting::default() }).await?;
     wait_for_push(&mut pushes, |push| matches!(push, Push::CaughtUp { all: true, .. })).await?;

@@ -1,6 +1,5 @@
 //! Runs one cluster under the load, and counts the work of its processes.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
@@ -46,7 +45,7 @@ pub fn measure_cluster(args: &Args, nodes: u16, globals: &GlobalOptions) -> Resu
     let spec = ClusterSpec { shards: args.shards, replicas: Some(args.replicas), ..ClusterSpec::dev(nodes) };
     let cluster = LocalCluster::start_on_shared_cores(spec, args.gateways, &args.server_arguments())?;
     let entry_points = if cluster.gateways.is_empty() { &cluster.nodes } else { &cluster.gateways };
-    let servers: Vec<SocketAddr> = entry_points.iter().map(|process| process.listen).collect();
+    let servers: Vec<_> = entry_points.iter().map(|process| process.listen.into()).collect();
     let mut traffic = SendersAndReceivers::beside(&load, &Target::of_all(globals, &cluster), &servers)?;
 
     // The first pause lets the work for the new conversations and connections end.

@@ -4,7 +4,6 @@
 //! process that checks every message for order, loss and duplicates. See benches/README.md for the method and results.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args as ClapArgs;
@@ -19,6 +18,7 @@ use crate::common::output::{Format, GlobalOptions, print_speeds};
 use crate::harness::disk_syncs;
 use crate::harness::local::{LocalCluster, LocalNode};
 use crate::harness::metrics_page::MetricsPage;
+use crate::load::endpoint::Endpoint;
 use plan::Window;
 use receiver::ReceiverReport;
 pub use report::Report;
@@ -267,14 +267,15 @@ fn measure_send_load(args: &Args, load: LoadParameters, target: &Target) -> Resu
     let participants =
         runtime.block_on(setup::prepare(&target.admin, &target.globals, args.connections, args.conversations))?;
     drop(runtime);
-    let servers = target.servers(&participants.server)?;
+    let servers = target.servers(&participants.server);
 
     let mut floors =
-        baseline_file.as_ref().map(|file| measure_baselines(file, servers[0], &participants)).transpose()?;
+        baseline_file.as_ref().map(|file| measure_baselines(file, &servers[0], &participants)).transpose()?;
 
     let webhook = args.webhook.then(|| WebhookReceiver::subscribe(target)).transpose()?;
+    let http: Vec<_> = target.http.iter().copied().map(Endpoint::from).collect();
     let mut traffic =
-        SendersAndReceivers::open(args, load, &participants, if load.websocket { &target.http } else { &servers })?;
+        SendersAndReceivers::open(args, load, &participants, if load.websocket { &http } else { &servers })?;
     let window = Window::after(args.warmup, args.seconds);
     eprintln!("bench: {} s of load after {} s of warm-up", args.seconds, args.warmup);
     let mut edges = Vec::with_capacity(2);
@@ -306,7 +307,7 @@ fn sample_cpu_and_metrics(target: &Target, receiver: u32, webhook: Option<&Webho
 /// Measures the baselines that do not depend on the results of the run.
 fn measure_baselines(
     file: &BaselineFile,
-    server: SocketAddr,
+    server: &Endpoint,
     participants: &setup::Participants,
 ) -> Result<Baselines, Failure> {
     eprintln!("bench: measuring the machine's baseline");

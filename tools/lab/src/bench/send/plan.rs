@@ -1,6 +1,5 @@
 //! The plan of a run, shared by the sender and receiver processes: conversations and texts.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -8,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::load::accounts::Account;
 use crate::load::chat::Chat;
+use crate::load::endpoint::Endpoint;
 use crate::load::poll::monotonic_ns;
 use crate::load::wire::Id;
 
@@ -35,7 +35,7 @@ pub struct Pair {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ReceiverPlan {
     /// Server addresses, which the receivers use round-robin.
-    pub servers: Vec<SocketAddr>,
+    pub servers: Vec<Endpoint>,
     /// The receivers' accounts.
     pub receivers: Vec<Account>,
     /// All conversations.

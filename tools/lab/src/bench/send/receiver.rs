@@ -106,7 +106,7 @@ impl ReceiverProcess {
         let poller = Poller::new()?;
         let mut connections = Vec::with_capacity(plan.receivers.len());
         for ((at, party), server) in plan.receivers.iter().enumerate().zip(plan.servers.iter().cycle()) {
-            let mut link = Link::connect(*server, CONNECT_TIMEOUT).context("cannot connect a receiver")?;
+            let mut link = Link::connect(server, CONNECT_TIMEOUT).context("cannot connect a receiver")?;
             if plan.websocket {
                 link.upgrade_to_websocket().context("cannot connect a receiver")?;
             }

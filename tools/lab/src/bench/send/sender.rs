@@ -6,7 +6,6 @@
 //! a frame left in its schedule, is in the queue of due frames.
 
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -24,6 +23,7 @@ use crate::bench::stamp::{MessageStamp, NUMBERS};
 use crate::bench::zipf::Zipf;
 use crate::common::time::now_ms;
 use crate::load::accounts::{Account, client_name};
+use crate::load::endpoint::Endpoint;
 use crate::load::latency::Latency;
 use crate::load::poll::{Poller, monotonic_ns};
 use crate::load::wire::{Link, SendAck, decode, error_of};
@@ -130,7 +130,7 @@ pub struct Senders {
 impl Senders {
     /// Connects all senders, assigning servers round-robin.
     pub fn connect(
-        servers: &[SocketAddr],
+        servers: &[Endpoint],
         parties: &[Account],
         pairs: Vec<Pair>,
         texts: MessageTexts,
@@ -156,7 +156,7 @@ impl Senders {
             load,
         };
         for ((at, party), server) in parties.iter().enumerate().zip(servers.iter().cycle()) {
-            let connection = senders.open_connection(*server, at, party)?;
+            let connection = senders.open_connection(server, at, party)?;
             senders.poller.add(connection.link.stream(), at)?;
             senders.sockets.push(connection);
         }
@@ -164,7 +164,7 @@ impl Senders {
         Ok(senders)
     }
 
-    fn open_connection(&self, server: SocketAddr, at: usize, party: &Account) -> anyhow::Result<SenderConnection> {
+    fn open_connection(&self, server: &Endpoint, at: usize, party: &Account) -> anyhow::Result<SenderConnection> {
         let mine = self.pairs.iter().enumerate().filter(|(_, pair)| pair.sender as usize == at);
         let conversations: Vec<u32> = mine.map(|(conversation, _)| conversation as u32).collect();
         let ranks: Vec<usize> = conversations.iter().map(|&conversation| conversation as usize + 1).collect();

@@ -12,6 +12,7 @@ use crate::common::admin::AdminArgs;
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
 use crate::load::accounts::{self, Account};
+use crate::load::endpoint::Endpoint;
 use crate::load::wire::Id;
 
 /// The number of conversations that each connection opens concurrently.
@@ -24,7 +25,7 @@ const OPEN_ATTEMPTS_MAX: u32 = 5;
 /// The users and conversations of a run.
 pub struct Participants {
     /// The server's address.
-    pub server: String,
+    pub server: Endpoint,
     /// Accounts of the sending connections.
     pub senders: Vec<Account>,
     /// Accounts of the receiving connections.
@@ -60,7 +61,7 @@ pub async fn prepare(
 /// Opens conversations between senders and receivers. Each pair first gets a 1:1 conversation. Any further
 /// conversations are two-member groups.
 pub async fn open_pairs(
-    server: &str,
+    server: &Endpoint,
     senders: &[Account],
     receivers: &[Account],
     conversations: usize,
@@ -117,9 +118,9 @@ async fn create_two_member_group(connection: &Connection, peer: UserId) -> Resul
 }
 
 /// Opens an authenticated connection that does not subscribe to live delivery.
-pub async fn greet(server: &str, party: &Account) -> Result<Connection, Failure> {
-    let options = Options { request_timeout: OPEN_TIMEOUT, ..Options::default() };
-    let (connection, _) = Connection::connect(server, options).await?;
+pub async fn greet(server: &Endpoint, party: &Account) -> Result<Connection, Failure> {
+    let options = Options { request_timeout: OPEN_TIMEOUT, ..server.options()? };
+    let (connection, _) = Connection::connect(&server.name, options).await?;
     let greeting = Greeting { token: party.token.clone(), device: "bench".into(), ..Greeting::default() };
     connection.hello(greeting).await?;
     Ok(connection)

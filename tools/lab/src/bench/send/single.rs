@@ -1,6 +1,5 @@
 //! Latency of a single send: one message at a time over one connection, on an otherwise idle server.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -8,6 +7,7 @@ use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 
 use crate::load::accounts::{Account, client_name};
+use crate::load::endpoint::Endpoint;
 use crate::load::ids::MessageIds;
 use crate::load::latency::{Latency, Percentiles};
 use crate::load::poll::Poller;
@@ -22,7 +22,7 @@ const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Measures send-to-ack latency, one message at a time, in a conversation with no connected receivers.
 pub fn measure_single_send_latency(
-    server: SocketAddr,
+    server: &Endpoint,
     party: &Account,
     conversation: &Id,
 ) -> anyhow::Result<Percentiles> {

@@ -1,6 +1,5 @@
 //! Coordinates the senders in this process with the receivers in the helper process.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::bail;
@@ -13,6 +12,7 @@ use super::{Args, setup};
 use crate::bench::helper::HelperProcess;
 use crate::bench::target::Target;
 use crate::common::exit::Failure;
+use crate::load::endpoint::Endpoint;
 
 /// Timeout for the receivers to connect and catch up, and at the end of the run to receive the messages still in
 /// flight.
@@ -31,7 +31,7 @@ impl SendersAndReceivers {
         args: &Args,
         load: LoadParameters,
         participants: &Participants,
-        servers: &[SocketAddr],
+        servers: &[Endpoint],
     ) -> anyhow::Result<SendersAndReceivers> {
         let plan = ReceiverPlan {
             servers: servers.to_vec(),
@@ -52,7 +52,7 @@ impl SendersAndReceivers {
 
     /// Like `open`, but first creates its own accounts and conversations, so that this traffic can run alongside
     /// another workload.
-    pub fn beside(args: &Args, target: &Target, servers: &[SocketAddr]) -> Result<SendersAndReceivers, Failure> {
+    pub fn beside(args: &Args, target: &Target, servers: &[Endpoint]) -> Result<SendersAndReceivers, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let participants =
             runtime.block_on(setup::prepare(&target.admin, &target.globals, args.connections, args.conversations))?;
