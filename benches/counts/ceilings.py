@@ -41,7 +41,12 @@ class Ceiling:
 FIXED = [Ceiling("replicated", "peer_messages", 6, is_whole=True)]
 # These hold for the release build, whatever an update writes to its file.
 RELEASE_LIMITS = [
-    Ceiling("saturated", "instructions", 10_000),
+    Ceiling("forwarded", "system_calls", 48),
+    Ceiling("forwarded", "peer_messages", 7, is_whole=True),
+    Ceiling("chat", "system_calls", 70),
+    Ceiling("chat", "syncs", 4),
+    Ceiling("chat", "peer_messages", 10),
+    Ceiling("saturated", "instructions", 9000),
     Ceiling("saturated", "allocations", 4),
     Ceiling("receipts", "instructions", 10_000),
     Ceiling("receipts", "tasks", NO_TASKS),
