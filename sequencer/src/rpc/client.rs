@@ -20,9 +20,10 @@ use super::appends::InFlightWindow;
 use super::connections::Connections;
 use super::dialer::{Dialer, TlsDialer};
 use super::identity::write_target_generation;
+use super::proposals::ProposalLink;
 use super::raw::RawCodec;
 use super::tls::server_name;
-use super::tunnel::Tunnels;
+use super::tunnel::TunnelEnd;
 use super::{
     ACK_QUERY_PATH, APPEND_PATH, CLOCK_QUERY_PATH, CONNECT_TIMEOUT, CONNECTION_WINDOW_BYTES, ClusterIdentity,
     ELECTION_PATH, ERASURE_PROGRESS_PATH, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES_MAX,
@@ -311,8 +312,12 @@ impl LazyChannel {
         self.to
     }
 
-    pub(super) fn tunnels(&self) -> &Tunnels {
-        self.us.tunnels()
+    pub(super) fn offer_tunnel(&self) -> Option<TunnelEnd> {
+        self.us.tunnels().offer(self.us.wait_until_not_member(self.to)?)
+    }
+
+    pub(super) fn take_tunnel(&self) -> Option<ProposalLink> {
+        self.us.tunnels().take(self.to)
     }
 
     fn request_with_identity<T>(&self, message: T) -> Request<T> {

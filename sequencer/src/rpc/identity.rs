@@ -228,9 +228,17 @@ impl ClusterIdentity {
     /// Completes when the caller of an accepted request is no longer a member: it was removed, or its data directory
     /// was replaced.
     pub(super) fn wait_until_caller_not_member(&self, metadata: &MetadataMap) -> impl Future<Output = ()> + use<> {
-        let from = caller_of(metadata);
-        let (key, mut lists) = (hexadecimal_header(metadata, NODE_KEY_HEADER).ok(), self.peers.subscribe());
-        async move { drop(lists.wait_for(|list| list.node(from).map(|one| one.key) != key).await) }
+        self.wait_until_key_differs(caller_of(metadata), hexadecimal_header(metadata, NODE_KEY_HEADER).ok())
+    }
+
+    /// Like [`Self::wait_until_caller_not_member`], for a node that this one calls. `None` if it is no member now.
+    pub(super) fn wait_until_not_member(&self, node: NodeId) -> Option<impl Future<Output = ()> + use<>> {
+        Some(self.wait_until_key_differs(node, Some(self.peers.current().node(node)?.key)))
+    }
+
+    fn wait_until_key_differs(&self, node: NodeId, key: Option<u128>) -> impl Future<Output = ()> + use<> {
+        let mut lists = self.peers.subscribe();
+        async move { drop(lists.wait_for(|list| list.node(node).map(|one| one.key) != key).await) }
     }
 
     fn record_announced_address(&self, from: NodeId, metadata: &MetadataMap) {

@@ -67,7 +67,7 @@ impl ProposalLink {
     }
 
     async fn open(line: &LazyChannel) -> Result<ProposalLink, Status> {
-        if let Some(tunnel) = line.tunnels().take(line.node()) {
+        if let Some(tunnel) = line.take_tunnel() {
             return Ok(tunnel);
         }
         let (leaving, batches) = ProposalLink::queue();
@@ -174,7 +174,7 @@ impl ProposalStream {
             let (has_more, has_room) = (!waiting.is_empty(), self.in_flight.len() < PROPOSALS_IN_FLIGHT_MAX);
             // While nothing is in flight, a change of link cannot reorder proposals.
             if self.in_flight.is_empty()
-                && let Some(tunnel) = line.tunnels().take(line.node())
+                && let Some(tunnel) = line.take_tunnel()
             {
                 self.link = tunnel;
             }

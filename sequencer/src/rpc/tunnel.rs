@@ -49,12 +49,13 @@ impl Tunnels {
         self.replicas.send_replace(replicas);
     }
 
-    /// Creates the leader's end of a tunnel, which passes proposals to the local replicas until the server stops.
-    pub(super) fn offer(&self) -> Option<TunnelEnd> {
+    /// Creates the leader's end of a tunnel, which passes proposals to the local replicas until the server stops or
+    /// the follower leaves the cluster.
+    pub(super) fn offer(&self, follower_leaves: impl Future<Output = ()> + Send + 'static) -> Option<TunnelEnd> {
         let (incoming, proposals) = mpsc::channel(UNREAD_MESSAGES_MAX);
         let mut served = self.replicas.subscribe();
         let responses = serve_proposals(served.borrow_and_update().clone()?, receiver_stream(proposals));
-        let responses = responses.take_until(async move { served.changed().await });
+        let responses = responses.take_until(async move { served.changed().await }).take_until(follower_leaves);
         let outgoing = responses.ready_chunks(PROPOSAL_RESPONSES_MAX).map(|some| encode_proposal_answers(&some));
         Some(TunnelEnd { incoming, outgoing: outgoing.boxed() })
     }

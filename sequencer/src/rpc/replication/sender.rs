@@ -79,7 +79,7 @@ impl ReplicationSender {
 
 /// Opens a stream in a task of its own, so that it does not depend on the session that happened to ask first.
 fn open_stream(line: LazyChannel) -> OpeningStream {
-    let (tunnel, mut headers) = (line.tunnels().offer(), MetadataMap::new());
+    let (tunnel, mut headers) = (line.offer_tunnel(), MetadataMap::new());
     if tunnel.is_some() {
         headers.insert(TUNNEL_HEADER, 1.into());
     }

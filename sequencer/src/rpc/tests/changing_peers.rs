@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt};
 use logstore::id::{HistoryId, NodeId};
 use skein_test_support::{Authority, wait_for};
 use tokio::net::TcpListener;
@@ -102,6 +102,21 @@ async fn a_removed_node_is_told_so_and_a_replaced_data_directory_is_refused() {
     assert_eq!(removed.us.peers().until_removed(NodeId(2)).now_or_never(), Some(()));
     let refused = replaced.client.check_accepted_by_peers().await.unwrap_err().to_string();
     assert!(refused.contains("a different data directory"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_tunnel_ends_when_its_follower_is_removed_or_its_server_stops() {
+    let [one, two, three] = [plan(1).await, plan(2).await, plan(3).await];
+    let (before, after) = (list(1, &[&one, &two, &three]), list(2, &[&one, &three]));
+    let leader = one.start(&before, None);
+    let [to_two, to_three] = [2, 3].map(|node| leader.client.ways.get(&NodeId(node)).unwrap().bulk.clone());
+    let mut tunnels = [&to_two, &to_three].map(|line| line.offer_tunnel().unwrap());
+    let mut have_ended = || tunnels.each_mut().map(|tunnel| tunnel.outgoing.next().now_or_never().is_some());
+    leader.us.peers().adopt(after).await;
+    assert_eq!(have_ended(), [true, false]);
+    assert!(to_two.offer_tunnel().is_none());
+    leader.server.stop().await;
+    assert_eq!(have_ended(), [true, true]);
 }
 
 #[tokio::test]
