@@ -211,8 +211,7 @@ impl Services {
         self.messages.sender.ask_first(before);
     }
 
-    /// Makes the services push `delivered` receipts to connected members immediately, through `tails`. Without this
-    /// call, a receipt is pushed only once it is replicated. Call it once.
+    /// Lets the receipt service see the connections of `tails`, for badges and for [`Tails::passed_on`]. Call it once.
     pub fn pass_receipts_to(&self, tails: Arc<Tails>) {
         self.receipts.forward_receipts_to(tails);
     }

@@ -8,13 +8,15 @@ use std::sync::atomic::Ordering;
 use hashbrown::HashMap;
 use logstore::id::{LogIndex, ShardId};
 use parking_lot::RwLock;
-use sequencer::{TailBatch, TailReader, TailStep};
+use sequencer::{CursorMoved, TailBatch, TailReader, TailStep};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 
 use super::privacy::RecipientRestrictions;
 use super::resume::ResumingConnections;
 use super::source_group::source_id;
-use super::{Deliveries, GatewayId, ShardTail, TailSink};
+use super::{Deliveries, GatewayId, ShardTail, TailSink, remote_receipts};
+use crate::read::blocks::BlockedUsers;
 
 /// The gateways that receive deliveries from this node.
 #[derive(Default)]
@@ -78,10 +80,24 @@ enum DispatcherWork {
 /// Dispatches the shard's log entries as they are applied, until the shard stops or retires, or `stop` is set.
 pub(super) async fn run_dispatcher(
     tail: Arc<ShardTail>,
+    reader: TailReader,
+    joining: mpsc::Receiver<ResumingConnections>,
+    sinks: Arc<GatewayDeliverySinks>,
+    stop: watch::Receiver<bool>,
+) {
+    let ((remote, queue), mut tasks) = (mpsc::channel(remote_receipts::QUEUED_MAX), JoinSet::new());
+    tasks.spawn(remote_receipts::run(Arc::clone(&tail), Arc::clone(&sinks), queue));
+    dispatch_entries(tail, reader, joining, sinks, stop, remote).await;
+    tasks.shutdown().await;
+}
+
+async fn dispatch_entries(
+    tail: Arc<ShardTail>,
     mut reader: TailReader,
     mut joining: mpsc::Receiver<ResumingConnections>,
     sinks: Arc<GatewayDeliverySinks>,
     mut stop: watch::Receiver<bool>,
+    remote_receipts: mpsc::Sender<CursorMoved>,
 ) {
     let latency = metrics::histogram!("skein_commit_to_delivery_seconds");
     // All shards wait on this channel, so each registers with it once instead of for every entry.
@@ -95,7 +111,7 @@ pub(super) async fn run_dispatcher(
         match next {
             Some(DispatcherWork::Step(TailStep::Batches(batches))) => {
                 for batch in batches.iter() {
-                    if dispatch_batch(&tail, batch, &sinks).await.is_none() {
+                    if dispatch_batch(&tail, batch, &sinks, &remote_receipts).await.is_none() {
                         return tail.closed.store(true, Ordering::Release);
                     }
                     tail.set_last_dispatched(batch.applied.index);
@@ -124,7 +140,12 @@ pub(super) async fn run_dispatcher(
 }
 
 /// Returns `None` without delivering anything if the shard has retired meanwhile.
-async fn dispatch_batch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &GatewayDeliverySinks) -> Option<()> {
+async fn dispatch_batch(
+    tail: &ShardTail,
+    batch: &Arc<TailBatch>,
+    sinks: &GatewayDeliverySinks,
+    remote_receipts: &mpsc::Sender<CursorMoved>,
+) -> Option<()> {
     let receiver = |parked| [source_id(parked, tail.id), parked].into_iter().find(|id| sinks.has(*id));
     tail.idle.subscribe_parked(tail.id, &batch.applied.placed, &tail.hub, receiver);
     let is_heard = !tail.hub.lock().is_empty();
@@ -134,6 +155,7 @@ async fn dispatch_batch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &Gatewa
         if is_heard { RecipientRestrictions::of(tail, batch).await? } else { RecipientRestrictions::default() };
     let deliveries = tail.hub.lock().dispatch_with_privacy(batch, &privacy);
     send_to_gateways(deliveries, sinks);
+    privacy.remote_receipts.into_iter().for_each(|moved| drop(remote_receipts.try_send(moved)));
     if batch.applied.opened {
         resubscribe_all(tail, batch.applied.index, sinks);
     }
@@ -143,6 +165,19 @@ async fn dispatch_batch(tail: &ShardTail, batch: &Arc<TailBatch>, sinks: &Gatewa
 pub(super) fn send_to_gateways(deliveries: Deliveries, sinks: &GatewayDeliverySinks) {
     for (gateway, delivery) in deliveries {
         sinks.with(gateway, |sink| sink.deliver(delivery));
+    }
+}
+
+/// Sends receipts apart from a log entry. `others` is as in [`RecipientRestrictions::receipts`].
+pub(super) fn send_receipts(
+    tail: &ShardTail,
+    cursors: &[CursorMoved],
+    others: &[Option<BlockedUsers>],
+    sinks: &GatewayDeliverySinks,
+) {
+    let receipts = tail.hub.lock().receipts_with_privacy(cursors, others);
+    for (gateway, out) in receipts {
+        sinks.with(gateway, |sink| sink.receipts(tail.id, out.receipts, out.connections));
     }
 }
 

@@ -13,7 +13,6 @@ use sequencer::{Clock, CursorMoved, Record, Sequencer, Shard, TailBatch};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::read::blocks::BlockedUsers;
 use crate::read::summary::ConversationSummary;
 use crate::yield_now;
 use crate::{Code, Limits, RequestError};
@@ -34,6 +33,7 @@ mod pieces;
 mod prefetch_map;
 mod presence;
 mod privacy;
+mod remote_receipts;
 mod replicas;
 mod resume;
 #[cfg(test)]
@@ -418,7 +418,8 @@ impl Tails {
         if cursors.iter().any(is_remote) {
             cursors.to_mut().retain(|moved| !is_remote(moved));
         }
-        self.send_receipts(&tail, &cursors, &privacy::forwarded_receipt_restrictions(&tail.sequencer, &cursors));
+        let others = privacy::forwarded_receipt_restrictions(&tail.sequencer, &cursors);
+        dispatcher::send_receipts(&tail, &cursors, &others, &self.sinks);
     }
 
     /// Like [`Tails::pass_on_here`], for the receipts in groups whose sender's block list is on another node.
@@ -427,14 +428,8 @@ impl Tails {
         let cursors: Vec<CursorMoved> =
             cursors.iter().filter(|moved| privacy::needs_remote_blocks(&tail.sequencer, moved)).cloned().collect();
         if !cursors.is_empty() {
-            self.send_receipts(&tail, &cursors, &privacy::load_receipt_restrictions(&tail.sequencer, &cursors).await);
-        }
-    }
-
-    fn send_receipts(&self, tail: &ShardTail, cursors: &[CursorMoved], others: &[Option<BlockedUsers>]) {
-        let receipts = tail.hub.lock().receipts_with_privacy(cursors, others);
-        for (gateway, out) in receipts {
-            self.sinks.with(gateway, |sink| sink.receipts(tail.id, out.receipts, out.connections));
+            let others = privacy::load_receipt_restrictions(&tail.sequencer, &cursors).await;
+            dispatcher::send_receipts(&tail, &cursors, &others, &self.sinks);
         }
     }
 

@@ -22,6 +22,8 @@ pub(super) struct RecipientRestrictions {
     /// One item per receipt. `Some` holds a block list, and the receipt goes to all other members who are not on it.
     /// `None` means that the receipt goes only to the user who sent it.
     pub receipts: Vec<Option<BlockedUsers>>,
+    /// The receipts that the other members get later, from [`super::remote_receipts`].
+    pub remote_receipts: Vec<CursorMoved>,
     /// The positions of the records that only their sender receives, in ascending order.
     pub sender_only: Vec<usize>,
     /// The recipients who have blocked the sender of a message that mentions them or replies to them. Each pair is (the
@@ -36,10 +38,15 @@ impl RecipientRestrictions {
     /// Returns `None` once the shard is retired, because it then refuses the lookups. Neither this entry nor a later one
     /// may be delivered: the devices get them when they catch up with the children.
     pub async fn of(tail: &ShardTail, batch: &TailBatch) -> Option<RecipientRestrictions> {
-        let receipts = receipt_restrictions(tail, &batch.applied.cursors).await;
+        let (receipts, remote_receipts) = receipt_restrictions(tail, &batch.applied.cursors).await;
         let sender_only = find_sender_only_records(tail, &batch.applied.records).await;
         let blocked_mentions = blocked_mentions::find_blocked_mentions(tail, batch).await;
-        (!tail.shard.is_retired()).then_some(RecipientRestrictions { receipts, sender_only, blocked_mentions })
+        (!tail.shard.is_retired()).then_some(RecipientRestrictions {
+            receipts,
+            remote_receipts,
+            sender_only,
+            blocked_mentions,
+        })
     }
 
     /// Whether the message at `position` mentions or replies to anyone who has blocked its sender.
@@ -76,9 +83,12 @@ pub(super) async fn load_receipt_restrictions(
     cursors.iter().map(|moved| blocked_users_for_receipt(moved, |user| blocks.get(&user).cloned())).collect()
 }
 
-async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> Vec<Option<BlockedUsers>> {
+async fn receipt_restrictions(
+    tail: &ShardTail,
+    cursors: &[CursorMoved],
+) -> (Vec<Option<BlockedUsers>>, Vec<CursorMoved>) {
     if cursors.is_empty() {
-        return Vec::new();
+        return Default::default();
     }
     let are_pushed = |state: &StateView<'_>| -> SmallVec<[bool; 16]> {
         let is_pushed = |moved: &CursorMoved| is_activity_pushed(state, moved.conversation, moved.user);
@@ -93,12 +103,15 @@ async fn receipt_restrictions(tail: &ShardTail, cursors: &[CursorMoved]) -> Vec<
         smallvec![false; cursors.len()]
     });
     let in_groups = cursors.iter().zip(&are_pushed).filter(|(moved, pushed)| **pushed && is_group(moved.conversation));
-    let readers: Vec<UserId> = in_groups.map(|(moved, _)| moved.user).collect();
+    let (mut readers, mut remote) = (Vec::new(), Vec::new());
+    for (moved, _) in in_groups {
+        if needs_remote_blocks(&tail.sequencer, moved) { remote.push(moved.clone()) } else { readers.push(moved.user) }
+    }
     let blocks = BlockedUsers::load_all(&tail.sequencer, &readers).await;
     let others = |(moved, is_pushed): (&CursorMoved, bool)| {
         if is_pushed { blocked_users_for_receipt(moved, |user| blocks.get(&user).cloned()) } else { None }
     };
-    cursors.iter().zip(are_pushed).map(others).collect()
+    (cursors.iter().zip(are_pushed).map(others).collect(), remote)
 }
 
 /// Returns the blocked users to whom this receipt must not be sent. For a 1:1 conversation the list is empty, because

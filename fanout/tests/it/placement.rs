@@ -2,6 +2,7 @@
 //! tests of this suite on such a cluster too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use fanout::service::{ConversationSummary, ExplanationScope, HistoryQuery, Services};
@@ -186,6 +187,35 @@ async fn a_typing_indicator_skips_a_member_whose_block_list_does_not_arrive() {
     assert!(waited < Duration::from_secs(10), "the indicator must not wait until the query fails");
     let recipients: Vec<_> = world.sink.hints.lock().iter().map(|(connection, _)| *connection).collect();
     assert_eq!(recipients, [anns]);
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_do_not_wait_for_the_block_list_of_each_receipt() {
+    static QUERIES: AtomicUsize = AtomicUsize::new(0);
+    let world = World::placed(Limits::default()).await;
+    let is_local = |shard: ShardId| world.sequencer.handle(shard).unwrap().local().is_some();
+    let (ann, ben) = (world.user_with_home(is_local).await, world.user_on_another_node().await);
+    let (_, group) = world.group_on_each_shard(ann).await.into_iter().find(|(shard, _)| is_local(*shard)).unwrap();
+    world.add_member(ann, group, ben).await;
+    let anns = world.connection();
+    world.attach(ann, anns).await;
+    for node in &world.nodes[1..] {
+        node.sequencer.set_query_handler(BLOCK_LIST_QUERY, |_, _| {
+            QUERIES.fetch_add(1, Ordering::Relaxed);
+            future::pending().boxed()
+        });
+    }
+
+    let mut newest = world.say(ann, group, "first").await;
+    for _ in 0..20 {
+        assert_eq!(world.services.receipts.read(ben, &[(group, newest)]).await, []);
+        newest = world.say(ann, group, "next").await;
+    }
+    let is_delivered = || world.sink.of(anns).contains(&(group, newest));
+    wait_for("the last message", async || is_delivered() && QUERIES.load(Ordering::Relaxed) > 0).await;
+    assert!(QUERIES.load(Ordering::Relaxed) < 20);
+    assert!(world.sink.receipts.lock().is_empty() && world.sink.passed_on.lock().is_empty(), "Ann may be blocked");
     world.stop().await;
 }
 

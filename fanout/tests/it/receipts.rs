@@ -44,7 +44,8 @@ async fn a_read_cursor_is_replicated_within_a_second_and_sent_to_all_devices() {
     world.attach(ben, laptop).await;
     assert_eq!(world.services.receipts.read(ben, &[(group, SeqId(2))]).await, vec![]);
     for connection in [anns, phone, laptop] {
-        let told = || world.sink.receipts.lock().iter().find(|(to, _)| *to == connection).map(|(_, c)| c.clone());
+        let pushes = || [&world.sink.receipts, &world.sink.passed_on].into_iter().flat_map(|sent| sent.lock().clone());
+        let told = || pushes().find(|(to, _)| *to == connection).map(|(_, cursor)| cursor);
         let cursor = wait_for("the receipt", async || told()).await;
         assert_eq!((cursor.user, cursor.read, cursor.read_ordinal.0), (ben, SeqId(2), 1));
     }

@@ -381,7 +381,7 @@ impl Sink {
         let above = cursors
             .into_iter()
             .filter(|(to, shard, index, _)| fences.get(&(*to, *shard)).is_some_and(|as_of| index > as_of));
-        above.map(|(to, .., cursor)| (to, cursor)).collect()
+        above.map(|(to, .., cursor)| (to, cursor)).chain(self.passed_on.lock().drain(..)).collect()
     }
 }
 

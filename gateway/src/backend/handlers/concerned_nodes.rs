@@ -1,4 +1,4 @@
-//! Sends presence, typing indicators, live receipts and device requests to the nodes that they concern.
+//! Sends presence, typing indicators and device requests to the nodes that they concern.
 //!
 //! Where shards are placed on some of the nodes, a conversation's subscribers are on the nodes of its shard, and a
 //! user's devices are registered on the nodes of the shard that holds their account. Otherwise they may be on any node.
