@@ -13,9 +13,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::privacy::RecipientRestrictions;
+use super::remote_receipts::RemoteReceipts;
 use super::resume::ResumingConnections;
 use super::source_group::source_id;
-use super::{Deliveries, GatewayId, ShardTail, TailSink, remote_receipts};
+use super::{Deliveries, GatewayId, ShardTail, TailSink};
 use crate::read::blocks::BlockedUsers;
 
 /// The gateways that receive deliveries from this node.
@@ -85,8 +86,9 @@ pub(super) async fn run_dispatcher(
     sinks: Arc<GatewayDeliverySinks>,
     stop: watch::Receiver<bool>,
 ) {
-    let ((remote, queue), mut tasks) = (mpsc::channel(remote_receipts::QUEUED_MAX), JoinSet::new());
-    tasks.spawn(remote_receipts::run(Arc::clone(&tail), Arc::clone(&sinks), queue));
+    let (remote, pushing) = RemoteReceipts::new(Arc::clone(&tail), Arc::clone(&sinks));
+    let mut tasks = JoinSet::new();
+    tasks.spawn(pushing);
     dispatch_entries(tail, reader, joining, sinks, stop, remote).await;
     tasks.shutdown().await;
 }
@@ -97,7 +99,7 @@ async fn dispatch_entries(
     mut joining: mpsc::Receiver<ResumingConnections>,
     sinks: Arc<GatewayDeliverySinks>,
     mut stop: watch::Receiver<bool>,
-    remote_receipts: mpsc::Sender<CursorMoved>,
+    remote_receipts: RemoteReceipts,
 ) {
     let latency = metrics::histogram!("skein_commit_to_delivery_seconds");
     // All shards wait on this channel, so each registers with it once instead of for every entry.
@@ -128,7 +130,9 @@ async fn dispatch_entries(
                 resubscribe_all(&tail, floor, &sinks);
                 tail.set_last_dispatched(floor);
             }
-            Some(DispatcherWork::Join(joining)) => joining.merge_into_shard_subscribers(&tail, &sinks).await,
+            Some(DispatcherWork::Join(joining)) => {
+                joining.merge_into_shard_subscribers(&tail, &sinks, &remote_receipts).await
+            }
             None => return tail.closed.store(true, Ordering::Release),
         }
         // Yield so that a constantly busy shard does not starve the connection tasks on the same worker thread. Without
@@ -144,7 +148,7 @@ async fn dispatch_batch(
     tail: &ShardTail,
     batch: &Arc<TailBatch>,
     sinks: &GatewayDeliverySinks,
-    remote_receipts: &mpsc::Sender<CursorMoved>,
+    remote_receipts: &RemoteReceipts,
 ) -> Option<()> {
     let receiver = |parked| [source_id(parked, tail.id), parked].into_iter().find(|id| sinks.has(*id));
     tail.idle.subscribe_parked(tail.id, &batch.applied.placed, &tail.hub, receiver);
@@ -155,7 +159,7 @@ async fn dispatch_batch(
         if is_heard { RecipientRestrictions::of(tail, batch).await? } else { RecipientRestrictions::default() };
     let deliveries = tail.hub.lock().dispatch_with_privacy(batch, &privacy);
     send_to_gateways(deliveries, sinks);
-    privacy.remote_receipts.into_iter().for_each(|moved| drop(remote_receipts.try_send(moved)));
+    remote_receipts.queue(privacy.remote_receipts, None);
     if batch.applied.opened {
         resubscribe_all(tail, batch.applied.index, sinks);
     }
@@ -168,15 +172,17 @@ pub(super) fn send_to_gateways(deliveries: Deliveries, sinks: &GatewayDeliverySi
     }
 }
 
-/// Sends receipts apart from a log entry. `others` is as in [`RecipientRestrictions::receipts`].
+/// Sends receipts apart from a log entry, to all gateways or only to one. `others` is as in
+/// [`RecipientRestrictions::receipts`].
 pub(super) fn send_receipts(
     tail: &ShardTail,
     cursors: &[CursorMoved],
     others: &[Option<BlockedUsers>],
+    only_at: Option<GatewayId>,
     sinks: &GatewayDeliverySinks,
 ) {
     let receipts = tail.hub.lock().receipts_with_privacy(cursors, others);
-    for (gateway, out) in receipts {
+    for (gateway, out) in receipts.into_iter().filter(|(gateway, _)| only_at.is_none_or(|only| only == *gateway)) {
         sinks.with(gateway, |sink| sink.receipts(tail.id, out.receipts, out.connections));
     }
 }

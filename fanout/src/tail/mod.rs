@@ -180,8 +180,9 @@ pub trait TailSink: Send + Sync + 'static {
     /// index `floor`.
     fn reset(&self, shard: ShardId, floor: LogIndex);
 
-    /// Receives delivery receipts that are forwarded before they are replicated, each with the range of `connections`
-    /// that gets it. Such receipts may be lost. Once replicated, each receipt arrives again in a `Delivery`.
+    /// Receives receipts apart from a log entry, each with the range of `connections` that gets it. Such receipts may
+    /// be lost. One that is forwarded before it is replicated arrives again later. One that has waited for a block list
+    /// from another node comes after its entry's `Delivery`.
     fn receipts(&self, shard: ShardId, receipts: Vec<(CursorMoved, Range<u32>)>, connections: Vec<ConnectionId>);
 
     /// Receives an ephemeral event for these connections. Slow readers may miss it.
@@ -419,7 +420,7 @@ impl Tails {
             cursors.to_mut().retain(|moved| !is_remote(moved));
         }
         let others = privacy::forwarded_receipt_restrictions(&tail.sequencer, &cursors);
-        dispatcher::send_receipts(&tail, &cursors, &others, &self.sinks);
+        dispatcher::send_receipts(&tail, &cursors, &others, None, &self.sinks);
     }
 
     /// Like [`Tails::pass_on_here`], for the receipts in groups whose sender's block list is on another node.
@@ -429,7 +430,7 @@ impl Tails {
             cursors.iter().filter(|moved| privacy::needs_remote_blocks(&tail.sequencer, moved)).cloned().collect();
         if !cursors.is_empty() {
             let others = privacy::load_receipt_restrictions(&tail.sequencer, &cursors).await;
-            dispatcher::send_receipts(&tail, &cursors, &others, &self.sinks);
+            dispatcher::send_receipts(&tail, &cursors, &others, None, &self.sinks);
         }
     }
 

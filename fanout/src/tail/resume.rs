@@ -14,6 +14,8 @@
 //!   meantime gets the leave record, and a user who joined is subscribed when their join record is dispatched.
 //! - The resuming gateway's subscribers are added to the shard's subscribers in one step, between dispatching one log
 //!   entry and the next. Every connection therefore gets its records once and in order.
+//! - Missed receipts that need a block list from another node are queued in that step, for this gateway only. So no
+//!   record waits for such a list. A receipt that is still queued for the other gateways may arrive twice.
 //! - If this replica no longer has the missed log entries in memory, or has not caught up with the gateway, the gateway
 //!   gets a reset and its connections resubscribe.
 //! - A user with no conversation on the shard has missed nothing there. Their connections are only registered as idle
@@ -25,12 +27,13 @@ use std::time::Duration;
 
 use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId, UserId};
 use sequencer::state::StateView;
-use sequencer::{TailBatch, TailStep};
+use sequencer::{CursorMoved, TailBatch, TailStep};
 use tokio::sync::oneshot;
 
 use super::attach::{current_group_membership, is_group};
 use super::dispatcher::{GatewayDeliverySinks, send_to_gateways};
 use super::privacy::RecipientRestrictions;
+use super::remote_receipts::RemoteReceipts;
 use super::{GatewayId, Hub, Listener, ShardMask, ShardTail, Tails};
 
 /// The number of users looked up per read of the shard's state. The state machine is blocked during each read.
@@ -85,6 +88,8 @@ pub(super) struct ResumingConnections {
     hub: Hub,
     /// The log index up to which these connections have received every entry.
     upto: LogIndex,
+    /// The receipts of the missed entries that still need a block list from another node.
+    missed_receipts: Vec<CursorMoved>,
     done: oneshot::Sender<Result<LogIndex, MissedEntries>>,
 }
 
@@ -137,7 +142,8 @@ impl ShardTail {
         self.wait_for_replica(after, RESUME_WAIT).await.map_err(|_| missed())?;
         let hub = self.rebuild_subscriptions_at_index(resume, after).await.ok_or_else(missed)?;
         let (done, joined) = oneshot::channel();
-        let mut joining = ResumingConnections { gateway: resume.gateway, hub, upto: after, done };
+        let mut joining =
+            ResumingConnections { gateway: resume.gateway, hub, upto: after, missed_receipts: Vec::new(), done };
         // Do most of the catching up in this task. The dispatcher delivers whatever entries remain, and all other
         // subscribers must wait while it does so.
         joining.catch_up(self, self.last_dispatched(), sinks).await?;
@@ -211,6 +217,7 @@ impl ResumingConnections {
                 if !self.hub.is_empty() {
                     let privacy = RecipientRestrictions::of(tail, entry).await.ok_or(MissedEntries(upto))?;
                     send_to_gateways(self.hub.dispatch_with_privacy(entry, &privacy), sinks);
+                    self.missed_receipts.extend(privacy.remote_receipts);
                 }
                 self.upto = entry.applied.index;
             }
@@ -220,10 +227,15 @@ impl ResumingConnections {
 
     /// Adds the connections that are moving here from another replica to the shard's subscribers. The dispatcher calls
     /// this between two log entries.
-    pub(super) async fn merge_into_shard_subscribers(mut self, tail: &ShardTail, sinks: &GatewayDeliverySinks) {
+    pub(super) async fn merge_into_shard_subscribers(
+        mut self,
+        tail: &ShardTail,
+        sinks: &GatewayDeliverySinks,
+        remote_receipts: &RemoteReceipts,
+    ) {
         let dispatched = tail.last_dispatched();
         let caught_up = self.catch_up(tail, dispatched, sinks).await;
-        let ResumingConnections { gateway, hub: joining, done, .. } = self;
+        let ResumingConnections { gateway, hub: joining, missed_receipts, done, .. } = self;
         let joined = caught_up.map(|()| {
             let mut hub = tail.hub.lock();
             // The gateway may be unregistering at the same time. That first removes it from `sinks`, and then removes
@@ -231,6 +243,7 @@ impl ResumingConnections {
             // lock therefore ensures that no connection of an unregistered gateway stays subscribed.
             if sinks.has(gateway) {
                 hub.take_in(joining);
+                remote_receipts.queue(missed_receipts, Some(gateway));
             }
             dispatched
         });

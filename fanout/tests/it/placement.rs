@@ -2,6 +2,7 @@
 //! tests of this suite on such a cluster too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use skein_test_support::{TIMEOUT, wait_for, with_paused_clock};
 
 use crate::hooks::{mock_webhook, start_webhooks};
 use crate::node::Node;
-use crate::world::{World, id_now};
+use crate::world::{Sink, World, id_now};
 
 /// The number of the query with which a node reads block lists from another node.
 const BLOCK_LIST_QUERY: u8 = 43;
@@ -216,6 +217,33 @@ async fn messages_do_not_wait_for_the_block_list_of_each_receipt() {
     wait_for("the last message", async || is_delivered() && QUERIES.load(Ordering::Relaxed) > 0).await;
     assert!(QUERIES.load(Ordering::Relaxed) < 20);
     assert!(world.sink.receipts.lock().is_empty() && world.sink.passed_on.lock().is_empty(), "Ann may be blocked");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_resuming_gateway_gets_the_missed_receipts_whose_block_list_is_on_another_node() {
+    let world = World::placed(Limits::default()).await;
+    let is_local = |shard: ShardId| world.sequencer.handle(shard).unwrap().local().is_some();
+    let (ann, ben) = (world.user_with_home(is_local).await, world.user_on_another_node().await);
+    let (shard, group) = world.group_on_each_shard(ann).await.into_iter().find(|(shard, _)| is_local(*shard)).unwrap();
+    world.add_member(ann, group, ben).await;
+    let (missed, live) = (world.say(ann, group, "one").await, world.say(ann, group, "two").await);
+    let (phone, laptop) = (world.connection(), world.connection());
+    world.attach(ann, phone).await;
+    let reads_at = |sink: &Sink| sink.passed_on.lock().iter().map(|(to, moved)| (*to, moved.read)).collect::<Vec<_>>();
+
+    let watermark = world.replica_of(group).applied();
+    assert_eq!(world.services.receipts.read(ben, &[(group, missed)]).await, []);
+    wait_for("the first receipt", async || !reads_at(&world.sink).is_empty()).await;
+    let resumed = Arc::new(Sink::default());
+    let source = world.tails.open_source(shard, resumed.clone()).unwrap();
+    source.resume(&[(laptop, ann)], watermark).await;
+    assert_eq!(world.services.receipts.read(ben, &[(group, live)]).await, []);
+
+    for (sink, connection) in [(&resumed, laptop), (&world.sink, phone)] {
+        wait_for("the second receipt", async || reads_at(sink).contains(&(connection, live))).await;
+        assert_eq!(reads_at(sink), [(connection, missed), (connection, live)]);
+    }
     world.stop().await;
 }
 
