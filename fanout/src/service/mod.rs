@@ -211,9 +211,19 @@ impl Services {
         self.messages.sender.ask_first(before);
     }
 
-    /// Lets the receipt service see the connections of `tails`, for badges and for [`Tails::passed_on`]. Call it once.
+    /// Makes the services push `delivered` receipts to connected members immediately, through `tails`. Without this
+    /// call, a receipt is pushed only once it is replicated. Call it once.
     pub fn pass_receipts_to(&self, tails: Arc<Tails>) {
+        self.find_devices_in(Arc::clone(&tails));
         self.receipts.forward_receipts_to(tails);
+    }
+
+    /// Lets the receipt service look up a reader's connected devices, which it needs to update badges. A node calls
+    /// this instead of [`Services::pass_receipts_to`], so that it pushes each receipt once. Only the first call has an
+    /// effect.
+    #[doc(hidden)]
+    pub fn find_devices_in(&self, tails: Arc<Tails>) {
+        self.receipts.find_devices_in(tails);
     }
 }
 

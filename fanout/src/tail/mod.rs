@@ -392,18 +392,17 @@ impl Tails {
         self.presences.go(user, gateway, connection, self.clock.now());
     }
 
-    /// Forwards receipts that are not in the log yet to the other members' connections, if [`Tails::passed_on`] has
-    /// asked for that.
+    /// Forwards receipts that are not in the log yet to the other members' connections, and to [`Tails::passed_on`].
     pub(crate) fn forward_receipts(&self, shard: ShardId, cursors: &[CursorMoved]) {
-        let Some(others) = self.others.get() else { return };
         self.pass_on_here(shard, cursors);
+        let Some(others) = self.others.get() else { return };
         for cursor in cursors {
             let _ = others.try_send(cursor.clone());
         }
     }
 
-    /// Starts to forward delivery receipts before they are stored, and returns a channel with a copy of each. If this is
-    /// called again, the later channels receive nothing. A node does not call it, because the log repeats each receipt.
+    /// Returns a channel with a copy of each receipt that `Services::pass_receipts_to` forwards from now on, so that
+    /// the caller can relay them to other nodes. If this is called again, the later channels receive nothing.
     pub fn passed_on(&self) -> mpsc::Receiver<CursorMoved> {
         let (others, passed) = mpsc::channel(FORWARDED_RECEIPTS_MAX);
         let _ = self.others.set(others);

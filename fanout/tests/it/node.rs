@@ -90,7 +90,7 @@ impl Node {
         let sequencer = machine.open_sequencer(peers, journal.clone(), clock).await;
         let services = Arc::new(Services::new(Arc::clone(&sequencer), Arc::clone(limits)));
         let tails = Tails::start(Arc::clone(&sequencer), Arc::clone(limits));
-        services.pass_receipts_to(Arc::clone(&tails));
+        services.find_devices_in(Arc::clone(&tails));
         Node { machine, journal, sequencer, services, tails }
     }
 

@@ -14,6 +14,7 @@ async fn a_delivery_receipt_is_forwarded_immediately_and_replicated_at_the_next_
     let (anns, bens) = (world.connection(), world.connection());
     world.attach(ann, anns).await;
     world.attach(ben, bens).await;
+    world.services.pass_receipts_to(world.tails.clone());
     let mut to_other_nodes = world.tails.passed_on();
     assert_eq!(world.services.receipts.delivered(ben, &[(direct, SeqId(1))]).await, vec![]);
     let passed_on = world.sink.passed_on.lock().clone();
@@ -30,6 +31,21 @@ async fn a_delivery_receipt_is_forwarded_immediately_and_replicated_at_the_next_
         world.sink.receipts.lock().iter().find(|(to, c)| *to == anns && c.user == ben).cloned()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delivery_receipt_is_pushed_early_only_after_pass_receipts_to() {
+    let world = World::standalone().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let direct = ConversationId::direct(ann, ben);
+    let (first, second) = (world.say(ann, direct, "one").await, world.say(ann, direct, "two").await);
+    let anns = world.connection();
+    world.attach(ann, anns).await;
+    assert_eq!(world.services.receipts.delivered(ben, &[(direct, first)]).await, []);
+    world.services.pass_receipts_to(world.tails.clone());
+    assert_eq!(world.services.receipts.delivered(ben, &[(direct, second)]).await, []);
+    let early: Vec<_> = world.sink.passed_on.lock().iter().map(|(to, moved)| (*to, moved.delivered)).collect();
+    assert_eq!(early, [(anns, second)]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,7 +77,7 @@ async fn a_blocked_user_sees_neither_read_receipts_nor_typing() {
     let (anns, bens) = (world.connection(), world.connection());
     world.attach(ann, anns).await;
     world.attach(ben, bens).await;
-    let _forwarded = world.tails.passed_on();
+    world.services.pass_receipts_to(world.tails.clone());
     let (receipts, conversations) = (&world.services.receipts, &world.services.conversations);
     assert!(conversations.tells_of_typing(ann, direct).await.unwrap());
     world.services.relations.block(ben, ann, true).await.unwrap();

@@ -478,7 +478,7 @@ impl PreparedNode {
         let hashing_bytes = MemoryPlan::of(config).password_hashing_bytes();
         let services = Arc::new(Services::with_hashing_memory(sequencer.clone(), limits.clone(), hashing_bytes));
         let tails = Tails::start(sequencer.clone(), limits.clone());
-        services.pass_receipts_to(tails.clone());
+        services.find_devices_in(tails.clone());
         services.streams.push_pieces_to(&tails);
         if let Some(before) = before_send::open(config, clock.clone(), credentials)? {
             services.ask_first(before);

@@ -1,5 +1,6 @@
 //! Receipts: each member's cursors, which mark how far messages were delivered to them and read by them. Cursor updates
-//! are buffered, and replicated in merged batches. Connected members learn of them from the log.
+//! are buffered, and replicated in merged batches. Connected members learn of them from the log. Delivered cursors are
+//! also forwarded ahead of the log after a call of `Services::pass_receipts_to`, which a node does not make.
 //!
 //! Invariants:
 //!
@@ -62,7 +63,10 @@ struct ReceiptsInner {
     core: Arc<ServiceContext>,
     /// The buffers by shard id. Those of a split's children are created on first use.
     buffers: Box<[OnceLock<Arc<CursorBuffer>>]>,
+    /// Where readers' connected devices are looked up, for their badges.
     tails: OnceLock<Arc<Tails>>,
+    /// Where delivered cursors are forwarded before they are stored, if anywhere.
+    forward_to: OnceLock<Arc<Tails>>,
     badges: OnceLock<Arc<Mutex<BadgeTracker>>>,
 }
 
@@ -110,15 +114,25 @@ impl Receipts {
     pub(in crate::service) fn start(core: Arc<ServiceContext>) -> Receipts {
         let buffers =
             (0..ShardTable::IDS_MAX.max(core.sequencer.shard_table().issued())).map(|_| OnceLock::new()).collect();
-        let inner = Arc::new(ReceiptsInner { core, buffers, tails: OnceLock::new(), badges: OnceLock::new() });
+        let inner = Arc::new(ReceiptsInner {
+            core,
+            buffers,
+            tails: OnceLock::new(),
+            forward_to: OnceLock::new(),
+            badges: OnceLock::new(),
+        });
         for shard in inner.core.all_shards() {
             inner.buffer_of(shard);
         }
         Receipts { inner }
     }
 
+    pub(in crate::service) fn find_devices_in(&self, tails: Arc<Tails>) {
+        let _ = self.inner.tails.set(tails);
+    }
+
     pub(in crate::service) fn forward_receipts_to(&self, tails: Arc<Tails>) {
-        if self.inner.tails.set(tails).is_err() {
+        if self.inner.forward_to.set(tails).is_err() {
             tracing::warn!("receipt forwarding is already set up; ignoring the second setup");
         }
     }
@@ -193,11 +207,13 @@ impl CheckedRequest<'_> {
     /// pause between batches short.
     pub fn store(mut self, is_urgent: bool, reply: impl FnOnce(Refusals) + Send + 'static) {
         let request = PendingRequest::new(Box::new(reply));
+        let forward_to = self.service.forward_to.get();
         self.updates.sort_by_key(|update| update.shard);
         for updates in self.updates.chunk_by(|one, next| one.shard == next.shard) {
             let shard = updates[0].shard;
-            let delivered = self.service.buffer_of(shard).add(self.user, updates, &request, is_urgent);
-            if let Some(tails) = self.service.tails.get().filter(|_| !delivered.is_empty()) {
+            let delivered =
+                self.service.buffer_of(shard).add(self.user, updates, &request, is_urgent, forward_to.is_some());
+            if let Some(tails) = forward_to.filter(|_| !delivered.is_empty()) {
                 tails.forward_receipts(shard, &delivered);
             }
         }
@@ -388,13 +404,15 @@ impl CursorBuffer {
         Arc::new(CursorBuffer { shard, pending, filled: Notify::new(), crowded: Notify::new() })
     }
 
-    /// Buffers a request's updates for this shard. Returns the delivered cursors that the other members must be told.
+    /// Buffers a request's updates for this shard. If `is_forwarding`, returns the delivered cursors to forward to the
+    /// other members.
     fn add(
         &self,
         user: UserId,
         updates: &[Update],
         request: &Arc<PendingRequest>,
         is_urgent: bool,
+        is_forwarding: bool,
     ) -> SmallVec<[CursorMoved; 1]> {
         let (mut moved, deadline) = (SmallVec::new(), Instant::now() + CROSS_SHARD_EFFECTS_TIMEOUT);
         let mut pending = self.pending.lock();
@@ -404,7 +422,7 @@ impl CursorBuffer {
                 Ok(is_news) => {
                     pending.waiters.push(request, position, deadline);
                     let delivered = noted.delivered;
-                    if is_news && is_told && delivered > SeqId(0) {
+                    if is_forwarding && is_news && is_told && delivered > SeqId(0) {
                         moved.push(CursorMoved { conversation, user, delivered, read, read_ordinal, kept: None });
                     }
                 }

@@ -65,7 +65,7 @@ async fn a_block_applies_even_when_the_accounts_are_not_in_memory() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_blockers_receipts_reach_everyone_but_the_blocked_user() {
     let (world, group, [ann, ben, cam], [anns, bens, cams]) = shared_group(World::standalone().await).await;
-    let _forwarded = world.tails.passed_on();
+    world.services.pass_receipts_to(world.tails.clone());
     let (seq, receipts) = (world.say(cam, group, "hello").await, &world.services.receipts);
     for user in [ann, ben] {
         assert_eq!(receipts.delivered(user, &[(group, seq)]).await, []);
