@@ -1,5 +1,5 @@
 //! Write coalescing for sockets between nodes: writes wait until all runnable tasks have run, and are then sent
-//! together.
+//! together. A full buffer does not wait, and a series of lone writes rarely does.
 //!
 //! HTTP/2 writes to the socket whenever one of its streams has a message. Without coalescing, and with a few shards,
 //! each log entry cost nine system calls and woke the peer nine times (docs/tuning.md, "Single messages").
@@ -64,13 +64,26 @@ impl CoalescingSocket {
 async fn write_coalesced(mut written: DuplexStream, mut leaving: impl AsyncWrite + Unpin) -> io::Result<()> {
     let (mut bytes, mut gatherer) = (Vec::with_capacity(COALESCED_BYTES_MAX), Gatherer::default());
     while written.read_buf(&mut bytes).await? > 0 {
-        let read_more =
-            || bytes.len() < bytes.capacity() && matches!(written.read_buf(&mut bytes).now_or_never(), Some(Ok(1..)));
-        gatherer.gather(read_more).await;
+        gather_more(&mut written, &mut bytes, &mut gatherer).await;
         leaving.write_all(&bytes).await?;
         bytes.clear();
     }
     Ok(())
+}
+
+/// Adds further writes to the bytes of a first read, which count as one item. A full buffer has no use for a yield, but
+/// is no sign of a quiet socket either, so `gatherer` does not see it.
+async fn gather_more(written: &mut (impl AsyncRead + Unpin), bytes: &mut Vec<u8>, gatherer: &mut Gatherer) {
+    let first_len = bytes.len();
+    let add_ready = || {
+        if bytes.len() < COALESCED_BYTES_MAX {
+            let _ = written.read_buf(bytes).now_or_never();
+        }
+        bytes.len() > first_len
+    };
+    if first_len < COALESCED_BYTES_MAX {
+        gatherer.gather(add_ready).await;
+    }
 }
 
 impl AsyncRead for CoalescingSocket {
@@ -140,6 +153,44 @@ mod tests {
         });
         tokio::spawn(async move { near.write_all(b", two").await });
         assert_eq!(reading.await.unwrap().unwrap(), b"one, two");
+    }
+
+    /// Whether a socket write yields if its first read has returned `first_len` bytes, and `ready` has come since.
+    async fn yields(gatherer: &mut Gatherer, first_len: usize, mut ready: &[u8]) -> bool {
+        let mut bytes = Vec::with_capacity(COALESCED_BYTES_MAX);
+        bytes.resize(first_len, 0);
+        let mut gathering = std::pin::pin!(gather_more(&mut ready, &mut bytes, gatherer));
+        let has_yielded = gathering.as_mut().now_or_never().is_none();
+        if has_yielded {
+            gathering.await;
+        }
+        has_yielded
+    }
+
+    #[tokio::test]
+    async fn a_series_of_lone_writes_gives_up_the_yield() {
+        let mut gatherer = Gatherer::default();
+        for write in 0..20 {
+            assert_eq!(yields(&mut gatherer, 100, b"").await, write < 8, "write {write}");
+        }
+    }
+
+    #[tokio::test]
+    async fn writes_that_arrive_just_before_the_yield_do_not_count_against_it() {
+        let mut gatherer = Gatherer::default();
+        for _ in 0..20 {
+            assert!(yields(&mut gatherer, 100, b"more").await);
+        }
+        assert!(yields(&mut gatherer, 100, b"").await);
+    }
+
+    #[tokio::test]
+    async fn a_full_buffer_neither_yields_nor_counts_against_the_yield() {
+        let mut gatherer = Gatherer::default();
+        for _ in 0..20 {
+            assert!(!yields(&mut gatherer, COALESCED_BYTES_MAX, b"more").await);
+        }
+        assert!(yields(&mut gatherer, 100, b"").await);
     }
 
     #[tokio::test]
