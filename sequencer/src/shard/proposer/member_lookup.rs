@@ -98,7 +98,8 @@ fn look_up_members_in_memory(
     Some(MemberLookupResult::Heir(search.heir()))
 }
 
-fn try_read_state<T>(core: &ShardCore, look: impl FnOnce(&StateView<'_>) -> T) -> Option<T> {
+/// Reads the state without waiting. `None` if that takes rows that are not in memory.
+pub(super) fn try_read_state<T>(core: &ShardCore, look: impl FnOnce(&StateView<'_>) -> T) -> Option<T> {
     core.try_look(&mut Brought::default(), |state, _| look(state)).ok()
 }
 

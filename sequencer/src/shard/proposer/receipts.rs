@@ -10,8 +10,9 @@ use std::time::Duration;
 use logstore::id::TimeMs;
 
 use crate::shard::core::ShardCore;
+use crate::shard::proposer::member_lookup::try_read_state;
 use crate::shard::proposer::pending::PendingProposal;
-use crate::state::{Brought, StateView};
+use crate::state::StateView;
 use crate::{Clock, Command, CursorMove};
 
 /// Half of the 50 ms for which a receipt may wait. The rest is for merging receipts on the node that accepted them.
@@ -30,8 +31,8 @@ pub(super) fn time_left(core: &ShardCore, pending: &VecDeque<PendingProposal>, c
     }
     let receipts = pending.iter().filter_map(receipts_in).flatten();
     // `None` is the lowest value, so one receipt that must not wait decides.
-    let oldest = core.try_look(&mut Brought::default(), |state, _| receipts.map(|one| message_time(state, one)).min());
-    let age_ms = clock.now().0.saturating_sub(oldest.ok()???.0);
+    let oldest = try_read_state(core, |state| receipts.map(|one| message_time(state, one)).min());
+    let age_ms = clock.now().0.saturating_sub(oldest???.0);
     (age_ms < WAIT_AFTER_MESSAGE_MS).then(|| Duration::from_millis(WAIT_AFTER_MESSAGE_MS - age_ms))
 }
 
