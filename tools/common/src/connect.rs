@@ -1,7 +1,8 @@
 //! Chooses the server to connect to, and the TLS options.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::anyhow;
 use gateway::client::{Options, Tls};
@@ -14,6 +15,8 @@ use super::profile::{Profile, Profiles};
 
 /// Default server address.
 pub const DEFAULT_SERVER: &str = "127.0.0.1:7400";
+/// How long each address of a host name is tried.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the server address: from the options, else the profile, else the default. For a URL, also loads the gateways
 /// that earlier commands found through it.
@@ -65,9 +68,12 @@ pub fn with_roots_in<T>(file: &Path, trust: impl FnOnce(&[u8]) -> Result<T, Stri
     trust(pem.as_bytes()).map_err(|why| format!("{}: {why}", file.display()))
 }
 
-/// Resolves a server name to an address.
+/// Resolves a server name to an address. Of several addresses, as `localhost` may have, returns the first at which a
+/// server listens, or else the first.
 pub fn resolve_server_address(server: &str) -> Result<SocketAddr, Failure> {
     let unreachable = |error: anyhow::Error| Failure::Unreachable(error.context(format!("cannot resolve {server}")));
-    let mut found = server.to_socket_addrs().map_err(|error| unreachable(error.into()))?;
-    found.next().ok_or_else(|| unreachable(anyhow::anyhow!("the host name resolves to no address")))
+    let found: Vec<_> = server.to_socket_addrs().map_err(|error| unreachable(error.into()))?.collect();
+    let is_listening = |address: &&SocketAddr| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok();
+    let listening = if found.len() > 1 { found.iter().find(is_listening) } else { None };
+    listening.or(found.first()).copied().ok_or_else(|| unreachable(anyhow!("the host name resolves to no address")))
 }

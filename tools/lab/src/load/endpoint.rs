@@ -1,9 +1,8 @@
 //! A server's address together with its TLS settings, in a form that can be passed to a helper process.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use gateway::client::{Options, Tls};
 use rustls::client::Resumption;
@@ -14,9 +13,6 @@ use serde::{Deserialize, Serialize};
 use crate::common::connect::{resolve_server_address, with_roots_in};
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
-
-/// How long each address of a host name is tried.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where and how a load generator connects.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -48,7 +44,7 @@ impl Endpoint {
             Some(file) => Some(with_roots_in(file, |pem| Ok(Roots::Pem(pem.to_vec()))).map_err(anyhow::Error::msg)?),
             None => globals.tls.then_some(Roots::System),
         };
-        let address = listening_address(&name).map_or_else(|| resolve_server_address(&name), Ok)?;
+        let address = resolve_server_address(&name)?;
         Ok(Endpoint { name, address, roots, config: Arc::default() })
     }
 
@@ -88,10 +84,4 @@ impl Roots {
         config.resumption = Resumption::disabled();
         Ok((tls, Arc::new(config)))
     }
-}
-
-/// Of a name with several addresses, such as `localhost`, the first at which a server listens.
-fn listening_address(name: &str) -> Option<SocketAddr> {
-    let mut addresses = name.to_socket_addrs().ok().filter(|addresses| addresses.len() > 1)?;
-    addresses.find(|address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok())
 }
