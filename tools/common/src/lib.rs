@@ -23,6 +23,7 @@ pub mod output;
 pub mod profile;
 pub mod progress;
 pub mod runtime;
+pub mod signals;
 pub mod stdin;
 pub mod stdio;
 pub mod time;

@@ -7,13 +7,13 @@ use gateway::config::{Config, MemoryPlan, RoleName};
 use gateway::node::restore::{self, Backup, Role};
 use gateway::node::{DEMO_ACCOUNTS, DEMO_GROUP, GatewayNode, Node, StartError, peer_address_mismatch};
 use tokio::runtime::{Builder, Runtime};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::huge_pages::DeferredHugePages;
 use self::reload::SighupListener;
 use self::web_client::WEB_FILES;
 use crate::cli::config::{SourceArgs, environment};
 use crate::common::exit::{Failure, Outcome};
+use crate::common::signals::ShutdownSignals;
 use crate::common::{open_files, optimization};
 use crate::data::backup::founder::RestoreArgs;
 
@@ -159,19 +159,19 @@ fn build_runtime(workers: u16) -> std::io::Result<Runtime> {
 }
 
 async fn restore_until_signal(config: &Config, role: Role, backup: &Backup) -> Outcome {
-    let mut signals = ShutdownSignals::new()?;
+    let mut signals = ShutdownSignals::listen()?;
     tokio::select! {
         restored = restore::run(config, role, backup) => Ok(restored?),
-        () = signals.next() => Err(Failure::Interrupted),
+        () = signals.recv() => Err(Failure::Interrupted),
     }
 }
 
 async fn serve(config: Config, start: Start, hangups: SighupListener, huge_pages: DeferredHugePages) -> Outcome {
-    let mut signals = ShutdownSignals::new()?;
+    let mut signals = ShutdownSignals::listen()?;
     let node = tokio::select! {
         node = start_node(config.clone(), start) => node?,
         // Exit at once on a signal. No connection has been accepted yet, so there is nothing to drain.
-        () = signals.next() => return Ok(()),
+        () = signals.recv() => return Ok(()),
     };
     huge_pages.resume();
     tokio::spawn(hangups.serve(node.reloader()));
@@ -179,7 +179,7 @@ async fn serve(config: Config, start: Start, hangups: SighupListener, huge_pages
     print_start_message(&describe(&node, &config), &config);
     systemd::report_ready();
     let is_removed = tokio::select! {
-        () = signals.next() => false,
+        () = signals.recv() => false,
         () = node.until_removed() => true,
         // Do not drain: nothing more may be acknowledged.
         refusal = node.until_expected_by_cluster() => return Err(refusal.into()),
@@ -193,29 +193,29 @@ async fn serve(config: Config, start: Start, hangups: SighupListener, huge_pages
     log_draining(&config);
     tokio::select! {
         () = node.drain() => tracing::info!("stopped"),
-        () = signals.next() => return Err(Failure::Interrupted),
+        () = signals.recv() => return Err(Failure::Interrupted),
     }
     Ok(())
 }
 
 /// Runs a standalone gateway.
 async fn serve_standalone_gateway(config: Config, hangups: SighupListener) -> Result<(), Failure> {
-    let mut signals = ShutdownSignals::new()?;
+    let mut signals = ShutdownSignals::listen()?;
     let cores = config.gateway.describe_cores();
     tracing::info!(cores, "starting a standalone gateway; it accepts clients once a core node answers");
     let gateway = tokio::select! {
         gateway = GatewayNode::start(config.clone()) => gateway?,
-        () = signals.next() => return Ok(()),
+        () = signals.recv() => return Ok(()),
     };
     tokio::spawn(hangups.serve(gateway.reloader()));
     print_start_message(&gateway_start_message(&gateway, &config, &cores), &config);
     systemd::report_ready();
-    signals.next().await;
+    signals.recv().await;
     systemd::report_stopping();
     log_draining(&config);
     tokio::select! {
         () = gateway.drain() => tracing::info!("stopped"),
-        () = signals.next() => return Err(Failure::Interrupted),
+        () = signals.recv() => return Err(Failure::Interrupted),
     }
     Ok(())
 }
@@ -238,24 +238,6 @@ async fn start_node(config: Config, start: Start) -> Result<Node, StartError> {
         gateway::node::wait_for_recovery(&config).await?;
     }
     if start == Start::AroundDamage { Node::start_around_damage(config).await } else { Node::start(config).await }
-}
-
-struct ShutdownSignals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl ShutdownSignals {
-    fn new() -> std::io::Result<ShutdownSignals> {
-        Ok(ShutdownSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
-    }
 }
 
 /// Prints a startup message. A production server first warns if it is not optimized, whatever the log level.

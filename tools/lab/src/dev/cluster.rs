@@ -11,7 +11,7 @@ use super::supervisor::Supervisor;
 use super::table;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::GlobalOptions;
-use crate::harness::interrupt::{EXIT_INTERRUPTED, Interrupts, is_interrupted};
+use crate::harness::interrupt::{EXIT_INTERRUPTED, is_interrupted, on_each_interrupt};
 use crate::harness::nodes::{ClusterChild, ClusterSpec, GatewayChild, enable_cluster_tls, place_gateways, prepare};
 use crate::harness::ports::{BASE_PORT_MAX, PortAllocation};
 
@@ -149,7 +149,7 @@ fn suggested_commands(args: &Args, children: &[ClusterChild], gateways: &[Gatewa
 /// Listens for interrupts, of which the second ends the process immediately.
 fn exit_on_second_interrupt() -> std::io::Result<()> {
     let mut is_second = false;
-    Interrupts::for_each(move || {
+    on_each_interrupt(move || {
         if std::mem::replace(&mut is_second, true) {
             std::process::exit(EXIT_INTERRUPTED);
         }

@@ -11,7 +11,7 @@ use sequencer::Level;
 use tempfile::TempDir;
 
 use super::child::{ChildNode, POLL_INTERVAL, START_TIMEOUT, Setting, command_without_settings, free_port};
-use super::interrupt::{EXIT_INTERRUPTED, Interrupts, is_interrupted};
+use super::interrupt::{EXIT_INTERRUPTED, is_interrupted, on_each_interrupt};
 use super::nodes::{self, ClusterSpec};
 use super::ports::PortAllocation;
 
@@ -252,7 +252,7 @@ impl ChildProcesses {
         let mut all = RUNNING.lock();
         let index = all.len();
         if index == 0 {
-            Interrupts::for_each(drain_all_and_exit)?;
+            on_each_interrupt(drain_all_and_exit)?;
         }
         all.push(None);
         let started = start().map(|(running, details)| {

@@ -30,8 +30,9 @@ use super::recorder::Recorder;
 use super::upgrade::RollingUpgrade;
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
+use crate::common::signals::ShutdownSignals;
 use crate::harness::disk_syncs::SyncBucket;
-use crate::harness::interrupt::Interrupts;
+use crate::harness::interrupt::next_interrupt;
 
 /// How long after the planned end of the load the remaining faults may take to be healed. The load continues meanwhile.
 const LAST_FAULT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -59,10 +60,10 @@ pub async fn run(
     recorder: &Arc<Recorder>,
 ) -> Result<RunOutcome, Failure> {
     // Install the signal handlers first, so that an interrupt cannot leave processes or files behind.
-    let mut interrupts = Interrupts::listen()?;
+    let mut signals = ShutdownSignals::listen()?;
     tokio::select! {
         outcome = start_cluster_and_run(args, globals, seed, plan, recorder) => outcome,
-        () = interrupts.recv() => Err(Failure::Interrupted),
+        () = next_interrupt(&mut signals) => Err(Failure::Interrupted),
     }
 }
 
