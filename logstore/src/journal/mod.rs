@@ -32,6 +32,7 @@ mod index;
 mod inspect;
 mod memory;
 mod options;
+mod output;
 mod pacer;
 mod position;
 mod queue;

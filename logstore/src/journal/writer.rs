@@ -22,7 +22,7 @@ use bytes::Bytes;
 use parking_lot::MutexGuard;
 
 use crate::id::{LogId, ShardId};
-use crate::io::{Context, DataFile, Part, Parts, read_full};
+use crate::io::{Context, Part, Parts, read_full};
 use crate::{Error, Result};
 
 use super::Entry;
@@ -32,6 +32,7 @@ use super::checkpoint::Checkpoint;
 use super::copy_forward::{self, Copy};
 use super::file::{self, FIRST_BLOCK_OFFSET, FileHeader};
 use super::frame::{EncodedFrame, FrameHeader, FrameKind};
+use super::output::{sync_and_record_stats, sync_file, write_to_file};
 use super::position::JournalPosition;
 use super::reserve::{self, ReadyFile};
 use super::state::{SharedJournalState, State};
@@ -507,31 +508,6 @@ fn acknowledge_before_sync(works: &mut [QueuedOperation]) {
         works.iter_mut().filter_map(|work| work.done.take()).for_each(|done| done(Ok(())));
         std::thread::sleep(WRITE_DELAY);
     }
-}
-
-fn write_to_file(to: &ReadyFile, slices: &mut [IoSlice<'_>], offset: u32, parts: Parts) -> Result<()> {
-    to.file.write_vectored_as(slices, u64::from(offset), parts).map_err(|source| io_error("write", to, source))
-}
-
-fn io_error(operation: &'static str, on: &ReadyFile, source: std::io::Error) -> Error {
-    Error::Io { operation, path: file::path(on.head.number), source }
-}
-
-/// Syncs a file, and updates the journal's statistics on the number and duration of syncs.
-fn sync_and_record_stats(shared: &SharedJournalState, to: &ReadyFile) -> Result<()> {
-    shared.syncs.lock().started += 1;
-    let took = sync_file(to)?;
-    let mut syncs = shared.syncs.lock();
-    syncs.finished += 1;
-    syncs.time += took;
-    Ok(())
-}
-
-fn sync_file(to: &ReadyFile) -> Result<std::time::Duration> {
-    let took = DataFile::sync_data(&*to.file).map_err(|source| io_error("sync", to, source))?;
-    metrics::counter!("skein_journal_syncs_total").increment(1);
-    metrics::histogram!("skein_journal_sync_seconds").record(took.as_secs_f64());
-    Ok(took)
 }
 
 fn record_copied_entry_position(state: &mut State, copy: &Copy, to: JournalPosition) {
