@@ -79,17 +79,20 @@ impl QueuedOperation {
 pub(crate) struct Batch {
     pub block: BlockBuilder,
     pub works: Vec<QueuedOperation>,
+    /// The ids of the shards' last committed entries that the block records. The writer adds them after the operations.
+    pub committed: Vec<(ShardId, Option<LogId>)>,
 }
 
 impl Batch {
     pub fn new() -> Batch {
-        Batch { block: BlockBuilder::new(), works: Vec::new() }
+        Batch { block: BlockBuilder::new(), works: Vec::new(), committed: Vec::new() }
     }
 
     /// Empties the batch, keeping its buffers.
     pub fn clear(&mut self) {
         self.block.clear();
         self.works.clear();
+        self.committed.clear();
     }
 
     /// Whether `bytes` more bytes of frames fit within `bytes_max`. An empty batch accepts any size.
@@ -100,6 +103,13 @@ impl Batch {
     /// Adds a journal operation and its frames to the batch.
     pub fn add(&mut self, work: QueuedOperation, frames: &[EncodedFrame]) {
         self.works.push(QueuedOperation { frames: self.block.add_encoded(frames), ..work });
+    }
+
+    /// Adds the frames of the committed ids, which must follow those of all operations.
+    pub fn add_committed_frames(&mut self) {
+        for (shard, committed) in &self.committed {
+            self.block.add(&FrameHeader::mark(FrameKind::Committed, *shard, *committed), Bytes::new());
+        }
     }
 
     /// Moves all operations and frames of `other` into this batch.

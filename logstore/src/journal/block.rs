@@ -1,8 +1,8 @@
-//! Journal blocks. A block is the data written to a journal file by one write and one sync.
+//! Journal blocks. A block is the data that one sync of a journal file makes durable.
 //!
-//! Invariants: a block starts at a multiple of 4 KiB and is built only after everything before it is synced. A readable
-//! block header therefore proves that everything before it was once durable. A bad block *before* such a header is
-//! corruption; only a bad block with no header after it can be a torn tail.
+//! Invariants: a block starts at a multiple of 4 KiB, and its header is written only after everything before it is
+//! synced. A readable block header therefore proves that everything before it was once durable. A bad block *before*
+//! such a header is corruption; only a bad block with no header after it can be a torn tail.
 //!
 //! ```text
 //!  0       4            8      12       16         24             32     40     48     52        56       64
@@ -14,7 +14,7 @@
 //! ```
 //!
 //! Block header fields: `len` is the size of the header and the frames. `position` is the position of the block itself.
-//! Everything below `durable upto` was synced when the block was built. `header crc` covers bytes 8 to 64; `body crc`
+//! Everything below `durable upto` was synced when the header was written. `header crc` covers bytes 8 to 64; `body crc`
 //! covers the salt (8 bytes) followed by the frames.
 
 use std::io::IoSlice;

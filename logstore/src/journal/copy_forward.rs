@@ -190,7 +190,7 @@ impl State {
 }
 
 /// Starts a job that reads the entries to be copied out of the oldest journal file. Does nothing if there are no such
-/// entries, or if enough have already been read ahead. The writer must call this between two blocks, when no write is
+/// entries, or if enough have already been read ahead. The writer must call this between two blocks, when no copy is
 /// in flight.
 pub(crate) fn read_ahead(shared: &Arc<SharedJournalState>) {
     let late = {

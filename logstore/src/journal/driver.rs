@@ -24,8 +24,9 @@ pub(super) struct WriterGuard {
 }
 
 impl WriterGuard {
-    /// Starts the writer on a new thread.
-    pub fn spawn_thread(writer: Writer, shared: Arc<SharedJournalState>) -> Result<WriterGuard> {
+    /// Starts the writer on a new thread, with its staging thread.
+    pub fn spawn_thread(mut writer: Writer, shared: Arc<SharedJournalState>) -> Result<WriterGuard> {
+        writer.spawn_staging_thread()?;
         let thread = std::thread::Builder::new().name("journal".to_owned());
         let for_thread = shared.clone();
         let thread = thread.spawn(move || run(writer, &for_thread)).context("start", "the journal's writer thread")?;

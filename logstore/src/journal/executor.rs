@@ -1,4 +1,4 @@
-//! The executor for long-running jobs. The only thread that logstore itself spawns is the journal's writer.
+//! The executor for long-running jobs. Logstore itself spawns only the journal's writer and staging threads.
 
 use std::fmt;
 use std::sync::Arc;

@@ -12,8 +12,9 @@
 //!
 //! - On-disk format: `frame`, `block`, `file` and `checkpoint`.
 //! - In-memory state: `batch`, `queue`, `index` and `tail_cache`, combined in `state` under one lock.
-//! - Writing: `writer` writes blocks and `driver` runs it, as fast as `pacer` allows. `reserve` prepares files in
-//!   advance, `copy_forward` frees old files, and `usage` reports which shards keep old files in use.
+//! - Writing: `writer` writes blocks and `driver` runs it, as fast as `pacer` allows. `staging` writes the next block
+//!   during a sync, and `output` makes the file calls. `reserve` prepares files in advance, `copy_forward` frees old
+//!   files, and `usage` reports which shards keep old files in use.
 //! - Reading: `reader`, and `inspect` for read-only offline inspection.
 //! - Recovery: `recovery`, `scan`, `replay` and `hole`. `salvage` recovers the intact part of a damaged journal.
 //! - Public argument and result types: `shard_log` and `options`.
@@ -43,6 +44,7 @@ mod reserve;
 mod salvage;
 mod scan;
 mod shard_log;
+mod staging;
 mod state;
 mod tail_cache;
 mod usage;

@@ -15,7 +15,7 @@ const SYNC_INTERVAL: Duration = Duration::from_micros(750);
 /// The unused time that a journal can save up. It covers the syncs that one request sets off, and a late wakeup.
 const CREDIT_MAX: Duration = SYNC_INTERVAL.saturating_mul(8);
 /// Padding is a small share of a block of this size or more, and a pause would limit throughput.
-const LARGE_BLOCK_BYTES: u32 = 64 << 10;
+pub(super) const LARGE_BLOCK_BYTES: u32 = 64 << 10;
 /// Limits how long the jobs behind a new file wait for it: 13 s at the default size.
 const ZEROS_TIME_MAX: Duration = Duration::from_millis(50);
 

@@ -14,8 +14,8 @@ use super::batch::{Batch, QueuedOperation};
 use super::block::BLOCK_HEADER_BYTES;
 use super::frame::EncodedFrame;
 
-/// The maximum number of batch buffers kept for reuse. It equals the number in use at one time: one is filled while
-/// another is written.
+/// The maximum number of batch buffers kept for reuse. The writer hands back one for each that it takes, so few
+/// are ever spare.
 const SPARE_BUFFERS_MAX: usize = 2;
 
 /// The writer's queue.
@@ -43,6 +43,11 @@ impl Queue {
     /// Bytes that are queued or being written.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The size of the next batch's block, if it holds only appends and can take no more.
+    pub fn full_batch_bytes(&self) -> Option<usize> {
+        (self.urgent.is_empty() && self.appends.len() > 1).then(|| self.appends[0].block.len())
     }
 
     /// Adds an append at the end of the queue.

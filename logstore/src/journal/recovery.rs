@@ -1,11 +1,11 @@
 //! Journal recovery: finds the valid files, replays the frames of every shard and locates the position where writing
 //! resumes.
 //!
-//! Invariant: recovery truncates an interrupted final write, but never truncates corrupt data. The writer builds a
-//! block only after everything before it is synced. So data is known to have been durable in two cases. One is that a
+//! Invariant: recovery truncates an interrupted final write, but never truncates corrupt data. A block's header is
+//! written only after everything before it is synced. So data is known to have been durable in two cases. One is that a
 //! readable block header follows it, written since the file was last recycled. The other is that some block records a
-//! later position as durable. Such data is corrupt if it no longer verifies. Only a bad block with nothing after it can
-//! be an interrupted write, and such a block was never acknowledged.
+//! later position as durable. Such data is corrupt if it no longer verifies. Only a bad block with no header after it
+//! can be an interrupted write, and such a block was never acknowledged.
 
 use std::collections::BTreeMap;
 

@@ -18,6 +18,7 @@ use crate::Error;
 use crate::id::{LogId, LogIndex, ShardId};
 use crate::io::Disk;
 
+use super::batch::Batch;
 use super::copy_forward::CopyForwardQueue;
 use super::frame::frame_len;
 use super::index::{EntryIndex, Location};
@@ -115,6 +116,17 @@ impl State {
             }
         }
         Ok(state.round)
+    }
+
+    /// Replaces `batch` with the next queued operations and the committed ids that have not been written yet.
+    pub fn take_batch(&mut self, batch: &mut Batch) {
+        self.queue.take(batch);
+        for shard in self.uncommitted.drain(..) {
+            if let Some(state) = self.shards.get_mut(&shard) {
+                state.committed_unwritten = false;
+                batch.committed.push((shard, state.committed));
+            }
+        }
     }
 
     /// Evicts entries that are already synced to disk until the cache is within `bytes_max`, and returns them. The

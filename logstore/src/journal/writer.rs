@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //!
-//! - At most one block is unsynced.
+//! - At most one block with a header is unsynced. Under a backlog, `staging` writes the rest of the next one meanwhile.
 //! - An operation is acknowledged only after the sync that covers its frames has returned.
 //! - After a failed write or sync, nothing more is written or acknowledged.
 //!
@@ -18,10 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::MutexGuard;
 
-use crate::id::{LogId, ShardId};
 use crate::io::{Context, Part, Parts, read_full};
 use crate::{Error, Result};
 
@@ -31,10 +29,12 @@ use super::block::{BLOCK_HEADER_BYTES, BlockKind, ProofBlock};
 use super::checkpoint::Checkpoint;
 use super::copy_forward::{self, Copy};
 use super::file::{self, FIRST_BLOCK_OFFSET, FileHeader};
-use super::frame::{EncodedFrame, FrameHeader, FrameKind};
+use super::frame::{EncodedFrame, FrameHeader};
 use super::output::{sync_and_record_stats, sync_file, write_to_file};
+use super::pacer::LARGE_BLOCK_BYTES;
 use super::position::JournalPosition;
 use super::reserve::{self, ReadyFile};
+use super::staging::{self, FirstPage, Stager};
 use super::state::{SharedJournalState, State};
 
 /// Writes queued operations to the active file.
@@ -49,14 +49,15 @@ pub(crate) struct Writer {
     checkpoint: Checkpoint,
     /// The batch of queued operations that is being written to the journal file.
     batch: Batch,
-    /// The id of the last committed entry of each shard, to be written in the same block as the batch.
-    committed: Vec<(ShardId, Option<LogId>)>,
     /// Log entries that are still needed and are copied from old journal files into this batch's block, so that the old
     /// files can be freed. `copy_starts` holds the offsets of their frames in the block.
     copies: Vec<Copy>,
     copy_starts: Vec<u32>,
     /// The journal block that has been written but not yet synced, if any.
     unsynced: Option<UnsyncedBlock>,
+    stager: Stager,
+    /// The page that the staged block at `tail` still lacks, once everything before it is synced.
+    staged: Option<FirstPage>,
     /// One bit for each of the last eight blocks, set if the block held more than one operation.
     had_company: u8,
 }
@@ -117,12 +118,18 @@ impl Writer {
             proof_block: ProofBlock::new(),
             checkpoint,
             batch: Batch::new(),
-            committed: Vec::new(),
             copies: Vec::new(),
             copy_starts: Vec::new(),
             unsynced: None,
+            stager: Stager::new(),
+            staged: None,
             had_company: 0,
         }
+    }
+
+    /// Gives staging a thread of its own, so that it runs during a sync instead of before it.
+    pub fn spawn_staging_thread(&mut self) -> Result<()> {
+        self.stager.spawn_thread()
     }
 
     /// Makes the recovered data durable, then appends a proof block: a marker that the data before it was synced. The
@@ -130,7 +137,7 @@ impl Writer {
     /// such data if it dies before its sync, or if its sync fails.
     ///
     /// After a failed sync the kernel marks the unwritten pages as clean, so another sync would write nothing. The last
-    /// block is therefore rewritten exactly as it was read. All earlier blocks were synced before it was written.
+    /// block is therefore rewritten exactly as it was read. All earlier blocks were synced before it got its header.
     pub fn make_recovered_data_durable(&mut self, last_block: u32) -> Result<()> {
         self.rewrite_active_file_from(last_block)?;
         sync_and_record_stats(&self.shared, &self.active)?;
@@ -155,8 +162,8 @@ impl Writer {
     /// Performs the writer's next action, such as one write or one sync. `is_idle` means that the timeout returned by
     /// the previous call expired without new work.
     pub fn step(&mut self, is_idle: bool) -> Result<WriterNext> {
-        if let Some(unsynced) = self.unsynced {
-            return self.sync_block(unsynced);
+        if let Some(next) = self.continue_block() {
+            return next;
         }
         let shared = self.shared.clone();
         let step = self.choose_next_step(&mut shared.state.lock(), is_idle);
@@ -175,12 +182,20 @@ impl Writer {
 
     /// Performs the writer's next action, and blocks the thread until there is work to do.
     pub fn step_or_wait(&mut self) -> Result<WriterNext> {
-        if let Some(unsynced) = self.unsynced {
-            return self.sync_block(unsynced);
+        if let Some(next) = self.continue_block() {
+            return next;
         }
         let shared = self.shared.clone();
         let step = self.wait_for_step(&shared, shared.state.lock());
         self.execute_step(step)
+    }
+
+    /// Performs the next step of a block that is already in the file, if there is one. It comes before all other work.
+    fn continue_block(&mut self) -> Option<Result<WriterNext>> {
+        match self.unsynced {
+            Some(unsynced) => Some(self.sync_block(unsynced)),
+            None => self.staged.take().map(|first_page| self.complete_staged_block(&first_page)),
+        }
     }
 
     /// Blocks until the writer has work, and returns its next action. Before a write, it yields the CPU so that other
@@ -214,7 +229,7 @@ impl Writer {
         Ok(if self.unsynced.is_some() { WriterNext::Sync } else { WriterNext::Step })
     }
 
-    /// Chooses the writer's next action. For a group commit, also moves the queued work into `batch` and `committed`.
+    /// Chooses the writer's next action. For a group commit, also moves the queued work into `batch`.
     fn choose_next_step(&mut self, state: &mut State, is_idle: bool) -> WriterAction {
         let options = &self.shared.options;
         if state.next_file && !state.files.ready.is_empty() {
@@ -250,7 +265,7 @@ impl Writer {
     fn choose_shutdown_step(&mut self, state: &mut State) -> WriterAction {
         self.take(state);
         match self.proof {
-            _ if !self.committed.is_empty() => WriterAction::Commit,
+            _ if !self.batch.committed.is_empty() => WriterAction::Commit,
             ProofBlockState::Missing => WriterAction::WriteProof,
             ProofBlockState::Written => WriterAction::SyncProof,
             ProofBlockState::Synced => WriterAction::Close,
@@ -258,39 +273,67 @@ impl Writer {
     }
 
     fn take(&mut self, state: &mut State) {
-        state.queue.take(&mut self.batch);
+        state.take_batch(&mut self.batch);
+        self.record_company();
+    }
+
+    fn record_company(&mut self) {
         self.had_company = self.had_company << 1 | u8::from(self.batch.works.len() > 1);
-        for shard in state.uncommitted.drain(..) {
-            if let Some(state) = state.shards.get_mut(&shard) {
-                state.committed_unwritten = false;
-                self.committed.push((shard, state.committed));
-            }
-        }
     }
 
     /// Writes the batched operations as one block (a group commit), which the writer's next step syncs. Entries that
     /// are still needed may also be copied into this block from old files. The byte budget for those copies is at least
     /// `share`.
     fn write_block(&mut self, share: usize) -> Result<()> {
-        for (shard, committed) in &self.committed {
-            self.batch.block.add(&FrameHeader::mark(FrameKind::Committed, *shard, *committed), Bytes::new());
-        }
+        self.batch.add_committed_frames();
         self.rotate_file_if_full()?;
         self.add_copied_entries(share.max(copy_forward::copy_budget(self.batch.block.len(), &self.shared.options)));
         let at = JournalPosition { file: self.active.head.number, offset: self.tail };
-        let unsynced = UnsyncedBlock { at, bytes: self.batch.block.stride() as u32 };
         let block = &mut self.batch.block.finish(BlockKind::Commit, at, at, self.active.head.salt);
         let copied = self.copies.iter().map(|copy| copy.frame_bytes() as u64).sum();
         #[cfg(feature = "plants")]
         acknowledge_before_sync(&mut self.batch.works);
         write_to_file(&self.active, block, self.tail, Parts::but(Part::JournalBlocks, copied, Part::JournalCopies))?;
-        self.unsynced = Some(unsynced);
+        self.prepare_sync();
         Ok(())
+    }
+
+    /// Writes the first page of the staged block, which the writer's next step syncs.
+    fn complete_staged_block(&mut self, FirstPage(page): &FirstPage) -> Result<WriterNext> {
+        std::mem::swap(&mut self.batch, &mut self.stager.batch);
+        self.record_company();
+        write_to_file(&self.active, &mut [IoSlice::new(page)], self.tail, Parts::all(Part::JournalBlocks))?;
+        self.prepare_sync();
+        Ok(WriterNext::Sync)
+    }
+
+    /// Marks the batch's block as unsynced. Under a backlog, also begins to stage the block after it.
+    fn prepare_sync(&mut self) {
+        let at = JournalPosition { file: self.active.head.number, offset: self.tail };
+        let bytes = self.batch.block.stride() as u32;
+        self.unsynced = Some(UnsyncedBlock { at, bytes });
+        // A small block's acknowledgements should not wait for a large write.
+        if bytes >= LARGE_BLOCK_BYTES {
+            self.stage_next_block(self.tail + bytes);
+        }
+    }
+
+    /// Begins to stage the next batch at `offset` of the active file, if it is a batch that should be staged.
+    fn stage_next_block(&mut self, offset: u32) {
+        let mut state = self.shared.state.lock();
+        if staging::should_stage(&state, &self.shared.options, self.active.head.file_bytes - u64::from(offset)) {
+            state.take_batch(&mut self.stager.batch);
+            drop(state);
+            self.stager.batch.add_committed_frames();
+            self.stager.start(&self.active, offset);
+        }
     }
 
     /// Syncs the block written by the previous step and notifies its waiters.
     fn sync_block(&mut self, UnsyncedBlock { at, bytes }: UnsyncedBlock) -> Result<WriterNext> {
-        sync_and_record_stats(&self.shared, &self.active)?;
+        let synced = sync_and_record_stats(&self.shared, &self.active);
+        // Wait in either case: no acknowledgement may follow a failed write, and no write may outlast a failure.
+        self.staged = synced.and(self.stager.wait())?;
         self.unsynced = None;
         metrics::counter!("skein_journal_bytes_total").increment(u64::from(bytes));
         self.shared.synced_bytes.fetch_add(u64::from(bytes), Ordering::Relaxed);
@@ -416,7 +459,7 @@ impl Writer {
         for work in &self.batch.works {
             self.checkpoint.note(work);
         }
-        for (shard, committed) in self.committed.drain(..) {
+        for (shard, committed) in self.batch.committed.drain(..) {
             self.checkpoint.record_committed(shard, committed);
         }
     }
@@ -469,6 +512,7 @@ impl Writer {
     /// Stops the journal, and fails every waiting operation with `error`. The journal accepts no further operations.
     pub fn fail(&mut self, error: &Error) {
         let mut waiting = std::mem::take(&mut self.batch.works);
+        waiting.append(&mut self.stager.batch.works);
         {
             let mut state = self.shared.state.lock();
             state.stopped = Some(error.to_string());

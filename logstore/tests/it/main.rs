@@ -12,6 +12,7 @@ mod faults;
 mod inspect;
 mod journal;
 mod segment;
+mod staging;
 mod stepped;
 mod support;
 mod tombstone;
