@@ -14,8 +14,8 @@
 //! ```
 //!
 //! Block header fields: `len` is the size of the header and the frames. `position` is the position of the block itself.
-//! Everything below `durable upto` was synced when the header was written. `header crc` covers bytes 8 to 64; `body crc`
-//! covers the salt (8 bytes) followed by the frames.
+//! Everything below `durable upto` was synced when the header was written. `header crc` covers bytes 8 to 64;
+//! `body crc` covers the salt (8 bytes) followed by the frames.
 
 use std::io::IoSlice;
 use std::ops::Range;

@@ -300,6 +300,23 @@ fn a_backlog_survives_power_loss_at_every_step() {
     }
 }
 
+/// A sync that a power cut fails discards the unsynced data, so only a crash between steps tears two blocks at once.
+#[test]
+fn a_crash_may_keep_any_sectors_of_the_unsynced_block_and_the_staged_one() {
+    let mut fixture = Fixture::open(FaultyDisk::new());
+    fixture.journal.append(ShardId(2), entries(2, 1..2, 1, 100), Box::new(|_| {}));
+    fixture.writer.settle();
+    fixture.append(1..41, 1);
+    while matches!(fixture.writer.step(false), WriterNext::Step | WriterNext::Sync) {
+        let torn = [64, PAGE_BYTES, BLOCK_BYTES - PAGE_BYTES, BLOCK_BYTES + PAGE_BYTES].map(Survives::Prefix);
+        for survives in (0..8).map(Survives::Sectors).chain(torn) {
+            println!("after {} disk steps, {survives:?}", fixture.disk.steps());
+            recover_acknowledged(fixture.disk.crash(survives), &fixture);
+        }
+    }
+    assert_eq!(fixture.completions.acknowledged().len(), 40);
+}
+
 #[test]
 fn what_a_restart_finds_after_a_failed_write_or_sync_becomes_durable() {
     for (operation, nth) in (1..25).flat_map(|nth| [(Operation::Write, nth), (Operation::Sync, nth)]) {
