@@ -14,6 +14,7 @@ mod outages;
 mod placement;
 mod placement_rules;
 mod replica_changes;
+mod retries;
 mod shutdown;
 mod single_voter;
 mod snapshots;
