@@ -281,6 +281,9 @@ pub struct SequencerConfig {
     pub entry_bytes_max: Size,
     /// Maximum number of log entries per shard that have been submitted to Raft and are still unanswered.
     pub entries_in_flight: usize,
+    /// The small log entries that a busy node proposes in a second. 0 derives it from the worker threads.
+    #[doc(hidden)]
+    pub entries_per_second: u32,
     /// Maximum number of commands per shard that are waiting to be proposed to Raft.
     pub queue_commands_max: usize,
     /// Maximum bytes of commands per shard that are waiting to be proposed to Raft.
@@ -475,6 +478,7 @@ impl Default for Config {
                 // latency.
                 entry_bytes_max: Size(64 << 10),
                 entries_in_flight: 2,
+                entries_per_second: 0,
                 queue_commands_max: 16_384,
                 queue_bytes_max: Size(8 << 20),
                 tail_bytes: Size(16 << 20),

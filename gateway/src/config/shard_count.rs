@@ -11,6 +11,8 @@ use super::Config;
 pub(super) const DEFAULT_SHARDS_MIN: u16 = 3;
 /// The most shards that the rule gives, unless there are more founders. A cluster with more needs the place index.
 pub(crate) const DEFAULT_SHARDS_MAX: u16 = 64;
+/// A replicated entry costs its three nodes about 1 ms together, so this many take half of a worker thread.
+const ENTRIES_PER_SECOND_PER_WORKER: u32 = 500;
 
 impl Config {
     /// The number of shards of a new cluster of `founders` nodes like this one: the `shards` setting, or else the default.
@@ -19,6 +21,14 @@ impl Config {
         match self.shards {
             0 => default_shard_count(founders, self.worker_threads()),
             shards => shards,
+        }
+    }
+
+    /// `sequencer.entries_per_second`, or its default for this machine.
+    pub(crate) fn entries_per_second(&self) -> u32 {
+        match self.sequencer.entries_per_second {
+            0 => ENTRIES_PER_SECOND_PER_WORKER * u32::from(self.worker_threads()),
+            entries => entries,
         }
     }
 

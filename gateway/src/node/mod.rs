@@ -238,6 +238,7 @@ impl Node {
         };
         require_matching_history_id(sequencer.history(), &ready.identity, &ready.config.data_dir)?;
         sequencer.limit_memory(plan.shard_memory_budget());
+        sequencer.limit_entries(ready.config.entries_per_second());
         let scrub_interval = Some(ready.config.sequencer.scrub_interval.0).filter(|interval| !interval.is_zero());
         sequencer.schedule_scrubs(scrub_interval, ready.config.sequencer.scrub_bytes_per_second.0);
         level::reconcile_format_levels(&ready.level, &sequencer).await?;

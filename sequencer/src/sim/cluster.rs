@@ -31,6 +31,9 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// that a node that was down can still receive the entries it missed before they are purged.
 pub(crate) const SEGMENT_THRESHOLD_BYTES: u64 = 40 << 10;
 
+/// Low enough that the proposers of a node under load wait for their turns.
+const ENTRIES_PER_SECOND: u32 = 50;
+
 pub(super) fn options(node: NodeId) -> SequencerOptions {
     SequencerOptions {
         node,
@@ -255,7 +258,9 @@ async fn run_node(node: NodeId, voters: Vec<NodeId>, parts: MachineState, net: A
         let opener = ShardOpener::begin(options(node), None, others, journal, clock);
         let opener = Arc::new(opener.map_err(|error| error.to_string())?.reporting_to(&startup));
         open.register_starting_node(node, &opener);
-        open.register_node(node, Arc::new(opener.open().await.map_err(|error| error.to_string())?));
+        let sequencer = opener.open().await.map_err(|error| error.to_string())?;
+        sequencer.limit_entries(ENTRIES_PER_SECOND);
+        open.register_node(node, Arc::new(sequencer));
         failed.notified().await;
         Err::<(), _>("a journal file cannot be written".to_string())
     };

@@ -240,6 +240,15 @@ impl Sequencer {
         self.clock.offset_from_median_ms()
     }
 
+    /// Limits the small log entries that this node's shards propose in a second, together. An entry that is not
+    /// replicated counts a sixteenth, and a lone one never waits.
+    #[doc(hidden)]
+    pub fn limit_entries(&self, per_second: u32) {
+        if let Some(opener) = &self.running.lock().opener {
+            opener.replicas.limit_entries(per_second);
+        }
+    }
+
     /// Transfers leadership away, stops the proposers, lets in-flight work finish, and stops Raft. The caller must
     /// close the journal.
     pub async fn shutdown(&self) {

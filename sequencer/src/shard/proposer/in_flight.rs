@@ -10,6 +10,7 @@ use bytes::Bytes;
 use logstore::id::ConversationId;
 
 use crate::raft::types::WriteResult;
+use crate::shard::proposer::pacer::Turn;
 use crate::shard::proposer::reply::{CommandResult, ReplyTicket};
 use crate::shard::proposer::{Proposer, ProposerEvent};
 use crate::{Batch, Command, Outcome, PipelineSlot, ProposalError, Refusal};
@@ -21,6 +22,7 @@ pub(super) struct InFlightEntry {
     payload: Bytes,
     undecided: Vec<TemporarilyRefusableMessage>,
     refused_in_term: Arc<AtomicU64>,
+    turn: Option<Turn>,
 }
 
 /// A message in the proposed log entry that the state machine may refuse with a temporary error.
@@ -39,13 +41,16 @@ impl InFlightEntry {
         payload: Bytes,
         undecided: Vec<TemporarilyRefusableMessage>,
         refused_in_term: Arc<AtomicU64>,
+        turn: Option<Turn>,
     ) -> InFlightEntry {
         proposer.in_flight.fetch_add(1, Ordering::AcqRel);
-        InFlightEntry { proposer, tickets, payload, undecided, refused_in_term }
+        InFlightEntry { proposer, tickets, payload, undecided, refused_in_term, turn }
     }
 
     /// Called when Raft has applied or refused the entry.
     pub(super) fn complete(mut self, result: WriteResult) {
+        // The turn ends before the replies, so that a caller's next message finds the node quiet.
+        self.turn = None;
         let batch = result.ok().and_then(|done| done.data.batch);
         match batch {
             Some(batch) if matches!(batch.applied.outcomes[..], [Outcome::Refused(Refusal::Retired), ..]) => {

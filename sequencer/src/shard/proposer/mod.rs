@@ -14,6 +14,7 @@ mod id_lookup;
 mod in_flight;
 pub(super) mod lookup_limit;
 mod member_lookup;
+mod pacer;
 mod pause;
 mod pending;
 mod pipeline;
@@ -36,6 +37,7 @@ use crate::shard::proposer::pending::QueueQuotaUsage;
 use crate::shard::proposer::reply::ProposalCallback;
 use crate::{Command, PipelineSlot, Proposal, ProposalError, encoded_len};
 
+pub(crate) use pacer::EntryPacer;
 pub use pause::Pause;
 pub(crate) use task::ProposerTask;
 

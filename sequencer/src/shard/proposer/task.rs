@@ -20,6 +20,7 @@ use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups, IdempotencyKe
 use crate::shard::proposer::in_flight::{InFlightEntry, TemporarilyRefusableMessage};
 use crate::shard::proposer::lookup_limit::may_be_refused_temporarily;
 use crate::shard::proposer::member_lookup::{MemberLookupResult, MemberLookups};
+use crate::shard::proposer::pacer::{EntryPacer, LARGE_ENTRY_BYTES, Turn};
 use crate::shard::proposer::pending::PendingProposal;
 use crate::shard::proposer::pipeline::{Pipelines, SendOrderVerdict};
 use crate::shard::proposer::reply::{CommandResult, ReplyTicket};
@@ -43,6 +44,7 @@ pub(crate) struct ProposerTask {
     group: Group,
     journal: Journal,
     clock: Arc<ClusterClock>,
+    pacer: Arc<EntryPacer>,
     pipelines: Pipelines,
     old_ids: IdLookups,
     changes: MemberLookups,
@@ -95,6 +97,7 @@ impl ProposerTask {
         group: Group,
         journal: Journal,
         clock: Arc<ClusterClock>,
+        pacer: Arc<EntryPacer>,
     ) -> ProposerTask {
         let scale = core.scale();
         ProposerTask {
@@ -103,6 +106,7 @@ impl ProposerTask {
             group,
             journal,
             clock,
+            pacer,
             pipelines: Pipelines::new(scale),
             old_ids: IdLookups::new(scale),
             changes: MemberLookups::default(),
@@ -134,9 +138,12 @@ impl ProposerTask {
             } else if !have_receipts_waited && let Some(left) = self.time_left_for_receipts() {
                 have_receipts_waited = true;
                 self.wait_for_message(left).await;
-            } else if let Some((entry, term)) = self.build_entry() {
-                have_receipts_waited = false;
-                self.submit_entry(entry, term).await;
+            } else {
+                let turn = self.wait_for_turn().await;
+                if let Some((entry, term)) = self.build_entry() {
+                    have_receipts_waited = false;
+                    self.submit_entry(entry, term, turn).await;
+                }
             }
         }
         self.refuse_all(ProposalError::NotLeading);
@@ -158,6 +165,20 @@ impl ProposerTask {
             self.proposer.wake.notified().await;
         }
         self.proposer.idle.store(false, Ordering::SeqCst);
+    }
+
+    /// Waits until the node may make another small entry. The proposals that arrive meanwhile join it.
+    async fn wait_for_turn(&mut self) -> Option<Turn> {
+        if self.proposer.queued_bytes() >= LARGE_ENTRY_BYTES {
+            return None;
+        }
+        let (turn, wait) = self.pacer.take_turn(!self.group.is_only_voter());
+        if !wait.is_zero() {
+            runtime::sleep(wait).await;
+            self.process_events();
+            self.drain_queue();
+        }
+        Some(turn)
     }
 
     /// Receipts do not wait behind an entry in flight, because its commit notice would wait for them.
@@ -426,7 +447,7 @@ impl ProposerTask {
     }
 
     /// Submits an entry to Raft. The result arrives through its callback.
-    async fn submit_entry(&mut self, entry: EntryInProgress, term: u64) {
+    async fn submit_entry(&mut self, entry: EntryInProgress, term: u64, turn: Option<Turn>) {
         let EntryInProgress { mut builder, tickets, undecided, time, .. } = entry;
         let payload = builder.finish_after(time.time, time.idle_ms);
         if self.handed_over.term != term {
@@ -434,7 +455,7 @@ impl ProposerTask {
         }
         self.handed_over.entries += 1;
         let refused = self.handed_over.refused.clone();
-        let in_flight = InFlightEntry::new(self.proposer.clone(), tickets, payload.clone(), undecided, refused);
+        let in_flight = InFlightEntry::new(self.proposer.clone(), tickets, payload.clone(), undecided, refused, turn);
         let done = OnComplete::new(move |result| in_flight.complete(result));
         let write = self.group.raft().write(Payload(payload)).with_leader(leader_id_for_term(term)).responder(done);
         if let Err(error) = write.await {

@@ -32,6 +32,7 @@ use crate::Error;
 use crate::node::route::ShardRouter;
 use crate::runtime::Instant;
 use crate::shard::Shard;
+use crate::shard::proposer::EntryPacer;
 
 pub(super) use lifecycle::OpenRequest;
 use running::{Inheritance, RunningReplica};
@@ -53,6 +54,7 @@ pub(crate) struct HostedReplicas {
     pub(super) inheritances: Mutex<BTreeMap<(ShardId, ReplicaId), Inheritance>>,
     /// Held while entries are wiped from the journal's files.
     wipe_lock: tokio::sync::Mutex<()>,
+    pacer: Arc<EntryPacer>,
 }
 
 /// One shard's replica on this node.
@@ -90,7 +92,13 @@ impl HostedReplicas {
             is_stopping: AtomicBool::new(false),
             inheritances: Mutex::default(),
             wipe_lock: tokio::sync::Mutex::default(),
+            pacer: Arc::default(),
         })
+    }
+
+    /// Sets how many small entries the replicas propose in a second, together.
+    pub(crate) fn limit_entries(&self, per_second: u32) {
+        self.pacer.set_limit(per_second);
     }
 
     /// The replicas of data shards that have recovered and are not closing, in order of shard id. Some may not take

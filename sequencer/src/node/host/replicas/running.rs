@@ -171,8 +171,9 @@ impl ShardOpener {
     /// commands in its log.
     pub(super) fn start_proposer_and_segment_writers(&self, replica: &mut RunningReplica) {
         let RunningReplica { shard, group, proposers, others, .. } = replica;
-        let (journal, clock) = (self.journal.clone(), self.clock.clone());
-        let proposer = ProposerTask::new(shard.proposer.clone(), shard.core.clone(), group.clone(), journal, clock);
+        let (journal, clock, pacer) = (self.journal.clone(), self.clock.clone(), self.replicas.pacer.clone());
+        let proposer =
+            ProposerTask::new(shard.proposer.clone(), shard.core.clone(), group.clone(), journal, clock, pacer);
         proposers.push(runtime::spawn(proposer.run()));
         proposers.extend(shard.forward.clone().map(|forward| runtime::spawn(forward.run())));
         others.push(runtime::spawn(sealing::run(shard.clone(), self.sealing.clone())));
